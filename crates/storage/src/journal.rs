@@ -25,8 +25,11 @@ const UNIT_BYTES: usize = 1 << 20;
 /// Units that stay in memory.
 const RECENT_UNITS: usize = 16;
 
-/// With more than these, the threads that append to a lasting journal write its file themselves.
-const RECENT_UNITS_MAX: usize = 64;
+/// A lasting journal fails with more than these in memory, apart from the largest append.
+const RECENT_UNITS_MAX: usize = 128;
+
+/// Its file is synced after so many. The system would write gigabytes at once, and the log's syncs would wait for that.
+const SYNC_UNITS: u64 = 4;
 
 /// An id that no queue has. In a lasting journal, its notes are the definitions.
 pub(crate) const DEFINITIONS: QueueId = QueueId(0);
@@ -89,6 +92,8 @@ struct Units {
     recent: VecDeque<Arc<Vec<u8>>>,
     /// It has those from `first` to `first_recent`, and begins with the unit of this number.
     file: Option<(Arc<dyn DiskFile>, u64)>,
+    /// The most units that one append has added.
+    largest: usize,
     problem: Option<String>,
 }
 
@@ -129,6 +134,7 @@ impl Journal {
     /// Adds whole records.
     pub(crate) fn append<'a>(&self, pieces: impl Iterator<Item = &'a [u8]>) {
         let mut units = self.units.lock();
+        let before = units.recent.len();
         for mut piece in pieces {
             while !piece.is_empty() && units.problem.is_none() {
                 match units.recent.back_mut().filter(|last| last.len() < UNIT_BYTES) {
@@ -141,9 +147,14 @@ impl Journal {
                 }
             }
         }
-        let (held, most) = (units.recent.len(), self.units_max.map_or(RECENT_UNITS, |_| RECENT_UNITS_MAX));
-        drop(units);
-        (most..held).for_each(|_| _ = self.spill());
+        let held = units.recent.len();
+        units.largest = units.largest.max(held.saturating_sub(before));
+        if self.units_max.is_none() {
+            drop(units);
+            (RECENT_UNITS..held).for_each(|_| _ = self.spill());
+        } else if held > RECENT_UNITS_MAX + units.largest {
+            units.fail("its disk is too busy to keep the changes for a standby that is behind".to_owned());
+        }
     }
 
     fn begin_unit(&self, units: &mut Units) {
@@ -177,6 +188,10 @@ impl Journal {
             keys.newest().seal_labelled(&number.to_le_bytes(), Arc::make_mut(&mut unit));
         }
         file.write_all_at(&unit, self.offset(number - begin)).map_err(io("write", path))?;
+        if self.units_max.is_some() && number % SYNC_UNITS == 0 {
+            file.sync_data().map_err(io("sync", path))?;
+            file.drop_cache();
+        }
         units = self.units.lock();
         // Unless it was released meanwhile.
         if units.first_recent == number && units.recent.pop_front().is_some() {
@@ -284,12 +299,22 @@ mod tests {
     }
 
     #[test]
+    fn lasting_journal_fails_rather_than_have_the_log_write_its_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let (journal, unit) = (journal(dir.path(), 1 << 30), vec![0; UNIT_BYTES]);
+        journal.append(std::iter::repeat_n(&unit[..], 10));
+        (0..RECENT_UNITS_MAX).for_each(|_| journal.append(std::iter::once(&unit[..])));
+        assert!(journal.end().is_ok() && !journal.has_file());
+        journal.append(std::iter::once(&unit[..]));
+        assert!(journal.end().unwrap_err().to_string().contains("too busy"));
+    }
+
+    #[test]
     fn journal_beyond_its_limit_fails_and_holds_nothing() {
         let dir = tempfile::tempdir().unwrap();
-        let journal = journal(dir.path(), 70 << 20);
-        journal.append(std::iter::repeat_n(&[0; 4096][..], 60 << 8));
-        assert!(!journal.has_file());
-        journal.append(std::iter::repeat_n(&[0; 4096][..], 10 << 8));
+        let journal = journal(dir.path(), 20 << 20);
+        journal.append(std::iter::repeat_n(&[0; 4096][..], 20 << 8));
+        while journal.spill() {}
         assert!(journal.end().is_ok() && journal.has_file());
         journal.append(std::iter::repeat_n(&[0; 4096][..], 2 << 8));
         assert!(journal.end().unwrap_err().to_string().contains("standby.log_keep"));

@@ -61,6 +61,9 @@ pub trait Disk: Send + Sync {
 
 /// An open file. Methods take `&self`: positions are arguments, so one handle serves many threads.
 pub trait DiskFile: Send + Sync {
+    /// Tells the system that it need not keep the file's synced bytes in memory.
+    fn drop_cache(&self) {}
+
     /// Writes all bytes of `slices`, in order, starting at `offset`. The slices are consumed. After an error any part
     /// of them may have been written.
     fn write_at(&self, slices: &mut [IoSlice<'_>], offset: u64) -> io::Result<()>;

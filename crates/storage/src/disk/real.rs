@@ -105,6 +105,12 @@ struct RealFile {
 }
 
 impl DiskFile for RealFile {
+    #[cfg(target_os = "linux")]
+    fn drop_cache(&self) {
+        // It is only advice.
+        let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
+    }
+
     fn write_at(&self, mut slices: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<()> {
         IoSlice::advance_slices(&mut slices, 0); // drops empty ones: a write of nothing returns 0
         while !slices.is_empty() {

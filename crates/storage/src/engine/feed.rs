@@ -12,6 +12,9 @@
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError, TryRecvError};
+use std::time::Duration;
 
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
@@ -19,12 +22,15 @@ use posthouse_model::sync::Mutex;
 use super::image::{Image, Part};
 use super::{MessageStore, QueueOwner, Storage};
 use crate::checkpoint::{self, QueueState};
+use crate::corrupt::io;
 use crate::error::StorageError;
 use crate::journal::{DEFINITIONS, Journal};
 use crate::segment::SegmentId;
 
 /// The key of a summary. No kind of a queue's own notes has this number.
 pub(super) const SUMMARY: &[u8] = &[u8::MAX];
+
+const SPILL_PERIOD: Duration = Duration::from_millis(20);
 
 /// An image with a lasting journal.
 pub struct Feed {
@@ -58,8 +64,21 @@ impl MessageStore {
         (groups, limit): (BTreeSet<u16>, u64),
         wanted: &dyn Fn(QueueId) -> bool,
     ) -> Result<Feed, StorageError> {
-        let journal = Journal::new(self.disk.clone(), &self.dir, groups, Some(limit));
-        Ok(Feed { image: self.begin_image_with(journal, owner, wanted)?, summaries: Mutex::default() })
+        let journal = Arc::new(Journal::new(self.disk.clone(), &self.dir, groups, Some(limit)));
+        let (done, is_done) = mpsc::channel::<()>();
+        let spilled = &*journal;
+        // The image may take seconds, and the feed's owner cannot spill before it has the feed.
+        let spill = move || {
+            while is_done.recv_timeout(SPILL_PERIOD) == Err(RecvTimeoutError::Timeout) {
+                while is_done.try_recv() == Err(TryRecvError::Empty) && spilled.spill() {}
+            }
+        };
+        let image = std::thread::scope(|scope| {
+            let (_done, thread) = (done, std::thread::Builder::new().name("standby".to_owned()));
+            thread.spawn_scoped(scope, spill).map_err(io("start a thread for", &self.dir))?;
+            self.begin_image_with(journal.clone(), owner, wanted)
+        })?;
+        Ok(Feed { image, summaries: Mutex::default() })
     }
 
     /// Adds the summaries that have changed to a feed, and the deletion of those queues of a `copy` that no longer
@@ -143,8 +162,8 @@ impl Feed {
         self.image.read(part, range, out)
     }
 
-    /// Moves a MiB of the journal from memory to the disk, if it has too many. Returns whether it had. The log's thread
-    /// must do that itself if this is not called often enough.
+    /// Moves a MiB of the journal from memory to the disk, if it has too many. Returns whether it had. The feed fails
+    /// if this is not called often enough.
     pub fn spill(&self) -> bool {
         self.image.journal.spill()
     }

@@ -81,12 +81,16 @@ impl MessageStore {
         groups: BTreeSet<u16>,
         wanted: &dyn Fn(QueueId) -> bool,
     ) -> Result<Image, StorageError> {
-        self.begin_image_with(Journal::new(self.disk.clone(), &self.dir, groups, None), owner, wanted)
+        self.begin_image_with(
+            Arc::new(Journal::new(self.disk.clone(), &self.dir, groups, None)),
+            owner,
+            wanted,
+        )
     }
 
     pub(super) fn begin_image_with(
         &self,
-        journal: Journal,
+        journal: Arc<Journal>,
         owner: &dyn QueueOwner,
         wanted: &dyn Fn(QueueId) -> bool,
     ) -> Result<Image, StorageError> {
@@ -96,7 +100,7 @@ impl MessageStore {
             segments: self.segments.clone(),
             disk: self.disk.clone(),
             dir: self.dir.join("segments"),
-            journal: Arc::new(journal),
+            journal,
             late: Mutex::default(),
             states: Vec::new(),
             pinned: Mutex::default(),

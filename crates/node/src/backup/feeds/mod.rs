@@ -32,8 +32,9 @@ const STANDBYS_MAX: usize = 4;
 /// How often the disk is checked while there are feeds.
 const WATCH_PERIOD: Duration = Duration::from_millis(50);
 
-/// The same while a journal goes to the disk.
-const SPILL_PERIOD: Duration = Duration::from_millis(5);
+/// After writing a journal, its thread pauses so many times as long. The disk is the clients' first: a journal that
+/// needs more of it fails.
+const SPILL_PAUSE: u32 = 3;
 
 impl Command for Ask {
     const NAME: &str = "feed_standby";
@@ -185,9 +186,9 @@ impl Feeds {
                         "standby needs a new image"
                     );
                 }
-                let has_spilled = session.spill();
+                let pause = session.spill().map_or(WATCH_PERIOD, |took| took * SPILL_PAUSE);
                 drop((broker, session));
-                std::thread::sleep(if has_spilled { SPILL_PERIOD } else { WATCH_PERIOD });
+                std::thread::sleep(pause);
             }
         };
         std::thread::Builder::new().name("standby".to_owned()).spawn(watch)?;

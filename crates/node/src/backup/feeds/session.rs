@@ -155,10 +155,11 @@ impl Session {
         Some(problem)
     }
 
-    /// Moves some of its journal to the disk. Returns whether there was any.
-    pub(super) fn spill(&self) -> bool {
-        const UNITS: usize = 16;
-        (0..UNITS).take_while(|_| self.feed.spill()).count() > 0
+    /// Moves some of its journal to the disk. Returns how long that took, if there was any.
+    pub(super) fn spill(&self) -> Option<Duration> {
+        const UNITS: usize = 4;
+        let began = Instant::now();
+        ((0..UNITS).take_while(|_| self.feed.spill()).count() > 0).then(|| began.elapsed())
     }
 
     fn free_copies(&self) {

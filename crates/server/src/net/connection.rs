@@ -84,9 +84,13 @@ fn begin_session<S: Session>(open: Open<S>, shared: &Shared) -> (Box<Io>, S, Hea
 pub(super) async fn run<S: Session>(open: Box<Open<S>>, shared: &Shared) {
     let (mut io, mut session, heartbeat) = begin_session(*open, shared);
     // A login that has outlasted a demotion must end before what the client has sent with it is confirmed.
-    let outcome = match shared.broker.is_demoted().then(|| session.on_inbox(&mut Inbox::default())) {
-        Some(Err(failure)) => Err(End::Failed(failure)),
-        _ => drive(&mut io, &mut session, heartbeat).await,
+    let outcome = 'served: {
+        if shared.broker.is_demoted()
+            && let Err(failure) = session.on_inbox(&mut Inbox::default())
+        {
+            break 'served Err(End::Failed(failure));
+        }
+        drive(&mut io, &mut session, heartbeat).await
     };
     // Boxed, to keep the future of open connections small.
     Box::pin(finish(io, session, outcome, shared)).await;

@@ -32,8 +32,6 @@ pub(crate) struct Following {
     last: Option<Round>,
     /// Whether the last two rounds were quiet.
     is_at_the_end: bool,
-    /// Whether a round has succeeded since the last failure.
-    has_progressed: bool,
     /// The numbers that the last copy of the database has at its node and here.
     database: Option<(u64, u64)>,
     summarized_at: Option<Instant>,
@@ -52,33 +50,14 @@ struct Round {
 impl Following {
     pub(crate) fn new(copy: Copy) -> Self {
         let read = present(&copy).map(|source| source.position).collect();
-        let (last, is_at_the_end, has_progressed, database, summarized_at) = Default::default();
+        let (last, is_at_the_end, database, summarized_at) = Default::default();
         let (stored_at, looked_at) = (Instant::now(), Instant::now());
-        Self {
-            copy,
-            read,
-            last,
-            is_at_the_end,
-            has_progressed,
-            database,
-            summarized_at,
-            stored_at,
-            looked_at,
-        }
-    }
-
-    /// Goes on after a round that has failed.
-    pub(crate) fn interrupted(self) -> Self {
-        Self { has_progressed: false, ..self }
+        Self { copy, read, last, is_at_the_end, database, summarized_at, stored_at, looked_at }
     }
 
     /// Goes on from what is applied.
     pub(crate) fn rewound(self) -> Self {
         Self::new(self.copy)
-    }
-
-    pub(crate) fn has_progressed(&self) -> bool {
-        self.has_progressed
     }
 
     /// Whether the standby has everything that a demoted primary has confirmed.
@@ -193,7 +172,7 @@ impl Following {
                 next.sources.iter().filter(|source| source.is_absent).map(|source| &*source.image.node);
             site.operator.report_round(site.standing.as_of_ms(), &absent.collect::<Vec<_>>());
         }
-        (self.copy, self.last, self.has_progressed) = (next, Some(round), true);
+        (self.copy, self.last) = (next, Some(round));
         Ok(())
     }
 }

@@ -184,7 +184,7 @@ impl Standby {
     fn step(&mut self, is_handover: bool) -> Result<Duration, RestoreError> {
         let (began, mut has_planned) = (Instant::now(), false);
         let stepped = self.tidy().and_then(|()| match &mut self.following {
-            Some(following) => following.round(&mut self.site, is_handover),
+            Some(following) => following.round(&mut self.site, is_handover).inspect(|_| self.backoff.reset()),
             None => {
                 let copy = copying::plan(&self.site)?;
                 (has_planned, self.planned_at) = (true, Instant::now());
@@ -200,9 +200,6 @@ impl Standby {
             }
             Err(trouble) => trouble,
         };
-        if self.following.as_ref().is_some_and(Following::has_progressed) {
-            self.backoff.reset();
-        }
         self.site.primary.try_next_url();
         self.site.operator.report_problem(&trouble.to_string(), self.site.primary.url());
         let pause = match has_planned || matches!(trouble, Trouble::Gone(_)) {
@@ -216,13 +213,11 @@ impl Standby {
         let is_transient =
             |error: &RestoreError| error.downcast_ref().is_some_and(StorageError::is_transient);
         self.following = match trouble {
-            Trouble::Passing(_) if self.following.is_some() => {
-                self.following.take().map(Following::interrupted)
-            }
+            Trouble::Passing(_) => self.following.take(),
             Trouble::OfNode(_)
                 if self.failing_since.get_or_insert_with(Instant::now).elapsed() < NODE_PATIENCE =>
             {
-                self.following.take().map(Following::interrupted)
+                self.following.take()
             }
             Trouble::Storage(error) if self.following.is_some() && !is_transient(&error) => {
                 return Err(error);

@@ -692,18 +692,20 @@ const scenarios = {
   },
 
   async 'rows keep their places until they are sorted again'({ page, shop: { broker } }) {
-    await broker.call('PUT', 'queues/%2F/aside', {});
-    await page.goto(`${broker.url}#/queues?sort=messages&sort_reverse=true`);
+    // Only queues of its own are listed, because those of the shop grow for as long as the tests take.
+    const fill = (queue, length) => broker.call('POST', 'exchanges/%2F/amq.default/messages', {
+      messages: Array.from({ length }, () => ({ routing_key: queue, payload: 'x' })) });
+    for (const queue of ['aside-early', 'aside-late']) await broker.call('PUT', `queues/%2F/${queue}`, {});
+    await fill('aside-early', 100);
+    await page.goto(`${broker.url}#/queues?name=aside-&sort=messages&sort_reverse=true`);
     const names = page.locator('tbody .name a');
-    await names.filter({ hasText: 'aside' }).waitFor();
-    const before = await names.allInnerTexts();
+    await names.filter({ hasText: 'aside-late' }).waitFor();
     await page.getByLabel('Refresh', { exact: true }).selectOption('2');
-    const messages = Array.from({ length: 10_000 }, () => ({ routing_key: 'aside', payload: 'x' }));
-    await broker.call('POST', 'exchanges/%2F/amq.default/messages', { messages });
-    await page.getByRole('row').filter({ hasText: 'aside' }).getByText('10,000').waitFor();
-    assert.deepEqual(await names.allInnerTexts(), before);
+    await fill('aside-late', 10_000);
+    await page.getByRole('row').filter({ hasText: 'aside-late' }).getByText('10,000').waitFor();
+    assert.deepEqual(await names.allInnerTexts(), ['aside-early', 'aside-late']);
     await page.getByRole('button', { name: 'Sort again' }).click();
-    await names.first().filter({ hasText: 'aside' }).waitFor();
+    await names.first().filter({ hasText: 'aside-late' }).waitFor();
   },
 
   async 'channels and exchanges are found among others'({ page, shop: { broker } }) {

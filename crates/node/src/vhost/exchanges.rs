@@ -1,7 +1,10 @@
 //! Changes the exchanges and bindings of a virtual host, and stores the changes.
 
+use std::sync::{Arc, Weak};
+
 use posthouse_model::errors::BrokerError;
 use posthouse_model::exchange::ExchangeKind;
+use posthouse_model::name::Name;
 use posthouse_queue::topology::{BindingRecord, DestinationName, TopologyChange};
 use posthouse_storage::meta::MetaOp;
 
@@ -49,8 +52,16 @@ impl VirtualHost {
         self.change_topology(store, |inner| inner.topology.unbind(binding))
     }
 
+    /// Returns a reference that lives until an exchange's history or window is dropped, and so tells it from a later
+    /// one of that name. The caller holds the topology's lock, and has found the exchange.
+    pub(crate) fn lifetime_of(&self, exchange: &Name) -> Weak<()> {
+        Arc::downgrade(self.lifetimes.lock().entry(exchange.clone()).or_default())
+    }
+
     /// Drops the histories and deduplication windows of all other exchanges.
     pub(crate) fn retain_exchange_states(&self, is_kept: impl Fn(&str) -> bool) {
+        // First, so that whoever finds a later window also finds that the earlier one has ended.
+        self.lifetimes.lock().retain(|exchange, _| is_kept(exchange.as_str()));
         self.histories().retain(&is_kept);
         let mut windows = self.windows();
         windows.retain(&is_kept);

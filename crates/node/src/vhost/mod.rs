@@ -70,6 +70,8 @@ pub struct VirtualHost {
     /// Locked after `inner`, never before it.
     histories: Mutex<Histories>,
     windows: Mutex<WindowsByExchange>,
+    /// See [`Self::lifetime_of`].
+    lifetimes: Mutex<HashMap<Name, Arc<()>>>,
     validation: Validation,
     /// Held while a schema is compiled, and so locked before `inner`.
     changing_parameters: Mutex<()>,
@@ -181,6 +183,7 @@ impl VirtualHost {
             inner: RwLock::new(inner),
             histories: Mutex::default(),
             windows: Mutex::default(),
+            lifetimes: Mutex::default(),
             validation: Validation::default(),
             changing_parameters: Mutex::default(),
         }

@@ -1,4 +1,4 @@
-//! Fetches the windows and histories of the other nodes when this one starts.
+//! Fetches the windows and histories of the other nodes when this one starts, or adopts an exchange.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -34,14 +34,26 @@ pub(super) async fn fetch_from_all(broker: &Arc<Broker>) {
 }
 
 impl Broker {
-    /// Begins to fetch the state of an exchange whose window or history was cleared here.
+    /// Begins to fetch the state of an exchange whose window or history is new or was cleared here. Other nodes do not
+    /// send again what this one has acknowledged, and it may have put that into an earlier exchange of the name.
     pub(crate) fn fetch_exchange(self: &Arc<Self>, vhost: &str, name: &str) {
-        let Some(requests) = self.requests.get().filter(|_| self.has_joined()) else { return };
+        let Some(requests) = self.requests.get() else { return };
+        let Some(state) = ExchangeState::find(self, vhost, name) else { return };
         for node in self.other_names() {
-            let (broker, states) = (self.clone(), Vec::from_iter(ExchangeState::find(self, vhost, name)));
-            // Without an answer, duplicates may pass.
-            requests.spawn(async move { _ = fetch(&broker, &node, states, Merge::Filling).await });
+            requests.spawn(fetch_until_answered(Arc::downgrade(self), node, state.clone()));
         }
+    }
+}
+
+/// Gives up only when the exchange or the node is gone.
+async fn fetch_until_answered(broker: Weak<Broker>, node: Name, state: ExchangeState) {
+    while !state.has_ended() && state.vhost.check_not_deleted().is_ok() {
+        let Some(broker) = broker.upgrade().filter(|broker| broker.nodes().has(&node)) else { return };
+        if broker.has_joined() && fetch(&broker, &node, vec![state.clone()], Merge::Filling).await.is_ok() {
+            return;
+        }
+        drop(broker);
+        sleep(RETRY_TIME).await;
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! Every node has all windows and histories, and routes by its own. Before that it claims what it will use
 //! (`arbiter.rs`). It releases the claim when the messages are safe and the other nodes know of them (`spreading.rs`),
-//! so the next holder routes by the same state. A starting node fetches that state (`fetching.rs`).
+//! so the next holder routes by the same state. A node fetches that state when it starts, and when it
+//! adopts an exchange (`fetching.rs`).
 //!
 //! The arbiter is the first node that answers, and stores nothing. If nodes disagree on it, a duplicate may pass. No
 //! message is lost, because a node learns of a value only when its message is safe.
@@ -181,7 +182,7 @@ impl ClusterClaim {
         let Ok(vhost) = broker.vhost(&self.vhost) else { return needs };
         let by_exchange = vhost.windows().values_of(accepted);
         for (name, values) in by_exchange {
-            let state = ExchangeState { vhost: vhost.clone(), name };
+            let Some(state) = ExchangeState::of(&vhost, &name) else { continue };
             needs.lsn = needs.lsn.max(state.add_values(broker.services(), &values, Through::ThisNode));
             self.exchanges.insert(state.name);
         }

@@ -1,6 +1,6 @@
 //! Reads and changes this node's window or history of one exchange, on behalf of the cluster.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use posthouse_model::ids::Lsn;
 use posthouse_model::name::Name;
@@ -13,18 +13,28 @@ use crate::queue::services::Services;
 use crate::vhost::VirtualHost;
 use crate::vhost::recent_history::Recorded;
 
-/// An exchange that compares or records messages.
+/// An exchange that compares or records messages. Nothing is added through it to a later exchange of its name.
+#[derive(Clone)]
 pub(super) struct ExchangeState {
     pub(super) vhost: Arc<VirtualHost>,
     pub(super) name: Name,
+    lifetime: Weak<()>,
 }
 
 impl ExchangeState {
     /// `None` if the exchange does not exist, or is of another type.
     pub(super) fn find(broker: &Broker, vhost: &str, name: &str) -> Option<Self> {
-        let vhost = broker.vhost(vhost).ok()?;
-        let has_state = vhost.with_topology(|topology| topology.has_state(name));
-        has_state.then(|| Self { vhost, name: Name::truncated(name) })
+        Self::of(&broker.vhost(vhost).ok()?, &Name::truncated(name))
+    }
+
+    /// Like [`Self::find`], in a virtual host that is at hand.
+    pub(super) fn of(vhost: &Arc<VirtualHost>, name: &Name) -> Option<Self> {
+        vhost.with_topology(|topology| topology.has_state(name).then(|| Self::found(vhost, name)))
+    }
+
+    /// The caller holds the topology's lock.
+    fn found(vhost: &Arc<VirtualHost>, name: &Name) -> Self {
+        Self { vhost: vhost.clone(), name: name.clone(), lifetime: vhost.lifetime_of(name) }
     }
 
     /// Those of all virtual hosts.
@@ -33,10 +43,15 @@ impl ExchangeState {
         for vhost in broker.vhosts().list() {
             vhost.with_topology(|topology| {
                 let found = topology.exchanges().into_iter().filter(|found| topology.has_state(&found.name));
-                all.extend(found.map(|found| Self { vhost: vhost.clone(), name: found.name.clone() }));
+                all.extend(found.map(|found| Self::found(&vhost, &found.name)));
             });
         }
         all
+    }
+
+    /// Whether its history or window has been dropped since it was found.
+    pub(super) fn has_ended(&self) -> bool {
+        self.lifetime.strong_count() == 0
     }
 
     /// Returns the history, or the window from a position on, with the next position.
@@ -79,7 +94,7 @@ impl ExchangeState {
     /// Adds messages of other nodes to the history.
     pub(super) fn add_messages(&self, messages: Vec<Recorded>) {
         self.vhost.with_topology(|topology| {
-            if let Some(length) = topology.history_length(&self.name) {
+            if let Some(length) = topology.history_length(&self.name).filter(|_| !self.has_ended()) {
                 self.vhost.histories().merge(&self.name, length, messages);
             }
         });
@@ -98,7 +113,7 @@ impl ExchangeState {
             // Taken first, because stamps must follow the order of the log.
             let Some(mut recorder) = services.recorder() else { break };
             let mut windows = self.vhost.windows();
-            let Some((window, id)) = windows.with_id(&self.name) else { break };
+            let Some((window, id)) = windows.with_id(&self.name).filter(|_| !self.has_ended()) else { break };
             let values = values
                 .iter()
                 .map(|&safe| SafeValue { is_persistent: safe.is_persistent && id.is_some(), ..safe });
@@ -109,5 +124,43 @@ impl ExchangeState {
             }
         }
         until
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use posthouse_model::exchange::ExchangeKind;
+    use posthouse_model::field::FieldTable;
+    use posthouse_queue::topology::ExchangeRecord;
+
+    use super::*;
+    use crate::vhost::recent_history::{Publication, Rank};
+
+    #[test]
+    fn late_answer_does_not_enter_a_later_exchange_of_the_name() {
+        let broker = crate::test_broker::broker();
+        let vhost = broker.vhost("/").unwrap();
+        let declare = |name: &str| {
+            let exchange = ExchangeRecord {
+                name: Name::truncated(name),
+                kind: ExchangeKind::RecentHistory,
+                durable: true,
+                auto_delete: false,
+                internal: false,
+                arguments: FieldTable::default(),
+            };
+            broker.declare_exchange(&vhost, exchange).unwrap();
+            ExchangeState::find(&broker, "/", name).unwrap()
+        };
+        let (earlier, other) = (declare("replaced"), declare("other"));
+        vhost.delete_exchange(broker.store(), "replaced", false).unwrap();
+        let later = declare("replaced");
+        assert_eq!([&earlier, &other, &later].map(ExchangeState::has_ended), [true, false, false]);
+
+        let message = Publication { route: b"\x01e\x01k", is_persistent: true, header: b"h", body: b"1" };
+        for (state, expected) in [(earlier, 0), (later, 1)] {
+            state.add_messages(vec![Recorded { rank: Rank::default(), message: message.to_kept() }]);
+            assert_eq!(vhost.histories().of("replaced").len(), expected);
+        }
     }
 }

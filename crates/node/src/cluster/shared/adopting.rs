@@ -123,7 +123,7 @@ fn put_exchange(broker: &Arc<Broker>, vhost: &str, change: &TopologyChange) -> R
     let (store, name) = (broker.store(), &exchange.name);
     let key = (MetaTable::Exchanges, records::key(&[vhost.name(), name]));
     let mut is_outdated = broker.take_outdated(&key);
-    vhost.change(|inner| {
+    let begins_empty = vhost.change(|inner| {
         let mut bindings = Vec::new();
         if inner.topology.exchange(name).is_some_and(|known| known != exchange) {
             warn!(
@@ -143,7 +143,7 @@ fn put_exchange(broker: &Arc<Broker>, vhost: &str, change: &TopologyChange) -> R
         if is_new {
             // A declaration emits the event, but refuses reserved names.
             if inner.topology.declare_exchange(exchange.clone()).is_err() && !inner.topology.restore(change) {
-                return Ok(());
+                return Ok(false);
             }
             inner.apply_exchange_policy(name);
             // Another type of exchange may refuse some.
@@ -152,9 +152,9 @@ fn put_exchange(broker: &Arc<Broker>, vhost: &str, change: &TopologyChange) -> R
         if is_new || is_outdated {
             store.persist(vhost.topology_ops(store, std::slice::from_ref(change)));
         }
-        Ok::<(), Problem>(())
+        Ok::<bool, Problem>(is_new || is_outdated)
     })?;
-    if is_outdated && vhost.with_topology(|topology| topology.has_state(name)) {
+    if begins_empty {
         broker.fetch_exchange(vhost.name(), name);
     }
     Ok(())

@@ -9,6 +9,7 @@ use posthouse_testkit::http::HttpClient;
 use posthouse_testkit::{
     Broker, Consume, FieldValue, Options, Properties, Publish, Queue, free_address, program, table, text,
 };
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::contents::{self, MARKER, typed};
@@ -214,6 +215,26 @@ fn forced_promotion_does_not_wait_for_a_silent_primary() {
     west.promote(&["--force", "--timeout", "15"]);
     east.ctl(&["forget_standby", NAME]);
     assert!(east.ctl_refused(&["forget_standby", NAME]).contains("no standby"));
+}
+
+#[test]
+fn lag_on_the_primary_includes_the_time_that_a_request_has_waited() {
+    let mut east = Broker::start(alone());
+    let site = Site::of(&east);
+    let mut west = Broker::start(site.options([east.http_address()]));
+    [&west, &east].into_iter().for_each(await_caught_up);
+    east.process().signal(Signal::STOP);
+    let paused_at = Instant::now();
+    eventually(|| (status(&west)["lag_seconds"].as_f64()? > 2.0).then_some(()));
+    // The request that waits is the last one that the primary gets.
+    west.process().signal(Signal::STOP);
+    east.process().signal(Signal::CONT);
+    for _ in 0..5 {
+        let (least, row) = (paused_at.elapsed().as_secs_f64(), status(&east));
+        assert!(row["lag_seconds"].as_f64().unwrap() >= least, "expected at least {least}: {row}");
+    }
+    west.process().signal(Signal::CONT);
+    await_caught_up(&east);
 }
 
 #[test]

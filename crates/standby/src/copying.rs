@@ -19,13 +19,15 @@ const HOLD_PERIOD: Duration = Duration::from_secs(3);
 
 /// Fetches the images that are new in a copy.
 pub(crate) fn fetch(site: &mut Site, copy: &Copy) -> Result<(), Trouble> {
-    let lag_ms = site.standing.lag_ms();
+    let as_of_ms = site.standing.as_of_ms();
     let new = copy.sources.iter().filter(|source| source.session == copy.number);
     if new.clone().next().is_none() {
         return Ok(());
     }
-    let begin =
-        |source: &Source| Step::Begin { groups: source.image.groups.iter().copied().collect(), lag_ms };
+    let begin = |source: &Source| Step::Begin {
+        groups: source.image.groups.iter().copied().collect(),
+        as_of: site.primary.moment(&source.image.node, as_of_ms),
+    };
     let begun = site.primary.ask_all(new.clone().map(|source| (source.feed(), begin(source))));
     let files = begun.into_iter().map(|answer| match answer?.0 {
         Answer::Begun(files) => Ok(files.into_iter().collect()),

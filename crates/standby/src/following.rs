@@ -116,10 +116,11 @@ impl Following {
 
     /// Returns whether all nodes were quiet.
     fn read_journals(&mut self, site: &mut Site, summarizes: bool) -> Result<bool, Trouble> {
-        let lag_ms = site.standing.lag_ms();
+        let as_of_ms = site.standing.as_of_ms();
         let cuts = present(&self.copy).zip(&self.read).map(|(source, &from)| {
             let queues = summarizes.then(|| site.mirror.ids(source.slot).map(|(there, _)| there.0).collect());
-            (source.feed(), Step::Cut(Cut { stored: source.position, from, lag_ms, queues }))
+            let as_of = site.primary.moment(&source.image.node, as_of_ms);
+            (source.feed(), Step::Cut(Cut { stored: source.position, from, as_of, queues }))
         });
         let (answers, mut ends, mut are_quiet) = (site.primary.ask_all(cuts), Vec::new(), true);
         let mut demoted_for = None;

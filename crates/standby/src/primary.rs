@@ -1,6 +1,7 @@
 //! Requests to the primary. Any of its nodes passes them on, so a failure only makes the standby try the next URL.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -8,7 +9,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::future::join_all;
 use posthouse_backup::manifest::Kind;
-use posthouse_node::backup::feeds::protocol::{self, Answer, Ask, Fault, READ_BYTES, StandbyId, Step};
+use posthouse_node::backup::feeds::protocol::{
+    self, Answer, Ask, Fault, Moment, READ_BYTES, StandbyId, Step,
+};
+use posthouse_node::clock::now_ms;
 use posthouse_outbound::http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use posthouse_outbound::http::{Bytes, HttpClient, Limits, Request};
 use posthouse_storage::engine::RestoreError;
@@ -32,6 +36,8 @@ pub(crate) struct Primary {
     urls: Vec<String>,
     /// The place of the one in use.
     current: Cell<usize>,
+    /// The last reading of each node's clock, and this clock's milliseconds when it arrived.
+    clocks: RefCell<HashMap<String, (Moment, u64)>>,
     user: String,
     authorization: HeaderValue,
     client: HttpClient,
@@ -66,7 +72,8 @@ impl Primary {
         let login = STANDARD.encode([user.as_bytes(), b":", &password].concat());
         let mut authorization = HeaderValue::try_from(format!("Basic {login}"))?;
         authorization.set_sensitive(true);
-        Ok(Self { urls, current: Cell::new(0), user, authorization, client, standby, runtime, is_forced })
+        let (current, clocks) = (Cell::new(0), RefCell::default());
+        Ok(Self { urls, current, clocks, user, authorization, client, standby, runtime, is_forced })
     }
 
     pub(crate) fn url(&self) -> &str {
@@ -75,6 +82,12 @@ impl Primary {
 
     pub(crate) fn try_next_url(&self) {
         self.current.set((self.current.get() + 1) % self.urls.len());
+    }
+
+    /// Converts a time of [`now_ms`] to a node's clock, if that node has answered since the standby's start.
+    pub(crate) fn moment(&self, node: &str, time_ms: Option<u64>) -> Option<Moment> {
+        let (reading, arrived_ms) = *self.clocks.borrow().get(node)?;
+        Some(reading.convert(arrived_ms, time_ms?))
     }
 
     /// Describes the node that is reached.
@@ -122,6 +135,11 @@ impl Primary {
         let ask = Ask { node: node.map(str::to_owned), standby: self.standby.clone(), session, step };
         let answer = self.post("standby/feed/1", &ask, time).await?;
         let (outcome, at) = protocol::decode(&answer).ok_or_else(unexpected)?;
+        if let Some(node) = node
+            && let Ok(Answer::Described(description) | Answer::Cut { description, .. }) = &outcome
+        {
+            self.clocks.borrow_mut().insert(node.to_owned(), (description.clock, now_ms()));
+        }
         let of_node = |problem: String| format!("node {}: {problem}", node.unwrap_or(self.url()));
         match outcome {
             Ok(head) => Ok((head, answer.slice(at..))),

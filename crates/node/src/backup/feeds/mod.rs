@@ -3,6 +3,7 @@
 //! Nothing here is stored, and nothing waits for a standby. A feed is given up before it could fill the disk, and its
 //! standby then fetches new images.
 
+mod moment;
 pub mod protocol;
 mod session;
 
@@ -23,7 +24,7 @@ use super::source::{failed, offer};
 use super::{identity, store_identity};
 use crate::admin::relay::{Command, Reply};
 use crate::broker::Broker;
-use protocol::{Answer, Ask, Description, Fault, Outcome, Step};
+use protocol::{Answer, Ask, Description, Fault, Moment, Outcome, Step};
 use session::Session;
 
 /// Standbys that a broker may have.
@@ -140,9 +141,9 @@ impl Feeds {
             Step::Describe => {
                 describe(broker, session().is_ok_and(|session| session.hear().is_ok())).map(Answer::Described)
             }
-            Step::Begin { groups, lag_ms } => {
+            Step::Begin { groups, as_of } => {
                 self.make_room(&standby)?;
-                let session = Session::begin(broker, (standby, number), (groups, self.limit), lag_ms)?;
+                let session = Session::begin(broker, (standby, number), (groups, self.limit), as_of)?;
                 let files = session.files();
                 self.add(Arc::new(session)).map_err(failed)?;
                 Ok(Answer::Begun(files))
@@ -231,5 +232,6 @@ fn describe(broker: &Broker, is_feeding: bool) -> Result<Description, Fault> {
         groups: groups.collect(),
         offer,
         is_feeding,
+        clock: Moment::now(),
     })
 }

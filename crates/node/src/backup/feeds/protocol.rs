@@ -11,6 +11,7 @@ use std::time::Duration;
 use posthouse_backup::manifest::Kind;
 use serde::{Deserialize, Serialize};
 
+pub use super::moment::Moment;
 pub use crate::backup::source::{Offer, kind_of};
 
 /// The most bytes that one answer has after its head.
@@ -48,8 +49,8 @@ pub enum Step {
     Begin {
         /// The groups.
         groups: BTreeSet<u16>,
-        /// The age of what the standby has meanwhile, in milliseconds.
-        lag_ms: Option<u64>,
+        /// As in a [`Cut`], of what the standby has meanwhile.
+        as_of: Option<Moment>,
     },
     /// Reads at most [`READ_BYTES`] of a file.
     Read(Kind, Range<u64>),
@@ -79,8 +80,9 @@ pub struct Cut {
     pub stored: u64,
     /// Where to read.
     pub from: u64,
-    /// The age of what the standby has, in milliseconds; none before its first copy is complete.
-    pub lag_ms: Option<u64>,
+    /// The standby has all that the primary had done by then, by this node's clock. None before its first copy is
+    /// complete, and until it has a reading of that clock.
+    pub as_of: Option<Moment>,
     /// The queues that the standby has of this node, if it wants summaries.
     pub queues: Option<Vec<u64>>,
 }
@@ -130,6 +132,8 @@ pub struct Description {
     pub offer: Offer,
     /// Whether it still feeds the image of the request.
     pub is_feeding: bool,
+    /// A reading of the node's clock.
+    pub clock: Moment,
 }
 
 /// Why a step has failed.

@@ -15,7 +15,7 @@ use posthouse_model::sync::Mutex;
 use posthouse_storage::StorageError;
 use posthouse_storage::engine::{Feed, Part};
 
-use super::protocol::{Answer, Cut, Fault, Outcome, READ_BYTES, StandbyId};
+use super::protocol::{Answer, Cut, Fault, Moment, Outcome, READ_BYTES, StandbyId};
 use super::{StandbyRow, describe};
 use crate::backup::source::{
     self, backlogs_with, catch_up, failed, kind_of, part_of, storage, store_definitions,
@@ -61,16 +61,12 @@ struct DatabaseCopy {
 /// What the standby has last said.
 struct Progress {
     heard_at: Instant,
-    /// Its lag, and when it had that.
-    lag: Option<(Duration, Instant)>,
+    /// From when its lag counts.
+    as_of: Option<Moment>,
     /// None until its first cut.
     stored: Option<u64>,
     /// Why it has not got to a cut since.
     refusal: Option<&'static str>,
-}
-
-fn lag_now(lag_ms: Option<u64>) -> Option<(Duration, Instant)> {
-    lag_ms.map(|ms| (Duration::from_millis(ms), Instant::now()))
 }
 
 /// Returns the bytes that the disk takes before its alarm.
@@ -89,10 +85,9 @@ impl Session {
         broker: &Broker,
         (standby, number): (StandbyId, u64),
         (groups, limit): (BTreeSet<u16>, u64),
-        lag_ms: Option<u64>,
+        as_of: Option<Moment>,
     ) -> Result<Self, Fault> {
-        let progress =
-            Progress { heard_at: Instant::now(), lag: lag_now(lag_ms), stored: None, refusal: None };
+        let progress = Progress { heard_at: Instant::now(), as_of, stored: None, refusal: None };
         if broker.alarms().disk() {
             return Err(Fault::Failed(DISK_IS_SHORT.to_owned()));
         }
@@ -237,9 +232,11 @@ impl Session {
 
     pub(super) fn cut(&self, broker: &Broker, cut: Cut, out: &mut Vec<u8>) -> Outcome {
         self.hear()?;
-        let Cut { stored, from, lag_ms, queues } = cut;
+        let Cut { stored, from, as_of, queues } = cut;
+        // A standby that has just started has no reading of the clock, but still has its copy.
+        let as_of = as_of.or(self.progress.lock().as_of);
         *self.progress.lock() =
-            Progress { heard_at: Instant::now(), lag: lag_now(lag_ms), stored: Some(stored), refusal: None };
+            Progress { heard_at: Instant::now(), as_of, stored: Some(stored), refusal: None };
         self.free_copies();
         self.feed.release(stored);
         let is_quiet = broker.is_quiet();
@@ -270,9 +267,7 @@ impl Session {
             name: self.standby.name.clone(),
             primary: node.to_owned(),
             state,
-            lag_seconds: progress
-                .lag
-                .map(|(lag, at)| lag.saturating_add(at.elapsed()).as_millis() as f64 / 1000.0),
+            lag_seconds: progress.as_of.and_then(Moment::age).map(|lag| lag.as_millis() as f64 / 1000.0),
             lag_bytes: self.feed.end().ok().map(|end| end.saturating_sub(progress.stored.unwrap_or(0))),
             problem: problem.or(progress.refusal.map(str::to_owned)).unwrap_or_default(),
         }

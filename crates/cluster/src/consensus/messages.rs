@@ -9,11 +9,13 @@
 //!             (kind u8 (1 blank, 2 change, 3 members) | term u64 | index u64 | length u32 | content) x entries |
 //!   transfer: vote | to u64 | last entry id |
 //!   copy:     vote | last entry id | members id | length u32 | members | state |
+//!   orphaned: vote |
 //! answer:
 //!   vote:     vote | last entry id | granted u8 |
 //!   append:   0 u8 |, or 1 u8 | last entry that was stored id |, or 2 u8 (conflict) |, or 3 u8 | higher vote |
 //!   transfer: 0 u8 |, or 1 u8 | expected vote | actual vote |, or 2 u8 | expected id | actual id |
 //!   copy:     vote |
+//!   orphaned: has lost the leader u8 | last entry id |
 //! ```
 
 use std::io;
@@ -282,6 +284,29 @@ impl Message for Copy {
 }
 
 /// The response to a snapshot.
+/// A voter's answer about a leader whose connections have closed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Loss {
+    /// The voter has no connection with that leader, and knows no later term.
+    pub(super) is_lost: bool,
+    /// The last entry of its log.
+    pub(super) last: Option<LogId>,
+}
+
+impl Message for Loss {
+    fn encode(self) -> io::Result<Bytes> {
+        let mut out = BytesMut::new();
+        out.put_u8(self.is_lost.into());
+        put_id(&mut out, self.last.as_ref());
+        Ok(out.freeze())
+    }
+
+    fn decode(mut bytes: Bytes) -> Option<Self> {
+        let loss = Self { is_lost: take_flag(&mut bytes)?, last: take_id(&mut bytes)? };
+        whole(loss, &bytes)
+    }
+}
+
 impl Message for Vote {
     fn encode(self) -> io::Result<Bytes> {
         let mut out = BytesMut::new();
@@ -322,5 +347,6 @@ pub fn fuzz(input: &[u8]) {
     of::<TransferLeaderRequest<Types>>(input);
     of::<TransferLeaderResponse<Types>>(input);
     of::<Copy>(input);
+    of::<Loss>(input);
     of::<Vote>(input);
 }

@@ -10,6 +10,7 @@ mod network;
 mod partial_cuts;
 mod service;
 mod stopping;
+mod succession;
 #[cfg(test)]
 mod tests;
 

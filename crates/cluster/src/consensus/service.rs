@@ -15,10 +15,12 @@ use super::copies::StateCopy;
 use super::fence::Fence;
 use super::lost::Lost;
 use super::messages::{Copy, Message};
+use super::succession::Succession;
 use crate::group::Types;
 use crate::link::Frame;
 use crate::link::kind;
-use crate::peers::{Answer, Service};
+use crate::peers::{Answer, Peers, Service};
+use crate::tasks::spawn;
 
 /// This node's replicas that accept requests, by group. Clones share the map.
 #[derive(Clone, Default)]
@@ -27,7 +29,7 @@ pub(crate) struct Groups(Arc<RwLock<BTreeMap<u16, Replica>>>);
 type Replica = Arc<dyn Fn(u64, Frame) -> Answer + Send + Sync>;
 
 /// Request kinds whose frames carry a group number.
-pub(crate) const KINDS: [u8; 9] = [
+pub(crate) const KINDS: [u8; 10] = [
     kind::PRE_VOTE,
     kind::VOTE,
     kind::APPEND,
@@ -37,25 +39,41 @@ pub(crate) const KINDS: [u8; 9] = [
     kind::FLOOR,
     kind::LOST,
     kind::READ,
+    kind::ORPHANED,
 ];
 
-impl Groups {
-    /// Registers a replica, so that it receives requests from the rest of its group. `lost` tracks the replicas that
-    /// have lost records.
-    pub(crate) fn add<M, A>(&self, group: u16, raft: Raft<Types, M>, arrivals: A, lost: Lost, fence: Fence)
-    where
+impl Peers {
+    /// Registers a replica, so that it receives requests from the rest of its group and notices when its leader's
+    /// connections close. `lost` tracks the replicas that have lost records.
+    pub(crate) fn add_replica<M, A>(
+        &self,
+        group: u16,
+        raft: Raft<Types, M>,
+        arrivals: A,
+        lost: Lost,
+        fence: Fence,
+    ) where
         M: RaftStateMachine<Types, SnapshotData: StateCopy<Arrivals = A>>,
         A: Clone + Send + Sync + 'static,
     {
+        let succession = Arc::new(Succession { group, raft: raft.clone(), peers: self.clone(), fence });
+        let watching = Arc::clone(&succession);
+        spawn(async move { watching.run().await });
         let answer = move |from, question: Frame| -> Answer {
             match question.kind {
+                kind::ORPHANED => {
+                    let succession = Arc::clone(&succession);
+                    Box::pin(async move { succession.answer(question.body).await })
+                }
                 kind::LOST => Box::pin(lost.clone().ask(from, question.body, raft.clone())),
                 _ => Box::pin(answer(raft.clone(), arrivals.clone(), fence, question)),
             }
         };
-        self.0.write().insert(group, Arc::new(answer));
+        self.groups().0.write().insert(group, Arc::new(answer));
     }
+}
 
+impl Groups {
     /// Leaves further requests for a group unanswered.
     pub(crate) fn remove(&self, group: u16) {
         // Dropped without the lock: it may have an incomplete snapshot.
@@ -81,9 +99,10 @@ pub(crate) fn floor<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>) -> Option
     metrics.replication.as_ref()?.values().map(has).min()
 }
 
-/// Returns the last committed entry; `None` unless this replica is certain to be the leader.
+/// Returns the last committed entry; `None` unless this replica is certain to be the leader. It asks a majority,
+/// because a [successor](super::succession) does not wait for its lease to end.
 pub(super) async fn committed<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>) -> Option<u64> {
-    let (read, _) = raft.get_read_log_id(ReadPolicy::LeaseRead).await.ok()?;
+    let (read, _) = raft.get_read_log_id(ReadPolicy::ReadIndex).await.ok()?;
     Some(read.index())
 }
 

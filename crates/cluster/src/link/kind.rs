@@ -41,12 +41,14 @@ pub const ADOPTED: u8 = 0x41;
 pub const REACHED: u8 = 0x42;
 /// A command for the node, or for a queue that it leads.
 pub const RELAY: u8 = 0x44;
-/// Tells a node where the asking one is reached, and asks where others are. Since protocol 9, as are the next two.
+/// Tells a node where the asking one is reached, and asks where others are. Since protocol 9, as are the next three.
 pub const ADDRESSES: u8 = 0x50;
 /// Asks for the ends of the node's logs, before groups are recovered.
 pub const INSPECT: u8 = 0x51;
 /// Makes the node's replica the only voter of a group that has lost its majority.
 pub const RECOVER: u8 = 0x52;
+/// Has the node lost all connections to the group's leader too, and where does its log end?
+pub const ORPHANED: u8 = 0x53;
 
 /// Messages for the leader of their queues; these and the next ones need no response.
 pub const BATCH: u8 = 0x20;

@@ -239,7 +239,7 @@ async fn start_raft(
     let network = Network::<QueuesCopy>::new(peers.clone(), group);
     let raft = Raft::new(peers.identity().node, config, network, store, machine).await;
     let (raft, apply) = (raft.map_err(ReplicasError::of(group))?, Arc::clone(apply));
-    peers.groups().add(group, raft.clone(), Arrivals::new(group, move || apply.receive(group)), lost, fence);
+    peers.add_replica(group, raft.clone(), Arrivals::new(group, move || apply.receive(group)), lost, fence);
     spawn(fence.enable_elections(raft.clone()));
     Ok(raft)
 }

@@ -55,7 +55,7 @@ impl Supervisor {
         let network = Network::<Bytes>::new(peers.clone(), GROUP);
         let raft = Raft::new(peers.identity().node, Arc::new(config), network, log.clone(), machine);
         let raft = Box::pin(raft).await.map_err(cannot_start)?;
-        peers.groups().add(GROUP, raft.clone(), (), Lost::default(), Fence::default());
+        peers.add_replica(GROUP, raft.clone(), (), Lost::default(), Fence::default());
         proposals::serve(peers, raft.clone());
         tokio::spawn(bound(raft.clone(), log));
         tokio::spawn(bypass_cuts(raft.clone(), peers.clone(), timing, changing.clone()));

@@ -20,7 +20,8 @@
 //!
 //! Format 3 has the lines of either format. It marks a node that may lack replicas, which older versions cannot run.
 //! So has format 5, for a node that may have messages of a converted queue, which they would delete,
-//! and format 6, for one with replicated scheduled messages, which they would take for an ordinary queue.
+//! format 6, for one with replicated scheduled messages, which they would take for an ordinary queue,
+//! and format 7, for one with added replication groups, which they would not run.
 //!
 //! Format 4 lasts as long as a [forced start](super::survivor) does. A file of another format follows its two lines:
 //!
@@ -46,12 +47,14 @@ use crate::membership::survivor::Forced;
 /// The first line of the file.
 const HEADING: &str = "posthouse node, format ";
 /// The newest format that is read.
-const FORMAT: u32 = 6;
+const FORMAT: u32 = 7;
 /// The first lines during a forced start.
 const FORCED: [(Forced, &str); 2] = [
     (Forced::Requested, "posthouse node, format 4\nforce_standalone_boot requested\n"),
     (Forced::Begun, "posthouse node, format 4\nforce_standalone_boot begun\n"),
 ];
+/// The format of a node whose cluster has added replication groups.
+const FORMAT_GROUPS: u32 = 7;
 /// The format of a node that may have replicated scheduled messages.
 const FORMAT_SCHEDULES: u32 = 6;
 /// The format of a node that may have messages of a queue that was converted.
@@ -325,6 +328,14 @@ impl NodeFile {
         self.require(FORMAT_SCHEDULES)
     }
 
+    /// Like [`Self::require_placement`], for versions that cannot run added replication groups.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn require_added_groups(&mut self) -> Result<(), NodeFileError> {
+        self.require(FORMAT_GROUPS)
+    }
+
     fn require(&mut self, format: u32) -> Result<(), NodeFileError> {
         if self.required >= Some(format) {
             return Ok(());
@@ -422,7 +433,7 @@ fn read(path: &Path, text: &str) -> Result<NodeFile, NodeFileError> {
     let format = field(HEADING, "a heading with the format")?;
     let required = match u32::from_str(&format) {
         Ok(FORMAT_AS_MADE | FORMAT_CHANGED) => None,
-        Ok(format @ (FORMAT_PLACED | FORMAT_CONVERTED | FORMAT_SCHEDULES)) => Some(format),
+        Ok(format @ (FORMAT_PLACED | FORMAT_CONVERTED | FORMAT_SCHEDULES | FORMAT_GROUPS)) => Some(format),
         Ok(got) if got > FORMAT => {
             return Err(NodeFileError::Newer { path: path.display().to_string(), got });
         }

@@ -14,6 +14,7 @@ mod replica;
 pub(crate) mod reports;
 mod role;
 mod slot;
+mod slots;
 mod status;
 pub(crate) mod stored_members;
 mod survivor;
@@ -51,11 +52,15 @@ use replica::Replica;
 pub use reports::GroupMembers;
 use reports::Reports;
 pub use role::Role;
-use slot::{Slot, Slots};
+use slot::Slot;
+use slots::Slots;
 pub use status::ReplicaStatus;
 
 /// Where replicas belong; `None` while every node is to have a replica of every group.
 pub type Placed = watch::Receiver<Option<Arc<Placement>>>;
+
+/// The groups that a cluster has added to its first ones, each with the nodes that begin it.
+pub type AddedGroups = BTreeMap<u16, BTreeSet<u64>>;
 
 /// Applies committed changes. Called on the groups' threads, where blocking delays other groups unless it uses
 /// [`tokio::task::block_in_place`]. Calls for one group never overlap, except that a follower may learn of another
@@ -126,8 +131,11 @@ impl ReplicasError {
 pub struct Members {
     /// The links between them.
     pub peers: Peers,
-    /// The ids of the founding nodes, including this one. A node that joined later initializes no groups.
+    /// The ids of the founding nodes, including this one. A node that joined later initializes none of the first
+    /// groups.
     pub founders: BTreeSet<u64>,
+    /// Further groups, which are started when they appear here.
+    pub added: watch::Receiver<AddedGroups>,
     /// The nodes that are to have replicas of the groups that are not placed.
     pub wanted: Wanted,
     /// The nodes that are to have replicas of each group.
@@ -142,6 +150,11 @@ pub struct Members {
 }
 
 impl Members {
+    /// The nodes that begin a group.
+    fn founders_of(&self, group: u16) -> BTreeSet<u64> {
+        self.added.borrow().get(&group).unwrap_or(&self.founders).clone()
+    }
+
     /// The nodes that a group is placed on; `None` if it is not placed.
     fn placed_in(&self, group: u16) -> Option<BTreeSet<u64>> {
         self.placed.borrow().as_ref()?.nodes_of(group)
@@ -224,26 +237,27 @@ impl Replicas {
         let (apply, fitness, reports) = (Arc::clone(apply), Arc::default(), Reports::default());
         let beat = Beat::new();
         let context = Arc::new(Context { logs, apply, members: members.cloned(), fitness, reports, beat });
-        let slots: BTreeMap<_, _> = groups.iter().map(|&group| (group, Slot::new(&context, group))).collect();
-        let slots = Arc::new(Slots(slots));
+        let slots = Arc::new(Slots::default());
+        let first = slots.add(&context, groups.iter().copied());
         if let Some(members) = members {
             members.peers.serve(DRAINED, context.fitness.clone());
             members.peers.serve(LEADING, slots.clone());
             spawn(reports::collect(Arc::clone(&context), members.clone(), slots.clone()));
         }
         // Concurrently, so that they share syncs.
-        try_join_all(slots.0.values().map(Slot::start)).await?;
+        try_join_all(first.iter().map(Slot::start)).await?;
         if let Some(members) = members {
             let service = Arc::new(recovery::Survivors::new(&slots, members));
             members.peers.serve(INSPECT, service.clone());
             members.peers.serve(RECOVER, service);
+            spawn(Arc::clone(&slots).start_added(Arc::clone(&context), members.added.clone()));
         }
         Ok(Self { context, slots, runtime: None })
     }
 
     /// This node's replica of a group, if it has one.
     fn replica(&self, group: u16) -> Option<Arc<Replica>> {
-        self.slots.0.get(&group)?.replica()
+        self.slots.get(group)?.replica()
     }
 
     /// The node that leads a group, as far as this one knows.
@@ -266,7 +280,7 @@ impl Replicas {
             let report = self.context.reports.current(*group);
             report.is_some_and(|report| report.is_settled && report.members == wanted)
         };
-        placement.is_for(nodes) && self.slots.0.keys().all(is_in_place)
+        placement.is_for(nodes) && self.slots.groups().iter().all(is_in_place)
     }
 
     /// The term of a group, which rises with each election.
@@ -293,7 +307,7 @@ impl Replicas {
     /// Waits until this node has applied everything that a group had committed before the call. Returns false after
     /// `patience`, which includes the wait for a replica.
     pub fn catch_up(&self, group: u16, patience: Duration) -> bool {
-        let Some((slot, runtime)) = self.slots.0.get(&group).zip(self.runtime.as_ref()) else {
+        let Some((slot, runtime)) = self.slots.get(group).zip(self.runtime.as_ref()) else {
             return false;
         };
         let caught_up = async {
@@ -327,7 +341,7 @@ impl Replicas {
         // So any available node is a successor, and no leader hands a group back.
         self.set_drained(true);
         if let Some(runtime) = &self.runtime {
-            runtime.block_on(join_all(self.slots.0.values().map(|slot| slot.end())));
+            runtime.block_on(self.slots.end());
         }
     }
 

@@ -72,7 +72,7 @@ impl Replica {
     ) -> Result<Self, ReplicasError> {
         let (Context { logs, apply, fitness, .. }, members) = (context, context.members.as_ref());
         let (log, lost) = (logs.log(group)?, Lost::default());
-        let founders = members.map_or_else(|| BTreeSet::from([ALONE]), |members| members.founders.clone());
+        let founders = members.map_or_else(|| BTreeSet::from([ALONE]), |members| members.founders_of(group));
         let stored = members.map(|members| Stored::new(members.store.clone(), group));
         if let Some(stored) = stored.as_ref().filter(|_| logs.has_begun_anew(group) && log.is_empty()) {
             // It belongs to the discarded log, and would hide the memberships in the new one.

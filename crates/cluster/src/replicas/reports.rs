@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::replica::Replica;
 use super::role::has_lease;
-use super::slot::Slots;
+use super::slots::Slots;
 use super::{Context, Members, Replicas};
 use crate::group::{Timing, Types};
 use crate::link::kind::LEADING;

@@ -3,7 +3,6 @@
 //!
 //! Neither the placement nor [damage](super::damage) alone ends a replica: the group must have removed it first.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,16 +22,6 @@ use crate::tasks::{spawn, spawn_blocking};
 
 /// How often the placement and the leaders' reports are checked.
 pub(super) const INTERVAL: Duration = Duration::from_millis(50);
-
-/// The slots of all groups.
-pub(super) struct Slots(pub(super) BTreeMap<u16, Arc<Slot>>);
-
-impl Slots {
-    /// The replicas that run.
-    pub(super) fn replicas(&self) -> impl Iterator<Item = Arc<Replica>> {
-        self.0.values().filter_map(|slot| slot.replica())
-    }
-}
 
 /// The place for a node's replica of a group.
 pub(super) struct Slot {
@@ -75,19 +64,25 @@ impl Slot {
                           remove it");
             self.discard(members).await?;
         }
-        if self.is_placed_here(members) || !logs.log(self.group)?.is_empty() {
+        // The group needs a majority of its founders before it can move to its place.
+        let founds = members.founders_of(self.group).contains(&members.peers.identity().node)
+            && !logs.has_begun_anew(self.group);
+        if founds || self.is_placed_here(members) || !logs.log(self.group)?.is_empty() {
             self.start_replica().await?;
         }
         let (slot, members) = (Arc::clone(self), members.clone());
-        spawn(async move {
-            if let Err(problem) = slot.follow_placement(&members).await
-                && !slot.has_ended().await
-            {
-                slot.failures.begin();
-                error!(%problem, "replica cannot be added or removed until the next restart");
-            }
-        });
+        spawn(async move { slot.report(slot.follow_placement(&members).await).await });
         Ok(())
+    }
+
+    /// Shows the replica as failed after an error, unless the node is stopping.
+    pub(super) async fn report(&self, outcome: Result<(), ReplicasError>) {
+        if let Err(problem) = outcome
+            && !self.has_ended().await
+        {
+            self.failures.begin();
+            error!(%problem, "replica cannot be added or removed until the next restart");
+        }
     }
 
     /// Ends the replica, and starts no other.

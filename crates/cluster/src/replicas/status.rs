@@ -37,7 +37,7 @@ impl ReplicaStatus {
 impl Replicas {
     /// Returns the state of each replica, by group.
     pub fn status(&self) -> Vec<ReplicaStatus> {
-        self.slots.0.values().filter_map(|slot| slot.status()).collect()
+        self.slots.all().iter().filter_map(|slot| slot.status()).collect()
     }
 }
 

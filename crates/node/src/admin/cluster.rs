@@ -76,7 +76,7 @@ pub fn groups_on(services: &Services, node: &str) -> Vec<u16> {
         let ReplicaNodes { voters, learners, .. } = groups.nodes_of(*group);
         voters.iter().chain(&learners).any(|member| member == node)
     };
-    groups.all().iter().copied().filter(has_replica).collect()
+    groups.all().into_iter().filter(has_replica).collect()
 }
 
 /// Lists this node's replicas by group; a broker without a cluster has none.

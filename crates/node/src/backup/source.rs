@@ -294,7 +294,7 @@ pub(super) fn offer(broker: &Broker) -> Result<Offer> {
     let database = broker.services().databases().and_then(|all| all.get(group_of(DEFAULT)));
     Ok(Offer {
         homes: broker.is_in_cluster().then(|| inherited.chain([nodes.own.0]).collect()),
-        replicas: groups.iter().flat_map(|groups| groups.all()).copied().filter(has_replica).collect(),
+        replicas: groups.iter().flat_map(|groups| groups.all()).filter(has_replica).collect(),
         has_database: database.is_some_and(|database| database.is_here(broker))
             && storage.path().join(DEFAULT_FILE).exists(),
         is_encrypted: storage.messages.keys().is_some(),

@@ -182,7 +182,7 @@ impl Job {
                 Err(problem) => self.do_without(manifest, problem)?,
             }
         }
-        let all = self.broker.services().groups().map(|groups| groups.all().clone()).unwrap_or_default();
+        let all = self.broker.services().groups().map(|groups| groups.all()).unwrap_or_default();
         for group in all {
             let majority =
                 self.broker.services().groups().map_or(0, |groups| groups.nodes_of(group).majority);

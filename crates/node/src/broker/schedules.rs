@@ -55,7 +55,7 @@ impl Broker {
             inner.check_not_deleted(vhost.name())?;
             if inner.shared_schedule.is_none() {
                 let (id, name) = (self.store().next_queue_id(), Name::truncated(SHARED_SCHEDULE));
-                let (group, mut machine) = (groups.of_new_queue(vhost.name(), &name), Machine::default());
+                let (group, mut machine) = (groups.of_name(vhost.name(), &name), Machine::default());
                 if !groups.leads(group) {
                     machine.follow(now_ms());
                     inner.elsewhere.insert(id, groups.leader(group));

@@ -57,7 +57,7 @@ impl WantedLink {
         }
         let name = Name::truncated(if id.object.is_empty() { &id.name } else { &id.object });
         let groups = broker.services().groups().filter(|groups| groups.are_shared());
-        groups.is_none_or(|groups| groups.leads(groups.of_new_queue(&Name::truncated(&id.vhost), &name)))
+        groups.is_none_or(|groups| groups.leads(groups.of_name(&id.vhost, &name)))
     }
 }
 

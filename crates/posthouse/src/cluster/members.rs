@@ -355,6 +355,7 @@ impl MembershipManager {
 
 impl Membership for MembershipManager {
     fn changed(&self) {
+        self.adopt_groups();
         self.adopt_placement();
         if self.definitions.has_moved_queues() {
             self.peers.require(ONE_PATH);

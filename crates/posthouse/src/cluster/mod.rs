@@ -4,6 +4,7 @@
 mod absence;
 mod condition;
 mod first_member;
+mod growing;
 mod members;
 mod placement;
 mod recovery;
@@ -196,7 +197,7 @@ impl Prepared {
             return Err(has_no_cluster(&self.data_dir));
         }
         let own_name = broker.settings().node_name.clone();
-        let config::Cluster { log_keep, buffer_limit, replicas, zone, .. } = self.settings.clone();
+        let config::Cluster { log_keep, buffer_limit, groups, replicas, zone, .. } = self.settings.clone();
         let (peers, cluster) = runtime.block_on(self.find_others(&mut file, &own_name, tls))?;
         broker.join(nodes(&cluster, &own_name)?);
         if cluster.has_only_first_member() {
@@ -238,14 +239,15 @@ impl Prepared {
         node.catch_up();
         broker.finish_deletions();
         node.members.want_founders(&founders);
+        node.members.grow_groups(groups);
         if is_first || cluster.has_only_first_member() || options.definitions.is_some() {
             start::define_first(broker, options).map_err(text)?;
         }
         node.wait_for_first_definitions(&self.waiting);
         node.definitions.share_formerly_own();
         let (peers, placed, timing) = (node.peers.clone(), node.members.place.subscribe(), Timing::default());
-        let store = broker.store().shared_meta();
-        let members = Members { peers, founders, wanted, placed, store, timing, log_keep };
+        let (store, added) = (broker.store().shared_meta(), broker.added_groups());
+        let members = Members { peers, founders, added, wanted, placed, store, timing, log_keep };
         broker.join_groups(&members, directory.clone(), is_survivor).map_err(text)?;
         if is_survivor {
             node.members.file.lock().set_forced(None).map_err(text)?;

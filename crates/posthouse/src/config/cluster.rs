@@ -4,9 +4,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use posthouse_cluster::peers::is_address;
+use posthouse_node::cluster::replicated::{FIRST_GROUPS, GROUPS_MAX};
 
 use super::settings::Settings;
 use super::units::Given;
+use super::values::small;
 
 /// The default port for links between nodes.
 const PORT: u16 = 25_672;
@@ -28,6 +30,8 @@ pub(crate) struct Cluster {
     pub(crate) log_keep: u64,
     /// Bytes of message bodies buffered for each classic queue of a node that is down.
     pub(crate) buffer_limit: u64,
+    /// The cluster grows to so many replication groups.
+    pub(crate) groups: u16,
     /// Replicas of each replication group; `None` for one on every node.
     pub(crate) replicas: Option<usize>,
     /// The nodes of a zone may fail together.
@@ -44,6 +48,7 @@ impl Default for Cluster {
             expect: 0,
             log_keep: 2 << 30,
             buffer_limit: 1 << 30,
+            groups: FIRST_GROUPS.get(),
             replicas: None,
             zone: None,
         }
@@ -110,6 +115,10 @@ pub(super) fn peers(given: &Given) -> Result<Vec<String>, String> {
     let read = |text| with_port(text).ok_or_else(expected);
     // Each occurrence of a repeated flag may list several peers.
     given.list()?.into_iter().flat_map(|text| text.split(',')).map(str::trim).map(read).collect()
+}
+
+pub(super) fn groups(given: &Given) -> Result<u16, String> {
+    small(given, FIRST_GROUPS.get().into(), GROUPS_MAX.into())
 }
 
 pub(super) fn replicas(given: &Given) -> Result<Option<usize>, String> {

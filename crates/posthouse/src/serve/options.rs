@@ -9,7 +9,7 @@ use posthouse_auth::authorities::AuthSettings;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::broker;
 use posthouse_node::broker::defaults::Defaults;
-use posthouse_node::cluster::replicated::GroupId;
+use posthouse_node::cluster::replicated::{FIRST_GROUPS, GroupId};
 use posthouse_node::definitions::MAX_BYTES;
 use posthouse_node::lifecycle::start::{StartOptions, StorageMode};
 use posthouse_storage::wal::WalOptions;
@@ -31,15 +31,11 @@ fn read_definitions(path: &Path) -> Result<Vec<u8>, String> {
     Ok(document)
 }
 
-/// Number of replication groups for a cluster's quorum queues: enough for each node to lead some, and few enough for
-/// each log entry to batch many changes.
-const GROUPS: GroupId = GroupId::new(6).unwrap();
-
 /// Returns the number of replication groups. Tests set it for a standalone broker; it has no use in production.
 fn replication_groups(settings: &Settings) -> Result<Option<GroupId>, String> {
     const VARIABLE: &str = "POSTHOUSE_REPLICATION_GROUPS";
     let Some(groups) = std::env::var_os(VARIABLE) else {
-        return Ok(settings.cluster.listen.map(|_| GROUPS));
+        return Ok(settings.cluster.listen.map(|_| FIRST_GROUPS));
     };
     if let Some(absent) = parts::refuse_section("cluster") {
         return Err(format!("{VARIABLE}: {absent}"));

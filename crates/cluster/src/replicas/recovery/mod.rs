@@ -21,7 +21,8 @@ use tracing::warn;
 
 use super::replica::Replica;
 use super::role::has_lease;
-use super::slot::{Slot, Slots};
+use super::slot::Slot;
+use super::slots::Slots;
 use super::survivor::make_only_voter;
 use super::{Members, Replicas, ReplicasError};
 use crate::group::next_era;
@@ -88,7 +89,7 @@ impl Replicas {
         loop {
             let nodes = survivors.inspect_all(remaining, lost).await?;
             let are_refused = nodes.values().all(|node| node.refuses_lost);
-            for &group in self.slots.0.keys() {
+            for group in self.slots.groups() {
                 let replicas: BTreeMap<_, _> =
                     nodes.iter().filter_map(|(id, node)| Some((*id, node.groups.get(&group)?))).collect();
                 let need = if are_refused { need_of(&replicas) } else { Need::Time };
@@ -161,8 +162,7 @@ impl Survivors {
     fn serve(&self, Frame { kind, group, mut body, .. }: Frame) -> Option<Bytes> {
         if kind == RECOVER {
             self.slots
-                .0
-                .get(&group)?
+                .get(group)?
                 .replica()?
                 .progress
                 .recover_after
@@ -174,7 +174,8 @@ impl Survivors {
         // In this order: a node that is refused and has no link gets none later.
         let refuses_lost = lost().all(|node| peers.has_forgotten(node));
         let is_linked_with_lost = lost().any(|node| peers.is_linked(node));
-        let groups = self.slots.0.iter().map(|(group, slot)| Some((*group, slot.inspect(&self.members)?)));
+        let groups =
+            self.slots.all().into_iter().map(|slot| Some((slot.group, slot.inspect(&self.members)?)));
         Some(
             Inspection { is_linked_with_lost, refuses_lost, groups: groups.collect::<Option<_>>()? }.encode(),
         )

@@ -377,7 +377,8 @@ impl Linked {
         let timing = Timing { heartbeat: Duration::from_millis(50), election, calm: self.calm };
         let (founders, wanted, store) = (self.founders.clone(), self.wanted.clone(), self.store.clone());
         let placed = self.placed.clone();
-        let members = Members { peers, founders, wanted, placed, store, timing, log_keep: LOG_KEEP };
+        let added = watch::channel(Default::default()).1;
+        let members = Members { peers, founders, added, wanted, placed, store, timing, log_keep: LOG_KEEP };
         let (node, _) = start_with(&self.disk, Some(&members));
         self.running = Some((links, node));
     }

@@ -219,8 +219,8 @@ impl Feeds {
 fn describe(broker: &Broker, is_feeding: bool) -> Result<Description, Fault> {
     let (offer, node, id) = (offer(broker)?, broker.settings().node_name.clone(), identity(broker));
     let groups = broker.services().groups().into_iter();
-    let groups =
-        groups.flat_map(|groups| groups.all().iter().map(|&group| (group, groups.nodes_of(group).majority)));
+    let groups = groups
+        .flat_map(|groups| groups.all().into_iter().map(|group| (group, groups.nodes_of(group).majority)));
     let nodes = broker.other_names().iter().map(ToString::to_string).chain([node.clone()]).collect();
     let (store, demoted_for) = (store_identity(broker), broker.demoted_for());
     Ok(Description {

@@ -142,7 +142,7 @@ impl Broker {
         // Notices new and removed nodes.
         drop(self.departures());
         let mut taken_as = shards.mqtt_ages.taken_as.lock();
-        let led = groups.all().iter().copied().filter_map(GroupId::new);
+        let led = groups.all().into_iter().filter_map(GroupId::new);
         let led: Vec<_> =
             led.filter_map(|group| Some((group, u64::from(groups.leadership(group)?.term)))).collect();
         if *taken_as != led && self.are_all_online() && self.set_mqtt_ages(&led) {

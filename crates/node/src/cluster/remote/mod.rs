@@ -109,8 +109,8 @@ pub struct Shards {
     requests: Option<Arc<Requests>>,
     /// The full queues whose leaders are being polled, each with the identity of its waiter.
     polled: Arc<Mutex<HashSet<(QueueId, usize)>>>,
-    /// Shards by replication group.
-    groups: BTreeMap<u16, Arc<Shard>>,
+    /// Shards by replication group, with empty places for the groups that the cluster may add.
+    groups: BTreeMap<u16, OnceLock<Arc<Shard>>>,
     /// Absent unless MQTT is enabled.
     mqtt_clients: OnceLock<Weak<dyn MqttClients>>,
     /// The queues of shared MQTT subscriptions that are being deleted, and since when.
@@ -254,13 +254,13 @@ impl Shards {
     pub(crate) fn group(&self, group: u16) -> Option<&Arc<Shard>> {
         let unknown =
             || self.groups.get(&NOWHERE.get()).filter(|_| GroupId::new(group).is_some_and(is_database));
-        self.groups.get(&group).or_else(unknown)
+        self.groups.get(&group).or_else(unknown)?.get()
     }
 
     fn all(&self) -> impl Iterator<Item = Arc<Shard>> {
         let nodes = self.nodes.read();
         let nodes: Vec<_> = nodes.values().cloned().collect();
-        nodes.into_iter().chain(self.groups.values().cloned())
+        nodes.into_iter().chain(self.groups.values().filter_map(OnceLock::get).cloned())
     }
 
     /// For a consumer of a queue that this node leads: its node's number and its id there, unless its session uses the
@@ -297,7 +297,7 @@ impl Shards {
         let node = if said.is_for_leader() { self.own } else { from };
         let shard = match frame.group {
             0 => self.node(node),
-            group => self.groups.get(&group).cloned(),
+            group => self.groups.get(&group).and_then(OnceLock::get).cloned(),
         };
         if let Some(shard) = shard {
             shard.handle_message(from, said, Some(done));

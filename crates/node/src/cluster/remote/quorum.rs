@@ -43,7 +43,7 @@ impl Broker {
     /// The offline voters of the queue replication groups that lack a majority.
     pub fn voters_needed(&self) -> BTreeSet<String> {
         let Some(groups) = self.services().groups() else { return BTreeSet::new() };
-        let all = groups.all().iter().map(|group| groups.nodes_of(*group));
+        let all = groups.all().into_iter().map(|group| groups.nodes_of(group));
         let voters =
             all.filter(|nodes| self.count_online(nodes) < nodes.majority).flat_map(|nodes| nodes.voters);
         voters.filter(|node| *node != self.settings().node_name && !self.is_online(node)).collect()
@@ -52,7 +52,7 @@ impl Broker {
     /// Returns all queue replication groups, and those among them that must be on all nodes.
     pub fn groups_to_place(&self) -> (BTreeSet<u16>, BTreeSet<u16>) {
         let groups = self.services().groups();
-        groups.map(|groups| (groups.all().clone(), groups.placing.everywhere())).unwrap_or_default()
+        groups.map(|groups| (groups.all(), groups.placing.everywhere())).unwrap_or_default()
     }
 
     /// Whether a replicated queue has its messages only on other nodes, or only in its database.
@@ -123,7 +123,7 @@ impl Broker {
         let Some(groups) = self.services().groups().filter(|groups| groups.are_shared()) else {
             return Vec::new();
         };
-        let all = groups.all().iter().copied().filter_map(GroupId::new);
+        let all = groups.all().into_iter().filter_map(GroupId::new);
         let wanted: Vec<_> = all.filter(|group| is_wanted(groups, *group)).collect();
         let queues = self.vhosts().all_queues();
         queues.filter(|queue| queue.definition.group.is_some_and(|group| wanted.contains(&group))).collect()

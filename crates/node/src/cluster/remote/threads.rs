@@ -19,6 +19,7 @@ use super::{Neighbour, PeerMessage, Shard, ShardClient, Shards, State, Wire};
 use crate::broker::Broker;
 use crate::cluster::absence::mqtt_departures::SessionAges;
 use crate::cluster::nodes::{NodeNumber, Nodes};
+use crate::cluster::replicated::groups::Groups;
 use crate::database::Databases;
 use crate::queue::handle::QueueHandle;
 
@@ -42,12 +43,7 @@ impl Shards {
         receiver.lead(boot);
         let here = Shard::new((own, wire), 0, Some(own), Arc::new(Mutex::new(receiver)));
         let of_databases = broker.services().databases().into_iter().flat_map(Databases::all_groups);
-        let groups = broker
-            .services()
-            .groups()
-            .into_iter()
-            .chain(of_databases)
-            .flat_map(|groups| groups.lanes().all());
+        let all: Vec<&Groups> = broker.services().groups().into_iter().chain(of_databases).collect();
         let shards = Self {
             own,
             boot,
@@ -57,16 +53,39 @@ impl Shards {
             buffers,
             requests: broker.requests.get().cloned(),
             polled: Arc::default(),
-            groups: groups
-                .map(|(group, receiver)| (group, Shard::new((own, wire), group, None, receiver)))
+            groups: all
+                .iter()
+                .flat_map(|of| of.lanes().groups())
+                .map(|group| (group, OnceLock::new()))
                 .collect(),
             mqtt_clients: OnceLock::new(),
             closing_mqtt_groups: Mutex::default(),
             mqtt_ages: SessionAges::default(),
         };
-        shards.all().try_for_each(|shard| shard.start(broker, boot))?;
+        shards.here.start(broker, boot)?;
+        all.iter().try_for_each(|groups| shards.add_groups(broker, groups, groups.all().into_iter()))?;
         shards.change_nodes(broker, &nodes)?;
         Ok(shards)
+    }
+
+    /// Starts shards for those of the groups that have none.
+    pub(crate) fn add_groups(
+        &self,
+        broker: &Arc<Broker>,
+        groups: &Groups,
+        numbers: impl Iterator<Item = u16>,
+    ) -> std::io::Result<()> {
+        for group in numbers {
+            let place = self.groups.get(&group).filter(|place| place.get().is_none());
+            if let Some((place, receiver)) = place.zip(groups.lanes().receiver(group)) {
+                let shard = Shard::new((self.own, &self.wire), group, None, receiver);
+                shard.meet(&broker.nodes());
+                shard.start(broker, self.boot)?;
+                // Groups are added by one thread at a time.
+                let _ = place.set(shard);
+            }
+        }
+        Ok(())
     }
 
     /// Creates and removes shards so that there is one for each of these nodes.

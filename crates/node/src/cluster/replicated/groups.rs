@@ -14,19 +14,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use posthouse_cluster::Replicas;
+use posthouse_cluster::{AddedGroups, Replicas};
 use posthouse_model::ids::{Lsn, QueueId};
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Condvar, Mutex};
 use posthouse_storage::StorageError;
 use posthouse_storage::wal::{EntryBuffer, Stage};
+use tokio::sync::watch;
 
-use super::GroupId;
 use super::joining::Joining;
 use super::lanes::Lanes;
 use super::placement::{Placing, ReplicaNodes};
+use super::{GROUPS_MAX, GroupId};
 use crate::cluster::of_cluster::OfCluster;
-use crate::queue::mqtt_names;
 use crate::session::waker::SessionWaker;
 
 /// Maximum unapplied proposals per group. The group could refuse one entry and accept the next, and lanes would then
@@ -46,10 +46,12 @@ const ENTRY_BYTES: u64 = 1 << 20;
 const WAITING_BYTES_MAX: u64 = 64 << 20;
 
 pub(crate) struct Groups {
-    /// New queues are divided among the groups from 1 to this one.
-    last: GroupId,
-    /// Those groups, plus any others that queues belong to.
-    all: BTreeSet<u16>,
+    /// The first groups are those from 1 to this one.
+    pub(super) last_of_first: GroupId,
+    /// Those groups, plus any others that the data directory has logs of.
+    first: BTreeSet<u16>,
+    /// The groups that the cluster has added since.
+    pub(super) added: watch::Sender<AddedGroups>,
     /// The state needed to start the groups in a cluster.
     pub(crate) joining: Joining,
     pub(crate) placing: Placing,
@@ -119,6 +121,13 @@ pub(crate) struct Leadership {
 }
 
 impl Gates {
+    /// Adds those of the groups that are new, as led by other nodes.
+    pub(super) fn add_followers(&mut self, groups: impl Iterator<Item = u16>) {
+        for group in groups {
+            self.by_group.entry(group).or_insert_with(|| Gate { follows: true, ..Gate::default() });
+        }
+    }
+
     /// Records changes for the next entry of a group; `position` is that of the log.
     pub(super) fn record(&mut self, group: GroupId, position: Lsn, record: impl FnOnce(&mut Stage<'_>)) {
         let gate = self.by_group.entry(group.get()).or_default();
@@ -168,25 +177,28 @@ impl Groups {
     /// Groups without replicas: new queues are divided among those from 1 to `last`, and the data directory has logs of
     /// `found`. In a cluster, this node does not lead any yet.
     pub(crate) fn new(last: GroupId, found: impl IntoIterator<Item = u16>, are_shared: bool) -> Self {
-        Self::of(last, (1..=last.get()).chain(found).collect(), are_shared)
+        let first: BTreeSet<u16> = (1..=last.get()).chain(found).collect();
+        // Recovery may find lanes of a group that the cluster has added, before this node learns of that again.
+        let possible = first.iter().copied().chain(1..=GROUPS_MAX);
+        let lanes = if are_shared { Lanes::of_groups(possible) } else { Lanes::default() };
+        Self::of(last, first, lanes)
     }
 
     /// The group of a database, which this node does not lead yet. `writer` is woken when it has an entry to take.
     pub(crate) fn of_database(group: GroupId, writer: Arc<SessionWaker>) -> Self {
-        Self { writer: Some(writer), ..Self::of(group, [group.get()].into(), true) }
+        let lanes = Lanes::of_groups([group.get()].into_iter());
+        Self { writer: Some(writer), ..Self::of(group, [group.get()].into(), lanes) }
     }
 
-    fn of(last: GroupId, all: BTreeSet<u16>, are_shared: bool) -> Self {
+    fn of(last_of_first: GroupId, first: BTreeSet<u16>, lanes: Lanes) -> Self {
         let mut gates = Gates::default();
-        let mut lanes = Lanes::default();
-        if are_shared {
-            gates.by_group =
-                all.iter().map(|&group| (group, Gate { follows: true, ..Gate::default() })).collect();
-            lanes = Lanes::of_groups(all.iter().copied());
+        if !lanes.is_empty() {
+            gates.add_followers(first.iter().copied());
         }
         Self {
-            last,
-            all,
+            last_of_first,
+            first,
+            added: watch::Sender::default(),
             joining: Joining::default(),
             placing: Placing::default(),
             lanes,
@@ -247,29 +259,20 @@ impl Groups {
     }
 
     /// All groups.
-    pub(crate) fn all(&self) -> &BTreeSet<u16> {
-        &self.all
+    pub(crate) fn all(&self) -> BTreeSet<u16> {
+        self.first.iter().chain(self.added.borrow().keys()).copied().collect()
     }
 
     /// Proposes the deletion of queues that are not defined. Otherwise their messages could return with the entries
     /// that groups keep, and the next start would find them after an orderly stop.
     pub(crate) fn delete_undefined(&self, queues: impl Iterator<Item = QueueId> + Clone, position: Lsn) {
         let mut gates = self.gates.lock();
-        for group in self.all.iter().filter_map(|&group| GroupId::new(group)) {
+        for group in self.all().into_iter().filter_map(GroupId::new) {
             gates.record(group, position, |stage| {
                 queues.clone().for_each(|queue| _ = stage.queue_deleted(queue))
             });
         }
         self.propose(&mut gates);
-    }
-
-    /// The group of a new queue. Nodes that declare it at the same time choose the same one. MQTT session queues share
-    /// one group, so that a message enters all of them in one step, together with its mark.
-    pub(crate) fn of_new_queue(&self, vhost: &Name, name: &Name) -> GroupId {
-        let name = if mqtt_names::is_of_cluster(name) { "" } else { name };
-        let bytes = vhost.bytes().chain(name.bytes());
-        let hash = bytes.fold(0u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
-        GroupId::MIN.saturating_add((hash % u32::from(self.last.get())) as u16)
     }
 
     /// Whether the groups are replicated across several nodes.
@@ -513,7 +516,7 @@ impl Groups {
         if let Some(replicas) = self.replicas.get() {
             replicas.end();
         }
-        for &group in &self.all {
+        for group in self.all() {
             let sessions = self.follow(group).unwrap_or_default();
             sessions.iter().for_each(|session| session.position_passed());
         }

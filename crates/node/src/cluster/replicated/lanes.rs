@@ -63,9 +63,14 @@ impl Lanes {
         self.receivers.is_empty()
     }
 
-    /// Iterates over the groups' shared receivers.
-    pub(crate) fn all(&self) -> impl Iterator<Item = (u16, Arc<Mutex<Receiver>>)> + '_ {
-        self.receivers.iter().map(|(&group, receiver)| (group, receiver.clone()))
+    /// The groups that this node has or may get.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = u16> + '_ {
+        self.receivers.keys().copied()
+    }
+
+    /// A group's receiver, to be shared with its shard.
+    pub(crate) fn receiver(&self, group: u16) -> Option<Arc<Mutex<Receiver>>> {
+        self.receivers.get(&group).cloned()
     }
 
     fn lock(&self, group: u16) -> Option<MutexGuard<'_, Receiver>> {

@@ -16,6 +16,7 @@ pub(crate) mod bounds;
 pub(crate) mod copying;
 mod damage;
 pub(crate) mod groups;
+mod growing;
 pub(crate) mod joining;
 pub(crate) mod lanes;
 pub(crate) mod placement;
@@ -24,3 +25,10 @@ pub(crate) mod roles;
 
 /// The number of a replication group with queues, from 1.
 pub type GroupId = NonZeroU16;
+
+/// The groups that a cluster begins with: enough for each of three nodes to lead two, and few enough for each log entry
+/// to batch many changes.
+pub const FIRST_GROUPS: GroupId = GroupId::new(6).unwrap();
+
+/// The most groups that a cluster can grow to. Each has a thread on every node, and heartbeats of its own.
+pub const GROUPS_MAX: u16 = 30;

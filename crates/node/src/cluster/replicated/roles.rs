@@ -42,17 +42,17 @@ impl Broker {
         }
         let (is_first_member, end) = (nodes.cluster().has_only_first_member(), logs.end());
         if is_survivor {
-            Replicas::continue_alone(&logs, groups.all().iter().copied(), members)?;
+            Replicas::continue_alone(&logs, groups.all(), members)?;
         } else if is_first_member {
-            Replicas::begin_with_data(&logs, groups.all().iter().copied(), members)?;
+            Replicas::begin_with_data(&logs, groups.all(), members)?;
         }
         // The groups are started once.
         let _ = groups.placing.nodes.set(nodes.clone());
         let apply: Arc<dyn Apply> = Applier::new(self, Some(nodes));
-        groups.start(Replicas::join(logs, groups.all(), &apply, members)?);
+        groups.start(Replicas::join(logs, &groups.all(), &apply, members)?);
         groups.replace_incomplete();
         if is_survivor {
-            for group in groups.all().iter().copied().filter_map(GroupId::new) {
+            for group in groups.all().into_iter().filter_map(GroupId::new) {
                 while !groups.catch_up(group) {
                     info!(group, "applying the log of a replication group");
                 }

@@ -184,8 +184,9 @@ impl State for Replicated {
         let created = with_kept_sources(&new, tables.created_in(&new));
         let ops = tables.replace(new);
         let mut adopted: Vec<_> = ops.iter().cloned().map(key_of).collect();
-        // As in the log, nodes come before their queues.
-        adopted.sort_by_key(|(table, key)| *table != MetaTable::System || members::number_in(key).is_none());
+        // As in the log, nodes and groups come before their queues.
+        adopted
+            .sort_by_key(|(table, key)| *table != MetaTable::System || !super::tables::is_about_nodes(key));
         // A copy does not show what was deleted and declared again. Deleting the rest can remove that here, too.
         adopted.extend(tables.routes());
         definitions.note_outdated(tables.routes());

@@ -8,7 +8,7 @@ use posthouse_storage::meta::MetaOp;
 use super::conversions::Conversion;
 use super::members::{self, Member};
 use super::tables::Tables;
-use super::{conditions, ops, placement};
+use super::{added_groups, conditions, ops, placement};
 use crate::cluster::nodes::NodeNumber;
 
 /// Reads the operations of a change, and a copy of all tables.
@@ -18,12 +18,13 @@ pub fn operations(input: &[u8]) {
     rewritten(input, |bytes| Some(Tables::decode(bytes)?.encode()));
 }
 
-/// Reads a record about a member, the placement of groups or a queue's conversion.
+/// Reads a record about a member, a group, the placement of groups or a queue's conversion.
 pub fn system_record(input: &[u8]) {
     round_trip(input, Member::read, |member| match member.put(NodeNumber(1)) {
         MetaOp::Put { value, .. } => value,
         MetaOp::Delete { .. } => Vec::new(),
     });
     black_box((members::number_in(input), placement::read_placement(input)));
+    black_box((added_groups::group_in(input), added_groups::read_founders(input)));
     black_box(Conversion::read(br#"["converted","/","q"]"#, input).map(|read| read.predecessors().count()));
 }

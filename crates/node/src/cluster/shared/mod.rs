@@ -6,6 +6,7 @@
 //! happens to local changes that lost against an earlier change from another node. A definition with a pending local
 //! change is left alone until that is decided. Clients' new queues and exchanges are decided first (`claims`).
 
+pub(crate) mod added_groups;
 mod adopting;
 mod adopting_queues;
 mod applying;

@@ -7,6 +7,7 @@
 //! * A joining node replaces a departed node of the same name, and inherits its durable queues. Removing a node deletes
 //!   the unreplicated queues that it still has.
 //! * A conversion replaces a queue, unless that has changed meanwhile.
+//! * A replication group is added once.
 //! * Otherwise the last change wins.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -18,7 +19,7 @@ use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable};
 use super::conversions::{self, Conversion};
 use super::members::{self, Member, MemberState, Members};
 use super::ops::{self, Key};
-use super::placement;
+use super::{added_groups, placement};
 use crate::cluster::nodes::NodeNumber;
 use crate::definitions::records;
 use crate::queue::handle::QueueDefinition;
@@ -53,12 +54,15 @@ pub(super) fn is_shared(table: MetaTable, key: &[u8]) -> bool {
         MetaTable::Bindings => {
             names::<6>(key).is_some_and(|[_, _, kind, to, ..]| kind == "queue" && mqtt_names::is_own(&to))
         }
-        MetaTable::System => {
-            members::number_in(key).is_none() && !placement::is_key(key) && !conversions::is_key(key)
-        }
+        MetaTable::System => !is_about_nodes(key) && !placement::is_key(key) && !conversions::is_key(key),
         _ => false,
     };
     SHARED.contains(&table) && !is_own
+}
+
+/// Whether an entry of the table `system` is about a member or a replication group, which queues rely on.
+pub(super) fn is_about_nodes(key: &[u8]) -> bool {
+    members::number_in(key).is_some() || added_groups::group_in(key).is_some()
 }
 
 /// Whether a definition may exist only on this node because an earlier release did not share it.
@@ -105,9 +109,11 @@ impl Tables {
             .collect()
     }
 
-    /// Whether there are none: a new cluster.
+    /// Whether there are none, except for replication groups: a new cluster.
     pub(super) fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.all
+            .keys()
+            .all(|(table, key)| *table == MetaTable::System && added_groups::group_in(key).is_some())
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<&Vec<u8>> {
@@ -343,6 +349,7 @@ impl Tables {
             }),
             MetaTable::Parameters => names::<3>(key).is_some_and(|[vhost, ..]| has_vhost(&vhost)),
             MetaTable::System if conversions::is_key(key) => self.allows_conversion(key, value),
+            MetaTable::System if added_groups::group_in(key).is_some() => current.is_none(),
             MetaTable::System => placement::is_key(key) || self.allows_member(key, value),
             _ => true,
         }

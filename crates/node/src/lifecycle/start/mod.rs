@@ -34,6 +34,7 @@ use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::apply::Applier;
 use crate::cluster::replicated::groups::Groups;
+use crate::cluster::shared::added_groups;
 use crate::database::{DatabaseSettings, Databases};
 use crate::definitions::records::{self, RecordError};
 use crate::lifecycle::{due_queues, encryption, paging_threads, transfer_threads};
@@ -188,6 +189,9 @@ fn run(
     let event_vhost = options.event_vhost.as_deref().map(Name::truncated);
     let found = logs.as_ref().map(Logs::groups).unwrap_or_default();
     let groups = options.storage_mode.groups().map(|last| Groups::new(last, found, options.nodes.is_some()));
+    if let Some(groups) = groups.as_ref().filter(|groups| groups.are_shared()) {
+        groups.add(added_groups::stored_in(store.meta())?);
+    }
     let databases = match (store.storage(), options.databases.first()) {
         (Some(storage), _) => {
             Databases::new(&options.databases, storage.path(), &settings.defaults.vhost).map(Some)
@@ -241,7 +245,7 @@ fn begin(
             groups.joining.keep_logs(logs);
         } else {
             let apply: Arc<dyn Apply> = Applier::new(broker, None);
-            groups.start(Replicas::start(logs, groups.all(), &apply)?);
+            groups.start(Replicas::start(logs, &groups.all(), &apply)?);
         }
     }
     restore::begin(broker.services(), &queues);

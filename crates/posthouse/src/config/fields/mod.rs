@@ -183,6 +183,8 @@ const GENERAL: &[Field] = &[
     ),
     field!(cluster.buffer_limit, "buffer for each offline queue", |g| g.size(0..=1 << 40), |v| size(*v)),
     field!(cluster.log_keep, "log retained for offline nodes", |g| g.size(1 << 20..=1 << 40), |v| size(*v)),
+    field!(cluster.groups, "replication groups; the number never shrinks", |g| cluster::groups(g), |v| v
+        .to_string()),
     field!(
         cluster.replicas,
         "of each quorum queue and stream, \"all\" for one on every node",

@@ -15,6 +15,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Iterator, Sequence
+from typing import IO
 
 import checks
 from api import Api
@@ -162,6 +163,36 @@ def rabbitmq_cluster(
     count: int, root: pathlib.Path = pathlib.Path("/"), settings: str = "", plugins: Sequence[str] = RABBITMQ_PLUGINS
 ) -> Iterator[str]:
     """Like `rabbitmq`, with several nodes; yields the URI of the first."""
+    with rabbitmq_nodes(count, root, settings, plugins) as nodes:
+        yield nodes[0].uri
+
+
+class RabbitmqNode:
+    """A node of RabbitMQ that can be killed and started again. It ends with `stack`."""
+
+    def __init__(self, environment: dict[str, str], log: IO[str], stack: contextlib.ExitStack) -> None:
+        self._environment, self._log, self._stack = environment, log, stack
+        self._port = int(environment["RABBITMQ_NODE_PORT"])
+        self.uri = f"amqp://guest:guest@127.0.0.1:{self._port}/"
+        self.start()
+
+    def start(self) -> None:
+        self._server = self._stack.enter_context(_group(["rabbitmq-server"], self._environment, self._log))
+        _wait_for_amqp(self._server, self._port, self._log)
+        # That of Erlang's machine, which is a child of the script.
+        self.pid = int(pathlib.Path(self._environment["RABBITMQ_PID_FILE"]).read_text())
+
+    def kill(self) -> None:
+        if self._server.poll() is None:
+            os.kill(self.pid, signal.SIGKILL)
+            self._server.wait()
+
+
+@contextlib.contextmanager
+def rabbitmq_nodes(
+    count: int, root: pathlib.Path, settings: str, plugins: Sequence[str]
+) -> Iterator[list[RabbitmqNode]]:
+    """Like `rabbitmq_cluster`; yields all nodes."""
     with tempfile.TemporaryDirectory(prefix="rabbitmq-compare-") as directory, contextlib.ExitStack() as stack:
         epmd, *ports = free_ports(1 + 2 * count)
         if count > 1:
@@ -173,10 +204,7 @@ def rabbitmq_cluster(
         nodes = [_rabbitmq_node(root, directory, epmd, *ports[at : at + 2]) for at in range(0, len(ports), 2)]
         _rabbitmq_environment.update(nodes[0])
         stack.enter_context(_group(["epmd", "-port", str(epmd), "-address", "127.0.0.1"], nodes[0], log))
-        for environment in nodes:
-            server = stack.enter_context(_group(["rabbitmq-server"], environment, log))
-            _wait_for_amqp(server, int(environment["RABBITMQ_NODE_PORT"]), log)
-        yield f"amqp://guest:guest@127.0.0.1:{ports[0]}/"
+        yield [RabbitmqNode(environment, log, stack) for environment in nodes]
 
 
 def _rabbitmq_node(root: pathlib.Path, directory: str, epmd: int, amqp: int, distribution: int) -> dict[str, str]:
@@ -197,6 +225,7 @@ def _rabbitmq_node(root: pathlib.Path, directory: str, epmd: int, amqp: int, dis
         "RABBITMQ_NODENAME": f"compare{amqp}@localhost",
         "RABBITMQ_NODE_IP_ADDRESS": "127.0.0.1",
         "RABBITMQ_NODE_PORT": str(amqp),
+        "RABBITMQ_PID_FILE": f"{directory}/{amqp}.pid",
         "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1}",
     }
 

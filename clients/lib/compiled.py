@@ -18,11 +18,15 @@ def java(main_class: str) -> list[str]:
     return ["java", "-XX:TieredStopAtLevel=1", "-cp", CLASS_PATH, main_class]
 
 
-def build_java() -> None:
+def install_java() -> None:
     packages = {"javac": "default-jdk-headless"}
     if not all(jar.exists() for jar in JARS):
         packages["RabbitMQ's library for Java"] = "librabbitmq-client-java"
     debian_packages(packages)
+
+
+def build_java() -> None:
+    install_java()
     sources = sorted((CLIENTS / "java").glob("*.java"))
     shutil.rmtree(TARGET / "java", ignore_errors=True)
     command(["javac", "-Xlint:all,-path", "-Werror", "-cp", CLASS_PATH, "-d", TARGET / "java", *sources])

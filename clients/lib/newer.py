@@ -1,17 +1,17 @@
-"""RabbitMQ as Debian sid has it, unpacked beside this machine's own packages.
+"""RabbitMQ and NATS as Debian sid has them, unpacked beside this machine's own packages.
 
-Its programs need newer libraries than an older Debian has, so they are started by the loader that came with
-them. Nothing is installed, and nothing outside of clients/.rabbitmq is written.
+Their programs need newer libraries than an older Debian has, so they are started by the loader that came with
+them. Nothing is installed, and nothing outside of clients/.rabbitmq and clients/.nats is written.
 """
 
 import pathlib
 import platform
 import shutil
 import subprocess
+from collections.abc import Callable
 
 from install import CLIENTS, Problem
 
-KEPT = CLIENTS / ".rabbitmq"
 ARCHIVE_KEYS = "/usr/share/keyrings/debian-archive-keyring.gpg"
 # Stands in for a program, which is beside it as NAME.elf. Erlang's programs look at the name they are called by.
 STARTER = """#!/bin/sh
@@ -20,24 +20,40 @@ exec "$libraries"/ld-linux*.so.* --library-path "$libraries" --argv0 "$0" "$0.el
 """
 
 
-def rabbitmq():
-    """The folder with the packages, which are fetched when it is not there yet."""
-    root = KEPT / "root"
+def rabbitmq() -> pathlib.Path:
+    """The folder with RabbitMQ's packages."""
+    return _unpacked("rabbitmq-server", CLIENTS / ".rabbitmq", _relocate_erlang)
+
+
+def nats() -> list[str]:
+    """The command that starts nats-server."""
+    root = _unpacked("nats-server", CLIENTS / ".nats")
+    [loader] = root.glob("usr/lib/*-linux-gnu*/ld-linux*.so.*")
+    [server] = root.glob("usr/*bin/nats-server")
+    return [str(loader), "--library-path", str(loader.parent), str(server)]
+
+
+def _unpacked(package: str, kept: pathlib.Path, adapt: Callable[[pathlib.Path], None] | None = None) -> pathlib.Path:
+    """The folder with a package's files, which are fetched and adapted when it is not there yet."""
+    root = kept / "root"
     if not root.exists():
-        unfinished = KEPT / "unfinished"
+        unfinished = kept / "unfinished"
         shutil.rmtree(unfinished, ignore_errors=True)
         for directory in ("state/lists/partial", "cache/archives/partial", "root"):
             (unfinished / directory).mkdir(parents=True)
         try:
-            _unpack(_download(unfinished), unfinished / "root")
+            for archive in _download(package, unfinished):
+                _run("dpkg-deb", "--extract", archive, unfinished / "root")
+            if adapt:
+                adapt(unfinished / "root")
             (unfinished / "root").rename(root)
         finally:
             shutil.rmtree(unfinished)
     return root
 
 
-def _download(directory):
-    """The packages of RabbitMQ with all that they depend on, whatever is installed here."""
+def _download(package, directory):
+    """A package with all that it depends on, whatever is installed here."""
     (directory / "sources.list").write_text(f"deb [signed-by={ARCHIVE_KEYS}] {_mirror()} sid main\n")
     (directory / "status").touch()
     settings = {
@@ -53,7 +69,7 @@ def _download(directory):
     }
     apt = ["apt-get", "--quiet", "--yes", *(f"--option={name}={value}" for name, value in settings.items())]
     _run(*apt, "update")
-    _run(*apt, "install", "--download-only", "rabbitmq-server")
+    _run(*apt, "install", "--download-only", package)
     return (directory / "cache/archives").glob("*.deb")
 
 
@@ -70,9 +86,7 @@ def _mirror():
     raise Problem(f"apt has no source for {codename} main")
 
 
-def _unpack(packages, root):
-    for package in packages:
-        _run("dpkg-deb", "--extract", package, root)
+def _relocate_erlang(root):
     [programs] = root.glob("usr/lib/erlang/erts-*/bin")
     for program in [*programs.iterdir()]:
         with program.open("rb") as file:

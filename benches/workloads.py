@@ -1,0 +1,119 @@
+"""The rows of benches/ordinary, and the programs that make their loads."""
+
+import dataclasses
+import functools
+import json
+import pathlib
+import subprocess
+from typing import Any, Literal
+
+import compiled
+import install
+from measuring import summary_of
+
+PROGRAMS = pathlib.Path(__file__).resolve().parent / "programs"
+# The load generator makes the queues' names from the prefix.
+PREFIX, QUEUE = "load", "load-00000"
+WARMUP_SECONDS = 0.5
+# Of a run, beyond its own time.
+PATIENCE = 120
+
+
+@dataclasses.dataclass(frozen=True)
+class Row:
+    name: str
+    title: str
+    size: int = 1024
+    # Unconfirmed messages of a publisher, and the prefetch of a consumer. Without one, messages are transient.
+    window: int = 0
+    # Of publishers, and of consumers.
+    clients: int = 1
+    queues: int = 1
+    nodes: int = 1
+    through_follower: bool = False
+    library: Literal["pika", "java"] | None = None
+    # Measures the longest pause of confirms instead of a rate.
+    kills_leader: bool = False
+
+    def flags(self) -> list[str]:
+        """Those that the generators for AMQP and NATS have in common."""
+        counts = {"size": self.size, "producers": self.clients, "consumers": self.clients, "queues": self.queues}
+        if self.window:
+            counts["confirm"] = self.window
+        return [f"--{name}={count}" for name, count in counts.items()]
+
+
+ROWS = (
+    Row("transient-16", "16 B transient", size=16),
+    Row("transient-1k", "1 KiB transient"),
+    Row("durable", "durable, window 1,000", window=1000),
+    Row("many-clients", "durable, window 1, 50 to 50 over 10 queues", window=1, clients=50, queues=10),
+    Row("one-by-one", "durable, window 1", window=1),
+    Row("pika", "the same with pika", window=1, library="pika"),
+    Row("java", "the same with the Java client", window=1, library="java"),
+    Row("replicated", "three replicas, window 1,000", window=1000, nodes=3),
+    Row("replicated-one-by-one", "three replicas, window 1", window=1, nodes=3),
+    Row("through-follower", "the same through a follower's node", window=1, nodes=3, through_follower=True),
+    Row("failover", "the leader is killed: longest pause of confirms, ms", window=1, nodes=3, kills_leader=True),
+)
+
+
+@dataclasses.dataclass(frozen=True)
+class Outcome:
+    # Messages a second that were both confirmed and consumed, or milliseconds of a pause.
+    figure: float
+    # Of the whole run, with its warm-up.
+    messages: int = 0
+
+    @staticmethod
+    def of_rates(summary: dict[str, Any], messages: int) -> "Outcome":
+        rates = (summary["confirmed_per_s"], summary["consumed_per_s"])
+        if not messages:
+            raise RuntimeError(f"no message got through: {summary}")
+        return Outcome(min(rate for rate in rates if rate is not None), messages)
+
+
+def timing(seconds: float) -> list[str]:
+    return [f"--warmup={WARMUP_SECONDS}", f"--seconds={seconds}"]
+
+
+def load_amqp(generator: str, uri: str, row: Row, seconds: float) -> Outcome:
+    """Empties the queues first, and leaves them behind."""
+    if row.library:
+        program = pika("confirm_each.py") if row.library == "pika" else java()
+        summary = summary_of(*program, f"{uri}%2f", str(row.size), str(seconds), seconds=seconds + PATIENCE)
+        return Outcome.of_rates(summary, summary["consumed"])
+    flags = ["--auto-ack"]
+    if row.window:
+        flags = ["--persistent", f"--prefetch={row.window}", f"--ack-every={max(1, row.window // 10)}"]
+    if row.nodes > 1:
+        flags.append("--queue-args=x-queue-type=quorum")
+    command = [generator, "bench", "amqp", f"--uri={uri}", "--json", f"--name={PREFIX}", "--keep"]
+    summary = summary_of(*command, *row.flags(), *flags, *timing(seconds), seconds=seconds + PATIENCE)
+    return Outcome.of_rates(summary, summary["verdict"]["received"])
+
+
+def pika(program: str) -> list[str]:
+    """The command that runs a program with pika."""
+    install.install_python()
+    return [str(install.PYTHON), str(PROGRAMS / program)]
+
+
+@functools.cache
+def java() -> list[str]:
+    """The command that runs the program with the Java client, which is compiled first."""
+    compiled.install_java()
+    classes = compiled.TARGET / "java-benches"
+    path = ":".join(map(str, [classes, *compiled.JARS]))
+    install.command(["javac", "-Xlint:all,-path", "-Werror", "-cp", path, "-d", classes, PROGRAMS / "ConfirmEach.java"])
+    # The optimizing compiler would take a core for longer than a round lasts.
+    return ["java", "-XX:TieredStopAtLevel=1", "-cp", path, "ConfirmEach"]
+
+
+@functools.cache
+def example(name: str) -> str:
+    """The path of an example of crates/bench, which is built first. The profile `release` optimizes that crate."""
+    build = ["cargo", "build", "--quiet", "--release", "--package=posthouse-bench", f"--example={name}"]
+    output = subprocess.check_output([*build, "--message-format=json-render-diagnostics"], cwd=install.ROOT, text=True)
+    [path] = filter(None, (json.loads(line).get("executable") for line in output.splitlines()))
+    return str(path)

@@ -45,6 +45,9 @@ pub(crate) trait StateCopy: Sized + Send + 'static {
     /// The connection used for the install request.
     const PURPOSE: Purpose;
 
+    /// How late followers may [learn of a commit](super::commit_notices).
+    const COMMIT_DELAY: Duration;
+
     /// Sends the parts, if any. Returns the body of the final request, and a guard to drop once the snapshot is
     /// installed.
     fn send(self, way: &Route) -> impl Future<Output = io::Result<(Bytes, Box<dyn Send>)>> + Send;
@@ -59,6 +62,8 @@ pub(crate) trait StateCopy: Sized + Send + 'static {
 impl StateCopy for Bytes {
     type Arrivals = ();
     const PURPOSE: Purpose = Purpose::Data;
+    /// The reply to a declaration waits for the followers.
+    const COMMIT_DELAY: Duration = Duration::ZERO;
 
     async fn send(self, _: &Route) -> io::Result<(Bytes, Box<dyn Send>)> {
         Ok((self, Box::new(())))
@@ -130,6 +135,7 @@ impl Arrivals {
 impl StateCopy for QueuesCopy {
     type Arrivals = Arrivals;
     const PURPOSE: Purpose = Purpose::Copy;
+    const COMMIT_DELAY: Duration = Duration::from_millis(2);
 
     async fn send(self, way: &Route) -> io::Result<(Bytes, Box<dyn Send>)> {
         let Self::Outgoing(mut outgoing, kept) = self else {

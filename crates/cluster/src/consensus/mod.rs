@@ -1,6 +1,7 @@
 //! Raft between nodes: carries openraft's requests and responses as frames over the links.
 
 mod catching_up;
+mod commit_notices;
 mod copies;
 mod fence;
 mod lost;

@@ -19,6 +19,7 @@ use openraft::{EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use super::commit_notices;
 use super::copies::{self, StateCopy};
 use super::messages::{Copy, Message};
 use crate::group::{Change, Types};
@@ -134,7 +135,7 @@ impl<D: StateCopy> RaftNetworkV2<Types> for Route<D> {
     {
         let way = &*self;
         let room = Arc::new(Semaphore::new(PIPELINE_BYTES));
-        let admitted = input.then(move |request| {
+        let admitted = commit_notices::merged(input, D::COMMIT_DELAY).then(move |request| {
             let permit = Arc::clone(&room).acquire_many_owned(bytes_of(&request).min(PIPELINE_BYTES) as u32);
             async move { (request, permit.await) }
         });

@@ -92,7 +92,7 @@ impl Cluster {
         let members = Members {
             peers: Peers::unconnected(options, 0).unwrap(),
             founders: if FOUNDERS.contains(&node.id) { FOUNDERS.into() } else { BTreeSet::new() },
-            added: watch::channel(Default::default()).1,
+            added: tokio::sync::watch::channel(Default::default()).1,
             wanted: node.wanted.subscribe(),
             placed: node.placed.subscribe(),
             store: node.meta.clone(),

@@ -248,6 +248,9 @@ impl Serving {
             self.leader.apply(applied);
             self.withheld.release(shard, applied);
         }
+        if let Some((groups, _)) = group.filter(|_| !self.withheld.is_empty()) {
+            groups.hurry();
+        }
         for (node, notices) in self.leader.notices() {
             self.withheld.notify(shard, node, notices);
         }

@@ -21,6 +21,10 @@ pub(super) struct Withheld {
 }
 
 impl Withheld {
+    pub(super) fn is_empty(&self) -> bool {
+        self.frames.is_empty()
+    }
+
     /// Sends the frames that have waited for the entries up to this one.
     pub(super) fn release(&mut self, shard: &Arc<Shard>, applied: u64) {
         if std::mem::replace(&mut self.applied, applied) == applied {

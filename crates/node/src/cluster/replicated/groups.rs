@@ -8,10 +8,10 @@
 //!
 //! Each [database](crate::database) has its own `Groups` with one group, whose entries its thread takes.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use posthouse_cluster::{AddedGroups, Replicas};
@@ -19,9 +19,10 @@ use posthouse_model::ids::{Lsn, QueueId};
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Condvar, Mutex};
 use posthouse_storage::StorageError;
-use posthouse_storage::wal::{EntryBuffer, Stage};
+use posthouse_storage::wal::Stage;
 use tokio::sync::watch;
 
+use super::gates::{Gate, Gates};
 use super::joining::Joining;
 use super::lanes::Lanes;
 use super::placement::{Placing, ReplicaNodes};
@@ -74,103 +75,11 @@ pub(crate) struct Groups {
     was_congested: AtomicBool,
 }
 
-/// The changes that are not applied yet, and the sessions that wait for them.
-#[derive(Default)]
-pub(super) struct Gates {
-    /// How often this node has begun to lead a group.
-    leaderships: u64,
-    by_group: BTreeMap<u16, Gate>,
-    /// By position and address, so that a repeated request takes no room.
-    sessions: BTreeMap<(Lsn, usize), Arc<SessionWaker>>,
-}
-
-/// Changes of one group that are not applied yet, the oldest first: proposed entries, closed ones, and the open one.
-#[derive(Default)]
-struct Gate {
-    /// Another node decides on the group's changes: none are recorded here.
-    follows: bool,
-    /// The term in which this node leads a group that several nodes have.
-    term: u32,
-    /// See [`Leadership`].
-    leadership: u64,
-    /// Keeps the entry open, because a batch must be in a single entry.
-    is_held: bool,
-    /// Entries begun, and entries applied.
-    begun: u64,
-    applied: u64,
-    proposed: VecDeque<Proposed>,
-    closed: VecDeque<(Proposed, Bytes)>,
-    open: EntryBuffer,
-    open_bytes: u64,
-    /// Where the log was when the open entry got its first change.
-    open_since: Option<Lsn>,
-}
-
-#[derive(Clone, Copy)]
-struct Proposed {
-    /// Where the log was when the entry got its first change.
-    since: Lsn,
-    bytes: u64,
-}
-
 /// One time of leading a group. A node may step down and lead again in the same term.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Leadership {
     pub(crate) term: u32,
     number: u64,
-}
-
-impl Gates {
-    /// Adds those of the groups that are new, as led by other nodes.
-    pub(super) fn add_followers(&mut self, groups: impl Iterator<Item = u16>) {
-        for group in groups {
-            self.by_group.entry(group).or_insert_with(|| Gate { follows: true, ..Gate::default() });
-        }
-    }
-
-    /// Records changes for the next entry of a group; `position` is that of the log.
-    pub(super) fn record(&mut self, group: GroupId, position: Lsn, record: impl FnOnce(&mut Stage<'_>)) {
-        let gate = self.by_group.entry(group.get()).or_default();
-        if gate.follows {
-            return;
-        }
-        let mut stage = gate.open.stage();
-        let before = stage.position();
-        record(&mut stage);
-        let bytes = stage.position() - before;
-        drop(stage);
-        if bytes > 0 {
-            gate.open_bytes += bytes;
-            gate.begun += u64::from(gate.open_since.is_none());
-            gate.open_since.get_or_insert(position);
-        }
-    }
-
-    /// Lets a group's open entry be closed, now that its batch is complete.
-    pub(super) fn end_batch(&mut self, group: GroupId) {
-        if let Some(gate) = self.by_group.get_mut(&group.get()) {
-            gate.is_held = false;
-        }
-    }
-}
-
-impl Gate {
-    /// The position of the oldest proposal that is not applied.
-    fn oldest(&self) -> Option<Lsn> {
-        let closed = || self.closed.front().map(|(entry, _)| entry.since);
-        self.proposed.front().map(|entry| entry.since).or_else(closed).or(self.open_since)
-    }
-
-    /// Closes the open entry if it has any changes. Returns its size.
-    fn close(&mut self) -> u64 {
-        if self.is_held {
-            return 0;
-        }
-        let (Some((changes, _)), Some(since)) = (self.open.take(), self.open_since.take()) else { return 0 };
-        let bytes = std::mem::take(&mut self.open_bytes);
-        self.closed.push_back((Proposed { since, bytes }, changes));
-        bytes
-    }
 }
 
 impl Groups {
@@ -324,7 +233,7 @@ impl Groups {
         let begun = gates.by_group.get(&group).map_or(0, |gate| gate.begun);
         gates.leaderships += 1;
         let leadership = gates.leaderships;
-        gates.by_group.insert(group, Gate { term, leadership, begun, applied: begun, ..Gate::default() });
+        gates.by_group.insert(group, Gate::leading(term, leadership, begun));
     }
 
     /// Records no changes of a group any more, and forgets those that are not applied. Returns the sessions to notify;
@@ -334,7 +243,7 @@ impl Groups {
         let gate = gates.by_group.get_mut(&group).filter(|gate| !gate.follows)?;
         let closed = gate.closed.iter().map(|(entry, _)| entry.bytes);
         let bytes: u64 = gate.proposed.iter().map(|entry| entry.bytes).chain(closed).sum();
-        *gate = Gate { follows: true, begun: gate.begun, ..Gate::default() };
+        *gate = Gate::following(gate.begun);
         self.waiting_bytes.fetch_sub(bytes, Ordering::SeqCst);
         self.note_applied(&gates);
         Some(self.take_passed(&mut gates))
@@ -409,7 +318,7 @@ impl Groups {
         for (&group, gate) in &mut gates.by_group {
             let Some(replicas) = self.replicas.get() else { break };
             while gate.proposed.len() < PROPOSED_MAX {
-                if gate.closed.is_empty() {
+                if gate.closed.is_empty() && gate.lingers_until.is_none() {
                     closed_bytes += gate.close();
                 }
                 let Some((entry, changes)) = gate.closed.pop_front() else { break };
@@ -440,14 +349,34 @@ impl Groups {
     /// Records that a group's entry was applied. Returns the sessions to notify.
     pub(super) fn entry_applied(&self, group: u16) -> Vec<Arc<SessionWaker>> {
         let mut gates = self.gates.lock();
-        if let Some(gate) = gates.by_group.get_mut(&group)
-            && let Some(entry) = gate.proposed.pop_front()
-        {
-            gate.applied += 1;
-            self.waiting_bytes.fetch_sub(entry.bytes, Ordering::SeqCst);
+        if let Some(gate) = gates.by_group.get_mut(&group) {
+            // The thread of a database takes entries when it is ready.
+            self.waiting_bytes.fetch_sub(gate.note_applied(self.writer.is_none()), Ordering::SeqCst);
         }
         self.propose(&mut gates);
         self.take_passed(&mut gates)
+    }
+
+    /// Proposes a group's entry if it has lingered long enough. Otherwise returns when to call again, if it lingers.
+    pub(crate) fn end_lingering(&self, group: GroupId) -> Option<Instant> {
+        let mut gates = self.gates.lock();
+        let until = &mut gates.by_group.get_mut(&group.get())?.lingers_until;
+        if until.take_if(|until| *until <= Instant::now()).is_none() {
+            return *until;
+        }
+        self.propose(&mut gates);
+        None
+    }
+
+    /// Proposes the entries that linger, because something waits for them.
+    pub(crate) fn hurry(&self) {
+        self.propose_lingering(&mut self.gates.lock());
+    }
+
+    fn propose_lingering(&self, gates: &mut Gates) {
+        if gates.by_group.values_mut().filter_map(|gate| gate.lingers_until.take()).count() > 0 {
+            self.propose(gates);
+        }
     }
 
     /// Takes the sessions whose positions are passed.
@@ -472,6 +401,7 @@ impl Groups {
     pub(crate) fn wait_until_applied(&self, position: Lsn, gives_up: impl Fn() -> bool) {
         let mut gates = self.gates.lock();
         while position > self.applied_up_to() && !gives_up() {
+            self.propose_lingering(&mut gates);
             gates = self.applied.wait_timeout(gates, PAUSE);
         }
     }
@@ -485,6 +415,7 @@ impl Groups {
     ) -> bool {
         let mut gates = self.gates.lock();
         loop {
+            self.propose_lingering(&mut gates);
             match gates.by_group.get(&group.get()).filter(|gate| gate.leadership == leadership.number) {
                 Some(gate) if gate.applied >= entry => return true,
                 Some(_) if !gives_up() => gates = self.applied.wait_timeout(gates, PAUSE),

@@ -15,6 +15,7 @@ pub(crate) mod apply;
 pub(crate) mod bounds;
 pub(crate) mod copying;
 mod damage;
+mod gates;
 pub(crate) mod groups;
 mod growing;
 pub(crate) mod joining;

@@ -6,7 +6,8 @@ use posthouse_model::sync::MutexGuard;
 use posthouse_storage::wal::Stage;
 use smallvec::SmallVec;
 
-use super::groups::{Gates, Groups};
+use super::gates::Gates;
+use super::groups::Groups;
 use super::{GroupId, lanes};
 use crate::database::is_database;
 use crate::queue::handle::QueueHandle;

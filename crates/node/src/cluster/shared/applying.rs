@@ -14,7 +14,7 @@ use super::conditions::Failed;
 use super::ops::{self, Key};
 use super::progress::Stage;
 use super::tables::{self, Tables};
-use super::{Definitions, Storing, key_of, members};
+use super::{Definitions, Storing, key_of};
 use crate::definitions::records;
 
 impl Definitions {
@@ -185,8 +185,7 @@ impl State for Replicated {
         let ops = tables.replace(new);
         let mut adopted: Vec<_> = ops.iter().cloned().map(key_of).collect();
         // As in the log, nodes and groups come before their queues.
-        adopted
-            .sort_by_key(|(table, key)| *table != MetaTable::System || !super::tables::is_about_nodes(key));
+        adopted.sort_by_key(|(table, key)| *table != MetaTable::System || !tables::is_about_nodes(key));
         // A copy does not show what was deleted and declared again. Deleting the rest can remove that here, too.
         adopted.extend(tables.routes());
         definitions.note_outdated(tables.routes());

@@ -1,0 +1,169 @@
+//! The changes of each replication group that are not applied yet, gathered into entries.
+//!
+//! An entry with only settlements would make the next message of a publisher that waits for each confirm wait for two
+//! commits. So after an entry with messages, the next one *lingers* for a moment unless it has messages too.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use posthouse_model::ids::Lsn;
+use posthouse_storage::wal::{EntryBuffer, Stage};
+
+use super::GroupId;
+use crate::session::waker::SessionWaker;
+
+/// How long an entry lingers: enough for a publisher in the same network to answer its confirm.
+const LINGER_TIME: Duration = Duration::from_millis(1);
+
+/// The changes that are not applied yet, and the sessions that wait for them.
+#[derive(Default)]
+pub(super) struct Gates {
+    /// How often this node has begun to lead a group.
+    pub(super) leaderships: u64,
+    pub(super) by_group: BTreeMap<u16, Gate>,
+    /// By position and address, so that a repeated request takes no room.
+    pub(super) sessions: BTreeMap<(Lsn, usize), Arc<SessionWaker>>,
+}
+
+/// Changes of one group that are not applied yet, the oldest first: proposed entries, closed ones, and the open one.
+#[derive(Default)]
+pub(super) struct Gate {
+    /// Another node decides on the group's changes: none are recorded here.
+    pub(super) follows: bool,
+    /// The term in which this node leads a group that several nodes have.
+    pub(super) term: u32,
+    /// See [`Leadership`](super::groups::Leadership).
+    pub(super) leadership: u64,
+    /// Keeps the entry open, because a batch must be in a single entry.
+    pub(super) is_held: bool,
+    /// Entries begun, and entries applied.
+    pub(super) begun: u64,
+    pub(super) applied: u64,
+    pub(super) proposed: VecDeque<Proposed>,
+    pub(super) closed: VecDeque<(Proposed, Bytes)>,
+    open: EntryBuffer,
+    pub(super) open_bytes: u64,
+    /// Where the log was when the open entry got its first change.
+    open_since: Option<Lsn>,
+    /// Whether the open entry has a batch of messages.
+    has_batch: bool,
+    /// Until when the open entry waits for a batch. The group's shard [ends](super::groups::Groups::end_lingering) that.
+    pub(super) lingers_until: Option<Instant>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Proposed {
+    /// Where the log was when the entry got its first change.
+    since: Lsn,
+    pub(super) bytes: u64,
+    has_batch: bool,
+}
+
+impl Gates {
+    /// Adds those of the groups that are new, as led by other nodes.
+    pub(super) fn add_followers(&mut self, groups: impl Iterator<Item = u16>) {
+        for group in groups {
+            self.by_group.entry(group).or_insert_with(|| Gate::following(0));
+        }
+    }
+
+    /// Records changes for the next entry of a group; `position` is that of the log.
+    pub(super) fn record(&mut self, group: GroupId, position: Lsn, record: impl FnOnce(&mut Stage<'_>)) {
+        let gate = self.by_group.entry(group.get()).or_default();
+        if gate.follows {
+            return;
+        }
+        let mut stage = gate.open.stage();
+        let before = stage.position();
+        record(&mut stage);
+        let bytes = stage.position() - before;
+        drop(stage);
+        if bytes > 0 {
+            gate.open_bytes += bytes;
+            gate.begun += u64::from(gate.open_since.is_none());
+            gate.open_since.get_or_insert(position);
+        }
+    }
+
+    /// Lets a group's open entry be closed, now that its batch is complete.
+    pub(super) fn end_batch(&mut self, group: GroupId) {
+        if let Some(gate) = self.by_group.get_mut(&group.get()) {
+            (gate.is_held, gate.has_batch, gate.lingers_until) = (false, true, None);
+        }
+    }
+}
+
+impl Gate {
+    /// The gate of a group that another node leads.
+    pub(super) fn following(begun: u64) -> Self {
+        Self { follows: true, begun, ..Self::default() }
+    }
+
+    /// The gate of a new leadership.
+    pub(super) fn leading(term: u32, leadership: u64, begun: u64) -> Self {
+        Self { term, leadership, begun, applied: begun, ..Self::default() }
+    }
+
+    /// Records that the oldest proposed entry is applied. Returns its size.
+    pub(super) fn note_applied(&mut self, may_linger: bool) -> u64 {
+        let Some(entry) = self.proposed.pop_front() else { return 0 };
+        self.applied += 1;
+        let lingers = may_linger && entry.has_batch && !self.has_batch;
+        self.lingers_until = lingers.then(|| Instant::now() + LINGER_TIME);
+        entry.bytes
+    }
+
+    /// The position of the oldest proposal that is not applied.
+    pub(super) fn oldest(&self) -> Option<Lsn> {
+        let closed = || self.closed.front().map(|(entry, _)| entry.since);
+        self.proposed.front().map(|entry| entry.since).or_else(closed).or(self.open_since)
+    }
+
+    /// Closes the open entry if it has any changes. Returns its size.
+    pub(super) fn close(&mut self) -> u64 {
+        if self.is_held {
+            return 0;
+        }
+        let (Some((changes, _)), Some(since)) = (self.open.take(), self.open_since.take()) else { return 0 };
+        let (bytes, has_batch) = (std::mem::take(&mut self.open_bytes), std::mem::take(&mut self.has_batch));
+        self.closed.push_back((Proposed { since, bytes, has_batch }, changes));
+        bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use posthouse_model::ids::QueueId;
+
+    use super::*;
+
+    /// Records a change, with or without a batch, and returns whether its entry lingers.
+    fn record(gates: &mut Gates, has_batch: bool) -> bool {
+        gates.record(GroupId::MIN, 1, |stage| _ = stage.note(QueueId(1), b"key", b"value"));
+        if has_batch {
+            gates.end_batch(GroupId::MIN);
+        }
+        gates.by_group[&1].lingers_until.is_some()
+    }
+
+    fn commit(gates: &mut Gates) {
+        let gate = gates.by_group.get_mut(&1).unwrap();
+        let bytes = gate.close();
+        gate.proposed.push_back(gate.closed.pop_front().unwrap().0);
+        assert_eq!(gate.note_applied(true), bytes);
+    }
+
+    #[test]
+    fn entry_lingers_only_after_a_batch_and_until_the_next() {
+        let mut gates = Gates::default();
+        assert!(!record(&mut gates, true));
+        commit(&mut gates);
+        assert_eq!([record(&mut gates, false), record(&mut gates, true)], [true, false]);
+        commit(&mut gates);
+        assert!(record(&mut gates, false));
+        commit(&mut gates);
+        assert!(!record(&mut gates, false));
+    }
+}

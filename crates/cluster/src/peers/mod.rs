@@ -76,7 +76,8 @@ pub type Answer = Pin<Box<dyn Future<Output = Option<Bytes>> + Send>>;
 
 /// Serves requests of one kind.
 pub trait Service: Send + Sync + 'static {
-    /// Serves a node's request. Requests on one connection are started in arrival order.
+    /// Serves a node's request. Requests on one connection are started in arrival order. Long work
+    /// belongs on other threads, because the replicas share those of the links.
     fn answer(&self, from: u64, question: Frame) -> Answer;
 }
 
@@ -167,6 +168,11 @@ impl Peers {
         }
         peers.serve(REACHED, Arc::new(reaching::Reaching(peers.clone())));
         Ok(peers)
+    }
+
+    /// The threads that serve the connections.
+    pub(crate) fn runtime(&self) -> &Handle {
+        &self.0.runtime
     }
 
     /// This node's replicas that accept requests.

@@ -32,7 +32,7 @@ use openraft::metrics::RaftMetrics;
 use posthouse_model::ids::Lsn;
 use posthouse_storage::StorageError;
 use posthouse_storage::meta::{MetaError, MetaStore};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -62,9 +62,9 @@ pub type Placed = watch::Receiver<Option<Arc<Placement>>>;
 /// The groups that a cluster has added to its first ones, each with the nodes that begin it.
 pub type AddedGroups = BTreeMap<u16, BTreeSet<u64>>;
 
-/// Applies committed changes. Called on the groups' threads, where blocking delays other groups unless it uses
-/// [`tokio::task::block_in_place`]. Calls for one group never overlap, except that a follower may learn of another
-/// leader while its state is discarded.
+/// Applies committed changes. Called on the groups' threads, where blocking delays other groups and the links
+/// unless it uses [`tokio::task::block_in_place`]. Calls for one group never overlap, except that a follower may learn
+/// of another leader while its state is discarded.
 pub trait Apply: Send + Sync + 'static {
     /// Applies the changes of a group's next entry, which a leader has proposed in `term`. A checkpoint that releases
     /// the log below `lsn` must include them.
@@ -166,12 +166,14 @@ impl Members {
     }
 }
 
-/// The replicas of a node. They end when it is dropped.
+/// The replicas of a node. They end with the threads of its links, or on a standalone node when this is dropped.
 pub struct Replicas {
     context: Arc<Context>,
     slots: Arc<Slots>,
-    /// Their own threads, until this is dropped.
-    runtime: Option<Runtime>,
+    /// The threads that run them, unless they are among the tasks of their owner.
+    runtime: Option<Handle>,
+    /// The thread of a standalone node's replicas.
+    own_thread: Option<Runtime>,
 }
 
 /// The state that all replicas of a node share.
@@ -192,10 +194,15 @@ impl Replicas {
     /// # Errors
     /// A replica cannot start; none is left running.
     pub fn start(logs: Logs, groups: &BTreeSet<u16>, apply: &Arc<dyn Apply>) -> Result<Self, ReplicasError> {
-        Self::start_with(Arc::new(logs), groups, apply, None)
+        let thread =
+            Builder::new_multi_thread().worker_threads(1).thread_name("replication").enable_time().build()?;
+        let mut replicas = Self::start_on(thread.handle(), Arc::new(logs), groups, apply, None)?;
+        replicas.own_thread = Some(thread);
+        Ok(replicas)
     }
 
     /// Starts replicas of groups shared by these nodes. A group starts once a majority of its founders has done so.
+    /// They run on the threads of the links, so that an entry and its answer wake no other thread on their way.
     ///
     /// # Errors
     /// As [`Self::start`].
@@ -205,25 +212,19 @@ impl Replicas {
         apply: &Arc<dyn Apply>,
         members: &Members,
     ) -> Result<Self, ReplicasError> {
-        Self::start_with(logs, groups, apply, Some(members))
+        Self::start_on(members.peers.runtime(), logs, groups, apply, Some(members))
     }
 
     /// Neither generic nor `async`, so that openraft is compiled in this crate and not in its users.
-    fn start_with(
+    fn start_on(
+        runtime: &Handle,
         logs: Arc<Logs>,
         groups: &BTreeSet<u16>,
         apply: &Arc<dyn Apply>,
         members: Option<&Members>,
     ) -> Result<Self, ReplicasError> {
-        // One blocked group must not delay the elections of others.
-        let threads = if members.is_some() { 2 } else { 1 };
-        let runtime = Builder::new_multi_thread()
-            .worker_threads(threads)
-            .thread_name("replication")
-            .enable_time()
-            .build()?;
         let mut replicas = runtime.block_on(Self::start_here(logs, groups, apply, members))?;
-        replicas.runtime = Some(runtime);
+        replicas.runtime = Some(runtime.clone());
         Ok(replicas)
     }
 
@@ -252,7 +253,7 @@ impl Replicas {
             members.peers.serve(RECOVER, service);
             spawn(Arc::clone(&slots).start_added(Arc::clone(&context), members.added.clone()));
         }
-        Ok(Self { context, slots, runtime: None })
+        Ok(Self { context, slots, runtime: None, own_thread: None })
     }
 
     /// This node's replica of a group, if it has one.
@@ -395,7 +396,7 @@ impl Replicas {
 impl Drop for Replicas {
     fn drop(&mut self) {
         // Without waiting: the last owner may be dropped on the groups' own thread.
-        if let Some(runtime) = self.runtime.take() {
+        if let Some(runtime) = self.own_thread.take() {
             runtime.shutdown_background();
         }
     }

@@ -11,6 +11,7 @@ mod recovery;
 mod relayed;
 mod remote;
 mod survivor;
+mod threads;
 mod waiting;
 
 use std::collections::BTreeSet;
@@ -42,7 +43,7 @@ use posthouse_node::lifecycle::start::{self, StartOptions};
 use posthouse_storage::datadir::{GROUP_FORMAT, format_of};
 use posthouse_tls::nodes::NodeTls;
 use posthouse_tls::server::Tls;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Handle, Runtime};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -51,6 +52,7 @@ use crate::output::terminal::{self, absolute};
 use members::MembershipManager;
 use placement::Placer;
 use relayed::Relayed;
+use threads::Threads;
 use waiting::{Step, Waiting};
 
 /// The minimum length of a secret, in characters.
@@ -171,7 +173,7 @@ fn nodes(cluster: &Cluster, own_name: &str) -> Result<Nodes, String> {
 
 /// A node that is in its cluster.
 pub(crate) struct Node {
-    runtime: Runtime,
+    threads: Threads,
     peers: Peers,
     group: Arc<Shared>,
     definitions: Arc<Definitions>,
@@ -190,7 +192,8 @@ impl Prepared {
         options: &StartOptions,
         tls: Option<Arc<Tls>>,
     ) -> Result<Node, String> {
-        let runtime = start_threads()?;
+        let threads = Threads::start()?;
+        let (runtime, links) = (&threads.general, threads.replication.handle());
         let mut file = NodeFile::begin(&self.data_dir).map_err(text)?;
         let (is_new, is_survivor) = (file.cluster().is_none(), file.forced() == Some(Forced::Begun));
         if is_new && !broker.vhosts().list().is_empty() {
@@ -198,19 +201,19 @@ impl Prepared {
         }
         let own_name = broker.settings().node_name.clone();
         let config::Cluster { log_keep, buffer_limit, groups, replicas, zone, .. } = self.settings.clone();
-        let (peers, cluster) = runtime.block_on(self.find_others(&mut file, &own_name, tls))?;
+        let (peers, cluster) = runtime.block_on(self.find_others(&mut file, &own_name, tls, links))?;
         broker.join(nodes(&cluster, &own_name)?);
         if cluster.has_only_first_member() {
             first_member::share_definitions(broker.store().meta(), file.id(), &own_name).map_err(text)?;
         }
         let (directory, boot) = (Directory::new(cluster.clone()), file.boot());
         let relayed = Relayed::start(broker, runtime.handle(), &peers, &directory);
-        remote::start(broker, runtime.handle(), &peers, &directory, boot, buffer_limit).map_err(text)?;
+        remote::start(broker, links, &peers, &directory, boot, buffer_limit).map_err(text)?;
         let definitions = Definitions::new(broker, file.id(), boot).map_err(text)?;
         // The founders remain the groups' members until a membership change is committed.
         let (want, wanted) = watch::channel(None);
-        let shared = SharedOptions::new(wanted.clone());
-        let group = share_definitions(broker, &runtime, (&definitions, &shared), &peers, &file)?;
+        let shared = SharedOptions::new(wanted);
+        let group = share_definitions(broker, runtime, (&definitions, &shared), &peers, &file)?;
         remote::serve(broker, &peers, &directory);
         // A node that has joined later initializes no groups.
         let founders = if cluster.is_as_made { directory.ids() } else { BTreeSet::new() };
@@ -235,7 +238,7 @@ impl Prepared {
         broker.set_membership(members.clone());
         // The node may have stopped before it had persisted the last change.
         definitions.adopt_members(broker);
-        let node = Node { runtime, peers, group, definitions, members, arrivals: Arc::default() };
+        let node = Node { threads, peers, group, definitions, members, arrivals: Arc::default() };
         node.catch_up();
         broker.finish_deletions();
         node.members.want_founders(&founders);
@@ -245,9 +248,7 @@ impl Prepared {
         }
         node.wait_for_first_definitions(&self.waiting);
         node.definitions.share_formerly_own();
-        let (peers, placed, timing) = (node.peers.clone(), node.members.place.subscribe(), Timing::default());
-        let (store, added) = (broker.store().shared_meta(), broker.added_groups());
-        let members = Members { peers, founders, added, wanted, placed, store, timing, log_keep };
+        let members = node.members_of_groups(broker, founders, log_keep);
         broker.join_groups(&members, directory.clone(), is_survivor).map_err(text)?;
         if is_survivor {
             node.members.file.lock().set_forced(None).map_err(text)?;
@@ -266,6 +267,7 @@ impl Prepared {
         file: &mut NodeFile,
         own_name: &str,
         tls: Option<Arc<Tls>>,
+        link_threads: &Handle,
     ) -> Result<(Peers, Cluster), String> {
         if tls.is_none() {
             tracing::warn!(
@@ -283,7 +285,10 @@ impl Prepared {
         if !needs_others {
             file.record_start().map_err(text)?;
         }
-        let peers = self.link(identity, tls)?;
+        let peers = {
+            let _on = link_threads.enter();
+            self.link(identity, tls)?
+        };
         // Held while the file is written.
         let data_dir = Arc::new(Mutex::new(self.data_dir.clone()));
         tokio::spawn(exit_when_refused(peers.clone(), data_dir.clone()));
@@ -372,11 +377,6 @@ fn share_definitions(
     Ok(group)
 }
 
-fn start_threads() -> Result<Runtime, String> {
-    let runtime = Builder::new_multi_thread().worker_threads(2).thread_name("cluster").enable_all().build();
-    runtime.map_err(|error| format!("cannot start the cluster's threads: {error}"))
-}
-
 /// Exits the process when its definitions in memory can no longer be trusted. The next start reads them from the disk.
 async fn exit_on_breakdown(group: Arc<Shared>) {
     let problem = group.breakdown().await;
@@ -422,6 +422,12 @@ fn text(error: impl std::fmt::Display) -> String {
 }
 
 impl Node {
+    fn members_of_groups(&self, broker: &Broker, founders: BTreeSet<u64>, log_keep: u64) -> Members {
+        let (wanted, placed) = (self.members.want.subscribe(), self.members.place.subscribe());
+        let (peers, store, added) = (self.peers.clone(), broker.store().shared_meta(), broker.added_groups());
+        Members { peers, founders, added, wanted, placed, store, timing: Timing::default(), log_keep }
+    }
+
     /// Accepts forwarded messages and joining nodes, takes part in the placement, and reports its condition. Before its
     /// groups have started, this node might not know the queues that messages are for, and would have nothing to copy.
     fn serve_nodes(
@@ -431,15 +437,15 @@ impl Node {
         settings: NodeSettings,
     ) -> Result<(), String> {
         broker.start_converting().map_err(text)?;
-        broker.share_exchanges(self.runtime.handle());
+        broker.share_exchanges(self.threads.general.handle());
         broker.finish_joining();
         relayed.serve(&self.peers);
         let arriving = Arriving { broker: broker.clone(), arrivals: self.arrivals.clone() };
         self.peers.serve(kind::FORWARD, Arc::new(arriving));
         self.peers.serve(kind::JOIN, self.members.clone());
-        self.runtime.spawn(self.members.clone().settle());
-        self.runtime.spawn(Placer { members: self.members.clone(), settings }.run());
-        self.runtime.spawn(absence::watch(self.members.clone()));
+        self.threads.general.spawn(self.members.clone().settle());
+        self.threads.general.spawn(Placer { members: self.members.clone(), settings }.run());
+        self.threads.general.spawn(absence::watch(self.members.clone()));
         condition::start(&self.members);
         Ok(())
     }
@@ -463,7 +469,7 @@ impl Node {
                 say_no_majority(&self.peers);
             }
         };
-        self.runtime.block_on(leader);
+        self.threads.general.block_on(leader);
         while let Err(problem) = self.definitions.catch_up() {
             tracing::warn!(%problem, "waiting for a majority of the cluster's nodes");
         }
@@ -475,7 +481,7 @@ impl Node {
         broker.close_lanes();
         broker.close_databases();
         broker.leave_groups();
-        self.runtime.block_on(self.group.stop());
+        self.threads.general.block_on(self.group.stop());
         self.definitions.undo();
     }
 }

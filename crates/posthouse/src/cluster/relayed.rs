@@ -12,13 +12,16 @@ use tokio::runtime::Handle;
 
 /// Receives the commands of other nodes.
 #[derive(Clone)]
-pub(super) struct Relayed(Arc<Requests>);
+pub(super) struct Relayed {
+    requests: Arc<Requests>,
+    handle: Handle,
+}
 
 impl Relayed {
     /// Lets the broker call other nodes from now on.
     pub(super) fn start(broker: &Arc<Broker>, handle: &Handle, peers: &Peers, nodes: &Directory) -> Self {
         let links = Links { peers: peers.clone(), nodes: nodes.clone() };
-        Self(broker.start_requests(Box::new(links), handle.clone()))
+        Self { requests: broker.start_requests(Box::new(links), handle.clone()), handle: handle.clone() }
     }
 
     /// Lets other nodes call the broker from now on.
@@ -31,8 +34,10 @@ impl Relayed {
 
 impl Service for Relayed {
     fn answer(&self, _: u64, question: Frame) -> Answer {
-        let requests = self.0.clone();
-        Box::pin(async move { requests.answer(question).await })
+        let requests = self.requests.clone();
+        // Encoding a long list would hold up the links.
+        let answer = self.handle.spawn(async move { requests.answer(question).await });
+        Box::pin(async move { answer.await.ok()? })
     }
 }
 

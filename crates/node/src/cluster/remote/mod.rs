@@ -404,10 +404,7 @@ impl Shard {
     /// Waits until the thread no longer acts for a leadership that has ended. What it does to queues that follow has no
     /// effect, but under the next leadership it would take messages and batches that nobody accounts for.
     pub(crate) fn await_abdication(&self) {
-        if self.leading.try_lock().is_none() {
-            // The turn may wait for definitions, which other tasks of this thread fetch.
-            tokio::task::block_in_place(|| drop(self.leading.lock()));
-        }
+        drop(self.leading.lock());
     }
 
     /// Handles a message from a node.

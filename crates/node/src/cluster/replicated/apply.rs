@@ -175,7 +175,8 @@ impl Apply for Applier {
         let Some(broker) = self.broker.upgrade() else { return };
         let Some(groups) = broker.services().groups() else { return };
         match role {
-            Role::Leads { term } => broker.lead_group(groups, group, term),
+            // It visits all queues.
+            Role::Leads { term } => tokio::task::block_in_place(|| broker.lead_group(groups, group, term)),
             Role::Follows { leader } => self.follow(&broker, groups, group, leader),
         }
     }

@@ -112,7 +112,9 @@ impl Broker {
 impl Applier {
     /// Makes this node a follower of the node with the identity `leader`, if there is one.
     pub(super) fn follow(&self, broker: &Broker, groups: &Groups, group: u16, leader: Option<u64>) {
-        broker.follow_group(groups, group, leader.and_then(|leader| self.number_of(leader)));
+        let leader = leader.and_then(|leader| self.number_of(leader));
+        // It visits all queues.
+        tokio::task::block_in_place(|| broker.follow_group(groups, group, leader));
     }
 }
 

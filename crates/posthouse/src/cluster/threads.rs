@@ -1,0 +1,29 @@
+//! The threads of a node's part in its cluster.
+
+use std::num::NonZero;
+
+use tokio::runtime::{Builder, Runtime};
+
+/// The most threads for links and replicas.
+const REPLICATION_THREADS_MAX: usize = 4;
+
+pub(super) struct Threads {
+    /// Runs the definitions, commands and periodic checks, which may wait for the broker's locks.
+    pub(super) general: Runtime,
+    /// Runs the links, and the replicas of queues.
+    pub(super) replication: Runtime,
+}
+
+impl Threads {
+    pub(super) fn start() -> Result<Self, String> {
+        // A thread that wakes a task also wakes an idle one of its kind, which competes with clients and the log.
+        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+        let replication = start("replication", (cores / 2).clamp(1, REPLICATION_THREADS_MAX))?;
+        Ok(Self { general: start("cluster", 2)?, replication })
+    }
+}
+
+fn start(name: &str, threads: usize) -> Result<Runtime, String> {
+    let runtime = Builder::new_multi_thread().worker_threads(threads).thread_name(name).enable_all().build();
+    runtime.map_err(|error| format!("cannot start the cluster's threads: {error}"))
+}

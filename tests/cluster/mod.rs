@@ -16,6 +16,7 @@ mod deleting;
 mod exchanges;
 mod first_member;
 mod forgetting;
+mod groups;
 mod healing;
 mod health;
 mod leader_changes;

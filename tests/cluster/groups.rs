@@ -1,0 +1,109 @@
+//! Clusters that add replication groups, and groups whose leader is killed.
+
+use std::collections::BTreeSet;
+use std::thread;
+
+use posthouse_testkit::{Broker, Options};
+use rustix::process::Signal;
+
+use super::Cluster;
+use super::members::Load;
+use super::placement::three_replicas;
+use super::replicated::quorum;
+use crate::management::eventually;
+
+const GROUPS: &str = "POSTHOUSE__CLUSTER__GROUPS";
+const EARLY_ELECTION: &str = "the connections to a group's leader have closed";
+
+/// Waits until there are so many groups, each with a leader and so many voters.
+fn await_groups(node: &Broker, groups: usize, voters: usize) {
+    eventually(|| {
+        let states = node.ctl(&["list_replicas", "state"]);
+        let counts =
+            [states.matches("leader").count(), states.matches("follower").count(), states.lines().count()];
+        (counts == [groups, groups * (voters - 1), groups * voters]).then_some(())
+    });
+}
+
+/// Declares a queue for each of so many groups, and publishes one message to each.
+fn fill_groups(cluster: &Cluster, groups: usize) -> Vec<String> {
+    let queues: Vec<_> = (0..groups).map(|number| format!("q{number}")).collect();
+    let mut peer = cluster.nodes[0].peer();
+    for queue in &queues {
+        peer.declare(1, &quorum(queue));
+        cluster.publish_range(queue, 0..1);
+    }
+    let group = |queue: &String| {
+        cluster.nodes[0].ctl(&["quorum_status", queue, "group"]).lines().next().map(str::to_owned)
+    };
+    assert_eq!(queues.iter().map(group).collect::<BTreeSet<_>>().len(), groups);
+    queues
+}
+
+#[test]
+fn one_node_adds_groups_which_keep_their_messages_and_reach_a_new_node() {
+    let mut cluster = Cluster::start();
+    cluster.nodes[0].peer().declare(1, &quorum("orders"));
+    let load = Load::start(&cluster.nodes[0]);
+    cluster.nodes[2].stop();
+    cluster.nodes[2].start_again_with(cluster.options[2].clone().set(GROUPS, 8));
+    await_groups(&cluster.nodes[0], 8, 3);
+    load.check(&cluster.nodes[1]);
+    let queues = fill_groups(&cluster, 8);
+
+    // No node has the setting any more.
+    cluster.nodes.iter_mut().for_each(Broker::kill);
+    thread::scope(|scope| {
+        for (node, options) in cluster.nodes.iter_mut().zip(&cluster.options) {
+            scope.spawn(|| node.start_again_with(options.clone()));
+        }
+    });
+    cluster.nodes.push(Broker::start(cluster.options_of("rabbit-4@test", 1)));
+    await_groups(&cluster.nodes[3], 8, 4);
+    let mut peer = cluster.nodes[3].peer();
+    queues.iter().for_each(|queue| assert_eq!(peer.drain(1, queue), ["0"], "{queue}"));
+}
+
+#[test]
+fn new_cluster_places_all_its_groups() {
+    let cluster = Cluster::start_nodes(4, |_, options| three_replicas(options).set(GROUPS, 8));
+    await_groups(&cluster.nodes[0], 8, 3);
+    let mut peer = cluster.nodes[3].peer();
+    fill_groups(&cluster, 8).iter().for_each(|queue| assert_eq!(peer.drain(1, queue), ["0"], "{queue}"));
+}
+
+#[test]
+fn groups_are_added_once_the_last_node_is_upgraded() {
+    let mut cluster = Cluster::start_nodes(3, |node, options: Options| match node {
+        0 => options.set(GROUPS, 7),
+        1 => options,
+        _ => options.set("POSTHOUSE_PROTOCOL_MAX", 8),
+    });
+    eventually(|| cluster.nodes[0].log().contains("cluster.groups has no effect yet").then_some(()));
+    cluster.nodes[2].stop();
+    cluster.nodes[2].start_again_with(cluster.options[2].clone().set("POSTHOUSE_PROTOCOL_MAX", 9));
+    await_groups(&cluster.nodes[1], 7, 3);
+}
+
+#[test]
+fn killed_leader_is_replaced_without_a_timeout_and_a_silent_one_is_not() {
+    let mut cluster = Cluster::start();
+    cluster.nodes[0].peer().declare(1, &quorum("orders"));
+    let has_stood_early =
+        |cluster: &Cluster| cluster.nodes.iter().any(|node| node.log().contains(EARLY_ELECTION));
+    let others = |node: usize| [(node + 1) % 3, (node + 2) % 3];
+
+    let silent = cluster.leader(&[0, 1, 2]);
+    let load = Load::start(&cluster.nodes[others(silent)[0]]);
+    cluster.nodes[silent].process().signal(Signal::STOP);
+    load.check(&cluster.nodes[others(silent)[0]]);
+    cluster.nodes[silent].process().signal(Signal::CONT);
+    assert!(!has_stood_early(&cluster));
+
+    await_groups(&cluster.nodes[0], 6, 3);
+    let killed = cluster.leader(&[0, 1, 2]);
+    let load = Load::start(&cluster.nodes[others(killed)[0]]);
+    cluster.nodes[killed].kill();
+    load.check(&cluster.nodes[others(killed)[1]]);
+    eventually(|| has_stood_early(&cluster).then_some(()));
+}

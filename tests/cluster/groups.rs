@@ -107,3 +107,23 @@ fn killed_leader_is_replaced_without_a_timeout_and_a_silent_one_is_not() {
     load.check(&cluster.nodes[others(killed)[1]]);
     eventually(|| has_stood_early(&cluster).then_some(()));
 }
+
+#[test]
+fn returning_node_applies_entries_of_all_groups_for_queues_that_are_deleted() {
+    let mut cluster = Cluster::start();
+    cluster.nodes[0].peer().declare(1, &quorum("orders"));
+    cluster.nodes[2].stop();
+    let mut peer = cluster.nodes[0].peer();
+    for queue in (0..36).map(|number| format!("q{number}")) {
+        peer.declare(1, &quorum(&queue));
+        cluster.publish_range(&queue, 0..1);
+        peer.delete(1, &queue);
+    }
+    cluster.nodes[2].start_again();
+    // Each group waits for the definitions, which must arrive meanwhile.
+    eventually(|| {
+        let applied = cluster.nodes[0].ctl(&["list_replicas", "group", "applied_index"]);
+        (applied.lines().count() == 18 && applied.lines().collect::<BTreeSet<_>>().len() == 6).then_some(())
+    });
+    Load::start(&cluster.nodes[2]).check(&cluster.nodes[2]);
+}

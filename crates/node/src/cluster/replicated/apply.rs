@@ -74,8 +74,8 @@ impl Applier {
 
     /// The queue, if it exists and belongs to the group.
     fn queue(&self, broker: &Broker, group: u16, id: QueueId) -> Option<Arc<QueueHandle>> {
-        let mut queues = self.queues.lock();
-        if let Some(queue) = queues.get(&id) {
+        // Not locked during the wait below, which needs the links. Another group would block their thread on the lock.
+        if let Some(queue) = self.queues.lock().get(&id) {
             return queue.clone();
         }
         let are_shared = GroupId::new(group)
@@ -89,8 +89,12 @@ impl Applier {
         // An entry may also remove messages from queues that it does not belong to, for the next start: see `transfer`.
         let is_of_group =
             |queue: &Arc<QueueHandle>| queue.definition.group.is_some_and(|of| of.get() == group);
-        let queue = queue.filter(is_of_group);
+        if !queue.as_ref().is_none_or(is_of_group) {
+            // Not remembered, or its own group would take it for a deleted one.
+            return None;
+        }
         if queue.is_some() || are_shared {
+            let mut queues = self.queues.lock();
             if queues.len() > self.scan_at.load(Ordering::Relaxed) {
                 queues.retain(|_, queue| queue.as_ref().is_some_and(|queue| !queue.lock().deleted));
                 // Amortizes the cost of the scan.

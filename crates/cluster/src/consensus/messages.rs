@@ -283,7 +283,6 @@ impl Message for Copy {
     }
 }
 
-/// The response to a snapshot.
 /// A voter's answer about a leader whose connections have closed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Loss {
@@ -307,6 +306,7 @@ impl Message for Loss {
     }
 }
 
+/// The response to a snapshot, and the question about a leader.
 impl Message for Vote {
     fn encode(self) -> io::Result<Bytes> {
         let mut out = BytesMut::new();

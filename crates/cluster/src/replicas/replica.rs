@@ -116,7 +116,15 @@ impl Replica {
             let (wanted, changing) = (move || members.wanted_in(group), Changing::default());
             spawn(follow(raft.clone(), wanted, (lost, changing.clone()), context.beat, group.to_string()));
             let (apply, progress) = (Arc::clone(apply), Arc::clone(&progress));
-            let watch = Watch { group, raft: raft.clone(), apply, progress, refused, timing: timing.clone() };
+            let watch = Watch {
+                group,
+                raft: raft.clone(),
+                apply,
+                progress,
+                refused,
+                peers: peers.clone(),
+                timing: timing.clone(),
+            };
             spawn(watch.run(context.beat));
             let (raft, fitness, chosen_in) = (raft.clone(), Arc::clone(fitness), 0.into());
             let balancer =

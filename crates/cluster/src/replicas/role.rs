@@ -1,7 +1,7 @@
 //! Determines when a node can rely on its replica being the group's leader.
 //!
-//! A replica acts as leader once it has applied all earlier commits and a majority has responded recently. Otherwise
-//! another leader may already exist.
+//! A replica acts as leader once it has applied all earlier commits and a majority has responded recently and is still
+//! connected. Otherwise another leader may already exist.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,6 +19,7 @@ use super::machine::Machine;
 use super::progress::Progress;
 use crate::consensus::has_stopped;
 use crate::group::{Timing, Types};
+use crate::peers::Peers;
 use crate::tasks::Beat;
 
 /// How often a replica checks its role.
@@ -47,6 +48,7 @@ pub(super) struct Watch {
     pub(super) progress: Arc<Progress>,
     /// Signals that the group refused a change; later changes must not be applied either.
     pub(super) refused: Arc<Notify>,
+    pub(super) peers: Peers,
     pub(super) timing: Timing,
 }
 
@@ -84,10 +86,20 @@ impl Watch {
         self.progress.queued.load(Ordering::SeqCst) == 0 && last().await.is_ok_and(|last| last == index)
     }
 
+    /// Whether most voters have no connection with this node. They elect a successor without waiting for its lease.
+    fn is_deserted(&self, metrics: &RaftMetrics<Types>) -> bool {
+        let voters = || metrics.membership_config.membership().voter_ids();
+        let is_gone = |voter: &u64| *voter != metrics.id && !self.peers.is_linked(*voter);
+        2 * voters().filter(is_gone).count() > voters().count()
+    }
+
     fn role(&self, metrics: &RaftMetrics<Types>, before: Role) -> Role {
         let other = metrics.current_leader.filter(|leader| *leader != metrics.id);
         let follows = Role::Follows { leader: other };
-        if metrics.state != ServerState::Leader || !has_lease(metrics, &self.timing) {
+        if metrics.state != ServerState::Leader
+            || !has_lease(metrics, &self.timing)
+            || self.is_deserted(metrics)
+        {
             return follows;
         }
         let Ok(term) = u32::try_from(metrics.current_term) else { return follows };
@@ -105,7 +117,7 @@ impl Watch {
     }
 }
 
-/// Whether a majority has answered a leader so recently that no other can have been elected.
+/// Whether a majority has answered a leader so recently that no timeout can have led to an election.
 pub(super) fn has_lease(metrics: &RaftMetrics<Types>, timing: &Timing) -> bool {
     let voters = metrics.membership_config.membership().voter_ids().count();
     voters == 1 || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < timing.election.end)

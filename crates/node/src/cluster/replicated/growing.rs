@@ -12,8 +12,9 @@ use crate::broker::Broker;
 use crate::queue::mqtt_names;
 
 impl Groups {
-    /// The group of a new queue. Nodes that declare it at the same time choose the same one. MQTT session queues share
-    /// one group, so that a message enters all of them in one step, together with its mark.
+    /// The group of a new queue. Nodes that declare it at the same time choose the same one, unless the cluster is
+    /// adding groups just then. MQTT session queues share one group, so that a message enters all of them in one step,
+    /// together with its mark.
     pub(crate) fn of_new_queue(&self, vhost: &Name, name: &Name) -> GroupId {
         if mqtt_names::is_of_cluster(name) {
             return self.of_name(vhost, "");

@@ -530,7 +530,7 @@ mod tests {
         let text = text.replace("format 2", "format 3");
         assert_eq!(NodeFile { required: Some(FORMAT_PLACED), ..file(&cluster) }.text(), text);
         assert_eq!(read(Path::new("NODE"), &text).unwrap().text(), text);
-        for later in ["format 5", "format 6"].map(|format| text.replace("format 3", format)) {
+        for later in ["format 5", "format 6", "format 7"].map(|format| text.replace("format 3", format)) {
             assert_eq!(read(Path::new("NODE"), &later).unwrap().text(), later);
         }
         let text = format!("posthouse node, format 4\nforce_standalone_boot begun\n{text}");
@@ -550,8 +550,8 @@ mod tests {
         let good = "posthouse node, format 1\nid ab\nboot 3\n";
         assert_eq!(error(""), "NODE is damaged: expected a heading with the format, got \"\"");
         assert_eq!(
-            error("posthouse node, format 7\n"),
-            "NODE has format 7, this version reads formats up to 6: use a newer version"
+            error("posthouse node, format 8\n"),
+            "NODE has format 8, this version reads formats up to 7: use a newer version"
         );
         assert_eq!(
             error(&good.replace("ab", "x")),

@@ -49,7 +49,7 @@ pub(super) struct Gate {
     open_since: Option<Lsn>,
     /// Whether the open entry has a batch of messages.
     has_batch: bool,
-    /// Until when the open entry waits for a batch. The group's shard [ends](super::groups::Groups::end_lingering) that.
+    /// Until when the open entry waits for a batch. The thread of the group's shard ends that.
     pub(super) lingers_until: Option<Instant>,
 }
 

@@ -112,20 +112,13 @@ impl Replica {
         let refused = Arc::<Notify>::default();
         spawn(propose_all(raft.clone(), receiver, Arc::clone(&progress), Arc::clone(&refused)));
         let balancer = members.map(|members| {
-            let (Members { peers, placed, timing, .. }, members) = (members.clone(), members.clone());
+            let (apply, progress, members) = (Arc::clone(apply), Arc::clone(&progress), members.clone());
+            let watch =
+                Watch { group, raft: raft.clone(), apply, progress, refused, members: members.clone() };
+            spawn(watch.run(context.beat));
+            let Members { peers, placed, timing, .. } = members.clone();
             let (wanted, changing) = (move || members.wanted_in(group), Changing::default());
             spawn(follow(raft.clone(), wanted, (lost, changing.clone()), context.beat, group.to_string()));
-            let (apply, progress) = (Arc::clone(apply), Arc::clone(&progress));
-            let watch = Watch {
-                group,
-                raft: raft.clone(),
-                apply,
-                progress,
-                refused,
-                peers: peers.clone(),
-                timing: timing.clone(),
-            };
-            spawn(watch.run(context.beat));
             let (raft, fitness, chosen_in) = (raft.clone(), Arc::clone(fitness), 0.into());
             let balancer =
                 Arc::new(Balancer { group, raft, peers, placed, fitness, timing, changing, chosen_in });

@@ -14,12 +14,11 @@ use openraft::{Instant, Raft};
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
 
-use super::Apply;
 use super::machine::Machine;
 use super::progress::Progress;
+use super::{Apply, Members};
 use crate::consensus::has_stopped;
 use crate::group::{Timing, Types};
-use crate::peers::Peers;
 use crate::tasks::Beat;
 
 /// How often a replica checks its role.
@@ -48,8 +47,7 @@ pub(super) struct Watch {
     pub(super) progress: Arc<Progress>,
     /// Signals that the group refused a change; later changes must not be applied either.
     pub(super) refused: Arc<Notify>,
-    pub(super) peers: Peers,
-    pub(super) timing: Timing,
+    pub(super) members: Members,
 }
 
 impl Watch {
@@ -89,7 +87,7 @@ impl Watch {
     /// Whether most voters have no connection with this node. They elect a successor without waiting for its lease.
     fn is_deserted(&self, metrics: &RaftMetrics<Types>) -> bool {
         let voters = || metrics.membership_config.membership().voter_ids();
-        let is_gone = |voter: &u64| *voter != metrics.id && !self.peers.is_linked(*voter);
+        let is_gone = |voter: &u64| *voter != metrics.id && !self.members.peers.is_linked(*voter);
         2 * voters().filter(is_gone).count() > voters().count()
     }
 
@@ -97,7 +95,7 @@ impl Watch {
         let other = metrics.current_leader.filter(|leader| *leader != metrics.id);
         let follows = Role::Follows { leader: other };
         if metrics.state != ServerState::Leader
-            || !has_lease(metrics, &self.timing)
+            || !has_lease(metrics, &self.members.timing)
             || self.is_deserted(metrics)
         {
             return follows;

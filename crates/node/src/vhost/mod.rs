@@ -71,7 +71,7 @@ pub struct VirtualHost {
     histories: Mutex<Histories>,
     windows: Mutex<WindowsByExchange>,
     /// See [`Self::lifetime_of`].
-    lifetimes: Mutex<HashMap<Name, Arc<()>>>,
+    lifetimes: Mutex<HashMap<Name, Arc<()>, foldhash::fast::RandomState>>,
     validation: Validation,
     /// Held while a schema is compiled, and so locked before `inner`.
     changing_parameters: Mutex<()>,

@@ -51,10 +51,11 @@ pub(crate) fn stored_in(store: &MetaStore) -> Result<AddedGroups, MetaError> {
 }
 
 fn put(group: u16, founders: &BTreeSet<u64>) -> MetaOp {
-    // Cannot fail: every field is representable in JSON.
-    let value =
-        serde_json::to_vec(&GroupValue { v: VERSION, founders: founders.clone() }).unwrap_or_default();
-    MetaOp::Put { table: MetaTable::System, key: records::key(&[GROUP, &group.to_string()]), value }
+    records::put(
+        MetaTable::System,
+        &[GROUP, &group.to_string()],
+        &GroupValue { v: VERSION, founders: founders.clone() },
+    )
 }
 
 impl Definitions {

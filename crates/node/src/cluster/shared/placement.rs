@@ -93,24 +93,22 @@ impl Definitions {
 }
 
 fn put_settings(node: u64, settings: NodeSettings) -> MetaOp {
-    put(&[SETTINGS, &node.to_string()], &SettingsValue { v: VERSION, settings })
+    records::put(MetaTable::System, &[SETTINGS, &node.to_string()], &SettingsValue { v: VERSION, settings })
 }
 
 fn put_placement(Placement { layout, groups }: Placement) -> MetaOp {
     let Layout { zones, replicas, everywhere, .. } = layout;
-    put(&[PLACEMENT], &PlacementValue { v: VERSION, zones, replicas, everywhere, groups })
+    records::put(
+        MetaTable::System,
+        &[PLACEMENT],
+        &PlacementValue { v: VERSION, zones, replicas, everywhere, groups },
+    )
 }
 
 pub(super) fn read_placement(value: &[u8]) -> Option<Placement> {
     let PlacementValue { v, zones, replicas, everywhere, groups } = serde_json::from_slice(value).ok()?;
     let layout = Layout { zones, groups: groups.keys().copied().collect(), replicas, everywhere };
     (v == VERSION).then_some(Placement { layout, groups })
-}
-
-fn put(key: &[&str], value: &impl Serialize) -> MetaOp {
-    // Cannot fail: every field is representable in JSON.
-    let value = serde_json::to_vec(value).unwrap_or_default();
-    MetaOp::Put { table: MetaTable::System, key: records::key(key), value }
 }
 
 #[cfg(test)]

@@ -429,7 +429,8 @@ pub(crate) fn binding_key(vhost: &str, binding: &BindingRecord) -> Vec<u8> {
     key(&[vhost, &binding.source, kind, binding.destination.name(), &binding.routing_key, &arguments])
 }
 
-fn put(table: MetaTable, names: &[&str], value: &impl Serialize) -> MetaOp {
+/// A record whose value is JSON.
+pub(crate) fn put(table: MetaTable, names: &[&str], value: &impl Serialize) -> MetaOp {
     // Serialising a struct of numbers and texts cannot fail.
     MetaOp::Put { table, key: key(names), value: serde_json::to_vec(value).unwrap_or_default() }
 }

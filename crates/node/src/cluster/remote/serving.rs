@@ -248,8 +248,8 @@ impl Serving {
             self.leader.apply(applied);
             self.withheld.release(shard, applied);
         }
-        if let Some((groups, _)) = group.filter(|_| !self.withheld.is_empty()) {
-            groups.hurry();
+        if let Some((groups, group)) = group.filter(|_| !self.withheld.is_empty()) {
+            groups.hurry(group);
         }
         for (node, notices) in self.leader.notices() {
             self.withheld.notify(shard, node, notices);

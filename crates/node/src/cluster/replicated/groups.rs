@@ -368,9 +368,12 @@ impl Groups {
         None
     }
 
-    /// Proposes the entries that linger, because something waits for them.
-    pub(crate) fn hurry(&self) {
-        self.propose_lingering(&mut self.gates.lock());
+    /// Proposes a group's entry if it lingers, because something waits for it.
+    pub(crate) fn hurry(&self, group: GroupId) {
+        let mut gates = self.gates.lock();
+        if gates.by_group.get_mut(&group.get()).and_then(|gate| gate.lingers_until.take()).is_some() {
+            self.propose(&mut gates);
+        }
     }
 
     fn propose_lingering(&self, gates: &mut Gates) {

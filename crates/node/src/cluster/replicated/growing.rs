@@ -45,6 +45,9 @@ impl Broker {
     /// Takes on the groups that the cluster has added, which include those of earlier calls.
     pub fn add_groups(self: &Arc<Self>, added: AddedGroups) {
         let Some((groups, shards)) = self.services().groups().zip(self.shards.get()) else { return };
+        if *groups.added.borrow() == added {
+            return;
+        }
         // First, because a replica reports its role to its shard.
         match shards.add_groups(self, groups, added.keys().copied()) {
             Ok(()) => groups.add(added),

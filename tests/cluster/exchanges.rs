@@ -227,6 +227,24 @@ fn node_that_misses_the_replacement_of_an_exchange_forgets_its_values() {
 }
 
 #[test]
+fn node_that_is_behind_drops_no_first_copy_by_the_window_of_a_deleted_exchange() {
+    let mut cluster = Cluster::start();
+    let mut peer = deduplicate(&cluster.nodes[1], &Queue::durable("once"), "memory");
+    publish(&cluster.nodes[1], "once", 0..1);
+    let mut behind = confirming(&cluster.nodes[2]);
+    cluster.nodes[2].process().signal(Signal::STOP);
+    peer.call(1, &Method::ExchangeDelete { exchange: "once", if_unused: false, nowait: false });
+    deduplicate(&cluster.nodes[1], &Queue::durable("once"), "memory");
+    behind.publish_with(1, &message("once", "0"));
+    cluster.nodes[2].process().signal(Signal::CONT);
+    // A node that has not found the others again refuses it.
+    if matches!(behind.method(1).get(), Method::BasicNack { .. }) {
+        publish(&cluster.nodes[1], "once", 0..1);
+    }
+    assert_eq!(peer.drain(1, "once"), ["0", "0"]);
+}
+
+#[test]
 fn paused_node_learns_what_it_has_missed() {
     let mut cluster = Cluster::start();
     let mut peer = deduplicate(&cluster.nodes[1], &Queue::durable("once"), "memory");

@@ -5,9 +5,10 @@
 //! enqueued, and confirms them when the claim is finished. The task outlives the connection, so a client that hangs up
 //! loses no message and leaves no value undecided.
 //!
-//! A message that would be confirmed and dropped as unroutable takes the same way if the node may lack definitions. It
-//! is routed again when the node has caught up, and refused if that is impossible. A session's first message for the
-//! successor of a queue is held too: it waits for the earlier ones, which may still be on their way to the former node.
+//! If the node may lack definitions, a message that would be confirmed and dropped, as unroutable or as a duplicate, is
+//! held and routed again when the node has caught up. It is refused if that is impossible. A session's first message
+//! for the successor of a queue is held too: it waits for the earlier ones, which may be on their way to the former
+//! node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -57,7 +58,6 @@ impl Publishing {
             self.publisher.flush();
             self.routes.make_per_message();
         }
-        self.doubted += u64::from(message.is_doubted);
         let open = &mut self.held.get_or_insert_default().open;
         let batch = open.get_or_insert_with(|| HeldBatch::new(client, self.publisher.received_ms));
         batch.messages.push(message);

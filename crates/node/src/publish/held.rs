@@ -41,7 +41,7 @@ pub(super) struct HeldMessage {
     pub(super) draw: u64,
     /// Whether the client has got it back as unroutable. A history records it all the same.
     pub(super) is_returned: bool,
-    /// Whether it has found no queue among definitions that may be outdated.
+    /// Whether it has found no queue, or is a duplicate, by definitions that may be outdated.
     pub(super) is_doubted: bool,
     /// Whether it waits until the session's earlier batches are answered.
     pub(super) follows_earlier: bool,

@@ -73,7 +73,7 @@ pub struct Publishing {
     pub(super) replacements: u64,
     /// Whether the routes of this batch may be outdated.
     pub(super) may_lack_definitions: bool,
-    /// Messages that were held as [doubted](crate::publish::held::HeldMessage::is_doubted).
+    /// Unroutable messages that were held as [doubted](crate::publish::held::HeldMessage::is_doubted).
     pub(super) doubted: u64,
     /// Set in the task that publishes held messages under their claim: their values, which are in flight.
     pub(super) claimed: Option<Vec<(Origin, AcceptedEntry)>>,

@@ -96,15 +96,32 @@ impl VirtualHost {
             ops.push(records::topology_change(self.name(), change));
             match change {
                 TopologyChange::PutExchange(exchange) if deduplication::keeps(exchange, self) => {
-                    let id = store.next_queue_id();
-                    ops.push(records::put_window(self.name(), &exchange.name, id));
-                    self.windows().keep(&exchange.name, id);
+                    ops.push(self.keep_window(store, &exchange.name));
                 }
                 TopologyChange::DeleteExchange(name) => ops.push(records::delete_window(self.name(), name)),
                 _ => {}
             }
         }
         ops
+    }
+
+    /// Has the windows logged whose exchanges were stored, but not adopted yet, when this node of a cluster stopped.
+    pub(crate) fn keep_missing_windows(&self, store: &Store) {
+        self.with_topology(|topology| {
+            for exchange in &topology.exchanges() {
+                let is_kept = self.windows().with_id(&exchange.name).is_some_and(|(_, id)| id.is_some());
+                if !is_kept && deduplication::keeps(exchange, self) {
+                    store.persist(vec![self.keep_window(store, &exchange.name)]);
+                }
+            }
+        });
+    }
+
+    /// Has an exchange's window logged under a new id. Returns the record of that.
+    fn keep_window(&self, store: &Store, exchange: &Name) -> MetaOp {
+        let id = store.next_queue_id();
+        self.windows().keep(exchange, id);
+        records::put_window(self.name(), exchange, id)
     }
 }
 

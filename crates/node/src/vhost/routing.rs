@@ -119,11 +119,15 @@ impl VirtualHost {
             self.route_and(exchange, routed, &mut uses, |result| histories = result.histories().to_vec())?;
         uses.histories.extend(histories.into_iter().map(|(exchange, _)| exchange));
         // A duplicate is not returned, even if its queues are gone.
-        found.swallowed |= found.queues.is_empty()
-            && uses.values.iter().any(|(exchange, values)| {
-                values.iter().any(|&value| self.windows().has_safe(exchange, value, now_ms + 1))
-            });
+        found.swallowed |= found.queues.is_empty() && self.knows_any(&uses, now_ms);
         Ok((found, uses))
+    }
+
+    /// Whether a window has one of these values already, so that its exchange would drop the message.
+    pub(crate) fn knows_any(&self, uses: &Uses, now_ms: u64) -> bool {
+        uses.values.iter().any(|(exchange, values)| {
+            values.iter().any(|&value| self.windows().has_safe(exchange, value, now_ms + 1))
+        })
     }
 
     /// Adds what [`Self::enter`] will use for one of the broker's own messages.

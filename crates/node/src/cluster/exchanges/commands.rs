@@ -44,11 +44,13 @@ impl Command for Release {
     type Output = ();
 }
 
-/// Adds to a node's window or history. The answer says whether the node knows the exchange.
+/// Adds to a node's window or history. The answer says whether the node has taken it.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Remember {
     pub(super) vhost: String,
     pub(super) exchange: String,
+    /// See [`Broker::exchange_as_of`](crate::broker::Broker::exchange_as_of).
+    pub(super) as_of: u64,
     pub(super) contents: Contents,
 }
 
@@ -58,20 +60,21 @@ impl Command for Remember {
     type Output = bool;
 }
 
-/// Reads a node's history, or its window from a position on. The answer also has the next position.
+/// Reads a node's history, or its window from a position on. The answer also has the next position. There is
+/// none while the node may have an earlier exchange of the name.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Fetch {
     pub(super) vhost: String,
     pub(super) exchange: String,
     pub(super) from: u64,
-    /// The node first catches up with the definitions, since it may still have an earlier exchange of the name.
-    pub(super) catches_up: bool,
+    /// See [`Broker::exchange_since`](crate::broker::Broker::exchange_since).
+    pub(super) since: u64,
 }
 
 impl Command for Fetch {
     const NAME: &str = "fetch_from_exchange";
     const PATIENCE: Duration = TIMEOUT;
-    type Output = (Contents, u64);
+    type Output = Option<(Contents, u64)>;
 }
 
 /// A part of a window or of a history, oldest first.

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use posthouse_model::name::Name;
 use posthouse_queue::admission::deduplication_window::shared::Through;
+use posthouse_storage::meta::MetaError;
 use tokio::time::sleep;
 
-use super::commands::Fetch;
+use super::commands::{Contents, Fetch};
 use super::state::ExchangeState;
-use crate::admin::relay::CallResult;
 use crate::broker::Broker;
 
 /// How often a node that has not answered is asked again.
@@ -27,9 +27,9 @@ enum Merge {
 /// Returns when this node has the state of all that answer. The others are asked until they do.
 pub(super) async fn fetch_from_all(broker: &Arc<Broker>) {
     for node in broker.other_names() {
-        if fetch(broker, &node, ExchangeState::all(broker), Merge::Evicting).await.is_err() {
-            tokio::spawn(fetch_later(Arc::downgrade(broker), node));
-        }
+        let mut states = ExchangeState::all(broker);
+        fetch_each(broker, &node, &mut states, Merge::Evicting).await;
+        tokio::spawn(fetch_until_answered(Arc::downgrade(broker), node, states));
     }
 }
 
@@ -40,56 +40,59 @@ impl Broker {
         let Some(requests) = self.requests.get() else { return };
         let Some(state) = ExchangeState::find(self, vhost, name) else { return };
         for node in self.other_names() {
-            requests.spawn(fetch_until_answered(Arc::downgrade(self), node, state.clone()));
+            requests.spawn(fetch_until_answered(Arc::downgrade(self), node, vec![state.clone()]));
         }
     }
 }
 
-/// Gives up only when the exchange or the node is gone.
-async fn fetch_until_answered(broker: Weak<Broker>, node: Name, state: ExchangeState) {
-    while !state.has_ended() && state.vhost.check_not_deleted().is_ok() {
+/// Gives up only when the exchanges or the node are gone.
+async fn fetch_until_answered(broker: Weak<Broker>, node: Name, mut states: Vec<ExchangeState>) {
+    while !states.is_empty() {
         let Some(broker) = broker.upgrade().filter(|broker| broker.nodes().has(&node)) else { return };
-        if broker.has_joined() && fetch(&broker, &node, vec![state.clone()], Merge::Filling).await.is_ok() {
-            return;
+        states.retain(|state| !state.has_ended() && state.vhost.check_not_deleted().is_ok());
+        if broker.has_joined() {
+            fetch_each(&broker, &node, &mut states, Merge::Filling).await;
         }
         drop(broker);
         sleep(RETRY_TIME).await;
     }
 }
 
-async fn fetch_later(broker: Weak<Broker>, node: Name) {
-    loop {
-        sleep(RETRY_TIME).await;
-        let Some(broker) = broker.upgrade().filter(|broker| broker.nodes().has(&node)) else { return };
-        if broker.is_online(&node)
-            && fetch(&broker, &node, ExchangeState::all(&broker), Merge::Filling).await.is_ok()
-        {
-            return;
-        }
+/// Removes the exchanges that it has fetched. Ends at the first one that the node does not answer for.
+async fn fetch_each(broker: &Broker, node: &Name, states: &mut Vec<ExchangeState>, merge: Merge) {
+    while let Some(state) = states.last()
+        && fetch(broker, node, state, merge).await.is_some()
+    {
+        states.pop();
     }
 }
 
-async fn fetch(broker: &Broker, node: &Name, states: Vec<ExchangeState>, merge: Merge) -> CallResult<()> {
-    for state in states {
-        let mut command = Fetch {
-            vhost: state.vhost.name().to_string(),
-            exchange: state.name.to_string(),
-            from: 0,
-            catches_up: merge == Merge::Filling,
-        };
-        // Added at the end: a value that an earlier page has evicted would look new in a later one.
-        let mut unknown = Vec::new();
-        loop {
-            let (contents, next) = broker.call(node, &command).await?;
-            state.add_messages(contents.messages());
-            unknown.extend(state.unknown(&contents));
-            if !contents.is_full() {
-                break;
-            }
-            (command.from, command.catches_up) = (next, false);
+async fn fetch(broker: &Broker, node: &Name, state: &ExchangeState, merge: Merge) -> Option<()> {
+    let (vhost, exchange) = (state.vhost.name().to_string(), state.name.to_string());
+    let mut command = Fetch { since: broker.exchange_since(&vhost, &exchange), vhost, exchange, from: 0 };
+    // Added at the end: a value that an earlier page has evicted would look new in a later one.
+    let mut unknown = Vec::new();
+    loop {
+        let (contents, next) = broker.call(node, &command).await.ok()??;
+        state.add_messages(contents.messages());
+        unknown.extend(state.unknown(&contents));
+        if !contents.is_full() {
+            break;
         }
-        let excess = if merge == Merge::Filling { unknown.len().saturating_sub(state.room()) } else { 0 };
-        state.add_values(broker.services(), &unknown[excess..], Through::AnyNode);
+        command.from = next;
     }
-    Ok(())
+    let excess = if merge == Merge::Filling { unknown.len().saturating_sub(state.room()) } else { 0 };
+    state.add_values(broker.services(), &unknown[excess..], Through::AnyNode);
+    Some(())
+}
+
+/// Serves [`Fetch`]. Blocks while this node catches up with the definitions.
+pub(super) fn answer(broker: &Broker, command: &Fetch) -> Result<Option<(Contents, u64)>, MetaError> {
+    let Fetch { vhost, exchange, from, since } = command;
+    let is_current = || broker.exchange_as_of(vhost, exchange) >= *since;
+    if let Some(definitions) = broker.shared_definitions().filter(|_| !is_current()) {
+        definitions.catch_up()?;
+    }
+    let read = || ExchangeState::find(broker, vhost, exchange).map(|state| state.read(*from));
+    Ok(is_current().then(|| read().unwrap_or_default()))
 }

@@ -55,16 +55,10 @@ impl Broker {
         });
         self.serve_command(|broker, command: commands::Remember| Ok(spreading::remember(broker, &command)));
         runtime.spawn(expire_claims(Arc::downgrade(self), arbiter));
+        self.vhosts().list().iter().for_each(|vhost| vhost.keep_missing_windows(self.store()));
         runtime.block_on(fetching::fetch_from_all(self));
         // Not earlier: other starting nodes would take outdated values for new ones.
-        self.serve_command(|broker, Fetch { vhost, exchange, from, catches_up }| {
-            if let Some(definitions) = broker.shared_definitions().filter(|_| catches_up) {
-                definitions.catch_up()?;
-            }
-            Ok(ExchangeState::find(broker, &vhost, &exchange)
-                .map(|state| state.read(from))
-                .unwrap_or_default())
-        });
+        self.serve_command(|broker, command: Fetch| Ok(fetching::answer(broker, &command)?));
         let exchanges = SharedExchanges {
             broker: Arc::downgrade(self),
             own: self.settings().node_name.clone(),

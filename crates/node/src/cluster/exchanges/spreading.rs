@@ -76,11 +76,12 @@ async fn keep_informed(broker: Weak<Broker>, node: Name, mut receiver: mpsc::Unb
             due.extend(exchanges.iter().map(|exchange| (vhost.clone(), exchange.clone())));
         }
         let attempts = due.into_iter().map(|names| async {
+            let as_of = broker.exchange_as_of(&names.0, &names.1);
             let state = ExchangeState::find(&broker, &names.0, &names.1)?;
             // An empty command first: a backlog is not encoded again and again for a node that is offline.
             let may_answer =
-                !missed.contains(&names) || send(&broker, &node, &state, Contents::default()).await;
-            let is_informed = may_answer && send_unsent(&broker, &node, &state).await;
+                !missed.contains(&names) || send(&broker, &node, &state, as_of, Contents::default()).await;
+            let is_informed = may_answer && send_unsent(&broker, &node, &state, as_of).await;
             (!is_informed).then_some(names)
         });
         missed = join_all(attempts).await.into_iter().flatten().collect();
@@ -88,11 +89,11 @@ async fn keep_informed(broker: Weak<Broker>, node: Name, mut receiver: mpsc::Unb
 }
 
 /// Returns whether the node has everything now.
-async fn send_unsent(broker: &Broker, node: &Name, state: &ExchangeState) -> bool {
+async fn send_unsent(broker: &Broker, node: &Name, state: &ExchangeState, as_of: u64) -> bool {
     loop {
         let contents = state.unsent(node);
         let is_last = !contents.is_full();
-        if !contents.is_empty() && !send(broker, node, state, contents).await {
+        if !contents.is_empty() && !send(broker, node, state, as_of, contents).await {
             return false;
         }
         state.acknowledge(node);
@@ -102,15 +103,18 @@ async fn send_unsent(broker: &Broker, node: &Name, state: &ExchangeState) -> boo
     }
 }
 
-async fn send(broker: &Broker, node: &Name, state: &ExchangeState, contents: Contents) -> bool {
+async fn send(broker: &Broker, node: &Name, state: &ExchangeState, as_of: u64, contents: Contents) -> bool {
     let (vhost, exchange) = (state.vhost.name().to_string(), state.name.to_string());
-    let answer = broker.call(node, &Remember { vhost, exchange, contents });
+    let answer = broker.call(node, &Remember { vhost, exchange, as_of, contents });
     answer.await.unwrap_or(false)
 }
 
 /// Serves [`Remember`]. Blocks until the values of a `disk` window are durable.
-pub(super) fn remember(broker: &Broker, Remember { vhost, exchange, contents }: &Remember) -> bool {
+pub(super) fn remember(broker: &Broker, Remember { vhost, exchange, as_of, contents }: &Remember) -> bool {
     let Some(state) = ExchangeState::find(broker, vhost, exchange) else { return false };
+    if *as_of < broker.exchange_since(vhost, exchange) {
+        return false;
+    }
     state.add_messages(contents.messages());
     let until = state.add_values(broker.services(), &state.unknown(contents), Through::AnyNode);
     if let Some(wal) = broker.services().wal().filter(|_| until > 0) {
@@ -119,4 +123,42 @@ pub(super) fn remember(broker: &Broker, Remember { vhost, exchange, contents }: 
         waker.wait_at_most(SYNC_TIME);
     }
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use posthouse_model::exchange::ExchangeKind;
+    use posthouse_model::field::{FieldTable, FieldValue};
+    use posthouse_queue::admission::deduplication_window::shared::SafeValue;
+    use posthouse_queue::topology::ExchangeRecord;
+    use posthouse_storage::meta::MetaPos;
+
+    use super::*;
+    use crate::cluster::shared::Definitions;
+    use crate::lifecycle::start::testing;
+
+    #[test]
+    fn values_from_before_the_declaration_are_refused() {
+        let (directory, name) = (tempfile::tempdir().unwrap(), Name::truncated("once"));
+        let broker = testing::broker(testing::in_small_files(directory.path()), testing::PLENTY_BYTES);
+        let vhost = broker.vhost("/").unwrap();
+        let exchange = ExchangeRecord {
+            name: name.clone(),
+            kind: ExchangeKind::Deduplication,
+            durable: true,
+            auto_delete: false,
+            internal: false,
+            arguments: FieldTable(vec![("x-cache-size".into(), FieldValue::I32(10))]),
+        };
+        broker.declare_exchange(&vhost, exchange).unwrap();
+        let definitions = Definitions::new(&broker, 1, 1).unwrap();
+        definitions.state().stored_at(MetaPos(0), 5);
+        for (as_of, is_taken) in [(4, false), (5, true)] {
+            let contents =
+                Contents::new(&[SafeValue { value: 7, until_ms: u64::MAX, is_persistent: false }], &[]);
+            let command = Remember { vhost: "/".to_owned(), exchange: name.to_string(), as_of, contents };
+            assert_eq!(remember(&broker, &command), is_taken);
+            assert_eq!(vhost.windows().has_safe(&name, 7, 1), is_taken);
+        }
+    }
 }

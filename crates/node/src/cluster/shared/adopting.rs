@@ -122,14 +122,16 @@ fn put_exchange(broker: &Arc<Broker>, vhost: &str, change: &TopologyChange) -> R
     };
     let (store, name) = (broker.store(), &exchange.name);
     let key = (MetaTable::Exchanges, records::key(&[vhost.name(), name]));
-    let mut is_outdated = broker.take_outdated(&key);
+    let mut is_outdated = broker.is_outdated(&key);
     let begins_empty = vhost.change(|inner| {
         let mut bindings = Vec::new();
         if inner.topology.exchange(name).is_some_and(|known| known != exchange) {
-            warn!(
-                vhost = %vhost.name(), exchange = %name,
-                "conflicting exchange declaration: another node declared it first"
-            );
+            if !is_outdated {
+                warn!(
+                    vhost = %vhost.name(), exchange = %name,
+                    "conflicting exchange declaration: another node declared it first"
+                );
+            }
             // The winner may have the same, and their own deletions are adopted separately.
             bindings = inner.topology.bindings_from(name);
             bindings.extend(inner.topology.bindings_to(&DestinationName::Exchange(name.clone())));
@@ -158,13 +160,6 @@ fn put_exchange(broker: &Arc<Broker>, vhost: &str, change: &TopologyChange) -> R
         broker.fetch_exchange(vhost.name(), name);
     }
     Ok(())
-}
-
-impl Broker {
-    /// Whether this node's history or window of an exchange is to be dropped, which the caller does.
-    fn take_outdated(&self, exchange: &Key) -> bool {
-        self.shared_definitions().is_some_and(|definitions| definitions.outdated.lock().remove(exchange))
-    }
 }
 
 fn put_parameter(
@@ -219,7 +214,6 @@ fn delete(broker: &Broker, table: MetaTable, key: &[u8]) -> Result<(), Problem> 
         }
         MetaTable::Exchanges => {
             let [vhost, name] = two()?;
-            broker.take_outdated(&(table, key.to_vec()));
             if let Ok(vhost) = broker.vhost(&vhost) {
                 vhost.delete_exchange(broker.store(), &name, false)?;
             }

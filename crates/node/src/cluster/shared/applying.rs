@@ -41,11 +41,13 @@ impl Definitions {
             made.insert(key, value);
         }
         created.retain(|key| tables.get(key).is_some());
+        self.succession.lock().note_changes(&done);
         let changed = done.iter().cloned().map(key_of);
         if (origin.node, origin.boot) != self.own {
-            self.note_outdated(deleted(&done));
+            let windows = self.succession.lock().note_outdated(deleted(&done));
             let (changed, mut progress) = (changed.collect(), self.progress.lock());
             progress.note_overtaking(deleted(&done), with_kept_sources(&tables, created));
+            done.extend(windows);
             return (done, None, progress.changed_by_others(changed));
         }
         if self.progress.lock().is_next_unapplied() {
@@ -69,7 +71,7 @@ impl Definitions {
         // These could not be adopted while this node lacked what they belong to.
         let dependents: Vec<_> =
             progress.overtaken().iter().flat_map(|(table, key)| tables.dependents(*table, key)).collect();
-        self.note_outdated(progress.overtaken().into_iter());
+        done.extend(self.succession.lock().note_outdated(progress.overtaken().into_iter()));
         let (position, mut changed) = progress.decide(made, besides);
         if !dependents.is_empty() {
             changed.extend(progress.changed_by_others(dependents));
@@ -98,10 +100,6 @@ impl Definitions {
             _ = definitions.upgrade().inspect(|it| it.when_adopted(Stage::Stored, MetaPos(last), done))
         };
         group.when_spread(entry, Box::new(adopt_here));
-    }
-
-    fn note_outdated(&self, keys: impl Iterator<Item = Key>) {
-        self.outdated.lock().extend(keys.filter(|(table, _)| *table == MetaTable::Exchanges));
     }
 }
 
@@ -154,6 +152,7 @@ impl State for Replicated {
         if !(decided.is_empty() && changed.is_empty()) {
             definitions.entry.store(entry, Ordering::Release);
         }
+        definitions.succession.lock().note_applied(entry);
         definitions.spread(decided.clone(), entry, &changed);
         definitions.finish_when_stored(Storing {
             stored: position,
@@ -188,8 +187,10 @@ impl State for Replicated {
         adopted.sort_by_key(|(table, key)| *table != MetaTable::System || !tables::is_about_nodes(key));
         // A copy does not show what was deleted and declared again. Deleting the rest can remove that here, too.
         adopted.extend(tables.routes());
-        definitions.note_outdated(tables.routes());
-        drop(tables);
+        let mut succession = definitions.succession.lock();
+        succession.note_snapshot();
+        let windows = succession.note_outdated(tables.routes().chain(deleted(&ops)));
+        drop((succession, tables));
         let mut progress = definitions.progress.lock();
         progress.note_overtaking(deleted(&ops), created);
         let (decided, changed) =
@@ -197,6 +198,6 @@ impl State for Replicated {
         self.decided.extend(decided);
         self.changed.extend(changed);
         self.changed.extend(progress.changed_by_others(adopted));
-        Some(ops)
+        Some([ops, windows].concat())
     }
 }

@@ -26,9 +26,10 @@ pub mod placement;
 mod progress;
 mod proxy_queues;
 pub(crate) mod replies;
+mod succession;
 mod tables;
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel, sync_channel};
 use std::sync::{Arc, OnceLock, Weak};
@@ -49,6 +50,7 @@ use crate::queue::handle::{QueueDefinition, QueueHandle};
 use claims::Claims;
 use ops::Key;
 use progress::{Progress, Reached, Stage};
+use succession::Succession;
 use tables::{Tables, is_shared};
 
 /// How long an operator's change may wait for a majority of the nodes.
@@ -81,8 +83,7 @@ pub struct Definitions {
     own: (u64, u32),
     tables: Mutex<Tables>,
     progress: Mutex<Progress>,
-    /// Exchanges whose history or window here may be that of a deleted one: only the last state of a name is adopted.
-    outdated: Mutex<HashSet<Key>>,
+    succession: Mutex<Succession>,
     pub(crate) claims: Claims,
     /// Decisions not yet persisted on this node, in order.
     storing: Mutex<VecDeque<Storing>>,
@@ -117,7 +118,7 @@ impl Definitions {
             own: (node, boot),
             tables: Mutex::new(tables),
             progress: Mutex::new(Progress::after(MetaPos(broker.store().applied()))),
-            outdated: Mutex::default(),
+            succession: Mutex::default(),
             claims: Claims::default(),
             storing: Mutex::default(),
             decided: Condvar::new(),
@@ -307,10 +308,12 @@ impl Definitions {
         if !self.progress.lock().begin_adopting(key) {
             return;
         }
+        let outdated_by = self.succession.lock().outdated_by(key);
         let tables = self.tables.lock();
         let (value, superseded) = (tables.get(key).cloned(), tables.superseded(key));
         drop(tables);
         adopting::adopt(broker, key, value.as_deref(), &superseded);
+        self.succession.lock().end_adopting(key, outdated_by);
         self.progress.lock().end_adopting();
         if !superseded.is_empty() {
             // A deletion is skipped if the name is declared again meanwhile.
@@ -424,8 +427,10 @@ fn adopt_all(definitions: &Weak<Definitions>, broker: &Weak<Broker>, work: &Rece
         let keys = match work {
             Work::Adopt(keys) => keys,
             Work::Reached(entry) => {
-                let group = definitions.upgrade().and_then(|definitions| definitions.group.get().cloned());
-                group.inspect(|group| group.note_adopted(entry));
+                if let Some(definitions) = definitions.upgrade() {
+                    definitions.succession.lock().note_adopted(entry);
+                    definitions.group.get().inspect(|group| group.note_adopted(entry));
+                }
                 continue;
             }
             Work::Delete(queue) => {

@@ -100,6 +100,7 @@ impl Publishing {
                 header,
                 body,
             };
+            self.doubted += u64::from(is_doubted && queues == 0 && !is_swallowed);
             self.hold(client, held, uses, source.origin);
             return Ok(route.no_queue(is_returned));
         }
@@ -219,7 +220,9 @@ impl Publishing {
             let (found, uses) = client.vhost.route_unclaimed(route.exchange(), routed, received_ms)?;
             // Only histories keep anything of a message without queues.
             let has_effect = !found.queues.is_empty() || !uses.histories.is_empty();
-            is_doubted = found.queues.is_empty() && !found.swallowed && self.needs_definitions(route, source);
+            is_doubted = found.queues.is_empty() && !found.swallowed && self.needs_definitions(route, source)
+                // The exchange may have been replaced by one that does not know the value.
+                || self.may_lack_definitions && source.is_answered && client.vhost.knows_any(&uses, received_ms);
             follows_earlier = self.could_overtake(client, &found.queues);
             let must_wait =
                 is_doubted || follows_earlier || has_effect && (self.is_holding() || !uses.is_empty());

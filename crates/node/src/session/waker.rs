@@ -81,6 +81,11 @@ impl SessionWaker {
         poll_fn(|context| self.poll_notified(context.waker())).await;
     }
 
+    /// Like [`Self::notified`], with a waker that wakes the caller's task in its own way.
+    pub fn notified_through(&self, waker: &Waker) -> impl Future<Output = ()> {
+        poll_fn(|_| self.poll_notified(waker))
+    }
+
     fn poll_notified(&self, waker: &Waker) -> Poll<()> {
         if self.has_mail() {
             return Poll::Ready(());

@@ -5,6 +5,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use posthouse_model::errors::BrokerError;
@@ -22,6 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, warn};
 
 use super::accepted::Open;
+use super::doorbell;
 use super::events;
 use super::heartbeat::{Beat, Heartbeat, ReadState};
 use super::io::Io;
@@ -90,6 +92,7 @@ pub(super) async fn run<S: Session>(open: Box<Open<S>>, shared: &Shared) {
         {
             break 'served Err(End::Failed(failure));
         }
+        io.waker = poll_fn(|context| Poll::Ready(shared.doorbell.waker(context.waker().clone()))).await;
         drive(&mut io, &mut session, heartbeat).await
     };
     // Boxed, to keep the future of open connections small.
@@ -212,6 +215,7 @@ async fn drive<S: Session>(
     // Nothing is read until then.
     let mut paused_until = None;
     loop {
+        doorbell::note_worker();
         session.out().wake();
         if paused_until.is_none() && !session.refuses_input() {
             take_in(io, session, &mut heartbeat)?;
@@ -248,14 +252,10 @@ async fn drive<S: Session>(
             !written && (io.transport.has_pending() || !session.out().is_empty() && session.may_write());
         tokio::select! {
             biased;
-            () = session.client().waker().notified() => {
-                // Under load, other runnable tasks have more work for this connection: yield, and handle it in one
-                // batch.
-                let now = Instant::now();
-                if now.duration_since(notified_at) < BUSY_INTERVAL {
+            () = session.client().waker().notified_through(&io.waker) => {
+                if session.takes_batches() && is_busy(&mut notified_at) {
                     tokio::task::yield_now().await;
                 }
-                notified_at = now;
                 session.out().wake();
                 session.on_inbox(&mut inbox).map_err(End::Failed)?;
                 if inbox.resumed {
@@ -277,6 +277,13 @@ async fn drive<S: Session>(
             }
         }
     }
+}
+
+/// Notes a wake-up, and returns whether the last one was just now. Other runnable tasks then have more work for the
+/// connection, which it can handle in one batch.
+fn is_busy(notified_at: &mut Instant) -> bool {
+    let now = Instant::now();
+    now.duration_since(std::mem::replace(notified_at, now)) < BUSY_INTERVAL
 }
 
 /// Lets other tasks run between two reads of a busy connection.

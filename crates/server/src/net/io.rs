@@ -31,6 +31,8 @@ pub(super) struct Io {
     pub(super) may_have_more: bool,
     /// Whether the socket did not take all of the last write.
     pub(super) is_write_blocked: bool,
+    /// Wakes the task of an open connection through the [doorbell](super::doorbell). Here it keeps the task small.
+    pub(super) waker: Waker,
 }
 
 impl Io {
@@ -43,6 +45,7 @@ impl Io {
             read_bytes: READ_BYTES_MIN,
             may_have_more: true,
             is_write_blocked: false,
+            waker: Waker::noop().clone(),
         }
     }
 

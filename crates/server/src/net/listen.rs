@@ -21,6 +21,7 @@ use tracing::{debug, error, info, warn};
 
 use super::accepted::{self, Accepted};
 use super::connection;
+use super::doorbell::Doorbell;
 use super::io::Io;
 use super::protocol::Opening;
 use super::transport::Transport;
@@ -79,6 +80,7 @@ pub(super) type Ends = (Source, String);
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) broker: Arc<Broker>,
+    pub(super) doorbell: Arc<Doorbell>,
     max_sockets: usize,
     stopping: AtomicBool,
     stop_began: Notify,
@@ -124,6 +126,7 @@ impl Server {
     pub fn new(broker: Arc<Broker>, max_sockets: usize) -> Self {
         let shared = Shared {
             broker,
+            doorbell: Arc::default(),
             max_sockets,
             stopping: AtomicBool::new(false),
             stop_began: Notify::new(),
@@ -143,6 +146,9 @@ impl Server {
         listener: Listener,
         begin: impl Fn(Arc<Broker>) -> O + Send + 'static,
     ) {
+        if let Err(problem) = self.shared.doorbell.connect() {
+            warn!(%problem, "cannot create a socket that wakes connections: confirms may take a little longer");
+        }
         self.tasks.push(tokio::spawn(accept(listener, begin, self.shared.clone())));
     }
 

@@ -6,6 +6,7 @@
 
 mod accepted;
 mod connection;
+mod doorbell;
 pub(crate) mod events;
 mod heartbeat;
 mod io;

@@ -124,6 +124,11 @@ pub(crate) trait Session: Sized + Send {
     /// Handles the broker's notifications.
     fn on_inbox(&mut self, inbox: &mut Inbox) -> Result<(), Self::Failure>;
 
+    /// Whether one write may carry several deliveries, so that it pays to wait for more.
+    fn takes_batches(&self) -> bool {
+        true
+    }
+
     /// Whether no input is to be processed now.
     fn refuses_input(&self) -> bool;
 

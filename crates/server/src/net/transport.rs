@@ -28,9 +28,10 @@ const RECORD_BYTES_MAX: usize = 18 << 10;
 /// Encrypted bytes that are read from the socket at a time, so that they are still in the cache when decrypted.
 const ENCRYPTED_BYTES_MAX: usize = 64 << 10;
 
-/// Full reads that a TLS connection makes before it yields: a few milliseconds, for which other connections wait only
-/// if all threads are busy.
-const READS_PER_TURN: u8 = 16;
+/// Full reads that a connection makes before it yields: a few milliseconds at most, for which other connections wait
+/// only if all threads are busy.
+const READS_PER_TURN: u8 = 2;
+const SECURED_READS_PER_TURN: u8 = 16;
 
 #[derive(Debug)]
 pub(crate) struct Transport {
@@ -38,6 +39,8 @@ pub(crate) struct Transport {
     pub(super) socket: Stream,
     secured: Option<Box<Secured>>,
     web_socket: Option<Box<WebSocket>>,
+    /// Full reads since the connection's task last yielded.
+    reads: u8,
 }
 
 #[derive(Debug)]
@@ -48,8 +51,6 @@ struct Secured {
     received: Vec<u8>,
     /// How the stream ended; reported after all earlier data.
     end: Option<io::Result<()>>,
-    /// Full reads since the connection's task last yielded.
-    reads: u8,
 }
 
 /// The result of a read.
@@ -63,13 +64,13 @@ pub(super) struct Received {
 impl Transport {
     /// A plain connection.
     pub(super) fn plain(socket: Stream) -> Self {
-        Self { socket, secured: None, web_socket: None }
+        Self { socket, secured: None, web_socket: None, reads: 0 }
     }
 
     /// A connection that began as HTTP, whose client speaks WebSocket now; with the encryption that it may have.
     pub(super) fn upgraded(socket: Stream, tls: Option<ServerConnection>) -> Self {
         let secured = tls.map(|connection| Box::new(Secured::new(connection)));
-        Self { socket, secured, web_socket: Some(Box::default()) }
+        Self { socket, secured, web_socket: Some(Box::default()), reads: 0 }
     }
 
     /// Runs the TLS handshake. Returns the terms, and the user that the client's certificate names. Data that arrives
@@ -144,7 +145,7 @@ impl Transport {
 
     /// Writes slices in order. Returns how many bytes the connection accepted.
     pub(crate) fn write(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
-        let Self { socket, secured, web_socket } = self;
+        let Self { socket, secured, web_socket, .. } = self;
         match web_socket {
             Some(web_socket) => web_socket.write(parts, |parts| write(socket, secured, parts)),
             None => write(socket, secured, parts),
@@ -153,7 +154,7 @@ impl Transport {
 
     /// Flushes buffered TLS records and WebSocket control frames. Returns whether nothing is left.
     pub(crate) fn flush(&mut self) -> io::Result<bool> {
-        let Self { socket, secured, web_socket } = self;
+        let Self { socket, secured, web_socket, .. } = self;
         if let Some(web_socket) = web_socket
             && !web_socket.flush(|parts| write(socket, secured, parts))?
         {
@@ -171,12 +172,12 @@ impl Transport {
             || self.web_socket.as_ref().is_some_and(|web_socket| web_socket.has_pending())
     }
 
-    /// Whether a connection with more input reads again without yielding. Decrypting a full read takes long enough
+    /// Whether a connection with more input reads again without yielding. Processing a full read takes long enough
     /// for another thread to deliver the previous one meanwhile.
     pub(super) fn keeps_turn(&mut self) -> bool {
-        let Some(secured) = &mut self.secured else { return false };
-        secured.reads = (secured.reads + 1) % READS_PER_TURN;
-        secured.reads != 0
+        let most = if self.secured.is_some() { SECURED_READS_PER_TURN } else { READS_PER_TURN };
+        self.reads = (self.reads + 1) % most;
+        self.reads != 0
     }
 
     /// Tells the client that nothing more comes. Its input can still be read.
@@ -253,7 +254,7 @@ fn poll_read(socket: &mut Stream, into: &mut Vec<u8>) -> io::Result<Option<usize
 impl Secured {
     fn new(mut connection: ServerConnection) -> Self {
         connection.set_buffer_limit(Some(WRITE_BYTES_MAX));
-        Self { connection, received: Vec::new(), end: None, reads: 0 }
+        Self { connection, received: Vec::new(), end: None }
     }
 
     fn terms(&self, tls: &Tls) -> (TlsTerms, Option<PeerNames>) {

@@ -348,6 +348,12 @@ impl<W> Consuming<W> {
         }
     }
 
+    /// Whether there are several consumers, or one that may have several messages outstanding.
+    pub fn takes_batches(&self) -> bool {
+        let mut all = self.consumers.iter();
+        all.next().is_some_and(|first| first.no_ack || first.prefetch != 1 || all.next().is_some())
+    }
+
     /// Whether any consumer waits to be served.
     pub fn any_ready(&self) -> bool {
         self.consumers.any_in_line()

@@ -417,6 +417,10 @@ impl protocol::Session for Session {
         self.client.has_passed(self.gate)
     }
 
+    fn takes_batches(&self) -> bool {
+        self.consuming.takes_batches()
+    }
+
     fn serve_waiting(&mut self) -> bool {
         let any = self.consuming.any_ready();
         if any && self.held_consumers().is_some() {

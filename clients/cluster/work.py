@@ -346,11 +346,15 @@ class Clients:
         if not classic_too:
             classic = {*self.classic.homes, CLASSIC_TURNS, EXCLUSIVE, AUTO_DELETE}
             missing = {(queue, message) for queue, message in missing if queue not in classic}
+        took = 0.0
         while missing:
-            time.sleep(0.1)
+            # Comparing a long backlog must leave the interpreter to the consumers that shorten it.
+            time.sleep(0.1 + 10 * took)
             self.cluster.check()
+            began = time.thread_time()
             if (still := missing & self.missing()) != missing:
                 missing, since = still, time.monotonic()
+            took = time.thread_time() - began
             if time.monotonic() - since > PATIENCE_SECONDS:
                 first = ", ".join(f"{message} in {queue}" for queue, message in sorted(missing)[:10])
                 state = self.state_of({queue for queue, _ in missing})

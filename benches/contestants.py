@@ -22,6 +22,8 @@ from workloads import PATIENCE, PREFIX, QUEUE, Outcome, Row, example, load_amqp,
 
 # The leader is killed halfway, and a pause is awaited beyond the end.
 FAILOVER_SECONDS = 3
+# For each node, until the log has all its files and reuses them, as that of a broker in service does.
+WARM_LOG_SECONDS = 4
 # How soon the generator for NATS publishes again. A pause is overstated by at most this.
 RETRY_MILLISECONDS = 20
 
@@ -109,8 +111,8 @@ class Posthouse(Contestant):
         else:
             self.nodes = [Node(self._binary, directory_in(stack), brokers.free_ports(1)[0])]
             await_port(self.nodes[0], self.nodes[0].port, stack)
-        # The log reuses its files once it has them, as that of a broker in service does.
-        load_amqp(self._generator, self.nodes[0].uri, Row("warm-up", "", window=1000, nodes=count), 2)
+        warm_up = Row("warm-up", "", window=1000, nodes=count)
+        load_amqp(self._generator, self.nodes[0].uri, warm_up, WARM_LOG_SECONDS * count)
 
     def takes_part(self, row: Row) -> bool:
         return True
@@ -127,14 +129,16 @@ class Posthouse(Contestant):
         # Now, or the cluster might do it during the run.
         for node in self.nodes:
             node.ctl("rebalance")
-        self._leader = self._find_leader()
+        # Nodes that were frozen may still be electing.
+        checks.until(self._find_leader, "the queue has a leader", PATIENCE)
+        self._leader = self._find_leader() or self._leader
         yield
         if not row.kills_leader:
-            checks.equal(self._find_leader().name, self._leader.name, "the queue's leader after the run")
+            checks.true(self._find_leader() is self._leader, "the queue's leader has changed during the run")
 
-    def _find_leader(self) -> Node:
+    def _find_leader(self) -> Node | None:
         leaders = {queue: node for queue, node in self.nodes[0].ctl("list_queues", "name", "node")}
-        return next(node for node in self.nodes if node.name == leaders[QUEUE])
+        return next((node for node in self.nodes if node.name == leaders[QUEUE]), None)
 
     def run(self, row: Row, seconds: float) -> Outcome:
         followers = [node for node in self.nodes if node is not self._leader]

@@ -71,9 +71,10 @@ fn publishers_are_throttled_by_bytes_per_second_of_a_user() {
     broker.ctl(&["set_user_limits", "guest", r#"{"max-publish-bytes-per-second":1000}"#]);
     first.publish_with(1, &Publish { body: &[b'x'; 100_000], ..Publish::to("", &queue) });
     other.await_counts(1, &queue, (1, 0));
+    // A message is charged after it is enqueued.
+    await_state(&broker, &first, "throttled");
     second.publish(1, "", &queue, "read, and charged to the same user");
     other.await_counts(1, &queue, (2, 0));
-    await_state(&broker, &first, "throttled");
     // Another node learns of the debt a moment later, and checks it at the next publish that enters a queue.
     let sink = other.declare(1, &Queue::named("sink")).0;
     eventually(|| {

@@ -433,8 +433,9 @@ fn standby_takes_no_space_that_either_disk_lacks() {
     // The database changes without a publish.
     east.peer()
         .declare(1, &Queue { arguments: table([("x-database", text("default"))]), ..Queue::durable("r") });
-    await_problem(&west, "no room for a copy of the database");
-    assert!(east.ctl(&["standby_status"]).contains("no room"));
+    // It has no room for the next copy or, while it still holds the last one, is nearly full.
+    await_problem(&west, "its disk ");
+    eventually(|| east.ctl(&["standby_status"]).contains("its disk ").then_some(()));
     east.ctl(&["set_disk_free_limit", "1MiB"]);
     await_caught_up(&west);
 }

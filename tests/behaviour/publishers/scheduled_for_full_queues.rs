@@ -83,11 +83,8 @@ fn history_stores_a_due_message_once_when_it_enters() {
         publish(&mut peer, &history, "k", properties, body);
     }
     await_tried(&mut peer);
-    let late = peer.server_named(1);
-    peer.bind(1, &late, &history, "late");
-    assert_eq!(peer.drain(1, &late), ["in the way"]);
-    // Without it the waiting messages have one target again.
-    peer.delete(1, &late);
+    // A queue that is bound to read the history now would be a target too. The cancelled message shows instead that
+    // nothing was stored so far.
     let filter = format!("message_id={history} is cancelled");
     broker.ctl(&["cancel_scheduled", "--filter", &filter]);
     peer.open_channel(2);

@@ -158,6 +158,8 @@ fn broker_errors_about_permissions_and_what_exists() {
         (BrokerError::NotEmpty(queue("x")), Conflict, 406, "queue 'x' in vhost '/' not empty"),
         (BrokerError::QueueLimit { queue: own("newq"), vhost: own("/"), limit: 1 }, Limit, 406,
             "cannot declare queue 'newq': queue limit in vhost '/' (1) is reached"),
+        (BrokerError::OlderNode("that"), Invalid, 406,
+            "a node has an older version, or has not been connected: upgrade and start all nodes for that"),
         (BrokerError::MessageTooLarge { size: 17825792, max: 16777216 }, Limit, 406,
             "message size 17825792 is larger than configured max size 16777216"),
         (BrokerError::TooManyStoredOffsets { stream: queue("q"), limit: 9 }, Limit, 406,

@@ -34,6 +34,9 @@ pub enum BrokerError {
     /// The database that has the queue's messages is down, or is being read.
     #[error("{0} waits for its database: see posthouse ctl list_databases")]
     QueueAwaitsDatabase(OwnedResource),
+    /// The cluster cannot do something before all of its nodes are upgraded.
+    #[error("a node has an older version, or has not been connected: upgrade and start all nodes for {0}")]
+    OlderNode(&'static str),
     /// The virtual host does not exist.
     #[error("vhost {0} not found")]
     VhostNotFound(String),

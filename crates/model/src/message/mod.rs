@@ -4,3 +4,4 @@ pub mod chunk;
 pub mod headers;
 pub mod props;
 pub mod record;
+pub mod section;

@@ -16,15 +16,16 @@
 //! * `route bytes` are the exchange and the routing key as two AMQP short strings, as `basic.deliver` sends them. The
 //!   keys of a `BCC` header follow in the same form: consumers do not get them, but dead-lettering uses them.
 //! * `header bytes` are the payload of the publisher's content header frame (class, weight, body size, flags,
-//!   properties), unchanged but for [long tags](crate::field::long_tags).
+//!   properties), unchanged but for [long tags](crate::field::long_tags). Other protocols may add a
+//!   [section](crate::message::section) to them.
 //! * `time` is when the broker received the message, in milliseconds since the Unix epoch; of a message that waits for
 //!   a time, when it is due.
 //! * `user` is the publisher's number ([`UserNumber`]); 0 where that is the broker or not known. Together with the
 //!   time it is the record's *stamp* ([`stamp`]).
 //! * `flags` are the `FLAG_*` bits below.
 //!
-//! Version 2 of the record format. The version is carried by what holds records: the data directory. In version 1 the
-//! time had 64 bits, of which those of the user were 0.
+//! Version 2 of the record format, and 3 with a section. The version is carried by what holds records: the data
+//! directory. In version 1 the time had 64 bits, of which those of the user were 0.
 
 use std::borrow::Cow;
 
@@ -174,7 +175,7 @@ impl<'a> Record<'a> {
         &self.bytes[FIXED_BYTES..self.route_end]
     }
 
-    /// Returns the content header frame's payload.
+    /// Returns the content header frame's payload, with the [section](crate::message::section) if there is one.
     #[inline]
     pub fn header(&self) -> &'a [u8] {
         &self.bytes[self.route_end..self.header_end]

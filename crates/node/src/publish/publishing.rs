@@ -110,7 +110,8 @@ pub struct Destination<'a> {
 /// A message as its client sent it.
 #[derive(Clone, Copy, Debug)]
 pub struct Message<'a> {
-    /// Its properties, as a content header.
+    /// Its properties, as a content header. That may end in a [section](posthouse_model::message::section) after
+    /// [`Client::allow_sections`].
     pub header: HeaderView<'a>,
     /// Its body.
     pub body: &'a [u8],

@@ -17,5 +17,6 @@ pub mod protocol;
 mod queue_access;
 mod rehearsing;
 pub mod reply;
+mod sections;
 pub mod survey;
 pub mod waker;

@@ -357,7 +357,7 @@ impl Membership for MembershipManager {
     fn changed(&self) {
         self.adopt_groups();
         self.adopt_placement();
-        if self.definitions.has_moved_queues() {
+        if self.definitions.has_moved_queues() || self.definitions.allows_sections() {
             self.peers.require(ONE_PATH);
         }
         if self.definitions.has_conversions()

@@ -16,7 +16,8 @@
 //! In a cluster, all nodes decide on changes of definitions before any of them stores them: [`MetaStore::share`].
 //!
 //! On disk it is one redb file, `meta.redb`, with one redb table per [`MetaTable`]; the key `format` of the
-//! `system` table holds the format version as decimal text: 1, or 2 when the nodes of a cluster share definitions.
+//! `system` table holds the format version as decimal text: 1, or 2 when the nodes of a cluster share definitions,
+//! and 3 in either case once it has the entry `sections` ([`allow_sections`]).
 //! With encryption, the key `encryption-key` there names the key of all other entries (`sealed_entries.rs`).
 
 mod committer;
@@ -42,9 +43,16 @@ use crate::keys::{Key, KeyId, Keyring};
 /// The format version of a store whose definitions are its own.
 pub const META_FORMAT: u32 = 1;
 
-/// The format version of a store with definitions that the nodes of a cluster share, and the newest that this build
-/// reads. An older broker would change them alone.
+/// The format version of a store with definitions that the nodes of a cluster share. An older broker would change them
+/// alone.
 pub const SHARED_FORMAT: u32 = 2;
+
+/// The format version of a store beside which records may have a [section](posthouse_model::message::section), and the
+/// newest that this build reads. An older broker would misread those records.
+pub const SECTIONS_FORMAT: u32 = 3;
+
+/// The key of [`allow_sections`] in the table `system`.
+pub const SECTIONS_KEY: &[u8] = b"sections";
 
 /// The key of the format version in the table `system`.
 const FORMAT_KEY: &[u8] = b"format";
@@ -335,6 +343,14 @@ impl MetaStore {
         is_here || self.shared.get().is_some_and(|consensus| consensus.is_congested())
     }
 
+    /// Returns whether the change [`allow_sections`] is committed in this node's store.
+    pub fn allows_sections(&self) -> bool {
+        match &self.kind {
+            Kind::Disk { store, .. } => store.allows_sections(),
+            Kind::Memory { map, .. } => map.lock().contains_key(&(MetaTable::System, SECTIONS_KEY.to_vec())),
+        }
+    }
+
     /// Returns whether a commit waits for free space on the disk. Everything applied waits with it.
     pub fn is_disk_full(&self) -> bool {
         match &self.kind {
@@ -420,6 +436,12 @@ impl MetaStore {
             }
         }
     }
+}
+
+/// Returns the change that gives a store [`SECTIONS_FORMAT`] for good. Unlike the format it is an ordinary entry, so it
+/// reaches other nodes, backups and standbys, and has the same effect there.
+pub fn allow_sections() -> MetaOp {
+    MetaOp::Put { table: MetaTable::System, key: SECTIONS_KEY.to_vec(), value: br#"{"v":1}"#.to_vec() }
 }
 
 fn format_op(format: u32) -> MetaOp {

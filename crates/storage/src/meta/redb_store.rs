@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
 
 use posthouse_model::sync::RwLock;
@@ -16,7 +17,10 @@ use redb::{
 
 use super::retrying_file::{DiskSpace, RetryingFile};
 use super::sealed_entries;
-use super::{FORMAT_KEY, META_FORMAT, MetaEntries, MetaError, MetaOp, MetaTable, SHARED_FORMAT, format_op};
+use super::{
+    FORMAT_KEY, META_FORMAT, MetaEntries, MetaError, MetaOp, MetaTable, SECTIONS_FORMAT, SECTIONS_KEY,
+    format_op,
+};
 use crate::disk::real::private;
 use crate::keys::{Key, KeyId, Keyring};
 
@@ -39,6 +43,8 @@ pub(super) struct RedbStore {
     file: RwLock<StoreFile>,
     path: String,
     space: Arc<DiskSpace>,
+    /// Whether the file has [`SECTIONS_FORMAT`].
+    allows_sections: AtomicBool,
 }
 
 struct StoreFile {
@@ -74,12 +80,17 @@ impl RedbStore {
     ) -> Result<Self, MetaError> {
         let space = Arc::new(DiskSpace::default());
         let mut file = StoreFile::on(file, &space).map_err(|e| failed(&name, &*e))?;
-        match file.check(&name, keys)? {
-            Some(_) => {}
-            None => file.begin(META_FORMAT, keys.map(Keyring::newest)).map_err(|e| failed(&name, &*e))?,
+        let format = file.check(&name, keys)?;
+        if format.is_none() {
+            file.begin(META_FORMAT, keys.map(Keyring::newest)).map_err(|e| failed(&name, &*e))?;
         }
         space.set_waits(true);
-        Ok(Self { file: RwLock::new(file), path: name, space })
+        let allows_sections = AtomicBool::new(format == Some(SECTIONS_FORMAT));
+        Ok(Self { file: RwLock::new(file), path: name, space, allows_sections })
+    }
+
+    pub(super) fn allows_sections(&self) -> bool {
+        self.allows_sections.load(Ordering::Acquire)
     }
 
     /// Returns the key of its entries.
@@ -125,7 +136,20 @@ impl RedbStore {
     /// Commits one durable transaction. Quick repair keeps the allocator's state in every commit, so that an unclean
     /// stop does not make the next start walk the whole file; it costs a second sync, shared by the whole batch.
     pub(super) fn commit(&self, ops: &[MetaOp]) -> Result<(), MetaError> {
-        guarded(&self.path, || self.file.read().commit(ops).map_err(|e| failed(&self.path, &*e)))
+        let commit = |ops: &[MetaOp]| {
+            guarded(&self.path, || self.file.read().commit(ops).map_err(|e| failed(&self.path, &*e)))
+        };
+        let puts = |wanted: &[u8]| {
+            ops.iter()
+                .any(|op| matches!(op, MetaOp::Put { table: MetaTable::System, key, .. } if key == wanted))
+        };
+        // Joining a cluster puts a lower format.
+        if !puts(if self.allows_sections() { FORMAT_KEY } else { SECTIONS_KEY }) {
+            return commit(ops);
+        }
+        commit(&[ops, &[format_op(SECTIONS_FORMAT)]].concat())?;
+        self.allows_sections.store(true, Ordering::Release);
+        Ok(())
     }
 
     pub(super) fn scan(&self, table: MetaTable) -> Result<MetaEntries, MetaError> {
@@ -260,9 +284,9 @@ impl StoreFile {
     fn format(&self, path: &str) -> Result<Option<u32>, MetaError> {
         let Some(text) = self.own_entry(FORMAT_KEY).map_err(|e| failed(path, &*e))? else { return Ok(None) };
         match text.parse::<u32>() {
-            Ok(format) if (1..=SHARED_FORMAT).contains(&format) => Ok(Some(format)),
+            Ok(format) if (1..=SECTIONS_FORMAT).contains(&format) => Ok(Some(format)),
             Ok(0) | Err(_) => Err(MetaError::BadFormat { path: path.to_owned(), got: text }),
-            Ok(got) => Err(MetaError::Newer { path: path.to_owned(), expected: SHARED_FORMAT, got }),
+            Ok(got) => Err(MetaError::Newer { path: path.to_owned(), expected: SECTIONS_FORMAT, got }),
         }
     }
 }

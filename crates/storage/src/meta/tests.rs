@@ -75,7 +75,7 @@ fn committed_changes_survive_a_crash() {
 #[test]
 fn unknown_metadata_formats_are_refused() {
     for (format, expected) in [
-        ("3", "has format 3, this version reads formats up to 2"),
+        ("4", "has format 4, this version reads formats up to 3"),
         ("x", "format key is damaged: expected a decimal number, got \"x\""),
         ("0", "format key is damaged: expected a decimal number, got \"0\""),
     ] {
@@ -87,6 +87,28 @@ fn unknown_metadata_formats_are_refused() {
         let error = inspect(&path, None).err().unwrap().to_string();
         assert!(error.contains(expected), "{error}");
     }
+}
+
+#[test]
+fn only_the_entry_for_sections_raises_the_format_and_nothing_lowers_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("meta.redb");
+    let format_after = |op: MetaOp| {
+        let store = MetaStore::open(&path, no_fatal()).unwrap();
+        store.apply(vec![op]);
+        store.flush().unwrap();
+        let allows_sections = store.allows_sections();
+        drop(store);
+        let file = redb::Database::open(&path).unwrap();
+        let system = redb::TableDefinition::<&[u8], &[u8]>::new("system");
+        let system = redb::ReadableDatabase::begin_read(&file).unwrap().open_table(system).unwrap();
+        (system.get(FORMAT_KEY).unwrap().unwrap().value().to_vec(), allows_sections)
+    };
+    assert_eq!(format_after(put(MetaTable::Queues, "sections", "")), (b"1".to_vec(), false));
+    assert_eq!(allow_sections(), put(MetaTable::System, "sections", r#"{"v":1}"#));
+    assert_eq!(format_after(allow_sections()), (b"3".to_vec(), true));
+    assert_eq!(format_after(format_op(SHARED_FORMAT)), (b"3".to_vec(), true));
+    inspect(&path, None).unwrap();
 }
 
 #[test]

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Big-endian; a property without a type here is a short string (length u8 and bytes). Bits 1 and 0 are ignored, as
-//! RabbitMQ does. A message keeps the bytes that its publisher sent; only the changed property is encoded again.
+//! RabbitMQ does. A message keeps the bytes that its publisher sent; only the changed property is encoded again. A
+//! stored header may end in a [`section`], which every such change keeps.
 
 pub mod named;
 
@@ -15,6 +16,7 @@ use std::ops::Range;
 
 use crate::field::raw_table::RawTable;
 use crate::field::{FieldError, FieldTable};
+use crate::message::section;
 
 /// Bytes before the first property.
 pub const FIXED_BYTES: usize = 14;
@@ -91,6 +93,8 @@ impl<'a> HeaderView<'a> {
             Ok(Self { payload })
         } else if end > got {
             Err(HeaderError::Truncated { expected: end, got })
+        } else if section::is_in(payload) {
+            Ok(Self { payload })
         } else {
             Err(HeaderError::Trailing { expected: end, got })
         }
@@ -125,6 +129,15 @@ impl<'a> HeaderView<'a> {
     #[inline]
     pub fn property_bytes(&self) -> &'a [u8] {
         &self.payload[FIXED_BYTES - 2..]
+    }
+
+    /// Returns the bytes of its [`section`]; empty if it has none.
+    #[inline]
+    pub(crate) fn section(&self) -> &'a [u8] {
+        if !section::is_in(self.payload) {
+            return &[];
+        }
+        walk(self.payload, 1).ok().and_then(|end| self.payload.get(end..)).unwrap_or_default()
     }
 
     /// Returns whether a property is there.

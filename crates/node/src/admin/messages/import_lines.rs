@@ -3,6 +3,7 @@
 
 use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
 use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::section;
 use posthouse_model::text::files::UTF_8_MARK;
 use serde::{Deserialize, Serialize};
 
@@ -85,6 +86,9 @@ impl Sender {
         }
         let lines::Message { exchange, routing_key, header, body } = message;
         let Self { client, publishing, sent, .. } = self;
+        if section::is_in(header) {
+            allow_sections(client)?;
+        }
         if *sent == 0 {
             publishing.begin_batch(client, now_ms());
         }
@@ -93,6 +97,7 @@ impl Sender {
         let header =
             &HeaderView::parse(header).map_err(|problem| problem.to_string())?.persistent_by_default();
         client.check_header_size(header.len()).map_err(|refusal| refusal.to_string())?;
+        let header = &section::as_imported(HeaderView::parse(header).map_err(|problem| problem.to_string())?);
         let header = HeaderView::parse(header).map_err(|problem| problem.to_string())?;
         let validated =
             publishing.validate_for_queue(client, &queue.definition.name, Message { header, body });
@@ -105,6 +110,16 @@ impl Sender {
         *sent += 1;
         Ok(())
     }
+}
+
+/// Blocks until messages with a section may be published.
+fn allow_sections(client: &Client) -> Result<(), String> {
+    let meta = client.broker.store().meta();
+    if meta.allows_sections() {
+        return Ok(());
+    }
+    client.allow_sections().map_err(|refusal| refusal.to_string())?;
+    meta.flush().map_err(|problem| problem.to_string())
 }
 
 fn confirm(sender: &mut Sender, done: &mut Imported) {

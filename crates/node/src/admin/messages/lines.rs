@@ -5,7 +5,7 @@
 //! ```
 //!
 //! JSON has fewer types than headers have. Where a message's properties would not be the same after they were read, its
-//! content header follows in base64 as `properties_base64`, which is then read instead.
+//! content header follows in base64 as `properties_base64`, which is then read instead. That includes its [`section`].
 //!
 //! What `sub --json` prints and the lists of messages that `get` and `browse_queue` give are read too.
 
@@ -13,6 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use posthouse_model::message::props::{CLASS_BASIC, HeaderView, Properties};
 use posthouse_model::message::record::Record;
+use posthouse_model::message::section;
 use posthouse_model::text::json::{self, JsonError};
 use posthouse_model::text::{long_keys, nearest, topic_keys};
 use serde_json::value::RawValue;
@@ -194,7 +195,9 @@ pub fn read(line: &[u8]) -> Result<Message, String> {
 fn whole_header(mut header: Vec<u8>, body_bytes: usize) -> Result<Vec<u8>, String> {
     let view = HeaderView::parse(&header).map_err(|problem| format!("properties_base64: {problem}"))?;
     view.check_headers().map_err(|problem| format!("properties_base64: {problem}"))?;
-    header[..2].copy_from_slice(&CLASS_BASIC.to_be_bytes());
+    if !section::is_in(&header) {
+        header[..2].copy_from_slice(&CLASS_BASIC.to_be_bytes());
+    }
     header[4..12].copy_from_slice(&(body_bytes as u64).to_be_bytes());
     Ok(header)
 }

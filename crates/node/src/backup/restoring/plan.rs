@@ -19,7 +19,7 @@ use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_queue::topology::{DestinationName, TopologyChange};
 use posthouse_storage::engine::{Appended, BacklogChoice};
-use posthouse_storage::meta::{DumpedEntry, MetaOp, MetaTable};
+use posthouse_storage::meta::{DumpedEntry, MetaOp, MetaTable, SECTIONS_KEY};
 
 use crate::broker::demoted;
 use crate::cluster::nodes::NodeNumber;
@@ -179,6 +179,8 @@ impl Planner<'_> {
                 Some(_) => schedule.behind.push((image, id)),
                 None => schedule.base = Some((image, id)),
             }
+        } else if key == SECTIONS_KEY {
+            return Ok(true);
         } else if image > 0 {
             return Ok(is_deletion(key));
         } else if let Some((vhost, exchange, id)) = records::read_window(key, value)? {

@@ -109,7 +109,7 @@ fn put(
             let (name, value) = records::read_global_parameter(key, value)?;
             broker.parameters().restore(name, value);
         }
-        // Only membership, groups, placement and conversions are shared from this table.
+        // Only membership, groups, placement, conversions and the use of sections are shared from this table.
         MetaTable::System => broker.members_changed(),
         MetaTable::SharedLog => {}
     }

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable};
+use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable, SECTIONS_KEY};
 use serde::{Deserialize, Serialize};
 
 use super::tables::names;
@@ -135,6 +135,11 @@ impl Definitions {
     pub fn change_members(&self, changes: Vec<MetaOp>) -> Result<(), MetaError> {
         self.put(changes, true);
         self.catch_up()
+    }
+
+    /// Whether records may have sections, so that nodes of older versions cannot be members.
+    pub fn allows_sections(&self) -> bool {
+        self.tables.lock().get(&(MetaTable::System, SECTIONS_KEY.to_vec())).is_some()
     }
 }
 

@@ -6,6 +6,7 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldValue;
 use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::message::record::FLAG_PERSISTENT;
+use posthouse_model::message::section;
 use posthouse_model::text::long_keys;
 use posthouse_schema::rule::OnFailure;
 use posthouse_schema::violation::Violation;
@@ -165,5 +166,6 @@ fn with_error(header: &[u8], exchange: &str, error: &BrokerError) -> Option<Vec<
     headers.push((EXCHANGE_HEADER.to_owned(), FieldValue::string(exchange)));
     let mut encoded = Vec::new();
     properties.encode(header.body_size(), &mut encoded);
+    section::carry_over(header, &mut encoded);
     Some(encoded)
 }

@@ -1,4 +1,5 @@
-//! Content headers that are modified for a delivery: extended by the broker's headers, and limited to one frame.
+//! Content headers that are modified for a delivery: without the record's section, extended by the broker's headers, and
+//! limited to one frame.
 //!
 //! A content header cannot be split over frames. When one is too long for the client, headers that the broker has added
 //! are left out, the least important first, as few as possible; those of the publisher never. A header that is too long
@@ -10,6 +11,7 @@ use posthouse_amqp::frame::SLACK_BYTES;
 use posthouse_amqp::messages::content;
 use posthouse_model::message::headers::entries;
 use posthouse_model::message::record::Record;
+use posthouse_model::message::section;
 use posthouse_model::queue_record::attempts::Attempts;
 use posthouse_node::monitoring::events;
 
@@ -57,10 +59,10 @@ pub(in crate::amqp) fn with_offset<'a>(record: &Record<'a>, offset: u64, frame_m
 }
 
 fn with<'a>(record: &Record<'a>, entries: &[(&str, u64)], frame_max: u32) -> Cow<'a, [u8]> {
-    let stored = Cow::Borrowed(record.header());
+    let stored = section::without(record.header());
     let whole = match entries {
         [] => stored,
-        _ => entries::with_integers(record.header(), entries).map_or(stored, Cow::Owned),
+        _ => entries::with_integers(&stored, entries).map_or(stored, Cow::Owned),
     };
     let most = content::max_payload(frame_max);
     if whole.len() <= most {

@@ -12,6 +12,7 @@ use posthouse_amqp::messages::content::{BodyFrames, max_payload};
 use posthouse_amqp::messages::deliver::DeliverPrefix;
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::message::record::Record;
+use posthouse_model::message::section;
 use posthouse_model::queue_record::attempts::Attempts;
 use posthouse_node::session::consuming::consumers;
 use posthouse_queue::delivery::run::Run;
@@ -55,7 +56,7 @@ fn encode_run(out: &mut Outbox, consumer: &Consumer, run: &Run, first_tag: u64, 
         if !template.as_ref().is_some_and(|last| last.repeat(&mut out.bytes, &consumer.writer, &record, tag))
         {
             let (delivery, start) = (Delivery { run, record, offset, tag }, out.bytes.len());
-            if was_requeued || record.header().len() > header_most {
+            if was_requeued || record.header().len() > header_most || section::is_in(record.header()) {
                 delivery.encode_changed(out, consumer, frame_max);
             } else {
                 delivery.encode(out, consumer, record.header(), frame_max);

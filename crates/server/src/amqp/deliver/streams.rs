@@ -2,6 +2,7 @@
 
 use posthouse_amqp::frame::OVERHEAD_BYTES;
 use posthouse_amqp::messages::{content, stream_offset};
+use posthouse_model::message::section;
 use posthouse_queue::delivery::run::Run;
 
 use super::delivery_headers::with_offset;
@@ -52,7 +53,7 @@ fn encode(
     prefix.write_method(&mut out.bytes, *tag, run.redelivered, route);
     let start = out.bytes.len();
     let mut number_at = stream_offset::write_header(&mut out.bytes, consumer.channel, header, number);
-    if out.bytes.len() - start > content::max_payload(frame_max) + OVERHEAD_BYTES {
+    if section::is_in(header) || out.bytes.len() - start > content::max_payload(frame_max) + OVERHEAD_BYTES {
         out.bytes.truncate(start);
         content::write_header(&mut out.bytes, consumer.channel, &with_offset(record, number, frame_max));
         number_at = None;

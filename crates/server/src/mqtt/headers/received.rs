@@ -105,7 +105,7 @@ fn describe(header: HeaderView<'_>, client_id: &str) -> DecodedHeader {
         }
     }
     let of_header = || match header.headers()?.get(CORRELATION_ID.as_bytes()) {
-        Some(RawValue::LongStr(data)) => Some(data),
+        Some(RawValue::LongStr(data) | RawValue::Bytes(data)) => Some(data),
         _ => None,
     };
     let correlation = header.correlation_id().or_else(of_header);

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
 
 use posthouse_model::ids::QueueId;
-use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable};
+use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable, SECTIONS_KEY};
 
 use super::conversions::{self, Conversion};
 use super::members::{self, Member, MemberState, Members};
@@ -54,6 +54,7 @@ pub(super) fn is_shared(table: MetaTable, key: &[u8]) -> bool {
         MetaTable::Bindings => {
             names::<6>(key).is_some_and(|[_, _, kind, to, ..]| kind == "queue" && mqtt_names::is_own(&to))
         }
+        MetaTable::System if key == SECTIONS_KEY => false,
         MetaTable::System => !is_about_nodes(key) && !placement::is_key(key) && !conversions::is_key(key),
         _ => false,
     };
@@ -350,6 +351,7 @@ impl Tables {
             MetaTable::Parameters => names::<3>(key).is_some_and(|[vhost, ..]| has_vhost(&vhost)),
             MetaTable::System if conversions::is_key(key) => self.allows_conversion(key, value),
             MetaTable::System if added_groups::group_in(key).is_some() => current.is_none(),
+            MetaTable::System if key == SECTIONS_KEY => true,
             MetaTable::System => placement::is_key(key) || self.allows_member(key, value),
             _ => true,
         }

@@ -1,0 +1,30 @@
+//! Admits records with a [section](posthouse_model::message::section), which earlier releases would misread.
+//!
+//! The first publisher of such records stores a definition. Wherever that arrives (on other nodes, in a restored
+//! backup, on a promoted standby) it gives the metadata store a format that those releases refuse, and a cluster that
+//! has it accepts no link from them.
+
+use posthouse_cluster::peers::ONE_PATH;
+use posthouse_model::errors::BrokerError;
+use posthouse_storage::meta;
+
+use crate::session::client::Client;
+
+impl Client {
+    /// Prepares the broker for messages whose content header has a section. They may be published once the changes of
+    /// definitions so far are committed, as after a declaration.
+    ///
+    /// # Errors
+    /// A node of the cluster may have an earlier release.
+    pub fn allow_sections(&self) -> Result<(), BrokerError> {
+        let store = self.broker.store();
+        if store.meta().allows_sections() {
+            return Ok(());
+        }
+        if self.broker.membership().is_some_and(|nodes| !nodes.all_speak(ONE_PATH)) {
+            return Err(BrokerError::OlderNode("messages of AMQP 1.0"));
+        }
+        store.persist(vec![meta::allow_sections()]);
+        Ok(())
+    }
+}

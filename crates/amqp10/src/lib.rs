@@ -2,4 +2,5 @@
 //!
 //! Knows no socket, clock or broker: bytes in, values out, and back.
 
+pub mod message;
 pub mod types;

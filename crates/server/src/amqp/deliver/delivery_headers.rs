@@ -1,5 +1,5 @@
-//! Content headers that are modified for a delivery: without the record's section, extended by the broker's headers, and
-//! limited to one frame.
+//! Content headers that are modified for a delivery: without the record's section, extended by the broker's headers,
+//! and limited to one frame.
 //!
 //! A content header cannot be split over frames. When one is too long for the client, headers that the broker has added
 //! are left out, the least important first, as few as possible; those of the publisher never. A header that is too long

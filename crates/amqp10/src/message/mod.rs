@@ -1,0 +1,78 @@
+//! Messages (part 3 of the specification), and their conversion to and from the broker's view: a content header of
+//! AMQP 0-9-1 and a body. `docs/reference/conversions.md` has the rules.
+//!
+//! [`Reader`] stores what that view cannot express in the record's [section](posthouse_model::message::section), and
+//! [`write()`] puts the bare message and the footer together again, byte for byte. The section's fields, big-endian:
+//!
+//! ```text
+//!  1 protocol      "amqp1"
+//! 16 annotations   bytes of the headers table u32 | entries u32 | keys and values of the message annotations
+//! 17 prefix        the bare message up to the bytes that are the record's body
+//! 18 data heads    for each of several data sections: bytes of its head u8 | of its data u32 | the head
+//! 19 footer        the footer section
+//! ```
+//!
+//! Empty fields are left out. The header section is not stored, because the content header has all that lasts of it.
+
+mod annotations;
+mod fields;
+mod foreign;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
+mod headers;
+mod incoming;
+mod original;
+mod outgoing;
+mod sections;
+#[cfg(test)]
+mod tests;
+
+pub use incoming::{Incoming, Reader};
+pub use outgoing::{Delivery, Rest, write, write_head};
+pub use sections::{Header, Properties, Sections};
+
+use crate::types::DecodeError;
+
+/// The most bytes of a message that are not its body's content, and the most that they may be converted to.
+pub const MAX_METADATA_BYTES: usize = 256 << 10;
+
+/// The property `type` of a message whose body is in the encoding of AMQP 1.0.
+const ENCODED_BODY: &[u8] = b"amqp-1.0";
+
+/// Names of headers and annotations that both directions know.
+mod name {
+    pub(super) const BASIC_TYPE: &str = "x-basic-type";
+    pub(super) const CC: &str = "x-cc";
+    pub(super) const CORRELATION_ID: &str = "x-correlation-id";
+    pub(super) const DEATHS: &str = "x-opt-deaths";
+    pub(super) const DELIVERY_TIME: &str = "x-opt-delivery-time";
+    pub(super) const EXCHANGE: &str = "x-exchange";
+    pub(super) const GROUP: &str = "x-message-group";
+    pub(super) const MESSAGE_ID: &str = "x-message-id";
+    pub(super) const REPLY_TO_TOPIC: &str = "x-reply-to-topic";
+    pub(super) const ROUTING_KEY: &str = "x-routing-key";
+    pub(super) const STREAM_OFFSET: &str = "x-stream-offset";
+
+    /// Whether only the broker gives a message this annotation. A consumer may publish what it has received.
+    pub(super) fn is_of_broker(name: &str) -> bool {
+        matches!(name, EXCHANGE | ROUTING_KEY | STREAM_OFFSET | DEATHS | "x-death")
+    }
+}
+
+/// Why the payload of a transfer is no message. Its text is the description of an `amqp:decode-error`.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the texts say it")]
+pub enum MessageError {
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    #[error("expected a message section, got no bytes")]
+    Empty,
+    #[error("expected a message section, got the descriptor {0}")]
+    UnknownSection(String),
+    #[error("the section {got} must not follow {after}")]
+    Order { got: &'static str, after: &'static str },
+    #[error("expected at most {MAX_METADATA_BYTES} bytes of annotations and properties, got {0} or more")]
+    TooLarge(usize),
+    #[error("expected a user-id of at most 255 bytes, got {0}")]
+    LongUserId(usize),
+}

@@ -92,6 +92,17 @@ impl Client {
         }
     }
 
+    /// Notes that an action has failed with this error, if that is a denial.
+    pub fn audit_denial(&self, action: &str, object: &str, error: &BrokerError) {
+        let is_denial = matches!(
+            error,
+            BrokerError::Locked(_) | BrokerError::InExclusiveUse(_) | BrokerError::UserIdMismatch { .. }
+        );
+        if is_denial || error.kind() == ErrorKind::Refused {
+            self.audit_with(action, object, |event| event.ended(Outcome::Denied, &error.to_string()));
+        }
+    }
+
     /// Notes that a binding was made or removed. Its object is the destination.
     pub fn audit_binding(&self, is_made: bool, binding: &BindingRecord) {
         let action = match (&binding.destination, is_made) {

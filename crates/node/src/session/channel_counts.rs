@@ -1,6 +1,9 @@
 //! Messages that a channel published and that were delivered to it.
 
+use posthouse_model::errors::BrokerError;
 use posthouse_model::support::rare::Unchanged;
+
+use crate::publish::publishing::{Outcome, Publishing};
 
 /// Messages of a channel, counted since it was opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -29,6 +32,26 @@ pub struct PublishCounts {
     pub returned: u64,
     /// Unroutable messages that were dropped.
     pub dropped: u64,
+}
+
+impl PublishCounts {
+    /// Publishes one message, and counts it by its outcome.
+    ///
+    /// # Errors
+    /// Those of `publish`. Nothing is counted then.
+    #[inline(always)] // As `Publishing::publish`.
+    pub fn count(
+        &mut self,
+        publishing: &mut Publishing,
+        publish: impl FnOnce(&mut Publishing) -> Result<Outcome, BrokerError>,
+    ) -> Result<Outcome, BrokerError> {
+        let dropped = publishing.dropped();
+        let outcome = publish(publishing)?;
+        self.publish += 1;
+        self.dropped += publishing.dropped() - dropped;
+        self.returned += u64::from(matches!(outcome, Outcome::Unroutable(_)));
+        Ok(outcome)
+    }
 }
 
 impl Unchanged for PublishCounts {
@@ -60,17 +83,31 @@ impl DeliveryCounts {
         self.deliver + self.deliver_no_ack + self.get + self.get_no_ack
     }
 
-    /// Combines each count with that of others.
-    #[must_use]
-    pub(crate) fn with(&self, others: &Self, combine: impl Fn(u64, u64) -> u64) -> Self {
-        Self {
-            deliver: combine(self.deliver, others.deliver),
-            deliver_no_ack: combine(self.deliver_no_ack, others.deliver_no_ack),
-            get: combine(self.get, others.get),
-            get_no_ack: combine(self.get_no_ack, others.get_no_ack),
-            get_empty: combine(self.get_empty, others.get_empty),
-            redeliver: combine(self.redeliver, others.redeliver),
-            ack: combine(self.ack, others.ack),
-        }
+    /// The number of counts.
+    pub(crate) const FIELDS: usize = 7;
+
+    /// Returns the counts in the order of the fields.
+    pub(crate) fn to_array(self) -> [u64; Self::FIELDS] {
+        [
+            self.deliver,
+            self.deliver_no_ack,
+            self.get,
+            self.get_no_ack,
+            self.get_empty,
+            self.redeliver,
+            self.ack,
+        ]
+    }
+
+    /// The reverse of [`Self::to_array`].
+    pub(crate) fn from_array(counts: [u64; Self::FIELDS]) -> Self {
+        let [deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack] = counts;
+        Self { deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack }
+    }
+
+    /// Adds other counts to these.
+    pub(crate) fn add(&mut self, more: Self) {
+        let (known, more) = (self.to_array(), more.to_array());
+        *self = Self::from_array(std::array::from_fn(|field| known[field] + more[field]));
     }
 }

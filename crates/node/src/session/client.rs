@@ -14,7 +14,9 @@ use posthouse_model::name::Name;
 use crate::broker::Broker;
 use crate::monitoring::events::{self, Fields, OPERATOR};
 use crate::publish::Origin;
+use crate::queue::handle::QueueHandle;
 use crate::queue::mqtt_names;
+use crate::session::channel_counts::DeliveryCounts;
 use crate::session::connections::ConnectionInfo;
 use crate::session::logins::token_expiry::ExpiryTimer;
 use crate::session::positions::{Awaited, Positions};
@@ -220,6 +222,11 @@ impl Client {
     /// Adds events of this client to its virtual host's counts.
     pub fn count(&self, what: Counted, more: u64) {
         self.vhost.activity().count(self.info.protocol, what, more);
+    }
+
+    /// Adds deliveries from a queue, or their acknowledgements, to its virtual host's counts.
+    pub(super) fn count_deliveries(&self, queue: &QueueHandle, more: DeliveryCounts) {
+        self.vhost.activity().count_deliveries(self.info.protocol, queue.kind(), more);
     }
 
     /// Emits an event on behalf of the user.

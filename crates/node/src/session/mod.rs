@@ -4,11 +4,14 @@
 //! [`consuming::Consuming`]. The broker reaches it through its [`waker::SessionWaker`].
 
 pub mod audit;
+pub mod batch;
 pub mod channel_counts;
 pub mod client;
 pub mod connections;
 pub mod consuming;
 mod declaring;
+pub mod defining;
+pub mod exclusive;
 pub mod history_claims;
 mod in_flight_batches;
 pub mod logins;
@@ -19,4 +22,5 @@ mod rehearsing;
 pub mod reply;
 mod sections;
 pub mod survey;
+pub mod transaction;
 pub mod waker;

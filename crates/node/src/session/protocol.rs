@@ -12,11 +12,28 @@ pub enum Protocol {
     Mqtt311,
     /// MQTT 5.0
     Mqtt50,
+    /// AMQP 1.0
+    Amqp10,
+    /// STOMP 1.0
+    Stomp10,
+    /// STOMP 1.1
+    Stomp11,
+    /// STOMP 1.2
+    Stomp12,
 }
 
 impl Protocol {
     /// Every protocol, in the order of their numbers.
-    pub const ALL: [Self; 4] = [Self::Amqp091, Self::Mqtt310, Self::Mqtt311, Self::Mqtt50];
+    pub const ALL: [Self; 8] = [
+        Self::Amqp091,
+        Self::Mqtt310,
+        Self::Mqtt311,
+        Self::Mqtt50,
+        Self::Amqp10,
+        Self::Stomp10,
+        Self::Stomp11,
+        Self::Stomp12,
+    ];
 
     /// Its name in listings.
     pub fn name(self) -> &'static str {
@@ -25,6 +42,10 @@ impl Protocol {
             Self::Mqtt310 => "MQTT 3.1.0",
             Self::Mqtt311 => "MQTT 3.1.1",
             Self::Mqtt50 => "MQTT 5.0",
+            Self::Amqp10 => "AMQP 1-0",
+            Self::Stomp10 => "STOMP 1.0",
+            Self::Stomp11 => "STOMP 1.1",
+            Self::Stomp12 => "STOMP 1.2",
         }
     }
 
@@ -35,11 +56,15 @@ impl Protocol {
             Self::Mqtt310 => "mqtt310",
             Self::Mqtt311 => "mqtt311",
             Self::Mqtt50 => "mqtt50",
+            Self::Amqp10 => "amqp10",
+            Self::Stomp10 => "stomp10",
+            Self::Stomp11 => "stomp11",
+            Self::Stomp12 => "stomp12",
         }
     }
 
     /// Whether it is MQTT, of any version.
     pub fn is_mqtt(self) -> bool {
-        self != Self::Amqp091
+        matches!(self, Self::Mqtt310 | Self::Mqtt311 | Self::Mqtt50)
     }
 }

@@ -74,23 +74,19 @@ impl Sizes {
 /// Events in a virtual host since the broker started.
 #[derive(Debug, Default)]
 pub struct Activity {
-    protocols: [OfProtocol; Protocol::ALL.len()],
+    protocols: [Striped<Counters>; Protocol::ALL.len()],
     /// Exchanges that clients have published to.
     exchanges: Mutex<BTreeMap<Arc<str>, Arc<ExchangeActivity>>>,
 }
 
 /// Events that the clients of one protocol caused.
 #[derive(Debug, Default)]
-struct OfProtocol {
-    counters: Striped<Counters>,
-    deliveries: Mutex<Deliveries>,
-}
-
-#[derive(Debug, Default)]
 struct Counters {
     events: [AtomicU64; KINDS],
     sizes: [AtomicU64; SIZE_LIMITS.len() + 1],
     size_bytes: AtomicU64,
+    /// By type of queue, then as in [`DeliveryCounts::to_array`].
+    deliveries: [[AtomicU64; DeliveryCounts::FIELDS]; QueueKind::ALL.len()],
 }
 
 /// Deliveries by type of queue, as in [`QueueKind::ALL`].
@@ -146,14 +142,14 @@ impl Activity {
     /// Adds events caused by clients of this protocol.
     pub fn count(&self, by: Protocol, what: Counted, more: u64) {
         if more > 0 {
-            let counters = self.protocols[by as usize].counters.local();
+            let counters = self.protocols[by as usize].local();
             counters.events[what as usize].fetch_add(more, Ordering::Relaxed);
         }
     }
 
     /// Adds the sizes of messages that were published by this protocol.
     pub fn count_sizes(&self, by: Protocol, sizes: &Sizes) {
-        let known = self.protocols[by as usize].counters.local();
+        let known = self.protocols[by as usize].local();
         for (all, more) in known.sizes.iter().zip(sizes.messages).filter(|(_, more)| *more > 0) {
             all.fetch_add(more, Ordering::Relaxed);
         }
@@ -162,21 +158,24 @@ impl Activity {
 
     /// Returns the sizes of messages that were published by this protocol.
     pub fn sizes(&self, by: Protocol) -> Sizes {
-        let known = &self.protocols[by as usize].counters;
+        let known = &self.protocols[by as usize];
         let messages = std::array::from_fn(|class| known.sum(|counters| &counters.sizes[class]));
         Sizes { messages, bytes: known.sum(|counters| &counters.size_bytes) }
     }
 
-    /// Adds deliveries to clients of this protocol. AMQP 0-9-1 deliveries are not counted: they are the remainder of
-    /// the [queues' counts](crate::monitoring::statistics::VhostStats::deliveries).
-    pub fn count_deliveries(&self, by: Protocol, more: &Deliveries) {
-        let mut known = self.protocols[by as usize].deliveries.lock();
-        known.iter_mut().zip(more).for_each(|(all, more)| *all = all.with(more, |all, more| all + more));
+    /// Adds deliveries from a queue of this type to clients of this protocol.
+    pub(crate) fn count_deliveries(&self, by: Protocol, kind: QueueKind, more: DeliveryCounts) {
+        let known = &self.protocols[by as usize].local().deliveries[kind as usize];
+        for (all, more) in known.iter().zip(more.to_array()).filter(|(_, more)| *more > 0) {
+            all.fetch_add(more, Ordering::Relaxed);
+        }
     }
 
-    /// Returns the deliveries that [`Self::count_deliveries`] counted.
+    /// Returns the deliveries to clients of this protocol.
     pub(crate) fn deliveries(&self, by: Protocol) -> Deliveries {
-        *self.protocols[by as usize].deliveries.lock()
+        let sum =
+            |kind: usize, field: usize| self.protocols[by as usize].sum(|it| &it.deliveries[kind][field]);
+        std::array::from_fn(|kind| DeliveryCounts::from_array(std::array::from_fn(|field| sum(kind, field))))
     }
 
     /// Returns the counts of all protocols.
@@ -188,7 +187,7 @@ impl Activity {
 
     /// Returns the counts of one protocol.
     pub fn counts_of(&self, by: Protocol) -> ActivityCounts {
-        let known = &self.protocols[by as usize].counters;
+        let known = &self.protocols[by as usize];
         ActivityCounts(std::array::from_fn(|kind| known.sum(|counters| &counters.events[kind])))
     }
 

@@ -4,7 +4,7 @@ use posthouse_amqp::messages::assembler::Assembler;
 use posthouse_amqp::reply::ReplyError;
 use posthouse_model::ids::QueueId;
 
-use super::methods::tx::Transaction;
+use super::methods::tx::Transactions;
 use super::session::Failure;
 use posthouse_node::publish::Origin;
 use posthouse_node::publish::confirms::Confirms;
@@ -51,7 +51,7 @@ pub(crate) struct Channel {
     /// Whether the session has it on its list of channels with confirms due.
     pub is_confirming: bool,
     /// Set in transactional mode.
-    pub transaction: Option<Box<Transaction>>,
+    pub transaction: Option<Box<Transactions>>,
     /// Prefetch of consumers that are started later.
     pub prefetch: u16,
     /// The queue that an empty name stands for.

@@ -160,7 +160,10 @@ impl Session {
                 Message { header, body },
                 channel.reply_queue.as_deref(),
             )?;
-            let bytes = transaction.publish(publish, header.payload(), body);
+            let PublishView { exchange, routing_key, mandatory, .. } =
+                PublishView::parse(publish).map_err(|e| e.reply())?;
+            let to = Destination { exchange, routing_key, mandatory };
+            let bytes = transaction.open.publish(publish, to, Message { header, body });
             return self.count_transaction(bytes);
         }
         if let Some(confirms) = &mut channel.confirms {
@@ -213,22 +216,20 @@ impl Session {
         body: &[u8],
     ) -> Result<(), ReplyError> {
         let Some(channel) = channel::find(&mut self.channels, number) else { return Ok(()) };
-        let publishing = self.publishing.get(&self.client);
-        let dropped = publishing.dropped();
-        let outcome =
+        let mut published = channel.published;
+        let outcome = published.count(self.publishing.get(&self.client), |publishing| {
             match publishing.publish(&self.client, route, Message { header, body }, channel.source()) {
                 // The channel stays open, as when a queue is full.
                 Err(BrokerError::InvalidBody { .. }) => {
                     publishing.refuse(channel.source().origin);
-                    Outcome::Accepted
+                    Ok(Outcome::Accepted)
                 }
-                outcome => outcome?,
-            };
-        channel.published.publish += 1;
-        channel.published.dropped += publishing.dropped() - dropped;
+                outcome => outcome,
+            }
+        })?;
+        channel.published = published;
         if let Outcome::Unroutable(route) = outcome {
             std::hint::cold_path();
-            channel.published.returned += 1;
             let returned = Return::no_route(&route);
             returned.write(&mut self.out.bytes, number, header.payload(), body, self.peer.frame_max);
         }

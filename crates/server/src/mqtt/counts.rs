@@ -1,10 +1,8 @@
-//! Packet and delivery counters. Each session counts locally and adds to the totals once per batch.
+//! Packet counters. Each session counts locally and adds to the totals once per batch.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use posthouse_node::session::client::Client;
 use posthouse_node::session::connections::TrafficCounts;
-use posthouse_node::vhost::activity::Deliveries;
 
 /// Packets of all clients since the broker started.
 #[derive(Debug, Default)]
@@ -25,13 +23,11 @@ pub(super) struct Counts {
     pub(super) sent: u64,
     /// Bytes of payloads that were written.
     pub(super) payload_bytes_sent: u64,
-    /// Deliveries by type of queue; absent until there is one.
-    pub(super) deliveries: Option<Box<Deliveries>>,
 }
 
 impl Counts {
-    /// Adds the counts to the broker's and the virtual host's totals, and resets them.
-    pub(super) fn flush(&mut self, packets: &Packets, client: &Client) {
+    /// Adds the counts to the broker's totals, and resets them.
+    pub(super) fn flush(&mut self, packets: &Packets) {
         for (count, all) in [
             (&mut self.received, &packets.received),
             (&mut self.sent, &packets.sent),
@@ -40,12 +36,6 @@ impl Counts {
             if *count > 0 {
                 all.fetch_add(std::mem::take(count), Ordering::Relaxed);
             }
-        }
-        if let Some(deliveries) = self.deliveries.as_deref_mut()
-            && *deliveries != Deliveries::default()
-        {
-            client.vhost.activity().count_deliveries(client.info.protocol, deliveries);
-            *deliveries = Deliveries::default();
         }
     }
 }

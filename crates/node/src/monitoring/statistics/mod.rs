@@ -196,7 +196,7 @@ impl Sample {
         let vhosts = broker.vhosts().list().into_iter().map(|vhost| {
             let before = self.vhost(vhost.name()).filter(|before| Arc::ptr_eq(&before.vhost, &vhost));
             let traffic = traffic.get(&**vhost.name()).copied().unwrap_or_default();
-            VhostStats::next(before, vhost, turn, traffic, broker.is_in_cluster())
+            VhostStats::next(before, vhost, turn, traffic)
         });
         let (vhosts, mut deleted): (Vec<_>, _) = (vhosts.collect(), self.deleted.clone());
         let is_there = |before: &VhostStats| {
@@ -204,14 +204,8 @@ impl Sample {
             same.is_some_and(|same| Arc::ptr_eq(&same.vhost, &before.vhost))
         };
         for gone in self.vhosts.iter().filter(|before| !is_there(before)) {
-            VhostStats::next(
-                Some(gone),
-                gone.vhost.clone(),
-                turn,
-                TrafficCounts::default(),
-                broker.is_in_cluster(),
-            )
-            .add_to(&mut deleted);
+            VhostStats::next(Some(gone), gone.vhost.clone(), turn, TrafficCounts::default())
+                .add_to(&mut deleted);
         }
         let (mut messages, mut activity) = (Counts::default(), ActivityCounts::default());
         deleted.kinds.iter().for_each(|kind| messages.add_events(&kind.counts));

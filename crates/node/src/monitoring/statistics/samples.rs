@@ -106,10 +106,9 @@ impl VhostStats {
         vhost: Arc<VirtualHost>,
         turn: Turn,
         traffic: TrafficCounts,
-        is_in_cluster: bool,
     ) -> Self {
         let now_ms = turn.now_ms;
-        let mut deliveries = Protocol::ALL.map(|protocol| vhost.activity().deliveries(protocol));
+        let deliveries = Protocol::ALL.map(|protocol| vhost.activity().deliveries(protocol));
         // Read before the queues, so that the next sample finds one that is declared meanwhile.
         let epoch = vhost.epoch();
         let handles: Vec<_> = match before.filter(|before| before.epoch == epoch) {
@@ -142,24 +141,10 @@ impl VhostStats {
             let kind = &mut kinds[queue.kind as usize];
             kind.queues += 1;
             kind.counts.add_lengths(&queue.counts());
-            kind.add_queue(&queue.queue, &queue.counts(), queue.dead_letters);
+            kind.add_queue(&queue.counts(), queue.dead_letters);
         }
         kinds.iter().for_each(|kind| all.add(&kind.counts));
         let delay = Delay::longest(&queues);
-        let of_others = &deliveries[1..];
-        let of_amqp = std::array::from_fn(|kind| {
-            let all = kinds[kind].counts.deliveries();
-            let left = match is_in_cluster {
-                // An MQTT client is counted on its own node, which may not be the leader of its queue.
-                true => all.with(&kinds[kind].of_mqtt, u64::saturating_sub),
-                false => {
-                    of_others.iter().fold(all, |left, other| left.with(&other[kind], u64::saturating_sub))
-                }
-            };
-            // Clients made progress between the two reads. A count that falls would be mistaken for a restart.
-            before.map_or(left, |before| left.with(&before.deliveries[0][kind], u64::max))
-        });
-        deliveries[Protocol::Amqp091 as usize] = of_amqp;
         let activity = vhost.activity().counts();
         Self {
             exchanges: Self::next_exchanges(before, &vhost, epoch, now_ms),
@@ -202,7 +187,7 @@ impl VhostStats {
             totals.activity[index].add(&self.vhost.activity().counts_of(protocol));
             totals.sizes[index].add(&self.vhost.activity().sizes(protocol));
             for (all, more) in totals.deliveries[index].iter_mut().zip(&self.deliveries[index]) {
-                *all = all.with(more, |all, more| all + more);
+                all.add(*more);
             }
         }
     }
@@ -264,7 +249,7 @@ impl QueueStats {
     /// Adds the events of the queue, which is deleted, including those since this sample.
     pub(super) fn add_last_events(&self, deleted: &mut ByKind) {
         let counts = Self::counts_of(&self.queue, &self.queue.lock(), &mut Stored::default());
-        deleted[self.kind as usize].add_queue(&self.queue, &counts, self.dead_letters);
+        deleted[self.kind as usize].add_queue(&counts, self.dead_letters);
     }
 
     /// A queue that was deleted before any sample had it counts as [unsampled](super::totals::Unsampled).
@@ -276,9 +261,8 @@ impl QueueStats {
     /// converted, or has gained or lost its dead-letter exchange.
     fn leave_events(&self, next: &Self, corrections: &mut ByKind) {
         if (self.kind, self.dead_letters) != (next.kind, next.dead_letters) {
-            corrections[self.kind as usize].add_queue(&self.queue, &self.counts(), self.dead_letters);
+            corrections[self.kind as usize].add_queue(&self.counts(), self.dead_letters);
             corrections[next.kind as usize].add_queue(
-                &self.queue,
                 &self.counts().negated(),
                 next.dead_letters,
             );

@@ -6,8 +6,6 @@ use posthouse_model::sync::Mutex;
 
 use super::counts::{Counts, Removed, Stored};
 use crate::queue::handle::{QueueHandle, QueueState};
-use crate::queue::mqtt_names;
-use crate::session::channel_counts::DeliveryCounts;
 use crate::session::protocol::Protocol;
 use crate::vhost::activity::{ActivityCounts, Deliveries, Sizes};
 
@@ -20,8 +18,6 @@ pub struct KindStats {
     pub counts: Counts,
     /// The part of [`Counts::removed`] that was in queues with a dead-letter exchange.
     pub dead_lettered: Removed,
-    /// The part of the deliveries that was from the queues of MQTT.
-    pub(super) of_mqtt: DeliveryCounts,
 }
 
 /// As in [`QueueKind::ALL`].
@@ -29,12 +25,8 @@ pub type ByKind = [KindStats; QueueKind::ALL.len()];
 
 impl KindStats {
     /// Adds the events of a queue.
-    pub(super) fn add_queue(&mut self, queue: &QueueHandle, counts: &Counts, dead_letters: bool) {
+    pub(super) fn add_queue(&mut self, counts: &Counts, dead_letters: bool) {
         self.counts.add_events(counts);
-        let deliveries = counts.deliveries();
-        if deliveries != DeliveryCounts::default() && mqtt_names::is_of_mqtt(&queue.definition.name) {
-            self.of_mqtt = self.of_mqtt.with(&deliveries, u64::wrapping_add);
-        }
         if dead_letters {
             self.dead_lettered.add(&counts.removed);
         }
@@ -46,7 +38,6 @@ pub(super) fn add_events(all: &mut ByKind, more: &ByKind) {
     for (all, more) in all.iter_mut().zip(more) {
         all.counts.add_events(&more.counts);
         all.dead_lettered.add(&more.dead_lettered);
-        all.of_mqtt = all.of_mqtt.with(&more.of_mqtt, u64::wrapping_add);
     }
 }
 
@@ -60,7 +51,7 @@ impl Unsampled {
         if !state.is_sampled {
             let dead_letters = state.machine.settings().dead_letter_exchange.is_some();
             let counts = Counts::of(queue, state, &mut Stored::default());
-            self.0.lock()[state.setup.kind() as usize].add_queue(queue, &counts, dead_letters);
+            self.0.lock()[state.setup.kind() as usize].add_queue(&counts, dead_letters);
         }
     }
 

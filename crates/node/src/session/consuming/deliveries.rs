@@ -6,7 +6,9 @@ use std::sync::Arc;
 use posthouse_queue::dense_map::DenseMap;
 use smallvec::SmallVec;
 
+use crate::queue::handle::QueueHandle;
 use crate::session::channel_counts::DeliveryCounts;
+use crate::session::client::Client;
 use crate::session::consuming::unacked::{Outstanding, Unacked};
 use crate::session::survey::{HeldRun, Wanted};
 
@@ -81,6 +83,12 @@ impl Deliveries {
             redelivered: run.mark.is_redelivered(),
         });
         held.collect()
+    }
+
+    /// Counts deliveries from a queue, here and in the virtual host.
+    pub(super) fn count(&mut self, client: &Client, queue: &QueueHandle, more: DeliveryCounts) {
+        self.counts.add(more);
+        client.count_deliveries(queue, more);
     }
 
     /// Records the latest deliveries.

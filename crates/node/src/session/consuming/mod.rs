@@ -30,6 +30,7 @@ use crate::publish::lazy::LazyPublishing;
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations::Taken;
 use crate::queue::streams::Outcome;
+use crate::session::channel_counts::DeliveryCounts;
 use crate::session::client::Client;
 use crate::session::consuming::consumers::{Consumer, Consumers};
 use crate::session::consuming::deadlines::{NEVER_MS, due_ms};
@@ -205,10 +206,11 @@ impl<W> Consuming<W> {
             consumer.timeout_ms.or(timeout_ms).or_else(default).filter(|_| !no_ack && !runs.is_empty());
         consumer.last_timeout_ms = timeout_ms.unwrap_or(consumer.last_timeout_ms);
         let due_ms = timeout_ms.map_or(NEVER_MS, |timeout_ms| due_ms(now_ms, timeout_ms));
+        let mut counts = DeliveryCounts::default();
         for run in &runs {
             let first_tag = deliveries.unacked.next_tags(run.count);
             write(consumer, run, first_tag);
-            let (counts, messages) = (&mut deliveries.counts, u64::from(run.count));
+            let messages = u64::from(run.count);
             *(if no_ack { &mut counts.deliver_no_ack } else { &mut counts.deliver }) += messages;
             counts.redeliver += if run.redelivered { messages } else { 0 };
             if !no_ack {
@@ -223,6 +225,9 @@ impl<W> Consuming<W> {
                     due_ms,
                 });
             }
+        }
+        if !runs.is_empty() {
+            deliveries.count(client, &consumer.queue, counts);
         }
         publishing.trace_deliveries(client, consumer.channel, &consumer.queue, &runs);
         if let Some(sink) = client.broker.spans() {
@@ -260,12 +265,15 @@ impl<W> Consuming<W> {
             if end == TakeEnd::NeedsPageIn {
                 return Ok(Got::NotYet);
             }
-            deliveries.counts.get_empty += 1;
+            deliveries.count(client, queue, DeliveryCounts { get_empty: 1, ..DeliveryCounts::default() });
             return Ok(Got::Nothing);
         };
-        let counts = &mut deliveries.counts;
-        *(if no_ack { &mut counts.get_no_ack } else { &mut counts.get }) += 1;
-        counts.redeliver += u64::from(run.redelivered);
+        let (get, get_no_ack, redeliver) = ((!no_ack).into(), no_ack.into(), run.redelivered.into());
+        deliveries.count(
+            client,
+            queue,
+            DeliveryCounts { get, get_no_ack, redeliver, ..DeliveryCounts::default() },
+        );
         publishing.trace_deliveries(client, deliveries.channel, queue, std::slice::from_ref(&run));
         if let Some(sink) = client.broker.spans() {
             self.spans.begin(sink, &client.info.name, queue, std::slice::from_ref(&run), no_ack);
@@ -323,7 +331,7 @@ impl<W> Consuming<W> {
 
     /// Applies the pending settlements to the queues and the log.
     pub fn flush(&mut self, client: &Client) {
-        self.settling.flush(&client.broker);
+        self.settling.flush(client);
     }
 
     /// Schedules a consumer to be served, because its queue may have messages or it has credit again.

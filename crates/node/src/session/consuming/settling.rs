@@ -7,10 +7,11 @@ use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::removal::removed::Reason;
 
-use crate::broker::Broker;
 use crate::cluster::remote::{deliver, reading};
 use crate::queue::handle::QueueHandle;
 use crate::queue::streams::Outcome;
+use crate::session::channel_counts::DeliveryCounts;
+use crate::session::client::Client;
 
 /// A client's decision on deliveries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,8 +75,13 @@ impl Settling {
     }
 
     /// Applies the settlements to the queues and the log.
-    pub(super) fn flush(&mut self, broker: &Broker) {
+    pub(super) fn flush(&mut self, client: &Client) {
+        let broker = &client.broker;
         for OfQueue { queue, how, ranges } in &mut self.queues {
+            if !ranges.is_empty() && !matches!(how, How::Rejected(_)) {
+                let ack = ranges.iter().map(|(first, last)| last - first + 1).sum();
+                client.count_deliveries(queue, DeliveryCounts { ack, ..DeliveryCounts::default() });
+            }
             match *how {
                 _ if ranges.is_empty() => {}
                 How::Acknowledged => deliver::settle(broker, queue, ranges),

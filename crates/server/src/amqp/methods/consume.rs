@@ -188,7 +188,7 @@ impl Session {
         let channel = channel::find(&mut self.channels, number)?;
         let consumer = self.consuming.unsubscribe(&self.client, &mut channel.deliveries, slot)?;
         if let Some(transaction) = &mut channel.transaction {
-            channel.deliveries.give_credit(transaction.forget_consumer(slot));
+            transaction.open.forget_consumer(slot, &mut channel.deliveries);
         }
         if channel.reply_queue.as_deref() == Some(&*consumer.queue.definition.name) {
             channel.reply_queue = None;
@@ -229,7 +229,7 @@ impl Session {
         let Some(channel) = channel::find(&mut self.channels, number) else { return Ok(()) };
         let (client, consuming) = (&self.client, &mut self.consuming);
         let mut settle = |channel: &mut Channel, run: Outstanding| match &mut channel.transaction {
-            Some(transaction) => transaction.settle(run, verdict),
+            Some(transaction) => transaction.open.settle(run, verdict),
             None => consuming.settle(client, &mut channel.deliveries, &run, verdict),
         };
         let is_known = if multiple {
@@ -304,8 +304,8 @@ impl Session {
         self.unfinished_bytes -= channel.incoming.take().map_or(0, |incoming| incoming.bytes());
         let mut held = Vec::new();
         if let Some(mut transaction) = channel.transaction.take() {
-            self.transaction_bytes -= transaction.bytes();
-            held = transaction.take_deliveries();
+            self.transaction_bytes -= transaction.open.bytes();
+            held = transaction.open.take_deliveries();
         }
         let why = if self.forced { Return::Released } else { Return::Failed };
         self.consuming.release(&self.client, &mut channel.deliveries, held, why);

@@ -7,9 +7,9 @@ use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::{Name, strip_cr_lf};
 use posthouse_node::cluster::shared::known::Definition;
+use posthouse_node::session::defining::Request;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, sorted_arguments};
 
-use super::claims::Declaration;
 use crate::amqp::session::Session;
 
 impl Session {
@@ -42,7 +42,7 @@ impl Session {
             }
             Method::ExchangeBind { destination, source, routing_key, nowait, arguments } => {
                 let binding = exchange_binding(source, destination, routing_key, arguments);
-                self.bind(number, method.ids(), binding, *nowait, Method::ExchangeBindOk {})?;
+                self.define(number, method.ids(), *nowait, Request::Binding { binding, nowait: *nowait })?;
             }
             Method::ExchangeUnbind { destination, source, routing_key, nowait, arguments } => {
                 let binding = exchange_binding(source, destination, routing_key, arguments);
@@ -53,32 +53,6 @@ impl Session {
             _ => return Err(errors::unimplemented_method()),
         }
         Ok(())
-    }
-
-    /// Binds a queue or an exchange, and answers with `ok`. A new binding may wait for other nodes.
-    pub(super) fn bind(
-        &mut self,
-        number: u16,
-        ids: (u16, u16),
-        binding: BindingRecord,
-        nowait: bool,
-        ok: Method<'static>,
-    ) -> Result<(), ReplyError> {
-        let claim = self.client.claim_history(&binding);
-        self.finish_with(number, ids, claim, move |session, claim| {
-            session.client.bind_claimed(&mut session.publishing, binding.clone(), claim)?;
-            session.client.audit_binding(true, &binding);
-            let stands = session.client.verify_binding(&binding, nowait);
-            session.finish_with(number, ids, stands, move |session, stands| {
-                if !stands {
-                    return session.bind(number, ids, binding, nowait, ok);
-                }
-                session.reply_declared(number, nowait, &ok, Definition::Binding(&binding));
-                Ok(())
-            })?;
-            session.hold_consumers();
-            Ok(())
-        })
     }
 
     fn exchange_declare(&mut self, number: u16, name: &str, method: &Method<'_>) -> Result<(), ReplyError> {
@@ -103,7 +77,7 @@ impl Session {
             internal: *internal,
             arguments: arguments.clone(),
         };
-        self.declare(number, method.ids(), *nowait, Declaration::Exchange(exchange))
+        self.define(number, method.ids(), *nowait, Request::Exchange(exchange))
     }
 
     /// Like [`Self::reply`], for a definition that may have been there before.

@@ -15,6 +15,7 @@ use posthouse_amqp::reply::ReplyError;
 use posthouse_model::limits;
 use posthouse_model::name::strip_cr_lf;
 use posthouse_node::monitoring::events;
+use posthouse_node::session::batch;
 use posthouse_queue::removal::removed::Reason;
 
 use super::channel::Channel;
@@ -43,8 +44,7 @@ impl Session {
             // This method needs no flush of batched messages, and emits no event.
             self.on_open_channel(number, method)
         } else {
-            self.consuming.flush(&self.client);
-            self.publishing.flush();
+            batch::apply(&self.client, &mut self.consuming, &mut self.publishing);
             self.note_confirms();
             let user = self.client.identity.user.clone();
             events::acting(&user, || self.on_open_channel(number, method))

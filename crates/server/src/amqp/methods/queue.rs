@@ -1,7 +1,5 @@
 //! `queue.*`
 
-use std::sync::Arc;
-
 use posthouse_amqp::errors;
 use posthouse_amqp::method::Method;
 use posthouse_amqp::reply::ReplyError;
@@ -10,12 +8,11 @@ use posthouse_model::field::FieldTable;
 use posthouse_model::name::{Name, strip_cr_lf};
 use posthouse_node::broker::declare::{Declared, DeleteIf, QueueDeclaration};
 use posthouse_node::cluster::shared::known::Definition;
-use posthouse_node::queue::handle::QueueHandle;
+use posthouse_node::session::defining::Request;
 use posthouse_node::session::reply::Reply;
 use posthouse_node::vhost::{REPLY_QUEUE, REPLY_QUEUE_PREFIX};
 use posthouse_queue::topology::{BindingRecord, DestinationName, sorted_arguments};
 
-use super::claims::Declaration;
 use crate::amqp::session::Session;
 
 /// A queue's name, and its counts of ready messages and consumers.
@@ -28,7 +25,7 @@ impl Session {
             Method::QueueDeclare { queue, .. } => self.queue_declare(number, &strip_cr_lf(queue), method)?,
             Method::QueueBind { queue, exchange, routing_key, nowait, arguments } => {
                 let binding = self.queue_binding(number, queue, exchange, routing_key, arguments)?;
-                self.bind(number, method.ids(), binding, *nowait, Method::QueueBindOk {})?;
+                self.define(number, method.ids(), *nowait, Request::Binding { binding, nowait: *nowait })?;
             }
             Method::QueueUnbind { queue, exchange, routing_key, arguments } => {
                 let binding = self.queue_binding(number, queue, exchange, routing_key, arguments)?;
@@ -52,7 +49,7 @@ impl Session {
                 let deleted = self.client.audit_removal("delete_queue", &name, deleted);
                 self.finish_with(number, method.ids(), deleted, move |session, deleted| {
                     let message_count = saturate(deleted?);
-                    session.forget_exclusive(&name);
+                    session.exclusive.forget(&name);
                     session.reply(number, nowait, &Method::QueueDeleteOk { message_count });
                     Ok(())
                 })?;
@@ -77,7 +74,7 @@ impl Session {
         } else {
             let (name, arguments) = (name.to_owned(), arguments.clone());
             let queue = QueueDeclaration { name, durable, exclusive, auto_delete, arguments };
-            return self.declare(number, method.ids(), nowait, Declaration::Queue(queue));
+            return self.define(number, method.ids(), nowait, Request::Queue(queue));
         };
         self.finish_with(number, method.ids(), found, move |session, found| {
             session.queue_declare_ok(number, nowait, found?);
@@ -95,17 +92,6 @@ impl Session {
         let (message_count, consumer_count) = (saturate(messages), saturate(consumers));
         let reply = Method::QueueDeclareOk { queue: &name, message_count, consumer_count };
         self.reply_declared(number, nowait, &reply, Definition::Queue(&name));
-    }
-
-    /// Has a queue that the client has declared deleted with the connection, if it is exclusive.
-    pub(super) fn own(&mut self, queue: &Arc<QueueHandle>) {
-        if queue.definition.owner.is_some() && !self.exclusive.iter().any(|own| Arc::ptr_eq(own, queue)) {
-            if self.exclusive.len() == self.exclusive.capacity() {
-                // Queues deleted in other ways, such as with their last consumer, must not accumulate.
-                self.exclusive.retain(|queue| !queue.lock().deleted);
-            }
-            self.exclusive.push(queue.clone());
-        }
     }
 
     /// Handles the declaration of a reply queue, which only checks that it exists. The channel's own always does.
@@ -143,10 +129,6 @@ impl Session {
         if let Some(channel) = self.channel(number) {
             channel.last_queue = Some(name.to_owned());
         }
-    }
-
-    fn forget_exclusive(&mut self, name: &str) {
-        self.exclusive.retain(|queue| &*queue.definition.name != name);
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use posthouse_amqp::reply::ReplyError;
+use posthouse_node::session::client::Client;
 use posthouse_node::session::reply::Reply;
 use posthouse_node::session::waker::SessionWaker;
 
@@ -29,6 +30,12 @@ pub(crate) struct HeldConsumers {
     pub(super) cancelled: Vec<u32>,
 }
 
+impl HeldConsumers {
+    pub(super) fn of(client: &Client) -> Box<Self> {
+        Box::new(Self { session: client.waker().clone(), cancelled: Vec::new() })
+    }
+}
+
 impl Drop for HeldConsumers {
     fn drop(&mut self) {
         self.cancelled.iter().for_each(|slot| self.session.cancelled(*slot));
@@ -39,8 +46,7 @@ impl Session {
     /// Lets the reply that is waited for, if any, precede its effects on consumers, as on a standalone broker.
     pub(super) fn hold_consumers(&mut self) {
         if let Some(Deferred::Reply(deferred)) = &mut self.deferred {
-            deferred.held =
-                Some(Box::new(HeldConsumers { session: self.client.waker().clone(), cancelled: Vec::new() }));
+            deferred.held = Some(HeldConsumers::of(&self.client));
         }
     }
 
@@ -49,6 +55,7 @@ impl Session {
     pub(crate) fn held_consumers(&mut self) -> Option<&mut HeldConsumers> {
         match &mut self.deferred {
             Some(Deferred::Reply(deferred)) => deferred.held.as_deref_mut(),
+            Some(Deferred::Claim(deferred)) => deferred.held.as_deref_mut(),
             _ => None,
         }
     }

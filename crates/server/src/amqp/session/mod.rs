@@ -10,7 +10,6 @@ pub(super) mod report;
 mod tests;
 
 use std::fmt;
-use std::sync::Arc;
 
 use posthouse_amqp::errors;
 use posthouse_amqp::frame::{self, Frame, FrameError, FrameKind};
@@ -19,13 +18,13 @@ use posthouse_amqp::messages::publish::is_publish;
 use posthouse_amqp::method::{Method, write_method};
 use posthouse_amqp::octets::Octets;
 use posthouse_amqp::reply::{ReplyCode, ReplyError, Scope};
-use posthouse_node::broker::declare::DeleteIf;
 use posthouse_node::publish::lazy::LazyPublishing;
-use posthouse_node::queue::handle::QueueHandle;
+use posthouse_node::session::batch;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::connections::Place;
 use posthouse_node::session::consuming::Consuming;
 use posthouse_node::session::consuming::unacked::Outstanding;
+use posthouse_node::session::exclusive::ExclusiveQueues;
 use posthouse_node::session::positions::Positions;
 use posthouse_node::session::waker::Inbox;
 
@@ -122,7 +121,7 @@ pub(crate) struct Session {
     /// Stops the input while it waits.
     pub(crate) deferred: Option<Deferred>,
     /// Exclusive queues of this connection.
-    pub(crate) exclusive: Vec<Arc<QueueHandle>>,
+    pub(crate) exclusive: ExclusiveQueues,
     /// Bytes of messages that were received in part, on all channels.
     pub(crate) unfinished_bytes: usize,
     /// Bytes that transactions hold, on all channels.
@@ -154,7 +153,7 @@ impl Session {
             committing: Vec::new(),
             gate: Positions::default(),
             deferred: None,
-            exclusive: Vec::new(),
+            exclusive: ExclusiveQueues::default(),
             unfinished_bytes: 0,
             transaction_bytes: 0,
             acked: Vec::new(),
@@ -242,8 +241,7 @@ impl Session {
         if failure.error.scope == Scope::Connection {
             return Err(failure);
         }
-        self.consuming.flush(&self.client);
-        self.publishing.flush();
+        batch::apply(&self.client, &mut self.consuming, &mut self.publishing);
         self.note_confirms();
         self.release_channel(number);
         if let Some(slot) = self.channels.get_mut(usize::from(number)) {
@@ -282,11 +280,7 @@ impl Session {
             self.release_channel(number as u16);
         }
         self.channels.clear();
-        let vhost = self.client.vhost.clone();
-        for queue in std::mem::take(&mut self.exclusive) {
-            // An unconditional delete cannot fail.
-            let _ = self.client.broker.remove_queue(&vhost, &queue, DeleteIf::default());
-        }
+        self.exclusive.delete(&self.client);
     }
 }
 
@@ -367,22 +361,16 @@ impl protocol::Session for Session {
     }
 
     fn end_batch(&mut self) {
-        // Acknowledgements first: once a publish that came after one is confirmed, both are on disk.
-        self.consuming.flush(&self.client);
-        self.publishing.flush();
+        batch::apply(&self.client, &mut self.consuming, &mut self.publishing);
         self.note_confirms();
         self.review_majority();
         self.serve_waiting();
     }
 
     fn on_inbox(&mut self, inbox: &mut Inbox) -> Result<(), Failure> {
-        self.client.waker().take(inbox);
-        if let Some(why) = inbox.close.take() {
+        if let Err(why) = batch::receive(&self.client, &mut self.consuming, inbox) {
             self.forced = true;
-            return Err(Failure::general((*why).into()));
-        }
-        for &slot in &inbox.ready {
-            self.consuming.schedule_consumer(slot);
+            return Err(Failure::general(why.into()));
         }
         for slot in inbox.cancelled.take() {
             self.on_queue_gone(slot);

@@ -73,11 +73,8 @@ impl Session {
 
     fn rehearse_commit(&mut self, number: u16) {
         let Some(channel) = channel::find(&mut self.channels, number) else { return };
-        for (sent, header) in channel.transaction.iter().flat_map(|transaction| transaction.heads()) {
-            let Ok(PublishView { exchange, routing_key, .. }) = PublishView::parse(sent) else { continue };
-            let (header, reply_queue) = (HeaderView::parse(header).ok(), channel.reply_queue.as_deref());
-            let publishing = self.publishing.get(&self.client);
-            publishing.rehearse(&mut self.client, (sent, exchange, routing_key), header, reply_queue);
+        if let Some(transaction) = &channel.transaction {
+            transaction.open.rehearse(&mut self.client, &mut self.publishing, channel.reply_queue.as_deref());
         }
     }
 

@@ -21,7 +21,7 @@ impl Session {
 }
 
 fn channel_report(channel: &Channel, wanted: Option<&Wanted>) -> ChannelReport {
-    let transaction = channel.transaction.as_deref();
+    let transaction = channel.transaction.as_deref().map(|transactions| &transactions.open);
     let settled = || transaction.into_iter().flat_map(|transaction| transaction.settled());
     ChannelReport {
         number: channel.number,

@@ -18,7 +18,7 @@ pub(in crate::mqtt) type Consumer = consumers::Consumer<Feed>;
 #[derive(Clone, Debug)]
 pub(in crate::mqtt) struct Feed {
     pub(in crate::mqtt) source: Source,
-    /// The type of its queue, for counts.
+    /// The type of its queue.
     pub(in crate::mqtt) kind: QueueKind,
 }
 

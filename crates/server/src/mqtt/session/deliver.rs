@@ -188,9 +188,6 @@ impl Delivering {
 
     fn write_run(&mut self, out: &mut Outbox, consumer: &Consumer, run: &Run, first_tag: u64) {
         let messages = u64::from(run.count);
-        let counts = &mut self.counts.deliveries.get_or_insert_default()[consumer.writer.kind as usize];
-        *(if consumer.no_ack { &mut counts.deliver_no_ack } else { &mut counts.deliver }) += messages;
-        counts.redeliver += if run.redelivered { messages } else { 0 };
         let mut writing = self.writing.take().unwrap_or_default();
         let mut offset = run.offset;
         for index in 0..messages {

@@ -29,6 +29,7 @@ use posthouse_mqtt::session::aliases::ReceivedAliases;
 use posthouse_mqtt::session::in_flight::Acknowledged;
 use posthouse_node::publish::lazy::LazyPublishing;
 use posthouse_node::queue::handle::QueueHandle;
+use posthouse_node::session::batch;
 use posthouse_node::session::channel_counts::{ChannelCounts, PublishCounts};
 use posthouse_node::session::client::Client;
 use posthouse_node::session::connections::Place;
@@ -233,10 +234,6 @@ impl Session {
     /// Acknowledges a delivery in its queue.
     pub(in crate::mqtt) fn settle(&mut self, tag: u64) {
         if let Some(run) = self.deliveries.unacked.take_one(tag) {
-            if let Some(consumer) = run.consumer.and_then(|slot| self.consuming.consumer(slot)) {
-                let counts = self.delivering.counts.deliveries.get_or_insert_default();
-                counts[consumer.writer.kind as usize].ack += u64::from(run.count);
-            }
             self.consuming.settle(&self.client, &mut self.deliveries, &run, Verdict::Acknowledge);
         }
     }
@@ -372,29 +369,24 @@ impl protocol::Session for Session {
     }
 
     fn end_batch(&mut self) {
-        self.consuming.flush(&self.client);
-        self.publishing.flush();
+        batch::apply(&self.client, &mut self.consuming, &mut self.publishing);
         self.collect_marks();
         self.note_answers();
         if self.stage == Stage::Open {
             self.deliver();
             self.feed();
         }
-        self.delivering.counts.flush(&self.mqtt.packets, &self.client);
+        self.delivering.counts.flush(&self.mqtt.packets);
     }
 
     fn on_inbox(&mut self, inbox: &mut Inbox) -> Result<(), Failure> {
-        self.client.waker().take(inbox);
-        if let Some(why) = inbox.close.take() {
+        if let Err(why) = batch::receive(&self.client, &mut self.consuming, inbox) {
             if let Some(other) = self.mqtt.clients.taken_over_by(&self.key, self.client.info.id) {
                 let failure =
                     Failure::new(Reason::SESSION_TAKEN_OVER, "another connection uses this client ID");
                 return Err(Failure { aside: format!(" ({other})"), ..failure });
             }
-            return Err((*why).into());
-        }
-        for &slot in &inbox.ready {
-            self.consuming.schedule_consumer(slot);
+            return Err(why.into());
         }
         for slot in inbox.cancelled.take() {
             self.on_queue_gone(slot)?;

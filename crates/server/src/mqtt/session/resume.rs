@@ -398,7 +398,7 @@ impl Session {
                 self.client.broker.note_mqtt_presence(&self.key.0, &self.key.1, false);
             }
         }
-        self.delivering.counts.flush(&self.mqtt.packets, &self.client);
+        self.delivering.counts.flush(&self.mqtt.packets);
         self.mqtt.packets.close(self.client.info.traffic.counts());
         self.mqtt.clients.release(&self.key, connection);
     }

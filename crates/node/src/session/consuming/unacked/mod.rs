@@ -6,6 +6,7 @@
 mod mark;
 mod runs;
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::queue::handle::QueueHandle;
@@ -121,6 +122,37 @@ impl Unacked {
             taken(run);
         }
         true
+    }
+
+    /// Takes out the deliveries of one consumer that have these tags. The cost grows with all runs among the tags.
+    pub fn take_of_consumer(
+        &mut self,
+        slot: u32,
+        tags: RangeInclusive<u64>,
+        mut taken: impl FnMut(Outstanding),
+    ) {
+        let (mut tag, through) = tags.into_inner();
+        while let Some(run) = self.runs.at_or_after(tag).filter(|run| run.first_tag.max(tag) <= through) {
+            let (first, last) = (run.first_tag.max(tag), through.min(run.end_tag() - 1));
+            if run.consumer == Some(slot) {
+                let is_front = self.runs.iter().next().is_some_and(|front| front.first_tag == first);
+                match is_front {
+                    true => self.runs.take_front(last).into_iter().for_each(&mut taken),
+                    false => (first..=last).filter_map(|tag| self.runs.take_one(tag)).for_each(&mut taken),
+                }
+            }
+            tag = last + 1;
+        }
+    }
+
+    /// Returns the run of an outstanding delivery.
+    pub fn find(&self, tag: u64) -> Option<&Outstanding> {
+        self.runs.find(tag)
+    }
+
+    /// Whether a delivery has had this tag.
+    pub fn was_given(&self, tag: u64) -> bool {
+        (1..=self.last_tag).contains(&tag)
     }
 
     /// Takes out every delivery that was due by `now_ms`. Returns when the next one is due. Settling one of them later

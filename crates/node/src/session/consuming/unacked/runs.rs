@@ -59,6 +59,14 @@ impl Runs {
         block.get(index).filter(|run| run.first_tag <= tag)
     }
 
+    /// The run with a tag, or else the next one.
+    pub(super) fn at_or_after(&self, tag: u64) -> Option<&Outstanding> {
+        let at = self.block_of(tag);
+        let block = self.blocks.get(at)?;
+        let index = block.partition_point(|run| run.end_tag() <= tag);
+        block.get(index).or_else(|| self.blocks.get(at + 1)?.front())
+    }
+
     /// Takes out the delivery with a tag.
     pub(super) fn take_one(&mut self, tag: u64) -> Option<Outstanding> {
         // Most clients acknowledge in the order of their deliveries.

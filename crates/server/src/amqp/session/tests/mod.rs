@@ -248,7 +248,7 @@ fn exclusive_queues_that_are_gone_do_not_pile_up() {
         let consume = consume("", "c", true, FieldTable::default());
         assert_eq!(send(&mut session, &[declare, consume, cancel]), [] as [&str; 0]);
     }
-    assert!(session.exclusive.len() < 10, "{} are kept", session.exclusive.len());
+    assert!(session.exclusive.count() < 10, "{} are kept", session.exclusive.count());
 }
 
 #[test]

@@ -53,11 +53,6 @@ fn begin_session<S: Session>(open: Open<S>, shared: &Shared) -> (Box<Io>, S, Hea
     let Opened { protocol, admitted, client_properties, client_id, terms, agreed } = *opened;
     let (Admitted { identity, vhost, access, place }, heartbeat_s) = (admitted, terms.heartbeat_s);
     let broker = &shared.broker;
-    if heartbeat_s == 0
-        && let Err(problem) = keepalive::enable(io.socket())
-    {
-        warn!(%name, %problem, "cannot set TCP keepalive: a vanished peer will not be noticed");
-    }
     let id = broker.connections().next_id();
     let info = ConnectionInfo::of(&identity, id, name, protocol, vhost.name());
     let client_properties = StoredTable::from(client_properties).shared();
@@ -79,7 +74,14 @@ fn begin_session<S: Session>(open: Open<S>, shared: &Shared) -> (Box<Io>, S, Hea
     events::connection_created(&client);
     let mut session = S::begin(client, place, agreed);
     *session.out() = io.out.take().map(|out| *out).unwrap_or_default();
-    (io, session, Heartbeat::new(heartbeat_s, S::SILENCE_MAX))
+    let silence_max = session.silence_max().filter(|_| heartbeat_s > 0);
+    if silence_max.is_none()
+        && let Err(problem) = keepalive::enable(io.socket())
+    {
+        let name = &session.client().info.name;
+        warn!(%name, %problem, "cannot set TCP keepalive: a vanished peer will not be noticed");
+    }
+    (io, session, Heartbeat::new(heartbeat_s, silence_max.unwrap_or(0)))
 }
 
 /// Serves an open connection until it ends.
@@ -432,7 +434,14 @@ fn on_beat<S: Session>(
         }
         false => ReadState::Shut,
     };
-    match heartbeat.tick(ear) {
+    if io.transport.take_pong() {
+        heartbeat.received();
+    }
+    let beat = heartbeat.tick(ear);
+    if heartbeat.is_missed() {
+        io.transport.ping();
+    }
+    match beat {
         // A blocked client may wait for the answer to a ping, whatever else it gets.
         Beat::Rest if !is_blocked => {}
         Beat::Rest | Beat::Send => session.write_heartbeat(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(crate) struct Heartbeat {
     interval_s: u16,
-    /// Half intervals of silence after which the peer is gone.
+    /// Half intervals of silence after which the peer is gone; 0 if it may be silent.
     silence_max: u16,
     sent: bool,
     received: bool,
@@ -68,6 +68,11 @@ impl Heartbeat {
         self.taken = true;
     }
 
+    /// Whether the peer's heartbeat is late: it has been silent for a whole interval.
+    pub(crate) fn is_missed(&self) -> bool {
+        self.silent > 0 && self.silent >= self.silence_max / 2
+    }
+
     /// Advances by half an interval and returns the action to take.
     pub(crate) fn tick(&mut self, ear: ReadState) -> Beat {
         let unread_before = std::mem::take(&mut self.unread);
@@ -81,10 +86,10 @@ impl Heartbeat {
             }
             ReadState::Shut => true,
         };
-        self.silent = if alive { 0 } else { self.silent + 1 };
+        self.silent = if alive || self.silence_max == 0 { 0 } else { self.silent + 1 };
         let sent = std::mem::take(&mut self.sent);
         match self.silent {
-            silent if silent >= self.silence_max => Beat::PeerGone,
+            silent @ 1.. if silent >= self.silence_max => Beat::PeerGone,
             _ if sent => Beat::Rest,
             _ => Beat::Send,
         }

@@ -10,6 +10,7 @@ use posthouse_tls::handed_over::HandedOver;
 use tokio::io::Interest;
 
 use super::outbox::Outbox;
+use super::protocol::FrameBytes;
 use super::spare;
 use super::transport::{Received, Transport};
 
@@ -50,9 +51,9 @@ impl Io {
     }
 
     /// A connection that began as HTTP.
-    pub(super) fn upgraded(connection: HandedOver) -> io::Result<Self> {
+    pub(super) fn upgraded(connection: HandedOver, text_frames: Option<FrameBytes>) -> io::Result<Self> {
         let HandedOver { socket, tls, early, .. } = connection;
-        let mut io = Self { input: early, ..Self::new(Transport::upgraded(socket, tls)) };
+        let mut io = Self { input: early, ..Self::new(Transport::upgraded(socket, tls, text_frames)) };
         io.transport.take_early(&mut io.input)?;
         Ok(io)
     }

@@ -62,11 +62,6 @@ impl Listener {
         Ok(Self { socket: bound.listen(BACKLOG)?, settings: Arc::new(settings) })
     }
 
-    /// Whether clients speak TLS.
-    pub fn is_secure(&self) -> bool {
-        self.settings.tls.is_some()
-    }
-
     /// Where it listens, with the port that it got.
     pub fn address(&self) -> &Address {
         self.socket.address()
@@ -166,7 +161,7 @@ impl Server {
             let settings = if connection.tls.is_some() { &secure } else { &plain }.clone();
             let ends = (connection.peer, connection.local.clone());
             let is_unlisted_page = connection.is_unlisted_page;
-            let io = match Io::upgraded(connection) {
+            let io = match Io::upgraded(connection, O::TEXT_FRAMES) {
                 Ok(io) => Box::new(io),
                 Err(problem) => return debug!(peer = %ends.0, %problem, "connection refused"),
             };

@@ -23,6 +23,9 @@ pub(crate) trait Opening: Send {
     /// The session that it becomes.
     type Session: Session;
 
+    /// Set if its frames are text. Over WebSocket each frame is then a message of its own, as browsers expect.
+    const TEXT_FRAMES: Option<FrameBytes> = None;
+
     /// Called first, with the port that the client has connected to. Behind a proxy it is the proxy's.
     fn called(&mut self, _port: u16) {}
 
@@ -47,6 +50,9 @@ pub(crate) trait Opening: Send {
     /// Called after a refused login.
     fn refused(&mut self, refusal: &Refusal, out: &mut Vec<u8>) -> Step<Agreed<Self>>;
 }
+
+/// Returns the length of the frame at the start of a session's output. Only its body may follow by reference.
+pub(crate) type FrameBytes = fn(&[u8]) -> Option<usize>;
 
 /// The terms that were agreed on with the peer of an opening.
 pub(crate) type Agreed<O> = <<O as Opening>::Session as Session>::Agreed;
@@ -94,9 +100,6 @@ pub(crate) trait Session: Sized + Send {
     /// The protocol's name in metrics.
     const METRICS_NAME: &'static str;
 
-    /// Half heartbeat intervals of silence after which the peer counts as dead.
-    const SILENCE_MAX: u16;
-
     /// The terms that were agreed on while the connection was opened.
     type Agreed: Send;
 
@@ -105,6 +108,9 @@ pub(crate) trait Session: Sized + Send {
 
     /// Begins a session.
     fn begin(client: Client, place: Place, agreed: Self::Agreed) -> Self;
+
+    /// Half heartbeat intervals of silence after which the peer counts as dead; none if it sends no heartbeats.
+    fn silence_max(&self) -> Option<u16>;
 
     /// Returns the connection's client.
     fn client(&self) -> &Client;

@@ -16,6 +16,7 @@ use posthouse_tls::pieces;
 use posthouse_tls::server::{Facts, Tls};
 use tokio::io::AsyncReadExt;
 
+use super::protocol::FrameBytes;
 use super::web_socket::WebSocket;
 
 /// Encrypted bytes that are written at a time: as much as a session encodes, and its records' frames. With fewer,
@@ -68,9 +69,13 @@ impl Transport {
     }
 
     /// A connection that began as HTTP, whose client speaks WebSocket now; with the encryption that it may have.
-    pub(super) fn upgraded(socket: Stream, tls: Option<ServerConnection>) -> Self {
+    pub(super) fn upgraded(
+        socket: Stream,
+        tls: Option<ServerConnection>,
+        text_frames: Option<FrameBytes>,
+    ) -> Self {
         let secured = tls.map(|connection| Box::new(Secured::new(connection)));
-        Self { socket, secured, web_socket: Some(Box::default()), reads: 0 }
+        Self { socket, secured, web_socket: Some(Box::new(WebSocket::new(text_frames))), reads: 0 }
     }
 
     /// Runs the TLS handshake. Returns the terms, and the user that the client's certificate names. Data that arrives
@@ -164,6 +169,16 @@ impl Transport {
             Some(secured) => secured.flush(socket),
             None => Ok(true),
         }
+    }
+
+    /// See [`WebSocket::ping`].
+    pub(super) fn ping(&mut self) {
+        self.web_socket.iter_mut().for_each(|web_socket| web_socket.ping());
+    }
+
+    /// Returns whether a ping was answered since the last call.
+    pub(super) fn take_pong(&mut self) -> bool {
+        self.web_socket.as_mut().is_some_and(|web_socket| web_socket.take_pong())
     }
 
     /// Whether [`Self::flush`] has anything to write.

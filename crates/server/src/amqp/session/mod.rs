@@ -287,8 +287,6 @@ impl Session {
 impl protocol::Session for Session {
     const PROTOCOL: &'static str = "AMQP 0-9-1";
     const METRICS_NAME: &'static str = "amqp091";
-    // Two whole intervals of silence, as RabbitMQ has it.
-    const SILENCE_MAX: u16 = 5;
 
     type Agreed = Agreed;
 
@@ -307,6 +305,11 @@ impl protocol::Session for Session {
         let mut session = Self::new(client, peer);
         session.enqueues = enqueues;
         session
+    }
+
+    fn silence_max(&self) -> Option<u16> {
+        // Two whole intervals of silence, as RabbitMQ has it.
+        Some(5)
     }
 
     fn client(&self) -> &Client {

@@ -259,8 +259,6 @@ impl Session {
 impl protocol::Session for Session {
     const PROTOCOL: &'static str = "MQTT";
     const METRICS_NAME: &'static str = "mqtt";
-    // One and a half times the keep alive (MQTT-3.1.2-22).
-    const SILENCE_MAX: u16 = 3;
 
     type Agreed = Agreed;
 
@@ -306,6 +304,11 @@ impl protocol::Session for Session {
             admission: None,
             _place: place,
         }
+    }
+
+    fn silence_max(&self) -> Option<u16> {
+        // One and a half times the keep alive (MQTT-3.1.2-22).
+        Some(3)
     }
 
     fn client(&self) -> &Client {

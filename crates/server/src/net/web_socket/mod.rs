@@ -1,7 +1,12 @@
 //! WebSocket between a connection and its session (RFC 6455). A client's binary messages form one byte stream, whatever
 //! their boundaries; each write of the session is one message.
+//!
+//! A protocol whose frames are text may also send text messages, and gets one message for each frame: text if it is
+//! UTF-8, and otherwise binary.
 
 use std::io::{self, ErrorKind, IoSlice};
+
+use super::protocol::FrameBytes;
 
 const CONTINUATION: u8 = 0;
 const TEXT: u8 = 1;
@@ -15,6 +20,9 @@ const HIGHEST_BIT: u8 = 0x80;
 
 /// Maximum payload of a control frame.
 const CONTROL_BYTES_MAX: u64 = 125;
+
+/// Small frames of a text protocol are copied, with their headers, into one write of about this size.
+const BATCH_BYTES: usize = 32 << 10;
 
 /// The status code of a close frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,6 +68,12 @@ pub(super) struct WebSocket {
     head: Vec<u8>,
     /// Unwritten bytes of the current outgoing message.
     promised: usize,
+    /// Set for a protocol whose frames are text.
+    text_frames: Option<FrameBytes>,
+    /// Whether a ping is to be sent.
+    pings: bool,
+    /// Whether a pong has come since the last look.
+    has_pong: bool,
 }
 
 /// An incoming frame.
@@ -74,6 +88,21 @@ struct Frame {
 }
 
 impl WebSocket {
+    pub(super) fn new(text_frames: Option<FrameBytes>) -> Self {
+        Self { text_frames, ..Self::default() }
+    }
+
+    /// Asks the client of a text protocol for a sign of life. A hidden tab of a browser runs its timers once a minute,
+    /// and so misses heartbeats, but the browser answers pings.
+    pub(super) fn ping(&mut self) {
+        self.pings = self.text_frames.is_some() && !self.is_closed;
+    }
+
+    /// Returns whether a ping was answered since the last call.
+    pub(super) fn take_pong(&mut self) -> bool {
+        std::mem::take(&mut self.has_pong)
+    }
+
     /// Whether nothing more comes from the client.
     pub(super) fn has_ended(&self) -> bool {
         self.has_ended
@@ -100,7 +129,7 @@ impl WebSocket {
             } else {
                 self.header.push(input[read]);
                 read += 1;
-                match Frame::parse(&self.header, self.in_message) {
+                match Frame::parse(&self.header, self.in_message, self.text_frames.is_some()) {
                     Ok(None) => continue,
                     Ok(frame) => self.frame = frame,
                     Err((status, problem)) => {
@@ -122,7 +151,7 @@ impl WebSocket {
         let control = std::mem::take(&mut self.control);
         match frame.opcode {
             PING => self.ping = Some(control),
-            PONG => {}
+            PONG => self.has_pong = self.text_frames.is_some(),
             CLOSE => {
                 self.has_ended = true;
                 self.close(Status::answering(&control));
@@ -153,18 +182,18 @@ impl WebSocket {
                 // No message may follow the close frame.
                 return Err(ErrorKind::BrokenPipe.into());
             }
-            self.add_pong();
-            self.promised = parts.iter().map(|part| part.len()).sum();
-            add_header(&mut self.head, BINARY, self.promised);
+            if self.text_frames.is_some() && !self.write_head(&mut write)? {
+                return Err(ErrorKind::WouldBlock.into());
+            }
+            self.add_ping_and_pong();
+            match self.add_whole_frames(parts) {
+                0 => self.begin_message(parts),
+                bytes => return self.write_head(&mut write).map(|_| bytes),
+            }
         }
         let mut all = Vec::with_capacity(1 + parts.len());
         all.push(IoSlice::new(&self.head));
-        let mut left = self.promised;
-        for part in parts {
-            let part = &part[..part.len().min(left)];
-            left -= part.len();
-            all.push(IoSlice::new(part));
-        }
+        all.extend(within(parts, self.promised).map(IoSlice::new));
         let taken = write(&all)?;
         let of_head = taken.min(self.head.len());
         self.head.drain(..of_head);
@@ -173,6 +202,31 @@ impl WebSocket {
             0 => Err(ErrorKind::WouldBlock.into()),
             bytes => Ok(bytes),
         }
+    }
+
+    /// Copies the small frames of a text protocol at the start of `parts` into messages. Returns their bytes.
+    fn add_whole_frames(&mut self, parts: &[IoSlice<'_>]) -> usize {
+        let (Some(frame_bytes), Some(first)) = (self.text_frames, parts.first()) else { return 0 };
+        let mut at = 0;
+        while at < BATCH_BYTES
+            && let Some(bytes) = frame_bytes(&first[at..]).filter(|bytes| *bytes < BATCH_BYTES)
+            && let Some(frame) = first.get(at..at + bytes)
+        {
+            add_header(&mut self.head, if str::from_utf8(frame).is_ok() { TEXT } else { BINARY }, bytes);
+            self.head.extend_from_slice(frame);
+            at += bytes;
+        }
+        at
+    }
+
+    /// Begins a message with all of `parts`, or with the first frame of a text protocol.
+    fn begin_message(&mut self, parts: &[IoSlice<'_>]) {
+        let frame_bytes = self.text_frames.and_then(|frame_bytes| frame_bytes(parts.first()?));
+        self.promised = frame_bytes.unwrap_or_else(|| parts.iter().map(|part| part.len()).sum());
+        // A body by reference is a part of its own, so no character spans two.
+        let is_text =
+            frame_bytes.is_some() && within(parts, self.promised).all(|part| str::from_utf8(part).is_ok());
+        add_header(&mut self.head, if is_text { TEXT } else { BINARY }, self.promised);
     }
 
     /// Writes control frames. Returns whether nothing is left. The session writes the rest of a partly written message.
@@ -184,6 +238,14 @@ impl WebSocket {
             return Ok(true);
         }
         self.add_control_frames();
+        self.write_head(&mut write)
+    }
+
+    /// Returns whether all of the head is written.
+    fn write_head(
+        &mut self,
+        write: &mut impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>,
+    ) -> io::Result<bool> {
         while !self.head.is_empty() {
             match write(&[IoSlice::new(&self.head)]) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
@@ -192,15 +254,22 @@ impl WebSocket {
                 Err(problem) => return Err(problem),
             }
         }
+        if self.head.capacity() > CONTROL_BYTES_MAX as usize {
+            self.head = Vec::new();
+        }
         Ok(true)
     }
 
     /// Whether there is something to write between messages.
     pub(super) fn has_pending(&self) -> bool {
-        self.promised == 0 && (self.ping.is_some() || self.closing.is_some() || !self.head.is_empty())
+        self.promised == 0
+            && (self.pings || self.ping.is_some() || self.closing.is_some() || !self.head.is_empty())
     }
 
-    fn add_pong(&mut self) {
+    fn add_ping_and_pong(&mut self) {
+        if std::mem::take(&mut self.pings) {
+            add_header(&mut self.head, PING, 0);
+        }
         if let Some(payload) = self.ping.take() {
             add_header(&mut self.head, PONG, payload.len());
             self.head.extend(payload);
@@ -208,7 +277,7 @@ impl WebSocket {
     }
 
     fn add_control_frames(&mut self) {
-        self.add_pong();
+        self.add_ping_and_pong();
         if let Some(status) = self.closing.take() {
             let payload = status.0.to_be_bytes();
             add_header(&mut self.head, CLOSE, payload.len());
@@ -219,7 +288,11 @@ impl WebSocket {
 
 impl Frame {
     /// Reads a header of a client; none while it is not whole.
-    fn parse(header: &[u8], in_message: bool) -> Result<Option<Self>, (Status, &'static str)> {
+    fn parse(
+        header: &[u8],
+        in_message: bool,
+        has_text: bool,
+    ) -> Result<Option<Self>, (Status, &'static str)> {
         let wrong = |problem| Err((Status::PROTOCOL_ERROR, problem));
         let [first, second, rest @ ..] = header else { return Ok(None) };
         let (opcode, is_last) = (first & 0xf, first & HIGHEST_BIT != 0);
@@ -229,8 +302,11 @@ impl Frame {
         match opcode {
             CONTINUATION if in_message => {}
             BINARY if !in_message => {}
-            TEXT => return Err((Status::NOT_BINARY, "expected binary WebSocket messages, got text")),
-            CONTINUATION | BINARY => {
+            TEXT if !has_text => {
+                return Err((Status::NOT_BINARY, "expected binary WebSocket messages, got text"));
+            }
+            TEXT if !in_message => {}
+            CONTINUATION | BINARY | TEXT => {
                 return wrong("expected the frames of a WebSocket message one after the other");
             }
             CLOSE | PING | PONG => {}
@@ -268,6 +344,15 @@ impl Frame {
         self.mask.rotate_left(payload.len() % 4);
         self.remaining -= payload.len() as u64;
     }
+}
+
+/// Returns the first so many bytes of `parts`.
+fn within<'a>(parts: &'a [IoSlice<'_>], mut bytes: usize) -> impl Iterator<Item = &'a [u8]> {
+    parts.iter().map(move |part| {
+        let part = &part[..part.len().min(bytes)];
+        bytes -= part.len();
+        part
+    })
 }
 
 /// Adds the header of a frame that has all of its message.
@@ -310,141 +395,4 @@ pub fn fuzz(input: &[u8]) {
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::collection::vec;
-    use proptest::prelude::*;
-
-    use super::*;
-
-    /// A frame of a client.
-    fn frame(first: u8, payload: &[u8], mask: [u8; 4]) -> Vec<u8> {
-        let mut frame = Vec::new();
-        add_header(&mut frame, first, payload.len());
-        frame[0] = first;
-        frame[1] |= HIGHEST_BIT;
-        frame.extend(mask);
-        frame.extend(payload.iter().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask));
-        frame
-    }
-
-    /// The bytes that the session gets of `bytes`, read in pieces of these sizes.
-    fn decoded(socket: &mut WebSocket, bytes: &[u8], sizes: &[usize]) -> io::Result<Vec<u8>> {
-        let (mut input, mut rest, mut sizes) = (Vec::new(), bytes, sizes.iter().cycle());
-        while !rest.is_empty() {
-            let start = input.len();
-            let (now, later) = rest.split_at(rest.len().min(*sizes.next().unwrap()));
-            input.extend_from_slice(now);
-            socket.decode(&mut input, start)?;
-            rest = later;
-        }
-        Ok(input)
-    }
-
-    /// The frames of a server: opcodes and payloads.
-    fn frames(mut bytes: &[u8]) -> Vec<(u8, Vec<u8>)> {
-        let mut frames = Vec::new();
-        while let [first, second, rest @ ..] = bytes {
-            let length_bytes = [0, 2, 8][usize::from(second.saturating_sub(125))];
-            let (length, rest) = rest.split_at(length_bytes);
-            let long = length.iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
-            let (payload, rest) = rest.split_at(if length_bytes == 0 { usize::from(*second) } else { long });
-            frames.push((first & !HIGHEST_BIT, payload.to_vec()));
-            bytes = rest;
-        }
-        frames
-    }
-
-    proptest! {
-        #[test]
-        fn messages_are_one_stream_however_they_are_cut(
-            messages in vec((vec(any::<u8>(), 0..300), any::<[u8; 4]>(), any::<bool>()), 0..12),
-            sizes in vec(1_usize..200, 1..5),
-        ) {
-            let (mut bytes, mut expected, mut in_message) = (Vec::new(), Vec::new(), false);
-            for (payload, mask, is_last) in &messages {
-                let opcode = if in_message { CONTINUATION } else { BINARY };
-                bytes.extend(frame(opcode | if *is_last { HIGHEST_BIT } else { 0 }, payload, *mask));
-                bytes.extend(frame(HIGHEST_BIT | PING, &payload[..payload.len().min(125)], *mask));
-                expected.extend_from_slice(payload);
-                in_message = !is_last;
-            }
-            let mut socket = WebSocket::default();
-            prop_assert_eq!(decoded(&mut socket, &bytes, &sizes).unwrap(), expected);
-            prop_assert_eq!(socket.ping.is_some(), !messages.is_empty());
-        }
-
-        #[test]
-        fn any_bytes_are_read_or_refused(bytes in vec(any::<u8>(), 0..200), sizes in vec(1_usize..50, 1..3)) {
-            let mut socket = WebSocket::default();
-            if decoded(&mut socket, &bytes, &sizes).is_err() {
-                prop_assert!(socket.closing.is_some());
-            }
-        }
-
-        #[test]
-        fn every_byte_is_written_once_whatever_the_connection_takes(
-            messages in vec(vec(any::<u8>(), 1..400), 1..6),
-            takes in vec(0_usize..300, 1..20),
-        ) {
-            let (mut socket, mut taken, mut takes) = (WebSocket::default(), Vec::new(), takes.into_iter().cycle());
-            let mut stuck = 0;
-            let mut write = |parts: &[IoSlice<'_>]| {
-                let all: Vec<u8> = parts.iter().flat_map(|part| part.to_vec()).collect();
-                stuck += 1;
-                let bytes = all.len().min(takes.next().unwrap() + stuck / 100);
-                taken.extend_from_slice(&all[..bytes]);
-                if bytes == 0 { Err(ErrorKind::WouldBlock.into()) } else { Ok(bytes) }
-            };
-            for (place, message) in messages.iter().enumerate() {
-                socket.ping = Some(vec![place as u8]);
-                let mut rest = &message[..];
-                while !rest.is_empty() {
-                    let (first, second) = rest.split_at(rest.len() / 2);
-                    match socket.write(&[IoSlice::new(first), IoSlice::new(second)], &mut write) {
-                        Ok(bytes) => rest = &rest[bytes..],
-                        Err(problem) => prop_assert_eq!(problem.kind(), ErrorKind::WouldBlock),
-                    }
-                    prop_assert!(rest.is_empty() || !socket.has_pending() || !socket.head.is_empty());
-                }
-            }
-            socket.queue_close();
-            socket.queue_close();
-            while !socket.flush(&mut write).unwrap() {}
-            let mut expected: Vec<(u8, Vec<u8>)> = Vec::new();
-            for (place, message) in messages.into_iter().enumerate() {
-                expected.extend([(PONG, vec![place as u8]), (BINARY, message)]);
-            }
-            expected.push((CLOSE, vec![3, 232]));
-            prop_assert_eq!(frames(&taken), expected);
-        }
-    }
-
-    #[test]
-    fn closing_is_answered_and_ends_the_stream() {
-        let mut socket = WebSocket::default();
-        let mut bytes = frame(HIGHEST_BIT | BINARY, b"last", [1, 2, 3, 4]);
-        bytes.extend(frame(HIGHEST_BIT | CLOSE, &[3, 233], [9; 4]));
-        bytes.extend(b"whatever follows");
-        assert_eq!(decoded(&mut socket, &bytes, &[1000]).unwrap(), b"last");
-        assert!(socket.has_ended() && socket.closing == Some(Status(1001)));
-    }
-
-    #[test]
-    fn wrong_frames_are_refused_with_the_status_for_it() {
-        let unmasked = [HIGHEST_BIT | BINARY, 1, b'x'].to_vec();
-        for (bytes, status) in [
-            (frame(HIGHEST_BIT | TEXT, b"{}", [0; 4]), Status::NOT_BINARY),
-            (unmasked, Status::PROTOCOL_ERROR),
-            (frame(HIGHEST_BIT | CONTINUATION, b"x", [0; 4]), Status::PROTOCOL_ERROR),
-            (frame(HIGHEST_BIT | 0x40 | BINARY, b"x", [0; 4]), Status::PROTOCOL_ERROR),
-            (frame(HIGHEST_BIT | 3, b"x", [0; 4]), Status::PROTOCOL_ERROR),
-            (frame(PING, b"x", [0; 4]), Status::PROTOCOL_ERROR),
-            (frame(HIGHEST_BIT | PING, &[0; 126], [0; 4]), Status::PROTOCOL_ERROR),
-            ([frame(BINARY, b"x", [0; 4]), frame(BINARY, b"y", [0; 4])].concat(), Status::PROTOCOL_ERROR),
-        ] {
-            let mut socket = WebSocket::default();
-            assert!(decoded(&mut socket, &bytes, &[1000]).is_err(), "{bytes:?}");
-            assert_eq!(socket.closing, Some(status), "{bytes:?}");
-        }
-    }
-}
+mod tests;

@@ -44,8 +44,6 @@ pub struct Facts {
     pub max_sockets: usize,
     /// Maximum number of connections to the API; further ones are closed unread.
     pub max_connections: usize,
-    /// Which connections begin with a header of the PROXY protocol.
-    pub proxies: Proxies,
     /// TLS of the listeners that have it.
     pub tls: Option<Arc<Tls>>,
     /// The protocols available over WebSocket.
@@ -54,17 +52,6 @@ pub struct Facts {
     pub site: Site,
     /// Single sign-on of the console, if it is configured.
     pub sign_on: Option<Arc<ConsoleSignOn>>,
-}
-
-/// Which connections begin with a header of the PROXY protocol.
-#[derive(Clone, Copy, Debug)]
-pub struct Proxies {
-    /// Connections to the API.
-    pub api: bool,
-    /// Connections to the metrics listeners.
-    pub metrics: bool,
-    /// Connections to the listeners for WebSocket alone.
-    pub web_sockets: bool,
 }
 
 /// A listener.

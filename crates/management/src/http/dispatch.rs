@@ -51,7 +51,7 @@ pub(crate) struct Admitted {
 
 /// The service that a listener provides.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Service {
+pub enum Service {
     /// Everything, to users who log in.
     Api,
     /// Metrics, without a login.

@@ -37,7 +37,8 @@ use crate::api;
 use crate::cluster::SILENT_NODES;
 use crate::console;
 use crate::http::audit::Audited;
-use crate::http::dispatch::{self, Admitted, Service};
+pub use crate::http::dispatch::Service;
+use crate::http::dispatch::{self, Admitted};
 use crate::http::options;
 use crate::http::request::call::Request;
 use crate::http::request::capacity::Capacity;
@@ -56,19 +57,17 @@ const ASK_AGAIN: Duration = Duration::from_millis(50);
 /// Maximum size of a request's head, and so of a token in it.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
-/// Listeners of the server.
+/// A listener of the server.
 #[derive(Debug)]
-pub struct Listeners {
-    /// For the API.
-    pub api: Vec<Listener>,
-    /// For the API with the TLS of [`Facts::tls`].
-    pub secure: Vec<Listener>,
-    /// For metrics, which need no login there.
-    pub metrics: Vec<Listener>,
-    /// For metrics with the TLS of [`Facts::tls`].
-    pub secure_metrics: Vec<Listener>,
-    /// For WebSocket alone.
-    pub web_sockets: Vec<Listener>,
+pub struct HttpListener {
+    /// Its socket.
+    pub socket: Listener,
+    /// What it serves.
+    pub service: Service,
+    /// The certificates, if clients speak TLS.
+    pub tls: Option<Arc<Tls>>,
+    /// Whether every connection begins with a header of the PROXY protocol.
+    pub proxy_protocol: bool,
 }
 
 /// The HTTP API's listeners and connections.
@@ -84,7 +83,7 @@ impl HttpServer {
     ///
     /// # Errors
     /// A thread cannot be spawned.
-    pub fn start(broker: Arc<Broker>, facts: Facts, listeners: Listeners) -> io::Result<Self> {
+    pub fn start(broker: Arc<Broker>, facts: Facts, listeners: Vec<HttpListener>) -> io::Result<Self> {
         let leases = Arc::new(Leases::default());
         let lender: Arc<dyn LeaseHolder> = leases.clone();
         broker.connections().add_lender(Arc::downgrade(&lender));
@@ -107,21 +106,8 @@ impl HttpServer {
         });
         api::serve_commands(&shared);
         let stop = watch::Sender::new(false);
-        let Listeners { api, secure, metrics, secure_metrics, web_sockets } = listeners;
-        let tls = shared.facts.tls.clone();
-        let all = [
-            (api, Service::Api, None),
-            (secure, Service::Api, tls.clone()),
-            (secure_metrics, Service::Metrics, tls),
-            (metrics, Service::Metrics, None),
-            (web_sockets, Service::WebSocket, None),
-        ];
-        let all = all.into_iter().flat_map(|(listeners, service, tls)| {
-            listeners.into_iter().map(move |listener| (listener, (service, tls.clone())))
-        });
-        let begin =
-            |(listener, service)| tokio::spawn(accept(listener, service, shared.clone(), stop.subscribe()));
-        let mut tasks: Vec<_> = all.map(begin).collect();
+        let begin = |listener| tokio::spawn(accept(listener, shared.clone(), stop.subscribe()));
+        let mut tasks: Vec<_> = listeners.into_iter().map(begin).collect();
         tasks.push(tokio::spawn(end_leases(shared.clone())));
         if shared.broker.is_in_cluster() {
             tasks.push(tokio::spawn(api::serve_tails(&shared.broker)));
@@ -145,12 +131,8 @@ impl HttpServer {
     }
 }
 
-async fn accept(
-    listener: Listener,
-    (service, tls): (Service, Option<Arc<Tls>>),
-    shared: Arc<Shared>,
-    stop: watch::Receiver<bool>,
-) {
+async fn accept(listener: HttpListener, shared: Arc<Shared>, stop: watch::Receiver<bool>) {
+    let HttpListener { socket: listener, service, tls, proxy_protocol } = listener;
     let places = if service == Service::Metrics { &shared.scrapes } else { &shared.connections }.clone();
     loop {
         match listener.accept().await {
@@ -162,7 +144,7 @@ async fn accept(
                 let (shared, stop, tls) = (shared.clone(), stop.clone(), tls.clone());
                 let local = listener.address().clone();
                 tokio::spawn(async move {
-                    greet(socket, tls, (peer, local, service), shared, stop).await;
+                    greet(socket, (tls, proxy_protocol), (peer, local, service), shared, stop).await;
                     drop(place);
                 });
             }
@@ -178,18 +160,13 @@ async fn accept(
 /// Configures a socket, reads the PROXY header, and performs the TLS handshake if the listener uses TLS.
 async fn greet(
     mut socket: Stream,
-    tls: Option<Arc<Tls>>,
+    (tls, is_proxied): (Option<Arc<Tls>>, bool),
     (mut peer, mut local, service): (Source, Address, Service),
     shared: Arc<Shared>,
     stop: watch::Receiver<bool>,
 ) {
     // Without this timeout a client that never reads could hold its connection slot. Unix sockets do not support it.
     let _ = SockRef::from(&socket).set_tcp_user_timeout(Some(PATIENCE));
-    let is_proxied = match service {
-        Service::Api => shared.facts.proxies.api,
-        Service::Metrics => shared.facts.proxies.metrics,
-        Service::WebSocket => shared.facts.proxies.web_sockets,
-    };
     if is_proxied {
         let header = timeout(PATIENCE, proxy::read_header(&mut socket)).await;
         match header.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {

@@ -37,7 +37,7 @@ use std::path::Path;
 pub(crate) use cluster::Cluster;
 pub(crate) use error::ConfigError;
 pub(crate) use layers::{Flag, read_text};
-pub(crate) use settings::{Amqp, LogFormat, LoginName, Profile, Settings, Storage, TlsVersion, Verify};
+pub(crate) use settings::{LogFormat, LoginName, Profile, Settings, Storage, TlsVersion, Verify};
 pub(crate) use system::Machine;
 pub(crate) use units::parse_size;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use posthouse_amqp::handshake::tune::Tune;
 use posthouse_control::{Control, Facts};
-use posthouse_management::http::server::HttpServer;
+use posthouse_management::http::server::{HttpServer, Service};
 use posthouse_management::http::web_socket::WebSockets;
 use posthouse_management::spans::Exporter;
 use posthouse_node::backup::Backups;
@@ -14,16 +14,15 @@ use posthouse_node::broker::Broker;
 use posthouse_node::lifecycle::encryption::Encryption;
 use posthouse_server::amqp::AmqpSettings;
 use posthouse_server::mqtt::Mqtt;
-use posthouse_server::net::listen::{Listener, ListenerSettings, Server};
-use posthouse_sockets::{Address, Bound};
+use posthouse_server::net::listen::{ListenerSettings, Server};
+use posthouse_sockets::Address;
 use posthouse_tls::server::Tls;
 
 use crate::cli::{self, absolute};
-use crate::config::{Amqp, Loaded, Settings, Storage};
+use crate::config::{Loaded, Settings, Storage};
 use crate::output::logging;
 use crate::process::files::Places;
-use crate::serve::http::Taken;
-use crate::serve::optional::cannot_listen;
+use crate::serve::listeners::{Listeners, Own, Sockets};
 use crate::serve::{http, mqtt};
 
 /// How long connections may take to close when the broker stops.
@@ -78,35 +77,6 @@ impl Entrypoints {
     }
 }
 
-/// Bound addresses. Clients are refused until the broker listens.
-pub(super) struct Sockets {
-    amqp: Vec<Bound>,
-    /// For AMQP with TLS.
-    amqps: Vec<Bound>,
-    mqtt: mqtt::Taken,
-    http: Taken<Bound>,
-}
-
-impl Sockets {
-    /// Binds all configured addresses.
-    pub(super) fn take(loaded: &Loaded) -> Result<Self, String> {
-        let settings = &loaded.settings;
-        let bind_all = |addresses: &[Address], flag| {
-            let bind = |address| {
-                let bound = posthouse_sockets::bind(address, settings.server.socket_mode);
-                bound.map_err(|problem| cannot_listen(address, flag, &problem))
-            };
-            addresses.iter().map(bind).collect::<Result<Vec<_>, _>>()
-        };
-        Ok(Self {
-            amqp: bind_all(&settings.amqp.listeners, "--amqp")?,
-            amqps: bind_all(&settings.amqp.tls_listeners, "--amqps")?,
-            mqtt: mqtt::bind(loaded)?,
-            http: http::bind(loaded)?,
-        })
-    }
-}
-
 /// Starts the listeners and the control socket, after every step that can fail.
 pub(super) fn start_servers(
     broker: &Arc<Broker>,
@@ -118,21 +88,9 @@ pub(super) fn start_servers(
     broker.links().allowed_hosts.get_or_init(|| settings.links.allowed_hosts.clone());
     broker.follow_demotion();
     let amqp = &settings.amqp;
-    let listeners = listen_for_amqp(amqp, (sockets.amqp, sockets.amqps), tls.as_ref())?;
-    let http_listeners = http::listen(loaded, sockets.http)?;
-    let mqtt_listeners = mqtt::listen(loaded, sockets.mqtt, tls.as_ref())?;
-    let named = |amqp: [&'static str; 2], mqtt: [&'static str; 2]| {
-        let all = listeners.iter().map(|listener| (amqp, listener));
-        let all = all.chain(mqtt_listeners.iter().map(|listener| (mqtt, listener)));
-        let name = |(names, listener): ([&'static str; 2], &Listener)| {
-            (names[usize::from(listener.is_secure())], listener.address().clone())
-        };
-        all.map(name).collect::<Vec<_>>()
-    };
-    let spoken = named(["AMQP 0-9-1", "AMQP 0-9-1 with TLS"], ["MQTT", "MQTT with TLS"]);
-    let mut endpoints = named(["amqp", "amqp/ssl"], ["mqtt", "mqtt/ssl"]);
-    endpoints.extend(http_listeners.endpoints());
-    let http_addresses = http_listeners.addresses();
+    let listeners = sockets.listen(loaded, tls.as_ref())?;
+    let speaks_mqtt = listeners.speak(Own::Mqtt, Service::WebSocket);
+    let Listeners { own, http: http_listeners, titles, endpoints } = listeners;
     let backups = Backups::start(
         broker,
         settings.backup.clone(),
@@ -140,8 +98,7 @@ pub(super) fn start_servers(
         env!("CARGO_PKG_VERSION"),
     );
     let backups = backups.map_err(|problem| format!("cannot start a thread: {problem}"))?;
-    let all = [&spoken[..], &http_addresses].concat();
-    let control = start_control(broker, settings, &all, &endpoints, tls.clone(), backups.clone())?;
+    let control = start_control(broker, settings, &titles, &endpoints, tls.clone(), backups.clone())?;
     let amqp_settings = AmqpSettings {
         tune: Tune {
             channel_max: amqp.channel_max,
@@ -156,7 +113,6 @@ pub(super) fn start_servers(
         proxy_protocol: false,
         handshake_timeout: amqp.handshake_timeout,
     };
-    let speaks_mqtt = !mqtt_listeners.is_empty() || !http_listeners.web_mqtt.is_empty();
     let mqtt = (speaks_mqtt || !settings.bridges.is_empty()).then(|| mqtt::open(broker, settings));
     let web_sockets = WebSockets {
         amqp: Some(server.amqp_entrance(browsers.clone(), amqp_settings.clone())),
@@ -168,12 +124,16 @@ pub(super) fn start_servers(
     let client = super::identity::client("telemetry", settings.telemetry.cacertfile.as_deref())?;
     let collector = settings.telemetry.collector.clone().zip(Some(client));
     let spans = collector.map(|collector| Exporter::start(broker, collector, env!("CARGO_PKG_VERSION")));
-    listeners.into_iter().for_each(|listener| server.accept_amqp(listener, amqp_settings.clone()));
+    for (protocol, listener) in own {
+        match protocol {
+            Own::Amqp => server.accept_amqp(listener, amqp_settings.clone()),
+            Own::Mqtt => _ = mqtt.as_ref().map(|mqtt| server.accept_mqtt(listener, mqtt)),
+        }
+    }
     if let Some(mqtt) = &mqtt {
-        mqtt_listeners.into_iter().for_each(|listener| server.accept_mqtt(listener, mqtt));
         mqtt::bridge(&mut server, mqtt, settings)?;
     }
-    greet(settings, all, control.is_some());
+    greet(settings, titles, control.is_some());
     Ok(Entrypoints {
         #[cfg(feature = "links")]
         links: start_links(broker, server.amqp_inside(amqp_settings)),
@@ -214,23 +174,6 @@ fn greet(settings: &Settings, listeners: Vec<(&str, Address)>, has_control: bool
             writeln!(greeting, "posthouse ctl is off: there is no data directory and no --control-socket");
     }
     cli::print(&greeting);
-}
-
-/// Listens on the addresses for AMQP, the second ones with TLS.
-fn listen_for_amqp(
-    settings: &Amqp,
-    (plain, secure): (Vec<Bound>, Vec<Bound>),
-    tls: Option<&Arc<Tls>>,
-) -> Result<Vec<Listener>, String> {
-    let plain = plain.into_iter().map(|socket| (socket, None));
-    let secure = secure.into_iter().map(|socket| (socket, tls.cloned()));
-    let listen = |(socket, tls): (Bound, _)| {
-        let address = socket.address().clone();
-        let Amqp { proxy_protocol, handshake_timeout, .. } = *settings;
-        let listener = Listener::new(socket, ListenerSettings { tls, proxy_protocol, handshake_timeout });
-        listener.map_err(|e| format!("cannot listen on {address}: {e}"))
-    };
-    plain.chain(secure).map(listen).collect()
 }
 
 fn start_control(

@@ -1,40 +1,248 @@
-//! Errors of listeners that cannot be bound, and the listeners that the broker can run without.
+//! The table of listeners, and their sockets.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
-use posthouse_sockets::Address;
+use posthouse_management::http::server::{HttpListener, Service as Http};
+use posthouse_server::net::listen::{Listener, ListenerSettings};
+use posthouse_sockets::{Address, Bound};
+use posthouse_tls::server::Tls;
 
-use crate::config::Loaded;
+use crate::config::{Loaded, Settings};
 
-/// Listeners that the broker can do without when their default ports are in use.
-pub(crate) struct Optional {
-    /// The section of the settings.
-    pub(crate) section: &'static str,
-    /// Its key there.
-    pub(crate) key: &'static str,
-    /// The flag that sets it.
-    pub(crate) flag: &'static str,
-    /// The feature that is off without the listeners, for the log.
-    pub(crate) purpose: &'static str,
+/// Connections of HTTP that wait to be accepted.
+const HTTP_BACKLOG: i32 = 128;
+
+/// A protocol with listeners of its own.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Own {
+    Amqp,
+    Mqtt,
 }
 
-impl Optional {
-    /// Skips the listener if its default port is in use, possibly by another broker on this machine.
-    pub(crate) fn unless_in_use<T>(
+/// Who accepts the clients of a listener.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Service {
+    Own(Own),
+    Http(Http),
+}
+
+/// One kind of listener.
+struct Kind {
+    /// The section and the key of its addresses.
+    setting: (&'static str, &'static str),
+    flag: &'static str,
+    addresses: fn(&Settings) -> &Vec<Address>,
+    service: Service,
+    is_secure: bool,
+    /// Its name where the broker says that it listens.
+    title: &'static str,
+    /// RabbitMQ's name for it.
+    endpoint: &'static str,
+    /// If the broker can do without it while its default port is in use: what is off then, for the log.
+    optional: Option<&'static str>,
+}
+
+const KINDS: &[Kind] = &[
+    Kind {
+        setting: ("amqp", "listeners"),
+        flag: "--amqp",
+        addresses: |settings| &settings.amqp.listeners,
+        service: Service::Own(Own::Amqp),
+        is_secure: false,
+        title: "AMQP 0-9-1",
+        endpoint: "amqp",
+        optional: None,
+    },
+    Kind {
+        setting: ("amqp", "tls_listeners"),
+        flag: "--amqps",
+        addresses: |settings| &settings.amqp.tls_listeners,
+        service: Service::Own(Own::Amqp),
+        is_secure: true,
+        title: "AMQP 0-9-1 with TLS",
+        endpoint: "amqp/ssl",
+        optional: None,
+    },
+    Kind {
+        setting: ("mqtt", "listeners"),
+        flag: "--mqtt",
+        addresses: |settings| &settings.mqtt.listeners,
+        service: Service::Own(Own::Mqtt),
+        is_secure: false,
+        title: "MQTT",
+        endpoint: "mqtt",
+        optional: Some("MQTT"),
+    },
+    Kind {
+        setting: ("mqtt", "tls_listeners"),
+        flag: "--mqtts",
+        addresses: |settings| &settings.mqtt.tls_listeners,
+        service: Service::Own(Own::Mqtt),
+        is_secure: true,
+        title: "MQTT with TLS",
+        endpoint: "mqtt/ssl",
+        optional: Some("MQTT with TLS"),
+    },
+    Kind {
+        setting: ("http", "listeners"),
+        flag: "--http",
+        addresses: |settings| &settings.http.listeners,
+        service: Service::Http(Http::Api),
+        is_secure: false,
+        title: "HTTP",
+        endpoint: "http",
+        optional: Some("the HTTP API"),
+    },
+    Kind {
+        setting: ("http", "tls_listeners"),
+        flag: "--https",
+        addresses: |settings| &settings.http.tls_listeners,
+        service: Service::Http(Http::Api),
+        is_secure: true,
+        title: "HTTPS",
+        endpoint: "https",
+        optional: Some("the HTTP API with TLS"),
+    },
+    Kind {
+        setting: ("metrics", "listeners"),
+        flag: "--metrics",
+        addresses: |settings| &settings.metrics.listeners,
+        service: Service::Http(Http::Metrics),
+        is_secure: false,
+        title: "metrics",
+        endpoint: "http/prometheus",
+        optional: Some("the listener for metrics"),
+    },
+    Kind {
+        setting: ("metrics", "tls_listeners"),
+        flag: "--metrics-tls",
+        addresses: |settings| &settings.metrics.tls_listeners,
+        service: Service::Http(Http::Metrics),
+        is_secure: true,
+        title: "metrics with TLS",
+        endpoint: "https/prometheus",
+        optional: Some("the listener for metrics with TLS"),
+    },
+    Kind {
+        setting: ("mqtt", "web_listeners"),
+        flag: "--web-mqtt",
+        addresses: |settings| &settings.mqtt.web_listeners,
+        service: Service::Http(Http::WebSocket),
+        is_secure: false,
+        title: "MQTT by WebSocket",
+        endpoint: "http/web-mqtt",
+        optional: Some("the listener for MQTT by WebSocket"),
+    },
+];
+
+impl Service {
+    /// Whether its connections begin with a header of the PROXY protocol.
+    fn is_proxied(self, settings: &Settings) -> bool {
+        match self {
+            Self::Own(Own::Amqp) => settings.amqp.proxy_protocol,
+            Self::Own(Own::Mqtt) => settings.mqtt.proxy_protocol,
+            Self::Http(Http::Api) => settings.http.proxy_protocol,
+            Self::Http(Http::Metrics) => settings.metrics.proxy_protocol,
+            Self::Http(Http::WebSocket) => settings.mqtt.web_proxy_protocol,
+        }
+    }
+}
+
+fn configured(settings: &Settings) -> impl Iterator<Item = &'static Kind> {
+    KINDS.iter().filter(|kind| !(kind.addresses)(settings).is_empty())
+}
+
+/// Whether any listener has TLS.
+pub(super) fn any_secure(settings: &Settings) -> bool {
+    configured(settings).any(|kind| kind.is_secure)
+}
+
+/// Whether any listener speaks HTTP.
+pub(super) fn any_http(settings: &Settings) -> bool {
+    configured(settings).any(|kind| matches!(kind.service, Service::Http(_)))
+}
+
+/// Bound addresses. Clients are refused until the broker listens.
+pub(super) struct Sockets(Vec<(&'static Kind, Bound)>);
+
+/// Sockets that listen.
+#[derive(Default)]
+pub(super) struct Listeners {
+    pub(super) own: Vec<(Own, Listener)>,
+    pub(super) http: Vec<HttpListener>,
+    /// The addresses of all, with their titles.
+    pub(super) titles: Vec<(&'static str, Address)>,
+    /// The same with RabbitMQ's names.
+    pub(super) endpoints: Vec<(&'static str, Address)>,
+}
+
+impl Sockets {
+    /// Binds all configured addresses.
+    pub(super) fn take(loaded: &Loaded) -> Result<Self, String> {
+        let mut sockets = Vec::new();
+        for kind in KINDS {
+            for address in (kind.addresses)(&loaded.settings) {
+                let bound = posthouse_sockets::bind(address, loaded.settings.server.socket_mode);
+                sockets.extend(kind.unless_in_use(loaded, address, bound)?.map(|bound| (kind, bound)));
+            }
+        }
+        Ok(Self(sockets))
+    }
+
+    /// Listens on all of them.
+    pub(super) fn listen(self, loaded: &Loaded, tls: Option<&Arc<Tls>>) -> Result<Listeners, String> {
+        let mut listeners = Listeners::default();
+        for (kind, bound) in self.0 {
+            let (address, tls) = (bound.address().clone(), tls.filter(|_| kind.is_secure).cloned());
+            let proxy_protocol = kind.service.is_proxied(&loaded.settings);
+            let listens = match kind.service {
+                Service::Own(protocol) => {
+                    let handshake_timeout = loaded.settings.amqp.handshake_timeout;
+                    let listener =
+                        Listener::new(bound, ListenerSettings { tls, proxy_protocol, handshake_timeout });
+                    listener.map(|listener| listeners.own.push((protocol, listener)))
+                }
+                Service::Http(service) => bound
+                    .listen(HTTP_BACKLOG)
+                    .map(|socket| listeners.http.push(HttpListener { socket, service, tls, proxy_protocol })),
+            };
+            if kind.unless_in_use(loaded, &address, listens)?.is_some() {
+                listeners.titles.push((kind.title, address.clone()));
+                listeners.endpoints.push((kind.endpoint, address));
+            }
+        }
+        Ok(listeners)
+    }
+}
+
+impl Listeners {
+    /// Whether a protocol has a listener: its own, or the one for it by WebSocket.
+    pub(super) fn speak(&self, protocol: Own, by_web_socket: Http) -> bool {
+        self.own.iter().any(|(own, _)| *own == protocol)
+            || self.http.iter().any(|it| it.service == by_web_socket)
+    }
+}
+
+impl Kind {
+    /// Skips an optional listener if its default port is in use, possibly by another broker on this machine.
+    fn unless_in_use<T>(
         &self,
         loaded: &Loaded,
         address: &Address,
         taken: io::Result<T>,
     ) -> Result<Option<T>, String> {
-        let Self { section, key, flag, purpose } = self;
-        match taken {
-            Ok(taken) => Ok(Some(taken)),
-            Err(problem) if problem.kind() == ErrorKind::AddrInUse && !loaded.is_set(section, key) => {
+        let Self { setting: (section, key), flag, .. } = self;
+        match (taken, self.optional) {
+            (Ok(taken), _) => Ok(Some(taken)),
+            (Err(problem), Some(purpose))
+                if problem.kind() == ErrorKind::AddrInUse && !loaded.is_set(section, key) =>
+            {
                 tracing::warn!(%address, "{purpose} is off: its port is in use; choose another one with {flag}");
                 Ok(None)
             }
-            Err(problem) => Err(cannot_listen(address, flag, &problem)),
+            (Err(problem), _) => Err(cannot_listen(address, flag, &problem)),
         }
     }
 }

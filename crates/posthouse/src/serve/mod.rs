@@ -4,8 +4,8 @@ mod audit;
 mod entrypoints;
 pub(super) mod http;
 mod identity;
+pub(super) mod listeners;
 pub(super) mod mqtt;
-pub(super) mod optional;
 mod options;
 mod protection;
 #[cfg(feature = "backups")]
@@ -30,7 +30,8 @@ use crate::output::logging;
 use crate::process::files::Places;
 use crate::process::signals::StopSignals;
 
-use entrypoints::{Sockets, start_servers};
+use entrypoints::start_servers;
+use listeners::Sockets;
 use options::start_options;
 
 /// Runs the broker until SIGTERM or SIGINT. Exit code 0 after an orderly stop, 1 when the state of the machine or
@@ -146,13 +147,8 @@ fn places(loaded: &Loaded, storage_mode: &StorageMode, files: Option<u64>) -> Pl
             StorageOptions { wal: wal.clone(), ..StorageOptions::default() }.open_files()
         }
     };
-    let (http, metrics) = (&settings.http, &settings.metrics);
-    let web_mqtt = &settings.mqtt.web_listeners;
-    let is_off = [&http.listeners, &http.tls_listeners, &metrics.listeners, &metrics.tls_listeners, web_mqtt]
-        .iter()
-        .all(|all| all.is_empty());
     let http = crate::process::files::for_http(files, settings.http.max_connections as usize);
-    let own_files = storage_files + if is_off { 0 } else { http + SCRAPES_MAX };
+    let own_files = storage_files + if listeners::any_http(settings) { http + SCRAPES_MAX } else { 0 };
     // Sockets whose connections are being opened count too, so twice as many are allowed.
     let wanted = (settings.amqp.max_connections as usize).saturating_mul(2);
     let max_sockets = crate::process::files::for_sockets(files, own_files, wanted);

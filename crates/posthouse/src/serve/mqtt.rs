@@ -1,52 +1,12 @@
-//! The listeners for MQTT.
+//! The state that MQTT clients share, and the bridges.
 
 use std::sync::Arc;
 
 use posthouse_node::broker::Broker;
 use posthouse_server::mqtt::{Mqtt, MqttSettings, SessionLimits};
-use posthouse_server::net::listen::{Listener, ListenerSettings, Server};
-use posthouse_sockets::Bound;
-use posthouse_tls::server::Tls;
+use posthouse_server::net::listen::Server;
 
-use crate::config::{Loaded, Settings};
-use crate::serve::optional::Optional;
-
-const PLAIN: Optional = Optional { section: "mqtt", key: "listeners", flag: "--mqtt", purpose: "MQTT" };
-const SECURE: Optional =
-    Optional { section: "mqtt", key: "tls_listeners", flag: "--mqtts", purpose: "MQTT with TLS" };
-
-/// Bound addresses, and whether each uses TLS. Clients are refused until the broker listens.
-pub(crate) type Taken = Vec<(Bound, bool)>;
-
-/// Binds the addresses.
-pub(crate) fn bind(loaded: &Loaded) -> Result<Taken, String> {
-    let Settings { mqtt, server, .. } = &loaded.settings;
-    let mut taken = Vec::new();
-    for (of, addresses, is_secure) in [(&PLAIN, &mqtt.listeners, false), (&SECURE, &mqtt.tls_listeners, true)]
-    {
-        for address in addresses {
-            let bound = posthouse_sockets::bind(address, server.socket_mode);
-            taken.extend(of.unless_in_use(loaded, address, bound)?.map(|bound| (bound, is_secure)));
-        }
-    }
-    Ok(taken)
-}
-
-/// Listens on the sockets from [`bind`].
-pub(crate) fn listen(loaded: &Loaded, taken: Taken, tls: Option<&Arc<Tls>>) -> Result<Vec<Listener>, String> {
-    let Settings { amqp, mqtt, .. } = &loaded.settings;
-    let mut listeners = Vec::new();
-    for (bound, is_secure) in taken {
-        let settings = ListenerSettings {
-            tls: tls.filter(|_| is_secure).cloned(),
-            proxy_protocol: mqtt.proxy_protocol,
-            handshake_timeout: amqp.handshake_timeout,
-        };
-        let (of, address) = (if is_secure { &SECURE } else { &PLAIN }, bound.address().clone());
-        listeners.extend(of.unless_in_use(loaded, &address, Listener::new(bound, settings))?);
-    }
-    Ok(listeners)
-}
+use crate::config::Settings;
 
 /// Starts the configured bridges.
 pub(crate) fn bridge(server: &mut Server, mqtt: &Arc<Mqtt>, settings: &Settings) -> Result<(), String> {

@@ -20,11 +20,10 @@ const REPEAT: Duration = Duration::from_secs(86_400);
 
 /// Reads the certificates; none when nothing listens with TLS.
 pub(crate) fn load(settings: &Settings) -> Result<Option<Arc<Tls>>, String> {
-    let Settings { amqp, mqtt, http, metrics, cluster, .. } = settings;
-    let listens = [&amqp.tls_listeners, &mqtt.tls_listeners, &http.tls_listeners, &metrics.tls_listeners];
+    let Settings { mqtt, cluster, .. } = settings;
     // Links between nodes are encrypted if they can be.
     let has_links = cluster.listen.is_some() && !settings.tls.certfile.is_empty();
-    if listens.iter().all(|all| all.is_empty()) && !has_links {
+    if !super::listeners::any_secure(settings) && !has_links {
         return Ok(None);
     }
     let tls = &settings.tls;

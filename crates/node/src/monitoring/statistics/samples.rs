@@ -262,10 +262,7 @@ impl QueueStats {
     fn leave_events(&self, next: &Self, corrections: &mut ByKind) {
         if (self.kind, self.dead_letters) != (next.kind, next.dead_letters) {
             corrections[self.kind as usize].add_queue(&self.counts(), self.dead_letters);
-            corrections[next.kind as usize].add_queue(
-                &self.counts().negated(),
-                next.dead_letters,
-            );
+            corrections[next.kind as usize].add_queue(&self.counts().negated(), next.dead_letters);
         }
     }
 

@@ -8,6 +8,7 @@ use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_queue::delivery::run::{Limits, Run};
 
+use super::probes::Probe;
 use super::reading::Reading;
 use super::{Credit, Deliveries};
 
@@ -35,6 +36,7 @@ pub(super) struct Consumer {
     pub(super) received: Credit,
     pub(super) taken: Credit,
     pub(super) granted: Credit,
+    pub(super) probe: Probe,
 }
 
 impl Consumer {
@@ -54,6 +56,7 @@ impl Consumer {
             received: Credit::default(),
             taken: Credit::default(),
             granted: Credit::default(),
+            probe: Probe::default(),
         }
     }
 
@@ -62,6 +65,7 @@ impl Consumer {
         self.arrived.clear();
         (self.received, self.taken, self.granted) = Default::default();
         self.is_recalling = false;
+        self.probe.repeat();
     }
 
     /// Whether it has messages that its client cannot take, and others could.

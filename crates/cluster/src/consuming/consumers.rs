@@ -12,6 +12,7 @@ use posthouse_queue::delivery::run::{Limits, Run};
 use super::consumer::{Consumer, runs_of, split_front};
 use super::held::Held;
 use super::holders::Holders;
+use super::probes::Probes;
 use super::reading::Reading;
 use super::{Credit, Deliveries, Notices, Ranges, Request, Requests, Settlement, Standing, window_bytes};
 use crate::lanes::Epoch;
@@ -49,6 +50,7 @@ pub struct Consumers {
     creditors: VecDeque<ConsumerId>,
     /// Consumers that cannot take what has arrived, and whether [`Self::recall_stuck`] has seen them so.
     stuck: BTreeMap<ConsumerId, bool>,
+    probes: Probes,
 }
 
 #[derive(Debug)]
@@ -67,6 +69,8 @@ pub enum Event {
     Attached(ConsumerId),
     /// The queue has refused or cancelled the consumer, for this reason.
     Ended(ConsumerId, Bytes),
+    /// The leader has answered a [probe](Consumers::probe).
+    Exhausted(ConsumerId),
 }
 
 /// A protocol violation by the peer. The connection must be closed.
@@ -114,6 +118,7 @@ impl Consumers {
     /// Removes a consumer. Its client keeps the messages already delivered.
     pub fn detach(&mut self, id: ConsumerId) {
         if let Some(consumer) = self.consumers.remove(&id) {
+            self.probes.forget(id);
             self.dismiss(id, &consumer);
         }
     }
@@ -214,6 +219,19 @@ impl Consumers {
         has_more
     }
 
+    /// Asks the leader to say when it finds nothing more for a consumer. An [`Event`] follows.
+    pub fn probe(&mut self, id: ConsumerId) {
+        self.consumers.entry(id).and_modify(|consumer| consumer.probe.begin());
+        self.line_up(id);
+    }
+
+    /// Whether a consumer has taken all that its queue had for it at some time after its last [probe](Self::probe). A
+    /// leader that speaks protocol 8 cannot be asked.
+    pub fn is_exhausted(&self, id: ConsumerId) -> bool {
+        let consumer = self.consumers.get(&id).filter(|consumer| consumer.arrived.is_empty());
+        consumer.is_some_and(|consumer| consumer.probe.is_answered() || self.lacks_recalls)
+    }
+
     /// The ready messages that a consumer's queue had left after its last delivery, if the leader has counted them.
     pub fn left(&self, id: ConsumerId) -> Option<u64> {
         self.consumers.get(&id)?.left
@@ -304,12 +322,15 @@ impl Consumers {
         if std::mem::take(&mut self.is_holding) {
             return Some(Request::Held);
         }
-        self.next_credit()
+        self.next_credit().or_else(|| self.probes.next_request(&mut self.consumers))
     }
 
-    /// Puts a consumer in line if it needs more credit. A welcome does so for all.
+    /// Puts a consumer in line if it needs more credit, or a probe. A welcome does so for all.
     fn line_up(&mut self, id: ConsumerId) {
         let window = window_bytes(self.consumers.len());
+        if !self.lacks_recalls && self.consumers.get(&id).is_some_and(|consumer| consumer.probe.is_due()) {
+            self.probes.line_up(id);
+        }
         if let Some(consumer) = self.consumers.get_mut(&id).filter(|_| self.is_connected)
             && consumer.next_credit(window).is_some()
             && !std::mem::replace(&mut consumer.is_creditor, true)
@@ -335,6 +356,9 @@ impl Consumers {
     /// no client took are requeued like any others.
     pub fn set_recalls(&mut self, are_known: bool) {
         self.lacks_recalls = !are_known;
+        if self.lacks_recalls {
+            self.probes.clear();
+        }
     }
 
     /// Forgets all deliveries and settlements if a welcome comes from a group that was recovered from a minority: it
@@ -379,6 +403,10 @@ impl Consumers {
             self.changes.push_back(Request::Attach { consumer: id, queue, arguments, standing });
         }
         self.creditors = self.consumers.keys().copied().collect();
+        self.consumers
+            .iter()
+            .filter(|(_, it)| it.probe.is_due())
+            .for_each(|(id, _)| self.probes.line_up(*id));
     }
 
     /// Handles the loss of the current connection. Messages that no client has taken are redelivered, possibly
@@ -456,6 +484,11 @@ impl Consumers {
         for id in notices.recalled {
             self.consumers.entry(id).and_modify(|consumer| consumer.is_recalling = false);
             self.line_up(id);
+        }
+        for (id, number) in notices.exhausted {
+            if self.consumers.get_mut(&id).is_some_and(|consumer| consumer.probe.answer(number)) {
+                events.push(Event::Exhausted(id));
+            }
         }
         for (id, next) in notices.begun {
             let consumer = self.consumers.get_mut(&id);

@@ -177,6 +177,12 @@ impl Leader {
                     }
                 }
                 Request::Recall { consumer, taken } => known.recall((node, consumer), taken, queues),
+                Request::Probe { consumer, number } => {
+                    if let Some(seat) = known.consumers.get_mut(&consumer) {
+                        seat.probe = Some(number);
+                        queues.serve(node, consumer, seat.queue);
+                    }
+                }
                 Request::Read { consumer, ranges, how } => {
                     match known.consumers.get_mut(&consumer).map(|seat| &mut seat.phase) {
                         Some(Phase::Attached) => queues.read(node, consumer, &ranges, how),
@@ -257,6 +263,20 @@ impl Leader {
             known.note_sent(run);
         }
         Some(Deliveries { epoch: *epoch, consumer, queue: known.queue, runs, left: None, timeout_ms: None })
+    }
+
+    /// Whether a consumer's node waits to hear that nothing is left for it.
+    pub fn is_probed(&self, node: u64, consumer: ConsumerId) -> bool {
+        self.nodes.get(&node).and_then(|node| node.consumers.get(&consumer)?.probe).is_some()
+    }
+
+    /// Answers the probe of a consumer that had credit, and for which its queue had nothing.
+    pub fn exhaust(&mut self, node: u64, consumer: ConsumerId) {
+        let Some(node) = self.nodes.get_mut(&node) else { return };
+        if let Some(number) = node.consumers.get_mut(&consumer).and_then(|seat| seat.probe.take()) {
+            node.notices.exhausted.push((consumer, number));
+            node.has_news = true;
+        }
     }
 
     /// Cancels a consumer because its queue was deleted or moved.

@@ -33,6 +33,7 @@ mod frames;
 mod held;
 mod holders;
 mod leader;
+mod probes;
 mod queues;
 mod reading;
 mod seat;

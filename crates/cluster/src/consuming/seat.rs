@@ -21,6 +21,8 @@ pub(super) struct Seat {
     taken: Option<u64>,
     /// The deliveries after those, oldest first.
     pub(super) untaken: VecDeque<SentRun>,
+    /// The number of a probe that is not answered.
+    pub(super) probe: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -54,7 +56,7 @@ impl Seat {
     pub(super) fn new(queue: QueueId, application: Application) -> Self {
         let (credit, sent, untaken) = Default::default();
         let phase = Phase::Waiting(Box::new(application));
-        Self { queue, phase, rank: 0, is_reader: false, credit, sent, taken: None, untaken }
+        Self { queue, phase, rank: 0, is_reader: false, credit, sent, taken: None, untaken, probe: None }
     }
 
     pub(super) fn is_attached(&self) -> bool {

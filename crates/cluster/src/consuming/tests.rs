@@ -365,6 +365,27 @@ fn deliveries_that_no_client_takes_are_put_back() {
 }
 
 #[test]
+fn only_the_answer_to_the_last_probe_counts_and_a_new_leader_is_asked_again() {
+    let mut pair = Pair::new(10);
+    pair.node.probe(1);
+    pair.exchange();
+    pair.leader.exhaust(NODE, 1);
+    pair.node.probe(1);
+    assert_eq!(pair.exchange(), []);
+
+    pair.change_leader([]);
+    pair.exchange();
+    assert!(pair.leader.is_probed(NODE, 1));
+    let last = pair.deliver(0, 2);
+    pair.node.receive(&last).unwrap();
+    pair.leader.exhaust(NODE, 1);
+    assert_eq!(pair.exchange(), [Event::Exhausted(1)]);
+    assert!(!pair.node.is_exhausted(1));
+    assert_eq!(pair.take(), [(0, 1)]);
+    assert!(pair.node.is_exhausted(1));
+}
+
+#[test]
 fn deliveries_to_a_consumer_that_has_ended_are_requeued_without_recalls() {
     let mut pair = Pair::new(10);
     pair.node.set_recalls(false);

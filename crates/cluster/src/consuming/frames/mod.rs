@@ -13,6 +13,7 @@
 //!   resume *       8 u8 | as attach | rank u64 | ranges |
 //!   credit *       9 u8 | as credit | messages taken u64 |
 //!   recall *      10 u8 | consumer u64 | messages taken u64 |
+//!   probe *       11 u8 | consumer u64 | number u64 |
 //! 0x31 deliveries: epoch | consumer u64 | queue u64 | runs u32 | run x runs | records of all runs |
 //!                  messages left u64, the maximum for none | timeout in ms u64 * |
 //!   run            first number u64 | messages u32 | redelivered u8 | failed u32 | acquired u32 |
@@ -21,6 +22,7 @@
 //!                  ended u32 | (consumer u64 | bytes u32 | reason) x ended |
 //!                  readers u32 | (consumer u64 | next message u64) x readers |
 //!                  ranks u32 * | (consumer u64 | rank u64) x ranks | recalled u32 * | consumer u64 x recalled |
+//!                  exhausted u32 * | (consumer u64 | number of its probe u64) x exhausted |
 //!
 //! epoch:           as in lanes/frames.rs
 //! ranges:          ranges u32 | (first u64 | last u64) x ranges |
@@ -132,6 +134,13 @@ pub enum Request {
         /// How many messages its client has taken.
         taken: u64,
     },
+    /// Asks to be [told](Notices::exhausted) when a consumer with credit finds nothing more in its queue.
+    Probe {
+        /// The consumer.
+        consumer: ConsumerId,
+        /// Tells the answer from those to earlier probes.
+        number: u64,
+    },
     /// A reader whose offset is stored has settled messages.
     Read {
         /// The reader.
@@ -201,6 +210,8 @@ pub struct Notices {
     pub ranks: Vec<(ConsumerId, u64)>,
     /// Consumers whose deliveries were [recalled](Request::Recall): none of these follows.
     pub recalled: Vec<ConsumerId>,
+    /// The answers to [probes](Request::Probe), with their numbers. They follow the deliveries that were made before.
+    pub exhausted: Vec<(ConsumerId, u64)>,
 }
 
 /// A frame about consumers.
@@ -304,6 +315,11 @@ impl Request {
                 out.put_u64_le(*consumer);
                 out.put_u64_le(*taken);
             }
+            Self::Probe { consumer, number } => {
+                out.put_u8(11);
+                out.put_u64_le(*consumer);
+                out.put_u64_le(*number);
+            }
             Self::Read { consumer, ranges, how } => {
                 out.put_u8(7);
                 out.put_u64_le(*consumer);
@@ -342,7 +358,8 @@ impl Request {
                 Self::Read { consumer, how: read_settlement(from)?, ranges: read_ranges(from)? }
             }
             10 => Self::Recall { consumer: from.try_get_u64_le()?, taken: from.try_get_u64_le()? },
-            _ => return Err(Malformed("a request of kind 1 to 10")),
+            11 => Self::Probe { consumer: from.try_get_u64_le()?, number: from.try_get_u64_le()? },
+            _ => return Err(Malformed("a request of kind 1 to 11")),
         })
     }
 }
@@ -405,7 +422,7 @@ impl Notices {
             out.put_u64_le(*consumer);
             write_bytes(out, reason);
         }
-        let has_more = !self.ranks.is_empty() || !self.recalled.is_empty();
+        let has_more = !self.ranks.is_empty() || !self.recalled.is_empty() || !self.exhausted.is_empty();
         if has_more || !self.begun.is_empty() {
             write_pairs(out, &self.begun);
         }
@@ -413,6 +430,9 @@ impl Notices {
             write_pairs(out, &self.ranks);
             out.put_u32_le(self.recalled.len() as u32);
             self.recalled.iter().for_each(|consumer| out.put_u64_le(*consumer));
+        }
+        if !self.exhausted.is_empty() {
+            write_pairs(out, &self.exhausted);
         }
     }
 
@@ -428,6 +448,7 @@ impl Notices {
                 true => body::list(from, 8, |from| Ok(from.try_get_u64_le()?))?,
                 false => Vec::new(),
             },
+            exhausted: read_pairs(from)?,
         })
     }
 }

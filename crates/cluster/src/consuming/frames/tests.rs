@@ -27,6 +27,7 @@ fn request() -> impl Strategy<Value = Request> {
             Request::Attach { consumer, queue, arguments, standing }
         }),
         any::<(u64, u64)>().prop_map(|(consumer, taken)| Request::Recall { consumer, taken }),
+        any::<(u64, u64)>().prop_map(|(consumer, number)| Request::Probe { consumer, number }),
         any::<u64>().prop_map(|consumer| Request::Detach { consumer }),
         any::<(u64, u64, u64, Option<u64>)>().prop_map(|(consumer, messages, bytes, taken)| {
             Request::Credit { consumer, credit: Credit { messages, bytes }, taken }
@@ -76,8 +77,8 @@ fn consuming_frame() -> impl Strategy<Value = ConsumingFrame> {
                     timeout_ms,
                 })
             }),
-        (any::<u64>(), consumers(), ended, pairs(), pairs(), consumers()).prop_map(
-            |(settled, attached, ended, begun, ranks, recalled)| {
+        (any::<u64>(), consumers(), ended, pairs(), pairs(), consumers(), pairs()).prop_map(
+            |(settled, attached, ended, begun, ranks, recalled, exhausted)| {
                 ConsumingFrame::Notices(Notices {
                     epoch: EPOCH,
                     settled,
@@ -86,6 +87,7 @@ fn consuming_frame() -> impl Strategy<Value = ConsumingFrame> {
                     begun,
                     ranks,
                     recalled,
+                    exhausted,
                 })
             }
         ),

@@ -96,6 +96,18 @@ pub(crate) fn take(
     Taken { end: if is_limit { TakeEnd::Limit } else { TakeEnd::Parked }, timeout_ms }
 }
 
+/// Asks the leader of a remote queue to say when it has nothing more for a consumer.
+pub(crate) fn probe(broker: &Broker, queue: &QueueHandle, consumer: ConsumerId) {
+    if let Some(shard) = remote(&broker.shards, queue) {
+        shard.change(|state| state.wants.consumers.probe(consumer));
+    }
+}
+
+/// Whether a [`take`] that has just found nothing speaks for the queue itself. If not, the consumer will be woken.
+pub(crate) fn is_exhausted(broker: &Broker, queue: &QueueHandle, consumer: ConsumerId) -> bool {
+    remote(&broker.shards, queue).is_none_or(|shard| shard.lock().wants.consumers.is_exhausted(consumer))
+}
+
 /// Settles messages that a consumer acknowledged.
 pub(crate) fn settle(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges) {
     match remote(&broker.shards, queue) {

@@ -317,6 +317,8 @@ impl Serving {
                 is_spent = runs.iter().map(|run| run.count).sum::<u32>() == messages;
                 if taken.end == TakeEnd::Limit && !is_spent {
                     self.consumers.ready.push_back(slot);
+                } else if taken.end == TakeEnd::Parked && self.leader.is_probed(node, consumer) {
+                    self.answer_probe(slot, !runs.is_empty());
                 }
             }
         }
@@ -344,6 +346,20 @@ impl Serving {
         if is_spent {
             // Its next credit puts it at the end of the line.
             operations::block(services, &queue, id);
+        }
+    }
+
+    /// Answers the probe of a consumer that its queue has parked, if nothing is left for it.
+    fn answer_probe(&mut self, slot: u32, has_taken: bool) {
+        let Some(RemoteConsumer { node, consumer, queue, .. }) = self.consumers.get(slot) else { return };
+        if queue.lock().machine.is_following() {
+            // The leadership has just ended or begun, so the queue only seems empty.
+            self.postponed.push(slot);
+        } else if has_taken {
+            // Perhaps only its turn is over.
+            self.consumers.ready.push_back(slot);
+        } else {
+            self.leader.exhaust(*node, *consumer);
         }
     }
 }

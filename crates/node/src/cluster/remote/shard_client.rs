@@ -161,6 +161,7 @@ impl ShardClient {
         let (id, answer) = match event {
             Event::Attached(id) => (id, Ok(())),
             Event::Ended(id, reason) => (id, Err(reason)),
+            Event::Exhausted(id) => return self.wakers.get(&id).into_iter().for_each(|waker| waker.wake()),
         };
         if let Err(reason) = &answer
             && let Some(waker) = self.wakers.remove(&id)

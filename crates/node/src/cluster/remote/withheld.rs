@@ -47,7 +47,8 @@ impl Withheld {
 
     /// Sends notices; after all deliveries so far if they say that none follows.
     pub(super) fn notify(&mut self, shard: &Arc<Shard>, node: u64, notices: Notices) {
-        let is_final = !notices.ended.is_empty() || !notices.recalled.is_empty();
+        let is_final =
+            !notices.ended.is_empty() || !notices.recalled.is_empty() || !notices.exhausted.is_empty();
         let entry = self.frames.keys().next_back().copied().filter(|_| is_final);
         self.send(shard, node, ConsumingFrame::Notices(notices), entry.unwrap_or(0));
     }

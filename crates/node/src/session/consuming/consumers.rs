@@ -13,6 +13,7 @@ use crate::monitoring::events::Fields;
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 use crate::session::consuming::deliveries::Deliveries;
+use crate::session::consuming::granting::End;
 use crate::session::survey::ConsumerReport;
 
 /// A consumer of a session. `W` is the protocol's state for writing its deliveries.
@@ -32,6 +33,9 @@ pub struct Consumer<W> {
     pub(super) is_exclusive: bool,
     /// How many deliveries may be outstanding; 0 for any number.
     pub prefetch: u16,
+    /// How many more deliveries its client has granted, if it does so in place of a prefetch.
+    pub(super) granted: Option<u32>,
+    pub(super) end: End,
     /// Milliseconds it has to acknowledge a delivery, if the consumer sets its own timeout.
     pub timeout_ms: Option<u64>,
     /// Milliseconds that it had for its last delivery with a timeout, its own or its queue's.
@@ -54,6 +58,9 @@ pub struct Consumer<W> {
 impl<W> Consumer<W> {
     /// How many more deliveries it may have, by its own limit and that of its channel.
     pub(super) fn credit_on(&self, deliveries: &Deliveries) -> u32 {
+        if let Some(granted) = self.granted {
+            return granted;
+        }
         match self.prefetch {
             _ if self.no_ack => u32::MAX,
             0 => deliveries.credit(),

@@ -7,6 +7,7 @@
 pub mod consumers;
 pub mod deadlines;
 pub mod deliveries;
+mod granting;
 mod leaders;
 pub mod overdue;
 pub mod settling;
@@ -230,13 +231,14 @@ impl<W> Consuming<W> {
             deliveries.count(client, &consumer.queue, counts);
         }
         publishing.trace_deliveries(client, consumer.channel, &consumer.queue, &runs);
+        let goes_on = consumer.note_turn(&client.broker, end, &runs);
         if let Some(sink) = client.broker.spans() {
             self.spans.begin(sink, &client.info.name, &consumer.queue, &runs, no_ack);
         }
         runs.clear();
         self.runs = runs;
         self.await_deadline(client, due_ms);
-        if end == TakeEnd::Limit {
+        if goes_on {
             // Without credit, the next turn marks the consumer as blocked in its queue.
             self.consumers.schedule_consumer(slot);
         }

@@ -9,6 +9,7 @@ use posthouse_model::field::FieldTable;
 
 use super::consumers::Consumer;
 use super::deliveries::Deliveries;
+use super::granting::End;
 use super::{Consuming, Others, Subscription};
 use crate::clock;
 use crate::cluster::remote::acceptance::Acceptance;
@@ -19,7 +20,7 @@ use crate::session::reply::Reply;
 use crate::session::waker::ConsumerWaker;
 
 /// Whether a queue of another node accepts a consumer; none if the queue has accepted it already.
-type Decision = Option<Reply<Result<(), BrokerError>>>;
+pub(super) type Decision = Option<Reply<Result<(), BrokerError>>>;
 
 impl<W> Consuming<W> {
     /// Adds a consumer, which gets nothing before it is [started](Self::start). The caller has checked that the user
@@ -35,6 +36,17 @@ impl<W> Consuming<W> {
         new: Subscription,
         writer: W,
     ) -> Result<(u32, Decision), BrokerError> {
+        self.add_consumer(client, deliveries, new, None, writer)
+    }
+
+    pub(super) fn add_consumer(
+        &mut self,
+        client: &Client,
+        deliveries: &mut Deliveries,
+        new: Subscription,
+        granted: Option<u32>,
+        writer: W,
+    ) -> Result<(u32, Decision), BrokerError> {
         let slot = self.consumers.next_slot();
         let waker = ConsumerWaker::new(client.waker().clone(), slot, deliveries.channel, new.tag.clone());
         let mut consumer = Consumer {
@@ -45,6 +57,8 @@ impl<W> Consuming<W> {
             no_ack: new.no_ack,
             is_exclusive: new.others != Others::Allowed,
             prefetch: new.prefetch,
+            granted,
+            end: End::Unsought,
             timeout_ms: None,
             last_timeout_ms: 0,
             has_started: false,
@@ -119,6 +133,9 @@ impl<W> Consuming<W> {
             let former = std::mem::replace(&mut consumer.queue, successor.clone());
             deliver::detach(&client.broker, &client.vhost, &former, consumer.id);
             consumer.blocked = false;
+            if consumer.end == End::Sought {
+                deliver::probe(&client.broker, &successor, consumer.id);
+            }
             self.note_shard(client, &successor);
             self.consumers.schedule_consumer(slot);
         }
@@ -139,7 +156,7 @@ fn add_reader<W>(
     if consumer.no_ack {
         return Err(BrokerError::StreamConsumerWithoutAcks(stream.into()));
     }
-    if consumer.prefetch == 0 {
+    if consumer.prefetch == 0 && consumer.granted.is_none() {
         return Err(BrokerError::StreamConsumerWithoutPrefetch(stream.into()));
     }
     let since_ms = clock::now_ms();

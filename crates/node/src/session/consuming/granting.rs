@@ -1,0 +1,85 @@
+//! Credit that a client grants, in place of a prefetch: each delivery uses up one, and settling renews none. Such a
+//! client may also ask when its queue has nothing more for it.
+
+use posthouse_model::errors::BrokerError;
+use posthouse_queue::delivery::run::{Run, TakeEnd};
+
+use super::consumers::Consumer;
+use super::deliveries::Deliveries;
+use super::subscribing::Decision;
+use super::{Consuming, Subscription};
+use crate::broker::Broker;
+use crate::cluster::remote::deliver;
+use crate::session::client::Client;
+
+/// The search for the end of what a queue has for a consumer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum End {
+    Unsought,
+    Sought,
+    Reached,
+}
+
+impl<W> Consumer<W> {
+    /// Uses up credit for the runs of a turn that ended so. Returns whether another turn must follow.
+    #[inline]
+    pub(super) fn note_turn(&mut self, broker: &Broker, end: TakeEnd, runs: &[Run]) -> bool {
+        if let Some(granted) = &mut self.granted {
+            *granted = granted.saturating_sub(runs.iter().map(|run| run.count).sum());
+        }
+        if self.end != End::Sought || end != TakeEnd::Parked {
+            return end == TakeEnd::Limit;
+        }
+        // A consumer that shares its queue is also parked when only its turn is over.
+        if runs.is_empty() && deliver::is_exhausted(broker, &self.queue, self.id) {
+            self.end = End::Reached;
+        }
+        !runs.is_empty()
+    }
+}
+
+impl<W> Consuming<W> {
+    /// Like [`Self::subscribe`], for a consumer that gets only what is [granted](Self::grant).
+    ///
+    /// # Errors
+    /// As [`Self::subscribe`].
+    pub fn subscribe_without_credit(
+        &mut self,
+        client: &Client,
+        deliveries: &mut Deliveries,
+        new: Subscription,
+        writer: W,
+    ) -> Result<(u32, Decision), BrokerError> {
+        self.add_consumer(client, deliveries, new, Some(0), writer)
+    }
+
+    /// Sets how many more messages a consumer may get. Its queue learns of that when it is served next.
+    pub fn grant(&mut self, slot: u32, messages: u32) {
+        if let Some(consumer) = self.consumers.get_mut(slot) {
+            // The highest number stands for no limit.
+            consumer.granted = Some(messages.min(u32::MAX - 1));
+        }
+    }
+
+    /// Begins to find out when the queue has nothing more for a consumer: see [`Self::is_at_end`].
+    pub fn seek_end(&mut self, client: &Client, slot: u32) {
+        if let Some(consumer) = self.consumers.get_mut(slot) {
+            consumer.end = End::Sought;
+            deliver::probe(&client.broker, &consumer.queue, consumer.id);
+            self.consumers.schedule_consumer(slot);
+        }
+    }
+
+    /// Whether a consumer had credit and found nothing, at some time after the last [`Self::seek_end`]. Messages on disk
+    /// and at a leader count. The answer changes only while the consumer is [served](Self::serve).
+    pub fn is_at_end(&mut self, slot: u32) -> bool {
+        self.consumers.get_mut(slot).is_some_and(|consumer| consumer.end == End::Reached)
+    }
+
+    /// Stops seeking the end.
+    pub fn forget_end(&mut self, slot: u32) {
+        if let Some(consumer) = self.consumers.get_mut(slot) {
+            consumer.end = End::Unsought;
+        }
+    }
+}

@@ -4,7 +4,7 @@
 
 mod admin;
 mod connections;
-mod consumers;
+pub(crate) mod consumers;
 mod exchanges;
 mod failures;
 mod publishers;

@@ -35,7 +35,7 @@ impl Cluster {
         peer
     }
 
-    fn move_leaders(&self, queues: &[&str], node: usize) {
+    pub(super) fn move_leaders(&self, queues: &[&str], node: usize) {
         for queue in queues {
             self.nodes[node].ctl(&["transfer_leadership", queue, &name(node)]);
             // Only a leader that has begun its work answers.

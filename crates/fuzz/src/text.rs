@@ -5,7 +5,7 @@ use std::hint::black_box;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::text::pattern::{Pattern, escape};
-use posthouse_model::text::selector::Selector;
+use posthouse_model::text::selector::{Dialect, Selector};
 use posthouse_model::text::{files, json};
 
 use crate::written;
@@ -13,7 +13,8 @@ use crate::written;
 pub(crate) fn files_and_selectors(input: &[u8]) {
     black_box((json::parse(input).is_ok(), json::check_entries(input, 3).is_ok()));
     let Ok(text) = files::decode(input) else { return };
-    for selector in [Selector::parse(&text), Selector::parse_term(&text)].into_iter().flatten() {
+    let of_consumer = Selector::parse_as(&text, Dialect::JmsConverting);
+    for selector in [Selector::parse(&text), Selector::parse_term(&text), of_consumer].into_iter().flatten() {
         let values = [("a", FieldValue::string("text")), ("b", FieldValue::I64(i64::MIN))];
         let headers = FieldTable(values.map(|(name, value)| (name.to_owned(), value)).into());
         let header =

@@ -80,6 +80,17 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
+    /// Returns whether a consumer only gets copies of a queue's messages.
+    #[inline]
+    pub fn is_browser(&self, id: ConsumerId) -> bool {
+        matches!(self, Self::Queue(queue) if queue.has_selection(id) && queue.consumers.is_browser(id))
+    }
+
+    /// Returns whether a consumer with a selector could take messages of a queue now.
+    pub fn any_selecting(&self) -> bool {
+        matches!(self, Self::Queue(queue) if queue.any_selecting())
+    }
+
     /// Returns the queue's settings.
     pub fn settings(&self) -> &QueueSettings {
         match self {
@@ -366,6 +377,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         match self {
             Self::Queue(queue) => {
                 queue.consumers.set(consumer, Standing::Blocked);
+                queue.block_selecting(consumer);
                 wake_others(queue, wakes);
                 // No consumer may be about to take any more.
                 queue.enforce_limits();
@@ -379,6 +391,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         let removed = match self {
             Self::Queue(queue) => {
                 let removed = queue.consumers.remove(consumer);
+                queue.remove_selecting(consumer);
                 wake_others(queue, wakes);
                 queue.enforce_limits();
                 removed

@@ -16,7 +16,7 @@ use super::{Credit, Deliveries};
 pub(super) struct Consumer {
     pub(super) queue: QueueId,
     pub(super) arguments: Bytes,
-    /// Present if it reads a stream.
+    /// Present if it reads a stream, or browses a queue.
     pub(super) reading: Option<Box<Reading>>,
     /// Whether its queue has ever accepted the consumer.
     pub(super) is_accepted: bool,

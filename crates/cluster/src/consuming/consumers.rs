@@ -108,6 +108,11 @@ impl Consumers {
         self.add(id, queue, arguments, Some(Box::new(Reading { is_named, ..Reading::default() })));
     }
 
+    /// Like [`Self::attach`], for a browser, which gets copies.
+    pub fn attach_browser(&mut self, id: ConsumerId, queue: QueueId, arguments: Bytes) {
+        self.add(id, queue, arguments, Some(Box::new(Reading { browses: true, ..Reading::default() })));
+    }
+
     fn add(&mut self, id: ConsumerId, queue: QueueId, arguments: Bytes, reading: Option<Box<Reading>>) {
         let consumer = Consumer::new(queue, arguments, reading);
         let arguments = consumer.terms();
@@ -204,8 +209,8 @@ impl Consumers {
         let (queue, has_more) = (consumer.queue, !consumer.arrived.is_empty());
         let taken: Vec<(Seq, Seq)> = runs[from..].iter().map(|run| (run.first_seq, run.last_seq())).collect();
         if !taken.is_empty() {
-            if let Some(Reading { is_named, progress }) = consumer.reading.as_deref_mut() {
-                taken.iter().for_each(|&(first, last)| progress.take(first, last, *is_named));
+            if let Some(reading) = &mut consumer.reading {
+                taken.iter().for_each(|&(first, last)| reading.take(first, last));
             } else {
                 self.held.add(queue, &taken);
                 if settle {

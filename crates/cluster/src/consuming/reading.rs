@@ -6,9 +6,11 @@
 //! ```
 //!
 //! An absent number is encoded as the maximum value.
+//!
+//! Browsers of queues own nothing either. Their ranges are what they have passed, one for each priority.
 
 use bytes::{Buf, BufMut, Bytes};
-use posthouse_model::ids::Seq;
+use posthouse_model::ids::{Seq, backlog_of, first_of_backlog};
 use posthouse_queue::stream::progress::Progress;
 
 use super::frames::{read_ranges, write_ranges};
@@ -21,10 +23,20 @@ const NONE: Seq = Seq::MAX;
 pub(super) struct Reading {
     /// Whether the stream stores its offset.
     pub(super) is_named: bool,
+    /// Whether it browses a queue instead.
+    pub(super) browses: bool,
     pub(super) progress: Progress,
 }
 
 impl Reading {
+    /// Records messages that its client has taken.
+    pub(super) fn take(&mut self, first: Seq, last: Seq) {
+        match self.browses {
+            true => self.progress.take(first_of_backlog(backlog_of(first)), last, true),
+            false => self.progress.take(first, last, self.is_named),
+        }
+    }
+
     /// Returns the reader's arguments followed by its progress, for a leader that does not know it.
     pub(super) fn terms(&self, arguments: &Bytes) -> Bytes {
         let mut terms = arguments.to_vec();

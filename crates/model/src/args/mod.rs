@@ -4,8 +4,10 @@
 //! Arguments that RabbitMQ validates are validated with the same texts. Unknown ones are accepted, stored and shown, as
 //! in RabbitMQ.
 
+pub mod selection;
 pub mod streams;
 
+use crate::args::selection::Selection;
 use crate::errors::{BrokerError, Resource};
 use crate::field::{FieldTable, FieldValue};
 use crate::message::headers::hops::INTERNAL_PURPOSE;
@@ -56,6 +58,8 @@ pub struct ConsumerArguments {
     pub priority: i64,
     /// `x-consumer-timeout`: milliseconds it has to acknowledge a delivery, in place of the queue's setting.
     pub timeout_ms: Option<u64>,
+    /// Which messages it gets, unless it takes the next ones.
+    pub selection: Option<Selection>,
     /// As the client sent them, to be shown.
     pub table: FieldTable,
 }
@@ -138,8 +142,8 @@ impl QueueArguments {
 }
 
 impl ConsumerArguments {
-    /// Reads the arguments of a consumer of `queue`, a classic or quorum queue. Refuses an invalid priority or
-    /// timeout, and arguments of other queue types.
+    /// Reads the arguments of a consumer of `queue`, a classic or quorum queue. Refuses an invalid priority,
+    /// timeout or selection, and arguments of other queue types.
     pub fn parse(table: FieldTable, kind: QueueKind, queue: Resource<'_>) -> Result<Self, BrokerError> {
         for (name, _) in &table.0 {
             if OF_OTHER_QUEUE_TYPES_CONSUMERS.contains(&name.as_str()) {
@@ -155,7 +159,11 @@ impl ConsumerArguments {
         let timeout = table.get("x-consumer-timeout").map(|value| Type::TIMEOUT.read(value)).transpose();
         let timeout = timeout.map_err(|refusal| refusal.reply("x-consumer-timeout", queue, Type::TIMEOUT))?;
         let timeout_ms = timeout.and_then(|given| given.number());
-        Ok(Self { priority, timeout_ms, table })
+        let selection = Selection::parse(&table, queue)?;
+        if let Some(selection) = selection.as_ref().filter(|_| priority != 0) {
+            return Err(selection.refusal(queue, "cannot be combined with x-priority"));
+        }
+        Ok(Self { priority, timeout_ms, selection, table })
     }
 }
 

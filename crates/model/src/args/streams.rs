@@ -1,8 +1,10 @@
 //! Parses the x-arguments of consumers of streams, with RabbitMQ's checks and texts.
 
+use crate::args::selection::Selection;
 use crate::errors::{BrokerError, ErlangBinary, Resource};
 use crate::field::{FieldTable, FieldValue};
 use crate::queue_kind::QueueKind;
+use crate::text::selector::Selector;
 
 /// Arguments of consumers that RabbitMQ knows for other queue types only.
 const OF_OTHER_QUEUE_TYPES_CONSUMERS: [&str; 2] = ["x-priority", "x-consumer-timeout"];
@@ -43,6 +45,8 @@ pub struct StreamConsumerArguments {
     pub filter: Vec<Vec<u8>>,
     /// Messages without a filter value are wanted, too.
     pub match_unfiltered: bool,
+    /// A condition that messages must meet as well.
+    pub selector: Option<Selector>,
     /// The name under which its offset is stored, when the arguments give one.
     pub name: Option<Vec<u8>>,
     /// Its offset is stored, under its tag when it has no other name.
@@ -55,7 +59,7 @@ impl StreamConsumerArguments {
     /// Reads the arguments of a consumer of the stream `queue`. Refuses bad values and arguments of other queue types.
     /// Intervals are counted back from `now_ms`, in milliseconds since the Unix epoch.
     pub fn parse(table: &FieldTable, queue: Resource<'_>, now_ms: u64) -> Result<Self, BrokerError> {
-        let mut arguments = Self::default();
+        let mut arguments = Self { selector: Selection::parse_for_stream(table, queue)?, ..Self::default() };
         for (name, value) in &table.0 {
             let unacceptable = |expected: &str| {
                 let reason = format!("{{unacceptable_type,{}}}", value.type_name());

@@ -188,7 +188,7 @@ pub enum BrokerError {
     /// A headers binding whose `x-match` is not a long string; the value as Erlang prints it.
     #[error("Invalid x-match field type {type_name} (value {value}); expected longstr")]
     InvalidXMatchType { type_name: &'static str, value: String },
-    /// A binding to a JMS topic exchange has an invalid selector.
+    /// A consumer, or a binding to a JMS topic exchange, has an invalid selector.
     #[error("invalid JMS selector: {0}")]
     InvalidSelector(String),
     /// A topic binding key with more `#` than are allowed: matching costs a power of their number.

@@ -65,7 +65,8 @@ impl QueueHandle {
     /// Whether it is empty, and has a consumer that could take a message and is no link itself.
     pub fn has_demand(&self) -> bool {
         let state = self.lock();
-        state.machine.ready() == 0 && !state.setup.paused && state.machine.consumers().any_active_from(0)
+        let is_awaited = state.machine.consumers().any_active_from(0) || state.machine.any_selecting();
+        state.machine.ready() == 0 && !state.setup.paused && is_awaited
     }
 }
 

@@ -8,7 +8,9 @@ use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::retries::Requeue;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
+use posthouse_queue::queue::Queue;
 use posthouse_queue::removal::removed::Reason;
+use posthouse_storage::segment::Location;
 
 use crate::clock::now_ms;
 use crate::queue::handle::{QueueHandle, QueueState};
@@ -38,20 +40,27 @@ pub fn add_consumer(
     exclusive: bool,
 ) -> Result<(), BrokerError> {
     let mut state = queue.lock();
+    admit_consumer(queue, &mut state, Some(exclusive))?.consumers.add(consumer, waker, priority, exclusive);
+    Ok(())
+}
+
+/// Returns the machine of a locked queue, unless it refuses a new consumer. `exclusive` is none for a browser, which no
+/// other consumer keeps out.
+pub(super) fn admit_consumer<'a>(
+    queue: &QueueHandle,
+    state: &'a mut QueueState,
+    exclusive: Option<bool>,
+) -> Result<&'a mut Queue<Location, ConsumerWaker>, BrokerError> {
     let definition = &queue.definition;
-    if state.deleted {
-        return Err(BrokerError::no_queue(&definition.vhost, &definition.name));
-    }
-    let Some(machine) = state.machine.queue() else {
+    let Some(machine) = state.machine.queue().filter(|_| !state.deleted) else {
         return Err(BrokerError::no_queue(&definition.vhost, &definition.name));
     };
-    let consumers = &mut machine.consumers;
+    let consumers = &machine.consumers;
     let alone = consumers.is_empty() && !consumers.is_single_active();
-    if consumers.has_exclusive() || (exclusive && !alone) {
+    if exclusive.is_some_and(|exclusive| consumers.has_exclusive() || (exclusive && !alone)) {
         return Err(BrokerError::InExclusiveUse(Resource::queue(&definition.vhost, &definition.name).into()));
     }
-    consumers.add(consumer, waker, priority, exclusive);
-    Ok(())
+    Ok(machine)
 }
 
 /// Takes messages for a consumer, appending to `runs`; `no_ack` settles them at once.
@@ -65,13 +74,14 @@ pub fn take(
 ) -> Taken {
     let from = runs.len();
     let taken = update_current(services, queue, |state, effects| {
-        if state.setup.paused {
+        let browses = state.machine.is_browser(consumer);
+        if state.setup.paused && !browses {
             // The consumer is woken when the queue is resumed; until then limits count as if it were not there.
             state.machine.block(consumer, &mut effects.consumers);
             return Taken { end: TakeEnd::Parked, timeout_ms: None };
         }
         let (end, settled) = state.machine.take(consumer, limits, no_ack, runs, &mut effects.consumers);
-        after_take(services, queue, state, end, &runs[from..]);
+        after_take(services, queue, state, end, if browses { &[] } else { &runs[from..] });
         if no_ack && settled.count > 0 {
             state.counters.delivered_without_ack += settled.count;
         }

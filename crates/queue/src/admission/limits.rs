@@ -223,14 +223,12 @@ impl<L: Copy> Backlog<L> {
     /// Returns the run at the head, within one chunk: the next ready messages, or the delayed ones before them.
     fn head(&mut self) -> Option<(Seq, Seq)> {
         let (returned, delayed) = (self.returned.first(), self.delayed_head());
-        if let Some((first, last)) = returned.filter(|returned| delayed.is_none_or(|d| returned.0 < d.0)) {
-            return self.within_chunk(first, last);
+        let returned = returned.and_then(|(first, last)| self.within_chunk(first, last));
+        let head = returned.into_iter().chain(delayed).min();
+        if head.is_some_and(|(first, _)| first < self.cursor) {
+            return head;
         }
-        if delayed.is_some_and(|(first, _)| first < self.cursor) {
-            return delayed;
-        }
-        let untouched = self.untouched_head();
-        delayed.into_iter().chain(untouched).min()
+        head.into_iter().chain(self.untouched_head()).min()
     }
 
     /// Returns the first run of ready messages from the cursor on, within one chunk.

@@ -9,6 +9,7 @@ use posthouse_model::support::rare::Rare;
 
 use crate::admission::values::Values;
 use crate::delivery::groups::Groups;
+use crate::delivery::selecting::search::Searches;
 use crate::removal::moves::PendingMoves;
 use crate::removal::removed::{Removed, RemovedCounts};
 use crate::replication::proposals::Proposals;
@@ -26,6 +27,8 @@ pub(crate) struct Common<L> {
     pub(crate) proposals: Option<Box<Proposals>>,
     /// Which consumer has which message group, in queues with groups.
     pub(crate) groups: Option<Box<Groups>>,
+    /// The places of consumers with a selector and of browsers; absent while there are none.
+    pub(crate) searches: Option<Box<Searches>>,
     /// The values by which duplicates are found, in queues that drop them.
     pub(crate) values: Option<Box<Values>>,
     /// Places in segments that no chunk uses any more.
@@ -45,6 +48,7 @@ impl<L> Default for Common<L> {
             moves: None,
             proposals: None,
             groups: None,
+            searches: None,
             values: None,
             released: Vec::new(),
             freed: false,
@@ -97,6 +101,7 @@ impl<L> Common<L> {
         let moves = self.moves.as_ref().map_or(0, |moves| moves.memory_bytes());
         let proposals = self.proposals.as_ref().map_or(0, |proposals| proposals.memory_bytes());
         let values = self.values.as_ref().map_or(0, |values| values.memory_bytes());
-        groups + moves + proposals + values
+        let searches = self.searches.as_ref().map_or(0, |searches| searches.memory_bytes());
+        groups + moves + proposals + values + searches
     }
 }

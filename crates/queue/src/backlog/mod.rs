@@ -10,6 +10,7 @@
 //! At all times `ready + delayed + unacked` is the number of messages that are neither removed nor on their way to
 //! another queue.
 
+pub(crate) mod ahead;
 pub(crate) mod by_priority;
 pub(crate) mod common;
 pub mod counts;
@@ -42,7 +43,7 @@ pub struct Backlog<L> {
     pub(crate) cursor: Seq,
     /// The cursor's place in the chunk that begins at a number.
     pub(crate) cursor_place: Option<(Seq, Place)>,
-    /// Messages before the cursor that are ready.
+    /// Messages before the cursor, or taken [ahead] of it, that are ready.
     pub(crate) returned: SeqRanges,
     /// How often messages were returned, where that is limited.
     pub(crate) attempts: AttemptMap,
@@ -127,7 +128,7 @@ impl<L: Copy> Backlog<L> {
 
     /// Returns the number below which messages may have been delivered.
     pub fn delivered_below(&self) -> Seq {
-        self.cursor.max(self.redelivered_below)
+        self.taken_below().max(self.redelivered_below)
     }
 
     /// Returns whether there are no messages, delivered or on their way to another queue.

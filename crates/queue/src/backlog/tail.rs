@@ -61,7 +61,12 @@ impl Tail {
 
     /// Returns its records.
     pub(crate) fn records(&self) -> Records<'_> {
-        Records::new(self.0.as_ref().map_or(&[], |open| open.records.bytes()))
+        Records::new(self.bytes())
+    }
+
+    /// Returns the bytes of its records.
+    pub(crate) fn bytes(&self) -> &[u8] {
+        self.0.as_ref().map_or(&[], |open| open.records.bytes())
     }
 
     /// Returns the log position at which it begins; none when it is empty.

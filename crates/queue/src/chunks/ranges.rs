@@ -38,6 +38,11 @@ impl SeqRanges {
         self.by_first.first_key_value().map(|(&first, &last)| (first, last))
     }
 
+    /// Returns the highest number.
+    pub fn last(&self) -> Option<Seq> {
+        self.by_first.last_key_value().map(|(_, &last)| last)
+    }
+
     /// Adds `first..=last`, none of which may be in the set yet.
     pub fn insert(&mut self, mut first: Seq, mut last: Seq) {
         debug_assert!(first <= last);

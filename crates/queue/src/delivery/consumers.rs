@@ -5,6 +5,9 @@
 //! credit, or whose socket does not drain, is *blocked* and leaves its turn to lower priorities.
 //!
 //! With a [single active consumer](crate::delivery::single_active), all other consumers are ignored.
+//!
+//! Consumers with a selector and browsers always count as blocked here, since they may leave any message. They have
+//! lines of their own (`selecting/`).
 
 use std::collections::VecDeque;
 
@@ -25,6 +28,17 @@ pub enum Standing {
     Blocked,
 }
 
+/// How a consumer gets messages.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Role {
+    /// It takes the next ones.
+    Takes,
+    /// It takes those that its selector matches.
+    Selects,
+    /// It gets copies, and is not counted as a consumer.
+    Browses,
+}
+
 /// One consumer as its queue knows it.
 #[derive(Clone, Debug)]
 pub struct Consumer<W> {
@@ -34,6 +48,7 @@ pub struct Consumer<W> {
     pub priority: i64,
     /// Whether it asked for exclusive use of the queue.
     pub exclusive: bool,
+    pub(crate) role: Role,
     standing: Standing,
     /// The credit with which it found the queue empty, until it takes again.
     idle_credit: u32,
@@ -65,14 +80,14 @@ impl<W> Default for Consumers<W> {
 }
 
 impl<W: Clone> Consumers<W> {
-    /// Returns the number of consumers.
+    /// Returns the number of consumers, without browsers.
     pub fn len(&self) -> usize {
-        self.consumers.len()
+        self.levels.iter().map(|level| level.members).sum()
     }
 
-    /// Returns whether there are no consumers.
+    /// Returns whether there are no consumers but browsers.
     pub fn is_empty(&self) -> bool {
-        self.consumers.is_empty()
+        self.levels.is_empty()
     }
 
     /// Returns whether a consumer has exclusive use.
@@ -81,9 +96,14 @@ impl<W: Clone> Consumers<W> {
         self.len() == 1 && self.consumers.values().any(|c| c.exclusive)
     }
 
-    /// Returns all consumers, in no particular order.
+    /// Returns all consumers and browsers, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = (ConsumerId, &Consumer<W>)> {
         self.consumers.iter().map(|(&id, c)| (id, c))
+    }
+
+    /// Returns whether a consumer only gets copies.
+    pub(crate) fn is_browser(&self, id: ConsumerId) -> bool {
+        self.consumers.get(&id).is_some_and(|consumer| consumer.role == Role::Browses)
     }
 
     /// Returns a consumer's waker.
@@ -93,8 +113,16 @@ impl<W: Clone> Consumers<W> {
 
     /// Adds a consumer as blocked; its first [`Self::set`] gives it a standing.
     pub fn add(&mut self, id: ConsumerId, waker: W, priority: i64, exclusive: bool) {
-        self.consumers
-            .insert(id, Consumer { waker, priority, exclusive, standing: Standing::Blocked, idle_credit: 0 });
+        self.add_as(Role::Takes, id, waker, priority, exclusive);
+    }
+
+    /// The same for any role.
+    pub(crate) fn add_as(&mut self, role: Role, id: ConsumerId, waker: W, priority: i64, exclusive: bool) {
+        let standing = Standing::Blocked;
+        self.consumers.insert(id, Consumer { waker, priority, exclusive, role, standing, idle_credit: 0 });
+        if role == Role::Browses {
+            return;
+        }
         match self.levels.binary_search_by(|level| priority.cmp(&level.priority)) {
             Ok(at) => self.levels[at].members += 1,
             Err(at) => {
@@ -106,10 +134,11 @@ impl<W: Clone> Consumers<W> {
         self.choose_active();
     }
 
-    /// Removes a consumer. Returns whether it existed.
+    /// Removes a consumer. Returns whether it existed, and was no browser.
     pub fn remove(&mut self, id: ConsumerId) -> bool {
         self.set(id, Standing::Blocked);
-        let Some(consumer) = self.consumers.remove(&id) else { return false };
+        let removed = self.consumers.remove(&id).filter(|consumer| consumer.role != Role::Browses);
+        let Some(consumer) = removed else { return false };
         if let Some(at) = self.level_index(consumer.priority) {
             self.levels[at].members -= 1;
             if self.levels[at].members == 0 {
@@ -138,7 +167,7 @@ impl<W: Clone> Consumers<W> {
 
     /// As [`Self::set`], for a consumer that has credit left when the queue is empty.
     pub(crate) fn set_with_credit(&mut self, id: ConsumerId, standing: Standing, idle_credit: u32) {
-        let Some(consumer) = self.consumers.get_mut(&id) else { return };
+        let Some(consumer) = self.consumers.get_mut(&id).filter(|it| it.role == Role::Takes) else { return };
         consumer.idle_credit = idle_credit;
         let before = std::mem::replace(&mut consumer.standing, standing);
         let priority = consumer.priority;

@@ -61,9 +61,11 @@ impl<L: Copy> Backlog<L> {
             // The cursor passes them, and leaves the others behind as ready.
             self.close_tail();
             let from = self.cursor;
-            self.pass_to(last + 1);
             if let Some(groups) = &mut common.groups {
+                self.pass_to(last + 1);
                 self.returned.within(from, last).for_each(|(first, last)| groups.enter_unread(first, last));
+            } else {
+                self.pass_through(first, last);
             }
         }
         let ready: Vec<_> = self.returned.within(first, last).collect();

@@ -7,6 +7,7 @@ mod mark_delivered;
 mod requeue;
 pub mod retries;
 pub mod run;
+pub(crate) mod selecting;
 pub mod single_active;
 pub(crate) mod take;
 mod wake;

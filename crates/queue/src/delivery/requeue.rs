@@ -144,6 +144,7 @@ impl<L: Copy> Backlog<L> {
     /// Makes `first..=last` available for redelivery; they are already counted as ready.
     fn make_ready(&mut self, first: Seq, last: Seq, common: &mut Common<L>) {
         self.returned.insert(first, last);
+        self.offer_again(first, last, common);
         if let Some(groups) = &mut common.groups {
             groups.requeue(first, last);
         }

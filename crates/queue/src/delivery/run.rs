@@ -65,6 +65,8 @@ pub enum TakeEnd {
     Limit,
     /// The next message must be read from its segment first; the consumer is parked.
     NeedsPageIn,
+    /// A selector was compared with as many messages as one turn allows; the consumer is woken for the next turn.
+    Searching,
 }
 
 /// Maximum messages per turn while several consumers share a queue: enough to amortize the wake-up.

@@ -10,7 +10,7 @@
 use posthouse_model::ids::Seq;
 
 use crate::chunks::ranges::SeqRanges;
-use crate::delivery::consumers::{ConsumerId, Consumers};
+use crate::delivery::consumers::{ConsumerId, Consumers, Role};
 use crate::delivery::run::Run;
 
 /// The consumer whose turn it is.
@@ -63,6 +63,7 @@ impl<W: Clone> Consumers<W> {
         match &self.single {
             None => Activity::Up,
             Some(single) if single.active == Some(id) => Activity::SingleActive,
+            Some(_) if self.is_browser(id) => Activity::Up,
             Some(_) => Activity::Waiting,
         }
     }
@@ -137,7 +138,8 @@ impl<W: Clone> Consumers<W> {
     pub(crate) fn choose_active(&mut self) {
         let Some(single) = &self.single else { return };
         let (active, yielding, has_any) = (single.active, single.yielding, !single.outstanding.is_empty());
-        let best = self.iter().map(|(id, consumer)| (consumer.priority, std::cmp::Reverse(id))).max();
+        let candidates = self.iter().filter(|(_, consumer)| consumer.role != Role::Browses);
+        let best = candidates.map(|(id, consumer)| (consumer.priority, std::cmp::Reverse(id))).max();
         let Some((best_priority, std::cmp::Reverse(best))) = best else { return };
         let outranked =
             active.and_then(|id| self.standing(id)).is_none_or(|(priority, _)| priority < best_priority);

@@ -40,6 +40,9 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         if self.is_following() {
             return (TakeEnd::Parked, Settled::default());
         }
+        if self.has_selection(consumer) {
+            return self.take_selected(consumer, limits, settle, runs, wakes);
+        }
         if self.common.groups.is_some() {
             return self.take_of_groups(consumer, limits, settle, runs, wakes);
         }
@@ -102,7 +105,7 @@ impl<L: Copy> Backlog<L> {
             }
             let step = if let Some(groups) = &mut common.groups {
                 self.take_or_pass(groups, &mut Batch { left, runs, from, here })
-            } else if self.returned.is_empty() {
+            } else if self.returned.first().is_none_or(|(first, _)| first > self.cursor) {
                 self.take_at_cursor(left, runs)
             } else {
                 self.take_returned(left, runs)
@@ -116,7 +119,8 @@ impl<L: Copy> Backlog<L> {
         (end, self.account(&runs[here..], settle, common))
     }
 
-    fn account(&mut self, runs: &[Run], settle: bool, common: &mut Common<L>) -> Settled {
+    /// Counts messages that were ready as delivered, or with `settle` removes them.
+    pub(crate) fn account(&mut self, runs: &[Run], settle: bool, common: &mut Common<L>) -> Settled {
         let mut settled = Settled::default();
         for run in runs {
             let messages = u64::from(run.count);
@@ -212,8 +216,9 @@ impl<L: Copy> Backlog<L> {
             if redelivered {
                 most = most.min((self.redelivered_below - first_seq).min(Seq::from(u32::MAX)) as u32);
             }
-            if self.timed.is_some() {
+            if let Some(timed) = &self.timed {
                 let last = first_seq + Seq::from(most) - 1;
+                let last = timed.ahead.within(first_seq, last).next().map_or(last, |(ahead, _)| ahead - 1);
                 let (repeated, last) = self.repeated_run(first_seq, last, redelivered);
                 (redelivered, most) = (repeated, (last - first_seq + 1) as u32);
             }

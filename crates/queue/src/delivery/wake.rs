@@ -11,6 +11,9 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     /// Wakes consumers for the ready messages.
     pub fn wake(&mut self, wakes: &mut Vec<W>) {
         self.wake_owed(wakes);
+        if self.common.searches.is_some() {
+            self.wake_searches(wakes);
+        }
         let open = self.open();
         if open > 0 {
             self.consumers.wake(open, wakes);

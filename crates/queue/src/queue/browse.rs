@@ -111,7 +111,8 @@ impl<L: Copy> Backlog<L> {
     fn nth(&mut self, which: Which, left: &mut u64, groups: Option<&Groups>) -> Option<Seq> {
         self.close_tail();
         for held in self.held() {
-            let untouched = held.first_seq >= self.cursor;
+            let untouched =
+                held.first_seq >= self.cursor && !self.has_ahead(held.first_seq, held.end_seq() - 1);
             let ready = if which == Which::Ready { u64::from(held.live) } else { 0 };
             if untouched && ready <= *left {
                 *left -= ready;
@@ -165,8 +166,8 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Returns a chunk's messages before the cursor that are neither settled, ready nor delayed. By the backlog's
-    /// invariant they are unacknowledged.
+    /// Returns a chunk's messages that are neither settled, ready nor delayed. By the backlog's invariant they are
+    /// unacknowledged.
     pub(super) fn unacked_in(&self, held: &Held<L>, groups: Option<&Groups>) -> Vec<MessageRun> {
         let mut unacked = Vec::new();
         let mut add = |first: Seq, end: Seq| {
@@ -174,7 +175,7 @@ impl<L: Copy> Backlog<L> {
                 unacked.push(MessageRun { first, last: end - 1, redelivered: false, delayed_until_ms: None });
             }
         };
-        let end = self.cursor.min(held.end_seq());
+        let end = self.taken_below().min(held.end_seq());
         let mut others = self.ready_in(held, groups).into_iter().peekable();
         let (mut next, mut from) = (held.first_seq, 0);
         while let Some((first, last)) = held.next_live(from) {

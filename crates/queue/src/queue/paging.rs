@@ -75,7 +75,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         let keeps_passed = self.common.groups.is_some();
         for backlog in backlogs {
             self.in_backlog(backlog, |backlog, _| {
-                let next = backlog.returned.first().map_or(backlog.cursor, |(first, _)| first);
+                let next = backlog.first_ready_bound();
                 let index = backlog.chunks.index_at_or_after(wanted.unwrap_or(next));
                 backlog.evict_before(index, keeps_passed);
                 backlog.plan_page_in(index, &mut left, &bytes_of, &mut plan);
@@ -271,21 +271,15 @@ impl<L: Copy> Backlog<L> {
         let (first, last, live) = (held.first_seq, held.end_seq() - 1, u64::from(held.live));
         let moving: u64 = self.chunks.moving().within(first, last).map(|(from, to)| to - from + 1).sum();
         self.counts.ready.bytes -= self.ready_bytes_of(index);
-        let delivered = self.cursor.clamp(first, last + 1) - first;
-        let returned = self.returned.take_within(first, last);
+        let unacked: u64 = self.unacked_in(held, None).iter().map(|run| run.last - run.first + 1).sum();
+        self.returned.take_within(first, last);
+        self.forget_ahead(first, last);
         self.attempts.forget(first, last);
         common.forget_groups(first, last);
         common.forget_values(first, last);
         if let Some(proposals) = &mut common.proposals {
             proposals.forget_removed(first, last);
         }
-        let settled_before_cursor =
-            (0..delivered as u32).filter(|&delta| held.is_settled(delta)).count() as u64;
-        let before_cursor = self.cursor.checked_sub(1).filter(|&before| before >= first);
-        let delayed_before_cursor: u64 = before_cursor.map_or(0, |before| {
-            self.delayed_within(first, last.min(before)).map(|(from, to)| to - from + 1).sum()
-        });
-        let unacked = delivered - settled_before_cursor - returned - delayed_before_cursor;
         let delayed = self.take_delayed(first, last).messages;
         self.counts.unacked -= unacked;
         self.counts.ready.messages -= live - unacked - delayed;

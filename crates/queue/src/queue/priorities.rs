@@ -122,7 +122,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             settled.add(one);
             left = Limits { messages: left.messages - took, bytes: part.bytes };
             match end {
-                TakeEnd::NeedsPageIn => return (end, settled),
+                TakeEnd::NeedsPageIn | TakeEnd::Searching => return (end, settled),
                 TakeEnd::Parked if took == 0 => skipped.push(number),
                 TakeEnd::Parked | TakeEnd::Limit => {}
             }

@@ -73,7 +73,7 @@ impl<L: Copy> Backlog<L> {
             sizes.persistent += tail;
         }
         let mut unacked = Amount::default();
-        for held in spread(&self.chunks, self.chunks.index_at_or_after(self.cursor) + 1) {
+        for held in spread(&self.chunks, self.chunks.index_at_or_after(self.taken_below()) + 1) {
             let runs = self.unacked_in(held, groups).into_iter();
             let delta = |seq: Seq| (seq - held.first_seq) as u32;
             unacked += bodies(held).among(runs.map(|run| (delta(run.first), delta(run.last))));
@@ -83,7 +83,7 @@ impl<L: Copy> Backlog<L> {
 
     fn next_record(&self, groups: Option<&Groups>) -> Option<Record<'_>> {
         // Not from the beginning, where millions may be delayed. Groups know which ones before the cursor are ready.
-        let returned = self.returned.first().map_or(self.cursor, |(first, _)| first);
+        let returned = self.first_ready_bound();
         let from = if groups.is_some() { 0 } else { returned };
         let mut index = self.chunks.index_at_or_after(from);
         while let Some(held) = self.chunks.get(index) {

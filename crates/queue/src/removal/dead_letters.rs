@@ -40,6 +40,7 @@ impl<L: Copy> Backlog<L> {
     ) -> u64 {
         let Some(target) = common.dead_letter_target() else { return 0 };
         common.forget_values(first, last);
+        self.forget_ahead(first, last);
         let count = self.chunks.mark_moving(first, last);
         if count == 0 {
             return 0;
@@ -74,6 +75,7 @@ impl<L: Copy> Backlog<L> {
             common.forget_values(first, last);
             self.uncount(first, last);
             self.attempts.forget(first, last);
+            self.forget_ahead(first, last);
             self.chunks.mark_moving(first, last);
         }
     }

@@ -91,7 +91,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     /// because the work of one call is bounded.
     #[inline]
     pub fn expire(&mut self, now_ms: u64) -> bool {
-        if self.common.spares && !self.consumers.any_active() {
+        if self.common.spares && !self.is_awaited() {
             self.common.spares = false;
             self.in_each_backlog(|backlog, common| {
                 backlog.end_grace_period(now_ms, common.settings.message_ttl_ms);
@@ -102,7 +102,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
 
     #[cold]
     fn expire_due(&mut self, now_ms: u64) -> bool {
-        let grace_ms = if self.consumers.any_active() { GRACE_MS } else { 0 };
+        let grace_ms = if self.is_awaited() { GRACE_MS } else { 0 };
         let mut more = false;
         self.in_each_backlog(|backlog, common| more |= backlog.expire(now_ms, grace_ms, common));
         self.review_others_due();

@@ -90,6 +90,7 @@ impl<L: Copy> Backlog<L> {
     pub(crate) fn remove(&mut self, first: Seq, last: Seq, common: &mut Common<L>) -> Settled {
         common.forget_values(first, last);
         self.attempts.forget(first, last);
+        self.forget_ahead(first, last);
         match &mut common.proposals {
             Some(proposals) => proposals.remove(&mut self.chunks, first, last),
             None => self.chunks.settle(first, last, &mut common.released),
@@ -123,16 +124,18 @@ impl<L: Copy> Backlog<L> {
         if let Some(before_cursor) = self.cursor.checked_sub(1) {
             ranges.extend(self.delayed_within(0, before_cursor));
         }
+        let retries = self.delays.iter().flat_map(|delays| delays.within(self.cursor, Seq::MAX));
+        ranges.extend(retries.map(|range| (range.first, range.last)));
         self.take_delayed(0, Seq::MAX);
         let mut next = self.cursor;
         for (first, last) in self.chunks.moving().within(self.cursor, self.next_seq) {
             if next < first {
-                ranges.push((next, first - 1));
+                ranges.extend(self.not_ahead(next, first - 1));
             }
             next = last + 1;
         }
         if next < self.next_seq {
-            ranges.push((next, self.next_seq - 1));
+            ranges.extend(self.not_ahead(next, self.next_seq - 1));
         }
         let mut outcome = Settled::default();
         for &(first, last) in &ranges[from..] {

@@ -39,7 +39,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             runs[from..].iter().for_each(|run| tracking.note_delivered(run.first_seq, run.last_seq()));
         }
         let standing = match end {
-            TakeEnd::Limit => Standing::Running,
+            TakeEnd::Limit | TakeEnd::Searching => Standing::Running,
             TakeEnd::Parked => Standing::Parked,
             TakeEnd::NeedsPageIn => Standing::Blocked,
         };

@@ -30,6 +30,7 @@ use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::message::record::Record;
 use posthouse_model::queue_settings::QueueSettings;
+use posthouse_model::text::selector::Selector;
 
 use crate::delivery::consumers::{ConsumerId, Consumers, Standing};
 use crate::notes::{self, Note, Remembered};
@@ -77,6 +78,8 @@ pub struct ReaderOptions {
     pub start: StreamOffset,
     /// Which messages it wants; none for all.
     pub filter: Option<Filter>,
+    /// A condition that its messages must meet as well.
+    pub selector: Option<Selector>,
     /// The name under which its offset is stored; up to [`offsets::NAME_BYTES_MAX`] bytes. One that is stored wins
     /// over `start`.
     pub name: Option<Box<[u8]>>,
@@ -306,12 +309,13 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         options: ReaderOptions,
         wakes: &mut Vec<W>,
     ) -> Result<(), TooManyNames> {
-        let ReaderOptions { start, filter, name, turn, progress } = options;
+        let ReaderOptions { start, filter, selector, name, turn, progress } = options;
         // A number that was lost with its message is another message's now.
         let resumed = progress.next.map(|next| next.min(self.next_seq()));
         let start = resumed.map_or(start, StreamOffset::Number);
         let tracking = name.map(|name| Box::new(Tracking::new(name, turn, start, progress)));
-        self.readers.insert(id, Reader { filter, tracking, ..Reader::default() });
+        let selector = selector.map(Box::new);
+        self.readers.insert(id, Reader { filter, selector, tracking, ..Reader::default() });
         self.place(id, start);
         self.consumers.add(id, waker, 0, false);
         self.join(id, resumed.is_some(), wakes).inspect_err(|TooManyNames| {

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::{Chunk, Place};
+use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::Record;
 use posthouse_model::queue_record::attempts::Attempts;
+use posthouse_model::text::selector::{Selector, Steps};
 
 use super::filter::Filter;
 use super::offsets::Tracking;
@@ -18,6 +20,7 @@ pub(super) struct Reader {
     /// Where that one is in the chunk that begins at the given number, where known.
     pub(super) place: Option<(Seq, Place)>,
     pub(super) filter: Option<Filter>,
+    pub(super) selector: Option<Box<Selector>>,
     /// Messages received earlier are passed over.
     pub(super) not_before_ms: Option<u64>,
     /// The cursor has yet to be set to what was received at or after this time.
@@ -79,7 +82,7 @@ impl Reader {
         };
         let rest = (end_seq - first_seq) as u32 - place.delta;
         let rest_bytes = chunk.bytes().len() - place.offset as usize;
-        let takes_all = self.filter.is_none() && self.not_before_ms.is_none();
+        let takes_all = self.filter.is_none() && self.selector.is_none() && self.not_before_ms.is_none();
         let has_holes = Seq::from(chunk.count()) < end_seq - first_seq;
         if takes_all && !has_holes && rest <= left.limits.messages && rest_bytes <= left.limits.bytes {
             left.take(rest, rest_bytes);
@@ -101,8 +104,11 @@ impl Reader {
         let walked = loop {
             let Some(record) = chunk.record_at(at.offset) else { break Walked::Through };
             at.delta = record.delta();
-            let wanted = self.wants(&record);
-            if left.passed_over == 0 || (wanted && left.refuses(record.len())) {
+            if left.passed_over == 0 {
+                break Walked::Limit;
+            }
+            let wanted = self.wants(&record) && self.selects(&record, left);
+            if wanted && left.refuses(record.len()) {
                 break Walked::Limit;
             }
             if count > 0 && (!wanted || start.delta + count != at.delta) {
@@ -139,6 +145,15 @@ impl Reader {
             self.not_before_ms = None;
         }
         self.filter.as_ref().is_none_or(|filter| filter.matches(record))
+    }
+
+    /// Compares a message with the selector. Each step of that counts like a byte that is passed over.
+    fn selects(&self, record: &Record<'_>, left: &mut Left) -> bool {
+        let Some(selector) = &self.selector else { return true };
+        let steps = Steps::new(Steps::OF_A_SELECTOR);
+        let matches = HeaderView::parse(record.header()).is_ok_and(|it| selector.matches_within(it, &steps));
+        left.passed_over = left.passed_over.saturating_sub(Steps::OF_A_SELECTOR - steps.left());
+        matches
     }
 
     /// Moves the cursor past a chunk that ends before `end_seq`.

@@ -8,8 +8,9 @@
 //! [`Selector::parse_term`]; both give the same expression. Names are those of headers; `properties.NAME` is one of the
 //! message's own properties, such as `properties.priority`. A missing value is unknown, and so is a result that cannot
 //! be computed or compared; AND, OR and NOT have three truth values. A message is selected when the whole condition is
-//! true.
+//! true. The selectors of consumers follow JMS more closely than those of bindings: see [`Dialect`].
 
+mod jms;
 mod like;
 mod sql;
 mod steps;
@@ -18,6 +19,8 @@ mod value;
 
 use crate::message::props::{HeaderView, Property};
 
+pub use jms::Dialect;
+use jms::Field;
 use like::Pattern;
 pub use steps::Steps;
 pub use value::Value;
@@ -31,7 +34,7 @@ const PROPERTIES: &str = "properties.";
 
 /// A condition on a message's headers and properties.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Selector(Expression);
+pub struct Selector(Expression, Dialect);
 
 /// Why a text is no selector: the expected and the actual text, and the position.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -49,6 +52,8 @@ enum Expression {
     Header(String),
     /// A property.
     Property(Property),
+    /// A header field of JMS.
+    Field(Field),
     /// All of them; at least two.
     And(Vec<Expression>),
     /// Any of them; at least two.
@@ -84,14 +89,36 @@ enum Operator {
     Divide,
 }
 
+impl Operator {
+    /// Whether its result is a number.
+    fn computes(self) -> bool {
+        matches!(self, Self::Add | Self::Subtract | Self::Multiply | Self::Divide)
+    }
+}
+
+/// A message, and how it is compared with a selector.
+struct Scope<'a> {
+    header: HeaderView<'a>,
+    steps: &'a Steps,
+    dialect: Dialect,
+}
+
 impl Selector {
     /// Reads a selector as JMS defines it: an SQL-92 condition.
     ///
     /// # Errors
     /// When it is none, is longer than [`TEXT_MAX`], or nests deeper than [`DEPTH_MAX`].
     pub fn parse(text: &str) -> Result<Self, InvalidSelector> {
+        Self::parse_as(text, Dialect::Binding)
+    }
+
+    /// The same, by the rules of a dialect.
+    ///
+    /// # Errors
+    /// As [`Self::parse`].
+    pub fn parse_as(text: &str, dialect: Dialect) -> Result<Self, InvalidSelector> {
         check_length(text)?;
-        sql::parse(text).map(Self)
+        Ok(Self(sql::parse(text, dialect)?, dialect))
     }
 
     /// Reads a selector as RabbitMQ's JMS client sends it: the text of an Erlang term, such as
@@ -101,7 +128,7 @@ impl Selector {
     /// As [`Self::parse`].
     pub fn parse_term(text: &str) -> Result<Self, InvalidSelector> {
         check_length(text)?;
-        term::parse(text).map(Self)
+        Ok(Self(term::parse(text)?, Dialect::Binding))
     }
 
     /// Returns whether a message with this content header is selected. It is not when the comparison takes more than
@@ -113,7 +140,8 @@ impl Selector {
     /// The same, for one of several selectors, which have these steps together.
     pub fn matches_within(&self, header: HeaderView<'_>, steps: &Steps) -> bool {
         let own = steps.share(Steps::OF_A_SELECTOR);
-        let selected = self.0.evaluate(header, &own) == Value::Bool(true) && !own.are_used_up();
+        let scope = Scope { header, steps: &own, dialect: self.1 };
+        let selected = self.0.truth(&scope) == Value::Bool(true) && !own.are_used_up();
         steps.requeue(own);
         selected
     }
@@ -167,7 +195,23 @@ impl Expression {
         Self::Not(Box::new(self))
     }
 
-    fn evaluate<'a>(&'a self, header: HeaderView<'a>, steps: &Steps) -> Value<'a> {
+    /// Whether it can have a truth value.
+    fn is_condition(&self) -> bool {
+        match self {
+            Self::Literal(literal) => matches!(literal, Literal::Bool(_)),
+            Self::Binary(operator, ..) => !operator.computes(),
+            Self::Negate(_) => false,
+            _ => true,
+        }
+    }
+
+    /// Evaluates it as a condition.
+    fn truth<'a>(&'a self, scope: &Scope<'a>) -> Value<'a> {
+        scope.dialect.truth(self.evaluate(scope))
+    }
+
+    fn evaluate<'a>(&'a self, scope: &Scope<'a>) -> Value<'a> {
+        let Scope { header, steps, dialect } = *scope;
         if !steps.take(1) {
             return Value::Unknown;
         }
@@ -175,34 +219,37 @@ impl Expression {
             Self::Literal(literal) => literal.value(),
             Self::Header(name) => Value::of_header(header, name, steps),
             Self::Property(property) => Value::of_property(header, *property),
-            Self::And(all) => join(all, header, steps, false),
-            Self::Or(any) => join(any, header, steps, true),
-            Self::Not(it) => match it.evaluate(header, steps) {
+            Self::Field(field) => field.value(header, steps),
+            Self::And(all) => join(all, scope, false),
+            Self::Or(any) => join(any, scope, true),
+            Self::Not(it) => match it.truth(scope) {
                 Value::Bool(it) => Value::Bool(!it),
                 _ => Value::Unknown,
             },
-            Self::Negate(it) => it.evaluate(header, steps).negated(),
+            Self::Negate(it) => dialect.number(it.evaluate(scope)).negated(),
             Self::Binary(operator, left, right) => {
-                value::binary(*operator, left.evaluate(header, steps), right.evaluate(header, steps))
+                dialect.binary(*operator, left.evaluate(scope), right.evaluate(scope))
             }
             Self::Between(parts) => {
-                let [it, from, to] = [0, 1, 2].map(|part| parts[part].evaluate(header, steps));
-                let above = value::binary(Operator::GreaterOrEqual, it, from);
-                let below = value::binary(Operator::LessOrEqual, it, to);
+                let [it, from, to] = [0, 1, 2].map(|part| parts[part].evaluate(scope));
+                let above =
+                    value::binary(Operator::GreaterOrEqual, dialect.like(it, from), dialect.like(from, it));
+                let below = value::binary(Operator::LessOrEqual, dialect.like(it, to), dialect.like(to, it));
                 both(above, below)
             }
-            Self::In(it, list) => match it.evaluate(header, steps) {
+            Self::In(it, list) => match it.evaluate(scope) {
                 Value::Unknown => Value::Unknown,
                 it if steps.take(list.len()) => {
-                    Value::Bool(list.iter().any(|literal| value::equal(it, literal.value())))
+                    let mut values = list.iter().map(Literal::value);
+                    Value::Bool(values.any(|other| value::equal(dialect.like(it, other), other)))
                 }
                 _ => Value::Unknown,
             },
-            Self::Like(it, pattern) => match it.evaluate(header, steps) {
+            Self::Like(it, pattern) => match it.evaluate(scope) {
                 Value::Text(text) => pattern.matches(text, steps).map_or(Value::Unknown, Value::Bool),
                 _ => Value::Unknown,
             },
-            Self::IsNull(it) => Value::Bool(it.evaluate(header, steps) == Value::Unknown),
+            Self::IsNull(it) => Value::Bool(it.evaluate(scope) == Value::Unknown),
         }
     }
 }
@@ -223,10 +270,10 @@ fn joined(
 
 /// Returns the conjunction where `decisive` is false, the disjunction where it is true: the first such value decides,
 /// otherwise an unknown one.
-fn join<'a>(members: &'a [Expression], header: HeaderView<'a>, steps: &Steps, decisive: bool) -> Value<'a> {
+fn join<'a>(members: &'a [Expression], scope: &Scope<'a>, decisive: bool) -> Value<'a> {
     let mut unknown = false;
     for member in members {
-        match member.evaluate(header, steps) {
+        match member.truth(scope) {
             Value::Bool(it) if it == decisive => return Value::Bool(decisive),
             Value::Bool(_) => {}
             _ => unknown = true,

@@ -16,9 +16,10 @@
 //! name       = a letter, _ or $, then also digits and dots
 //! ```
 //!
-//! Words such as AND may be in either case.
+//! Words such as AND may be in either case. The dialects of JMS also have octal numbers (`017`), and any header's name
+//! in double quotes (`"x-tenant"`).
 
-use super::{DEPTH_MAX, Expression, InvalidSelector, Literal, Operator, Pattern};
+use super::{DEPTH_MAX, Dialect, Expression, Field, InvalidSelector, Literal, Operator, Pattern};
 
 /// Words that are no names.
 const KEYWORDS: [&str; 11] =
@@ -29,6 +30,8 @@ enum Token {
     /// In capitals.
     Keyword(&'static str),
     Name(String),
+    /// The name of a header, whatever it looks like.
+    Quoted(String),
     Literal(Literal),
     Symbol(&'static str),
     End,
@@ -38,18 +41,20 @@ enum Token {
 const SYMBOLS: [&str; 13] = ["<>", "<=", ">=", "=", "<", ">", "+", "-", "*", "/", "(", ")", ","];
 
 /// Reads a whole selector.
-pub(super) fn parse(text: &str) -> Result<Expression, InvalidSelector> {
-    let mut parser = Parser { text, at: 0, token: Token::End, token_at: 0, depth: 0 };
+pub(super) fn parse(text: &str, dialect: Dialect) -> Result<Expression, InvalidSelector> {
+    let is_jms = dialect != Dialect::Binding;
+    let mut parser = Parser { text, is_jms, at: 0, token: Token::End, token_at: 0, depth: 0 };
     parser.advance()?;
-    let condition = parser.condition()?;
+    let (at, condition) = (parser.token_at, parser.condition()?);
     match parser.token {
-        Token::End => Ok(condition),
+        Token::End => parser.checked(condition, at),
         _ => Err(parser.wrong("an operator or the end")),
     }
 }
 
 struct Parser<'a> {
     text: &'a str,
+    is_jms: bool,
     /// The position after [`Self::token`].
     at: usize,
     token: Token,
@@ -59,26 +64,43 @@ struct Parser<'a> {
 
 impl Parser<'_> {
     fn condition(&mut self) -> Result<Expression, InvalidSelector> {
-        let mut left = self.conjunct()?;
+        let (at, mut left) = (self.token_at, self.conjunct()?);
         while self.take_keyword("OR")? {
-            left = left.or(self.conjunct()?);
+            left = self.checked(left, at)?.or(self.operand(Self::conjunct)?);
         }
         Ok(left)
     }
 
     fn conjunct(&mut self) -> Result<Expression, InvalidSelector> {
-        let mut left = self.negation()?;
+        let (at, mut left) = (self.token_at, self.negation()?);
         while self.take_keyword("AND")? {
-            left = left.and(self.negation()?);
+            left = self.checked(left, at)?.and(self.operand(Self::negation)?);
         }
         Ok(left)
     }
 
     fn negation(&mut self) -> Result<Expression, InvalidSelector> {
         if self.take_keyword("NOT")? {
-            return self.deeper(|parser| Ok(parser.negation()?.not()));
+            return self.deeper(|parser| Ok(parser.operand(Self::negation)?.not()));
         }
         self.predicate()
+    }
+
+    /// Reads an operand of AND, OR or NOT.
+    fn operand(
+        &mut self,
+        read: fn(&mut Self) -> Result<Expression, InvalidSelector>,
+    ) -> Result<Expression, InvalidSelector> {
+        let (at, operand) = (self.token_at, read(self)?);
+        self.checked(operand, at)
+    }
+
+    /// Refuses a number or a text in the place of a condition, as JMS does.
+    fn checked(&self, condition: Expression, at: usize) -> Result<Expression, InvalidSelector> {
+        if self.is_jms && !condition.is_condition() {
+            return Err(InvalidSelector::new("a condition", "a number or a text", at));
+        }
+        Ok(condition)
     }
 
     fn predicate(&mut self) -> Result<Expression, InvalidSelector> {
@@ -204,7 +226,11 @@ impl Parser<'_> {
             Token::Literal(literal) => Expression::Literal(literal.clone()),
             Token::Keyword("TRUE") => Expression::Literal(Literal::Bool(true)),
             Token::Keyword("FALSE") => Expression::Literal(Literal::Bool(false)),
-            Token::Name(name) => Expression::named(name, self.token_at)?,
+            Token::Name(name) => match Field::named(name).filter(|_| self.is_jms) {
+                Some(field) => Expression::Field(field),
+                None => Expression::named(name, self.token_at)?,
+            },
+            Token::Quoted(name) => Expression::Header(name.clone()),
             _ => return Err(self.wrong("a name, a literal or (")),
         };
         self.advance()?;
@@ -281,7 +307,11 @@ impl Parser<'_> {
             return Ok(());
         };
         let (token, length) = if first == '\'' {
-            self.text_literal(rest)?
+            let (text, length) = self.quoted(rest, first, "a quote at the end of a text")?;
+            (Token::Literal(Literal::Text(text)), length)
+        } else if first == '"' && self.is_jms {
+            let (name, length) = self.quoted(rest, first, "a quote at the end of a name")?;
+            (Token::Quoted(name), length)
         } else if first.is_ascii_digit()
             || (first == '.' && rest[1..].starts_with(|c: char| c.is_ascii_digit()))
         {
@@ -303,18 +333,19 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn text_literal(&self, rest: &str) -> Result<(Token, usize), InvalidSelector> {
+    /// Reads what is between quotes, in which two quotes are one. Returns it with the bytes that were read.
+    fn quoted(&self, rest: &str, quote: char, end: &str) -> Result<(String, usize), InvalidSelector> {
         let (mut text, mut at) = (String::new(), 1);
         loop {
-            let Some(end) = rest[at..].find('\'') else {
-                return Err(InvalidSelector::new("a quote at the end of a text", "the end", self.text.len()));
+            let Some(length) = rest[at..].find(quote) else {
+                return Err(InvalidSelector::new(end, "the end", self.text.len()));
             };
-            text.push_str(&rest[at..at + end]);
-            at += end + 1;
-            if !rest[at..].starts_with('\'') {
-                return Ok((Token::Literal(Literal::Text(text)), at));
+            text.push_str(&rest[at..at + length]);
+            at += length + 1;
+            if !rest[at..].starts_with(quote) {
+                return Ok((text, at));
             }
-            text.push('\'');
+            text.push(quote);
             at += 1;
         }
     }
@@ -330,10 +361,13 @@ impl Parser<'_> {
             length = at + character.len_utf8();
         }
         let word = &rest[..length];
+        let whole = word.strip_suffix(['l', 'L']).unwrap_or(word);
+        let is_octal = self.is_jms && whole.starts_with('0') && whole.bytes().all(|it| it.is_ascii_digit());
         let literal = match word.strip_prefix("0x").or_else(|| word.strip_prefix("0X")) {
             Some(digits) => i64::from_str_radix(digits, 16).ok().map(Literal::Int),
+            None if is_octal => i64::from_str_radix(whole, 8).ok().map(Literal::Int),
             None => {
-                let whole = word.strip_suffix(['l', 'L']).unwrap_or(word).parse().ok().map(Literal::Int);
+                let whole = whole.parse().ok().map(Literal::Int);
                 // Never one of the words that Rust takes for numbers: it begins with a digit or a dot.
                 whole.or_else(|| {
                     let digits = word.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(word);

@@ -37,7 +37,8 @@ impl Steps {
         !self.are_used_up()
     }
 
-    fn left(&self) -> usize {
+    /// Returns how many there are.
+    pub fn left(&self) -> usize {
         self.0.get().unwrap_or(0)
     }
 

@@ -61,7 +61,12 @@ impl<'a> Value<'a> {
         }
     }
 
-    fn of_number(it: u64) -> Self {
+    /// Returns it, or another value if it is unknown.
+    pub(super) fn or_else(self, other: impl FnOnce() -> Self) -> Self {
+        if self == Self::Unknown { other() } else { self }
+    }
+
+    pub(super) fn of_number(it: u64) -> Self {
         i64::try_from(it).map_or(Self::Float(it as f64), Self::Int)
     }
 

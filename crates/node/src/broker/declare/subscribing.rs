@@ -64,7 +64,8 @@ impl Broker {
             match_unfiltered: arguments.match_unfiltered,
         });
         let (start, name) = (arguments.offset, name.map(Into::into));
-        let options = ReaderOptions { start, filter, name, turn, progress };
+        let selector = arguments.selector.clone();
+        let options = ReaderOptions { start, filter, selector, name, turn, progress };
         let added = update_in_log_order(self.services(), queue, |state, effects| {
             let stream = state.machine.stream()?;
             let added = stream.add_reader(consumer, waker, options, &mut effects.consumers);

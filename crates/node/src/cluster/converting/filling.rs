@@ -109,7 +109,7 @@ impl Filling {
 
     /// Ends the remainder's consumers. Their sessions attach them to the successor.
     fn release_consumers(&self, broker: &Broker) {
-        if self.former.lock().machine.consumers().is_empty() {
+        if self.former.lock().machine.consumers().iter().next().is_none() {
             return;
         }
         // A node that does not know the successor yet would cancel its clients' consumers.

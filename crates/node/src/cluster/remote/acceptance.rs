@@ -4,13 +4,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use posthouse_model::args::selection::{BROWSE, SELECTOR};
 use posthouse_model::errors::{BrokerError, Resource};
+use posthouse_model::ids::QueueId;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::stream::offsets::NAMES_MAX;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::Shard;
+use super::selecting::MALFORMED;
 use crate::admin::relay::out_of_reach;
 use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
@@ -24,6 +27,16 @@ const CONNECT_TIME: Duration = Duration::from_millis(250);
 
 /// Whether a leader has accepted a consumer, or else its reason.
 pub(super) type Answer = Result<(), Bytes>;
+
+/// A consumer that is to be attached.
+pub(super) struct NewConsumer {
+    pub(super) id: ConsumerId,
+    pub(super) queue: QueueId,
+    pub(super) arguments: Bytes,
+    /// How many messages it can take.
+    pub(super) wanted: u32,
+    pub(super) browses: bool,
+}
 
 /// A consumer that was sent to its queue's leader.
 pub(crate) struct Acceptance {
@@ -80,6 +93,11 @@ impl Shard {
 /// on other consumers, so any other reason means that the queue is gone.
 fn refusal(queue: &QueueHandle, reason: &[u8]) -> BrokerError {
     let (vhost, name) = (&queue.definition.vhost, &queue.definition.name);
+    if reason == MALFORMED.as_bytes() {
+        let reason =
+            format!("\"the node that leads the queue must be upgraded for {SELECTOR} and {BROWSE}\"");
+        return BrokerError::invalid_argument(SELECTOR, Resource::queue(vhost, name), reason);
+    }
     let resource = || Resource::queue(vhost, name).into();
     [
         BrokerError::InExclusiveUse(resource()),

@@ -3,19 +3,22 @@
 use std::sync::Arc;
 
 use posthouse_cluster::consuming::Settlement;
+use posthouse_model::args::selection::Selection;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use posthouse_queue::removal::removed::Reason;
 
-use super::acceptance::Acceptance;
+use super::acceptance::{Acceptance, NewConsumer};
 use super::remote_consumers::Arguments;
+use super::selecting::SelectingConsumer;
 use super::{Shard, Shards};
 use crate::broker::Broker;
 use crate::cluster::of_cluster::OfCluster;
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations::{self, Ranges, Taken};
+use crate::queue::selecting;
 use crate::session::consuming::Others;
 use crate::session::positions::Positions;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
@@ -28,13 +31,13 @@ pub(crate) fn remote(shards: &OfCluster<Shards>, queue: &QueueHandle) -> Option<
 }
 
 /// How a consumer uses its queue.
-#[derive(Clone, Copy)]
 pub(crate) struct ConsumerTerms {
     pub(crate) priority: i64,
     pub(crate) others: Others,
     pub(crate) no_ack: bool,
     /// How many messages it can take at first.
     pub(crate) credit: u32,
+    pub(crate) selection: Option<Selection>,
 }
 
 /// Adds a consumer to a queue.
@@ -46,15 +49,25 @@ pub(crate) fn attach(
     queue: &QueueHandle,
     consumer: ConsumerId,
     waker: ConsumerWaker,
-    ConsumerTerms { priority, others, no_ack, credit }: ConsumerTerms,
+    ConsumerTerms { priority, others, no_ack, credit, selection }: ConsumerTerms,
 ) -> Result<Option<Acceptance>, BrokerError> {
+    let exclusive = others != Others::Allowed;
+    selection.iter().try_for_each(|selection| selecting::check(queue, selection, exclusive))?;
     let Some(shard) = remote(&broker.shards, queue) else {
-        return operations::add_consumer(queue, consumer, waker, priority, others != Others::Allowed)
-            .map(|()| None);
+        match selection {
+            None => operations::add_consumer(queue, consumer, waker, priority, exclusive)?,
+            Some(selection) => selecting::add_consumer(queue, consumer, waker, exclusive, selection, &[])?,
+        }
+        return Ok(None);
     };
-    let vhost = queue.definition.vhost.to_string();
-    let arguments = Arguments { priority, others, gets: false, no_ack, vhost };
-    Ok(Some(shard.attach(broker.store(), queue, consumer, waker, arguments.encode(), credit)))
+    let (vhost, browses) =
+        (queue.definition.vhost.to_string(), selection.as_ref().is_some_and(Selection::browses));
+    let arguments = match selection {
+        None => Arguments { priority, others, gets: false, no_ack, vhost }.encode(),
+        Some(selection) => SelectingConsumer { exclusive, no_ack, vhost, selection }.encode(),
+    };
+    let new = NewConsumer { id: consumer, queue: queue.id, arguments, wanted: credit, browses };
+    Ok(Some(shard.attach(broker.store(), queue, new, waker)))
 }
 
 /// Removes a consumer.

@@ -21,6 +21,7 @@ pub mod mqtt_clients;
 mod quorum;
 pub(crate) mod reading;
 pub(crate) mod remote_consumers;
+mod selecting;
 mod sending;
 mod serving;
 mod shard_client;

@@ -6,12 +6,14 @@
 //!
 //! The virtual host and the name under which the offset is stored follow their lengths, u8; an empty name is none. The
 //! arguments are a table as in AMQP. [`read_progress`] has the rest. Other consumers begin with their priority and
-//! other flags: `remote_consumers.rs`.
+//! other flags: `remote_consumers.rs`. A reader with a selector also has the flag 32 and then the byte 0xff, so that an
+//! older leader refuses it: `selecting.rs`.
 
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use posthouse_cluster::consuming::{Settlement, read_progress};
+use posthouse_model::args::selection::SELECTOR;
 use posthouse_model::args::streams::StreamConsumerArguments;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::field::FieldTable;
@@ -21,6 +23,7 @@ use posthouse_queue::stream::progress::Progress;
 
 use super::acceptance::Acceptance;
 use super::deliver::remote;
+use super::selecting::{NO_TEXT, SELECTS};
 use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
 use crate::queue::streams::{self, Outcome};
@@ -45,7 +48,10 @@ impl Reader {
     fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         out.put_u64_le(self.since_ms);
-        out.put_u8(READS);
+        match self.arguments.get(SELECTOR) {
+            None => out.put_u8(READS),
+            Some(_) => out.put_slice(&[READS | SELECTS, NO_TEXT]),
+        }
         for text in [self.vhost.as_bytes(), self.name.as_deref().unwrap_or_default()] {
             // Names have at most 255 bytes.
             out.put_u8(text.len() as u8);
@@ -58,7 +64,7 @@ impl Reader {
     /// Decodes a reader; `None` if the bytes describe another kind of consumer or are malformed.
     pub(super) fn decode(mut from: Bytes) -> Option<(Self, Progress)> {
         let (since_ms, flags) = (from.try_get_u64_le().ok()?, from.try_get_u8().ok()?);
-        if flags != READS {
+        if flags != READS && (flags != READS | SELECTS || from.try_get_u8().ok()? != NO_TEXT) {
             return None;
         }
         let mut text = || {

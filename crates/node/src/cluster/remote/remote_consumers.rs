@@ -11,12 +11,14 @@ use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::stream::progress::Progress;
 
 use super::reading::Reader;
+use super::selecting::{MALFORMED, SelectingConsumer};
 use super::{Origins, Shard};
 use crate::broker::Broker;
 use crate::cluster::nodes::NodeNumber;
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations;
 use crate::queue::remote_deliveries;
+use crate::queue::selecting;
 use crate::queue::streams::{self, Outcome};
 use crate::queue::update::update_in_log_order;
 use crate::session::consuming::Others;
@@ -54,6 +56,8 @@ pub(super) struct RemoteConsumer {
     /// A `basic.get`: takes at most one message now, and does not count as a consumer of the queue.
     pub(super) gets: bool,
     pub(super) no_ack: bool,
+    /// It gets copies, and does not count as a consumer of the queue.
+    pub(super) browses: bool,
     vhost: Arc<VirtualHost>,
     pub(super) queue: Arc<QueueHandle>,
 }
@@ -183,7 +187,7 @@ impl Changing<'_> {
         queue: QueueId,
         arguments: &Bytes,
     ) -> Result<Attached, String> {
-        let terms = Terms::decode(arguments).ok_or("malformed arguments")?;
+        let terms = Terms::decode(arguments).ok_or(MALFORMED)?;
         let queue = self.broker.defined_queue(queue).ok_or("there is no such queue")?;
         let vhost = self.broker.vhost(terms.vhost()).map_err(|error| error.to_string())?;
         let since = terms.owns_since();
@@ -194,19 +198,22 @@ impl Changing<'_> {
         let id = self.broker.next_consumer_id();
         let waker = ConsumerWaker::new(self.seats.waker.clone(), slot, 0, "".into());
         let gets = matches!(terms, Terms::Consumer(Arguments { gets: true, .. }));
-        let no_ack = matches!(terms, Terms::Consumer(Arguments { no_ack: true, .. }));
-        let mut attached = Attached::default();
+        let (no_ack, browses) = (terms.no_ack(), terms.browses());
+        let mut attached = Attached { is_reader: browses, begins_at: None };
         let added = match terms {
             Terms::Consumer(_) if gets => Ok(()),
             Terms::Consumer(Arguments { priority, others, .. }) => {
                 operations::add_consumer(&queue, id, waker, priority, others != Others::Allowed)
+            }
+            Terms::Selecting(SelectingConsumer { exclusive, selection, .. }, seen) => {
+                selecting::add_consumer(&queue, id, waker, exclusive, selection, &seen)
             }
             Terms::Reader(reader, progress) => reader
                 .attach(self.broker, &queue, id, waker, progress)
                 .map(|begins_at| attached = Attached { is_reader: true, begins_at }),
         };
         added.map_err(|error| error.to_string())?;
-        if let Some(absences) = self.broker.absences.get().filter(|_| !gets) {
+        if let Some(absences) = self.broker.absences.get().filter(|_| !gets && !browses) {
             absences.note_consumer(queue.id, NodeNumber(node as u16));
         }
         self.seats.by_consumer.insert((node, consumer), slot);
@@ -214,7 +221,7 @@ impl Changing<'_> {
         if let Some(since) = since {
             self.seats.owners.insert(queue.id, Owner { slot, since });
         }
-        let seat = Some(RemoteConsumer { node, consumer, id, gets, no_ack, vhost, queue });
+        let seat = Some(RemoteConsumer { node, consumer, id, gets, no_ack, browses, vhost, queue });
         match self.seats.free.pop() {
             Some(free) => self.seats.seats[free as usize] = seat,
             None => self.seats.seats.push(seat),
@@ -242,6 +249,7 @@ impl Queues for Changing<'_> {
         match Terms::decode(arguments) {
             Some(Terms::Reader(reader, _)) => reader.name.is_some(),
             Some(Terms::Consumer(Arguments { others: Others::Ended { .. }, .. })) | None => false,
+            Some(Terms::Selecting(consumer, _)) => !consumer.selection.browses() && (is_ordered || is_new),
             // A new one could keep out an exclusive consumer.
             Some(Terms::Consumer(Arguments { gets, .. })) => is_ordered || is_new && !gets,
         }
@@ -256,6 +264,11 @@ impl Queues for Changing<'_> {
     ) -> Result<Attached, Bytes> {
         let Some((_, progress)) = Reader::decode(arguments.clone()) else {
             return match self.seats.of(node, consumer) {
+                Some(seat) if seat.browses => {
+                    // Copies were lost on their way, so it goes on from the last one that its client has.
+                    self.detach(node, consumer, queue);
+                    self.attach(node, consumer, queue, arguments)
+                }
                 Some(_) => Ok(Attached::default()),
                 None => self.attach(node, consumer, queue, arguments),
             };
@@ -300,7 +313,9 @@ impl Queues for Changing<'_> {
 
     fn abandon(&mut self, node: u64, consumer: ConsumerId, queue: QueueId) {
         let seat = self.seats.by_consumer.get(&(node, consumer)).and_then(|slot| self.seats.get(*slot));
-        if let Some((seat, absences)) = seat.filter(|seat| !seat.gets).zip(self.broker.absences.get()) {
+        if let Some((seat, absences)) =
+            seat.filter(|seat| !seat.gets && !seat.browses).zip(self.broker.absences.get())
+        {
             absences.await_consumer(&seat.queue, NodeNumber(node as u16));
         }
         self.detach(node, consumer, queue);
@@ -341,18 +356,36 @@ impl Queues for Changing<'_> {
 /// The decoded arguments of a remote consumer.
 enum Terms {
     Consumer(Arguments),
+    /// With the last messages that a browser has seen.
+    Selecting(SelectingConsumer, Vec<Seq>),
     Reader(Reader, Progress),
 }
 
 impl Terms {
     fn decode(from: &Bytes) -> Option<Self> {
         let reader = Reader::decode(from.clone()).map(|(reader, progress)| Self::Reader(reader, progress));
-        reader.or_else(|| Arguments::decode(from).map(Self::Consumer))
+        let selecting =
+            || SelectingConsumer::decode(from.clone()).map(|(it, seen)| Self::Selecting(it, seen));
+        reader.or_else(selecting).or_else(|| Arguments::decode(from).map(Self::Consumer))
+    }
+
+    /// Whether messages are removed as soon as they have reached its client.
+    fn no_ack(&self) -> bool {
+        match self {
+            Self::Consumer(arguments) => arguments.no_ack,
+            Self::Selecting(consumer, _) => consumer.no_ack && !self.browses(),
+            Self::Reader(..) => false,
+        }
+    }
+
+    fn browses(&self) -> bool {
+        matches!(self, Self::Selecting(consumer, _) if consumer.selection.browses())
     }
 
     fn vhost(&self) -> &str {
         match self {
             Self::Consumer(arguments) => &arguments.vhost,
+            Self::Selecting(consumer, _) => &consumer.vhost,
             Self::Reader(reader, _) => &reader.vhost,
         }
     }

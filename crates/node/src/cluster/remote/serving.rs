@@ -283,12 +283,9 @@ impl Serving {
     }
 
     fn deliver(&mut self, services: &Services, shard: &Arc<Shard>, slot: u32) {
-        let Some(RemoteConsumer { node, consumer, id, gets, no_ack, queue, .. }) = self.consumers.get(slot)
-        else {
-            return;
-        };
-        let (node, consumer, id, gets, no_ack, queue) =
-            (*node, *consumer, *id, *gets, *no_ack, queue.clone());
+        let Some(seat) = self.consumers.get(slot) else { return };
+        let RemoteConsumer { node, consumer, id, gets, no_ack, browses, .. } = *seat;
+        let queue = seat.queue.clone();
         if shard.is_congested(NodeNumber(node as u16)) {
             return self.postponed.push(slot);
         }
@@ -334,10 +331,11 @@ impl Serving {
         }
         match self.leader.deliver(node, consumer, &runs) {
             Some(deliveries) => {
-                let entry = raise_bounds(services, shard, &queue, &runs);
+                let entry = if browses { 0 } else { raise_bounds(services, shard, &queue, &runs) };
                 self.withheld.deliver(shard, node, Deliveries { left, timeout_ms, ..deliveries }, entry);
             }
             // The consumer has just ended.
+            None if browses => {}
             None => {
                 let ranges: Vec<_> = runs.iter().map(|run| (run.first_seq, run.last_seq())).collect();
                 operations::requeue(services, &queue, &ranges, Return::Released);

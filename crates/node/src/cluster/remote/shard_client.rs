@@ -14,7 +14,7 @@ use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use tokio::sync::oneshot;
 use tracing::debug;
 
-use super::acceptance::{self, Acceptance};
+use super::acceptance::{self, Acceptance, NewConsumer};
 use super::remote_consumers::Arguments;
 use super::sending::{PendingPublish, Sent};
 use super::{PeerMessage, Shard};
@@ -82,15 +82,6 @@ pub(crate) struct Outgoing {
     pub(crate) records: Bytes,
     /// The publishes they came from; empty if refusals need not be reported.
     pub(crate) origins: Vec<Origin>,
-}
-
-/// A consumer that is to be attached.
-pub(super) struct NewConsumer {
-    pub(super) id: ConsumerId,
-    pub(super) queue: QueueId,
-    pub(super) arguments: Bytes,
-    /// How many messages it can take.
-    wanted: u32,
 }
 
 /// A session waiting for an answer.
@@ -260,8 +251,11 @@ impl ShardClient {
                 self.undefined.push((defined_at, new));
                 continue;
             }
-            let NewConsumer { id, queue, arguments, wanted } = new;
-            self.consumers.attach(id, queue, arguments);
+            let NewConsumer { id, queue, arguments, wanted, browses } = new;
+            match browses {
+                true => self.consumers.attach_browser(id, queue, arguments),
+                false => self.consumers.attach(id, queue, arguments),
+            }
             self.consumers.want(id, wanted);
             // Later changes of its demand have not been recorded.
             self.wakers.get(&id).into_iter().for_each(ConsumerWaker::wake);
@@ -269,12 +263,12 @@ impl ShardClient {
         self.undefined.iter().map(|(defined_at, _)| *defined_at).filter(|at| *at > position).min()
     }
 
-    /// Whether this is a `basic.get` whose session has unanswered messages for the queue. They may be waiting for room
-    /// in the lane, which requests do not need.
+    /// Whether this is a `basic.get` or a browser whose session has unanswered messages for the queue. They may be
+    /// waiting for room in the lane, which requests do not need.
     fn would_overtake(&mut self, new: &NewConsumer) -> bool {
         let Some(session) = self.wakers.get(&new.id).map(ConsumerWaker::session) else { return false };
         let is_get = self.gets.get(&Arc::as_ptr(session).addr()).is_some_and(|(id, _)| *id == new.id);
-        if !is_get || !session.has_open_batches() {
+        if !(is_get || new.browses) || !session.has_open_batches() {
             return false;
         }
         let is_own = |ticket: &Ticket| Arc::ptr_eq(&ticket.session, session);
@@ -394,15 +388,11 @@ impl Shard {
         self: &Arc<Self>,
         store: &Store,
         queue: &QueueHandle,
-        id: ConsumerId,
+        new: NewConsumer,
         waker: ConsumerWaker,
-        arguments: Bytes,
-        wanted: u32,
     ) -> Acceptance {
-        self.add_consumer(id, waker, |wants| {
-            wants
-                .undefined
-                .push((queue.defined_at(), NewConsumer { id, queue: queue.id, arguments, wanted }));
+        self.add_consumer(new.id, waker, |wants| {
+            wants.undefined.push((queue.defined_at(), new));
             wants.attach_defined(store.meta().committed().0);
         })
     }
@@ -458,7 +448,9 @@ impl Shard {
             let vhost = queue.definition.vhost.to_string();
             let arguments = Arguments { priority: 0, others: Others::Allowed, gets: true, no_ack, vhost };
             self.lock().wants.gets.insert(address, (id, Instant::now()));
-            self.attach(broker.store(), queue, id, waker, arguments.encode(), 1);
+            let new =
+                NewConsumer { id, queue: queue.id, arguments: arguments.encode(), wanted: 1, browses: false };
+            self.attach(broker.store(), queue, new, waker);
             return Ok((NOT_YET, None, 0));
         };
         let (mut runs, one) = (Vec::new(), Limits { messages: 1, bytes: usize::MAX });

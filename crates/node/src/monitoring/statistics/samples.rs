@@ -272,7 +272,8 @@ impl QueueStats {
         let counts = Self::counts_of(&queue, &state, stored);
         let is_led_here = is_led_here(&queue, &state);
         let consumers = if is_led_here { state.machine.consumers().len() as u32 } else { 0 };
-        let is_able = if is_led_here && state.machine.consumers().any_active() { u8::MAX } else { 0 };
+        let is_awaited = state.machine.consumers().any_active() || state.machine.any_selecting();
+        let is_able = if is_led_here && is_awaited { u8::MAX } else { 0 };
         let memory = state.machine.memory_bytes() + state.machine.descriptor_bytes();
         let dead_letters = match before {
             Some(before) if state.deleted => before.dead_letters,

@@ -15,7 +15,7 @@ use crate::queue::handle::{Machine, QueueHandle};
 use crate::queue::paging::{request_page_in, survey};
 use crate::queue::services::Services;
 use crate::queue::update::update;
-use crate::queue::{expiry, streams};
+use crate::queue::{expiry, selecting, streams};
 use crate::session::waker::ConsumerWaker;
 use crate::workers::Stopping;
 
@@ -47,7 +47,7 @@ pub(crate) fn page_in(
     }
     // Repeats for chunks that were rewritten to another segment meanwhile.
     while read_planned(services, queue, segments, stopping) && !stopping.is_requested() {}
-    false
+    selecting::page_in(services, queue, stopping)
 }
 
 /// Reads some chunks of which the queue does not know the details, and requests a later turn for the next ones.

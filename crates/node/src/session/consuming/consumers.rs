@@ -46,6 +46,8 @@ pub struct Consumer<W> {
     pub arguments: Rare<FieldTable>,
     /// Its stream stores its offset.
     pub is_named: bool,
+    /// It gets copies of the messages.
+    pub browses: bool,
     /// Outstanding deliveries.
     pub unacked: u32,
     /// The protocol's state for writing its deliveries.

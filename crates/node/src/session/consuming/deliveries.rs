@@ -74,7 +74,11 @@ impl Deliveries {
     pub fn held<'a>(&'a self, wanted: &Wanted, holds: impl Iterator<Item = &'a Outstanding>) -> Vec<HeldRun> {
         let tag_of =
             |slot| self.consumers.iter().find(|(_, other)| **other == slot).map(|(tag, _)| tag.clone());
-        let runs = self.unacked.runs().chain(holds).filter(|run| run.queue.id == wanted.queue);
+        let runs = self
+            .unacked
+            .runs()
+            .chain(holds)
+            .filter(|run| run.queue.id == wanted.queue && !run.mark.is_copy());
         let held = runs.filter(|run| wanted.has_any(run.first_seq, run.last_seq())).map(|run| HeldRun {
             first: run.first_seq,
             last: run.last_seq(),

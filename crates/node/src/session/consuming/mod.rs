@@ -168,7 +168,7 @@ impl<W> Consuming<W> {
         deliveries.consumers = DenseMap::default();
         let mut runs = held;
         deliveries.unacked.take_through(0, |run| runs.push(run));
-        for run in runs {
+        for run in runs.into_iter().filter(|run| !run.mark.is_copy()) {
             self.spans.end(run.queue.id, run.first_seq, run.last_seq(), "returned");
             deliver::requeue(&client.broker, &run.queue, &[(run.first_seq, run.last_seq())], why);
         }
@@ -203,8 +203,8 @@ impl<W> Consuming<W> {
             deliver::take(&client.broker, &consumer.queue, consumer.id, limits, no_ack, &mut runs);
         let now_ms = if no_ack || runs.is_empty() { 0 } else { uptime_ms() };
         let default = || client.broker.settings().defaults.consumer_timeout_of(&consumer.queue);
-        let timeout_ms =
-            consumer.timeout_ms.or(timeout_ms).or_else(default).filter(|_| !no_ack && !runs.is_empty());
+        let holds = !no_ack && !consumer.browses && !runs.is_empty();
+        let timeout_ms = consumer.timeout_ms.or(timeout_ms).or_else(default).filter(|_| holds);
         consumer.last_timeout_ms = timeout_ms.unwrap_or(consumer.last_timeout_ms);
         let due_ms = timeout_ms.map_or(NEVER_MS, |timeout_ms| due_ms(now_ms, timeout_ms));
         let mut counts = DeliveryCounts::default();
@@ -222,7 +222,7 @@ impl<W> Consuming<W> {
                     first_seq: run.first_seq,
                     queue: consumer.queue.clone(),
                     consumer: Some(slot),
-                    mark: DeliveryMark::new(now_ms, run.redelivered),
+                    mark: DeliveryMark::new(now_ms, run.redelivered).of_copies(consumer.browses),
                     due_ms,
                 });
             }
@@ -232,7 +232,7 @@ impl<W> Consuming<W> {
         }
         publishing.trace_deliveries(client, consumer.channel, &consumer.queue, &runs);
         let goes_on = consumer.note_turn(&client.broker, end, &runs);
-        if let Some(sink) = client.broker.spans() {
+        if let Some(sink) = client.broker.spans().filter(|_| !consumer.browses) {
             self.spans.begin(sink, &client.info.name, &consumer.queue, &runs, no_ack);
         }
         runs.clear();
@@ -310,6 +310,9 @@ impl<W> Consuming<W> {
         verdict: Verdict,
     ) {
         self.give_credit(deliveries, run);
+        if run.mark.is_copy() {
+            return;
+        }
         if verdict == Verdict::Acknowledge {
             deliveries.counts.ack += u64::from(run.count);
         }

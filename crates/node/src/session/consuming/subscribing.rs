@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use posthouse_model::args::ConsumerArguments;
+use posthouse_model::args::selection::Selection;
 use posthouse_model::args::streams::StreamConsumerArguments;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::field::FieldTable;
@@ -64,6 +65,7 @@ impl<W> Consuming<W> {
             has_started: false,
             arguments: new.arguments.clone().into(),
             is_named: false,
+            browses: false,
             unacked: 0,
             writer,
             blocked: false,
@@ -78,11 +80,13 @@ impl<W> Consuming<W> {
             // A session that takes a queue over may first have to remove what its client had on another node.
             let credit =
                 if matches!(new.others, Others::Ended { .. }) { 0 } else { consumer.credit_on(deliveries) };
+            consumer.browses = arguments.selection.as_ref().is_some_and(Selection::browses);
             let terms = ConsumerTerms {
                 priority: arguments.priority,
                 others: new.others,
                 no_ack: new.no_ack,
                 credit,
+                selection: arguments.selection,
             };
             acceptance = deliver::attach(&client.broker, &new.queue, consumer.id, waker, terms)?;
             consumer.timeout_ms = arguments.timeout_ms;
@@ -115,9 +119,11 @@ impl<W> Consuming<W> {
     }
 
     /// Moves a consumer to the queue that has replaced its own, and returns whether there is one. Its outstanding
-    /// deliveries remain those of the former queue.
+    /// deliveries remain those of the former queue. A browser does not follow: it would see messages again.
     pub fn follow_conversion(&mut self, client: &Client, slot: u32) -> bool {
-        let Some(consumer) = self.consumers.get_mut(slot) else { return false };
+        let Some(consumer) = self.consumers.get_mut(slot).filter(|consumer| !consumer.browses) else {
+            return false;
+        };
         let Some(successor) = client.broker.successor_of(&consumer.queue) else { return false };
         let resource = Resource::queue(client.vhost.name(), &successor.definition.name);
         let waker = ConsumerWaker::new(client.waker().clone(), slot, consumer.channel, consumer.tag.clone());
@@ -125,8 +131,13 @@ impl<W> Consuming<W> {
         let attached =
             ConsumerArguments::parse(FieldTable::clone(&consumer.arguments), successor.kind(), resource)
                 .and_then(|new| {
-                    let terms =
-                        ConsumerTerms { priority: new.priority, others, no_ack: consumer.no_ack, credit: 0 };
+                    let terms = ConsumerTerms {
+                        priority: new.priority,
+                        others,
+                        no_ack: consumer.no_ack,
+                        credit: 0,
+                        selection: new.selection,
+                    };
                     deliver::attach(&client.broker, &successor, consumer.id, waker, terms)
                 });
         if attached.is_ok() {

@@ -56,9 +56,15 @@ impl<L: Copy> Backlog<L> {
         self.forget_no_times();
     }
 
-    /// Moves the cursor past delayed messages if `next`, the first message from the cursor on, is delayed.
+    /// Moves the cursor past delayed messages if `next`, the first message from the cursor on, is delayed; likewise
+    /// past messages that were taken ahead.
     pub(crate) fn pass_delayed(&mut self, next: Seq) -> bool {
         let Some(timed) = self.timed.as_deref_mut() else { return false };
+        let ahead = timed.ahead.within(next, Seq::MAX).next();
+        if let Some((_, last)) = ahead.filter(|run| run.0 == next) {
+            self.move_cursor(last + 1);
+            return true;
+        }
         let Some(last) = timed.end_of_delayed(next) else { return false };
         timed.note_unseen(next, last);
         self.move_cursor(last + 1);
@@ -97,14 +103,14 @@ impl<L: Copy> Backlog<L> {
         }
     }
 
-    /// Returns the first run of a chunk's messages at or after `from` that are neither settled nor delayed until their
-    /// delivery time: deltas, inclusive. From the cursor on these are the ready ones.
+    /// Returns the first run of a chunk's messages at or after `from` that are neither settled, taken ahead nor delayed
+    /// until their delivery time: deltas, inclusive. From the cursor on these are the ready ones.
     pub(crate) fn next_untouched(&self, held: &Held<L>, mut from: u32) -> Option<(u32, u32)> {
         loop {
             let (first, last) = held.next_live(from)?;
             let Some(timed) = &self.timed else { return Some((first, last)) };
             let seq = |delta: u32| held.first_seq + Seq::from(delta);
-            match timed.times.runs(seq(first), seq(last)).next() {
+            match timed.first_skipped(seq(first), seq(last)) {
                 None => return Some((first, last)),
                 Some((delayed, _)) if delayed > seq(first) => {
                     return Some((first, (delayed - held.first_seq) as u32 - 1));
@@ -138,6 +144,7 @@ impl<L: Copy> Backlog<L> {
         for &(first, last) in &runs {
             self.close_tail_from(last);
             self.note_ready(first, last);
+            self.offer_again(first, last, common);
             if first < self.cursor {
                 let last = last.min(self.cursor - 1);
                 self.returned.insert(first, last);
@@ -154,6 +161,7 @@ impl<L: Copy> Backlog<L> {
         let there: Vec<_> = self.chunks.live_within(range.first, range.last).collect();
         for (first, last) in there {
             self.returned.take_within(first, last);
+            self.forget_ahead(first, last);
             let amount = self.amount(first, last);
             self.counts.ready -= amount;
             self.counts.delayed += amount;

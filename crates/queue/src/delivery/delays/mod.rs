@@ -85,7 +85,7 @@ impl<L: Copy> Backlog<L> {
     fn restore_delays(&mut self, delays: &[DelayRange], now_ms: u64, common: &mut Common<L>) {
         let Some(longest_ms) = common.settings.delayed_retry.longest_ms() else { return };
         let latest_ms = due_ms(now_ms, longest_ms);
-        self.pass_to(delays.last().map_or(0, |range| range.last.saturating_add(1)));
+        delays.iter().for_each(|range| self.pass_through(range.first, range.last));
         // Those that are due may have been delivered again.
         for range in delays.iter().filter(|range| range.due_ms > now_ms) {
             // The clock may have been set back, or the settings have changed.
@@ -103,7 +103,9 @@ impl<L: Copy> Backlog<L> {
     pub(crate) fn pass_to(&mut self, end: Seq) {
         let Some(last) = end.checked_sub(1) else { return };
         for (first, last) in self.chunks.live_within(self.cursor, last) {
-            self.returned.insert(first, last);
+            self.not_ahead(first, last)
+                .into_iter()
+                .for_each(|(first, last)| self.returned.insert(first, last));
         }
         if let Some(timed) = &mut self.timed {
             let waiting: Vec<_> = timed.times.runs(self.cursor, last).collect();
@@ -163,6 +165,7 @@ impl<L: Copy> Backlog<L> {
             let Some(DelayRange { first, last, .. }) = due else { break };
             self.note_ready(first, last);
             self.returned.insert(first, last);
+            self.offer_again(first, last, common);
             if let Some(groups) = &mut common.groups {
                 groups.end_delay(first, last);
             }

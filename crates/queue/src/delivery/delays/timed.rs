@@ -1,4 +1,5 @@
-//! Messages with a delivery time: which ones wait for it, and which were never delivered.
+//! Messages with a delivery time: which ones wait for it, and which were never delivered. Also the other
+//! messages that the cursor must skip, so that a backlog without either has one thing to check.
 
 use posthouse_model::ids::Seq;
 
@@ -11,6 +12,8 @@ pub(crate) struct Timed {
     pub(crate) times: DueTimes,
     /// Messages that were never delivered, though they are before the cursor, or were there before the last start.
     unseen: SeqRanges,
+    /// Messages that were [taken ahead](crate::backlog::ahead) of the cursor, and are still in the queue.
+    pub(crate) ahead: SeqRanges,
 }
 
 /// The next messages of a backlog in which some have delivery times.
@@ -24,11 +27,11 @@ pub(crate) enum Next {
 impl Timed {
     /// Returns its memory use in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.times.memory_bytes() + self.unseen.memory_bytes()
+        self.times.memory_bytes() + self.unseen.memory_bytes() + self.ahead.memory_bytes()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.times.is_empty() && self.unseen.is_empty()
+        self.times.is_empty() && self.unseen.is_empty() && self.ahead.is_empty()
     }
 
     /// Forgets that `first..=last` were never delivered.
@@ -42,6 +45,13 @@ impl Timed {
     pub(crate) fn note_unseen(&mut self, first: Seq, last: Seq) {
         self.forget_unseen(first, last);
         self.unseen.insert(first, last);
+    }
+
+    /// Returns the first run in `first..=last` that the cursor skips: delayed messages, or ones that were taken ahead.
+    pub(crate) fn first_skipped(&self, first: Seq, last: Seq) -> Option<(Seq, Seq)> {
+        let ahead = self.ahead.within(first, last).next();
+        let delayed = self.times.runs(first, ahead.map_or(last, |(ahead, _)| ahead)).next();
+        delayed.or(ahead)
     }
 
     /// Returns the last of the delayed messages that follow `first` without a gap; none where that is not delayed.

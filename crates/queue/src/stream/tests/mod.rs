@@ -135,7 +135,7 @@ impl Rig {
             all.extend(seqs);
             match end {
                 TakeEnd::Parked => return all,
-                TakeEnd::Limit => {}
+                TakeEnd::Limit | TakeEnd::Searching => {}
                 TakeEnd::NeedsPageIn => {
                     self.woken.clear();
                     self.read();
@@ -252,7 +252,7 @@ fn readers_beyond_the_cache_capacity_all_make_progress() {
             read.entry(id).or_default().extend(seqs);
             match end {
                 TakeEnd::Parked => {}
-                TakeEnd::Limit => busy.push(id),
+                TakeEnd::Limit | TakeEnd::Searching => busy.push(id),
                 TakeEnd::NeedsPageIn => waiting.push(id),
             }
         }

@@ -286,7 +286,6 @@ fn inherit(queue: &QueueHandle, known: Option<&BTreeMap<QueueId, u64>>) -> Vec<u
 
 fn min_margin(queue: &QueueHandle) -> u64 {
     let mut state = queue.lock();
-    let is_awaited =
-        state.machine.queue().is_some_and(|queue| queue.ready() == 0 && queue.consumers.any_active());
+    let is_awaited = state.machine.queue().is_some_and(|queue| queue.ready() == 0 && queue.is_awaited());
     if is_awaited { WAITING_MARGIN } else { 0 }
 }

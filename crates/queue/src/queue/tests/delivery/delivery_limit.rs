@@ -268,7 +268,7 @@ fn take_some(queue: &mut TestQueue, disk: &Disk, messages: u32, settle: bool) ->
             TakeEnd::Parked => break,
             TakeEnd::NeedsPageIn => load(queue, disk),
             TakeEnd::Limit if left == 0 => break,
-            TakeEnd::Limit => {}
+            TakeEnd::Limit | TakeEnd::Searching => {}
         }
     }
     taken(&runs);

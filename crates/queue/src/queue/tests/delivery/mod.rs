@@ -3,4 +3,5 @@
 pub(super) mod delays;
 mod delivery_limit;
 mod groups;
+mod selecting;
 mod single_active;

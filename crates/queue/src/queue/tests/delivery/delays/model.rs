@@ -12,7 +12,7 @@ use crate::queue::tests::delivery::delays::*;
 const BACKLOGS: [u8; 2] = [0, 3];
 
 #[derive(Clone, Debug)]
-enum Step {
+pub(crate) enum Step {
     /// Sizes of bodies, and for how long each is delayed by its publisher, if at all.
     Push(usize, Vec<(u8, Option<i64>)>),
     Clock(u64),
@@ -28,7 +28,7 @@ enum Step {
     PageOut(usize),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+pub(crate) fn step() -> impl Strategy<Value = Step> {
     let why = prop_oneof![Just(Return::Nacked), Just(Return::Failed), Just(Return::Released)];
     let kind = prop_oneof![
         Just(RetryType::All),
@@ -56,7 +56,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Fate {
+pub(crate) enum Fate {
     Ready,
     Until(u64),
     /// Its publisher says so.
@@ -65,35 +65,41 @@ enum Fate {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Message {
-    fate: Fate,
-    failed: u32,
-    acquired: u32,
+pub(crate) struct Message {
+    pub(crate) fate: Fate,
+    pub(crate) failed: u32,
+    pub(crate) acquired: u32,
     received_ms: u64,
-    bytes: u64,
-    had: bool,
+    pub(crate) bytes: u64,
+    pub(crate) had: bool,
 }
 
 /// Returns the flags and the header of a message that is to be delivered then.
 pub(crate) fn timed_header(due_ms: u64) -> (u16, Vec<u8>) {
-    let time = FieldValue::I64(due_ms.try_into().unwrap());
-    let headers = Some(FieldTable(vec![("x-opt-delivery-time".to_owned(), time)]));
-    let mut header = Vec::new();
-    Properties { headers, ..Properties::default() }.encode(0, &mut header);
-    (FLAG_DELIVERY_TIME, header)
+    sized_header(0, Some(due_ms))
 }
 
-struct World {
-    queue: TestQueue,
-    messages: BTreeMap<Seq, Message>,
+/// The same for any message, with its size in a header for selectors.
+pub(crate) fn sized_header(size: u8, due_ms: Option<u64>) -> (u16, Vec<u8>) {
+    let time = |due_ms: u64| ("x-opt-delivery-time".to_owned(), FieldValue::I64(due_ms.try_into().unwrap()));
+    let headers = due_ms.map(time).into_iter().chain([("size".to_owned(), FieldValue::U8(size))]);
+    let mut header = Vec::new();
+    Properties { headers: Some(FieldTable(headers.collect())), ..Properties::default() }
+        .encode(0, &mut header);
+    (if due_ms.is_some() { FLAG_DELIVERY_TIME } else { 0 }, header)
+}
+
+pub(crate) struct World {
+    pub(crate) queue: TestQueue,
+    pub(crate) messages: BTreeMap<Seq, Message>,
     next: BTreeMap<u8, Seq>,
-    disk: Disk,
+    pub(in crate::queue::tests) disk: Disk,
     now_ms: u64,
     gone: Vec<Seq>,
 }
 
 impl World {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let settings = QueueSettings { max_priority: 3, max_length_bytes: Some(1 << 40), ..delaying() };
         Self {
             queue: queue(settings),
@@ -106,7 +112,7 @@ impl World {
     }
 
     /// Returns the waiting messages in delivery order.
-    fn waiting(&self) -> Vec<Seq> {
+    pub(crate) fn waiting(&self) -> Vec<Seq> {
         let mut waiting: Vec<Seq> =
             self.messages.iter().filter(|(_, m)| m.fate != Fate::Unacked).map(|(&seq, _)| seq).collect();
         waiting.sort_by_key(|&seq| (std::cmp::Reverse(seq >> 56), seq));
@@ -118,7 +124,7 @@ impl World {
         those.fold((0, 0), |(count, bytes), message| (count + 1, bytes + message.bytes))
     }
 
-    fn remove(&mut self, seqs: impl IntoIterator<Item = Seq>) {
+    pub(crate) fn remove(&mut self, seqs: impl IntoIterator<Item = Seq>) {
         for seq in seqs {
             assert!(self.messages.remove(&seq).is_some());
             self.gone.push(seq);
@@ -167,7 +173,7 @@ impl World {
         for (seq, &(size, delay_ms)) in (first..).zip(messages) {
             let body = vec![0; size.into()];
             let due_ms = delay_ms.map(|delay_ms| self.now_ms.checked_add_signed(delay_ms).unwrap());
-            let (flags, header) = due_ms.map_or((0, Vec::new()), timed_header);
+            let (flags, header) = sized_header(size, due_ms);
             builder.push(flags, self.now_ms, b"\0\x01q", &header, &body);
             let (received_ms, bytes) = (self.now_ms, u64::from(size));
             let fate = due_ms.filter(|&due_ms| due_ms > self.now_ms).map_or(Fate::Ready, Fate::Timed);
@@ -201,7 +207,7 @@ impl World {
                 TakeEnd::Parked => break,
                 TakeEnd::NeedsPageIn => load(&mut self.queue, &self.disk),
                 TakeEnd::Limit if left == 0 => break,
-                TakeEnd::Limit => {}
+                TakeEnd::Limit | TakeEnd::Searching => {}
             }
         }
         let counted: Vec<_> = runs
@@ -259,7 +265,7 @@ impl World {
         self.enforce();
     }
 
-    fn apply(&mut self, step: Step) {
+    pub(crate) fn apply(&mut self, step: Step) {
         match step {
             Step::Push(backlog, messages) => self.push(BACKLOGS[backlog], &messages),
             Step::Clock(ms) => self.now_ms += ms,
@@ -315,7 +321,7 @@ impl World {
         }
     }
 
-    fn pass_time(&mut self) {
+    pub(crate) fn pass_time(&mut self) {
         while self.queue.expire(self.now_ms) {}
         for (first_seq, location) in self.queue.plan_survey(usize::MAX, |_| 1) {
             self.queue.surveyed(first_seq, &self.disk.stored[&location].clone());
@@ -333,7 +339,7 @@ impl World {
         }
     }
 
-    fn check(&mut self) {
+    pub(crate) fn check(&mut self) {
         let queue = &mut self.queue;
         let removed = queue.take_removed().ranges.into_iter().flat_map(|(first, last)| first..=last);
         let mut removed: Vec<Seq> = removed.collect();

@@ -1,0 +1,113 @@
+//! Parses the arguments with which a consumer chooses among the messages of its queue, or only looks at them.
+
+use crate::errors::{BrokerError, Resource};
+use crate::field::{FieldTable, FieldValue};
+use crate::text::selector::{Dialect, Selector};
+
+/// The argument with a consumer's selector. A blank one is none, as in JMS.
+pub const SELECTOR: &str = "x-selector";
+/// The flag with which a selector reads texts as numbers and truth values.
+pub const CONVERTS: &str = "x-selector-converts";
+/// The flag with which a consumer removes the messages that its selector does not match.
+pub const DISCARDS: &str = "x-selector-discards";
+/// The flag with which a consumer gets copies, and leaves the messages in the queue.
+pub const BROWSE: &str = "x-browse";
+
+/// Which messages a consumer gets, if it does not simply take the next ones.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Selection {
+    /// None for a browser of all messages.
+    pub selector: Option<Selector>,
+    /// What happens to the messages.
+    pub mode: Mode,
+    /// The arguments that say so, for the node that leads the queue.
+    pub arguments: FieldTable,
+}
+
+/// What a consumer with a [`Selection`] does to its queue.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Mode {
+    /// It takes the messages that match, and leaves the others.
+    Take,
+    /// It takes the messages that match, and removes the others.
+    Discard,
+    /// It gets copies of the messages that match.
+    Browse,
+}
+
+impl Selection {
+    /// Reads the arguments of a consumer of `queue`; none if they ask for no selection.
+    ///
+    /// # Errors
+    /// A value has the wrong type, the selector is invalid, or a browser is to discard.
+    pub fn parse(table: &FieldTable, queue: Resource<'_>) -> Result<Option<Self>, BrokerError> {
+        let unacceptable = |name, value: &FieldValue, expected: &str| {
+            let reason = format!("{{unacceptable_type,{}}}", value.type_name());
+            BrokerError::unexpected_argument(name, queue, reason, expected)
+        };
+        let flag = |name| match table.get(name) {
+            None => Ok(false),
+            Some(FieldValue::Bool(flag)) => Ok(*flag),
+            Some(other) => Err(unacceptable(name, other, "true or false")),
+        };
+        let dialect = if flag(CONVERTS)? { Dialect::JmsConverting } else { Dialect::Jms };
+        let selector = match table.get(SELECTOR) {
+            None => None,
+            Some(FieldValue::LongStr(text)) => parse_selector(text, dialect)?,
+            Some(other) => return Err(unacceptable(SELECTOR, other, "a text")),
+        };
+        let mode = match (flag(BROWSE)?, flag(DISCARDS)?) {
+            (true, true) => return Err(refusal(DISCARDS, queue, "a browser removes no messages")),
+            (true, false) => Mode::Browse,
+            (false, _) if selector.is_none() => return Ok(None),
+            (false, true) => Mode::Discard,
+            (false, false) => Mode::Take,
+        };
+        let given = |name: &str| Some((name.to_owned(), table.get(name)?.clone()));
+        let arguments =
+            FieldTable([SELECTOR, CONVERTS, DISCARDS, BROWSE].into_iter().filter_map(given).collect());
+        Ok(Some(Self { selector, mode, arguments }))
+    }
+
+    /// Reads the arguments of a consumer of the stream `queue`, and returns its selector.
+    ///
+    /// # Errors
+    /// As [`Self::parse`], or the consumer is to browse or to discard.
+    pub fn parse_for_stream(
+        table: &FieldTable,
+        queue: Resource<'_>,
+    ) -> Result<Option<Selector>, BrokerError> {
+        let Some(Self { selector, mode, .. }) = Self::parse(table, queue)? else { return Ok(None) };
+        let argument = match mode {
+            Mode::Take => return Ok(selector),
+            Mode::Discard => DISCARDS,
+            Mode::Browse => BROWSE,
+        };
+        Err(refusal(argument, queue, "consumers of a stream never remove messages"))
+    }
+
+    /// Returns whether the consumer only gets copies.
+    pub fn browses(&self) -> bool {
+        self.mode == Mode::Browse
+    }
+
+    /// Returns the error for a consumer that cannot have this selection, for a reason in words.
+    pub fn refusal(&self, queue: Resource<'_>, reason: &str) -> BrokerError {
+        refusal(if self.browses() { BROWSE } else { SELECTOR }, queue, reason)
+    }
+}
+
+fn parse_selector(text: &[u8], dialect: Dialect) -> Result<Option<Selector>, BrokerError> {
+    let invalid = |problem: String| BrokerError::InvalidSelector(format!("{SELECTOR}: {problem}"));
+    let text = str::from_utf8(text).map_err(|error| {
+        invalid(format!("expected UTF-8, got another byte at byte {}", error.valid_up_to()))
+    })?;
+    if text.trim().is_empty() {
+        return Ok(None);
+    }
+    Selector::parse_as(text, dialect).map(Some).map_err(|problem| invalid(problem.to_string()))
+}
+
+fn refusal(argument: &str, queue: Resource<'_>, reason: &str) -> BrokerError {
+    BrokerError::invalid_argument(argument, queue, format!("\"{reason}\""))
+}

@@ -17,4 +17,5 @@ mod misbehaviour;
 mod mqtt;
 mod protection;
 mod shell;
+mod stomp;
 mod structure;

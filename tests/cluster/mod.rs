@@ -38,6 +38,7 @@ mod selectors;
 mod silence;
 mod standbys;
 mod starting;
+mod stomp;
 mod streams;
 mod survivor;
 mod transient;

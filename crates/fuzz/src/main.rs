@@ -7,6 +7,7 @@
 
 mod groups;
 mod network;
+mod stomp;
 mod stored;
 mod text;
 
@@ -15,6 +16,7 @@ use std::sync::LazyLock;
 static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| match std::env::var("FUZZ_TARGET").as_deref() {
     Ok("amqp") => network::amqp,
     Ok("mqtt") => network::mqtt,
+    Ok("stomp") => stomp::frames,
     Ok("proxy") => network::proxy,
     Ok("stored") => stored::records,
     Ok("text") => text::files_and_selectors,
@@ -22,7 +24,9 @@ static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| match std::env::var("FUZZ_
     Ok("clients") => groups::clients,
     Ok("links") => groups::links,
     Ok("files") => groups::files,
-    _ => panic!("the target is one of amqp, mqtt, proxy, stored, text, pattern, clients, links and files"),
+    _ => panic!(
+        "the target is one of amqp, mqtt, stomp, proxy, stored, text, pattern, clients, links and files"
+    ),
 });
 
 #[cfg(fuzzing)]

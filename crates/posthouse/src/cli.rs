@@ -103,6 +103,15 @@ pub(crate) struct ServeArgs {
     /// Listen for MQTT by WebSocket here, or "off"; may be repeated
     #[arg(long, value_name = "ADDR")]
     web_mqtt: Vec<String>,
+    /// Listen for STOMP here; may be repeated
+    #[arg(long, value_name = "ADDR")]
+    stomp: Vec<String>,
+    /// Listen for STOMP with TLS here; may be repeated
+    #[arg(long, value_name = "ADDR")]
+    stomps: Vec<String>,
+    /// Listen for STOMP by WebSocket here, at /ws; may be repeated
+    #[arg(long, value_name = "ADDR")]
+    web_stomp: Vec<String>,
     /// Serve the HTTP API here, or "off"; may be repeated
     #[arg(long, value_name = "ADDR")]
     http: Vec<String>,
@@ -166,6 +175,9 @@ impl ServeArgs {
             ("--mqtt", "mqtt", "listeners", self.mqtt),
             ("--mqtts", "mqtt", "tls_listeners", self.mqtts),
             ("--web-mqtt", "mqtt", "web_listeners", self.web_mqtt),
+            ("--stomp", "stomp", "listeners", self.stomp),
+            ("--stomps", "stomp", "tls_listeners", self.stomps),
+            ("--web-stomp", "stomp", "web_listeners", self.web_stomp),
             ("--http", "http", "listeners", self.http),
             ("--https", "http", "tls_listeners", self.https),
             ("--metrics", "metrics", "listeners", self.metrics),

@@ -60,6 +60,7 @@ const PARTS: &[Part] = &[
         command: None,
         section: Some("links"),
     },
+    Part { is_there: cfg!(feature = "stomp"), name: "STOMP", command: None, section: Some("stomp") },
     Part { is_there: cfg!(feature = "ldap"), name: "LDAP", command: None, section: Some("auth_ldap") },
 ];
 

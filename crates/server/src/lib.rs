@@ -8,3 +8,5 @@ pub mod amqp;
 pub mod fuzzing;
 pub mod mqtt;
 pub mod net;
+#[cfg(feature = "stomp")]
+pub mod stomp;

@@ -28,6 +28,7 @@ pub fn program() -> Command {
 /// The start of the lines that name the broker's addresses.
 const LISTENING: &str = "listening for AMQP 0-9-1 on ";
 const LISTENING_FOR_MQTT: &str = "listening for MQTT on ";
+const LISTENING_FOR_STOMP: &str = "listening for STOMP on ";
 const LISTENING_FOR_HTTP: &str = "listening for HTTP on ";
 const LISTENING_FOR_METRICS: &str = "listening for metrics on ";
 
@@ -53,6 +54,8 @@ pub struct Options {
     pub open_files: Option<u32>,
     /// Whether it has the HTTP API.
     pub http: bool,
+    /// Whether it listens for STOMP.
+    pub stomp: bool,
     /// Whether it stays a single broker where tests run against clusters.
     pub standalone: bool,
     /// Whether it starts as a standby, and so has no addresses.
@@ -68,6 +71,7 @@ impl Options {
             listeners: Vec::new(),
             open_files: None,
             http: false,
+            stomp: false,
             standalone: false,
             is_standby: false,
         }
@@ -91,6 +95,13 @@ impl Options {
     #[must_use]
     pub fn http(mut self) -> Self {
         self.http = true;
+        self
+    }
+
+    /// Turns STOMP on.
+    #[must_use]
+    pub fn stomp(mut self) -> Self {
+        self.stomp = true;
         self
     }
 
@@ -135,6 +146,7 @@ struct Addresses {
     amqp: SocketAddr,
     /// `None` when the broker is external.
     mqtt: Option<SocketAddr>,
+    stomp: Option<SocketAddr>,
     http: Option<HttpAddresses>,
 }
 
@@ -172,6 +184,7 @@ impl Broker {
                 addresses: vec![Addresses {
                     amqp: address.parse().expect("IP:PORT"),
                     mqtt: None,
+                    stomp: None,
                     http: None,
                 }],
                 external: true,
@@ -235,6 +248,12 @@ impl Broker {
     pub fn mqtt_address(&self) -> SocketAddr {
         let own = self.addresses[0].mqtt.expect("the broker is not external");
         self.balancer.as_ref().map_or(own, |balancer| balancer.mqtt.address())
+    }
+
+    /// Returns the address where it speaks STOMP. Of three nodes that is the second, which has neither a test's first
+    /// AMQP client nor its queues.
+    pub fn stomp_address(&self) -> SocketAddr {
+        self.addresses[usize::from(self.is_balanced())].stomp.expect("started with STOMP")
     }
 
     /// Returns the address of its HTTP API.
@@ -482,6 +501,7 @@ fn launch(options: &Options, data_dir: &TempDir) -> Process {
     }
     let or_off = if options.http { "127.0.0.1:0" } else { "off" };
     command.args(["--http", or_off, "--metrics", or_off, "--mqtt", "127.0.0.1:0", "--web-mqtt", "off"]);
+    command.args(options.stomp.then_some("--stomp=127.0.0.1:0"));
     command.args(options.listeners.iter().flat_map(|(flag, address)| [flag, address.as_str()]));
     command.envs(options.settings.iter().map(|(variable, value)| (variable, value)));
     Process::spawn(&mut command)
@@ -490,11 +510,12 @@ fn launch(options: &Options, data_dir: &TempDir) -> Process {
 /// Waits until the broker listens.
 fn addresses(process: &Process, options: &Options) -> Addresses {
     let (amqp, mqtt) = (listening(process, LISTENING), listening(process, LISTENING_FOR_MQTT));
+    let stomp = options.stomp.then(|| listening(process, LISTENING_FOR_STOMP));
     let http = options.http.then(|| HttpAddresses {
         api: listening(process, LISTENING_FOR_HTTP),
         metrics: listening(process, LISTENING_FOR_METRICS),
     });
-    Addresses { amqp, mqtt: Some(mqtt), http }
+    Addresses { amqp, mqtt: Some(mqtt), stomp, http }
 }
 
 /// Waits until the broker prints its listening address.

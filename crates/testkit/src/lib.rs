@@ -24,6 +24,7 @@ mod relay;
 pub mod s3;
 mod scraper;
 pub mod sql;
+pub mod stomp;
 mod time_limit;
 
 use std::time::Duration;
@@ -42,6 +43,7 @@ pub use posthouse_model::field::{FieldTable, FieldValue};
 pub use posthouse_model::message::props::Properties;
 pub use process::Process;
 pub use scraper::Scraper;
+pub use stomp::StompPeer;
 pub use time_limit::{TimeLimit, repeat_if_slow};
 
 /// The limit of every wait: far more than an event takes, also for a cluster beside two builds.

@@ -8,8 +8,8 @@ use posthouse_mqtt::property::Properties as MqttProperties;
 use posthouse_mqtt::reason::Reason;
 use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{
-    Broker, Consume, Exchange, FieldValue, HttpClient, Method, Options, Properties, Publish, Queue, table,
-    text,
+    Broker, Consume, Exchange, FieldValue, HttpClient, Method, Options, Properties, Publish, Queue,
+    StompPeer, table, text,
 };
 use serde_json::json;
 
@@ -115,6 +115,22 @@ fn amqp_session_asks_about_each_use_without_blocking() {
     ann.open_channel(3);
     ann.send(3, &Queue::durable("broken").method());
     assert_eq!(ann.connection_closed().reply_code, 320);
+}
+
+#[test]
+fn stomp_session_asks_about_each_use_without_blocking() {
+    let Setup { broker, .. } = start(Options::stomp);
+    let mut ann = StompPeer::log_in(broker.stomp_address(), &[("login", ANN.0), ("passcode", ANN.1)]);
+    ann.call("SUBSCRIBE id:t destination:/topic/a.*", "");
+    ann.call("SUBSCRIBE id:n destination:/topic/b activemq.subscriptionName:n", "");
+    ann.call("SEND destination:/queue/work reply-to:/temp-queue/r", "");
+    ann.call("BEGIN transaction:t", "");
+    ann.call("SEND destination:/topic/a.1 transaction:t", "one");
+    ann.call("COMMIT transaction:t", "");
+    assert_eq!(ann.message().text(), "one");
+    ann.call("UNSUBSCRIBE id:n activemq.subscriptionName:n", "");
+    assert_eq!(ann.refused("SEND destination:/topic/a.secret", "").0, "access_refused");
+    assert_no_thread_has_waited(&broker);
 }
 
 #[test]

@@ -103,6 +103,39 @@ fn browser_speaks_mqtt_by_web_socket() {
     assert_eq!(socket.read(&mut [0]).unwrap(), 0);
 }
 
+#[test]
+fn browser_speaks_stomp_by_web_socket_and_lives_by_its_pongs() {
+    let broker = Broker::start(Options::memory().http().stomp());
+    let (mut socket, head) = ask(&broker, "/stomp", "Sec-WebSocket-Protocol: v10.stomp, v12.stomp\r\n");
+    assert!(head.to_lowercase().contains("\r\nsec-websocket-protocol: v12.stomp\r\n"), "{head}");
+    // Frames begin and end anywhere, in text and in binary messages.
+    send(&mut socket, 1, b"CONNECT\naccept-version:1.2\nheart-beat:2000,0\n\n\0SUBSCRIBE\nid:s\ndest");
+    send(&mut socket, 2, b"ination:q\n\n\0SEND\ndestination:q\n\ntext\0SEND\ndestination:q\n\n\xff\0");
+    let mut pongs = 0;
+    let mut next = |socket: &mut TcpStream, pongs_max: u32| loop {
+        match receive(socket) {
+            (9, payload) if pongs < pongs_max => {
+                send(socket, 10, &payload);
+                pongs += 1;
+            }
+            other => return other,
+        }
+    };
+    for (opcode, start, end) in
+        [(1, "CONNECTED", &b"\n\n\0"[..]), (1, "MESSAGE", b"text\0"), (2, "MESSAGE", b"\xff\0")]
+    {
+        let frame = next(&mut socket, u32::MAX);
+        assert!(
+            frame.0 == opcode && frame.1.starts_with(start.as_bytes()) && frame.1.ends_with(end),
+            "{frame:?}"
+        );
+    }
+    // No heartbeat comes for longer than the broker allows.
+    assert_eq!(next(&mut socket, 2).0, 9);
+    send(&mut socket, 1, b"DISCONNECT\nreceipt:alive\n\n\0");
+    assert_eq!(next(&mut socket, u32::MAX), (1, b"RECEIPT\nreceipt-id:alive\n\n\0".to_vec()));
+}
+
 /// Sends a CONNECT of 3.1.1 with this user, whose password is the same. Returns the code of the CONNACK.
 fn log_in(socket: &mut TcpStream, user: &str) -> u8 {
     let text = [&[0, user.len() as u8], user.as_bytes()].concat();

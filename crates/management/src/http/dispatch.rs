@@ -58,6 +58,8 @@ pub enum Service {
     Metrics,
     /// WebSocket only. Clients log in through the tunnelled protocol.
     WebSocket,
+    /// STOMP by WebSocket only.
+    WebStomp,
 }
 
 /// Resolves a request's route and authorises its sender.

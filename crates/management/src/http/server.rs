@@ -251,11 +251,12 @@ async fn answer(
     let site = &shared.facts.site;
     let is_inside = client.service != Service::Api || site.strip_prefix(request.uri_mut());
     if client.service != Service::Metrics
-        && let Some(response) = shared.facts.web_sockets.answer(&mut request, (client.peer, &client.local))
+        && let Some(response) =
+            shared.facts.web_sockets.answer(&mut request, client.service, (client.peer, &client.local))
     {
         return response;
     }
-    if client.service == Service::WebSocket {
+    if matches!(client.service, Service::WebSocket | Service::WebStomp) {
         return reply::response(Err(Refusal::not_found()));
     }
     if !is_inside {

@@ -21,6 +21,7 @@ use sha1::{Digest, Sha1};
 use socket2::SockRef;
 use tracing::{debug, info};
 
+use crate::http::dispatch::Service;
 use crate::http::response::body::ResponseBody;
 use crate::http::response::reply::{self, Refusal};
 
@@ -37,6 +38,8 @@ pub struct WebSockets {
     pub amqp: Option<Entrance>,
     /// Accepts MQTT clients.
     pub mqtt: Option<Entrance>,
+    /// Accepts STOMP clients.
+    pub stomp: Option<Entrance>,
     /// Web pages that may connect: their origins, or `*` for all. Pages of this machine always may.
     pub origins: Vec<String>,
 }
@@ -44,14 +47,18 @@ pub struct WebSockets {
 /// A protocol carried over WebSocket.
 struct Subprotocol<'a> {
     entrance: &'a Entrance,
-    /// Its accepted subprotocol names.
+    /// Its accepted subprotocol names, the preferred one first.
     names: &'static [&'static str],
 }
 
 impl WebSockets {
-    fn at(&self, path: &str) -> Option<Subprotocol<'_>> {
+    fn at(&self, path: &str, service: Service) -> Option<Subprotocol<'_>> {
         // The first path is ours; the second is LavinMQ's and RabbitMQ's.
         let (entrance, names): (_, &[_]) = match path {
+            _ if path == "/stomp" || path == "/ws" && service == Service::WebStomp => {
+                (&self.stomp, &["v12.stomp", "v11.stomp", "v10.stomp"])
+            }
+            _ if service == Service::WebStomp => return None,
             "/amqp" | "/ws/amqp" => (&self.amqp, &["amqp"]),
             "/mqtt" | "/ws" => (&self.mqtt, &["mqtt", "mqttv3.1"]),
             _ => return None,
@@ -63,9 +70,10 @@ impl WebSockets {
     pub(crate) fn answer(
         &self,
         request: &mut Request<Incoming>,
+        service: Service,
         (peer, local): (Source, &Address),
     ) -> Option<Response<ResponseBody>> {
-        let Subprotocol { entrance, names } = self.at(request.uri().path())?;
+        let Subprotocol { entrance, names } = self.at(request.uri().path(), service)?;
         let (accepted, is_unlisted_page) = match accept(request, names, &self.origins) {
             Ok(accepted) => accepted,
             Err(refusal) => {
@@ -138,7 +146,7 @@ pub(crate) fn accept<B>(
     let proof = HeaderValue::try_from(BASE64_STANDARD.encode(proof));
     let mut accepted = vec![(SEC_WEBSOCKET_ACCEPT, proof.map_err(|e| Refusal::bad_request(e.to_string()))?)];
     let offered = words(SEC_WEBSOCKET_PROTOCOL);
-    let spoken = offered.iter().find_map(|offered| names.iter().find(|name| *name == offered));
+    let spoken = names.iter().find(|name| offered.contains(name));
     match spoken {
         Some(name) => accepted.push((SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(name))),
         None if offered.is_empty() => {}

@@ -15,6 +15,21 @@ pub struct Attempts {
     pub acquired: u32,
 }
 
+impl Attempts {
+    /// Returns the headers that tell a consumer of them, and how many of the two it gets.
+    pub fn headers(self) -> ([(&'static str, u64); 2], usize) {
+        let Self { failed, acquired } = self;
+        // Before a dead letter's first delivery here, only its failures in other queues are known.
+        let acquired = if acquired == 0 { failed } else { acquired };
+        let known = match (acquired, failed) {
+            (0, _) => 0,
+            (_, 0) => 1,
+            _ => 2,
+        };
+        ([("x-acquired-count", acquired.into()), ("x-delivery-count", failed.into())], known)
+    }
+}
+
 /// Why a message was requeued.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Return {

@@ -5,6 +5,7 @@
 pub mod delayed_retry;
 pub mod durability;
 pub mod former_priorities;
+mod from_text;
 mod origins;
 pub mod priorities;
 mod table;
@@ -25,6 +26,7 @@ use crate::queue_settings::former_priorities::FormerPriorities;
 use crate::queue_settings::priorities::{OverflowPriority, Priorities, PriorityOrder};
 use crate::support::recent::Recent;
 
+pub use from_text::argument_from_text;
 pub use origins::SettingOrigin;
 pub(crate) use table::{Key, SETTINGS, Setting};
 pub use types::MAX_TTL_MS;

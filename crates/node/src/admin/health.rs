@@ -48,6 +48,8 @@ pub fn protocol_name(protocol: &str) -> &str {
         "amqp091" | "amqp0.9.1" | "amqp0-9-1" | "amqp" => "amqp",
         "amqps" | "amqp/ssl" => "amqp/ssl",
         "mqtts" => "mqtt/ssl",
+        "stomps" => "stomp/ssl",
+        "web-stomp" => "http/web-stomp",
         "management" | "http" => "http",
         "prometheus" => "http/prometheus",
         other => other,

@@ -24,6 +24,7 @@ mod profile;
 mod protection;
 pub(crate) mod rabbitmq;
 mod settings;
+mod stomp;
 mod system;
 #[cfg(test)]
 mod tests;

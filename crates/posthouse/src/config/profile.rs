@@ -79,6 +79,8 @@ fn harden(loaded: &mut Loaded) -> Result<(), ConfigError> {
         ("amqp", "listeners", &settings.amqp.listeners, "--amqps"),
         ("mqtt", "listeners", &settings.mqtt.listeners, "--mqtts"),
         ("mqtt", "web_listeners", &settings.mqtt.web_listeners, "/mqtt with --https"),
+        ("stomp", "listeners", &settings.stomp.listeners, "--stomps"),
+        ("stomp", "web_listeners", &settings.stomp.web_listeners, "/stomp with --https and --stomps"),
         ("http", "listeners", &settings.http.listeners, "--https"),
         ("metrics", "listeners", &settings.metrics.listeners, "/metrics with --https"),
     ] {

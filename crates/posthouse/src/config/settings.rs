@@ -21,6 +21,7 @@ use super::cluster::Cluster;
 use super::encryption::Encryption;
 use super::identity::{AuthHttp, Ldap};
 use super::oauth2::OAuth2;
+use super::stomp::Stomp;
 use super::system::Machine;
 use super::units::Share;
 
@@ -35,6 +36,8 @@ pub(crate) struct Settings {
     pub(crate) cluster: Cluster,
     /// `[mqtt]`
     pub(crate) mqtt: Mqtt,
+    /// `[stomp]`
+    pub(crate) stomp: Stomp,
     /// `[http]`
     pub(crate) http: Http,
     /// `[metrics]`
@@ -441,6 +444,7 @@ impl Settings {
             },
             amqp: Amqp::default(),
             mqtt: Mqtt::default(),
+            stomp: Stomp::default(),
             http: Http {
                 listeners: vec![loopback(15_672)],
                 tls_listeners: Vec::new(),

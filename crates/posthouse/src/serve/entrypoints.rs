@@ -23,7 +23,7 @@ use crate::config::{Loaded, Settings, Storage};
 use crate::output::logging;
 use crate::process::files::Places;
 use crate::serve::listeners::{Listeners, Own, Sockets};
-use crate::serve::{http, mqtt};
+use crate::serve::{http, mqtt, stomp};
 
 /// How long connections may take to close when the broker stops.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
@@ -88,9 +88,12 @@ pub(super) fn start_servers(
     broker.links().allowed_hosts.get_or_init(|| settings.links.allowed_hosts.clone());
     broker.follow_demotion();
     let amqp = &settings.amqp;
-    let listeners = sockets.listen(loaded, tls.as_ref())?;
+    let mut listeners = sockets.listen(loaded, tls.as_ref())?;
     let speaks_mqtt = listeners.speak(Own::Mqtt, Service::WebSocket);
-    let Listeners { own, http: http_listeners, titles, endpoints } = listeners;
+    let speaks_stomp = listeners.speak(Own::Stomp, Service::WebStomp);
+    let [of_amqp, of_mqtt, of_stomp] =
+        [Own::Amqp, Own::Mqtt, Own::Stomp].map(|protocol| listeners.take(protocol));
+    let Listeners { http: http_listeners, titles, endpoints, .. } = listeners;
     let backups = Backups::start(
         broker,
         settings.backup.clone(),
@@ -116,7 +119,8 @@ pub(super) fn start_servers(
     let mqtt = (speaks_mqtt || !settings.bridges.is_empty()).then(|| mqtt::open(broker, settings));
     let web_sockets = WebSockets {
         amqp: Some(server.amqp_entrance(browsers.clone(), amqp_settings.clone())),
-        mqtt: mqtt.as_ref().filter(|_| speaks_mqtt).map(|mqtt| server.mqtt_entrance(browsers, mqtt)),
+        mqtt: mqtt.as_ref().filter(|_| speaks_mqtt).map(|mqtt| server.mqtt_entrance(browsers.clone(), mqtt)),
+        stomp: speaks_stomp.then(|| stomp::entrance(&server, settings, browsers)).flatten(),
         origins: settings.http.allowed_origins.clone(),
     };
     let http =
@@ -124,13 +128,10 @@ pub(super) fn start_servers(
     let client = super::identity::client("telemetry", settings.telemetry.cacertfile.as_deref())?;
     let collector = settings.telemetry.collector.clone().zip(Some(client));
     let spans = collector.map(|collector| Exporter::start(broker, collector, env!("CARGO_PKG_VERSION")));
-    for (protocol, listener) in own {
-        match protocol {
-            Own::Amqp => server.accept_amqp(listener, amqp_settings.clone()),
-            Own::Mqtt => _ = mqtt.as_ref().map(|mqtt| server.accept_mqtt(listener, mqtt)),
-        }
-    }
+    of_amqp.into_iter().for_each(|listener| server.accept_amqp(listener, amqp_settings.clone()));
+    stomp::accept(&mut server, settings, of_stomp);
     if let Some(mqtt) = &mqtt {
+        of_mqtt.into_iter().for_each(|listener| server.accept_mqtt(listener, mqtt));
         mqtt::bridge(&mut server, mqtt, settings)?;
     }
     greet(settings, titles, control.is_some());

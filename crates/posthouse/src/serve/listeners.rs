@@ -19,6 +19,7 @@ const HTTP_BACKLOG: i32 = 128;
 pub(super) enum Own {
     Amqp,
     Mqtt,
+    Stomp,
 }
 
 /// Who accepts the clients of a listener.
@@ -86,6 +87,26 @@ const KINDS: &[Kind] = &[
         optional: Some("MQTT with TLS"),
     },
     Kind {
+        setting: ("stomp", "listeners"),
+        flag: "--stomp",
+        addresses: |settings| &settings.stomp.listeners,
+        service: Service::Own(Own::Stomp),
+        is_secure: false,
+        title: "STOMP",
+        endpoint: "stomp",
+        optional: None,
+    },
+    Kind {
+        setting: ("stomp", "tls_listeners"),
+        flag: "--stomps",
+        addresses: |settings| &settings.stomp.tls_listeners,
+        service: Service::Own(Own::Stomp),
+        is_secure: true,
+        title: "STOMP with TLS",
+        endpoint: "stomp/ssl",
+        optional: None,
+    },
+    Kind {
         setting: ("http", "listeners"),
         flag: "--http",
         addresses: |settings| &settings.http.listeners,
@@ -135,6 +156,16 @@ const KINDS: &[Kind] = &[
         endpoint: "http/web-mqtt",
         optional: Some("the listener for MQTT by WebSocket"),
     },
+    Kind {
+        setting: ("stomp", "web_listeners"),
+        flag: "--web-stomp",
+        addresses: |settings| &settings.stomp.web_listeners,
+        service: Service::Http(Http::WebStomp),
+        is_secure: false,
+        title: "STOMP by WebSocket",
+        endpoint: "http/web-stomp",
+        optional: None,
+    },
 ];
 
 impl Service {
@@ -143,6 +174,8 @@ impl Service {
         match self {
             Self::Own(Own::Amqp) => settings.amqp.proxy_protocol,
             Self::Own(Own::Mqtt) => settings.mqtt.proxy_protocol,
+            Self::Own(Own::Stomp) => settings.stomp.proxy_protocol,
+            Self::Http(Http::WebStomp) => settings.stomp.web_proxy_protocol,
             Self::Http(Http::Api) => settings.http.proxy_protocol,
             Self::Http(Http::Metrics) => settings.metrics.proxy_protocol,
             Self::Http(Http::WebSocket) => settings.mqtt.web_proxy_protocol,
@@ -170,7 +203,7 @@ pub(super) struct Sockets(Vec<(&'static Kind, Bound)>);
 /// Sockets that listen.
 #[derive(Default)]
 pub(super) struct Listeners {
-    pub(super) own: Vec<(Own, Listener)>,
+    own: Vec<(Own, Listener)>,
     pub(super) http: Vec<HttpListener>,
     /// The addresses of all, with their titles.
     pub(super) titles: Vec<(&'static str, Address)>,
@@ -218,6 +251,11 @@ impl Sockets {
 }
 
 impl Listeners {
+    /// Takes the listeners of a protocol.
+    pub(super) fn take(&mut self, protocol: Own) -> Vec<Listener> {
+        self.own.extract_if(.., |(own, _)| *own == protocol).map(|(_, listener)| listener).collect()
+    }
+
     /// Whether a protocol has a listener: its own, or the one for it by WebSocket.
     pub(super) fn speak(&self, protocol: Own, by_web_socket: Http) -> bool {
         self.own.iter().any(|(own, _)| *own == protocol)

@@ -10,6 +10,7 @@ mod options;
 mod protection;
 #[cfg(feature = "backups")]
 mod standby;
+mod stomp;
 pub(super) mod tls;
 
 use std::process::ExitCode;

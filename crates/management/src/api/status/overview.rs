@@ -182,7 +182,7 @@ pub(crate) fn listeners(call: &Call<'_>, protocol: Option<&str>) -> Value {
             "ip_address": listener.address.host(),
             "port": listener.address.port(),
             "socket_opts": {},
-            "tls": matches!(listener.protocol, "https" | "https/prometheus" | "amqp/ssl" | "mqtt/ssl"),
+            "tls": matches!(listener.protocol, "https" | "https/prometheus" | "amqp/ssl" | "mqtt/ssl" | "stomp/ssl"),
         })
     });
     rows.collect()

@@ -226,6 +226,11 @@ impl Proof {
         Self::Response("PLAIN".to_owned(), [b"\0", user.as_bytes(), b"\0", password].concat())
     }
 
+    /// No credentials, which stands for the anonymous user if there is one.
+    pub fn anonymous() -> Self {
+        Self::Response("ANONYMOUS".to_owned(), Vec::new())
+    }
+
     /// Takes a password that has the form of a token as one, if tokens are configured.
     pub fn or_token(self, authorities: &Authorities) -> Self {
         let Self::Response(mechanism, response) = &self else { return self };

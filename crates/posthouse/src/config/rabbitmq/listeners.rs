@@ -32,6 +32,14 @@ pub(super) fn translate(
         named(to, "mqtt.listeners.tcp", "mqtt.listeners", Some("1883"));
         named(to, "mqtt.listeners.ssl", "mqtt.tls_listeners", None);
     }
+    let has_web_stomp = is_on(to, enabled, "web_stomp");
+    if has_web_stomp {
+        one(to, "web_stomp.tcp", "stomp.web_listeners", "15674");
+    }
+    if has_web_stomp || is_on(to, enabled, "stomp") {
+        named(to, "stomp.listeners.tcp", "stomp.listeners", Some("61613"));
+        named(to, "stomp.listeners.ssl", "stomp.tls_listeners", None);
+    }
     if is_on(to, enabled, "management") {
         management(to)?;
     }

@@ -26,8 +26,10 @@ pub(crate) const BUILT_IN: &[(&str, Option<&str>)] = &[
     ("rabbitmq_prometheus", Some("metrics.listeners")),
     ("rabbitmq_random_exchange", None),
     ("rabbitmq_recent_history_exchange", None),
+    ("rabbitmq_stomp", Some("stomp.listeners")),
     ("rabbitmq_web_dispatch", None),
     ("rabbitmq_web_mqtt", Some("mqtt.web_listeners")),
+    ("rabbitmq_web_stomp", Some("stomp.web_listeners")),
 ];
 
 /// The path of the file, given the directory of the configuration and the value of [`VARIABLE`].

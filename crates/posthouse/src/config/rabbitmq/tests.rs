@@ -193,7 +193,7 @@ fn files_beside_it_count() {
             b"\xef\xbb\xbfheartbeat = 1\r\n\r\ndefault_user = $(WHO)-1\r\nmqtt.listeners.tcp.1 = 1\r\n",
         ),
         ("conf.d/10-later.conf", b"heartbeat = 2"),
-        ("enabled_plugins", b"[rabbitmq_management,\n rabbitmq_stomp]."),
+        ("enabled_plugins", b"[rabbitmq_management,\n rabbitmq_top]."),
         ("rabbitmq-env.conf", b"#NODE_PORT=1\nNODE_IP_ADDRESS=127.0.0.1\n"),
     ];
     let loaded = load_files(&files, &[("WHO", "ann")]).unwrap();
@@ -203,7 +203,7 @@ fn files_beside_it_count() {
     assert_eq!(settings.map(|setting| shown(&loaded, setting)), expected);
     let expected = [
         "rabbitmq.conf:4: mqtt.listeners.tcp.1 has no effect: enabled_plugins lacks rabbitmq_mqtt",
-        "the plugin rabbitmq_stomp is enabled, and Posthouse has nothing like it",
+        "the plugin rabbitmq_top is enabled, and Posthouse has nothing like it",
     ];
     assert_eq!(loaded.warnings, expected);
 }

@@ -40,15 +40,7 @@ pub(in crate::amqp) fn with_attempts<'a>(
     attempts: Attempts,
     frame_max: u32,
 ) -> Cow<'a, [u8]> {
-    let Attempts { failed, acquired } = attempts;
-    // Before a dead letter's first delivery here, only its failures in other queues are known.
-    let acquired = if acquired == 0 { failed } else { acquired };
-    let counts = [("x-acquired-count", acquired.into()), ("x-delivery-count", failed.into())];
-    let known = match (acquired, failed) {
-        (0, _) => 0,
-        (_, 0) => 1,
-        _ => 2,
-    };
+    let (counts, known) = attempts.headers();
     with(record, &counts[..known], frame_max)
 }
 

@@ -36,9 +36,6 @@ use crate::mqtt::shared::{Mqtt, Rules};
 use crate::mqtt::wills;
 use crate::net::protocol::{self, Opened, Opening};
 
-/// The mechanism of clients without a user name.
-const ANONYMOUS: &str = "ANONYMOUS";
-
 type Step = protocol::Step<Agreed>;
 
 pub(crate) struct Login {
@@ -151,9 +148,7 @@ impl Login {
                 Ok(Proof::password("", password))
             }
             (None, Some(user)) => Ok(Proof::Certificate(user.clone())),
-            (None, None) if self.mqtt.settings.allow_anonymous => {
-                Ok(Proof::Response(ANONYMOUS.to_owned(), Vec::new()))
-            }
+            (None, None) if self.mqtt.settings.allow_anonymous => Ok(Proof::anonymous()),
             (None, None) => {
                 let text = "expected a user name and a password";
                 Err(Failure::new(Reason::BAD_USER_NAME_OR_PASSWORD, text))

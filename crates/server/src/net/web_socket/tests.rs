@@ -147,7 +147,8 @@ fn each_frame_of_a_text_protocol_is_one_message_however_little_the_socket_takes(
     let large = [b"z".as_slice(), &[b'x'; 39_999]].concat();
     let expected = [b"\x81\x02b1\x82\x02b\xff\x81\x7e\x9c\x40".as_slice(), &large, b"\x81\x01a"].concat();
     for step in [3, 1 << 20] {
-        let (mut socket, mut written, mut is_full) = (WebSocket::new(Some(lettered)), Vec::new(), false);
+        let (mut socket, mut written, mut is_full) =
+            (WebSocket::new(Some(lettered)), Vec::<u8>::new(), false);
         let mut write = |parts: &[IoSlice<'_>]| {
             is_full = !is_full;
             let before = written.len();

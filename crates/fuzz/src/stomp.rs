@@ -1,0 +1,47 @@
+//! Frames of STOMP, and what the broker makes of them.
+
+use std::hint::black_box;
+
+use posthouse_model::message::chunk::ChunkBuilder;
+use posthouse_model::message::props::HeaderView;
+use posthouse_stomp::Version;
+use posthouse_stomp::connect::Connect;
+use posthouse_stomp::frame::{Decoder, Frame, Next};
+use posthouse_stomp::message::{Delivery, MessageWriter, named_delivery};
+use posthouse_stomp::send::Send;
+use posthouse_stomp::subscribe::{Identity, Subscribe, Subscriber, Unsubscribe};
+use posthouse_stomp::write::{END, frame_bytes};
+
+const BODY_BYTES_MAX: usize = 1 << 10;
+
+pub(crate) fn frames(input: &[u8]) {
+    for version in [Version::V10, Version::V12] {
+        let whole = Decoder::default().next(input, version, BODY_BYTES_MAX);
+        let Ok(Next::Frame(frame, bytes)) = whole else { continue };
+        let mut in_pieces = Decoder::default();
+        assert_eq!(in_pieces.next(&input[..bytes / 2], version, BODY_BYTES_MAX), Ok(Next::Incomplete));
+        assert_eq!(in_pieces.next(input, version, BODY_BYTES_MAX), whole);
+        _ = black_box(Connect::read(&frame).map(|connect| connect.beats.silence_max()));
+        _ = black_box(Subscribe::read(&frame, Subscriber { client_id: "c", unique: "u" }));
+        _ = black_box((Unsubscribe::read(&frame, "c"), named_delivery(&frame, version, "s")));
+        send_and_deliver(&frame, version);
+    }
+}
+
+/// Every client can read the stored headers, and the delivery is exactly one frame.
+fn send_and_deliver(frame: &Frame<'_>, version: Version) {
+    let (mut header, mut builder, mut out) = (Vec::new(), ChunkBuilder::default(), Vec::new());
+    let Ok(send) = Send::read(frame) else { return };
+    if send.write_header(&mut header, None, 1).is_err() {
+        return;
+    }
+    assert_eq!(HeaderView::parse(&header).map(|header| header.check_headers()), Ok(Ok(false)));
+    builder.push(0, 0, b"\0\x01q", &header, frame.body);
+    let writer = MessageWriter::new(version, "s", &Identity::new(Some(&send.destination), "q"), true);
+    for record in builder.finish().records() {
+        writer.begin(&mut out, 1);
+        writer.end_head(&mut out, &record, Delivery { is_repeated: false, counts: &[] });
+        assert!(!out.contains(&END));
+        assert_eq!(frame_bytes(&out), Some(out.len() + frame.body.len() + 1));
+    }
+}

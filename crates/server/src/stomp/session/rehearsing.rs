@@ -1,0 +1,78 @@
+//! Holds a frame back until the identity provider has said what its checks need to know.
+
+use posthouse_model::errors::Permission::{Configure, Read};
+use posthouse_model::errors::ResourceKind::Queue;
+use posthouse_stomp::destination::{Destination, is_temporary};
+use posthouse_stomp::error::StompError;
+use posthouse_stomp::frame::{Command, Frame};
+use posthouse_stomp::send::Send;
+use posthouse_stomp::subscribe::Unsubscribe;
+
+use super::Session;
+use super::steps::{Pending, Step};
+use crate::stomp::failure::Failure;
+
+impl Session {
+    /// Returns whether a frame can be handled now. If not, the session is woken when it can.
+    #[inline(never)]
+    pub(super) fn is_prepared_for(&mut self, frame: &Frame<'_>) -> Result<bool, Failure> {
+        if self.client.is_held() || !self.client.is_asked_about() {
+            return Ok(!self.client.is_held());
+        }
+        if self.client.begin_rehearsal()? {
+            self.publishing.forget_routes();
+        }
+        // An invalid frame is refused when it is handled.
+        let _ = self.rehearse(frame);
+        Ok(self.client.end_rehearsal())
+    }
+
+    fn rehearse(&mut self, frame: &Frame<'_>) -> Result<(), StompError> {
+        match frame.command {
+            Command::Send => self.rehearse_send(frame)?,
+            Command::Subscribe => self.rehearse_steps(&self.plan_subscription(frame)?),
+            Command::Unsubscribe => {
+                if let Some(name) = self.queue_to_delete(&Unsubscribe::read(frame, &self.agreed.client_id)?) {
+                    self.client.rehearse(&[Configure], Queue, &name);
+                }
+            }
+            Command::Commit => {
+                let transaction = self.transactions.find(&frame.required("transaction")?)?;
+                transaction.rehearse(&mut self.client, &mut self.publishing, None);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn rehearse_send(&mut self, frame: &Frame<'_>) -> Result<(), StompError> {
+        let send = Send::read(frame)?;
+        if let Some(reply_to) = send.reply_to.as_deref().filter(|reply_to| is_temporary(reply_to)) {
+            self.prepare_replies(frame, reply_to)?.inspect(|pending| self.rehearse_steps(pending));
+        }
+        let destination = Destination::read(&send.destination)?;
+        self.missing_queue(frame, &destination)?.inspect(|request| request.rehearse(&mut self.client));
+        let (exchange, key) = destination.route()?;
+        // Its headers are texts, so they name no further keys.
+        let publishing = self.publishing.get(&self.client);
+        publishing.rehearse(&mut self.client, (send.destination.as_bytes(), exchange, key), None, None);
+        Ok(())
+    }
+
+    fn rehearse_steps(&mut self, pending: &Pending) {
+        for step in pending.steps() {
+            match step {
+                Step::Define(defining) | Step::DefineTemporary(_, defining) => {
+                    defining.request().rehearse(&mut self.client)
+                }
+                Step::Consume(new) => self.client.rehearse(&[Read], Queue, &new.queue),
+                Step::UnbindOthers(kept) => {
+                    self.other_bindings(kept)
+                        .iter()
+                        .for_each(|binding| self.client.rehearse_binding(binding));
+                }
+                _ => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Destinations: RabbitMQ's forms, and ActiveMQ's slashes and wildcard.
+
+use std::borrow::Cow;
+
+use posthouse_model::name::Name;
+
+use crate::error::{StompError, quoted};
+
+/// The exchange of topics.
+pub const TOPIC_EXCHANGE: &str = "amq.topic";
+
+const ESCAPED_SLASH: &str = "%2F";
+
+/// The beginnings of destinations.
+const PREFIXES: [&str; 7] =
+    ["/queue/", "/topic/", "/exchange/", "/amq/queue/", "/reply-queue/", "/temp-queue/", "/temp-topic/"];
+
+/// Where messages go to or come from. Each name has at most 255 bytes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Destination<'a> {
+    /// `/queue/NAME`, or a name alone: a queue that is declared when it is missing.
+    Queue(Cow<'a, str>),
+    /// `/amq/queue/NAME` and `/reply-queue/NAME`: a queue that is never declared.
+    Existing(Cow<'a, str>),
+    /// `/topic/KEY`: a key of [`TOPIC_EXCHANGE`].
+    Topic(Cow<'a, str>),
+    /// `/exchange/NAME/KEY`, where the key is optional.
+    Exchange(Cow<'a, str>, Cow<'a, str>),
+    /// `/temp-queue/NAME` and `/temp-topic/NAME`, whole: a queue that only its connection knows by this name.
+    Temporary(&'a str),
+}
+
+impl<'a> Destination<'a> {
+    /// Reads the value of a header.
+    ///
+    /// # Errors
+    /// It has none of the forms, or a name is empty or too long.
+    pub fn read(text: &'a str) -> Result<Self, StompError> {
+        let known = PREFIXES.iter().find_map(|prefix| Some((*prefix, text.strip_prefix(prefix)?)));
+        let Some((prefix, rest)) = known.or_else(|| (!text.starts_with('/')).then_some(("/queue/", text)))
+        else {
+            let detail =
+                format!("expected a destination below {}, got {}", PREFIXES.join(", "), quoted(text));
+            return Err(StompError::new("Unknown destination", detail));
+        };
+        if rest.is_empty() {
+            return Err(invalid(format!("expected a name in the destination {}", quoted(text))));
+        }
+        Ok(match prefix {
+            "/queue/" => Self::Queue(name(rest)?),
+            "/topic/" => Self::Topic(name(rest)?),
+            "/exchange/" => {
+                let (exchange, key) = rest.split_once('/').unwrap_or((rest, ""));
+                Self::Exchange(name(exchange)?, name(key)?)
+            }
+            "/amq/queue/" | "/reply-queue/" => Self::Existing(name(rest)?),
+            _ => name(rest).map(|_| Self::Temporary(text))?,
+        })
+    }
+
+    /// Returns the exchange and the routing key with which a message is sent here.
+    ///
+    /// # Errors
+    /// It is temporary: others know it by another name.
+    pub fn route(&self) -> Result<(&str, &str), StompError> {
+        match self {
+            Self::Queue(name) | Self::Existing(name) => Ok(("", name)),
+            Self::Topic(key) => Ok((TOPIC_EXCHANGE, key)),
+            Self::Exchange(exchange, key) => Ok((exchange, key)),
+            Self::Temporary(text) => Err(invalid(format!(
+                "expected the destination in the reply-to of a received message, got {}",
+                quoted(text)
+            ))),
+        }
+    }
+}
+
+#[cold]
+pub(crate) fn invalid(detail: String) -> StompError {
+    StompError::new("Invalid destination", detail)
+}
+
+fn name(text: &str) -> Result<Cow<'_, str>, StompError> {
+    let name = match text.contains('%') {
+        true => Cow::Owned(text.replace(ESCAPED_SLASH, "/").replace("%2f", "/")),
+        false => Cow::Borrowed(text),
+    };
+    match name.len() {
+        _ if name.contains(['\r', '\n']) => {
+            Err(invalid(format!("expected a name of one line, got {}", quoted(&name))))
+        }
+        0..=Name::MAX_BYTES => Ok(name),
+        got => Err(invalid(format!("expected a name of at most {} bytes, got {got}", Name::MAX_BYTES))),
+    }
+}
+
+/// Whether a destination is temporary.
+pub fn is_temporary(text: &str) -> bool {
+    text.starts_with("/temp-queue/") || text.starts_with("/temp-topic/")
+}
+
+/// Whether a text begins as a destination does, and so is not the name of a queue.
+pub(crate) fn has_prefix(text: &[u8]) -> bool {
+    PREFIXES.iter().any(|prefix| text.starts_with(prefix.as_bytes()))
+}
+
+/// Whether a client that has written this destination expects slashes in names to be escaped, as RabbitMQ has them.
+pub(crate) fn escapes_slashes(text: &str) -> bool {
+    text.contains(ESCAPED_SLASH) || text.contains("%2f")
+}
+
+/// Returns the binding key for a topic. ActiveMQ's `>` as the last word stands for any words.
+pub(crate) fn binding_key(topic: &str) -> String {
+    match topic.strip_suffix('>').filter(|before| before.is_empty() || before.ends_with('.')) {
+        Some(before) => format!("{before}#"),
+        None => topic.to_owned(),
+    }
+}
+
+/// Appends the destination of a message that was published with this exchange and key.
+pub(crate) fn write(out: &mut Vec<u8>, (exchange, key): (&[u8], &[u8]), escapes_slashes: bool) {
+    let escaped = |out: &mut Vec<u8>, name: &[u8]| {
+        for byte in name {
+            out.extend_from_slice(if *byte == b'/' {
+                ESCAPED_SLASH.as_bytes()
+            } else {
+                std::slice::from_ref(byte)
+            });
+        }
+    };
+    match exchange {
+        b"" => out.extend_from_slice(b"/queue/"),
+        _ if exchange == TOPIC_EXCHANGE.as_bytes() => out.extend_from_slice(b"/topic/"),
+        _ => {
+            out.extend_from_slice(b"/exchange/");
+            escaped(out, exchange);
+            out.extend((!key.is_empty()).then_some(b'/'));
+        }
+    }
+    if escapes_slashes { escaped(out, key) } else { out.extend_from_slice(key) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn destination_of_a_message_has_the_route_that_it_was_sent_with() {
+        for (text, route, written) in [
+            ("/queue/a/b", ("", "a/b"), "/queue/a/b"),
+            ("/queue/a%2Fb", ("", "a/b"), "/queue/a%2Fb"),
+            ("/amq/queue/100%", ("", "100%"), "/queue/100%"),
+            ("bare", ("", "bare"), "/queue/bare"),
+            ("/topic/a.b", ("amq.topic", "a.b"), "/topic/a.b"),
+            ("/exchange/x", ("x", ""), "/exchange/x"),
+            ("/exchange/x%2fy/k", ("x/y", "k"), "/exchange/x%2Fy/k"),
+            ("/exchange//q", ("", "q"), "/queue/q"),
+        ] {
+            assert_eq!(Destination::read(text).unwrap().route(), Ok(route));
+            let mut out = Vec::new();
+            write(&mut out, (route.0.as_bytes(), route.1.as_bytes()), escapes_slashes(text));
+            assert_eq!(String::from_utf8(out).unwrap(), written);
+        }
+    }
+
+    #[test]
+    fn empty_long_and_unknown_destinations_are_refused() {
+        for text in ["", "/queue/", "/exchange/", "/other/a", &format!("/topic/{}", "x".repeat(256))] {
+            assert!(Destination::read(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_last_word_is_activemqs_wildcard() {
+        assert_eq!([">", "a.>", "a>", "a.>.b"].map(binding_key), ["#", "a.#", "a>", "a.>.b"]);
+    }
+}

@@ -1,0 +1,248 @@
+//! MESSAGE, and the identifiers by which ACK and NACK name one.
+//!
+//! An identifier is RabbitMQ's: `TAG@@SESSION@@NUMBER`, with the subscription's tag and the delivery's number.
+
+use posthouse_model::field::raw_table::{RawTable, RawValue};
+use posthouse_model::message::props::named::PropertyValue;
+use posthouse_model::message::props::{HeaderView, Property};
+use posthouse_model::message::record::Record;
+
+use crate::Version;
+use crate::destination;
+use crate::error::{StompError, flag};
+use crate::escapes::{self, Part};
+use crate::frame::Frame;
+use crate::send::TEXTS;
+use crate::subscribe::Identity;
+use crate::write::{Digits, FrameWriter};
+
+const SEPARATOR: &str = "@@";
+
+/// The headers that a MESSAGE has from the broker. A message's own of these names are left out, because some clients
+/// take the last of a repeated header.
+const RESERVED: [&str; 7] =
+    ["subscription", "destination", "message-id", "ack", "redelivered", "content-length", "browser"];
+
+/// Writes the frames of one subscription.
+#[derive(Debug)]
+pub struct MessageWriter {
+    /// The command and the headers up to the number in `message-id`.
+    start: Box<[u8]>,
+    /// The header `ack` up to its number; empty if there is none.
+    ack: Box<[u8]>,
+    version: Version,
+    escapes_slashes: bool,
+}
+
+/// What a delivery adds to its message.
+#[derive(Clone, Copy, Debug)]
+pub struct Delivery<'a> {
+    /// Whether it may have been delivered before.
+    pub is_repeated: bool,
+    /// Headers of the broker, such as the number of earlier attempts.
+    pub counts: &'a [(&'a str, u64)],
+}
+
+impl MessageWriter {
+    /// Prepares for a subscription. `needs_acks` is whether its client acknowledges.
+    pub fn new(version: Version, session: &str, subscription: &Identity, needs_acks: bool) -> Self {
+        let (mut start, mut ack) = (Vec::new(), Vec::new());
+        let mut frame = FrameWriter::begin(&mut start, "MESSAGE", version);
+        subscription.id.as_ref().inspect(|id| _ = frame.header("subscription", id));
+        start.extend_from_slice(b"message-id:");
+        let id = [&subscription.tag, SEPARATOR, session, SEPARATOR].concat();
+        escapes::write(&mut start, id.as_bytes(), Part::Value, version);
+        if needs_acks && version == Version::V12 {
+            ack.extend_from_slice(["ack:", session, SEPARATOR].concat().as_bytes());
+        }
+        let escapes_slashes = destination::escapes_slashes(&subscription.destination);
+        Self { start: start.into(), ack: ack.into(), version, escapes_slashes }
+    }
+
+    /// Begins a frame with the headers that have the delivery's number.
+    #[inline]
+    pub fn begin(&self, out: &mut Vec<u8>, number: u64) {
+        let digits = Digits::of(number);
+        for line in [&self.start, &self.ack].into_iter().filter(|line| !line.is_empty()) {
+            out.extend_from_slice(line);
+            out.extend_from_slice(digits.as_ref());
+            out.push(b'\n');
+        }
+    }
+
+    /// Writes the other headers, and ends them. They are the same for records that are [alike](Record::is_like).
+    pub fn end_head(&self, out: &mut Vec<u8>, record: &Record<'_>, delivery: Delivery<'_>) {
+        // The destination is put together at the end of the buffer, where most need no escapes.
+        out.extend_from_slice(b"destination:");
+        let start = out.len();
+        let (exchange, key) = (record.exchange_and_key().0, record.whole_key());
+        destination::write(out, (exchange, key.as_bytes()), self.escapes_slashes);
+        if !escapes::is_plain(&out[start..]) {
+            let destination = out.split_off(start);
+            escapes::write(out, &destination, Part::Value, self.version);
+        }
+        out.push(b'\n');
+        let mut frame = FrameWriter::resume(out, self.version);
+        frame.header("redelivered", if delivery.is_repeated { "true" } else { "false" });
+        delivery.counts.iter().for_each(|(name, count)| _ = frame.number(name, *count));
+        if let Ok(header) = HeaderView::parse(record.header()) {
+            write_properties(&mut frame, header, delivery);
+        }
+        frame.end_head(record.body().len());
+    }
+
+    /// Writes the frame with which ActiveMQ ends a browser. Its number is 0, which no delivery has.
+    pub fn write_end(&self, out: &mut Vec<u8>, queue: &str) {
+        self.begin(out, 0);
+        let mut destination = Vec::new();
+        destination::write(&mut destination, (b"", queue.as_bytes()), self.escapes_slashes);
+        FrameWriter::resume(out, self.version)
+            .header("destination", destination)
+            .header("browser", "end")
+            .end(b"");
+    }
+}
+
+fn name_of(property: Property) -> Option<&'static str> {
+    match property {
+        Property::DeliveryMode => Some("persistent"),
+        Property::Priority => Some("priority"),
+        Property::Timestamp => Some("timestamp"),
+        _ => TEXTS.iter().find(|(_, text)| *text == property).map(|(name, _)| *name),
+    }
+}
+
+fn write_properties(frame: &mut FrameWriter<'_>, header: HeaderView<'_>, delivery: Delivery<'_>) {
+    for (property, value) in header.properties() {
+        match (property, name_of(property), value) {
+            (_, _, PropertyValue::Table(table)) => write_table(frame, table, header, delivery),
+            (Property::DeliveryMode, Some(name), PropertyValue::Number(mode)) => {
+                if mode == 2 {
+                    frame.header(name, "true");
+                }
+            }
+            (Property::ReplyTo, Some(name), PropertyValue::Text(queue))
+                if !destination::has_prefix(queue) =>
+            {
+                frame.header(name, [b"/reply-queue/", queue].concat());
+            }
+            (_, Some(name), PropertyValue::Text(text)) => _ = frame.header(name, text),
+            (_, Some(name), PropertyValue::Number(number)) => _ = frame.number(name, number),
+            (_, None, _) => {}
+        }
+    }
+}
+
+/// Writes the headers that have a text for their value. Tables, arrays and bytes are left out.
+fn write_table(
+    frame: &mut FrameWriter<'_>,
+    table: RawTable<'_>,
+    header: HeaderView<'_>,
+    delivery: Delivery<'_>,
+) {
+    let is_taken = |name: &[u8]| {
+        let is_it = |other: &str| other.as_bytes() == name;
+        // `user-id` is checked as a property only, so no header may stand for it.
+        let is_property = |property: &Property| {
+            (*property == Property::UserId || header.has(*property)) && name_of(*property).is_some_and(is_it)
+        };
+        RESERVED.into_iter().any(is_it)
+            || delivery.counts.iter().any(|(count, _)| is_it(count))
+            || Property::ALL.iter().any(is_property)
+    };
+    for (name, value) in table.iter().filter(|(name, _)| !is_taken(name)) {
+        let text = match value {
+            RawValue::LongStr(text) => {
+                frame.header(name, text);
+                continue;
+            }
+            RawValue::Bool(value) => value.to_string(),
+            RawValue::I8(value) => value.to_string(),
+            RawValue::U8(value) => value.to_string(),
+            RawValue::I16(value) => value.to_string(),
+            RawValue::U16(value) => value.to_string(),
+            RawValue::I32(value) => value.to_string(),
+            RawValue::U32(value) => value.to_string(),
+            RawValue::I64(value) => value.to_string(),
+            RawValue::F32(value) => value.to_string(),
+            RawValue::F64(value) => value.to_string(),
+            RawValue::Timestamp(value) => value.to_string(),
+            RawValue::Decimal { scale, value } => format!("{value}e-{scale}"),
+            RawValue::Bytes(_) | RawValue::Array(_) | RawValue::Table(_) | RawValue::Void => continue,
+        };
+        frame.header(name, text);
+    }
+}
+
+/// Returns the number of the delivery that an ACK or a NACK names.
+///
+/// # Errors
+/// It names none, or one of another connection, whose number means another message here.
+#[inline]
+pub fn named_delivery(frame: &Frame<'_>, version: Version, session: &str) -> Result<u64, StompError> {
+    // Clients often send the header of another version than the agreed one.
+    let [name, other] = if version == Version::V12 { ["id", "message-id"] } else { ["message-id", "id"] };
+    let id = frame.header(name).or_else(|| frame.header(other));
+    let id = id.ok_or_else(|| StompError::missing_header(frame.command.name(), name))?;
+    let before = id.trim_end_matches(|letter: char| letter.is_ascii_digit());
+    let is_own = before.strip_suffix(SEPARATOR).is_some_and(|before| before.ends_with(session));
+    let number = id[before.len()..].parse().ok().filter(|_| is_own);
+    number.ok_or_else(|| StompError::invalid_header(name, "that of a message of this connection", &id))
+}
+
+/// Returns whether a NACK leaves its messages in their queue, as it does unless it has `requeue:false`.
+///
+/// # Errors
+/// The header is no truth value.
+pub fn requeues(frame: &Frame<'_>) -> Result<bool, StompError> {
+    frame.header("requeue").map_or(Ok(true), |value| flag("requeue", &value))
+}
+
+#[cfg(test)]
+mod tests {
+    use posthouse_model::field::{FieldTable, FieldValue};
+    use posthouse_model::message::chunk::ChunkBuilder;
+    use posthouse_model::message::props::Properties;
+
+    use super::*;
+    use crate::frame::tests::frame;
+
+    #[test]
+    fn headers_of_a_message_cannot_stand_for_those_of_the_broker() {
+        let entries = [
+            ("destination", FieldValue::string("forged")),
+            ("user-id", FieldValue::string("forged")),
+            ("priority", FieldValue::I32(9)),
+            ("x-stream-offset", FieldValue::I32(9)),
+            ("list", FieldValue::Array(Vec::new())),
+            ("type", FieldValue::Bool(true)),
+        ];
+        let headers = Some(FieldTable(entries.map(|(name, value)| (name.to_owned(), value)).into()));
+        let (mut header, mut builder) = (Vec::new(), ChunkBuilder::default());
+        Properties { headers, priority: Some(1), reply_to: Some("r".into()), ..Properties::default() }
+            .encode(2, &mut header);
+        builder.push(0, 0, b"\x01x\x03a:b", &header, b"hi");
+        let (chunk, mut out) = (builder.finish(), Vec::new());
+        let subscription = Identity::new(Some("s"), "/queue/q");
+        let writer = MessageWriter::new(Version::V12, "session-1", &subscription, true);
+        writer.begin(&mut out, 7);
+        let delivery = Delivery { is_repeated: true, counts: &[("x-stream-offset", 3)] };
+        writer.end_head(&mut out, &chunk.records().next().unwrap(), delivery);
+        let expected = "MESSAGE subscription:s message-id:T_s@@session-1@@7 ack:session-1@@7 \
+                        destination:/exchange/x/a\\cb redelivered:true x-stream-offset:3 type:true priority:1 \
+                        reply-to:/reply-queue/r content-length:2  ";
+        assert_eq!(String::from_utf8(out).unwrap().replace('\n', " "), expected);
+    }
+
+    #[test]
+    fn only_identifiers_of_the_own_session_name_a_delivery() {
+        let named = |header: &str| {
+            named_delivery(&frame(format!("ACK\n{header}\n\n\0").as_bytes()), Version::V12, "session-1").ok()
+        };
+        assert_eq!([named("id:session-1@@7"), named("message-id:T_@@session-1@@8")], [Some(7), Some(8)]);
+        assert_eq!(
+            [named("id:session-2@@7"), named("id:7"), named("id:session-1@@"), named("a:b")],
+            [None; 4]
+        );
+    }
+}

@@ -7,7 +7,7 @@ use posthouse_model::text::long_keys;
 use super::fields::{Names, milliseconds, push_sized, write_value};
 use super::name;
 use super::original::Original;
-use super::outgoing::Outgoing;
+use super::outgoing::{Delivery, Outgoing};
 use super::sections::{APPLICATION_PROPERTIES, code_of, map};
 use crate::types::{Reader, Writer};
 
@@ -20,13 +20,19 @@ const STRING: u8 = 0xb1;
 const DERIVED: [&str; 5] =
     [name::GROUP, name::MESSAGE_ID, name::CORRELATION_ID, name::REPLY_TO_TOPIC, name::DELIVERY_TIME];
 
-/// Writes the entries that say where the message comes from.
+/// Writes the entries that say where the message comes from, and how often it was delivered.
 #[inline]
-pub(super) fn write_of_delivery(map: &mut Writer<'_>, record: &Record<'_>, stream_offset: Option<u64>) {
+pub(super) fn write_of_delivery(map: &mut Writer<'_>, record: &Record<'_>, delivery: Delivery) {
     map.symbol(name::EXCHANGE).string(&String::from_utf8_lossy(record.exchange_and_key().0));
     map.symbol(name::ROUTING_KEY).string(&record.whole_key());
-    if let Some(offset) = stream_offset {
+    if let Some(offset) = delivery.stream_offset {
         map.symbol(name::STREAM_OFFSET).long(offset.cast_signed());
+    }
+    if delivery.attempts.acquired > 0 {
+        map.symbol(name::ACQUIRED_COUNT).long(delivery.attempts.acquired.into());
+        if delivery.attempts.failed > 0 {
+            map.symbol(name::DELIVERY_COUNT).long(delivery.attempts.failed.into());
+        }
     }
 }
 

@@ -76,7 +76,7 @@ fn push_value(out: &mut Vec<u8>, value: Value<'_>) -> Result<(), MessageError> {
         Value::Decimal128(bytes) => push_long(out, b'x', &bytes),
         Value::Char(letter) => push_long(out, b'S', letter.encode_utf8(&mut [0; 4]).as_bytes()),
         Value::Uuid(uuid) => push_long(out, b'S', &urn_of(uuid)),
-        Value::Binary(bytes) => push_long(out, b'x', bytes),
+        Value::Binary(bytes) => push_long(out, b'S', bytes),
         Value::String(text) | Value::Symbol(text) => push_long(out, b'S', text.as_bytes()),
         Value::Described(described) => push_value(out, described.value()?)?,
         Value::List(mut items) | Value::Array(mut items) => {
@@ -101,7 +101,7 @@ fn push_fixed<const N: usize>(out: &mut Vec<u8>, tag: u8, bytes: [u8; N]) {
     out.extend_from_slice(&bytes);
 }
 
-fn push_long(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
+pub(super) fn push_long(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
     push_fixed(out, tag, (bytes.len() as u32).to_be_bytes());
     out.extend_from_slice(bytes);
 }

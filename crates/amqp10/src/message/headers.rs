@@ -2,7 +2,7 @@
 
 use posthouse_model::text::percent;
 
-use super::fields::{Names, SHORT_MAX, push_entry};
+use super::fields::{Names, SHORT_MAX, push_entry, push_long, push_short};
 use super::{MessageError, Sections, name};
 use crate::types::Value;
 
@@ -65,6 +65,17 @@ impl<'a> Table<'_, 'a> {
         if self.names.insert(name) { push_entry(self.out, name, value) } else { Ok(()) }
     }
 
+    /// A binary id stays bytes, unlike other binary values, so that a reply has the type of its request's.
+    fn push_id(&mut self, name: &'a str, id: Option<Value<'_>>) -> Result<(), MessageError> {
+        let Some(Value::Binary(id)) = id else {
+            return self.push_some(name, id.filter(|id| needs_header(*id)));
+        };
+        self.names.insert(name);
+        push_short(self.out, name.as_bytes());
+        push_long(self.out, b'x', id);
+        Ok(())
+    }
+
     fn push_some(&mut self, name: &'a str, value: Option<Value<'_>>) -> Result<(), MessageError> {
         value.map_or(Ok(()), |value| self.push(name, value))
     }
@@ -78,8 +89,8 @@ pub(super) fn push_entries<'a>(
 ) -> Result<Annotated<'a>, MessageError> {
     let (mut table, properties) = (Table { out, names: Names::default() }, &sections.properties);
     table.push_some(name::GROUP, properties.group_id.map(Value::String))?;
-    table.push_some(name::MESSAGE_ID, properties.message_id.filter(|id| needs_header(*id)))?;
-    table.push_some(name::CORRELATION_ID, properties.correlation_id.filter(|id| needs_header(*id)))?;
+    table.push_id(name::MESSAGE_ID, properties.message_id)?;
+    table.push_id(name::CORRELATION_ID, properties.correlation_id)?;
     if let Some(key) = properties.reply_to.and_then(|address| address.strip_prefix(TO_TOPIC)) {
         table.push(
             name::REPLY_TO_TOPIC,

@@ -88,7 +88,9 @@ impl Encoder<'_> {
         self.short(Property::ContentType, properties.content_type.map(str::as_bytes));
         self.short(Property::ContentEncoding, properties.content_encoding.map(str::as_bytes));
         let (annotated, table_bytes) = self.table(sections, now_ms)?;
-        self.begin(Property::DeliveryMode).push(if header.durable { 2 } else { 1 });
+        if header.durable {
+            self.begin(Property::DeliveryMode).push(2);
+        }
         if let Some(priority) = header.priority.or(annotated.is_of_jms.then_some(JMS_PRIORITY)) {
             self.begin(Property::Priority).push(priority);
         }

@@ -41,10 +41,12 @@ const ENCODED_BODY: &[u8] = b"amqp-1.0";
 
 /// Names of headers and annotations that both directions know.
 mod name {
+    pub(super) const ACQUIRED_COUNT: &str = "x-acquired-count";
     pub(super) const BASIC_TYPE: &str = "x-basic-type";
     pub(super) const CC: &str = "x-cc";
     pub(super) const CORRELATION_ID: &str = "x-correlation-id";
     pub(super) const DEATHS: &str = "x-opt-deaths";
+    pub(super) const DELIVERY_COUNT: &str = "x-delivery-count";
     pub(super) const DELIVERY_TIME: &str = "x-opt-delivery-time";
     pub(super) const EXCHANGE: &str = "x-exchange";
     pub(super) const GROUP: &str = "x-message-group";
@@ -55,7 +57,10 @@ mod name {
 
     /// Whether only the broker gives a message this annotation. A consumer may publish what it has received.
     pub(super) fn is_of_broker(name: &str) -> bool {
-        matches!(name, EXCHANGE | ROUTING_KEY | STREAM_OFFSET | DEATHS | "x-death")
+        matches!(
+            name,
+            EXCHANGE | ROUTING_KEY | STREAM_OFFSET | ACQUIRED_COUNT | DELIVERY_COUNT | DEATHS | "x-death"
+        )
     }
 }
 

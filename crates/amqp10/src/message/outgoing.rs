@@ -84,7 +84,7 @@ impl<'a> Outgoing<'_, 'a> {
     #[inline]
     pub(super) fn write_annotations(&self, out: &mut Vec<u8>, write: impl FnOnce(&mut Writer<'_>)) {
         Writer::new(out).descriptor(Descriptor::Code(MESSAGE_ANNOTATIONS)).map(|map| {
-            annotations::write_of_delivery(map, self.record, self.delivery.stream_offset);
+            annotations::write_of_delivery(map, self.record, self.delivery);
             write(map);
         });
     }

@@ -2,16 +2,12 @@
 
 use super::*;
 
-fn transient() -> Basic {
-    Basic { delivery_mode: Some(1), ..Basic::default() }
-}
-
 #[test]
 fn stored_bytes_are_fixed() {
     let footer = section(0x78, |out| _ = out.map(|_| {}));
     let message = [annotations(&[("a", Value::Null)]), list(0x73, &[]), data(b"b"), data(b"cd"), footer];
     let expected = [
-        &b"\xff\x3c\0\0\0\0\0\0\0\0\0\x03\x10\0\x01"[..],
+        &b"\xff\x3c\0\0\0\0\0\0\0\0\0\x03\0\0"[..],
         b"\x01\0\0\0\x05amqp1",
         b"\x10\0\0\0\x0c\0\0\0\0\0\0\0\x01\xa3\x01a\x40",
         b"\x12\0\0\0\x14\x05\0\0\0\x01\0\x53\x75\xa0\x01\x05\0\0\0\x02\0\x53\x75\xa0\x02",
@@ -78,7 +74,7 @@ fn what_no_property_can_hold_becomes_a_header() {
         ("JMSType", FieldValue::string(&long)),
     ]);
     let reply_to = text("/exchanges/amq.topic/a.b%20c");
-    assert_eq!(view(&[properties(&given)]), Basic { headers, reply_to, ..transient() });
+    assert_eq!(view(&[properties(&given)]), Basic { headers, reply_to, ..Basic::default() });
 }
 
 #[test]
@@ -94,7 +90,7 @@ fn message_of_jms_has_its_default_priority_and_exact_time() {
         ("JMSType", FieldValue::string("order")),
     ]);
     let (priority, timestamp, message_type) = (Some(4), Some(1), text("amqp-1.0"));
-    assert_eq!(view(&message), Basic { headers, priority, timestamp, message_type, ..transient() });
+    assert_eq!(view(&message), Basic { headers, priority, timestamp, message_type, ..Basic::default() });
 }
 
 #[test]
@@ -162,7 +158,7 @@ fn annotations_and_application_properties_become_headers() {
         ("letter", FieldValue::string("\u{e4}")),
         ("small", FieldValue::U16(3)),
     ]);
-    assert_eq!(view(&message), Basic { headers, message_type: text("t"), ..transient() });
+    assert_eq!(view(&message), Basic { headers, message_type: text("t"), ..Basic::default() });
 }
 
 #[test]

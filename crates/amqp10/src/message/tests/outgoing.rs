@@ -29,6 +29,8 @@ fn header_section_counts_failed_deliveries() {
     assert_eq!(header(FLAG_REDELIVERED, Delivery::default()), "0x70 [true Ubyte(3) Uint(9) false]");
     assert_eq!(header(0, again(0)), "0x70 [true Ubyte(3) Uint(9) false]");
     assert_eq!(header(0, again(2)), "0x70 [true Ubyte(3) Uint(9) false Uint(2)]");
+    let counts = format!("0x72 {{{ROUTE} x-acquired-count Long(5) x-delivery-count Long(2)}}");
+    assert_eq!(shown(&deliver(0, &message, again(2)))[1], counts);
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod access;
 mod audit;
 mod behaviour;
 mod cluster;
+mod conversions;
 mod databases;
 mod durability;
 mod links;

@@ -34,6 +34,7 @@ mod replica_commands;
 mod replicated;
 mod requests;
 mod schedules;
+mod sections;
 mod selectors;
 mod silence;
 mod standbys;

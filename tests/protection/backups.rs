@@ -9,6 +9,7 @@ use posthouse_testkit::{Broker, Options, Queue, TIMEOUT, program, table, text};
 
 use super::{Vault, alone, contents, files, restored, run, send};
 use crate::audit::{Audit, lines, search};
+use crate::conversions::originals;
 use crate::management::eventually;
 
 /// A broker with about 20 MB in the queue `q`.
@@ -43,6 +44,18 @@ fn restore_has_definitions_offsets_schedules_and_sessions() {
     contents::check(&copy);
     copy.stop();
     copy.check();
+}
+
+#[test]
+fn restore_has_the_sections_of_records_and_their_format() {
+    let (broker, vault) = (Broker::start(alone()), Vault::new());
+    broker.peer().declare(1, &Queue::durable("q"));
+    originals::import(&broker, "q");
+    broker.ctl(&["backup", &vault.target()]);
+    let mut copy = vault.restored(alone(), &[]);
+    originals::check(&copy, "q");
+    copy.stop();
+    assert!(originals::allows_sections(&copy));
 }
 
 /// `stored/` has the backup of a cluster with the same contents, of format 1, and `stored_encrypted/` that of one

@@ -1,0 +1,4 @@
+//! Messages that one protocol publishes and the same or another one receives.
+
+pub(crate) mod originals;
+mod others;

@@ -235,13 +235,20 @@ impl Sockets {
                     let handshake_timeout = loaded.settings.amqp.handshake_timeout;
                     let listener =
                         Listener::new(bound, ListenerSettings { tls, proxy_protocol, handshake_timeout });
-                    listener.map(|listener| listeners.own.push((protocol, listener)))
+                    listener.map(|listener| {
+                        let address = listener.address().clone();
+                        listeners.own.push((protocol, listener));
+                        address
+                    })
                 }
-                Service::Http(service) => bound
-                    .listen(HTTP_BACKLOG)
-                    .map(|socket| listeners.http.push(HttpListener { socket, service, tls, proxy_protocol })),
+                Service::Http(service) => bound.listen(HTTP_BACKLOG).map(|socket| {
+                    let address = socket.address().clone();
+                    listeners.http.push(HttpListener { socket, service, tls, proxy_protocol });
+                    address
+                }),
             };
-            if kind.unless_in_use(loaded, &address, listens)?.is_some() {
+            // Port 0 becomes a real one only now.
+            if let Some(address) = kind.unless_in_use(loaded, &address, listens)? {
                 listeners.titles.push((kind.title, address.clone()));
                 listeners.endpoints.push((kind.endpoint, address));
             }

@@ -2,5 +2,12 @@
 //!
 //! Knows no socket, clock or broker: bytes in, values out, and back.
 
+pub mod address;
+pub mod composites;
+pub mod fault;
+pub mod filters;
+pub mod frame;
+pub mod management;
 pub mod message;
+pub mod tables;
 pub mod types;

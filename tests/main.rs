@@ -6,6 +6,7 @@
 )]
 
 mod access;
+mod amqp10;
 mod audit;
 mod behaviour;
 mod cluster;

@@ -1,6 +1,7 @@
 //! Brokers that are one cluster.
 
 mod absence;
+mod amqp10;
 mod any_node;
 mod audit;
 mod backups;

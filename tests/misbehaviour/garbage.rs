@@ -15,7 +15,7 @@ fn other_protocols_are_answered_with_the_protocol_header() {
     let mut broker = Broker::start(Options::memory());
     let tls_client_hello = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xFC, 3, 3];
     for bytes in
-        [b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", &tls_client_hello[..], b"AMQP\x03\x01\x00\x00"]
+        [b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", &tls_client_hello[..], b"AMQP\x03\x02\x00\x00"]
     {
         let mut peer = broker.socket();
         peer.send_bytes(bytes);

@@ -5,6 +5,7 @@
 #![allow(unexpected_cfgs, reason = "`run` sets `fuzzing`")]
 #![cfg_attr(fuzzing, no_main)]
 
+mod amqp10;
 mod groups;
 mod network;
 mod stomp;
@@ -15,6 +16,7 @@ use std::sync::LazyLock;
 
 static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| match std::env::var("FUZZ_TARGET").as_deref() {
     Ok("amqp") => network::amqp,
+    Ok("amqp10") => amqp10::frames_and_messages,
     Ok("mqtt") => network::mqtt,
     Ok("stomp") => stomp::frames,
     Ok("proxy") => network::proxy,
@@ -25,7 +27,7 @@ static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| match std::env::var("FUZZ_
     Ok("links") => groups::links,
     Ok("files") => groups::files,
     _ => panic!(
-        "the target is one of amqp, mqtt, stomp, proxy, stored, text, pattern, clients, links and files"
+        "the target is one of amqp, amqp10, mqtt, stomp, proxy, stored, text, pattern, clients, links and files"
     ),
 });
 

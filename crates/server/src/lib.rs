@@ -4,6 +4,8 @@
 //! two, and `net` drives it.
 
 pub mod amqp;
+#[cfg(feature = "amqp10")]
+mod amqp10;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod mqtt;

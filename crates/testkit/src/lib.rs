@@ -5,6 +5,7 @@
 
 #![allow(clippy::print_stderr, reason = "a failing test shows what its broker wrote")]
 
+pub mod amqp10;
 mod balanced;
 mod binary;
 pub mod broker;
@@ -29,6 +30,7 @@ mod time_limit;
 
 use std::time::Duration;
 
+pub use amqp10::Amqp10Peer;
 pub use broker::{Broker, Options, Storage, program};
 pub use calls::{Consume, Exchange, Publish, Queue};
 pub use content::Received;

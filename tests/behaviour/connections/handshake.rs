@@ -15,7 +15,7 @@ const LOGIN_REFUSED: &str = "ACCESS_REFUSED - Login was refused using authentica
 #[test]
 fn other_protocols_are_answered_with_the_supported_header() {
     let broker = broker();
-    for header in [b"AMQP\x00\x00\x0a\x00", b"AMQP\x00\x01\x00\x00", b"AMQP\x03\x01\x00\x00", b"GET / HT"] {
+    for header in [b"AMQP\x00\x00\x0a\x00", b"AMQP\x00\x02\x00\x00", b"GET / HT"] {
         let mut peer = broker.socket();
         peer.send_bytes(header);
         assert_eq!(peer.bytes(8), AMQP_0_9_1, "{header:?}");

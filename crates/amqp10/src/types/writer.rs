@@ -155,12 +155,21 @@ impl<'o> Writer<'o> {
         if symbols.is_empty() {
             return self.null();
         }
-        let is_wide = symbols.iter().any(|symbol| symbol.len() > usize::from(u8::MAX));
+        self.texts(SYMBOL8, symbols)
+    }
+
+    /// An array of strings.
+    pub fn strings(&mut self, strings: &[&str]) -> &mut Self {
+        self.texts(STRING8, strings)
+    }
+
+    fn texts(&mut self, format: u8, texts: &[&str]) -> &mut Self {
+        let is_wide = texts.iter().any(|text| text.len() > usize::from(u8::MAX));
         self.compound(ARRAY8, |array| {
-            array.encoded(0, &[if is_wide { SYMBOL32 } else { SYMBOL8 }]);
-            for symbol in symbols {
-                let size = (symbol.len() as u32).to_be_bytes();
-                array.encoded(0, if is_wide { &size } else { &size[3..] }).encoded(1, symbol.as_bytes());
+            array.encoded(0, &[if is_wide { format | WIDE } else { format }]);
+            for text in texts {
+                let size = (text.len() as u32).to_be_bytes();
+                array.encoded(0, if is_wide { &size } else { &size[3..] }).encoded(1, text.as_bytes());
             }
         })
     }

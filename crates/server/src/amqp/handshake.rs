@@ -160,6 +160,13 @@ impl Handshake {
     fn header(&mut self, input: &[u8], out: &mut Vec<u8>) -> (usize, Step) {
         match ProtocolHeader::detect(input) {
             ProtocolHeader::Incomplete => (0, Step::More),
+            #[cfg(feature = "amqp10")]
+            ProtocolHeader::Amqp10 | ProtocolHeader::Amqp10Sasl => {
+                let (broker, product) = (self.broker.clone(), std::mem::take(&mut self.product));
+                let opening =
+                    crate::amqp10::Handshake::new(broker, self.proposal, product, self.certified.take());
+                (0, Step::Switch(crate::net::listen::Successor::new(opening)))
+            }
             header => match header.refusal() {
                 None => {
                     self.start(out);

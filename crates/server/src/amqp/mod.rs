@@ -7,7 +7,6 @@ mod audit;
 mod channel;
 mod confirms;
 mod deliver;
-mod events;
 mod handshake;
 mod methods;
 mod publish;

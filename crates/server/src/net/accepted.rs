@@ -15,8 +15,8 @@ use tracing::{debug, info, warn};
 use super::connection::{out, wait_for_answer};
 use super::events;
 use super::io::Io;
-use super::listen::{Ends, ListenerSettings, Shared};
-use super::protocol::{Opened, Opening, Session, Step};
+use super::listen::{Ends, ListenerSettings, OpenCount, Shared};
+use super::protocol::{Agreed, Opened, Opening, Session, Step};
 
 /// A connection that is not authenticated yet.
 pub(super) struct Accepted<O> {
@@ -28,6 +28,8 @@ pub(super) struct Accepted<O> {
     pub(super) ends: Ends,
     /// See [`posthouse_tls::handed_over::HandedOver::is_unlisted_page`].
     pub(super) is_unlisted_page: bool,
+    /// The terms of its encryption, if the opening of another protocol has had the TLS handshake.
+    pub(super) tls: Option<Box<TlsTerms>>,
     /// The opening of its protocol.
     pub(super) opening: O,
 }
@@ -43,15 +45,18 @@ pub(super) struct Open<S: Session> {
 /// Opens the connection; `None` when it was refused or lost, or took too long.
 pub(super) async fn open<O: Opening>(
     accepted: Box<Accepted<O>>,
-    _pending: PendingLogin,
-    shared: &Shared,
+    pending: PendingLogin,
+    count: &OpenCount,
 ) -> Option<Box<Open<O::Session>>> {
-    let Accepted { mut io, settings, ends: (peer, local), is_unlisted_page, mut opening } = *accepted;
+    let shared = &*count.0;
+    let Accepted { mut io, settings, ends: (peer, local), is_unlisted_page, mut tls, mut opening } =
+        *accepted;
     if let Ok(local) = local.parse::<SocketAddr>() {
         opening.called(local.port());
     }
     let name = format!("{peer} -> {local}");
-    let opened = run_handshakes(&mut io, &name, (peer, is_unlisted_page), (opening, &settings), shared);
+    let opened =
+        run_handshakes((&mut io, &mut tls), &name, (peer, is_unlisted_page), (opening, &settings), shared);
     let opened = tokio::select! {
         opened = timeout(settings.handshake_timeout, opened) => opened,
         () = shared.stop_began() => {
@@ -59,9 +64,15 @@ pub(super) async fn open<O: Opening>(
             return None;
         }
     };
+    drop(pending);
     match opened {
-        Ok(Ok(Some((opened, tls)))) => return Some(Box::new(Open { io, name, opened, tls })),
-        Ok(Ok(None)) => {}
+        Ok(Ok(Some(Step::Open(opened)))) => return Some(Box::new(Open { io, name, opened, tls })),
+        #[cfg(feature = "amqp10")]
+        Ok(Ok(Some(Step::Switch(successor)))) => {
+            let ends = (peer, local);
+            successor.take_over(Accepted { io, settings, ends, is_unlisted_page, tls, opening: () }, count);
+        }
+        Ok(Ok(_)) => {}
         Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
             info!(%name, %error, "connection refused during handshake");
         }
@@ -71,25 +82,22 @@ pub(super) async fn open<O: Opening>(
     None
 }
 
-/// Runs the TLS and protocol handshakes, without a timeout.
+/// Runs the TLS and protocol handshakes, without a timeout. Returns their last step, unless the connection has ended.
 async fn run_handshakes<O: Opening>(
-    io: &mut Io,
+    (io, secured): (&mut Io, &mut Option<Box<TlsTerms>>),
     name: &str,
     (peer, is_unlisted_page): (Source, bool),
     (mut opening, settings): (O, &ListenerSettings),
     shared: &Shared,
-) -> io::Result<Option<OpenedWith<O::Session>>> {
-    let secured = match &settings.tls {
-        Some(tls) => {
-            let (terms, names) = io.transport.secure(tls, &mut io.input).await?;
-            if let Some(names) = names {
-                let exists = |user: &str| shared.broker.authorities().identity(user).is_some();
-                opening.certified(names.of_existing_user(exists));
-            }
-            Some(terms)
+) -> io::Result<Option<Step<Agreed<O>>>> {
+    if let Some(tls) = settings.tls.as_ref().filter(|_| secured.is_none()) {
+        let (terms, names) = io.transport.secure(tls, &mut io.input).await?;
+        if let Some(names) = names {
+            let exists = |user: &str| shared.broker.authorities().identity(user).is_some();
+            opening.certified(names.of_existing_user(exists));
         }
-        None => None,
-    };
+        *secured = Some(Box::new(terms));
+    }
     let mut audit = Handshake::new(&shared.broker, O::Session::METRICS_NAME, peer.ip());
     loop {
         let (bytes, mut step) = opening.input(&io.input, out(&mut io.out));
@@ -128,7 +136,9 @@ async fn run_handshakes<O: Opening>(
                     return Ok(None);
                 }
             }
-            Step::Open(opened) => return Ok(Some((opened, secured.map(Box::new)))),
+            Step::Open(_) => return Ok(Some(step)),
+            #[cfg(feature = "amqp10")]
+            Step::Switch(_) => return Ok(Some(step)),
             Step::Close { reason, after_error } => {
                 warn!(%peer, %reason, "connection refused");
                 if after_error {
@@ -140,6 +150,3 @@ async fn run_handshakes<O: Opening>(
         }
     }
 }
-
-/// An open connection, with the terms of its encryption.
-type OpenedWith<S> = (Box<Opened<<S as Session>::Agreed>>, Option<Box<TlsTerms>>);

@@ -54,6 +54,32 @@ pub(crate) fn channel_failed(info: &ConnectionInfo, reason: &str) {
     log(&FAILED, info, format_args!("channel closed: {reason:?}"));
 }
 
+/// Logs the error that has closed a link of AMQP 1.0.
+#[cfg(feature = "amqp10")]
+pub(crate) fn link_failed(info: &ConnectionInfo, reason: &str) {
+    static FAILED: LazyLock<LogRateLimiter> = LazyLock::new(LogRateLimiter::default);
+    log(&FAILED, info, format_args!("link closed: {reason:?}"));
+}
+
+/// Emits `channel.created`.
+pub(crate) fn channel_created(client: &Client, number: u16) {
+    client.emit("channel.created", |fields| {
+        let info = &client.info;
+        fields
+            .text("name", &format!("{} ({number})", info.name))
+            .text("pid", &client.channel_pid(number))
+            .text("connection", &info.id.to_string())
+            .number("number", number.into())
+            .text("user", &info.user)
+            .text("vhost", &info.vhost)
+    });
+}
+
+/// Emits `channel.closed`.
+pub(crate) fn channel_closed(client: &Client, number: u16) {
+    client.emit("channel.closed", |fields| fields.text("pid", &client.channel_pid(number)));
+}
+
 /// Emits `connection.created`.
 pub(super) fn connection_created(client: &Client) {
     static OPENED: LazyLock<LogRateLimiter> = LazyLock::new(LogRateLimiter::default);

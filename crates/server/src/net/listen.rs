@@ -166,7 +166,10 @@ impl Server {
                 Err(problem) => return debug!(peer = %ends.0, %problem, "connection refused"),
             };
             let opening = begin(shared.broker.clone());
-            tokio::spawn(serve(Box::new(Accepted { io, settings, ends, is_unlisted_page, opening }), count));
+            tokio::spawn(serve(
+                Box::new(Accepted { io, settings, ends, is_unlisted_page, tls: None, opening }),
+                count,
+            ));
         })
     }
 
@@ -226,7 +229,14 @@ impl Inside {
         });
         let io = Box::new(Io::new(Transport::plain(Stream::Unix(theirs))));
         tokio::spawn(serve(
-            Box::new(Accepted { io, settings, ends: (peer, name), is_unlisted_page: false, opening }),
+            Box::new(Accepted {
+                io,
+                settings,
+                ends: (peer, name),
+                is_unlisted_page: false,
+                tls: None,
+                opening,
+            }),
             count,
         ));
         Ok(ours)
@@ -299,6 +309,7 @@ fn start<O: Opening + 'static>(
         settings,
         ends,
         is_unlisted_page: false,
+        tls: None,
         opening: begin(shared.broker.clone()),
     });
     if accepted.settings.proxy_protocol {
@@ -321,7 +332,7 @@ async fn serve<O: Opening>(accepted: Box<Accepted<O>>, count: OpenCount) {
     // This socket is counted as open.
     let free = shared.max_sockets.saturating_sub(shared.open.load(Ordering::Relaxed)) + 1;
     let open = match shared.pending_logins.add(accepted.ends.0.ip(), free) {
-        Some(pending) => Box::pin(accepted::open(accepted, pending, shared)).await,
+        Some(pending) => Box::pin(accepted::open(accepted, pending, &count)).await,
         None => {
             let reason = "too many unauthenticated connections from this address";
             return shared.turn_away(accepted.ends.0, reason);
@@ -329,6 +340,30 @@ async fn serve<O: Opening>(accepted: Box<Accepted<O>>, count: OpenCount) {
     };
     if let Some(open) = open {
         connection::run::<O::Session>(open, shared).await;
+    }
+}
+
+/// Serves a connection by another protocol than its listener's first. It gets a task of its own, so that the tasks of
+/// the first protocol are no larger for it.
+#[cfg(feature = "amqp10")]
+pub(crate) struct Successor(Box<dyn FnOnce(Accepted<()>, OpenCount) + Send>);
+
+#[cfg(feature = "amqp10")]
+impl Successor {
+    /// The protocol of this handshake.
+    pub(crate) fn new(opening: impl Opening + 'static) -> Self {
+        Self(Box::new(move |Accepted { io, settings, ends, is_unlisted_page, tls, .. }, count| {
+            tokio::spawn(serve(
+                Box::new(Accepted { io, settings, ends, is_unlisted_page, tls, opening }),
+                count,
+            ));
+        }))
+    }
+
+    pub(super) fn take_over(self, accepted: Accepted<()>, count: &OpenCount) {
+        // The first task ends at once, so the limit of sockets is not asked again.
+        count.0.open.fetch_add(1, Ordering::AcqRel);
+        self.0(accepted, OpenCount(count.0.clone()));
     }
 }
 
@@ -365,7 +400,7 @@ async fn read_proxy_addresses<O>(
 }
 
 /// Counts a socket as open until it is dropped, a panic of its task included.
-struct OpenCount(Arc<Shared>);
+pub(super) struct OpenCount(pub(super) Arc<Shared>);
 
 impl OpenCount {
     /// Counts a client's socket; none if the limit is reached.

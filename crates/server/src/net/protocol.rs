@@ -65,6 +65,9 @@ pub(crate) enum Step<A> {
     Login(Proof),
     /// Admit the user to the virtual host, which may involve other nodes, then call [`Opening::admitted`].
     Admit { vhost: String, identity: Arc<Identity> },
+    /// The client speaks another protocol of the same listener, which gets the input that was not consumed.
+    #[cfg(feature = "amqp10")]
+    Switch(super::listen::Successor),
     /// The connection is open.
     Open(Box<Opened<A>>),
     /// Write what is pending, wait `after_error` if there was one, and close the socket.

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::admin::relay::{BRIEF_TIME, Command, Reply};
 use crate::broker::Broker;
 use crate::random::Random;
-use crate::session::connections::limited_counts::{Claim, Limited, Usage};
+use crate::session::connections::limited_counts::{Claim, Limited, SoleName, Usage};
 
 /// The longest pause before another attempt.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
@@ -39,6 +39,13 @@ impl Broker {
         let max = limits::bound(self.authorities().user_limits(user).unwrap_or_default().max_channels);
         let limit = max.map(|max| (Limited::UserChannels(user.to_string()), max));
         self.claim_within(limit.into_iter().collect()).map(|claimed| claimed.map_err(|(_, max)| max))
+    }
+
+    /// Takes a name that no other connection of the virtual host may have; none if one has it.
+    pub fn claim_sole_name(self: &Arc<Self>, vhost: &str, name: &str) -> Reply<Option<SoleName>> {
+        let (broker, name) = (self.clone(), Limited::SoleName(vhost.to_owned(), name.to_owned()));
+        self.claim_within(vec![(name.clone(), 1)])
+            .map(move |claimed| claimed.ok().and_then(|_claim| broker.connections().take_name(name)))
     }
 
     /// Claims one more of each, or fails with the first limit that the cluster has reached. A standalone broker needs

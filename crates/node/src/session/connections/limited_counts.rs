@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
@@ -16,6 +16,7 @@ pub(super) struct Counts {
     users: HashMap<Name, UserCount, foldhash::quality::RandomState>,
     vhosts: HashMap<Name, u32, foldhash::quality::RandomState>,
     claimed: HashMap<Limited, u32, foldhash::quality::RandomState>,
+    sole_names: HashSet<Limited, foldhash::quality::RandomState>,
     pub(super) channels_opened: u64,
     pub(super) channels_closed: u64,
 }
@@ -33,6 +34,8 @@ pub(crate) enum Limited {
     VhostConnections(String),
     UserConnections(String),
     UserChannels(String),
+    /// The connections of a virtual host that have a name for themselves alone.
+    SoleName(String, String),
 }
 
 /// How many there are, and how many more are being asked for.
@@ -48,6 +51,7 @@ impl Counts {
             Limited::VhostConnections(name) => self.vhosts.get(name.as_str()).copied(),
             Limited::UserConnections(name) => self.users.get(name.as_str()).map(|user| user.connections),
             Limited::UserChannels(name) => self.users.get(name.as_str()).map(|user| user.channels),
+            Limited::SoleName(..) => Some(self.sole_names.contains(limited).into()),
         };
         Usage { open: open.unwrap_or(0), claimed: self.claimed.get(limited).copied().unwrap_or(0) }
     }
@@ -67,6 +71,16 @@ impl Drop for Claim {
                 claimed.insert(limited, count - 1);
             }
         }
+    }
+}
+
+/// Keeps a name from the other connections of the cluster until it is dropped.
+#[derive(Debug)]
+pub struct SoleName(Limited, Arc<Mutex<Counts>>);
+
+impl Drop for SoleName {
+    fn drop(&mut self) {
+        self.1.lock().sole_names.remove(&self.0);
     }
 }
 
@@ -137,6 +151,12 @@ impl Connections {
         let before = all.iter().map(|limited| counts.usage(limited)).collect();
         all.iter().for_each(|limited| *counts.claimed.entry(limited.clone()).or_default() += 1);
         (Claim(Some((all.to_vec(), self.counts.clone()))), before)
+    }
+
+    /// Takes a name, unless a connection of this node has it.
+    pub(super) fn take_name(&self, name: Limited) -> Option<SoleName> {
+        let is_new = self.counts.lock().sole_names.insert(name.clone());
+        is_new.then(|| SoleName(name, self.counts.clone()))
     }
 
     /// Counts a new connection, unless the virtual host or the user has reached its limit.

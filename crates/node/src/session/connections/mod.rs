@@ -25,7 +25,7 @@ pub use info::{
 };
 use limited_counts::Counts;
 pub(crate) use limited_counts::Limited;
-pub use limited_counts::{Claim, Place};
+pub use limited_counts::{Claim, Place, SoleName};
 
 /// All open connections.
 #[derive(Debug, Default)]

@@ -2,10 +2,12 @@
 //! client may also ask when its queue has nothing more for it.
 
 use posthouse_model::errors::BrokerError;
+use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::run::{Run, TakeEnd};
 
 use super::consumers::Consumer;
 use super::deliveries::Deliveries;
+use super::settling::Verdict;
 use super::subscribing::Decision;
 use super::{Consuming, Subscription};
 use crate::broker::Broker;
@@ -51,6 +53,17 @@ impl<W> Consuming<W> {
         writer: W,
     ) -> Result<(u32, Decision), BrokerError> {
         self.add_consumer(client, deliveries, new, Some(0), writer)
+    }
+
+    /// Ends a consumer, and requeues its outstanding deliveries.
+    pub fn withdraw(&mut self, client: &Client, deliveries: &mut Deliveries, slot: u32, why: Return) {
+        // It must get nothing that is requeued, and an auto-delete queue must exist until then.
+        self.consumers.get_mut(slot).into_iter().for_each(|consumer| consumer.block(&client.broker));
+        let all = 1..=deliveries.unacked.last_tag();
+        for run in deliveries.unacked.take_all(all, |run| run.consumer == Some(slot)) {
+            self.settle(client, deliveries, &run, Verdict::Return(why));
+        }
+        self.unsubscribe(client, deliveries, slot);
     }
 
     /// Sets how many more messages a consumer may get. Its queue learns of that when it is served next.

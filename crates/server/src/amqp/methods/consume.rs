@@ -310,7 +310,7 @@ impl Session {
         let why = if self.forced { Return::Released } else { Return::Failed };
         self.consuming.release(&self.client, &mut channel.deliveries, held, why);
         if !channel.is_closing {
-            self.emit_channel_closed(number);
+            crate::net::events::channel_closed(&self.client, number);
         }
     }
 }

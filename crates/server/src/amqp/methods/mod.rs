@@ -146,7 +146,7 @@ impl Session {
         }
         self.channels[index] = Some(Box::new(Channel::open(number)));
         self.count_channels(1);
-        self.emit_channel_created(number);
+        crate::net::events::channel_created(&self.client, number);
         self.send(number, &Method::ChannelOpenOk {});
         Ok(())
     }

@@ -1,0 +1,116 @@
+//! Serving outbound links: messages go from their queue's chunks into the connection's outbox.
+
+use posthouse_amqp10::composites::performatives::Flow;
+use posthouse_amqp10::fault::{Fault, condition};
+use posthouse_amqp10::frame;
+use posthouse_amqp10::message::{self, Delivery, Rest};
+use posthouse_node::session::consuming::consumers::Consumer;
+use posthouse_node::session::consuming::settling::Verdict;
+use posthouse_queue::delivery::run::Run;
+
+use super::connection::Connection;
+use super::links::{At, Link, Outbound};
+use super::outgoing::{Label, Outgoing, Payload};
+use super::session::Session;
+use crate::net::outbox::{BY_REFERENCE_BYTES, Outbox};
+
+/// The deliveries of one turn of a link.
+struct Turn<'a> {
+    out: &'a mut Outbox,
+    outgoing: &'a mut Outgoing,
+    link: &'a mut Outbound,
+    /// The tag and the size of the first message that the client does not take. It and the later ones are aborted.
+    oversize: Option<(u64, usize)>,
+}
+
+impl Connection {
+    /// Serves the ready consumers while the outbox has capacity.
+    pub(super) fn deliver(&mut self) {
+        while self.out.capacity() > 0 {
+            let Some((slot, _)) = self.consuming.next_ready() else { break };
+            if let Some(at) = self.link_of(slot) {
+                self.serve(at);
+            }
+        }
+        // Some links settle their deliveries themselves.
+        self.consuming.flush(&self.client);
+    }
+
+    /// The link of the consumer in a slot.
+    pub(super) fn link_of(&mut self, slot: u32) -> Option<At> {
+        self.consuming
+            .consumer(slot)
+            .map(|consumer| At { channel: consumer.channel - 1, handle: consumer.writer })
+    }
+
+    fn serve(&mut self, at: At) {
+        let Some(session) = self.sessions.get(at.channel) else { return };
+        let Session { links, deliveries, outgoing, .. } = &mut *session;
+        let Some(Link::Outbound(link)) = links.get(at.handle) else { return };
+        let (slot, bytes, first_tag) = (link.slot, self.out.capacity(), deliveries.unacked.last_tag() + 1);
+        self.consuming.grant(slot, link.credit.left.min(outgoing.room()));
+        let mut turn = Turn { out: &mut self.out, outgoing, link, oversize: None };
+        let write = |consumer: &Consumer<u32>, run: &Run, tag| turn.write(consumer, run, tag);
+        self.consuming.serve(&self.client, &mut self.publishing, deliveries, slot, bytes, write);
+        let Turn { link, outgoing, oversize, .. } = turn;
+        if link.is_settled {
+            let last_tag = oversize.map_or(deliveries.unacked.last_tag(), |(tag, _)| tag - 1);
+            for run in deliveries.unacked.take_all(first_tag..=last_tag, |_| true) {
+                self.consuming.settle(&self.client, deliveries, &run, Verdict::Acknowledge);
+            }
+        }
+        if let Some((_, size)) = oversize {
+            let why = format!("a message has {size} bytes, and the link takes {}", link.max_message_bytes);
+            return self.fail_link(at, &Fault::new(condition::MESSAGE_SIZE_EXCEEDED, why));
+        }
+        // The link is served again when its session's window opens.
+        if !outgoing.is_behind()
+            && let Some((count, credit, drain)) = link.credit.take_answer(self.consuming.is_at_end(slot))
+        {
+            if drain.0 && credit == 0 {
+                self.consuming.forget_end(slot);
+                // Its queue must learn that it has no credit.
+                self.consuming.schedule_consumer(slot);
+            }
+            let flow = Flow { drain, ..session.flow_of(at.handle, count, credit) };
+            self.send(at.channel, &flow);
+        }
+    }
+}
+
+impl Turn<'_> {
+    fn write(&mut self, consumer: &Consumer<u32>, run: &Run, first_tag: u64) {
+        self.link.credit.spend(run.count);
+        let mut offset = run.offset as usize;
+        for ((seq, record), tag) in run.records().zip(first_tag..) {
+            let label =
+                Label { handle: consumer.writer, id: (tag - 1) as u32, is_settled: self.link.is_settled };
+            let stream_offset = consumer.queue.is_stream.then_some(seq);
+            let delivery = Delivery { redelivered: run.redelivered, attempts: run.attempts, stream_offset };
+            let out = &mut self.out.bytes;
+            let start = self.outgoing.begin(out, label, false, false);
+            let head_at = out.len();
+            let Rest { body, footer } = message::write_head(out, &record, delivery);
+            let end = out.len() + body.len() + footer.len();
+            if self.oversize.is_some() || (end - head_at) as u64 > self.link.max_message_bytes {
+                self.oversize.get_or_insert((tag, end - head_at));
+                out.truncate(start);
+                self.outgoing.send(self.out, label, None);
+            } else if body.len() < BY_REFERENCE_BYTES && self.outgoing.admit(end - start) {
+                out.extend_from_slice(body);
+                out.extend_from_slice(footer);
+                frame::set_size(out, start, end - start);
+            } else {
+                let (head, body_at) = (out[head_at..].to_vec().into(), offset + record.body_offset());
+                out.truncate(start);
+                let body = Some((run.chunk.clone(), body_at..body_at + body.len()));
+                self.outgoing.send(
+                    self.out,
+                    label,
+                    Some(Payload { head, body, footer: footer.to_vec().into() }),
+                );
+            }
+            offset += record.len();
+        }
+    }
+}

@@ -1,0 +1,334 @@
+//! Attaching a link on which the broker sends. Its steps, each of which may be left out or wait: end a subscription
+//! whose topic has changed, declare the queue, bind it, and consume.
+
+use std::sync::Arc;
+
+use posthouse_amqp10::address::{self, Address, Hint};
+use posthouse_amqp10::composites::performatives::{Attach, SETTLED, UNSETTLED};
+use posthouse_amqp10::composites::termini::Source;
+use posthouse_amqp10::composites::{Symbol, Symbols, Text};
+use posthouse_amqp10::fault::{Fault, condition};
+use posthouse_amqp10::filters::Filters;
+use posthouse_amqp10::tables;
+use posthouse_model::args::selection::{BROWSE, DISCARDS, SELECTOR, Selection};
+use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
+use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_node::broker::declare::QueueDeclaration;
+use posthouse_node::queue::handle::QueueHandle;
+use posthouse_node::session::client::Client;
+use posthouse_node::session::consuming::{Others, Subscription};
+use posthouse_node::session::defining::Request;
+use posthouse_node::session::reply::Reply;
+
+use super::subscriptions::{binding, private_queue, queue_name, stored_key, temporary_topic};
+use super::{Attaching, Lifetime, Link, Outbound, Replies};
+use crate::amqp10::connection::Connection;
+use crate::amqp10::outgoing::Credit;
+use crate::amqp10::publish::CONTAINER_HEADER;
+use crate::amqp10::route::{TOPIC_EXCHANGE, lazy_queue};
+
+const OUTCOMES: [&str; 4] =
+    ["amqp:accepted:list", "amqp:rejected:list", "amqp:released:list", "amqp:modified:list"];
+
+/// The properties of a link that are arguments of its consumer.
+const ARGUMENTS: [(&str, &str); 2] =
+    [("rabbitmq:priority", "x-priority"), ("rabbitmq:consumer-timeout", "x-consumer-timeout")];
+
+/// The most bytes that a conversion adds to a message's body, as far as a receiver's limit is concerned.
+const OVERHEAD_BYTES: u64 = 1 << 20;
+
+/// What a source is.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Kind {
+    #[default]
+    Queue,
+    /// A queue that is made for the link, and whose address the client gets.
+    Temporary,
+    /// The same for direct replies, which needs no permissions.
+    Replies,
+    /// A subscription, whose queue has only this topic's messages.
+    Subscription,
+    Management,
+}
+
+/// How a source gets its consumer.
+#[derive(Default)]
+struct Plan {
+    kind: Kind,
+    /// Empty until the broker has chosen it.
+    queue: String,
+    declaration: Option<Request>,
+    topic: Option<String>,
+    is_exclusive: bool,
+    arguments: FieldTable,
+    /// The address to answer with, if it is not the client's.
+    address: Option<String>,
+    lifetime: Lifetime,
+}
+
+impl Plan {
+    fn read(attach: &Attach<'_>, client: &Client, container: &str) -> Result<Self, Fault> {
+        let Some(source) = &attach.source else { return Self::resume(attach, client, container) };
+        let hint = Hint::of_capabilities(&source.capabilities);
+        let made = (source.dynamic && hint == Hint::Topic).then(temporary_topic);
+        let address = made.as_deref().or(source.address.filter(|_| !source.dynamic).map(|it| it.0));
+        let queue = |name: &str, declaration| Self { queue: name.to_owned(), declaration, ..Self::default() };
+        let plan = match address.map(|address| Address::parse(address, hint)).transpose()? {
+            None if !source.dynamic => return Err(Fault::invalid("expected a source with an address")),
+            None if source.capabilities.has("rabbitmq:volatile-queue") => {
+                Self { kind: Kind::Replies, ..Self::default() }
+            }
+            None => Self { kind: Kind::Temporary, ..queue("", Some(private_queue())) },
+            Some(Address::Management) => Self { kind: Kind::Management, ..Self::default() },
+            Some(Address::Queue(name)) => queue(&name, None),
+            Some(Address::LazyQueue(name)) => queue(name, Some(lazy_queue(name))),
+            Some(Address::TopicQueue { topic, queue: name }) => {
+                Self { topic: Some(topic.to_owned()), ..queue(name, Some(lazy_queue(name))) }
+            }
+            Some(Address::Topic(topic)) => Self::subscribe(attach.name.0, source, topic, container)?,
+            Some(Address::Exchange { .. }) => {
+                return Err(Fault::invalid("expected a queue or a topic as the source, got an exchange"));
+            }
+        };
+        Self { address: made, ..plan }.with_arguments(attach, source, client, container)
+    }
+
+    fn subscribe(link: &str, source: &Source<'_>, topic: &str, container: &str) -> Result<Self, Fault> {
+        let (is_durable, is_shared) = (source.is_lasting(), source.capabilities.has("shared"));
+        let plan = Self { kind: Kind::Subscription, topic: Some(topic.to_owned()), ..Self::default() };
+        address::check_key(&address::binding_key(topic))?;
+        if !is_durable && !is_shared {
+            return Ok(Self { declaration: Some(private_queue()), ..plan });
+        }
+        // The links of one shared subscription differ after a bar.
+        let name = link.split_once('|').filter(|_| is_shared).map_or(link, |(name, _)| name);
+        let queue =
+            queue_name(is_durable, Some(container).filter(|_| !source.capabilities.has("global")), name);
+        address::check_name(&queue)?;
+        let declaration = QueueDeclaration {
+            name: queue.clone(),
+            durable: true,
+            auto_delete: !is_durable,
+            ..Default::default()
+        };
+        let lifetime = if is_durable { Lifetime::UntilClosed(queue.clone()) } else { Lifetime::Independent };
+        let declaration = Some(Request::QueueIfMissing(declaration));
+        Ok(Self { queue, declaration, is_exclusive: !is_shared, lifetime, ..plan })
+    }
+
+    /// A link without a source asks for the durable subscription of its name. So JMS clients unsubscribe.
+    fn resume(attach: &Attach<'_>, client: &Client, container: &str) -> Result<Self, Fault> {
+        let (name, suffix) = attach.name.0.split_once('|').unwrap_or((attach.name.0, ""));
+        let is_global = suffix.starts_with("global") || attach.desired_capabilities.has("global");
+        let queue = queue_name(true, Some(container).filter(|_| !is_global), name);
+        address::check_name(&queue)?;
+        let address = stored_key(client, &queue).map(|key| key.to_string());
+        let lifetime = Lifetime::UntilClosed(queue.clone());
+        Ok(Self { kind: Kind::Subscription, queue, address, lifetime, ..Self::default() })
+    }
+
+    fn with_arguments(
+        self,
+        attach: &Attach<'_>,
+        source: &Source<'_>,
+        client: &Client,
+        container: &str,
+    ) -> Result<Self, Fault> {
+        let (mut filters, is_subscription) = (Filters::read(source.filter)?, self.kind == Kind::Subscription);
+        if filters.no_local && !is_subscription {
+            return Err(Fault::unsupported("the no-local filter is supported for topics only"));
+        } else if filters.no_local {
+            filters.exclude(CONTAINER_HEADER, container);
+        }
+        let (selector, mut arguments) = (filters.selector(), filters.arguments);
+        let is_stream = client.vhost.find_queue(&self.queue).is_some_and(|queue| queue.is_stream);
+        let mut add = |name: &str, value| arguments.0.push((name.to_owned(), value));
+        if is_subscription && selector.is_some() {
+            add(DISCARDS, FieldValue::Bool(true));
+        } else if !is_subscription && !is_stream && source.is_copying() {
+            add(BROWSE, FieldValue::Bool(true));
+        }
+        selector.into_iter().for_each(|selector| add(SELECTOR, FieldValue::string(&selector)));
+        for (property, argument) in ARGUMENTS {
+            if let Some(value) = attach.properties.get(property)? {
+                add(argument, tables::read_value(value)?);
+            }
+        }
+        // Before anything is declared.
+        Selection::parse(&arguments, Resource::queue(client.vhost.name(), &self.queue))?;
+        Ok(Self { arguments, ..self })
+    }
+}
+
+impl Connection {
+    pub(super) fn attach_source(&mut self, attaching: Attaching) {
+        let mut plan = match Plan::read(&attaching.request(), &self.client, &self.terms.container) {
+            Ok(plan) => plan,
+            Err(fault) => return self.refuse(&attaching, &fault),
+        };
+        let source = attaching.request().source.unwrap_or_default();
+        self.marks_messages |= Filters::read(source.filter).is_ok_and(|filters| filters.no_local);
+        match (plan.kind, plan.topic.as_deref().map(address::binding_key)) {
+            (Kind::Management, _) => self.attach_replies(&attaching),
+            (Kind::Replies, _) => {
+                let queue = self.client.broker.declare_reply_queue(&self.client.vhost, self.client.info.id);
+                plan.address = Some(address::of_queue(&queue.definition.name));
+                plan.lifetime = Lifetime::OfLink(queue.clone());
+                self.consume(attaching, plan, queue);
+            }
+            (_, None) => self.declare_source(attaching, plan),
+            (_, Some(key)) => {
+                let check =
+                    move |client: &mut Client| client.check_route(Permission::Read, TOPIC_EXCHANGE, &key);
+                let rehearsed = check.clone();
+                self.when_rehearsed(
+                    move |client| drop(rehearsed(client)),
+                    move |this| match check(&mut this.client) {
+                        Ok(()) => this.renew_subscription(attaching, plan),
+                        Err(error) => this.deny(&attaching, "bind_queue", TOPIC_EXCHANGE, error),
+                    },
+                );
+            }
+        }
+    }
+
+    /// A named subscription whose topic has changed begins afresh.
+    fn renew_subscription(&mut self, attaching: Attaching, plan: Plan) {
+        let key = plan.topic.as_deref().map(address::binding_key).unwrap_or_default();
+        let has_changed = stored_key(&self.client, &plan.queue).is_some_and(|stored| *stored != *key);
+        if plan.kind != Kind::Subscription || !has_changed {
+            return self.declare_source(attaching, plan);
+        }
+        self.unsubscribe(plan.queue.clone(), |this, outcome| match outcome {
+            Ok(_) => this.declare_source(attaching, plan),
+            Err(error) => this.refuse(&attaching, &error.into()),
+        });
+    }
+
+    fn declare_source(&mut self, attaching: Attaching, mut plan: Plan) {
+        let Some(declaration) = plan.declaration.take() else { return self.bind_source(attaching, plan) };
+        self.define(declaration, |this, defined| match defined {
+            Ok(defined) => {
+                if let Some(declared) = defined.queue.filter(|_| plan.queue.is_empty()) {
+                    plan.queue = declared.queue.definition.name.to_string();
+                    plan.lifetime = Lifetime::OfLink(declared.queue);
+                }
+                if plan.kind == Kind::Temporary {
+                    plan.address = Some(address::of_queue(&plan.queue));
+                }
+                this.bind_source(attaching, plan);
+            }
+            Err(error) => this.give_up(&attaching, plan, "declare_queue", error),
+        });
+    }
+
+    fn bind_source(&mut self, attaching: Attaching, plan: Plan) {
+        let Some(topic) = &plan.topic else { return self.find_source(attaching, plan) };
+        let request = Request::Binding { binding: binding(&plan.queue, topic), nowait: false };
+        self.define(request, |this, defined| match defined {
+            Ok(_) => this.find_source(attaching, plan),
+            Err(error) => this.give_up(&attaching, plan, "bind_queue", error),
+        });
+    }
+
+    fn find_source(&mut self, attaching: Attaching, plan: Plan) {
+        let name = plan.queue.clone();
+        let checks =
+            move |client: &mut Client| client.rehearse(&[Permission::Read], ResourceKind::Queue, &name);
+        self.when_rehearsed(checks, |this| match this.client.queue_to_consume(&plan.queue) {
+            Ok(queue) => this.consume(attaching, plan, queue),
+            Err(error) => this.give_up(&attaching, plan, "consume", error),
+        });
+    }
+
+    fn give_up(&mut self, attaching: &Attaching, plan: Plan, action: &str, error: BrokerError) {
+        self.freeing_names(|this| drop(this.end_lifetime(plan.lifetime)));
+        self.deny(attaching, action, &plan.queue, error);
+    }
+
+    fn consume(&mut self, attaching: Attaching, mut plan: Plan, queue: Arc<QueueHandle>) {
+        let (at, request, settings) = (attaching.at, attaching.request(), self.client.broker.settings());
+        let Some(session) = self.sessions.get(at.channel) else { return };
+        let (limit, largest) = (settings.max_consumers_per_channel, settings.max_message_bytes);
+        if session.deliveries.consumers() >= limit as usize {
+            self.end_lifetime(plan.lifetime);
+            return self.refuse(&attaching, &Fault::limit(format!("a session may have {limit} consumers")));
+        }
+        let mut tag = request.name.0.to_owned();
+        while session.deliveries.consumer(&tag).is_some() {
+            tag = format!("{tag}|{}", at.handle);
+        }
+        let is_settled = request.snd_settle_mode == Some(SETTLED);
+        let max_message_bytes = request.max_message_size.filter(|max| *max > 0).unwrap_or(u64::MAX);
+        // Otherwise the link settles what it has sent: streams need that, and a message that is too large must stay.
+        let no_ack = is_settled && !queue.is_stream && max_message_bytes > largest + OVERHEAD_BYTES;
+        let others = if plan.is_exclusive { Others::Refused } else { Others::Allowed };
+        let (tag, arguments) = (tag.into(), std::mem::take(&mut plan.arguments));
+        let new = Subscription { queue, tag, is_tag_chosen: false, no_ack, others, prefetch: 0, arguments };
+        let (slot, decision) = match self.consuming.subscribe_without_credit(
+            &self.client,
+            &mut session.deliveries,
+            new,
+            at.handle,
+        ) {
+            Ok(subscribed) => subscribed,
+            Err(error) => return self.give_up(&attaching, plan, "consume", error),
+        };
+        let (credit, lifetime) = (Credit::default(), plan.lifetime.clone());
+        self.add_link(
+            at,
+            Link::Outbound(Box::new(Outbound { slot, credit, is_settled, max_message_bytes, lifetime })),
+        );
+        self.after(decision.unwrap_or_else(|| Reply::ready(Ok(()))), move |this, decision| {
+            let Self { consuming, client, .. } = this;
+            let has_ended = consuming.has_ended(client, slot) && !consuming.follow_conversion(client, slot);
+            match decision {
+                Ok(()) if has_ended => {
+                    this.refuse(
+                        &attaching,
+                        &Fault::new(condition::RESOURCE_DELETED, "the queue was deleted"),
+                    );
+                }
+                Err(error) if has_ended => this.deny(&attaching, "consume", &plan.queue, error),
+                _ => this.accept_source(&attaching, &plan, slot),
+            }
+        });
+    }
+
+    fn accept_source(&mut self, attaching: &Attaching, plan: &Plan, slot: u32) {
+        self.consuming.start(&self.client, slot);
+        let Some(consumer) = self.consuming.consumer(slot) else { return };
+        self.client.audit("consume", &consumer.queue.definition.name);
+        let (request, is_stream) = (attaching.request(), consumer.queue.is_stream);
+        let asked = request.source.unwrap_or_else(|| Source {
+            durable: Some(2),
+            expiry_policy: Some(Symbol("never")),
+            capabilities: Symbols(vec!["topic"]),
+            ..Source::default()
+        });
+        let is_copying = is_stream || plan.kind == Kind::Subscription || asked.is_copying();
+        let source = Source {
+            address: plan.address.as_deref().map(Text).or(asked.address),
+            distribution_mode: Some(Symbol(if is_copying { "copy" } else { "move" })),
+            outcomes: Symbols(OUTCOMES.to_vec()),
+            default_outcome: None,
+            ..asked
+        };
+        let filters = ["AMQP_FILTEX_PROP_V1_0", "AMQP_FILTEX_SQL_V1_0"].into_iter().filter(|_| is_stream);
+        let answer = Attach {
+            source: Some(source),
+            snd_settle_mode: request.snd_settle_mode.filter(|mode| *mode == SETTLED).or(Some(UNSETTLED)),
+            offered_capabilities: Symbols(filters.collect()),
+            ..attaching.answer()
+        };
+        self.send(attaching.at.channel, &answer);
+    }
+
+    fn attach_replies(&mut self, attaching: &Attaching) {
+        let Attach { name, source, properties, .. } = attaching.request();
+        let answer = Attach { source, properties, snd_settle_mode: Some(SETTLED), ..attaching.answer() };
+        self.send(attaching.at.channel, &answer);
+        let link = Replies { name: name.0.into(), credit: Credit::default(), waiting: Default::default() };
+        self.add_link(attaching.at, Link::Replies(Box::new(link)));
+    }
+}

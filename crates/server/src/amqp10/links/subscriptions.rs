@@ -1,0 +1,64 @@
+//! The queues behind subscriptions to topics, and behind temporary destinations.
+
+use posthouse_amqp10::address;
+use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
+use posthouse_model::field::FieldTable;
+use posthouse_model::name::Name;
+use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration, unique_name};
+use posthouse_node::session::client::Client;
+use posthouse_node::session::defining::Request;
+use posthouse_queue::topology::{BindingRecord, DestinationName};
+
+use crate::amqp10::connection::Connection;
+use crate::amqp10::route::TOPIC_EXCHANGE;
+
+/// The request for an exclusive queue whose name the broker chooses.
+pub(super) fn private_queue() -> Request {
+    Request::Queue(QueueDeclaration { exclusive: true, ..QueueDeclaration::default() })
+}
+
+/// A new address for a temporary topic. Like any topic, it is nothing but a key.
+pub(super) fn temporary_topic() -> String {
+    unique_name("topic://temporary.")
+}
+
+/// The queue of a named subscription. A global one has no container.
+pub(super) fn queue_name(is_durable: bool, container: Option<&str>, name: &str) -> String {
+    let kind = if is_durable { "durable" } else { "shared" };
+    // Without dots the container cannot be confused with a part of the name.
+    let container = container.map(|id| id.replace('%', "%25").replace('.', "%2E")).unwrap_or_default();
+    format!("jms.{kind}.{container}.{name}")
+}
+
+/// The binding by which a queue gets the messages of a topic.
+pub(super) fn binding(queue: &str, topic: &str) -> BindingRecord {
+    BindingRecord {
+        source: Name::truncated(TOPIC_EXCHANGE),
+        destination: DestinationName::Queue(Name::truncated(queue)),
+        routing_key: Name::truncated(&address::binding_key(topic)),
+        arguments: FieldTable::default(),
+    }
+}
+
+/// The binding key of the subscription that has this queue.
+pub(super) fn stored_key(client: &Client, queue: &str) -> Option<Name> {
+    let to = DestinationName::Queue(Name::truncated(queue));
+    let bindings = client.vhost.with_topology(|topology| topology.bindings_to(&to));
+    bindings.into_iter().find(|binding| &*binding.source == TOPIC_EXCHANGE).map(|binding| binding.routing_key)
+}
+
+impl Connection {
+    /// Deletes the queue of a subscription, unless it has consumers.
+    pub(super) fn unsubscribe(
+        &mut self,
+        queue: String,
+        then: impl FnOnce(&mut Self, Result<u64, BrokerError>) + Send + 'static,
+    ) {
+        let name = queue.clone();
+        let checks =
+            move |client: &mut Client| client.rehearse(&[Permission::Configure], ResourceKind::Queue, &name);
+        self.when_rehearsed(checks, move |this| {
+            this.delete_queue(&queue, DeleteIf { unused: true, empty: false }, then)
+        });
+    }
+}

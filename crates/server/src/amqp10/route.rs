@@ -1,0 +1,69 @@
+//! The exchange and the routing key that an address stands for.
+
+use posthouse_amqp10::address::Address;
+use posthouse_amqp10::fault::Fault;
+use posthouse_node::broker::declare::QueueDeclaration;
+use posthouse_node::publish::publishing::Destination;
+use posthouse_node::session::defining::Request;
+
+/// The exchange of JMS topics.
+pub(super) const TOPIC_EXCHANGE: &str = "amq.topic";
+
+/// What a client has addressed.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum Node {
+    #[default]
+    Exchange,
+    Queue,
+    LazyQueue,
+    Topic,
+}
+
+/// Where messages go. It keeps its memory when it is set anew.
+#[derive(Clone, Default)]
+pub(super) struct Route {
+    pub(super) node: Node,
+    pub(super) exchange: String,
+    pub(super) key: String,
+    /// Its key in the cache of routes: `node u8 | mandatory u8 | bytes of exchange u8 | exchange | key`.
+    cache_key: Vec<u8>,
+}
+
+impl Route {
+    /// Lets it lead to an address.
+    pub(super) fn set(&mut self, address: &Address<'_>) -> Result<(), Fault> {
+        let (node, exchange, key): (_, &str, &str) = match address {
+            Address::Queue(name) => (Node::Queue, "", name),
+            Address::LazyQueue(name) | Address::TopicQueue { queue: name, .. } => (Node::LazyQueue, "", name),
+            Address::Topic(name) => (Node::Topic, TOPIC_EXCHANGE, name),
+            Address::Exchange { name, key } if name != "amq.default" => (Node::Exchange, name, key),
+            Address::Exchange { .. } | Address::Management => {
+                return Err(Fault::invalid("expected the address of a queue, a topic or a named exchange"));
+            }
+        };
+        self.node = node;
+        exchange.clone_into(&mut self.exchange);
+        key.clone_into(&mut self.key);
+        self.cache_key.clear();
+        self.cache_key.extend([node as u8, 0, exchange.len() as u8].iter().chain(exchange.as_bytes()));
+        self.cache_key.extend_from_slice(key.as_bytes());
+        Ok(())
+    }
+
+    /// Returns its key in the cache of routes, and its destination. A topic without subscribers takes any message.
+    #[inline]
+    pub(super) fn destination(&mut self, is_answered: bool) -> (&[u8], Destination<'_>) {
+        let mandatory = self.node == Node::Queue || is_answered && self.node != Node::Topic;
+        self.cache_key[1] = mandatory.into();
+        (&self.cache_key, Destination { exchange: &self.exchange, routing_key: &self.key, mandatory })
+    }
+}
+
+/// The request for a durable queue that is made on first use.
+pub(super) fn lazy_queue(name: &str) -> Request {
+    Request::QueueIfMissing(QueueDeclaration {
+        name: name.to_owned(),
+        durable: true,
+        ..QueueDeclaration::default()
+    })
+}

@@ -1,0 +1,94 @@
+//! The outcomes that a client gives its deliveries, and deliveries that get none in time.
+
+use std::ops::RangeInclusive;
+
+use posthouse_amqp10::composites::performatives::Disposition;
+use posthouse_amqp10::composites::states::{Outcome, State};
+use posthouse_amqp10::fault::{Fault, condition};
+use posthouse_model::queue_record::attempts::Return;
+use posthouse_node::session::consuming::settling::Verdict;
+use posthouse_queue::removal::removed::Reason;
+
+use super::connection::Connection;
+use super::session::Session;
+use super::transactions::{self, TransactionId};
+
+impl Connection {
+    pub(super) fn on_disposition(&mut self, channel: u16, disposition: &Disposition<'_>) {
+        let Some(session) = self.sessions.get(channel) else { return self.on_stray_frame(channel) };
+        let Session { deliveries, transactions, .. } = session;
+        let Disposition { is_receiver, first, last, settled, ref state } = *disposition;
+        let outcome = state.as_ref().and_then(State::outcome);
+        // The broker has settled what the client has sent, when it gave the outcome.
+        if !is_receiver || outcome.is_none() && !settled {
+            return;
+        }
+        let tags = tags_of(first, last.unwrap_or(first), deliveries.unacked.last_tag());
+        let verdict = outcome.as_ref().map_or(Verdict::Return(Return::Nacked), verdict_of);
+        if let Some(State::Transactional(state)) = state {
+            let Some(open) = transactions.find(TransactionId::of(state.txn_id)) else {
+                return self.fail_session(channel, &transactions::unknown());
+            };
+            let runs = deliveries.unacked.take_all(tags.clone(), |_| true);
+            runs.into_iter().for_each(|run| open.transaction.settle(run, verdict));
+        } else if first == last.unwrap_or(first) {
+            if let Some(run) = deliveries.unacked.take_one(*tags.end()) {
+                self.consuming.settle(&self.client, deliveries, &run, verdict);
+            }
+        } else {
+            for run in deliveries.unacked.take_all(tags.clone(), |_| true) {
+                self.consuming.settle(&self.client, deliveries, &run, verdict);
+            }
+        }
+        if settled {
+            transactions.note_settled(&(*tags.start()..=deliveries.unacked.last_tag().min(*tags.end())));
+        } else if !matches!(state, Some(State::Transactional(_))) {
+            self.send(channel, &Disposition { is_receiver: false, settled: true, ..disposition.clone() });
+        }
+    }
+
+    /// Detaches the links that did not settle in time.
+    pub(super) fn end_overdue(&mut self) {
+        self.consuming.forget_deadline(&self.client);
+        for channel in self.sessions.channels() {
+            let Some(session) = self.sessions.get(channel) else { continue };
+            for consumer in self.consuming.return_overdue(&self.client, &mut session.deliveries) {
+                let why = format!("a delivery was not settled within {} ms", consumer.timeout_ms);
+                if let Some(at) = self.link_of(consumer.slot) {
+                    self.fail_link(at, &Fault::new(condition::DETACH_FORCED, why));
+                }
+            }
+        }
+    }
+}
+
+fn verdict_of(outcome: &Outcome<'_>) -> Verdict {
+    match outcome {
+        Outcome::Accepted(_) => Verdict::Acknowledge,
+        Outcome::Rejected(_) => Verdict::Reject(Reason::Rejected),
+        Outcome::Modified(modified) if modified.undeliverable_here => Verdict::Reject(Reason::Nacked),
+        Outcome::Modified(modified) if modified.delivery_failed => Verdict::Return(Return::Failed),
+        Outcome::Modified(_) | Outcome::Released(_) => Verdict::Return(Return::Nacked),
+    }
+}
+
+/// The tags of a range of delivery ids, which wrap at 32 bits. Tag 0 belongs to no delivery.
+fn tags_of(first: u32, last: u32, last_tag: u64) -> RangeInclusive<u64> {
+    let tag = |id: u32| {
+        let ahead = id.wrapping_add(1).wrapping_sub(last_tag as u32).cast_signed();
+        last_tag.saturating_add_signed(ahead.into())
+    };
+    tag(first)..=tag(last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delivery_ids_are_found_across_their_wrap() {
+        assert_eq!(tags_of(0, 2, 5), 1..=3);
+        assert_eq!(tags_of(u32::MAX, 9, 5), 0..=10);
+        assert_eq!(tags_of(u32::MAX, 1, (1 << 32) + 3), 1 << 32..=(1 << 32) + 2);
+    }
+}

@@ -1,0 +1,126 @@
+//! The frames of JMS clients.
+
+use posthouse_amqp10::composites::performatives::{Attach, Open};
+use posthouse_amqp10::composites::states::{
+    Accepted, Control, Declare, Discharge, Outcome, State, Transactional,
+};
+use posthouse_amqp10::composites::termini::{Coordinator, Source, Target, Terminus};
+use posthouse_amqp10::composites::{Binary, Field, OwnedMap, Symbol, Symbols, Text};
+use posthouse_amqp10::types::{Descriptor, Writer};
+use posthouse_testkit::Amqp10Peer;
+use posthouse_testkit::amqp10::{message, source};
+
+use super::{ACCEPTED, both_ways, start};
+
+pub(crate) fn sole(container: &str) -> Open<'_> {
+    let desired_capabilities = Symbols(vec!["sole-connection-for-container"]);
+    Open { container_id: Text(container), desired_capabilities, ..Open::default() }
+}
+
+fn topic<'a>(name: &'a str, capabilities: &[&'a str]) -> Source<'a> {
+    Source { capabilities: Symbols([&["topic"], capabilities].concat()), ..source(name) }
+}
+
+fn durable(name: &str) -> Source<'_> {
+    Source { durable: Some(2), expiry_policy: Some(Symbol("never")), ..topic(name, &[]) }
+}
+
+fn filter(code: u64, text: &str) -> OwnedMap {
+    OwnedMap::new(|map| _ = map.symbol("filter").descriptor(Descriptor::Code(code)).string(text))
+}
+
+fn control(control: &Control<'_>) -> Vec<u8> {
+    let mut payload = Vec::new();
+    control.write(Writer::new(&mut payload).descriptor(Descriptor::Code(0x77)));
+    payload
+}
+
+#[test]
+fn selector_takes_what_matches_and_a_browser_takes_nothing() {
+    let (_broker, mut peer) = start();
+    let out = peer.sender("q").unwrap();
+    peer.publish(out, &["a", "b"]);
+    let browser =
+        peer.receiver("b", Source { distribution_mode: Some(Symbol("copy")), ..source("q") }).unwrap();
+    assert_eq!(peer.texts(browser), ["a", "b"]);
+    peer.settle(0, 1, ACCEPTED);
+    let mut selecting =
+        |text| peer.receiver("s", Source { filter: filter(0x468c_0000_0004, text).pairs(), ..source("q") });
+    assert_eq!(selecting("text = =").unwrap_err(), "amqp:invalid-field");
+    let (selecting, rest) = (selecting("text = 'b'").unwrap(), peer.receiver("r", source("q")).unwrap());
+    assert_eq!([selecting, rest].map(|link| peer.texts(link)), [["b"], ["a"]]);
+}
+
+#[test]
+fn durable_subscription_collects_while_detached_and_ends_when_it_is_closed() {
+    let (_broker, mut peer) = start();
+    let (out, first) = (peer.sender("topic://t").unwrap(), peer.receiver("name", durable("t")).unwrap());
+    assert_eq!(peer.detach(first, false), "");
+    peer.publish(out, &["kept"]);
+    let second = peer.receiver("name", durable("t")).unwrap();
+    assert_eq!(peer.receiver("name", durable("t")).unwrap_err(), "amqp:resource-locked");
+    assert_eq!(peer.texts(second), ["kept"]);
+    peer.detach(second, false);
+    let without_source = || Attach { name: Text("name"), is_receiver: true, ..Attach::default() };
+    let (stored, address) = peer.attach(without_source()).unwrap();
+    assert_eq!((address.as_str(), peer.detach(stored, true).as_str()), ("t", ""));
+    assert_eq!(peer.attach(without_source()).unwrap_err(), "amqp:not-found");
+}
+
+#[test]
+fn shared_subscription_has_each_message_once_and_no_local_leaves_out_its_own() {
+    let (broker, mut other) = start();
+    let mut peer = Amqp10Peer::open(broker.address(), "guest", &sole("me")).unwrap();
+    let shared =
+        ["s|volatile1", "s|volatile2"].map(|name| peer.receiver(name, topic("t", &["shared"])).unwrap());
+    let no_local = filter(0x468c_0000_0003, "NoLocalFilter{}");
+    let foreign = peer.receiver("f", Source { filter: no_local.pairs(), ..topic("t", &[]) }).unwrap();
+    for (publisher, text) in [(&mut peer, "own"), (&mut other, "other")] {
+        let out = publisher.sender("topic://t").unwrap();
+        publisher.publish(out, &[text]);
+    }
+    assert_eq!(peer.texts(foreign), ["other"]);
+    assert_eq!(shared.map(|link| peer.texts(link)).concat(), ["own", "other"]);
+}
+
+#[test]
+fn temporary_queue_ends_with_its_link() {
+    let (broker, mut peer) = start();
+    let target = Some(Terminus::Target(Target { dynamic: true, ..Target::default() }));
+    let (owner, address) = peer.attach(Attach { target, ..Attach::default() }).unwrap();
+    let (mut other, back) =
+        (Amqp10Peer::guest(broker.address()), peer.receiver("in", source(&address)).unwrap());
+    let out = other.sender(&address).unwrap();
+    other.publish(out, &["reply"]);
+    assert_eq!(other.receiver("in", source(&address)).unwrap_err(), "amqp:resource-locked");
+    assert_eq!(peer.texts(back), ["reply"]);
+    peer.detach(owner, true);
+    assert_eq!(other.sender(&address).unwrap_err(), "amqp:not-found");
+}
+
+#[test]
+fn transaction_takes_effect_at_its_commit_and_not_after_a_rollback() {
+    let (_broker, mut peer) = start();
+    let ((to_in, from_in), (to_out, from_out)) = (both_ways(&mut peer, "in"), both_ways(&mut peer, "out"));
+    let target = Some(Terminus::Coordinator(Coordinator::default()));
+    let (coordinator, _) = peer.attach(Attach { target, ..Attach::default() }).unwrap();
+    peer.publish(to_in, &["order"]);
+    for fail in [true, false] {
+        let id = peer.request(coordinator, &control(&Control::Declare(Declare::default())), None, |state| {
+            let State::Declared(declared) = state else { panic!("{state:?}") };
+            declared.txn_id.0.to_vec()
+        });
+        let within = |outcome| State::Transactional(Transactional { txn_id: Binary(&id), outcome });
+        let order = peer.drain(from_in, 1).remove(0);
+        peer.settle(order.id, order.id, within(Some(Outcome::Accepted(Accepted {}))));
+        assert_eq!(peer.outcome(to_out, &message("bill"), Some(within(None))), "accepted");
+        assert_eq!(peer.drain(from_out, 1), []);
+        let discharge = control(&Control::Discharge(Discharge { txn_id: Binary(&id), fail }));
+        let outcomes = [(); 2].map(|()| peer.outcome(coordinator, &discharge, None));
+        assert_eq!(outcomes, ["accepted", "amqp:transaction:unknown-id"]);
+    }
+    assert_eq!(peer.texts(from_out), ["bill"]);
+    peer.detach(from_in, true);
+    let again = peer.receiver("again", source("in")).unwrap();
+    assert_eq!(peer.drain(again, 1), []);
+}

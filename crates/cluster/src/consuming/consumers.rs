@@ -12,7 +12,7 @@ use posthouse_queue::delivery::run::{Limits, Run};
 use super::consumer::{Consumer, runs_of, split_front};
 use super::held::Held;
 use super::holders::Holders;
-use super::probes::Probes;
+use super::probes::{Probe, Probes};
 use super::reading::Reading;
 use super::{Credit, Deliveries, Notices, Ranges, Request, Requests, Settlement, Standing, window_bytes};
 use crate::lanes::Epoch;
@@ -228,6 +228,11 @@ impl Consumers {
     pub fn probe(&mut self, id: ConsumerId) {
         self.consumers.entry(id).and_modify(|consumer| consumer.probe.begin());
         self.line_up(id);
+    }
+
+    /// Whether a consumer is attached, and was never [probed](Self::probe).
+    pub fn lacks_probe(&self, id: ConsumerId) -> bool {
+        self.consumers.get(&id).is_some_and(|consumer| consumer.probe == Probe::Unwanted)
     }
 
     /// Whether a consumer has taken all that its queue had for it at some time after its last [probe](Self::probe). A

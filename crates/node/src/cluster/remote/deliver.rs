@@ -118,7 +118,12 @@ pub(crate) fn probe(broker: &Broker, queue: &QueueHandle, consumer: ConsumerId) 
 
 /// Whether a [`take`] that has just found nothing speaks for the queue itself. If not, the consumer will be woken.
 pub(crate) fn is_exhausted(broker: &Broker, queue: &QueueHandle, consumer: ConsumerId) -> bool {
-    remote(&broker.shards, queue).is_none_or(|shard| shard.lock().wants.consumers.is_exhausted(consumer))
+    let Some(shard) = remote(&broker.shards, queue) else { return true };
+    // It waited for its queue's definition when it was to be probed.
+    if shard.lock().wants.consumers.lacks_probe(consumer) {
+        probe(broker, queue, consumer);
+    }
+    shard.lock().wants.consumers.is_exhausted(consumer)
 }
 
 /// Settles messages that a consumer acknowledged.

@@ -10,7 +10,7 @@ use crate::address;
 use crate::composites::Field;
 use crate::fault::Fault;
 use crate::tables;
-use crate::types::{DecodeError, Descriptor, Pairs, Value, Writer};
+use crate::types::{DecodeError, Descriptor, Pairs, Reader, Value, Writer};
 
 /// The most bytes of a request.
 pub const MAX_REQUEST_BYTES: usize = 128 << 10;
@@ -106,6 +106,44 @@ impl From<BrokerError> for Refusal {
             (_, ErrorKind::Invalid) => 400,
         };
         Self::new(status, error)
+    }
+}
+
+/// The parts of a request's message.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Envelope<'a> {
+    /// The `message-id`, which the response repeats.
+    pub id: Value<'a>,
+    /// The `subject`.
+    pub method: &'a str,
+    /// The `to`.
+    pub path: &'a str,
+    /// The value that is the body.
+    pub body: Value<'a>,
+}
+
+impl<'a> Envelope<'a> {
+    /// Reads sections in any order: RabbitMQ's Python client sends the body first.
+    ///
+    /// # Errors
+    /// A section is malformed.
+    pub fn parse(payload: &'a [u8]) -> Result<Self, DecodeError> {
+        let mut envelope = Self { id: Value::Null, method: "", path: "", body: Value::Null };
+        let mut reader = Reader::new(payload);
+        while !reader.is_empty() {
+            let section = reader.described("a message section")?;
+            section.value()?.check()?;
+            if section.descriptor.is(0x73, "amqp:properties:list") {
+                let mut fields = section.fields("the properties")?;
+                let [id, _, to, subject] =
+                    [fields.field()?, fields.field()?, fields.field()?, fields.field()?];
+                let [path, method] = [to, subject].map(|text| text.as_text().unwrap_or_default());
+                envelope = Self { id, method, path, ..envelope };
+            } else if section.descriptor.is(0x77, "amqp:amqp-value:*") {
+                envelope.body = section.value()?;
+            }
+        }
+        Ok(envelope)
     }
 }
 
@@ -275,6 +313,16 @@ mod tests {
         };
         assert_eq!((queue.name.as_str(), queue.durable, queue.exclusive), ("a b", true, false));
         assert_eq!(queue.arguments.get("x-max-length"), Some(&FieldValue::I64(5)));
+    }
+
+    #[test]
+    fn the_body_may_precede_the_properties() {
+        let mut payload = Vec::new();
+        let mut writer = Writer::new(&mut payload);
+        writer.descriptor(Descriptor::Code(0x77)).uint(1);
+        writer.composite(0x73, |properties| _ = properties.ulong(7).null().string("/p").string("GET"));
+        let expected = Envelope { id: Value::Ulong(7), method: "GET", path: "/p", body: Value::Uint(1) };
+        assert_eq!(Envelope::parse(&payload), Ok(expected));
     }
 
     #[test]

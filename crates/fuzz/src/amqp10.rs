@@ -7,10 +7,10 @@ use posthouse_amqp10::composites::performatives::Performative;
 use posthouse_amqp10::composites::{Field, sasl};
 use posthouse_amqp10::filters::Filters;
 use posthouse_amqp10::frame::{self, Kind};
-use posthouse_amqp10::management::Request;
-use posthouse_amqp10::message::{self, Sections};
+use posthouse_amqp10::management::{Envelope, Request};
+use posthouse_amqp10::message;
 use posthouse_amqp10::tables;
-use posthouse_amqp10::types::{Value, Writer};
+use posthouse_amqp10::types::Writer;
 
 use crate::written;
 
@@ -26,10 +26,8 @@ pub(crate) fn frames_and_messages(input: &[u8]) {
         }
     }
     message::fuzzing::message(input);
-    if let Ok(sections) = Sections::parse(input) {
-        let (method, path) = (sections.properties.subject, sections.properties.to);
-        let body = sections.value().unwrap_or(Value::Null);
-        let _ = black_box(Request::parse(method.unwrap_or_default(), path.unwrap_or_default(), body));
+    if let Ok(Envelope { method, path, body, .. }) = Envelope::parse(input) {
+        let _ = black_box(Request::parse(method, path, body));
     }
     let _ = black_box(Address::parse(&String::from_utf8_lossy(input), Hint::None));
 }

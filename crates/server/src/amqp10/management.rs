@@ -8,9 +8,8 @@ use posthouse_amqp10::composites::performatives::Flow;
 use posthouse_amqp10::composites::states::{Accepted, State};
 use posthouse_amqp10::fault::{Fault, condition};
 use posthouse_amqp10::management::{self, Binding, Declaration, MAX_REQUEST_BYTES, Refusal, Request};
-use posthouse_amqp10::message::Sections;
 use posthouse_amqp10::tables;
-use posthouse_amqp10::types::{Value, Writer};
+use posthouse_amqp10::types::Writer;
 use posthouse_model::errors::Permission::{Configure, Read, Write};
 use posthouse_model::errors::{BrokerError, ResourceKind};
 use posthouse_model::exchange::ExchangeKind;
@@ -51,18 +50,17 @@ impl Connection {
                 format!("expected a request of at most {MAX_REQUEST_BYTES} bytes, got {}", payload.len());
             return self.fail_link(at, &Fault::new(condition::MESSAGE_SIZE_EXCEEDED, why));
         }
-        let (sections, at) = match (Sections::parse(payload), self.reply_link(at)) {
-            (Ok(sections), Ok(replies)) => (sections, replies),
+        let (message, at) = match (management::Envelope::parse(payload), self.reply_link(at)) {
+            (Ok(message), Ok(replies)) => (message, replies),
             (Err(error), _) => return self.fail_link(at, &Fault::new(condition::DECODE_ERROR, error)),
             (_, Err(fault)) => return self.fail_link(at, &fault),
         };
         if !envelope.is_settled {
             self.send(at.channel, &disposition(envelope.id, 1, State::Accepted(Accepted {})));
         }
-        let (properties, mut caller) = (sections.properties, Caller { at, id: Vec::new() });
-        Writer::new(&mut caller.id).value(properties.message_id.unwrap_or(Value::Null));
-        let (method, path) = (properties.subject.unwrap_or_default(), properties.to.unwrap_or_default());
-        match Request::parse(method, path, sections.value().unwrap_or(Value::Null)) {
+        let mut caller = Caller { at, id: Vec::new() };
+        Writer::new(&mut caller.id).value(message.id);
+        match Request::parse(message.method, message.path, message.body) {
             Ok(request) => self.when_enqueued(|this| this.prepare(caller, request)),
             Err(refusal) => self.respond_refusal(&caller, &refusal),
         }

@@ -328,6 +328,7 @@ mod tests {
 
     use super::*;
     use crate::broker::declare::QueueDeclaration;
+    use crate::cluster::remote::acceptance::NewConsumer;
     use crate::cluster::remote::remote_consumers::Arguments;
     use crate::lifecycle::start::{StorageMode, testing};
     use crate::session::consuming::Others;
@@ -373,7 +374,9 @@ mod tests {
         let others = Others::Ended { since: 1 };
         let arguments = Arguments { priority: 0, others, gets: false, no_ack: false, vhost: "/".to_owned() };
         let waker = ConsumerWaker::new(Arc::default(), 0, 0, "".into());
-        shard.attach(broker.store(), &queue, 1, waker, arguments.encode(), 0);
+        let new =
+            NewConsumer { id: 1, queue: queue.id, arguments: arguments.encode(), wanted: 0, browses: false };
+        shard.attach(broker.store(), &queue, new, waker);
         (broker, shard, queue)
     }
 

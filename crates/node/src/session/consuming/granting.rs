@@ -83,8 +83,8 @@ impl<W> Consuming<W> {
         }
     }
 
-    /// Whether a consumer had credit and found nothing, at some time after the last [`Self::seek_end`]. Messages on disk
-    /// and at a leader count. The answer changes only while the consumer is [served](Self::serve).
+    /// Whether a consumer had credit and found nothing, at some time after the last [`Self::seek_end`]. Messages on
+    /// disk and at a leader count. The answer changes only while the consumer is [served](Self::serve).
     pub fn is_at_end(&mut self, slot: u32) -> bool {
         self.consumers.get_mut(slot).is_some_and(|consumer| consumer.end == End::Reached)
     }

@@ -154,7 +154,7 @@ fn verify(node: &Node, queue: &Arc<QueueHandle>, synced: Synced, what: &str) {
         match taken.end {
             TakeEnd::Parked => break,
             TakeEnd::Limit => {}
-            TakeEnd::NeedsPageIn => std::thread::yield_now(),
+            TakeEnd::NeedsPageIn | TakeEnd::Searching => std::thread::yield_now(),
         }
     }
     // A checkpoint may know the numbers of messages that were never on disk: those are not assigned again.

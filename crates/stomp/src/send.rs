@@ -234,7 +234,8 @@ impl<'a> Names<'a> {
     }
 }
 
-/// Writes the properties of a content header, which must come in their order. Unlike `Properties`, it allocates nothing.
+/// Writes the properties of a content header, which must come in their order. Unlike `Properties`, it allocates
+/// nothing.
 struct HeaderWriter<'a> {
     out: &'a mut Vec<u8>,
 }

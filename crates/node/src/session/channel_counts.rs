@@ -1,9 +1,6 @@
 //! Messages that a channel published and that were delivered to it.
 
-use posthouse_model::errors::BrokerError;
 use posthouse_model::support::rare::Unchanged;
-
-use crate::publish::publishing::{Outcome, Publishing};
 
 /// Messages of a channel, counted since it was opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -32,26 +29,6 @@ pub struct PublishCounts {
     pub returned: u64,
     /// Unroutable messages that were dropped.
     pub dropped: u64,
-}
-
-impl PublishCounts {
-    /// Publishes one message, and counts it by its outcome.
-    ///
-    /// # Errors
-    /// Those of `publish`. Nothing is counted then.
-    #[inline(always)] // As `Publishing::publish`.
-    pub fn count(
-        &mut self,
-        publishing: &mut Publishing,
-        publish: impl FnOnce(&mut Publishing) -> Result<Outcome, BrokerError>,
-    ) -> Result<Outcome, BrokerError> {
-        let dropped = publishing.dropped();
-        let outcome = publish(publishing)?;
-        self.publish += 1;
-        self.dropped += publishing.dropped() - dropped;
-        self.returned += u64::from(matches!(outcome, Outcome::Unroutable(_)));
-        Ok(outcome)
-    }
 }
 
 impl Unchanged for PublishCounts {

@@ -9,6 +9,7 @@ pub mod channel_counts;
 pub mod client;
 pub mod connections;
 pub mod consuming;
+mod counting;
 mod declaring;
 pub mod defining;
 pub mod exclusive;

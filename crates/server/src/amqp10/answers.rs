@@ -217,8 +217,8 @@ impl Session {
 }
 
 impl Connection {
-    /// Records the positions that the publishes since the last call wait for, and sends the outcomes and the credit that
-    /// are due.
+    /// Records the positions that the publishes since the last call wait for, and sends the outcomes and the credit
+    /// that are due.
     pub(super) fn note_answers(&mut self) {
         let publishing::Answers { refused, needs } = self.publishing.take_answers(&self.client);
         self.reject_refused(refused);

@@ -112,7 +112,8 @@ impl Connection {
         });
     }
 
-    /// Handles any frame but a usual transfer. Returns false if it must wait until earlier messages are in their queues.
+    /// Handles any frame but a usual transfer. Returns false if it must wait until earlier messages are in their
+    /// queues.
     #[inline(never)]
     fn on_frame(&mut self, Frame { channel, body, .. }: Frame<'_>) -> Result<bool, Fault> {
         let (performative, payload) = Performative::parse(body)?;

@@ -85,8 +85,8 @@ impl Connection {
         }
     }
 
-    /// Waits for what a request needs: the answers of an identity provider, and for the removal of something unknown the
-    /// definitions of other nodes.
+    /// Waits for what a request needs: the answers of an identity provider, and for the removal of something unknown
+    /// the definitions of other nodes.
     fn prepare(&mut self, caller: Caller, request: Request) {
         let rehearsed = request.clone();
         let checks = move |client: &mut Client| rehearse(client, &rehearsed);

@@ -19,7 +19,7 @@ use crate::cluster::of_cluster::OfCluster;
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations::{self, Ranges, Taken};
 use crate::queue::selecting;
-use crate::session::consuming::Others;
+use crate::session::consuming::others::Others;
 use crate::session::positions::Positions;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 use crate::vhost::VirtualHost;

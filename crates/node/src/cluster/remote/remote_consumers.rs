@@ -21,7 +21,7 @@ use crate::queue::remote_deliveries;
 use crate::queue::selecting;
 use crate::queue::streams::{self, Outcome};
 use crate::queue::update::update_in_log_order;
-use crate::session::consuming::Others;
+use crate::session::consuming::others::Others;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 use crate::vhost::VirtualHost;
 

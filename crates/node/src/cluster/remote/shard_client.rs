@@ -22,7 +22,7 @@ use crate::broker::Broker;
 use crate::publish::Origin;
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations::Taken;
-use crate::session::consuming::Others;
+use crate::session::consuming::others::Others;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 use crate::store::Store;
 

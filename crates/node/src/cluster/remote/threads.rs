@@ -331,7 +331,7 @@ mod tests {
     use crate::cluster::remote::acceptance::NewConsumer;
     use crate::cluster::remote::remote_consumers::Arguments;
     use crate::lifecycle::start::{StorageMode, testing};
-    use crate::session::consuming::Others;
+    use crate::session::consuming::others::Others;
     use crate::session::waker::ConsumerWaker;
 
     /// Passes on whom each frame is for, and waits until the test has taken that.

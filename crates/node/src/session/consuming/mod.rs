@@ -9,6 +9,7 @@ pub mod deadlines;
 pub mod deliveries;
 mod granting;
 mod leaders;
+pub(crate) mod others;
 pub mod overdue;
 pub mod settling;
 mod subscribing;
@@ -38,6 +39,8 @@ use crate::session::consuming::deadlines::{NEVER_MS, due_ms};
 use crate::session::consuming::deliveries::Deliveries;
 use crate::session::consuming::settling::{How, Settling, Verdict};
 use crate::session::consuming::unacked::{DeliveryMark, Outstanding};
+
+pub use others::Others;
 
 /// Taken from one queue per turn, so that the consumers of a session take turns.
 const TURN_BYTES: usize = 128 << 10;
@@ -74,22 +77,6 @@ pub struct Subscription {
     pub prefetch: u16,
     /// Arguments as sent.
     pub arguments: FieldTable,
-}
-
-/// The effect of a new consumer on the others of its queue.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Others {
-    /// The queue is shared, unless an exclusive consumer refuses the new one.
-    Allowed,
-    /// Exclusive: the new consumer is refused if there are others, and later ones are refused.
-    Refused,
-    /// Takeover: the new consumer replaces one that took the queue over earlier, and others are refused. For queues of
-    /// a replication group.
-    Ended {
-        /// The position of the definitions when the client connected: see
-        /// [`Broker::definitions_known`](crate::broker::Broker).
-        since: u64,
-    },
 }
 
 /// The result of getting a single message.

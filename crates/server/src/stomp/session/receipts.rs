@@ -1,4 +1,5 @@
-//! Receipts, in the order of their frames. That of a SEND, a COMMIT or a DISCONNECT is a confirm of all messages so far.
+//! Receipts, in the order of their frames. That of a SEND, a COMMIT or a DISCONNECT is a confirm of all messages so
+//! far.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;

@@ -20,9 +20,8 @@ use posthouse_node::session::exclusive::{ExclusiveQueues, FreeingNames};
 use posthouse_node::session::positions::Positions;
 use posthouse_node::session::waker::Inbox;
 
-use super::opening::{Agreed, write_refusal};
 use super::session::Sessions;
-use super::waiting::Waiting;
+use super::terms::{Agreed, write_refusal};
 use crate::net::outbox::{Outbox, STOP_READING_BYTES};
 use crate::net::protocol::{self, FinalOutput};
 
@@ -61,6 +60,15 @@ pub(crate) struct Connection {
     container: Option<SoleName>,
     failure: Option<Box<Fault>>,
     is_closed: bool,
+}
+
+/// What a connection does when it is woken. If that is too early, it records itself again.
+pub(super) struct Waiting(pub(super) Box<dyn FnOnce(&mut Connection) + Send>);
+
+impl Waiting {
+    pub(super) fn next(step: impl FnOnce(&mut Connection) + Send + 'static) -> Self {
+        Self(Box::new(step))
+    }
 }
 
 impl Connection {

@@ -12,9 +12,11 @@ mod management;
 mod opening;
 mod outgoing;
 mod publish;
+mod rehearsing;
 mod route;
 mod session;
 mod settle;
+mod terms;
 mod transactions;
 mod waiting;
 

@@ -16,8 +16,7 @@ use std::sync::Arc;
 
 use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
 use posthouse_amqp::handshake::tune::Tune;
-use posthouse_amqp10::composites::performatives::{Close, Open};
-use posthouse_amqp10::composites::states::Error;
+use posthouse_amqp10::composites::performatives::Open;
 use posthouse_amqp10::composites::{Field, OwnedMap, Symbols, Text, sasl};
 use posthouse_amqp10::fault::{Fault, condition};
 use posthouse_amqp10::frame::{self, AMQP_HEADER, Kind, MIN_MAX_BYTES, SASL_HEADER};
@@ -35,6 +34,7 @@ use posthouse_tls::peer::PeerNames;
 
 use super::connection::Connection;
 use super::session::CHANNEL_MAX;
+use super::terms::{Agreed, write_refusal};
 use crate::net::protocol::{self, Opened, Opening};
 
 /// The largest frame before the connection is open.
@@ -49,27 +49,6 @@ const IDLE_MS_MIN: u32 = 1000;
 const SOLE_CONNECTION: &str = "sole-connection-for-container";
 const CAPABILITIES: [&str; 5] =
     ["ANONYMOUS-RELAY", "LINK_PAIR_V1_0", "DELAYED_DELIVERY", "SHARED-SUBS", SOLE_CONNECTION];
-
-/// The terms that were agreed on.
-#[derive(Debug, Default)]
-pub(crate) struct Agreed {
-    /// The client's container id.
-    pub container: Box<str>,
-    /// Whether it wants to be the only connection of that container.
-    pub is_sole: bool,
-    /// The largest frame that the client may send.
-    pub frame_max_in: u32,
-    /// The largest frame that the client takes.
-    pub frame_max_out: u32,
-    /// The highest channel.
-    pub channel_max: u16,
-    /// Seconds between the heartbeats that the client gets; 0 for none.
-    pub heartbeat_s: u16,
-    /// Seconds of the broker's own heartbeat setting.
-    pub idle_s: u16,
-    /// The broker's `open`, until it is sent.
-    pub greeting: Vec<u8>,
-}
 
 type Step = protocol::Step<Agreed>;
 
@@ -265,17 +244,4 @@ impl Handshake {
         }
         Step::Close { reason: fault.to_string(), after_error: true }
     }
-}
-
-/// Refuses a connection. A `close` must follow an `open`, which tells JMS clients to wait for it.
-pub(super) fn write_refusal(out: &mut Vec<u8>, broker: &Broker, error: Error<'_>) {
-    let properties = OwnedMap::new(|map| _ = map.symbol("amqp:connection-establishment-failed").bool(true));
-    let container_id = Text(&broker.settings().node_name);
-    frame::write(
-        out,
-        Kind::Amqp,
-        0,
-        &Open { container_id, properties: properties.pairs(), ..Open::default() },
-    );
-    frame::write(out, Kind::Amqp, 0, &Close { error: Some(error) });
 }

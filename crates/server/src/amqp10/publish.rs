@@ -18,10 +18,10 @@ use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
 use super::answers::disposition;
 use super::connection::Connection;
 use super::links::{At, Link, Target};
+use super::rehearsing::rehearse;
 use super::route::{Node, Route, lazy_queue};
 use super::session::{Session, number_of};
 use super::transactions::{self, TransactionId};
-use super::waiting::rehearse;
 
 /// The header of a message to a topic that names its publisher's container.
 pub(super) const CONTAINER_HEADER: &str = "x-jms-container";

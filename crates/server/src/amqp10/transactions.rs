@@ -18,8 +18,8 @@ use super::answers::{COMMITS, disposition};
 use super::connection::Connection;
 use super::links::{At, Link};
 use super::publish::Envelope;
+use super::rehearsing::rehearse;
 use super::session::{Session, number_of};
-use super::waiting::rehearse;
 
 /// The most open transactions of a session.
 const OPEN_MAX: usize = 64;

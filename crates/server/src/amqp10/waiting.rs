@@ -3,41 +3,12 @@
 
 use posthouse_model::errors::BrokerError;
 use posthouse_node::monitoring::events;
-use posthouse_node::publish::lazy::LazyPublishing;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::defining::{Defined, Defining, Request};
 use posthouse_node::session::reply::Reply;
 
-use super::connection::Connection;
-
-/// What a connection does when it is woken. If that is too early, it records itself again.
-pub(super) struct Waiting(Box<dyn FnOnce(&mut Connection) + Send>);
-
-impl Waiting {
-    pub(super) fn next(step: impl FnOnce(&mut Connection) + Send + 'static) -> Self {
-        Self(Box::new(step))
-    }
-}
-
-/// Rehearses checks of permissions. Returns whether they can be made without waiting for a server.
-#[inline]
-pub(super) fn rehearse(
-    client: &mut Client,
-    publishing: &mut LazyPublishing,
-    checks: impl FnOnce(&mut Client, &mut LazyPublishing),
-) -> Result<bool, BrokerError> {
-    if !client.is_asked_about() {
-        return Ok(true);
-    }
-    if client.is_held() {
-        return Ok(false);
-    }
-    if client.begin_rehearsal()? {
-        publishing.forget_routes();
-    }
-    checks(client, publishing);
-    Ok(client.end_rehearsal())
-}
+use super::connection::{Connection, Waiting};
+use super::rehearsing::rehearse;
 
 impl Connection {
     /// Resumes the step that waits, if any.

@@ -18,6 +18,7 @@ use crate::http::login::Login;
 use crate::http::request::call::{Call, Request};
 use crate::http::response::reply::{Answer, Refusal};
 use crate::http::route::{Route, Verb};
+use crate::http::service::Service;
 use crate::http::slots::Pool;
 use crate::metrics;
 use crate::shared::Shared;
@@ -47,19 +48,6 @@ pub(crate) struct Admitted {
     pub(super) request: Request,
     pub(super) route: &'static Route,
     pub(super) caller: Option<Arc<Identity>>,
-}
-
-/// The service that a listener provides.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Service {
-    /// Everything, to users who log in.
-    Api,
-    /// Metrics, without a login.
-    Metrics,
-    /// WebSocket only. Clients log in through the tunnelled protocol.
-    WebSocket,
-    /// STOMP by WebSocket only.
-    WebStomp,
 }
 
 /// Resolves a request's route and authorises its sender.

@@ -9,6 +9,7 @@ pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod route;
 pub mod server;
+mod service;
 pub(crate) mod sessions;
 pub mod sign_on;
 pub mod site;

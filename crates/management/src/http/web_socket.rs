@@ -21,9 +21,9 @@ use sha1::{Digest, Sha1};
 use socket2::SockRef;
 use tracing::{debug, info};
 
-use crate::http::dispatch::Service;
 use crate::http::response::body::ResponseBody;
 use crate::http::response::reply::{self, Refusal};
+use crate::http::service::Service;
 
 /// The version of the protocol.
 const VERSION: HeaderValue = HeaderValue::from_static("13");

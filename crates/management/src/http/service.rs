@@ -1,0 +1,14 @@
+//! The kinds of HTTP listeners.
+
+/// The service that a listener provides.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Service {
+    /// Everything, to users who log in.
+    Api,
+    /// Metrics, without a login.
+    Metrics,
+    /// WebSocket only. Clients log in through the tunnelled protocol.
+    WebSocket,
+    /// STOMP by WebSocket only.
+    WebStomp,
+}

@@ -18,7 +18,7 @@ import jetstream
 import newer
 from measuring import bench, summary_of
 from processes import QUORUM, Node, Process, posthouse_cluster
-from workloads import PATIENCE, PREFIX, QUEUE, Outcome, Row, example, load_amqp, pika, timing
+from workloads import PATIENCE, PREFIX, QUEUE, Listening, Outcome, Row, example, load_amqp, pika, timing
 
 # The leader is killed halfway, and a pause is awaited beyond the end.
 FAILOVER_SECONDS = 3
@@ -98,24 +98,54 @@ def await_port(server: Process, port: int, stack: contextlib.ExitStack) -> None:
     checks.until(lambda: server.listens(port), f"a server listens on port {port}", PATIENCE)
 
 
-class Posthouse(Contestant):
+class Broker(Contestant):
+    """A contestant whose single server also speaks AMQP 1.0 and STOMP."""
+
+    _listening: Listening
+
+    def __init__(self, title: str, generator: str) -> None:
+        super().__init__(title)
+        self._generator = generator
+
+    @abc.abstractmethod
+    def _start_alone(self, stack: contextlib.ExitStack) -> tuple[Server, Listening]: ...
+
+    def _run_protocol(self, row: Row, seconds: float) -> Outcome:
+        with contextlib.ExitStack() as stack:
+            # In a server that has been used, connections would take memory that it has freed, and so seem smaller.
+            listening = self._start_alone(stack)[1] if row.is_idle else self._listening
+            return listening.load(self._generator, row, seconds)
+
+
+class Posthouse(Broker):
     nodes: list[Node]
 
     def __init__(self, title: str, binary: str, generator: str) -> None:
-        super().__init__(title)
-        self._binary, self._generator = binary, generator
+        super().__init__(title, generator)
+        self._binary = binary
+        # Another build may be older than the other protocols.
+        self._has_protocols = binary == generator
+
+    def _start_alone(self, stack: contextlib.ExitStack) -> tuple[Node, Listening]:
+        port, stomp = brokers.free_ports(2)
+        settings = {"POSTHOUSE__STOMP__LISTENERS": f"127.0.0.1:{stomp}"} if self._has_protocols else {}
+        node = Node(self._binary, directory_in(stack), port, settings=settings)
+        await_port(node, port, stack)
+        if self._has_protocols:
+            await_port(node, stomp, stack)
+        return node, Listening(node.uri, stomp, node.pid)
 
     def start(self, count: int, stack: contextlib.ExitStack) -> None:
         if count > 1:
             self.nodes = stack.enter_context(posthouse_cluster(self._binary, count))
         else:
-            self.nodes = [Node(self._binary, directory_in(stack), brokers.free_ports(1)[0])]
-            await_port(self.nodes[0], self.nodes[0].port, stack)
+            node, self._listening = self._start_alone(stack)
+            self.nodes = [node]
         warm_up = Row("warm-up", "", window=1000, nodes=count)
         load_amqp(self._generator, self.nodes[0].uri, warm_up, WARM_LOG_SECONDS * count)
 
     def takes_part(self, row: Row) -> bool:
-        return True
+        return self._has_protocols or not row.protocol
 
     @contextlib.contextmanager
     def prepared(self, row: Row) -> Iterator[None]:
@@ -141,32 +171,53 @@ class Posthouse(Contestant):
         return next((node for node in self.nodes if node.name == leaders[QUEUE]), None)
 
     def run(self, row: Row, seconds: float) -> Outcome:
+        if row.protocol:
+            return self._run_protocol(row, seconds)
         followers = [node for node in self.nodes if node is not self._leader]
         if row.kills_leader:
             return amqp_pause_without(self._leader, followers[0].uri, row)
         return load_amqp(self._generator, (followers[0] if row.through_follower else self._leader).uri, row, seconds)
 
 
-class Rabbitmq(Contestant):
+class Rabbitmq(Broker):
     """Classic queues on one node. A quorum queue's leader is the node through which it was declared."""
 
     nodes: list[brokers.RabbitmqNode]
 
     def __init__(self, generator: str) -> None:
-        self._root, self._generator = newer.rabbitmq(), generator
+        self._root = newer.rabbitmq()
         [release] = self._root.glob("usr/lib/rabbitmq/lib/rabbitmq_server-*")
-        super().__init__(f"RabbitMQ {release.name.partition('-')[2]}")
+        super().__init__(f"RabbitMQ {release.name.partition('-')[2]}", generator)
+
+    def _start_nodes(
+        self, count: int, stack: contextlib.ExitStack, settings: str = "", plugins: Sequence[str] = ()
+    ) -> list[brokers.RabbitmqNode]:
+        settings += "deprecated_features.permit.transient_nonexcl_queues = true\nqueue_leader_locator = client-local\n"
+        nodes = stack.enter_context(brokers.rabbitmq_nodes(count, self._root, settings, plugins))
+        for node in nodes:
+            stack.callback(node.kill)
+        return nodes
+
+    def _start_alone(self, stack: contextlib.ExitStack) -> tuple[brokers.RabbitmqNode, Listening]:
+        [stomp] = brokers.free_ports(1)
+        [node] = self._start_nodes(1, stack, f"stomp.listeners.tcp.1 = 127.0.0.1:{stomp}\n", ["rabbitmq_stomp"])
+        checks.until(lambda: brokers.listens(stomp), "RabbitMQ listens for STOMP", PATIENCE)
+        # Its STOMP delivers much more slowly behind a long backlog, which would flatter the comparison.
+        return node, Listening(node.uri, stomp, node.pid, stomp_backlog=1000)
 
     def start(self, count: int, stack: contextlib.ExitStack) -> None:
-        settings = "deprecated_features.permit.transient_nonexcl_queues = true\nqueue_leader_locator = client-local\n"
-        self.nodes = stack.enter_context(brokers.rabbitmq_nodes(count, self._root, settings, ()))
-        for node in self.nodes:
-            stack.callback(node.kill)
+        if count > 1:
+            self.nodes = self._start_nodes(count, stack)
+        else:
+            node, self._listening = self._start_alone(stack)
+            self.nodes = [node]
 
     def takes_part(self, row: Row) -> bool:
         return not row.through_follower
 
     def run(self, row: Row, seconds: float) -> Outcome:
+        if row.protocol:
+            return self._run_protocol(row, seconds)
         leader = self.nodes[-1]
         if row.kills_leader:
             declare_quorum_queue(self._generator, leader.uri)
@@ -205,7 +256,7 @@ class Nats(Contestant):
             super().freeze()
 
     def takes_part(self, row: Row) -> bool:
-        return not row.library and not row.through_follower and bool(row.window or not self._syncs)
+        return not (row.library or row.through_follower or row.protocol) and bool(row.window or not self._syncs)
 
     @contextlib.contextmanager
     def prepared(self, row: Row) -> Iterator[None]:
@@ -256,7 +307,8 @@ class Floor(Contestant):
 
     def takes_part(self, row: Row) -> bool:
         has_work_during_sync = row.window * row.clients > 1
-        return not row.kills_leader and not row.through_follower and (has_work_during_sync or not self._overlaps)
+        is_served = not (row.kills_leader or row.through_follower or row.protocol)
+        return is_served and (has_work_during_sync or not self._overlaps)
 
     def run(self, row: Row, seconds: float) -> Outcome:
         return load_amqp(self._generator, self._uri, row, seconds)

@@ -17,6 +17,7 @@ PREFIX, QUEUE = "load", "load-00000"
 WARMUP_SECONDS = 0.5
 # Of a run, beyond its own time.
 PATIENCE = 120
+IDLE_CONNECTIONS = 5000
 
 
 @dataclasses.dataclass(frozen=True)
@@ -34,9 +35,17 @@ class Row:
     library: Literal["pika", "java"] | None = None
     # Measures the longest pause of confirms instead of a rate.
     kills_leader: bool = False
+    # Instead of AMQP 0-9-1.
+    protocol: Literal["stomp", "amqp10"] | None = None
+    # Measures the memory of an idle connection instead of a rate.
+    is_idle: bool = False
+
+    @property
+    def is_rate(self) -> bool:
+        return not self.kills_leader and not self.is_idle
 
     def flags(self) -> list[str]:
-        """Those that the generators for AMQP and NATS have in common."""
+        """Those that the generators for AMQP, STOMP and NATS have in common."""
         counts = {"size": self.size, "producers": self.clients, "consumers": self.clients, "queues": self.queues}
         if self.window:
             counts["confirm"] = self.window
@@ -51,6 +60,12 @@ ROWS = (
     Row("one-by-one", "durable, window 1", window=1),
     Row("pika", "the same with pika", window=1, library="pika"),
     Row("java", "the same with the Java client", window=1, library="java"),
+    Row("stomp-16", "STOMP, 16 B transient", size=16, protocol="stomp"),
+    Row("stomp-durable", "STOMP, durable, window 1,000", window=1000, protocol="stomp"),
+    Row("stomp-idle", "STOMP: memory of an idle connection, bytes", protocol="stomp", is_idle=True),
+    Row("amqp10-16", "AMQP 1.0, 16 B transient", size=16, protocol="amqp10"),
+    Row("amqp10-durable", "AMQP 1.0, durable, window 1,000", window=1000, protocol="amqp10"),
+    Row("amqp10-idle", "AMQP 1.0: memory of an idle connection, bytes", protocol="amqp10", is_idle=True),
     Row("replicated", "three replicas, window 1,000", window=1000, nodes=3),
     Row("replicated-one-by-one", "three replicas, window 1", window=1, nodes=3),
     Row("through-follower", "the same through a follower's node", window=1, nodes=3, through_follower=True),
@@ -60,7 +75,7 @@ ROWS = (
 
 @dataclasses.dataclass(frozen=True)
 class Outcome:
-    # Messages a second that were both confirmed and consumed, or milliseconds of a pause.
+    # Messages a second that were both confirmed and consumed, milliseconds of a pause, or bytes.
     figure: float
     # Of the whole run, with its warm-up.
     messages: int = 0
@@ -77,20 +92,47 @@ def timing(seconds: float) -> list[str]:
     return [f"--warmup={WARMUP_SECONDS}", f"--seconds={seconds}"]
 
 
+def delivery_flags(row: Row) -> list[str]:
+    if row.window:
+        return ["--persistent", f"--prefetch={row.window}", f"--ack-every={max(1, row.window // 10)}"]
+    return ["--auto-ack"]
+
+
 def load_amqp(generator: str, uri: str, row: Row, seconds: float) -> Outcome:
     """Empties the queues first, and leaves them behind."""
     if row.library:
         program = pika("confirm_each.py") if row.library == "pika" else java()
         summary = summary_of(*program, f"{uri}%2f", str(row.size), str(seconds), seconds=seconds + PATIENCE)
         return Outcome.of_rates(summary, summary["consumed"])
-    flags = ["--auto-ack"]
-    if row.window:
-        flags = ["--persistent", f"--prefetch={row.window}", f"--ack-every={max(1, row.window // 10)}"]
+    flags = delivery_flags(row)
     if row.nodes > 1:
         flags.append("--queue-args=x-queue-type=quorum")
     command = [generator, "bench", "amqp", f"--uri={uri}", "--json", f"--name={PREFIX}", "--keep"]
     summary = summary_of(*command, *row.flags(), *flags, *timing(seconds), seconds=seconds + PATIENCE)
     return Outcome.of_rates(summary, summary["verdict"]["received"])
+
+
+@dataclasses.dataclass(frozen=True)
+class Listening:
+    """A single broker that speaks AMQP 1.0 and STOMP."""
+
+    uri: str
+    stomp_port: int
+    pid: int
+    # The most messages that may wait for a STOMP consumer, beyond the window.
+    stomp_backlog: int | None = None
+
+    def load(self, generator: str, row: Row, seconds: float) -> Outcome:
+        command = [generator, "bench", str(row.protocol), f"--uri={self.uri}", "--json", *timing(seconds)]
+        if row.protocol == "stomp":
+            command.append(f"--port={self.stomp_port}")
+            if self.stomp_backlog:
+                command.append(f"--ahead={row.window + self.stomp_backlog}")
+        if row.is_idle:
+            flags = [f"--idle-connections={IDLE_CONNECTIONS}", f"--broker-pid={self.pid}"]
+            return Outcome(summary_of(*command, *flags, seconds=seconds + PATIENCE)["rss_bytes_each"])
+        summary = summary_of(*command, *row.flags(), *delivery_flags(row), seconds=seconds + PATIENCE)
+        return Outcome.of_rates(summary, summary["verdict"]["received"])
 
 
 def pika(program: str) -> list[str]:

@@ -13,16 +13,21 @@ const DROPPED_AFTER_NANOS: u64 = 200_000_000;
 /// How many deliveries all publishers may be ahead of subscribers.
 pub(crate) struct Ahead<'a> {
     /// The limit, in deliveries.
-    pub(crate) max: u64,
+    max: u64,
     /// How many subscribers get each message, by publisher.
-    pub(crate) readers: &'a [u64],
+    readers: &'a [u64],
     /// Deliveries that will not come.
-    pub(crate) dropped: u64,
+    dropped: u64,
     /// The delivery count when it last changed, and the time of that change.
-    pub(crate) last: (u64, u64),
+    last: (u64, u64),
 }
 
-impl Ahead<'_> {
+impl<'a> Ahead<'a> {
+    /// Creates a limit of `max` deliveries, for publishers with so many subscribers each.
+    pub(crate) fn new(max: u64, readers: &'a [u64]) -> Self {
+        Self { max, readers, dropped: 0, last: (0, 0) }
+    }
+
     /// Returns how many more messages a publisher may send.
     pub(crate) fn capacity(&mut self, shared: &Shared, nanos: u64) -> u64 {
         let consumed = shared.totals().consumed;
@@ -50,7 +55,7 @@ mod tests {
     fn dropped_messages_do_not_stop_publishers() {
         let shared = Shared::new(1, 1, 0);
         shared.producers[0].published.set(10);
-        let mut ahead = Ahead { max: 10, readers: &[1], dropped: 0, last: (0, 0) };
+        let mut ahead = Ahead::new(10, &[1]);
         assert_eq!(ahead.capacity(&shared, 1), 0);
         shared.consumers[0].set(4);
         assert_eq!(ahead.capacity(&shared, 2), 4);

@@ -26,6 +26,17 @@ pub(crate) struct Delivery {
     pub(crate) intact: bool,
 }
 
+impl Delivery {
+    /// Checks the body of a message from the only queue, against one whose varying part is zero.
+    #[inline]
+    pub(crate) fn of_body(body: &[u8], blank: &[u8]) -> Self {
+        let (word, sent) = payload::read(body);
+        let varying = payload::varying(blank.len());
+        let intact = body.len() == blank.len() && body[varying..] == blank[varying..];
+        Self { queue: 0, tag: 0, word, sent, intact }
+    }
+}
+
 /// The protocol-specific part of a consuming connection.
 pub(crate) trait Consumes {
     /// Returns the socket.

@@ -1,4 +1,5 @@
-//! `posthouse bench`: a load generator for any broker of AMQP 0-9-1 or MQTT, and reference measurements.
+//! `posthouse bench`: a load generator for any broker of AMQP 0-9-1, AMQP 1.0, MQTT or STOMP, and reference
+//! measurements.
 //!
 //! As many threads as there are cores for each side, each with an event loop over its connections (`event_loop.rs`);
 //! large reads and writes, templates in which only numbers are patched: so that the broker is measured and not the
@@ -8,12 +9,15 @@ mod ahead;
 mod amqp;
 mod consuming;
 mod event_loop;
+mod load;
 mod modes;
 mod mqtt;
 mod pace;
 mod payload;
 mod phases;
 mod publishing;
+mod queues;
+mod repeated;
 mod results;
 mod shared;
 mod window;
@@ -38,6 +42,10 @@ enum BenchCommand {
     Amqp(Box<flags::AmqpArgs>),
     /// Load an MQTT broker, measure it, verify what arrives
     Mqtt(Box<mqtt::MqttArgs>),
+    /// Load an AMQP 1.0 broker, measure it, verify what arrives
+    Amqp10(Box<queues::QueueArgs>),
+    /// Load a STOMP broker, measure it, verify what arrives
+    Stomp(Box<queues::StompArgs>),
     /// Measure write and fdatasync on a disk: the floor of durable confirms
     Fdatasync(fdatasync::FdatasyncArgs),
     /// Measure how long a broker takes from start to accepting: bench start -- COMMAND ARGS
@@ -77,6 +85,14 @@ pub fn run(args: BenchArgs) -> Result<Report, Failure> {
             args.check().map_err(Failure::Usage)?;
             mqtt(&args)
         }
+        BenchCommand::Amqp10(args) => {
+            args.check().map_err(Failure::Usage)?;
+            on_queues(&queues::Amqp10(&args.uri), &args)
+        }
+        BenchCommand::Stomp(args) => {
+            args.queues.check().map_err(Failure::Usage)?;
+            on_queues(&queues::Stomp(args.uri()), &args.queues)
+        }
         BenchCommand::Fdatasync(args) => fdatasync::run(&args).map(plain),
         BenchCommand::Start(args) => start::run(&args).map(plain),
         BenchCommand::Sink(args) => sink::run(&args).map(|()| Report::default()),
@@ -106,7 +122,15 @@ fn mqtt(args: &mqtt::MqttArgs) -> Result<Report> {
         Some(n) => objects(&mqtt::connections(args, n)?)?,
         None => outcome(mqtt::run(args)?)?,
     };
-    Ok(report(result, args.json))
+    Ok(report(result, args.load.json))
+}
+
+fn on_queues(protocol: &impl queues::Protocol, args: &queues::QueueArgs) -> Result<Report> {
+    let result = match args.idle_connections {
+        Some(n) => objects(&queues::connections(protocol, args, n)?)?,
+        None => outcome(queues::run(protocol, args)?)?,
+    };
+    Ok(report(result, args.load.json))
 }
 
 /// A result as text and as JSON, and its verification error, if any.

@@ -34,11 +34,18 @@ pub(crate) trait Publishes {
     /// Reads once; returns whether there was any input.
     fn read(&mut self) -> Result<bool>;
 
+    /// Returns how many messages the broker allows after `sent` ones, in a protocol with credit.
+    fn credit(&self, _sent: u64) -> u64 {
+        u64::MAX
+    }
+
     /// Records the acknowledgements read at `nanos` in the window, and appends any required replies to `out`.
     fn take_answers(&mut self, window: Option<&mut Window>, nanos: u64, out: &mut Vec<u8>) -> Result<()>;
 
     /// Adds the broker's reason, if any, to a write error.
-    fn why_closed(&mut self, error: std::io::Error) -> anyhow::Error;
+    fn why_closed(&mut self, error: std::io::Error) -> anyhow::Error {
+        anyhow::Error::new(error).context("writing to the broker")
+    }
 
     /// Closes the connection. Unless `all_confirmed`, waits until the broker has read everything.
     fn close(self, all_confirmed: bool) -> Result<()>;
@@ -62,8 +69,8 @@ pub(crate) struct Task<'a> {
 
 impl Task<'_> {
     /// Returns how many messages may be sent now, and what to wait for when there are none.
-    fn capacity(&mut self, nanos: u64) -> (u64, Next) {
-        let unanswered = self.window.as_ref().map_or(u64::MAX, Window::capacity);
+    fn capacity(&mut self, credit: u64, nanos: u64) -> (u64, Next) {
+        let unanswered = self.window.as_ref().map_or(u64::MAX, Window::capacity).min(credit);
         let untaken = self.ahead.as_mut().map_or(u64::MAX, |ahead| ahead.capacity(self.shared, nanos));
         let when_full = if unanswered == 0 { Next::Read } else { Next::Time(LOOK_AGAIN) };
         (unanswered.min(untaken), when_full)
@@ -117,7 +124,7 @@ impl<P: Publishes, M: Prepared> Driven for Publishing<'_, P, M> {
         if left == 0 || is_stopped {
             return if self.outstanding() == 0 { Ok(Next::End) } else { self.patience(Next::Read) };
         }
-        let (capacity, when_full) = self.task.capacity(now);
+        let (capacity, when_full) = self.task.capacity(self.publisher.credit(sent), now);
         let (due, wait) = self.task.pace.due(sent, elapsed);
         match left.min(capacity).min(due) {
             0 if capacity == 0 => Ok(when_full),

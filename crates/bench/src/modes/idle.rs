@@ -12,6 +12,8 @@ use crate::amqp::plan::Plan;
 use crate::results::process::Process;
 use crate::results::report::count;
 use posthouse_client::amqp_client::{CHANNEL, Client, refuse_close};
+use posthouse_client::input::Input;
+use posthouse_client::socket::Socket;
 
 /// Requests sent before their replies are read.
 const PIPELINE: usize = 256;
@@ -46,13 +48,31 @@ impl Objects {
 
 /// Opens `n` connections one after the other and holds them.
 pub(crate) fn connections(plan: &Plan, n: usize) -> Result<Objects> {
-    let measure = Measure::begin(plan.broker_pid)?;
-    let open = |i| Client::connect(&plan.uri).with_context(|| format!("connection {} of {n}", i + 1));
+    hold(n, plan.broker_pid, plan.seconds, |_| Ok(Client::connect(&plan.uri)?.stream))
+}
+
+/// Opens `n` connections of any protocol, and measures the broker's memory after some seconds without activity.
+pub(crate) fn hold(
+    n: usize,
+    broker_pid: Option<u32>,
+    quiet_s: f64,
+    open: impl Fn(usize) -> Result<Socket>,
+) -> Result<Objects> {
+    let measure = Measure::begin(broker_pid)?;
+    let name = |number: usize| format!("connection {} of {n}", number + 1);
     // Only the sockets stay: on a small machine, the buffers of many clients would take the memory that is measured.
-    let sockets: Vec<_> = (0..n).map(|i| open(i).map(|client| client.stream)).collect::<Result<_>>()?;
-    let objects = measure.end("connections", n, plan.seconds);
-    drop(sockets);
-    objects
+    let sockets: Vec<_> =
+        (0..n).map(|number| open(number).with_context(|| name(number))).collect::<Result<_>>()?;
+    let objects = measure.end("connections", n, quiet_s)?;
+    // One that the broker has closed for its silence would make the others look smaller.
+    let mut input = Input::new();
+    for (number, socket) in sockets.iter().enumerate() {
+        socket.tcp().set_nonblocking(true)?;
+        while input.fill(socket).with_context(|| name(number))? {
+            input.consume(input.data().len());
+        }
+    }
+    Ok(objects)
 }
 
 /// Declares `n` queues in a pipeline, and deletes them again.

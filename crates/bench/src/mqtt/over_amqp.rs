@@ -42,7 +42,7 @@ impl<'s> Run<'s> {
             producer: number as u16,
             exchange: EXCHANGE,
             keys: &[topic_keys::translate(&args.topic(args.topic_of(number)))],
-            size: args.size,
+            size: args.load.size,
             persistent: is_acknowledged,
             priorities: 1,
             headers: Headers::default(),
@@ -92,8 +92,8 @@ impl<'s> Run<'s> {
             arguments: FieldTable::default(),
         };
         client.send(CHANNEL, &[consume])?;
-        let parser = Parser::new(args.size, 1, client.max_payload);
+        let parser = Parser::new(args.load.size, 1, client.max_payload);
         let acks = ack_every.map(|every| Acks::new(every, false));
-        Consuming::new(Consumer::new(client, parser, acks), self.consuming(number))
+        Consuming::new(Consumer::new(client, parser, acks), self.load.consuming(number))
     }
 }

@@ -45,10 +45,6 @@ impl Publishes for Publisher {
         Ok(())
     }
 
-    fn why_closed(&mut self, error: std::io::Error) -> anyhow::Error {
-        anyhow::Error::new(error).context("writing to the broker")
-    }
-
     fn close(self, _: bool) -> Result<()> {
         // The broker reads DISCONNECT after everything else, and then closes the connection.
         self.client.close()

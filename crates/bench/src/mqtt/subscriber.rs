@@ -1,13 +1,10 @@
 //! Subscribing by MQTT.
 
 use anyhow::Result;
-use posthouse_mqtt::packet::{
-    Ack, Kind, PACKET_BYTES_MAX, Packet, Publish, Qos, Version, next_frame, write_ack,
-};
+use posthouse_mqtt::packet::{Ack, Kind, PACKET_BYTES_MAX, Packet, Qos, Version, next_frame, write_ack};
 use posthouse_mqtt::reason::Reason;
 
 use crate::consuming::{Consumes, Delivery};
-use crate::payload;
 use posthouse_client::mqtt_client::{MqttClient, refuse_end};
 use posthouse_client::socket::Socket;
 
@@ -36,7 +33,7 @@ impl Consumes for Subscriber<'_> {
             done += used;
             let (answer, id) = match frame.read(self.version)? {
                 Packet::Publish(publish) => {
-                    on(&delivery(&publish, self.blank));
+                    on(&Delivery::of_body(publish.payload, self.blank));
                     match publish.head.qos {
                         Qos::AtMostOnce => continue,
                         Qos::AtLeastOnce => (Kind::PubAck, publish.head.id),
@@ -59,12 +56,4 @@ impl Consumes for Subscriber<'_> {
         self.client.out.extend_from_slice(out);
         self.client.close()
     }
-}
-
-/// Extracts the fields of a message that verification needs.
-fn delivery(publish: &Publish<'_>, blank: &[u8]) -> Delivery {
-    let (word, sent) = payload::read(publish.payload);
-    let varying = payload::varying(blank.len());
-    let intact = publish.payload.len() == blank.len() && publish.payload[varying..] == blank[varying..];
-    Delivery { queue: 0, tag: 0, word, sent, intact }
 }

@@ -4,7 +4,7 @@ use clap::Args;
 use posthouse_mqtt::packet::{Qos, Version};
 
 use crate::amqp::flags::between;
-use crate::payload::STAMP_BYTES;
+use crate::load::LoadArgs;
 use posthouse_client::mqtt_client::{read_qos, read_version};
 use posthouse_client::uri::{self, Uri};
 
@@ -48,33 +48,8 @@ pub(crate) struct MqttArgs {
     /// Give subscribers persistent sessions, which are deleted after the run
     #[arg(long)]
     pub(super) sessions: bool,
-    /// Bytes of a payload; 16 are needed for full checking
-    #[arg(long, value_name = "BYTES", default_value_t = 16)]
-    pub(super) size: usize,
-    /// Seconds measured, after the warm-up
-    #[arg(long, value_name = "S", default_value_t = 10.0)]
-    pub(super) seconds: f64,
-    /// Seconds not measured at the start
-    #[arg(long, value_name = "S", default_value_t = 1.0)]
-    pub(super) warmup: f64,
-    /// Publish exactly this many messages, however long it takes, and measure the whole run
-    #[arg(long, value_name = "N")]
-    pub(super) messages: Option<u64>,
-    /// Messages per second of all publishers together
-    #[arg(long, value_name = "N")]
-    pub(super) rate: Option<f64>,
-    /// Measure send to receive, and with QoS 1 and 2 send to acknowledgement
-    #[arg(long)]
-    pub(super) latency: bool,
-    /// Prefix of topics and client identifiers (default: unique for this process)
-    #[arg(long, value_name = "TEXT")]
-    name: Option<String>,
-    /// Add this process's CPU time per message and memory
-    #[arg(long, value_name = "PID")]
-    pub(super) broker_pid: Option<u32>,
-    /// Print the summary as JSON, live lines on stderr
-    #[arg(long)]
-    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) load: LoadArgs,
     /// Instead: open N connections with a subscription each, hold them, report connections per second and memory each
     #[arg(long, value_name = "N")]
     pub(crate) idle_connections: Option<usize>,
@@ -90,20 +65,8 @@ impl MqttArgs {
         between("--subscribers", self.subscribers, 0, 50_000)?;
         between("--topics", self.topics, 1, 10_000)?;
         between("--window", self.window() as usize, 1, 60_000)?;
-        between("--size", self.size, 0, 256 << 20)?;
         between("--idle-connections", self.idle_connections.unwrap_or(1), 1, 1_000_000)?;
-        for (flag, value) in [("--seconds", self.seconds), ("--rate", self.rate.unwrap_or(1.0))] {
-            if !(value > 0.0 && value < 1e9) {
-                return Err(format!("{flag}: expected more than 0, got {value}"));
-            }
-        }
-        if !(0.0..1e6).contains(&self.warmup) {
-            return Err(format!("--warmup: expected 0 or more, got {}", self.warmup));
-        }
-        if self.latency && self.size < STAMP_BYTES {
-            return Err(format!("--latency: expected --size 16 or more, got {}", self.size));
-        }
-        Ok(())
+        self.load.check()
     }
 
     /// Returns the number of messages in flight per publisher.
@@ -118,16 +81,12 @@ impl MqttArgs {
 
     /// Returns the name of a topic.
     pub(super) fn topic(&self, topic: usize) -> String {
-        format!("{}/{topic:05}", self.prefix())
+        format!("{}/{topic:05}", self.load.prefix())
     }
 
     /// Returns the client identifier of a connection in this role.
     pub(super) fn client_id(&self, role: &str, number: usize) -> String {
-        format!("{}-{role}-{number}", self.prefix())
-    }
-
-    fn prefix(&self) -> String {
-        self.name.clone().unwrap_or_else(|| format!("posthouse-bench-{}", std::process::id()))
+        format!("{}-{role}-{number}", self.load.prefix())
     }
 
     /// Returns the topic of a publisher.
@@ -145,12 +104,6 @@ impl MqttArgs {
     pub(super) fn readers_of(&self, publisher: usize) -> u64 {
         let topic = self.topic_of(publisher);
         (0..self.subscribers).filter(|&subscriber| self.is_subscribed(subscriber, topic)).count() as u64
-    }
-
-    /// Returns the messages that a publisher is to send, if an exact count was asked for.
-    pub(super) fn quota(&self, publisher: usize) -> Option<u64> {
-        let (all, of) = (self.messages?, self.publishers as u64);
-        Some(all / of + u64::from((publisher as u64) < all % of))
     }
 }
 

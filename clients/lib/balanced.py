@@ -19,6 +19,7 @@ from relay import Address, Relay
 NODES = 3
 LOOPBACK = "127.0.0.1"
 LISTENERS = {"--amqp", "--amqps", "--mqtt", "--mqtts", "--web-mqtt", "--http", "--https", "--metrics"}
+LISTENERS |= {"--stomp", "--web-stomp"}
 
 
 def main() -> int:

@@ -26,6 +26,8 @@ LISTENING = re.compile(r"listening for AMQP 0-9-1 on (\S+:\d+)")
 IN_CLUSTER = "POSTHOUSE_TEST_CLUSTER"
 POSTHOUSE_START_SECONDS = 60
 RABBITMQ_START_SECONDS = 120
+ACTIVEMQ_START_SECONDS = 120
+ACTIVEMQ = pathlib.Path("/usr/share/activemq")
 # Variables by which rabbitmqctl finds the RabbitMQ that was started last.
 _rabbitmq_environment = {}
 RABBITMQ_PLUGINS = (
@@ -145,11 +147,13 @@ def rabbitmq(root=pathlib.Path("/"), settings="", plugins=RABBITMQ_PLUGINS):
 
 
 @contextlib.contextmanager
-def rabbitmq_with_api(root: pathlib.Path = pathlib.Path("/")) -> Iterator[tuple[str, str]]:
-    """A RabbitMQ with the shovel and management as its only plugins; yields its URI and the address of its HTTP API."""
+def rabbitmq_with_api(
+    root: pathlib.Path = pathlib.Path("/"), settings: str = "", plugins: Sequence[str] = ("rabbitmq_shovel",)
+) -> Iterator[tuple[str, str]]:
+    """A RabbitMQ with management beside these plugins; yields its URI and the address of its HTTP API."""
     [port] = free_ports(1)
-    settings = f"management.tcp.ip = 127.0.0.1\nmanagement.tcp.port = {port}\ncollect_statistics_interval = 500\n"
-    with rabbitmq(root, settings, ("rabbitmq_management", "rabbitmq_shovel")) as uri:
+    settings += f"management.tcp.ip = 127.0.0.1\nmanagement.tcp.port = {port}\ncollect_statistics_interval = 500\n"
+    with rabbitmq(root, settings, ("rabbitmq_management", *plugins)) as uri:
         api = Api(f"127.0.0.1:{port}")
         # RabbitMQ 4 answers 500 at first.
         checks.until(
@@ -245,6 +249,21 @@ def mosquitto(settings: str) -> Iterator[int]:
         finally:
             process.terminate()
             process.wait()
+
+
+@contextlib.contextmanager
+def activemq() -> Iterator[int]:
+    """Debian's ActiveMQ with its messages in memory and STOMP on a free port, which it yields."""
+    [port] = free_ports(1)
+    broker = f"broker:(stomp://127.0.0.1:{port})/localhost?persistent=false&useJmx=false&schedulerSupport=true"
+    with tempfile.TemporaryDirectory(prefix="activemq-") as directory, open(f"{directory}/output", "w+") as log:
+        places = [f"-Dactivemq.home={ACTIVEMQ}", *(f"-Dactivemq.{kind}={directory}" for kind in ("base", "conf", "data"))]
+        java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", *places, "-jar", ACTIVEMQ / "bin/activemq.jar"]
+        with _group([*java, "start", broker], os.environ, log) as process:
+            checks.until(lambda: process.poll() is not None or listens(port), "ActiveMQ listens", ACTIVEMQ_START_SECONDS)
+            if process.poll() is not None:
+                raise Problem(f"ActiveMQ ended before it listened; its output ends:\n{_tail(log)}")
+            yield port
 
 
 def rabbitmqctl(*words, program="rabbitmqctl"):

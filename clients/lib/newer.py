@@ -13,6 +13,8 @@ from collections.abc import Callable
 from install import CLIENTS, Problem
 
 ARCHIVE_KEYS = "/usr/share/keyrings/debian-archive-keyring.gpg"
+# RabbitMQ 4.3 refuses or ignores by default what it is about to drop; its clients still use it.
+PERMITTED = "deprecated_features.permit.global_qos = true\ndeprecated_features.permit.transient_nonexcl_queues = true\n"
 # Stands in for a program, which is beside it as NAME.elf. Erlang's programs look at the name they are called by.
 STARTER = """#!/bin/sh
 libraries=$(echo "${0%/*}"/../../../*-linux-gnu*)

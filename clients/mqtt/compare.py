@@ -18,8 +18,9 @@ import brokers
 import install
 
 sys.path.append(str(install.CLIENTS / "compare"))
-from comparing import SCRIPT_FAILED, compare  # noqa: E402
+from comparing import SCRIPT_FAILED  # noqa: E402
 from conversations import CONVERSATIONS, Talk  # noqa: E402
+from playing import play  # noqa: E402
 
 DECLARED = pathlib.Path(__file__).parent / "differences.toml"
 # Overlapping subscriptions bring a message once, as the specifications want.
@@ -51,22 +52,11 @@ def transcript(name, port):
 
 
 def main():
-    wanted = next((word for word in sys.argv[1:] if not word.startswith("-")), "")
     differences = tomllib.loads(DECLARED.read_text())["difference"]
-    declared = [{**entry, "rabbitmq": entry["mosquitto"], "other": entry["posthouse"]} for entry in differences]
-    wrong = 0
     with brokers.mosquitto(SETTINGS) as known, posthouse() as other:
+        answers = (functools.partial(transcript, port=port) for port in (known, other))
         # One after the other: the topics are the same for all versions.
-        for name in (name for name in CONVERSATIONS if wanted in name):
-            known_answers, other_answers = (functools.partial(transcript, name, port) for port in (known, other))
-            outcome = compare(name, known_answers, other_answers, declared, "Mosquitto")
-            wrong += outcome.undeclared
-            if "--show" in sys.argv:
-                print(f"{name}:", *outcome.lines, sep="\n    ")
-            print(*outcome.report or [f"ok {name}: {outcome.declared} declared differences"], sep="\n", flush=True)
-    if wrong:
-        print(f"FAIL {wrong} differences are not declared")
-    return 1 if wrong else 0
+        return 1 if play(CONVERSATIONS, "Mosquitto", *answers, differences) else 0
 
 
 sys.exit(main())

@@ -1,0 +1,1 @@
+"""Conversations in STOMP, and the client that holds them."""

@@ -17,6 +17,20 @@ fn disk_bytes(folder: &Path) -> u64 {
     entries.map(of).sum()
 }
 
+/// Sums a process's memory without that of its files. Their relocated pages are anonymous too, and in a debug build
+/// they grow with every function.
+fn own_kilobytes(mappings: &str) -> u32 {
+    let (mut is_of_file, mut own) = (false, 0);
+    for line in mappings.lines() {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            ["Anonymous:", kilobytes, _] if !is_of_file => own += kilobytes.parse::<u32>().unwrap(),
+            [first, ..] if !first.ends_with(':') => is_of_file = line.contains(" /"),
+            _ => {}
+        }
+    }
+    own
+}
+
 #[test]
 fn idle_broker_takes_little_memory_and_disk() {
     let mut broker = Broker::start(
@@ -27,12 +41,8 @@ fn idle_broker_takes_little_memory_and_disk() {
     );
     drop(broker.peer());
     assert!(disk_bytes(broker.data_dir()) < 4_000_000);
-    let status = format!("/proc/{}/status", broker.process().id());
-    // Memory without the program's file, whose share depends on the build. Without the profile it is above 9,000.
-    eventually(|| {
-        let status = std::fs::read_to_string(&status).unwrap();
-        let own = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.trim().strip_suffix(" kB"));
-        (own.unwrap().parse::<u32>().unwrap() < 7_000).then_some(())
-    });
+    let mappings = format!("/proc/{}/smaps", broker.process().id());
+    // Without the profile it is above 7,000.
+    eventually(|| (own_kilobytes(&std::fs::read_to_string(&mappings).unwrap()) < 3_000).then_some(()));
     broker.restart();
 }

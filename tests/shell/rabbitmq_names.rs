@@ -46,7 +46,7 @@ fn commands_have_the_exit_codes_of_rabbitmq() {
         ("rabbitmq-diagnostics check_protocol_listener stomp", 69),
         ("rabbitmq-queues check_if_node_is_quorum_critical", 0),
         ("rabbitmq-plugins is_enabled rabbitmq_management", 0),
-        ("rabbitmq-plugins is_enabled rabbitmq_stomp", 69),
+        ("rabbitmq-plugins is_enabled rabbitmq_top", 69),
         ("rabbitmqctl shutdown", 0),
         ("rabbitmq-diagnostics ping", 69),
         ("rabbitmqctl version", 0),

@@ -189,6 +189,7 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
     ("management.login_session_timeout", Refused("sessions of the console have a fixed length")),
     ("auth_oauth2.*", Refused("there is one provider and one resource server, without this setting")),
     ("default_user_tags.*", Nothing("the first user is an administrator")),
+    ("stomp.* web_stomp.*", Nothing("STOMP has no such setting")),
     ("mqtt.default_pass", Nothing("it is anonymous_login_pass in RabbitMQ 4")),
     ("password_hashing_module", Nothing("new passwords are hashed with Argon2id")),
     (

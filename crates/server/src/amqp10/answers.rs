@@ -52,6 +52,8 @@ struct Span {
 pub(super) struct Answers {
     confirms: Confirms,
     spans: VecDeque<Span>,
+    /// The positions at which all of its commits are durable.
+    committed: Positions,
     /// The handles of links that run short of credit.
     short: Vec<u32>,
     /// Whether its connection lists it.
@@ -104,8 +106,14 @@ impl Answers {
     }
 
     /// Lets the deliveries since the last batch wait for these positions. Returns their number.
-    pub(super) fn note_batch(&mut self, needs: Positions) -> u64 {
-        self.confirms.note_batch(needs)
+    fn note_batch(&mut self, needs: Positions) -> u64 {
+        self.confirms.note_batch(needs.max(self.committed))
+    }
+
+    /// Lets the next batch also wait for a commit. It is no batch of its own: an earlier delivery may be a duplicate
+    /// whose first copy is not decided yet.
+    pub(super) fn note_commit(&mut self, needs: Positions) {
+        self.committed = self.committed.max(needs);
     }
 
     /// Has the session looked at when the batch ends, and the link too if it runs short of credit.

@@ -185,7 +185,7 @@ impl Connection {
         if let Some(Link::Inbound(link)) = links.get(at.handle) {
             answers.add(at.handle, delivery, &mut link.credit);
             answers.list(&mut self.answering, at.channel, at.handle, &mut link.credit);
-            answers.note_batch(needs);
+            answers.note_commit(needs);
         }
         refused.extend((!is_complete || !is_routed).then_some(origin));
         self.reject_refused(refused);

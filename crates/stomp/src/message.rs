@@ -6,6 +6,7 @@ use posthouse_model::field::raw_table::{RawTable, RawValue};
 use posthouse_model::message::props::named::PropertyValue;
 use posthouse_model::message::props::{HeaderView, Property};
 use posthouse_model::message::record::Record;
+use posthouse_model::message::reply_to::{ReplyTo, TOPIC_EXCHANGE};
 
 use crate::Version;
 use crate::destination;
@@ -121,16 +122,25 @@ fn write_properties(frame: &mut FrameWriter<'_>, header: HeaderView<'_>, deliver
                     frame.header(name, "true");
                 }
             }
-            (Property::ReplyTo, Some(name), PropertyValue::Text(queue))
-                if !destination::has_prefix(queue) =>
-            {
-                frame.header(name, [b"/reply-queue/", queue].concat());
+            (Property::ReplyTo, _, PropertyValue::Text(text)) if !destination::has_prefix(text) => {
+                ReplyTo::of(header).inspect(|to| write_reply_to(frame, &to.exchange, &to.key));
             }
             (_, Some(name), PropertyValue::Text(text)) => _ = frame.header(name, text),
             (_, Some(name), PropertyValue::Number(number)) => _ = frame.number(name, number),
             (_, None, _) => {}
         }
     }
+}
+
+fn write_reply_to(frame: &mut FrameWriter<'_>, exchange: &[u8], key: &[u8]) {
+    let mut text = Vec::new();
+    if exchange.is_empty() {
+        // A reply must not declare a queue that has gone with its owner.
+        text.extend(b"/reply-queue/".iter().chain(key));
+    } else {
+        destination::write(&mut text, (exchange, key), false);
+    }
+    frame.header("reply-to", text);
 }
 
 /// Writes the headers that have a text for their value. Tables, arrays and bytes are left out.
@@ -154,6 +164,9 @@ fn write_table(
         let text = match value {
             RawValue::LongStr(text) => {
                 frame.header(name, text);
+                if name == b"x-reply-to-topic" && !header.has(Property::ReplyTo) {
+                    write_reply_to(frame, TOPIC_EXCHANGE, text);
+                }
                 continue;
             }
             RawValue::Bool(value) => value.to_string(),

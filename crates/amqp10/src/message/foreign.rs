@@ -2,6 +2,7 @@
 
 use posthouse_model::field::raw_table::{RawTable, RawValue};
 use posthouse_model::message::props::Property;
+use posthouse_model::message::reply_to::{ReplyTo, TOPIC_EXCHANGE};
 
 use super::fields::{Names, milliseconds, text_or_binary, uuid_of, write_value};
 use super::outgoing::{Outgoing, Rest};
@@ -141,16 +142,19 @@ fn write_properties<'a>(out: &mut Vec<u8>, message: &Outgoing<'_, 'a>, known: &K
 }
 
 fn write_reply_to(fields: &mut Writer<'_>, message: &Outgoing<'_, '_>, known: &KnownHeaders<'_>) {
-    match (message.header.reply_to(), known.reply_key) {
-        (Some(address), _) if address.starts_with(b"/exchanges/") => {
-            fields.string(&String::from_utf8_lossy(address));
-        }
-        (Some(queue), _) if !queue.is_empty() => write_address(fields, b"/queues", &[queue]),
+    match (ReplyTo::of(message.header), known.reply_key) {
+        (Some(to), _) if to.exchange.is_empty() => write_address(fields, b"/queues", &[&to.key]),
+        (Some(to), _) if to.key.is_empty() => write_address(fields, b"/exchanges", &[&to.exchange]),
+        (Some(to), _) => write_address(fields, b"/exchanges", &[&to.exchange, &to.key]),
         (_, Some(key)) => {
             // An MQTT client has published to the exchange of its topics, whose name is a setting.
             let exchange = message.record.exchange_and_key().0;
             let is_of_topics = !exchange.is_empty() && !message.record.has_deaths();
-            write_address(fields, b"/exchanges", &[if is_of_topics { exchange } else { b"amq.topic" }, key]);
+            write_address(
+                fields,
+                b"/exchanges",
+                &[if is_of_topics { exchange } else { TOPIC_EXCHANGE }, key],
+            );
         }
         _ => _ = fields.null(),
     }

@@ -4,4 +4,5 @@ pub mod chunk;
 pub mod headers;
 pub mod props;
 pub mod record;
+pub mod reply_to;
 pub mod section;

@@ -2,6 +2,7 @@
 
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::reply_to::{ReplyTo, TOPIC_EXCHANGE};
 use posthouse_model::text::topic_keys;
 use posthouse_mqtt::bridge::path::{PATH_BYTES_MAX, RECEIVED_FROM};
 use posthouse_mqtt::packet::Qos;
@@ -98,11 +99,8 @@ fn describe(header: HeaderView<'_>, client_id: &str) -> DecodedHeader {
     }
     let answers_to_topic =
         || header.headers().is_some_and(|headers| headers.get(REPLY_TO_TOPIC.as_bytes()).is_some());
-    if let Some(queue) = header.reply_to().filter(|queue| !queue.is_empty() && !answers_to_topic()) {
-        let name = format!("{TO_QUEUE}{}", String::from_utf8_lossy(queue));
-        if topic::check_name(&name).is_ok() {
-            properties.bytes(Property::ResponseTopic, name.as_bytes());
-        }
+    if let Some(name) = ReplyTo::of(header).filter(|_| !answers_to_topic()).and_then(|to| topic_of(&to)) {
+        properties.bytes(Property::ResponseTopic, name.as_bytes());
     }
     let of_header = || match header.headers()?.get(CORRELATION_ID.as_bytes()) {
         Some(RawValue::LongStr(data) | RawValue::Bytes(data)) => Some(data),
@@ -122,6 +120,17 @@ fn describe(header: HeaderView<'_>, client_id: &str) -> DecodedHeader {
         described.path_bytes = (described.properties.len() - start) as u16;
     }
     described
+}
+
+/// Returns the topic for replies; none if MQTT cannot publish there.
+fn topic_of(to: &ReplyTo<'_>) -> Option<String> {
+    let key = String::from_utf8_lossy(&to.key);
+    let name = match &*to.exchange {
+        b"" => format!("{TO_QUEUE}{key}"),
+        TOPIC_EXCHANGE => topic_keys::translate(&key),
+        _ => return None,
+    };
+    topic::check_name(&name).is_ok().then_some(name)
 }
 
 /// Writes user properties: the ones an MQTT publisher sent, or else the message's headers.

@@ -1,6 +1,7 @@
 //! Acknowledgements, durable subscriptions, selectors and browsers.
 
-use posthouse_testkit::{Broker, Options, StompPeer};
+use posthouse_testkit::amqp10::source;
+use posthouse_testkit::{Amqp10Peer, Broker, Options, StompPeer};
 
 use super::{guest, start};
 
@@ -70,6 +71,37 @@ fn named_subscription_has_only_its_last_topic() {
     peer.call("SUBSCRIBE id:s destination:/topic/new activemq.subscriptionName:n", "");
     ["old", "new"].iter().for_each(|key| peer.call(&format!("SEND destination:/topic/{key}"), key));
     assert_eq!(peer.message().text(), "new");
+}
+
+#[test]
+fn topic_is_the_same_in_every_notation_and_for_amqp_1_0() {
+    let broker = start();
+    let mut links = Amqp10Peer::guest(broker.address());
+    let link = links.receiver("in", source("topic://t.>")).unwrap();
+    let subscribers =
+        ["/topic/t.>", "topic://t.>", "t.> subscription-type:MULTICAST durable-subscription-name:n"].map(
+            |to| {
+                let mut peer = guest(&broker);
+                peer.call(&format!("SUBSCRIBE id:s destination:{to}"), "");
+                peer
+            },
+        );
+    let (mut publisher, topics) =
+        (guest(&broker), ["/topic/t", "topic://t.a", "t.a.b destination-type:MULTICAST"]);
+    for to in
+        ["t.a.b destination-type:ANYCAST", "queue://t.a.b destination-type:MULTICAST"].iter().chain(&topics)
+    {
+        publisher.call(&format!("SEND destination:{to}"), to);
+    }
+    for mut subscriber in subscribers {
+        assert_eq!(subscriber.texts(3), topics);
+        subscriber.disconnect();
+    }
+    assert_eq!(links.drain(link, 9).len(), 3);
+    assert_eq!(
+        ["t.a.b", "stomp-subscription-:n"].map(|queue| broker.peer().counts(1, queue)),
+        [(2, 0), (0, 0)]
+    );
 }
 
 #[test]

@@ -151,10 +151,10 @@ pub fn of_queue(name: &str) -> String {
     format!("/queues/{}", encode(name))
 }
 
-/// The binding key for a topic. ActiveMQ's `>` stands for one or more words at the end.
+/// The binding key for a topic. ActiveMQ's `>` stands for any words at the end, also for none.
 pub fn binding_key(topic: &str) -> String {
     match topic.strip_suffix('>').filter(|start| start.is_empty() || start.ends_with('.')) {
-        Some(start) => format!("{start}*.#"),
+        Some(start) => format!("{start}#"),
         None => topic.to_owned(),
     }
 }
@@ -210,7 +210,7 @@ mod tests {
         ] {
             assert_eq!(Address::parse(text, hint), Ok(expected));
         }
-        assert_eq!(["a.>", ">", "a>"].map(binding_key), ["a.*.#", "*.#", "a>"]);
+        assert_eq!(["a.>", ">", "a>"].map(binding_key), ["a.#", "#", "a>"]);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use posthouse_model::name::Name;
 
 use crate::error::{StompError, quoted};
+use crate::frame::Frame;
 
 /// The exchange of topics.
 pub const TOPIC_EXCHANGE: &str = "amq.topic";
@@ -18,11 +19,11 @@ const PREFIXES: [&str; 7] =
 /// Where messages go to or come from. Each name has at most 255 bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Destination<'a> {
-    /// `/queue/NAME`, or a name alone: a queue that is declared when it is missing.
+    /// `/queue/NAME`, `queue://NAME` or a name alone: a queue that is declared when it is missing.
     Queue(Cow<'a, str>),
     /// `/amq/queue/NAME` and `/reply-queue/NAME`: a queue that is never declared.
     Existing(Cow<'a, str>),
-    /// `/topic/KEY`: a key of [`TOPIC_EXCHANGE`].
+    /// `/topic/KEY` or `topic://KEY`: a key of [`TOPIC_EXCHANGE`].
     Topic(Cow<'a, str>),
     /// `/exchange/NAME/KEY`, where the key is optional.
     Exchange(Cow<'a, str>, Cow<'a, str>),
@@ -37,8 +38,7 @@ impl<'a> Destination<'a> {
     /// It has none of the forms, or a name is empty or too long.
     pub fn read(text: &'a str) -> Result<Self, StompError> {
         let known = PREFIXES.iter().find_map(|prefix| Some((*prefix, text.strip_prefix(prefix)?)));
-        let Some((prefix, rest)) = known.or_else(|| (!text.starts_with('/')).then_some(("/queue/", text)))
-        else {
+        let Some((prefix, rest)) = known.or_else(|| of_name(text)) else {
             let detail =
                 format!("expected a destination below {}, got {}", PREFIXES.join(", "), quoted(text));
             return Err(StompError::new("Unknown destination", detail));
@@ -72,6 +72,25 @@ impl<'a> Destination<'a> {
                 quoted(text)
             ))),
         }
+    }
+}
+
+/// Returns the prefix that a text without a leading slash stands for, and its name.
+fn of_name(text: &str) -> Option<(&'static str, &str)> {
+    match text.split_once("://") {
+        _ if text.starts_with('/') => None,
+        Some(("topic", name)) => Some(("/topic/", name)),
+        Some(("queue", name)) => Some(("/queue/", name)),
+        _ => Some(("/queue/", text)),
+    }
+}
+
+/// Returns a frame's destination. A name alone is a topic if Artemis's header of this name says so.
+pub(crate) fn with_routing_type<'a>(text: Cow<'a, str>, frame: &Frame<'_>, header: &str) -> Cow<'a, str> {
+    let is_alone = !text.starts_with('/') && !text.contains("://");
+    match is_alone && frame.header(header).is_some_and(|kind| kind == "MULTICAST") {
+        true => format!("/topic/{text}").into(),
+        false => text,
     }
 }
 

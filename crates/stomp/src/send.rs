@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use posthouse_model::message::props::{CLASS_BASIC, Property};
 use posthouse_model::queue_settings::MAX_TTL_MS;
 
+use crate::destination::with_routing_type;
 use crate::error::{StompError, flag, number, quoted};
 use crate::frame::Frame;
 use crate::write::Digits;
@@ -113,7 +114,10 @@ impl<'a> Send<'a> {
                 Role::Other => others += 1,
             }
         }
-        let destination = destination.ok_or_else(|| StompError::missing_header("SEND", "destination"))?;
+        let mut destination = destination.ok_or_else(|| StompError::missing_header("SEND", "destination"))?;
+        if others > 0 {
+            destination = with_routing_type(destination, frame, "destination-type");
+        }
         let frame = *frame;
         Ok(Self {
             frame,

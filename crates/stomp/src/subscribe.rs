@@ -15,8 +15,9 @@ use crate::frame::Frame;
 /// The beginning of the names of subscriptions' own queues, as in RabbitMQ, for whose permissions it matters.
 const QUEUE_PREFIX: &str = "stomp-subscription-";
 
-/// ActiveMQ's header with the name of a durable subscription, and its older spelling.
-const SUBSCRIPTION_NAMES: [&str; 2] = ["activemq.subscriptionName", "activemq.subcriptionName"];
+/// ActiveMQ's header with the name of a durable subscription, its older spelling, and that of Artemis.
+const SUBSCRIPTION_NAMES: [&str; 3] =
+    ["activemq.subscriptionName", "activemq.subcriptionName", "durable-subscription-name"];
 
 /// An argument of queues and of consumers. A subscription's is its consumer's.
 const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
@@ -139,6 +140,7 @@ impl Subscribe {
     pub fn read(frame: &Frame<'_>, subscriber: Subscriber<'_>) -> Result<Self, StompError> {
         let text = frame.required("destination")?;
         let identity = Identity::read(frame, &text)?;
+        let text = destination::with_routing_type(text, frame, "subscription-type");
         let bound = |exchange: &str, key: &str, bound_by: String| {
             let (queue, is_named) = own_queue(frame, key, subscriber)?;
             Ok::<_, StompError>(Origin::Bound {
@@ -166,7 +168,7 @@ impl Subscribe {
         let prefetch = first_of(frame, &["prefetch-count", "activemq.prefetchSize"], |name, value| {
             number(name, value, "0 to 65535")
         })?;
-        for name in ["activemq.noLocal", "activemq.retroactive"] {
+        for name in ["activemq.noLocal", "no-local", "activemq.retroactive"] {
             if first_of(frame, &[name], flag)? == Some(true) {
                 return Err(StompError::invalid_header(name, "false, as it is not supported", "true"));
             }

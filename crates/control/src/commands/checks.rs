@@ -85,8 +85,8 @@ pub(super) fn run(shared: &Shared, command: Command) -> Result<Value, Failure> {
 
 fn listener(node: &str, protocol: &str, address: &Address) -> Value {
     let purpose = match protocol {
-        "amqp" => "AMQP 0-9-1",
-        "amqp/ssl" => "AMQP 0-9-1 over TLS",
+        "amqp" => "AMQP 0-9-1 and AMQP 1.0",
+        "amqp/ssl" => "AMQP 0-9-1 and AMQP 1.0 over TLS",
         "mqtt" => "MQTT",
         "mqtt/ssl" => "MQTT over TLS",
         "stomp" => "STOMP",

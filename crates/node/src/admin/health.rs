@@ -45,7 +45,9 @@ pub fn accepts(broker: &Broker, protocol: &str) -> bool {
 /// Returns a protocol's name in listeners.
 pub fn protocol_name(protocol: &str) -> &str {
     match protocol {
-        "amqp091" | "amqp0.9.1" | "amqp0-9-1" | "amqp" => "amqp",
+        "amqp091" | "amqp0.9.1" | "amqp0-9-1" | "amqp10" | "amqp1.0" | "amqp1-0" => "amqp",
+        "stomp10" | "stomp11" | "stomp12" | "stomp1.0" | "stomp1.1" | "stomp1.2" => "stomp",
+        "mqtt31" | "mqtt311" | "mqtt3.1" | "mqtt3.1.1" => "mqtt",
         "amqps" | "amqp/ssl" => "amqp/ssl",
         "mqtts" => "mqtt/ssl",
         "stomps" => "stomp/ssl",

@@ -10,7 +10,7 @@ import { Chart } from '../ui/charts/chart.js';
 import { ConnectionLink, QueueLink } from '../ui/widgets/links.js';
 import { Empty, Facts, Figures, Head, Pending } from '../ui/widgets/parts.js';
 import { SAMPLES, series } from '../ui/charts/series.js';
-import { Pages, SortAgain, Table, argumentsColumn, columns, useSteady } from '../ui/widgets/table.js';
+import { Pages, SortAgain, Table, argumentsColumn, columns, prefetchText, useSteady } from '../ui/widgets/table.js';
 import { useVhosts, vhostColumn } from '../ui/vhosts.js';
 
 /** @param {any} channel */
@@ -45,7 +45,7 @@ export function ChannelTable({ rows, query = {}, tone, isShort = false }) {
       rateOf(t('Delivered'), 'deliver_get', 'number'),
       !isShort && rateOf(t('Acknowledged'), 'ack', 'number wide'),
       { name: t('Unacknowledged'), ...sorted('messages_unacknowledged'), kind: 'number', cell: (channel) => count(channel.messages_unacknowledged) },
-      { name: t('Prefetch'), kind: 'number wide', cell: (channel) => channel.prefetch_count || t('no limit') },
+      { name: t('Prefetch'), kind: 'number wide', cell: prefetchText },
       { name: t('Consumers'), ...sorted('consumer_count'), kind: 'number wide', cell: (channel) => count(channel.consumer_count) },
       { name: t('Unconfirmed'), kind: 'number wide', isRare: true, cell: (channel) => (channel.confirm ? count(channel.messages_unconfirmed) : '') },
       { name: t('Mode'), kind: 'wide', isRare: true, cell: mode },
@@ -91,7 +91,7 @@ function Channel({ name }) {
     ${head}
     <${Figures} of=${[
       [t('Unacknowledged'), count(channel.messages_unacknowledged)], [t('Unconfirmed'), count(channel.messages_unconfirmed)],
-      [t('Prefetch'), channel.prefetch_count || t('no limit')], [t('Published'), rate(channel.message_stats.publish_details.rate)],
+      [t('Prefetch'), prefetchText(channel)], [t('Published'), rate(channel.message_stats.publish_details.rate)],
       [t('Delivered'), rate(channel.message_stats.deliver_get_details.rate)],
     ]} />
     <div class="columns">
@@ -103,7 +103,7 @@ function Channel({ name }) {
             <${Table} label=${t('Consumers')} rows=${consumers} id="consumer_tag" columns=${columns([
               { name: t('Queue'), kind: 'name', cell: ({ queue }) => html`<${QueueLink} ...${queue} />` },
               { name: t('Tag'), cell: (consumer) => html`<span class="small">${consumer.consumer_tag}</span>` },
-              { name: t('Prefetch'), kind: 'number', cell: (consumer) => consumer.prefetch_count || t('no limit') },
+              { name: t('Prefetch'), kind: 'number', cell: prefetchText },
               argumentsColumn(),
             ])} />`}
         </section>

@@ -20,7 +20,7 @@ const STATES = ['running', 'flow', 'blocked', 'throttled'];
 
 /** What a client calls itself. @param {any} connection */
 function clientName({ user_provided_name: given, client_properties: properties, peer_host: host }) {
-  return given || properties?.client_id || properties?.product || host;
+  return given || properties?.client_id || properties?.container_id || properties?.product || host;
 }
 
 /** What the page of a connection shows by itself. */
@@ -84,7 +84,7 @@ function List({ query }) {
     </div>
     ${!live.data ? html`<${Pending} of=${live} />` : !rows.length ? html`
       <${Empty} title=${client || state ? t('No connection is like this.') : t('There are no connections.')}>
-        ${client || state ? html`<a href="#/connections">${t('See all connections')}</a>` : t('Programs connect to port 5672 with any client for AMQP 0-9-1.')}
+        ${client || state ? html`<a href="#/connections">${t('See all connections')}</a>` : t('Programs connect to port 5672 with any client for AMQP 0-9-1 or 1.0.')}
       <//>` : html`
       <${Table} label=${t('Connections')} rows=${rows} query=${query} remember="connections" id="name" columns=${shown} tone=${tone} isOld=${live.isOld} />
       <${Pages} of=${live.data} />`}`;

@@ -63,6 +63,7 @@ fn value(
         "confirm": row.confirm,
         "connection_details": {
             "name": connection, "client": row.client, "peer_host": peer_host, "peer_port": peer_port,
+            "protocol": row.protocol,
         },
         "consumer_count": row.consumer_count,
         "global_prefetch_count": row.global_prefetch_count,
@@ -158,6 +159,7 @@ fn consumer_value(call: &Call<'_>, mut row: ConsumerRow) -> Value {
             "number": row.channel,
             "peer_host": peer_host,
             "peer_port": peer_port,
+            "protocol": row.protocol,
             "user": row.user,
         },
         "consumer_tag": row.consumer_tag,

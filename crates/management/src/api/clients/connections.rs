@@ -165,8 +165,9 @@ pub(crate) fn is_of_client(call: &Call<'_>) -> impl Fn(&ConnectionInfo) -> bool 
             Some(RawValue::LongStr(name)) => String::from_utf8_lossy(name),
             _ => "".into(),
         });
-        let client_id = info.client_id().unwrap_or_default();
-        let mut texts = [info.name.as_str(), &info.user, client_id, &names[0], &names[1]].into_iter();
+        let (client_id, shown) =
+            (info.client_id().unwrap_or_default(), info.client_name().unwrap_or_default());
+        let mut texts = [info.name.as_str(), &info.user, client_id, &shown, &names[0], &names[1]].into_iter();
         wanted.is_empty() || texts.any(|text| text.to_lowercase().contains(&wanted))
     }
 }

@@ -44,6 +44,8 @@ pub struct ChannelRow {
     /// The client's own name.
     #[serde(skip)]
     pub client: Option<String>,
+    /// The protocol of its connection.
+    pub protocol: &'static str,
     /// Its messages.
     #[serde(skip)]
     pub counts: ChannelCounts,
@@ -76,6 +78,7 @@ fn channel_row(info: &ConnectionInfo, channel: ChannelReport) -> ChannelRow {
         prefetch_count: channel.prefetch,
         global_prefetch_count: channel.prefetch_global,
         client: info.client_name(),
+        protocol: info.protocol.name(),
         counts: channel.counts,
     }
 }

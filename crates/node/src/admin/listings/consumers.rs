@@ -66,6 +66,8 @@ pub struct ConsumerRow {
     pub backend: Backend,
     /// The client's own name.
     pub client: Option<String>,
+    /// The protocol of its connection; none if its node has an earlier release.
+    pub protocol: Option<String>,
 }
 
 /// A consumer, as its queue knows it.
@@ -93,6 +95,7 @@ pub(in crate::admin) struct Subscriber {
     user: String,
     backend: Backend,
     client: Option<String>,
+    protocol: Option<String>,
     channel: u16,
     channel_pid: String,
     tag: String,
@@ -190,6 +193,7 @@ fn row(queue: &QueueHandle, seat: &Seat, subscriber: Subscriber) -> ConsumerRow 
         user: subscriber.user,
         backend: subscriber.backend,
         client: subscriber.client,
+        protocol: subscriber.protocol,
     }
 }
 
@@ -263,6 +267,7 @@ fn own_subscribers(
                 user: info.user.clone(),
                 backend: info.backend,
                 client: info.client_name(),
+                protocol: Some(info.protocol.name().to_owned()),
                 channel: consumer.channel,
                 channel_pid: channel_pid(&info, consumer.channel),
                 tag: consumer.tag,

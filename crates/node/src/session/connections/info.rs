@@ -99,7 +99,8 @@ impl ConnectionInfo {
         self.user == user && self.backend == backend
     }
 
-    /// The client's own name: the name of the connection, an MQTT client's identifier, or else the program or library.
+    /// The client's own name: the name of the connection, its identifier in MQTT, STOMP or AMQP 1.0, or else the
+    /// program or library.
     pub fn client_name(&self) -> Option<String> {
         let name = |property| match self.client_properties.get(property) {
             Some(RawValue::LongStr(name)) if !name.is_empty() => {
@@ -108,7 +109,8 @@ impl ConnectionInfo {
             _ => None,
         };
         let client_id = || self.client_id().map(str::to_owned);
-        name("connection_name").or_else(client_id).or_else(|| name("product"))
+        let others = || [CLIENT_ID, "container_id", "product"].into_iter().find_map(name);
+        name("connection_name").or_else(client_id).or_else(others)
     }
 
     /// The identifier of an MQTT client; none for others.

@@ -17,7 +17,7 @@ import { Publish } from '../../ui/messages/publish.js';
 import { Redrive } from '../../ui/messages/redrive.js';
 import { HOUR, Range, secondsOf } from '../../ui/charts/range.js';
 import { samplesOf, series } from '../../ui/charts/series.js';
-import { Table, argumentsColumn, columns } from '../../ui/widgets/table.js';
+import { Table, argumentsColumn, columns, prefetchText } from '../../ui/widgets/table.js';
 import { WayBack } from '../../ui/vhosts.js';
 import { why } from '../../why.js';
 import { Messages } from './messages.js';
@@ -132,7 +132,7 @@ function Consumers({ queue }) {
           id=${(/** @type {any} */ consumer) => `${consumer.channel_details.name}/${consumer.consumer_tag}`} columns=${columns([
           { name: t('Client'), kind: 'name', cell: ({ channel_details: { client, user, connection_name: connection }, consumer_tag: tag }) => html`
               <${ClientLink} client=${client} user=${user} connection=${connection}> · ${tag}<//>` },
-          { name: t('Prefetch'), kind: 'number', cell: (consumer) => consumer.prefetch_count || t('no limit') },
+          { name: t('Prefetch'), kind: 'number', cell: prefetchText },
           { name: t('State'), kind: 'tight', cell: ({ active, activity_status: status, exclusive }) => html`
               ${active ? t('active') : html`<${Tag}>${word(status)}<//>`} ${exclusive && html`<${Tag}>${t('exclusive')}<//>`}` },
           argumentsColumn(),

@@ -164,3 +164,8 @@ export function Pages({ of: { page, page_count: pages, filtered_count: found, to
         </span>`}
     </nav>`;
 }
+
+/** What limits the deliveries of a channel or a consumer. In AMQP 1.0 the client does, as it goes. @param {any} row */
+export function prefetchText({ prefetch_count: prefetch, connection_details: connection, channel_details: channel }) {
+  return prefetch || ((connection ?? channel).protocol === 'AMQP 1-0' ? t('by credit') : t('no limit'));
+}

@@ -1,16 +1,18 @@
-//! What clients of AMQP 1.0 send. The input is tried as a frame, as its body, as a message and as an address.
+//! What clients of AMQP 1.0 send. The input is tried as a frame, as its body, as a message, as an address and
+//! as the filters of a source.
 
 use std::hint::black_box;
 
-use posthouse_amqp10::address::{Address, Hint};
+use posthouse_amqp10::address::{self, Address, Hint};
 use posthouse_amqp10::composites::performatives::Performative;
-use posthouse_amqp10::composites::{Field, sasl};
+use posthouse_amqp10::composites::{Field, OwnedMap, sasl};
 use posthouse_amqp10::filters::Filters;
 use posthouse_amqp10::frame::{self, Kind};
 use posthouse_amqp10::management::{Envelope, Request};
 use posthouse_amqp10::message;
 use posthouse_amqp10::tables;
-use posthouse_amqp10::types::Writer;
+use posthouse_amqp10::types::{Pairs, Reader, Value, Writer};
+use posthouse_model::text::selector::{Dialect, Selector};
 
 use crate::written;
 
@@ -21,13 +23,38 @@ pub(crate) fn frames_and_messages(input: &[u8]) {
         let (again, _) = Performative::parse(&bytes).expect("a performative that was written here");
         assert_eq!(written(|out| again.write(&mut Writer::new(out))), bytes);
         if let Performative::Attach(attach) = performative {
-            let filters = attach.source.map(|source| Filters::read(source.filter));
-            black_box((filters, tables::read_lossy(attach.properties)));
+            attach.source.inspect(|source| filters(source.filter));
+            black_box(tables::read_lossy(attach.properties));
         }
     }
     message::fuzzing::message(input);
     if let Ok(Envelope { method, path, body, .. }) = Envelope::parse(input) {
         let _ = black_box(Request::parse(method, path, body));
     }
-    let _ = black_box(Address::parse(&String::from_utf8_lossy(input), Hint::None));
+    if let Ok(set @ Value::Map(pairs)) = Reader::new(input).value()
+        && set.check().is_ok()
+    {
+        filters(pairs);
+    }
+    if let Ok(text) = str::from_utf8(input) {
+        addresses(text);
+        filters(OwnedMap::new(|set| _ = set.symbol("amqp:sql-filter").string(text)).pairs());
+    }
+}
+
+fn filters(set: Pairs<'_>) {
+    if let Some(selector) = Filters::read(set).ok().and_then(|filters| filters.selector()) {
+        let _ = black_box(Selector::parse_as(&selector, Dialect::Jms));
+    }
+}
+
+fn addresses(text: &str) {
+    black_box([Hint::None, Hint::Queue, Hint::Topic].map(|hint| Address::parse(text, hint).is_ok()));
+    black_box(address::binding_key(text));
+    if address::check_name(text).is_ok() {
+        assert_eq!(
+            Address::parse(&address::of_queue(text), Hint::None).ok(),
+            Some(Address::Queue(text.into()))
+        );
+    }
 }

@@ -16,6 +16,12 @@ const BODY_BYTES_MAX: usize = 1 << 10;
 
 pub(crate) fn frames(input: &[u8]) {
     for version in [Version::V10, Version::V12] {
+        // The content header of another protocol's message.
+        if HeaderView::parse(input)
+            .is_ok_and(|header| header.check_headers().is_ok() && header.body_size() == 0)
+        {
+            deliver(input, b"", "q", version);
+        }
         let whole = Decoder::default().next(input, version, BODY_BYTES_MAX);
         let Ok(Next::Frame(frame, bytes)) = whole else { continue };
         let mut in_pieces = Decoder::default();
@@ -28,20 +34,26 @@ pub(crate) fn frames(input: &[u8]) {
     }
 }
 
-/// Every client can read the stored headers, and the delivery is exactly one frame.
+/// Every client can read the stored headers.
 fn send_and_deliver(frame: &Frame<'_>, version: Version) {
-    let (mut header, mut builder, mut out) = (Vec::new(), ChunkBuilder::default(), Vec::new());
+    let mut header = Vec::new();
     let Ok(send) = Send::read(frame) else { return };
     if send.write_header(&mut header, None, 1).is_err() {
         return;
     }
     assert_eq!(HeaderView::parse(&header).map(|header| header.check_headers()), Ok(Ok(false)));
-    builder.push(0, 0, b"\0\x01q", &header, frame.body);
-    let writer = MessageWriter::new(version, "s", &Identity::new(Some(&send.destination), "q"), true);
+    deliver(&header, frame.body, &send.destination, version);
+}
+
+/// The delivery is exactly one frame.
+fn deliver(header: &[u8], body: &[u8], destination: &str, version: Version) {
+    let (mut builder, mut out) = (ChunkBuilder::default(), Vec::new());
+    builder.push(0, 0, b"\0\x01q", header, body);
+    let writer = MessageWriter::new(version, "s", &Identity::new(Some(destination), "q"), true);
     for record in builder.finish().records() {
         writer.begin(&mut out, 1);
         writer.end_head(&mut out, &record, Delivery { is_repeated: false, counts: &[] });
         assert!(!out.contains(&END));
-        assert_eq!(frame_bytes(&out), Some(out.len() + frame.body.len() + 1));
+        assert_eq!(frame_bytes(&out), Some(out.len() + body.len() + 1));
     }
 }

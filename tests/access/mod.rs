@@ -1,5 +1,6 @@
 //! Who may do what, by every protocol.
 
+mod certificates;
 mod identity;
 mod internal;
 mod logins;

@@ -2,3 +2,6 @@
 
 pub(crate) mod originals;
 mod others;
+mod pairs;
+mod sessions;
+mod views;

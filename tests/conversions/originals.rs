@@ -17,7 +17,7 @@ use crate::management::eventually;
 pub(crate) const BODIES: [&str; 4] = ["data", "two parts", "a string", "\0Sw@"];
 
 /// Durable messages with each kind of body, and with what a content header cannot express.
-fn payloads() -> [Vec<u8>; 4] {
+pub(super) fn payloads() -> [Vec<u8>; 4] {
     let mut start = Vec::new();
     let mut writer = Writer::new(&mut start);
     writer.composite(0x70, |header| _ = header.bool(true));
@@ -48,7 +48,7 @@ pub(crate) fn try_import(broker: &Broker, queue: &str, lines: &str) -> (u16, Str
     (answer.status, answer.body.to_string())
 }
 
-fn import_lines(broker: &Broker, queue: &str, lines: &str) {
+pub(super) fn import_lines(broker: &Broker, queue: &str, lines: &str) {
     let (status, text) = try_import(broker, queue, lines);
     assert_eq!(status, 200, "{text}");
 }

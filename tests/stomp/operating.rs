@@ -69,3 +69,21 @@ fn audit_log_has_logins_changes_and_denials() {
     let found = || lines(&search(&broker, "user=ann&interface=stomp"), "action object outcome");
     assert_eq!(eventually(|| Some(found()).filter(|found| found.len() >= expected.len())), expected);
 }
+
+#[test]
+fn limits_refuse_connections_and_queues_and_a_quota_pauses_a_publisher() {
+    let broker = Broker::start(Options::log().stomp());
+    broker.ctl(&["set_vhost_limits", r#"{"max-connections":2,"max-queues":1}"#]);
+    broker.ctl(&["set_user_limits", "guest", r#"{"max-stored-bytes":1000}"#]);
+    let (mut publisher, mut subscriber) = (guest(&broker), guest(&broker));
+    let mut third = StompPeer::connect(broker.stomp_address());
+    third.send("CONNECT login:guest passcode:guest", "");
+    assert!(third.answer().unwrap().text().contains("connection limit (2) is reached"));
+    publisher.call("SEND destination:q", [b'x'; 1001]);
+    eventually(|| broker.ctl(&["list_connections", "state"]).contains("throttled").then_some(()));
+    publisher.send("SEND destination:q", "second");
+    subscriber.call("SUBSCRIBE id:s destination:q", "");
+    assert_eq!(subscriber.texts(2)[1], "second");
+    assert!(publisher.refused("SEND destination:other", "").1.contains("queue limit"));
+    assert!(subscriber.refused("SUBSCRIBE id:t destination:/topic/t", "").1.contains("queue limit"));
+}

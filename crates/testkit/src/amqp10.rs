@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::io::{BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 
 use posthouse_amqp10::composites::performatives::{
     Attach, Begin, Detach, Disposition, Flow, Open, Performative, Transfer,
@@ -14,11 +14,11 @@ use posthouse_amqp10::frame::{self, AMQP_HEADER, Kind, SASL_HEADER};
 use posthouse_amqp10::message::Sections;
 use posthouse_amqp10::types::{Descriptor, Value, Writer};
 
-use crate::TIMEOUT;
+use crate::{Socket, tcp};
 
 /// An AMQP 1.0 client at the level of frames. Errors are their conditions.
 pub struct Amqp10Peer {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<Box<dyn Socket>>,
     /// The bodies of frames that arrived while another one was awaited.
     passed_over: Vec<Vec<u8>>,
     /// The delivery count of each link.
@@ -59,6 +59,15 @@ pub fn message(text: &str) -> Vec<u8> {
     payload
 }
 
+/// The payload of a request to `/management`.
+pub fn request(method: &str, path: &str, body: Value<'_>) -> Vec<u8> {
+    let mut payload = Vec::new();
+    let mut writer = Writer::new(&mut payload);
+    writer.composite(0x73, |properties| _ = properties.ulong(1).null().string(path).string(method));
+    writer.descriptor(Descriptor::Code(0x77)).value(body);
+    payload
+}
+
 /// A source with only an address.
 pub fn source(address: &str) -> Source<'_> {
     Source { address: Some(Text(address)), ..Source::default() }
@@ -78,17 +87,34 @@ impl Amqp10Peer {
     /// Logs in as a user whose password is its name, and begins the session.
     #[track_caller]
     pub fn open(address: SocketAddr, user: &str, open: &Open<'_>) -> Result<Self, String> {
-        let stream = TcpStream::connect_timeout(&address, TIMEOUT).expect("the broker accepts connections");
-        stream.set_nodelay(true).and(stream.set_read_timeout(Some(TIMEOUT))).expect("socket options");
-        let (stream, (passed_over, counts)) = (BufReader::new(stream), Default::default());
+        Self::over(tcp(address), ("PLAIN", &format!("\0{user}\0{user}")), open)
+    }
+
+    /// Logs in with a password or a token, and begins the session.
+    #[track_caller]
+    pub fn log_in(address: SocketAddr, user: &str, secret: &str) -> Result<Self, String> {
+        Self::over(tcp(address), ("PLAIN", &format!("\0{user}\0{secret}")), &Open::default())
+    }
+
+    /// Logs in on a connection with a mechanism and its response, and begins the session.
+    #[track_caller]
+    pub fn over(
+        socket: impl Socket,
+        (mechanism, response): (&str, &str),
+        open: &Open<'_>,
+    ) -> Result<Self, String> {
+        let (stream, (passed_over, counts)) = (BufReader::new(Box::new(socket) as _), Default::default());
         let mut peer =
             Self { stream, passed_over, counts, next_delivery_id: 0, transfers_received: 0, window: 1 << 30 };
-        let (mut bytes, response) = (SASL_HEADER.to_vec(), format!("\0{user}\0{user}"));
-        let init = sasl::Init { mechanism: Symbol("PLAIN"), response: Some(Binary(response.as_bytes())) };
+        let mut bytes = SASL_HEADER.to_vec();
+        let init = sasl::Init { mechanism: Symbol(mechanism), response: Some(Binary(response.as_bytes())) };
         frame::write(&mut bytes, Kind::Sasl, 0, &init);
         peer.write(&bytes);
         assert_eq!(peer.read::<8>(), SASL_HEADER);
-        peer.read_body();
+        let offer = peer.read_body();
+        if !sasl::Mechanisms::decode(&offer, "").expect("an offer").0.mechanisms.has(mechanism) {
+            return Err("not offered".to_owned());
+        }
         if sasl::Outcome::decode(&peer.read_body(), "").expect("an outcome").0.code != sasl::OK {
             return Err("login".to_owned());
         }
@@ -334,12 +360,8 @@ impl Amqp10Peer {
         path: &str,
         body: Value<'_>,
     ) -> String {
-        let mut payload = Vec::new();
-        let mut writer = Writer::new(&mut payload);
-        writer.composite(0x73, |properties| _ = properties.ulong(1).null().string(path).string(method));
-        writer.descriptor(Descriptor::Code(0x77)).value(body);
         self.grant(responses, 1, false);
-        self.transfer(requests, &payload, None);
+        self.transfer(requests, &request(method, path, body), None);
         let response = self.receive(responses).expect("a response");
         Sections::parse(&response.payload)
             .expect("a message")

@@ -24,6 +24,7 @@ pub mod process;
 mod relay;
 pub mod s3;
 mod scraper;
+mod socket;
 pub mod sql;
 pub mod stomp;
 mod time_limit;
@@ -45,6 +46,7 @@ pub use posthouse_model::field::{FieldTable, FieldValue};
 pub use posthouse_model::message::props::Properties;
 pub use process::Process;
 pub use scraper::Scraper;
+pub use socket::{Socket, tcp};
 pub use stomp::StompPeer;
 pub use time_limit::{TimeLimit, repeat_if_slow};
 

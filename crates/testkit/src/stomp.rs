@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 
-use crate::TIMEOUT;
+use crate::{Socket, tcp};
 
 /// A STOMP client at the level of frames.
 pub struct StompPeer {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<Box<dyn Socket>>,
     /// Messages that arrived while another frame was awaited.
     messages: VecDeque<Frame>,
     receipts: u64,
@@ -41,10 +41,12 @@ impl StompPeer {
     /// Connects, and sends nothing.
     #[track_caller]
     pub fn connect(address: SocketAddr) -> Self {
-        let stream = TcpStream::connect_timeout(&address, TIMEOUT).expect("the broker accepts connections");
-        stream.set_nodelay(true).expect("a socket option");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a socket option");
-        Self { stream: BufReader::new(stream), messages: VecDeque::new(), receipts: 0 }
+        Self::over(tcp(address))
+    }
+
+    /// Takes a connection, and sends nothing.
+    pub fn over(socket: impl Socket) -> Self {
+        Self { stream: BufReader::new(Box::new(socket)), messages: VecDeque::new(), receipts: 0 }
     }
 
     /// Logs in as guest, with version 1.2.

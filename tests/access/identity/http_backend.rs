@@ -2,19 +2,24 @@
 
 use std::sync::Arc;
 
+use posthouse_amqp10::composites::OwnedMap;
+use posthouse_amqp10::composites::performatives::Attach;
+use posthouse_amqp10::types::{Value, Writer};
 use posthouse_model::sync::Mutex;
 use posthouse_mqtt::packet::{Connect, Kind, Packet, Qos, Version, Will};
 use posthouse_mqtt::property::Properties as MqttProperties;
 use posthouse_mqtt::reason::Reason;
+use posthouse_testkit::amqp10::source;
 use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{
-    Broker, Consume, Exchange, FieldValue, HttpClient, Method, Options, Properties, Publish, Queue,
-    StompPeer, table, text,
+    Amqp10Peer, Broker, Consume, Exchange, FieldValue, HttpClient, Method, Options, Properties, Publish,
+    Queue, StompPeer, table, text,
 };
 use serde_json::json;
 
 use super::web::{Fields, WebServer};
 use super::{api, assert_explains, console, device, device_with, names, peer};
+use crate::amqp10::{annotated, both_ways};
 use crate::audit::{Audit, search};
 use crate::management::eventually;
 
@@ -115,6 +120,52 @@ fn amqp_session_asks_about_each_use_without_blocking() {
     ann.open_channel(3);
     ann.send(3, &Queue::durable("broken").method());
     assert_eq!(ann.connection_closed().reply_code, 320);
+}
+
+#[test]
+fn amqp10_session_asks_about_each_use_without_blocking() {
+    const DENIED: &str = "amqp:unauthorized-access";
+    let Setup { broker, server: _server, .. } = start(|options| options);
+    assert_eq!(Amqp10Peer::log_in(broker.address(), ANN.0, "wrong").err().unwrap(), "login");
+    let mut ann = Amqp10Peer::log_in(broker.address(), ANN.0, ANN.1).unwrap();
+    for address in ["work", "topic://a.1", "a.2::shared"] {
+        let (out, back) = both_ways(&mut ann, address);
+        ann.publish(out, &[address]);
+        assert_eq!(ann.texts(back), [address]);
+    }
+    for address in ["secret", "topic://secret"] {
+        assert_eq!(
+            [ann.sender(address), ann.receiver("in", source(address))].map(Result::unwrap_err),
+            [DENIED; 2]
+        );
+    }
+    let (out, (relay, _)) = (ann.sender("topic://b").unwrap(), ann.attach(Attach::default()).unwrap());
+    for (name, expected) in [("other", "accepted"), ("secret", DENIED)] {
+        let copied = annotated("m", |map| _ = map.symbol("x-cc").strings(&[name]));
+        let mut addressed = Vec::new();
+        Writer::new(&mut addressed).composite(0x73, |fields| _ = fields.null().null().string(name));
+        assert_eq!([ann.outcome(out, &copied, None), ann.outcome(relay, &addressed, None)], [expected; 2]);
+    }
+    let pair = both_ways(&mut ann, "/management");
+    let arguments = OwnedMap::new(|map| {
+        map.string("arguments").map(|it| _ = it.string("x-dead-letter-exchange").string("amq.direct"));
+    });
+    let binding = OwnedMap::new(|map| {
+        map.string("source").string("amq.topic").string("destination_queue").string("new");
+        map.string("binding_key").string("k").string("arguments").map(|_| {});
+    });
+    for (method, path, body, status) in [
+        ("PUT", "/queues/new", Value::Map(arguments.pairs()), "201"),
+        ("POST", "/bindings", Value::Map(binding.pairs()), "204"),
+        ("GET", "/queues/other", Value::Null, "200"),
+        ("DELETE", "/queues/other/messages", Value::Null, "200"),
+        ("DELETE", "/queues/secret", Value::Null, "403"),
+    ] {
+        assert_eq!(ann.manage(pair, method, path, body), status, "{method} {path}");
+    }
+    assert_no_thread_has_waited(&broker);
+    ann.transfer(out, &annotated("m", |map| _ = map.symbol("x-cc").strings(&["broken"])), None);
+    assert_eq!(ann.ended(), "close amqp:connection:forced");
 }
 
 #[test]

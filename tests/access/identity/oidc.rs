@@ -5,9 +5,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use posthouse_amqp10::types::Value as Body;
 use posthouse_model::sync::Mutex;
+use posthouse_testkit::amqp10::{message, request};
 use posthouse_testkit::{
-    Broker, HttpClient, Method, Options, Queue, expect_method, free_address, repeat_if_slow,
+    Amqp10Peer, Broker, HttpClient, Method, Options, Queue, StompPeer, expect_method, free_address,
+    repeat_if_slow,
 };
 use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair};
@@ -16,6 +19,7 @@ use serde_json::{Value, json};
 use super::web::WebServer;
 use super::{api, assert_explains, console, device, names, peer};
 use crate::access::User;
+use crate::amqp10::both_ways;
 use crate::audit::{Audit, search};
 use crate::management::eventually;
 
@@ -223,5 +227,62 @@ fn sessions_and_streams_end_with_their_token() {
         let (event, end) = events.next_event().unwrap();
         assert_eq!((&*event, &end["reason"]), ("end", &json!("the login has expired")));
         assert_eq!(session.ask("GET", "whoami").0, 401);
+    });
+}
+
+/// Connects by AMQP 1.0, with a pair of links for renewals.
+fn with_links(broker: &Broker, token: &str) -> (Amqp10Peer, (u32, u32)) {
+    let mut peer = Amqp10Peer::log_in(broker.address(), "", token).unwrap();
+    let pair = both_ways(&mut peer, "/management");
+    (peer, pair)
+}
+
+fn renew(peer: &mut Amqp10Peer, pair: (u32, u32), token: &str) {
+    assert_eq!(peer.manage(pair, "PUT", "/auth/tokens", Body::Binary(token.as_bytes())), "204");
+}
+
+#[test]
+fn renewal_in_amqp_1_0_fetches_a_new_key_and_closes_the_links_that_it_forbids() {
+    let (first, second) = (Key::new("first"), Key::new("second"));
+    let (server, published) = provider(&first);
+    let broker = Broker::start(options(&server.url));
+    let (mut peer, pair) = with_links(&broker, &first.sign(&server.url, json!({"scope": ALL})));
+    let [kept, lost] = ["topic://kept", "lost"].map(|address| both_ways(&mut peer, address));
+    peer.publish(lost.0, &["the route is cached"]);
+    *published.lock() = second.jwk();
+    renew(
+        &mut peer,
+        pair,
+        &second.sign(&server.url, json!({"scope": "mq.write:*/amq.topic mq.read:*/amq.*"})),
+    );
+    peer.transfer(lost.0, &message("refused"), None);
+    assert_eq!([lost.0, lost.1].map(|link| peer.detached(link)), ["amqp:unauthorized-access"; 2]);
+    peer.publish(kept.0, &["m"]);
+    assert_eq!((peer.texts(kept.1), broker.peer().counts(1, "lost")), (vec!["m".to_owned()], (1, 0)));
+
+    let foreign = second.sign(&server.url, json!({"sub": "bob", "scope": ALL}));
+    peer.transfer(pair.0, &request("PUT", "/auth/tokens", Body::Binary(foreign.as_bytes())), None);
+    assert_eq!(peer.ended(), "close amqp:unauthorized-access");
+    assert!(!broker.log().contains("eyJ"));
+}
+
+#[test]
+fn connection_of_stomp_or_amqp_1_0_ends_with_its_token() {
+    let key = Key::new("first");
+    let (server, _) = provider(&key);
+    let broker = Broker::start(options(&server.url).stomp());
+    let long = key.sign(&server.url, json!({"scope": ALL}));
+    repeat_if_slow(1_000, |limit| {
+        limit.start();
+        // The expiry is rounded down to a second.
+        let short =
+            key.sign(&server.url, json!({"scope": ALL, "exp": now_s() + limit.duration().as_secs() + 1}));
+        let [(mut renewed, pair), (mut expiring, _)] = [(); 2].map(|()| with_links(&broker, &short));
+        let mut stomp = StompPeer::log_in(broker.stomp_address(), &[("passcode", &short)]);
+        renew(&mut renewed, pair, &long);
+        limit.stop();
+        assert_eq!(expiring.ended(), "close amqp:unauthorized-access");
+        assert!(stomp.answer().unwrap().text().contains("the token has expired"));
+        renewed.sender("q").unwrap();
     });
 }

@@ -1,14 +1,18 @@
 //! Schemas and validation rules, by every protocol. Each test starts a broker.
 
+use posthouse_amqp10::message::Sections;
 use posthouse_mqtt::packet::{Kind, PublishHead, Qos, Version};
 use posthouse_mqtt::reason::Reason;
+use posthouse_testkit::amqp10::{message, source};
 use posthouse_testkit::calls::persistent;
 use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{
-    Broker, Exchange, FieldValue, HttpClient, Method, MqttPeer, Options, Peer, Properties, Publish, Queue,
-    table, text,
+    Amqp10Peer, Broker, Exchange, FieldValue, HttpClient, Method, MqttPeer, Options, Peer, Properties,
+    Publish, Queue, StompPeer, table, text,
 };
 use serde_json::{Value, json};
+
+use crate::amqp10::annotated;
 
 const ORDER: &str = r#"{"required": ["id"], "properties": {"id": {"type": "integer"}}}"#;
 const VALID: &str = r#"{"id":1}"#;
@@ -29,7 +33,7 @@ fn set_rule(broker: &Broker, exchange: &str, key: &str, on_failure: &str) {
 
 /// A broker whose queue `all` has every message of `amq.topic`, and `invalid` those of an internal exchange.
 fn shop(on_failure: &str) -> (Broker, Peer) {
-    let broker = Broker::start(Options::log().http());
+    let broker = Broker::start(Options::log().http().stomp());
     with_file(|words| broker.ctl(words), &["set_schema", "order", "--type", "json"], ORDER);
     set_rule(&broker, "amq.topic", "order.#", on_failure);
     let mut peer = broker.peer();
@@ -112,6 +116,45 @@ fn a_rejected_message_reaches_no_queue_by_any_protocol() {
     assert_eq!(failures, "guest\t/id\n".repeat(11));
     let problems = broker.http().get("problems");
     assert!(problems.as_array().unwrap().iter().any(|problem| problem["rule"] == "orders"), "{problems}");
+}
+
+#[test]
+fn a_rejected_message_of_stomp_or_amqp_1_0_reaches_no_queue() {
+    let (broker, mut peer) = shop("reject");
+    let mut links = Amqp10Peer::guest(broker.address());
+    let [order, other] =
+        ["topic://order.new", "/exchanges/amq.topic/other"].map(|to| links.sender(to).unwrap());
+    let copied = annotated(INVALID, |map| _ = map.symbol("x-cc").strings(&["order.copy"]));
+    let delayed = annotated(INVALID, |map| _ = map.symbol("x-delay").long(1));
+    for (link, payload) in [(order, message(INVALID)), (other, copied), (order, delayed)] {
+        let state = links.request(link, &payload, None, |state| format!("{state:?}"));
+        assert!(state.contains("amqp:precondition-failed") && state.contains("rule 'orders'"), "{state}");
+    }
+    links.publish(order, &[VALID]);
+    for headers in ["persistent:true", "AMQ_SCHEDULED_DELAY:1", "transaction:t"] {
+        let mut stomp = StompPeer::guest(broker.stomp_address());
+        stomp.call("BEGIN transaction:t", "");
+        stomp.call("SEND destination:/topic/order.new", VALID);
+        let (_, cause) = stomp.refused(&format!("SEND destination:/topic/order.new {headers}"), INVALID);
+        assert!(cause.contains(ERROR), "{headers}: {cause}");
+    }
+    assert_eq!((peer.drain(1, "all"), counts(&broker)), (vec![VALID.to_owned(); 4], "4\t6".to_owned()));
+}
+
+#[test]
+fn a_diverted_message_of_stomp_or_amqp_1_0_says_why_and_keeps_its_original() {
+    let (broker, _) = shop("divert:invalid");
+    let (mut links, sent) = (Amqp10Peer::guest(broker.address()), message(INVALID));
+    let out = links.sender("topic://order.new").unwrap();
+    assert_eq!(links.outcome(out, &sent, None), "accepted");
+    StompPeer::guest(broker.stomp_address()).call("SEND destination:/topic/order.new", INVALID);
+    let back = links.receiver("in", source("/queues/invalid")).unwrap();
+    let diverted = links.drain(back, 9);
+    let [own, foreign] = [0, 1].map(|index| Sections::parse(&diverted[index].payload).unwrap());
+    assert!(sent.ends_with(&[own.prefix, own.body].concat()) && !own.prefix.is_empty());
+    for sections in [own, foreign] {
+        assert_eq!(sections.annotations.get("x-validation-error").unwrap().unwrap().as_text(), Some(ERROR));
+    }
 }
 
 #[test]

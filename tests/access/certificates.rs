@@ -100,8 +100,8 @@ fn certificate_logs_in_to_stomp_unless_the_client_gives_a_login() {
     assert!(open(true, "").is_none());
     setup.add_ann();
     let (mut ann, large) = (open(true, "").unwrap(), "x".repeat(200_000));
-    setup.assert_listed("STOMP 1.2");
     ann.call("SEND destination:own", &large);
+    setup.assert_listed("STOMP 1.2");
     ann.call("SUBSCRIBE id:s destination:own", "");
     assert_eq!(ann.texts(1), [large]);
     assert_eq!(ann.refused("SEND destination:other", "").0, "access_refused");

@@ -3,7 +3,7 @@
 //! Lock order: the log's staging lock first, then one queue's lock. No thread holds two queues' locks.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
@@ -72,6 +72,8 @@ pub struct QueueHandle {
     pub(crate) has_marks: bool,
     /// Whether it has a deduplication window.
     pub(crate) has_window: bool,
+    /// The place of its [type](Self::kind) in [`QueueKind::ALL`].
+    kind: AtomicU8,
     /// See [`Self::persists_all`].
     persists_all: AtomicBool,
     /// See [`Self::defined_at`].
@@ -296,6 +298,7 @@ impl QueueHandle {
             has_stream_here,
             has_window: declared.window_limits().is_some(),
             is_numbered: has_stream_here || declared.publisher_deduplication,
+            kind: AtomicU8::new(setup.kind() as u8),
             persists_all: persists_all.into(),
             defined_at: AtomicU64::new(0),
             timer_ms: AtomicU64::new(NEVER_MS),
@@ -356,9 +359,16 @@ impl QueueHandle {
         self.definition.is_shared_schedule()
     }
 
-    /// The queue's type.
+    /// The queue's type. Takes no lock.
+    #[inline]
     pub fn kind(&self) -> QueueKind {
-        self.lock().setup.kind()
+        QueueKind::ALL[usize::from(self.kind.load(Ordering::Relaxed))]
+    }
+
+    /// Replaces its type and arguments; `state` is this queue's.
+    pub(crate) fn set_setup(&self, state: &mut QueueState, setup: QueueSetup) {
+        self.kind.store(setup.kind() as u8, Ordering::Relaxed);
+        state.setup = setup;
     }
 
     /// Locks the queue's state.

@@ -208,7 +208,7 @@ fn adopt_setup(vhost: &VirtualHost, queue: &QueueHandle, setup: QueueSetup) -> R
         let applied = inner.queue_policy(setup.kind(), &queue.definition.name);
         let mut state = queue.lock();
         state.policy = applied;
-        state.setup = setup;
+        queue.set_setup(&mut state, setup);
         Ok(())
     })
 }

@@ -108,11 +108,11 @@ fn can_give_way(broker: &Broker, queue: &QueueHandle) -> bool {
 /// Brings the arguments of a known queue up to date.
 fn put_setup(broker: &Broker, queue: &Arc<QueueHandle>, setup: QueueSetup) {
     if queue.definition.group.is_some() {
-        queue.lock().setup = setup;
+        queue.set_setup(&mut queue.lock(), setup);
         apply_policies::apply_settings(broker.services(), queue);
     } else if queue.is_proxy {
         // A queue of one node is changed only there, and its proxies are not paused.
-        queue.lock().setup = QueueSetup { paused: false, ..setup };
+        queue.set_setup(&mut queue.lock(), QueueSetup { paused: false, ..setup });
     }
 }
 

@@ -95,7 +95,7 @@ impl Broker {
         queue.is_numbered = queue.is_stream || setup.settings().publisher_deduplication;
         queue.set_persists_all(setup.kind() != QueueKind::Classic);
         // Only the queue on the owning node is paused.
-        queue.lock().setup = QueueSetup { paused: false, ..setup };
+        queue.set_setup(&mut queue.lock(), QueueSetup { paused: false, ..setup });
         Arc::new(queue)
     }
 

@@ -4,6 +4,8 @@
 //! A rehearsal only saves waiting, and grants nothing: the frame's real checks follow, and one that was not rehearsed
 //! waits for the server itself.
 
+use std::ops::ControlFlow;
+
 use posthouse_auth::asking::{Answers, Asking};
 use posthouse_auth::permissions::Access;
 use posthouse_auth::providers::Question;
@@ -13,6 +15,7 @@ use posthouse_model::name::strip_cr_lf;
 use posthouse_queue::topology::BindingRecord;
 
 use crate::broker::declare::QueueDeclaration;
+use crate::publish::lazy::LazyPublishing;
 use crate::session::client::{Client, Hold};
 
 impl Client {
@@ -28,12 +31,45 @@ impl Client {
         self.hold.as_ref().is_some_and(|answers| answers.get().is_none())
     }
 
-    /// Begins the rehearsal of a frame that is not [held](Self::is_held). Returns whether earlier answers have expired:
-    /// the session must then forget its routes.
+    /// Rehearses the checks of a frame. Returns whether they can be made without waiting for a server.
+    ///
+    /// # Errors
+    /// As [`Self::begin_rehearsal`].
+    #[inline]
+    pub fn rehearse_frame(
+        &mut self,
+        publishing: &mut LazyPublishing,
+        checks: impl FnOnce(&mut Self, &mut LazyPublishing),
+    ) -> Result<bool, BrokerError> {
+        if let ControlFlow::Break(is_ready) = self.begin_rehearsal(publishing)? {
+            return Ok(is_ready);
+        }
+        checks(self, publishing);
+        Ok(self.end_rehearsal())
+    }
+
+    /// Begins the rehearsal of a frame, for checks that need more of their session. Breaks if none is needed or the
+    /// frame is [held](Self::is_held), with whether the frame can be handled now.
     ///
     /// # Errors
     /// The server has not answered. The connection must be closed: a refusal would discard messages and sessions.
-    pub fn begin_rehearsal(&mut self) -> Result<bool, BrokerError> {
+    #[inline]
+    pub fn begin_rehearsal(
+        &mut self,
+        publishing: &mut LazyPublishing,
+    ) -> Result<ControlFlow<bool>, BrokerError> {
+        let is_held = self.is_held();
+        if is_held || !self.is_asked_about() {
+            return Ok(ControlFlow::Break(!is_held));
+        }
+        if self.review_answers()? {
+            publishing.forget_routes();
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Learns the answers that have come, and begins to note questions. Returns whether earlier answers have expired.
+    fn review_answers(&mut self) -> Result<bool, BrokerError> {
         let hold = self.hold.take();
         let Some(asking) = self.asking() else { return Ok(false) };
         let has_forgotten = match hold.as_deref().and_then(|answers| answers.get()) {

@@ -12,7 +12,6 @@ mod management;
 mod opening;
 mod outgoing;
 mod publish;
-mod rehearsing;
 mod route;
 mod session;
 mod settle;

@@ -18,7 +18,6 @@ use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
 use super::answers::disposition;
 use super::connection::Connection;
 use super::links::{At, Link, Target};
-use super::rehearsing::rehearse;
 use super::route::{Node, Route, lazy_queue};
 use super::session::{Session, number_of};
 use super::transactions::{self, TransactionId};
@@ -273,7 +272,7 @@ fn resolve(
 ) -> Result<RouteId, Detour> {
     let is_lazy = route.node == Node::LazyQueue;
     let (sent, to) = route.destination(is_answered);
-    let is_rehearsed = rehearse(client, publishing, |client, publishing| {
+    let is_rehearsed = client.rehearse_frame(publishing, |client, publishing| {
         publishing.get(client).rehearse(client, (sent, to.exchange, to.routing_key), Some(header), None);
     });
     if !is_rehearsed.map_err(Detour::Unanswered)? {

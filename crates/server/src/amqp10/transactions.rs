@@ -18,7 +18,6 @@ use super::answers::{COMMITS, disposition};
 use super::connection::Connection;
 use super::links::{At, Link};
 use super::publish::Envelope;
-use super::rehearsing::rehearse;
 use super::session::{Session, number_of};
 
 /// The most open transactions of a session.
@@ -142,7 +141,7 @@ impl Connection {
         let Some(open) = self.sessions.get(channel).and_then(|it| it.transactions.find(id)) else {
             return true;
         };
-        let outcome = rehearse(&mut self.client, &mut self.publishing, |client, publishing| {
+        let outcome = self.client.rehearse_frame(&mut self.publishing, |client, publishing| {
             open.transaction.rehearse(client, publishing, None);
         });
         outcome.unwrap_or_else(|error| self.fail_rehearsal(error))

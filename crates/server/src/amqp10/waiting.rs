@@ -8,7 +8,6 @@ use posthouse_node::session::defining::{Defined, Defining, Request};
 use posthouse_node::session::reply::Reply;
 
 use super::connection::{Connection, Waiting};
-use super::rehearsing::rehearse;
 
 impl Connection {
     /// Resumes the step that waits, if any.
@@ -62,7 +61,7 @@ impl Connection {
         then: impl FnOnce(&mut Self) + Send + 'static,
     ) {
         let is_ready = move |this: &mut Self| {
-            let outcome = rehearse(&mut this.client, &mut this.publishing, |client, _| checks(client));
+            let outcome = this.client.rehearse_frame(&mut this.publishing, |client, _| checks(client));
             outcome.unwrap_or_else(|error| this.fail_rehearsal(error)).then_some(())
         };
         self.when(is_ready, |this, ()| then(this));

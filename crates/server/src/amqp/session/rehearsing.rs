@@ -1,5 +1,7 @@
 //! Holds a frame back until the identity provider has said what its checks need to know.
 
+use std::ops::ControlFlow;
+
 use posthouse_amqp::frame::{self, Frame, FrameKind};
 use posthouse_amqp::messages::publish::{PublishView, is_publish};
 use posthouse_amqp::method::Method;
@@ -31,11 +33,9 @@ impl Session {
                 _ => true,
             });
         }
-        if self.client.is_held() {
-            return Ok(false);
-        }
-        if self.client.begin_rehearsal().map_err(|error| Failure::general(error.into()))? {
-            self.publishing.forget_routes();
+        let begun = self.client.begin_rehearsal(&mut self.publishing);
+        if let ControlFlow::Break(is_ready) = begun.map_err(|error| Failure::general(error.into()))? {
+            return Ok(is_ready);
         }
         match frame.kind {
             FrameKind::Method if !is_publish(frame.payload) => {

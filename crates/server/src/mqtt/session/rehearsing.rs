@@ -1,5 +1,7 @@
 //! Holds a packet back until the identity provider has said what its checks need to know.
 
+use std::ops::ControlFlow;
+
 use posthouse_model::errors::Permission::{Configure, Read, Write};
 use posthouse_model::errors::ResourceKind::Queue;
 use posthouse_model::text::{long_keys, topic_keys};
@@ -62,11 +64,8 @@ impl Session {
     }
 
     fn rehearse(&mut self, checks: impl FnOnce(&mut Self)) -> Result<bool, Failure> {
-        if self.client.is_held() || !self.client.is_asked_about() {
-            return Ok(!self.client.is_held());
-        }
-        if self.client.begin_rehearsal()? {
-            self.publishing.forget_routes();
+        if let ControlFlow::Break(is_ready) = self.client.begin_rehearsal(&mut self.publishing)? {
+            return Ok(is_ready);
         }
         checks(self);
         Ok(self.client.end_rehearsal())

@@ -1,5 +1,7 @@
 //! Holds a frame back until the identity provider has said what its checks need to know.
 
+use std::ops::ControlFlow;
+
 use posthouse_model::errors::Permission::{Configure, Read};
 use posthouse_model::errors::ResourceKind::Queue;
 use posthouse_stomp::destination::{Destination, is_temporary};
@@ -16,11 +18,8 @@ impl Session {
     /// Returns whether a frame can be handled now. If not, the session is woken when it can.
     #[inline(never)]
     pub(super) fn is_prepared_for(&mut self, frame: &Frame<'_>) -> Result<bool, Failure> {
-        if self.client.is_held() || !self.client.is_asked_about() {
-            return Ok(!self.client.is_held());
-        }
-        if self.client.begin_rehearsal()? {
-            self.publishing.forget_routes();
+        if let ControlFlow::Break(is_ready) = self.client.begin_rehearsal(&mut self.publishing)? {
+            return Ok(is_ready);
         }
         // An invalid frame is refused when it is handled.
         let _ = self.rehearse(frame);

@@ -34,13 +34,12 @@ impl Session {
             return Err(StompError::new("Invalid header", detail).into());
         };
         let feed = slot.and_then(|slot| Some((slot, &mut self.consuming.consumer(slot)?.writer)));
-        let mut earlier = Vec::new();
-        if let Some((slot, feed)) = feed.filter(|(_, feed)| feed.ack == AckMode::Client) {
+        let earlier = feed.filter(|(_, feed)| feed.ack == AckMode::Client).map(|(slot, feed)| {
             let first = std::mem::replace(&mut feed.settled_through, tag) + 1;
-            unacked.take_of_consumer(slot, first..=tag - 1, |run| earlier.push(run));
-        }
+            unacked.take_all(first..=tag - 1, |run| run.consumer == Some(slot))
+        });
         let last: Option<Outstanding> = unacked.take_one(tag);
-        for run in earlier.into_iter().chain(last) {
+        for run in earlier.into_iter().flatten().chain(last) {
             match &mut transaction {
                 Some(transaction) => transaction.settle(run, verdict),
                 None => self.consuming.settle(&self.client, &mut self.deliveries, &run, verdict),

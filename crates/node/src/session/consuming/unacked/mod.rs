@@ -125,45 +125,30 @@ impl Unacked {
         true
     }
 
-    /// Takes out the deliveries of one consumer that have these tags. The cost grows with all runs among the tags.
-    pub fn take_of_consumer(&mut self, slot: u32, tags: RangeInclusive<u64>, taken: impl FnMut(Outstanding)) {
-        self.take_if(tags, |run| run.consumer == Some(slot), taken);
-    }
-
-    /// Takes out the wanted deliveries that have these tags.
+    /// Takes out the wanted deliveries that have these tags. The cost grows with all runs among the tags.
     pub fn take_all(
         &mut self,
         tags: RangeInclusive<u64>,
         is_wanted: impl Fn(&Outstanding) -> bool,
     ) -> SmallVec<[Outstanding; 4]> {
-        let mut runs = SmallVec::new();
-        self.take_if(tags, is_wanted, |run| runs.push(run));
-        runs
-    }
-
-    /// The tag of the last delivery; 0 before the first.
-    pub fn last_tag(&self) -> u64 {
-        self.last_tag
-    }
-
-    fn take_if(
-        &mut self,
-        tags: RangeInclusive<u64>,
-        is_wanted: impl Fn(&Outstanding) -> bool,
-        mut taken: impl FnMut(Outstanding),
-    ) {
-        let (mut tag, through) = tags.into_inner();
+        let ((mut tag, through), mut taken) = (tags.into_inner(), SmallVec::new());
         while let Some(run) = self.runs.at_or_after(tag).filter(|run| run.first_tag.max(tag) <= through) {
             let (first, last) = (run.first_tag.max(tag), through.min(run.end_tag() - 1));
             if is_wanted(run) {
                 let is_front = self.runs.iter().next().is_some_and(|front| front.first_tag == first);
                 match is_front {
-                    true => self.runs.take_front(last).into_iter().for_each(&mut taken),
-                    false => (first..=last).filter_map(|tag| self.runs.take_one(tag)).for_each(&mut taken),
+                    true => taken.extend(self.runs.take_front(last)),
+                    false => taken.extend((first..=last).filter_map(|tag| self.runs.take_one(tag))),
                 }
             }
             tag = last + 1;
         }
+        taken
+    }
+
+    /// The tag of the last delivery; 0 before the first.
+    pub fn last_tag(&self) -> u64 {
+        self.last_tag
     }
 
     /// Returns the run of an outstanding delivery.

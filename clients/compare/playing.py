@@ -7,17 +7,20 @@ The programs that use it take these arguments:
 """
 
 import concurrent.futures
+import contextlib
 import functools
 import itertools
 import re
+import socket
 import sys
+import time
 import traceback
 import zlib
 from collections.abc import Callable, Iterable
 from typing import TypeVar
 
 from comparing import SCRIPT_FAILED, compare
-from peer import Conversation
+from peer import PATIENCE_SECONDS, Conversation
 
 # Holds the conversation of this name, and returns its lines.
 Broker = Callable[[str], list[str]]
@@ -43,6 +46,34 @@ class Disposable(Conversation):
     def close(self) -> None:
         for peer in self.peers:
             peer.close()
+
+
+class Wire:
+    """A connection to a broker, with the bytes that have arrived and are not read yet."""
+
+    def __init__(self, address: tuple[str, int]) -> None:
+        self.socket = socket.create_connection(address, PATIENCE_SECONDS)
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.ended = False
+        self._unread = b""
+
+    def _write(self, octets: bytes) -> None:
+        # A broker that has closed the connection may have said why.
+        with contextlib.suppress(OSError):
+            self.socket.sendall(octets)
+
+    def _receive(self, deadline: float) -> bool:
+        """Returns whether more has arrived by then."""
+        self.socket.settimeout(max(deadline - time.monotonic(), 0.001))
+        try:
+            octets = self.socket.recv(1 << 20)
+        except TimeoutError:
+            return False
+        except OSError:
+            octets = b""
+        self._unread += octets
+        self.ended = not octets
+        return not self.ended
 
 
 Talk = TypeVar("Talk", bound=Disposable)

@@ -5,7 +5,6 @@ it groups outcomes, and whether it writes a default or leaves the field out.
 """
 
 import contextlib
-import socket
 import struct
 import time
 from collections.abc import Callable
@@ -13,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from peer import PATIENCE_SECONDS, QUIET_SECONDS
-from playing import Disposable
+from playing import Disposable, Wire
 
 from .codec import Composite, Described, Reader, Symbol, Typed, encode, section, show
 
@@ -95,18 +94,16 @@ class Talk(Disposable):
         super().close()
 
 
-class Client:
+class Client(Wire):
     """A connection with at most one session at a time."""
 
     def __init__(self, talk: Talk, label: str) -> None:
         self.talk, self.label = talk, label
-        self.socket = socket.create_connection(talk.address, PATIENCE_SECONDS)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.silent = self.ended = False
+        super().__init__(talk.address)
+        self.silent = False
         self.inbox: list[Frame] = []
         self.sent = self.received = self.deliveries = self.handles = self.heartbeats = 0
         self.window = WINDOW
-        self._unread = b""
 
     def note(self, line: str) -> None:
         if not self.silent:
@@ -120,9 +117,7 @@ class Client:
         return stack
 
     def raw(self, octets: bytes) -> None:
-        # A broker that has closed the connection may have said why.
-        with contextlib.suppress(OSError):
-            self.socket.sendall(octets)
+        self._write(octets)
 
     def write(self, body: bytes, kind: int = 0) -> None:
         self.raw(FRAME_HEAD.pack(FRAME_HEAD.size + len(body), 2, kind, 0) + body)
@@ -252,18 +247,6 @@ class Client:
             self.received += performative.kind == "transfer"
             self.inbox.append(Frame(performative, reader.rest()))
         return True
-
-    def _receive(self, deadline: float) -> bool:
-        self.socket.settimeout(max(deadline - time.monotonic(), 0.001))
-        try:
-            octets = self.socket.recv(1 << 20)
-        except TimeoutError:
-            return False
-        except OSError:
-            octets = b""
-        self._unread += octets
-        self.ended = not octets
-        return not self.ended
 
 
 @dataclass

@@ -5,15 +5,13 @@ headers are sorted, and a generated identifier is named after the body of its me
 """
 
 import collections
-import contextlib
 import re
-import socket
 import time
 from collections.abc import Collection
 from dataclasses import dataclass
 
 from peer import PATIENCE_SECONDS, QUIET_SECONDS
-from playing import Disposable, brief
+from playing import Disposable, Wire, brief
 
 HEAD = re.compile(rb"(.*?)\r?\n\r?\n", re.DOTALL)
 # The length may be left out where the body has no NUL. RabbitMQ passes on `receipt` and `transaction`.
@@ -61,13 +59,10 @@ class Talk(Disposable):
         super().close()
 
 
-class Client:
+class Client(Wire):
     def __init__(self, talk: Talk, label: str) -> None:
         self.talk, self.label, self.version = talk, label, "1.2"
-        self.socket = socket.create_connection(("127.0.0.1", talk.port), PATIENCE_SECONDS)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.ended = False
-        self._unread = b""
+        super().__init__(("127.0.0.1", talk.port))
         self._messages = collections.deque[Frame]()
         self._generated: dict[str, str] = {}
 
@@ -165,23 +160,6 @@ class Client:
 
     def _next(self, seconds: float) -> Frame | None:
         return self._messages.popleft() if self._messages else self.read(seconds)
-
-    def _write(self, octets: bytes) -> None:
-        # A broker that has closed the connection may have said why.
-        with contextlib.suppress(OSError):
-            self.socket.sendall(octets)
-
-    def _receive(self, deadline: float) -> bool:
-        self.socket.settimeout(max(deadline - time.monotonic(), 0.001))
-        try:
-            octets = self.socket.recv(1 << 20)
-        except TimeoutError:
-            return False
-        except OSError:
-            octets = b""
-        self._unread += octets
-        self.ended = not octets
-        return not self.ended
 
     def _parse(self) -> Frame | None:
         self._unread = self._unread.lstrip(b"\r\n")

@@ -162,6 +162,39 @@ def stream_filters(talk: Talk) -> None:
 
 
 @conversation
+def stream_filters_on_every_property(talk: Talk) -> None:
+    client, stream = talk.client(), talk.queue("s", queue_type="stream")
+    pairs: dict[str, list[object]] = {
+        "message_id": [Typed("uuid", bytes(16)), UUID],
+        "correlation_id": [b"\xff\1", b"\xff\2"],
+        "to": ["/queues/a", "/queues/b"],
+        "reply_to": ["/queues/r", "r"],
+        "absolute_expiry_time": [Typed("timestamp", 4_000_000_000_001), Typed("timestamp", 4_000_000_000_002)],
+        "creation_time": [Typed("timestamp", 1_001), Typed("timestamp", 1_002)],
+        "group_id": ["g", "h"],
+        "group_sequence": [1, 2],
+        "reply_to_group_id": ["i", "j"],
+    }
+    sender = client.sender(stream)
+    for which in (0, 1):
+        sender.send(DURABLE, Composite("properties", **{name: pair[which] for name, pair in pairs.items()}), b"m")
+    channel = talk.open()
+    channel.call("confirm.select")
+    channel.publish("", talk.q("s"), b"converted", reply_to="a b", timestamp=7, app_id="app")
+    channel.confirms(1)
+    talk.left_out |= {"header.durable", "header.first_acquirer", "header.ttl", "x-exchange", "x-routing-key"}
+    wanted = [{name.replace("_", "-"): pair[1]} for name, pair in pairs.items()]
+    wanted += [{"to": "&s:/a"}, {"reply-to": "/queues/a%20b", "creation-time": Typed("timestamp", 7_000)}]
+    filters: list[tuple[str, object]] = [("amqp:properties-filter", symbolic(fields)) for fields in wanted]
+    for text in ("p.creation_time > 1001 AND p.group_sequence < 3", "p.correlation_id = 0xFF01", "p.group_id = 'app'"):
+        filters.append(("amqp:sql-filter", text))
+    for number, (name, value) in enumerate(filters):
+        source = filtered(stream, {"rabbitmq:stream-offset-spec": "first", name: value})
+        client.receiver(source, f"in{number}", credit=10).get()
+    client.rest()
+
+
+@conversation
 def stream_filter_values(talk: Talk) -> None:
     client, stream = talk.client(), talk.queue("s", queue_type="stream")
     sender = client.sender(stream)

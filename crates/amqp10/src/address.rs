@@ -1,7 +1,8 @@
 //! The addresses of sources and targets: RabbitMQ's paths, and the names that JMS, ActiveMQ and Artemis use.
 
 use std::borrow::Cow;
-use std::fmt::Write;
+
+use posthouse_model::text::percent;
 
 use crate::composites::Symbols;
 use crate::fault::Fault;
@@ -161,15 +162,7 @@ pub fn binding_key(topic: &str) -> String {
 
 /// Percent-encodes all but the unreserved characters of a URI.
 pub fn encode(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut encoded, byte| {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(byte.into());
-        } else {
-            // A string takes whatever is written.
-            let _ = write!(encoded, "%{byte:02X}");
-        }
-        encoded
-    })
+    percent::encode(text.as_bytes())
 }
 
 /// Reverses percent-encoding. `None` if an escape is incomplete, or the result is not UTF-8.

@@ -4,6 +4,7 @@
 use posthouse_model::field::FieldTable;
 
 use crate::fault::Fault;
+use crate::message::urn_of;
 use crate::tables;
 use crate::types::{Descriptor, Pairs, Value};
 
@@ -18,14 +19,20 @@ const OF_STREAMS: [(&str, &str); 3] = [
 ];
 
 /// The properties that can be filtered by, and their names in a selector.
-const PROPERTIES: [(&str, &str); 7] = [
+const PROPERTIES: [(&str, &str); 13] = [
     ("message-id", "JMSMessageID"),
     ("user-id", "properties.user_id"),
+    ("to", "amqp.to"),
     ("subject", "JMSType"),
+    ("reply-to", "amqp.reply_to"),
     ("correlation-id", "JMSCorrelationID"),
     ("content-type", "properties.content_type"),
     ("content-encoding", "properties.content_encoding"),
-    ("group-id", "JMSXGroupID"),
+    ("absolute-expiry-time", "amqp.absolute_expiry_time"),
+    ("creation-time", "amqp.creation_time"),
+    ("group-id", "amqp.group_id"),
+    ("group-sequence", "amqp.group_sequence"),
+    ("reply-to-group-id", "amqp.reply_to_group_id"),
 ];
 
 const KEYWORDS: [&str; 11] =
@@ -104,23 +111,26 @@ impl Filters {
             let (key, value) = pair?;
             let name =
                 key.as_text().ok_or_else(|| Fault::invalid(key.unexpected("a field's name", "a text")))?;
+            let is_id = are_properties && matches!(name, "message-id" | "correlation-id");
             let name = if are_properties { property(name)?.to_owned() } else { quoted(name, '"') };
             let test = match (value, value.as_integer::<i64>()) {
                 (Value::Null, _) => continue,
                 (Value::String(text) | Value::Symbol(text), _) => test_of_text(text),
-                (Value::Binary(bytes), _) if let Ok(text) = str::from_utf8(bytes) => {
-                    format!("= {}", quoted(text, '\''))
-                }
+                (Value::Binary(bytes), _) => test_of_bytes(bytes),
+                (Value::Uuid(uuid), _) => test_of_bytes(&urn_of(uuid)),
+                (Value::Char(letter), _) => test_of_bytes(letter.to_string().as_bytes()),
+                (Value::Timestamp(ms), _) if are_properties => format!("= {ms}"),
+                // A header has whole seconds.
+                (Value::Timestamp(ms), _) => format!("= {}", ms.max(0) / 1000),
                 // The broker sees an id that is a number as a text.
-                (_, Some(number)) if are_properties => format!("= '{number}'"),
+                (Value::Ulong(number), _) if is_id => format!("= '{number}'"),
+                (_, Some(number)) if is_id => format!("= '{number}'"),
                 (_, Some(number)) => format!("= {number}"),
                 (Value::Bool(flag), _) => format!("= {flag}"),
                 (Value::Float(number), _) => format!("= {:e}", f64::from(number)),
                 (Value::Double(number), _) => format!("= {number:e}"),
                 _ => {
-                    return Err(Fault::unsupported(
-                        value.unexpected("a filter", "a text, a number or a boolean"),
-                    ));
+                    return Err(Fault::unsupported(value.unexpected("a filter", "a simple value")));
                 }
             };
             self.conditions.push(format!("{name} {test}"));
@@ -150,6 +160,11 @@ fn quoted(text: &str, quote: char) -> String {
     format!("{quote}{}{quote}", text.replace(quote, &format!("{quote}{quote}")))
 }
 
+fn test_of_bytes(bytes: &[u8]) -> String {
+    let digits: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("= X'{}'", digits.concat())
+}
+
 /// `&p:` asks for a prefix, `&s:` for a suffix, and `&&` is a plain `&`.
 fn test_of_text(text: &str) -> String {
     let escaped = |part: &str| part.replace('!', "!!").replace('%', "!%").replace('_', "!_");
@@ -168,6 +183,8 @@ fn translate_sql(mut rest: &str) -> Result<String, Fault> {
         let is_of_word = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '.');
         if matches!(first, '\'' | '"') {
             selector.push_str(&quoted(&take_delimited(&mut rest, first)?, '\''));
+        } else if rest.starts_with("0x") {
+            selector.extend(["X'", &take_while(&mut rest, is_of_word)[2..], "'"]);
         } else if first.is_ascii_digit() || first == '.' {
             selector.push_str(take_while(&mut rest, is_of_word));
         } else if is_of_word(first) || first == '[' {
@@ -258,7 +275,8 @@ mod tests {
             read("amqp:properties-filter", |filter| _ = filter.map(|map| _ = map.symbol(name).ulong(7)))
         };
         assert_eq!(by("message-id").unwrap().selector().unwrap(), "JMSMessageID = '7'");
-        assert_eq!(by("group-sequence").unwrap_err().condition, "amqp:not-implemented");
+        assert_eq!(by("group-sequence").unwrap().selector().unwrap(), "amqp.group_sequence = 7");
+        assert_eq!(by("colour").unwrap_err().condition, "amqp:not-implemented");
     }
 
     #[test]
@@ -266,6 +284,7 @@ mod tests {
         let sql = r#"p.subject != "it's" and a.[x-]]y] in ('p.a') OR h.priority > 1.5e3 AND JMSType IS NULL"#;
         let jms = r#"JMSType <> 'it''s' and "x-]y" in ('p.a') OR JMSPriority > 1.5e3 AND "JMSType" IS NULL"#;
         assert_eq!(translate_sql(sql).unwrap(), jms);
+        assert_eq!(translate_sql("p.user_id = 0x0aFF").unwrap(), "properties.user_id = X'0aFF'");
         assert_eq!(translate_sql("m.x = 1").unwrap_err().condition, "amqp:not-implemented");
         assert_eq!(translate_sql("a = 'b").unwrap_err().condition, "amqp:invalid-field");
     }

@@ -6,6 +6,7 @@
 //!
 //! ```text
 //!  1 protocol      "amqp1"
+//!  3 properties    those that selectors cannot find in the content header
 //! 16 annotations   bytes of the headers table u32 | entries u32 | keys and values of the message annotations
 //! 17 prefix        the bare message up to the bytes that are the record's body
 //! 18 data heads    for each of several data sections: bytes of its head u8 | of its data u32 | the head
@@ -27,6 +28,7 @@ mod sections;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use fields::urn_of;
 pub use incoming::{Incoming, Reader};
 pub use outgoing::{Delivery, Rest, write, write_head};
 pub use sections::{Header, Properties, Sections};

@@ -2,12 +2,13 @@
 //! fields.
 
 use posthouse_model::message::props::HeaderView;
-use posthouse_model::message::section::{self, FIRST_OF_PROTOCOL, push_field, push_field_with};
+use posthouse_model::message::section::{self, FIRST_OF_PROTOCOL, more, push_field, push_field_with};
 
+use super::fields::push_entry;
 use super::headers::is_kept;
 use super::sections::{Content, data_of};
-use super::{MessageError, Sections};
-use crate::types::{DecodeError, Pairs, Reader, Writer};
+use super::{MessageError, Properties, Sections};
+use crate::types::{DecodeError, Pairs, Reader, Value, Writer};
 
 const PROTOCOL: &[u8] = b"amqp1";
 
@@ -33,6 +34,7 @@ pub(super) fn store<'a>(
     joined: &'a mut Vec<u8>,
 ) -> Result<&'a [u8], MessageError> {
     push_field(header, section::PROTOCOL, PROTOCOL);
+    push_more_properties(header, &sections.properties)?;
     if annotations.table_bytes > 0 || !sections.annotations.is_empty() {
         push_field_with(header, ANNOTATIONS, |out| push_annotations(out, sections.annotations, annotations));
     }
@@ -55,6 +57,26 @@ pub(super) fn store<'a>(
         push_field(header, FOOTER, sections.footer);
     }
     Ok(body)
+}
+
+#[inline]
+fn push_more_properties(header: &mut Vec<u8>, properties: &Properties<'_>) -> Result<(), MessageError> {
+    let entries = [
+        (more::TO, properties.to.map(Value::String)),
+        (more::REPLY_TO, properties.reply_to.map(Value::String)),
+        (more::ABSOLUTE_EXPIRY_TIME, properties.absolute_expiry_time.map(Value::Long)),
+        (more::CREATION_TIME, properties.creation_time.map(Value::Long)),
+        (more::GROUP_SEQUENCE, properties.group_sequence.map(Value::Uint)),
+        (more::REPLY_TO_GROUP_ID, properties.reply_to_group_id.map(Value::String)),
+    ];
+    let mut result = Ok(());
+    if entries.iter().any(|(_, value)| value.is_some()) {
+        let mut present = entries.iter().filter_map(|(name, value)| Some((*name, (*value)?)));
+        push_field_with(header, section::MORE_PROPERTIES, |out| {
+            result = present.try_for_each(|(name, value)| push_entry(out, name, value));
+        });
+    }
+    result
 }
 
 /// The pairs have been checked.

@@ -29,6 +29,21 @@ pub const PROTOCOL: u8 = 1;
 /// and the body.
 pub const IMPORTED: u8 = 2;
 
+/// The tag of properties that a content header lacks or has in a coarser form, for selectors: the entries of a field
+/// table, by the names in [`more`].
+pub const MORE_PROPERTIES: u8 = 3;
+
+/// The names of [`MORE_PROPERTIES`]. Times are milliseconds since the Unix epoch.
+#[expect(missing_docs, reason = "the names of AMQP 1.0")]
+pub mod more {
+    pub const TO: &str = "to";
+    pub const REPLY_TO: &str = "reply";
+    pub const ABSOLUTE_EXPIRY_TIME: &str = "expiry";
+    pub const CREATION_TIME: &str = "created";
+    pub const GROUP_SEQUENCE: &str = "sequence";
+    pub const REPLY_TO_GROUP_ID: &str = "reply-group";
+}
+
 /// The first of the tags whose meaning the publisher's protocol defines.
 pub const FIRST_OF_PROTOCOL: u8 = 16;
 

@@ -9,6 +9,20 @@ pub struct Decoded {
     pub is_well_formed: bool,
 }
 
+/// Escapes all but the unreserved characters of a URI.
+pub fn encode(bytes: &[u8]) -> String {
+    let digit = |digit: u8| char::from(b"0123456789ABCDEF"[usize::from(digit)]);
+    let mut encoded = String::with_capacity(bytes.len());
+    for &byte in bytes {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            encoded.push(byte.into());
+        } else {
+            encoded.extend(['%', digit(byte >> 4), digit(byte & 15)]);
+        }
+    }
+    encoded
+}
+
 /// Replaces the escapes in a text.
 pub fn decode(text: &str) -> Decoded {
     let mut decoded = Decoded { bytes: Vec::with_capacity(text.len()), is_well_formed: true };

@@ -4,8 +4,11 @@
 //! binding stays the name of a header.
 
 use super::value::{self, Value};
-use super::{Operator, Steps};
-use crate::message::props::{HeaderView, Property};
+use super::{Operator, Scope};
+use crate::field::raw_table::RawTable;
+use crate::message::props::Property;
+use crate::message::section::{self, more};
+use crate::text::percent;
 
 /// The priority of a message without one.
 const DEFAULT_PRIORITY: i64 = 4;
@@ -25,7 +28,7 @@ pub enum Dialect {
     JmsConverting,
 }
 
-/// A header field of JMS that a selector may name.
+/// A header field of JMS, or a property of AMQP 1.0, that a selector may name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Field {
     CorrelationId,
@@ -35,10 +38,17 @@ pub(super) enum Field {
     Priority,
     Timestamp,
     Type,
+    AbsoluteExpiryTime,
+    AmqpGroupId,
+    CreationTime,
+    GroupSequence,
+    ReplyTo,
+    ReplyToGroupId,
+    To,
 }
 
 impl Field {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 14] = [
         Self::CorrelationId,
         Self::DeliveryMode,
         Self::GroupId,
@@ -46,6 +56,13 @@ impl Field {
         Self::Priority,
         Self::Timestamp,
         Self::Type,
+        Self::AbsoluteExpiryTime,
+        Self::AmqpGroupId,
+        Self::CreationTime,
+        Self::GroupSequence,
+        Self::ReplyTo,
+        Self::ReplyToGroupId,
+        Self::To,
     ];
 
     pub(super) fn named(name: &str) -> Option<Self> {
@@ -61,11 +78,24 @@ impl Field {
             Self::Priority => "JMSPriority",
             Self::Timestamp => "JMSTimestamp",
             Self::Type => "JMSType",
+            Self::AbsoluteExpiryTime => "amqp.absolute_expiry_time",
+            Self::AmqpGroupId => "amqp.group_id",
+            Self::CreationTime => "amqp.creation_time",
+            Self::GroupSequence => "amqp.group_sequence",
+            Self::ReplyTo => "amqp.reply_to",
+            Self::ReplyToGroupId => "amqp.reply_to_group_id",
+            Self::To => "amqp.to",
         }
     }
 
     /// Returns its value in a message. A header of its name comes first: RabbitMQ's JMS client sends the fields so.
-    pub(super) fn value<'a>(self, header: HeaderView<'a>, steps: &Steps) -> Value<'a> {
+    pub(super) fn value<'a>(self, scope: &Scope<'a>) -> Value<'a> {
+        let Scope { header, steps, .. } = *scope;
+        let of_section = |name| {
+            let entries = section::fields(header).find(|(tag, _)| *tag == section::MORE_PROPERTIES);
+            Value::of_entry(entries.map(|(_, entries)| RawTable::from_entries(entries)), name, steps)
+        };
+        let created_ms = || header.timestamp().map(|seconds| Value::of_number(seconds.saturating_mul(1000)));
         let named = |name| Value::of_header(header, name, steps);
         let property = |property| Value::of_property(header, property);
         // The headers with `x-` have what the properties cannot hold of an AMQP 1.0 message.
@@ -76,9 +106,29 @@ impl Field {
             Self::GroupId => named("x-message-group"),
             Self::MessageId => property(Property::MessageId).or_else(|| named("x-message-id")),
             Self::Priority => property(Property::Priority).or_else(|| Value::Int(DEFAULT_PRIORITY)),
-            Self::Timestamp => Value::of_number(header.timestamp().unwrap_or(0).saturating_mul(1000)),
+            Self::Timestamp => created_ms().unwrap_or(Value::Int(0)),
             Self::Type => property(Property::Type),
+            Self::AbsoluteExpiryTime => of_section(more::ABSOLUTE_EXPIRY_TIME),
+            Self::AmqpGroupId => named("x-message-group").or_else(|| property(Property::AppId)),
+            Self::CreationTime => {
+                of_section(more::CREATION_TIME).or_else(|| created_ms().unwrap_or(Value::Unknown))
+            }
+            Self::GroupSequence => of_section(more::GROUP_SEQUENCE),
+            Self::ReplyTo => of_section(more::REPLY_TO).or_else(|| reply_address(scope)),
+            Self::ReplyToGroupId => of_section(more::REPLY_TO_GROUP_ID),
+            Self::To => of_section(more::TO),
         })
+    }
+}
+
+/// Returns the property `reply_to` as consumers of AMQP 1.0 get it.
+fn reply_address<'a>(scope: &Scope<'a>) -> Value<'a> {
+    match scope.header.reply_to() {
+        None | Some([]) => Value::Unknown,
+        Some(address) if address.starts_with(b"/exchanges/") => Value::Text(address),
+        Some(queue) => Value::Text(
+            scope.reply_address.get_or_init(|| format!("/queues/{}", percent::encode(queue))).as_bytes(),
+        ),
     }
 }
 
@@ -144,7 +194,7 @@ impl Dialect {
 mod tests {
     use super::*;
     use crate::field::{FieldTable, FieldValue};
-    use crate::message::props::Properties;
+    use crate::message::props::{HeaderView, Properties};
     use crate::text::selector::Selector;
 
     fn message() -> Properties {
@@ -227,6 +277,15 @@ mod tests {
         ] {
             let dialects = [Dialect::Binding, Dialect::Jms, Dialect::JmsConverting];
             assert_eq!(dialects.map(|dialect| truth(dialect, &message(), text)), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn bytes_can_be_written_in_hexadecimal() {
+        assert_eq!(truth(Dialect::Jms, &message(), "JMSType = X'636172' AND word <> x''"), Some(true));
+        assert!(Selector::parse("word = X'63'").is_err());
+        for text in ["word = X'6'", "word = X'+1'", "word = X'\u{e4}'", "word = X'63"] {
+            assert!(Selector::parse_as(text, Dialect::Jms).is_err(), "{text}");
         }
     }
 

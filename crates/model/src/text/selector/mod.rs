@@ -17,6 +17,8 @@ mod steps;
 mod term;
 mod value;
 
+use std::cell::OnceCell;
+
 use crate::message::props::{HeaderView, Property};
 
 pub use jms::Dialect;
@@ -73,6 +75,7 @@ enum Literal {
     Int(i64),
     Float(f64),
     Text(String),
+    Bytes(Vec<u8>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -101,6 +104,8 @@ struct Scope<'a> {
     header: HeaderView<'a>,
     steps: &'a Steps,
     dialect: Dialect,
+    /// Made when a selector asks for it.
+    reply_address: &'a OnceCell<String>,
 }
 
 impl Selector {
@@ -140,7 +145,7 @@ impl Selector {
     /// The same, for one of several selectors, which have these steps together.
     pub fn matches_within(&self, header: HeaderView<'_>, steps: &Steps) -> bool {
         let own = steps.share(Steps::OF_A_SELECTOR);
-        let scope = Scope { header, steps: &own, dialect: self.1 };
+        let scope = Scope { header, steps: &own, dialect: self.1, reply_address: &OnceCell::new() };
         let selected = self.0.truth(&scope) == Value::Bool(true) && !own.are_used_up();
         steps.requeue(own);
         selected
@@ -211,7 +216,7 @@ impl Expression {
     }
 
     fn evaluate<'a>(&'a self, scope: &Scope<'a>) -> Value<'a> {
-        let Scope { header, steps, dialect } = *scope;
+        let Scope { header, steps, dialect, .. } = *scope;
         if !steps.take(1) {
             return Value::Unknown;
         }
@@ -219,7 +224,7 @@ impl Expression {
             Self::Literal(literal) => literal.value(),
             Self::Header(name) => Value::of_header(header, name, steps),
             Self::Property(property) => Value::of_property(header, *property),
-            Self::Field(field) => field.value(header, steps),
+            Self::Field(field) => field.value(scope),
             Self::And(all) => join(all, scope, false),
             Self::Or(any) => join(any, scope, true),
             Self::Not(it) => match it.truth(scope) {
@@ -297,6 +302,7 @@ impl Literal {
             Self::Int(it) => Value::Int(*it),
             Self::Float(it) => Value::Float(*it),
             Self::Text(it) => Value::Text(it.as_bytes()),
+            Self::Bytes(it) => Value::Text(it),
         }
     }
 }

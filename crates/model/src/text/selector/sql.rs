@@ -16,8 +16,8 @@
 //! name       = a letter, _ or $, then also digits and dots
 //! ```
 //!
-//! Words such as AND may be in either case. The dialects of JMS also have octal numbers (`017`), and any header's name
-//! in double quotes (`"x-tenant"`).
+//! Words such as AND may be in either case. The dialects of JMS also have octal numbers (`017`), bytes (`X'00ff'`),
+//! and any header's name in double quotes (`"x-tenant"`).
 
 use super::{DEPTH_MAX, Dialect, Expression, Field, InvalidSelector, Literal, Operator, Pattern};
 
@@ -309,6 +309,8 @@ impl Parser<'_> {
         let (token, length) = if first == '\'' {
             let (text, length) = self.quoted(rest, first, "a quote at the end of a text")?;
             (Token::Literal(Literal::Text(text)), length)
+        } else if self.is_jms && matches!(rest.as_bytes(), [b'x' | b'X', b'\'', ..]) {
+            self.bytes(rest)?
         } else if first == '"' && self.is_jms {
             let (name, length) = self.quoted(rest, first, "a quote at the end of a name")?;
             (Token::Quoted(name), length)
@@ -348,6 +350,15 @@ impl Parser<'_> {
             text.push(quote);
             at += 1;
         }
+    }
+
+    fn bytes(&self, rest: &str) -> Result<(Token, usize), InvalidSelector> {
+        let (digits, length) = self.quoted(&rest[1..], '\'', "a quote at the end of bytes")?;
+        let digit = |digit: &u8| char::from(*digit).to_digit(16);
+        let byte = |pair: &[u8]| Some((digit(&pair[0])? * 16 + digit(pair.get(1)?)?) as u8);
+        let wrong = || InvalidSelector::new("pairs of hexadecimal digits", "others", self.at);
+        let bytes = digits.as_bytes().chunks(2).map(byte).collect::<Option<_>>().ok_or_else(wrong)?;
+        Ok((Token::Literal(Literal::Bytes(bytes)), length + 1))
     }
 
     fn number(&self, rest: &str) -> Result<(Token, usize), InvalidSelector> {

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use super::{Operator, Steps};
-use crate::field::raw_table::RawValue;
+use crate::field::raw_table::{RawTable, RawValue};
 use crate::message::props::named::PropertyValue;
 use crate::message::props::{HeaderView, Property};
 
@@ -27,7 +27,12 @@ pub enum Value<'a> {
 impl<'a> Value<'a> {
     /// A message's header.
     pub(super) fn of_header(header: HeaderView<'a>, name: &str, steps: &Steps) -> Self {
-        let mut headers = header.headers().into_iter().flat_map(|headers| headers.iter());
+        Self::of_entry(header.headers(), name, steps)
+    }
+
+    /// An entry of a table.
+    pub(super) fn of_entry(table: Option<RawTable<'a>>, name: &str, steps: &Steps) -> Self {
+        let mut headers = table.into_iter().flat_map(|headers| headers.iter());
         let found = headers.find_map(|(known, value)| {
             // The search ends when no steps are left.
             (!steps.take(1) || known == name.as_bytes()).then_some(value)

@@ -1,9 +1,11 @@
 //! AMQP 1.0. The conversations in `clients/amqp10/` compare it with RabbitMQ; these tests are about what they cannot
 //! show.
 
+mod flows;
 pub(crate) mod jms;
 mod links;
 mod operating;
+pub(crate) mod outcomes;
 mod refusals;
 mod replies;
 

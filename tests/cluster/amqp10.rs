@@ -1,13 +1,14 @@
 //! AMQP 1.0 through other nodes than a queue's leader.
 
 use posthouse_amqp10::composites::performatives::Close;
-use posthouse_testkit::Amqp10Peer;
 use posthouse_testkit::amqp10::source;
+use posthouse_testkit::{Amqp10Peer, FieldValue};
 
 use super::Cluster;
 use super::replicated::quorum;
 use crate::amqp10::ACCEPTED;
 use crate::amqp10::jms::sole;
+use crate::amqp10::outcomes::{answer, modified, next, note};
 
 #[test]
 fn drain_asks_the_leader_and_accepted_messages_outlast_it() {
@@ -37,4 +38,32 @@ fn drain_asks_the_leader_and_accepted_messages_outlast_it() {
     consumer.send(&Close::default(), &[]);
     assert_eq!(consumer.ended(), "close ");
     assert!(Amqp10Peer::open(cluster.nodes[1].address(), "guest", &sole("client")).is_ok());
+}
+
+#[test]
+fn new_leader_has_the_annotations_and_counts_of_outcomes_and_tells_who_is_active() {
+    let mut cluster = Cluster::start();
+    let mut queue = quorum("orders");
+    queue.arguments.0.push(("x-single-active-consumer".to_owned(), FieldValue::Bool(true)));
+    cluster.nodes[1].peer().declare(1, &queue);
+    cluster.move_leaders(&["orders"], 0);
+    let [(mut first, active), (mut second, waiting)] = [(1, true), (2, false)].map(|(node, is_active)| {
+        let mut peer = Amqp10Peer::guest(cluster.nodes[node].address());
+        let link = peer.receiver("in", source("orders")).unwrap();
+        assert_eq!(peer.flow(link).properties.0, Some(is_active));
+        (peer, link)
+    });
+    let out = first.sender("orders").unwrap();
+    first.publish(out, &["a"]);
+    answer(&mut first, active, modified(true, &note("x-why", "busy")));
+    assert_eq!((first.available(active), second.available(waiting)), (Some(1), Some(0)));
+    // It is committed after the outcome.
+    first.publish(out, &["b"]);
+
+    cluster.nodes[0].kill();
+    first.publish(out, &["c"]);
+    first.detach(active, true);
+    assert_eq!(second.flow(waiting).properties.0, Some(true));
+    let again = next(&mut second, waiting);
+    assert_eq!((again.text().as_str(), again.count(), again.annotations("x-why")), ("a", 1, vec!["busy"]));
 }

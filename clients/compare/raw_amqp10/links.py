@@ -1,4 +1,4 @@
-"""Conversations about connections, sessions and links: the handshake, credit, outcomes and bad input."""
+"""Conversations about connections, sessions and links: the handshake, credit and bad input."""
 
 from collections.abc import Callable
 
@@ -9,7 +9,7 @@ from .talking import AMQP_HEADER, FRAME_HEAD, SETTLED, Talk
 
 CONVERSATIONS: dict[str, Callable[[Talk], None]] = {}
 GUEST = b"\0guest\0guest"
-ACCEPTED, RELEASED, REJECTED = Composite("accepted"), Composite("released"), Composite("rejected")
+ACCEPTED = Composite("accepted")
 DURABLE = Composite("header", durable=True)
 
 
@@ -155,7 +155,7 @@ def drain(talk: Talk) -> None:
         link = talk.client(kind).receiver(talk.queue(kind, b"one", b"two", queue_type=kind))
         link.flow(5, drain=True)
         link.take(2)
-        link.flowed("drain")
+        link.flowed("drain", "available")
         link.flow(3, drain=True)
         link.flowed("drain")
         talk.fill(talk.q(kind), b"three")
@@ -195,42 +195,6 @@ def settled_links(talk: Talk) -> None:
 
 
 @conversation
-def outcomes(talk: Talk) -> None:
-    for kind in ("classic", "quorum"):
-        client, dead = talk.client(kind), talk.queue(f"{kind}-dead")
-        queue = talk.queue(kind, queue_type=kind, dead_letter_exchange="", dead_letter_routing_key=dead[8:])
-        client.sender(queue).send(DURABLE, b"one")
-        link = client.receiver(queue, credit=10)
-        for state in (RELEASED, Composite("modified"), Composite("modified", delivery_failed=True), REJECTED):
-            client.settle(link.get(), state)
-        client.settle(client.receiver(dead, "dead", credit=1).get(), ACCEPTED)
-        client.rest()
-
-
-@conversation
-def modified_messages(talk: Talk) -> None:
-    client, dead = talk.client(), talk.queue("dead")
-    queue = talk.queue(queue_type="quorum", dead_letter_exchange="", dead_letter_routing_key=talk.q("dead"))
-    client.sender(queue).send(DURABLE, b"one")
-    link, notes = client.receiver(queue, credit=10), symbolic({"x-opt-reason": "busy"})
-    client.settle(link.get(), Composite("modified", delivery_failed=True, message_annotations=notes))
-    client.settle(link.get(), Composite("modified", undeliverable_here=True))
-    client.receiver(dead, "dead", credit=1).get()
-
-
-@conversation
-def detaching_requeues(talk: Talk) -> None:
-    client, queue = talk.client(), talk.queue("q", b"one", b"two")
-    link = client.receiver(queue, credit=2)
-    client.settle(link.take(2)[0], ACCEPTED)
-    link.detach()
-    client.receiver(queue, "again", credit=2).get()
-    client.send("end")
-    client.expect("end")
-    talk.open().ready(talk.q(), 1)
-
-
-@conversation
 def full_queues(talk: Talk) -> None:
     link = talk.client().sender(talk.queue(max_length=1, overflow="reject-publish"))
     link.send(b"one")
@@ -256,6 +220,24 @@ def consumer_priorities(talk: Talk) -> None:
         link.flowed()
     talk.fill(talk.q(), b"one", b"two")
     link.take(2)
+
+
+@conversation
+def single_active_consumers(talk: Talk) -> None:
+    queue = talk.queue("q", b"one", b"two", queue_type="quorum", single_active_consumer=True)
+    first = talk.client("first").receiver(queue)
+    first.flowed("available", "properties")
+    first.flow(1)
+    held = first.get()
+    higher = talk.client("higher").receiver(queue, properties=symbolic({"rabbitmq:priority": Typed("int", 5)}))
+    # RabbitMQ tells a waiting consumer only after its first flow.
+    higher.flow(0)
+    higher.flowed("available", "properties")
+    first.client.settle(held, ACCEPTED)
+    for link in (first, higher):
+        link.flowed("available", "properties")
+    higher.detach()
+    first.flowed("available", "properties")
 
 
 @conversation

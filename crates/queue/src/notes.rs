@@ -14,6 +14,9 @@
 //! key:   kind u8 | the first stamp u64
 //! value: kind 5, values that were seen: (stamp u64 | hash u128 | remembered until u64, ms since the Unix epoch) x n
 //!        kind 6, the same in a checkpoint, which has all values up to its last stamp that are still remembered
+//!
+//! key:   kind u8 | the number of a message u64
+//! value: kind 7, its amendment: the entries of a field table
 //! ```
 //!
 //! Little-endian, version 1; another form gets another kind. An empty value deletes the note.
@@ -26,6 +29,7 @@ const KIND_PRODUCER: u8 = 3;
 const KIND_ENTERED: u8 = 4;
 const KIND_NEW_VALUES: u8 = 5;
 const KIND_KEPT_VALUES: u8 = 6;
+const KIND_AMENDMENT: u8 = 7;
 
 /// Bytes of a value.
 const VALUE_BYTES: usize = 32;
@@ -174,6 +178,18 @@ impl Note {
     }
 }
 
+impl Note {
+    /// The amendment of a message; without entries it is deleted.
+    pub(crate) fn amendment(seq: Seq, entries: &[u8]) -> Self {
+        Self { key: [&[KIND_AMENDMENT][..], &seq.to_le_bytes()].concat(), value: entries.to_vec() }
+    }
+}
+
+/// The number of the message whose amendment a note has, or deletes; `None` for other notes.
+pub(crate) fn amended_message(key: &[u8]) -> Option<Seq> {
+    key.strip_prefix(&[KIND_AMENDMENT])?.try_into().ok().map(Seq::from_le_bytes)
+}
+
 /// The name of the readers whose offset a note has, or deletes; `None` for other notes.
 pub(crate) fn name_of_offset(key: &[u8]) -> Option<&[u8]> {
     key.strip_prefix(&[KIND_OFFSET])
@@ -211,6 +227,13 @@ mod tests {
         assert_eq!(Note::read_producer(b"\x03p", &[0; 17]), None);
         assert!(Note::offset(b"app", None).value.is_empty());
         assert_eq!((name_of_offset(&offset.key), name_of_offset(&publisher.key)), (Some(&b"app"[..]), None));
+    }
+
+    #[test]
+    fn amendment_note_bytes_are_fixed() {
+        let note = Note::amendment(0x0102, b"\x01aV");
+        assert_eq!((&note.key[..], &note.value[..]), (&b"\x07\x02\x01\0\0\0\0\0\0"[..], &b"\x01aV"[..]));
+        assert_eq!((amended_message(&note.key), amended_message(&note.key[..8])), (Some(0x0102), None));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use posthouse_amqp10::composites::termini::{Source, Target, Terminus};
 use posthouse_amqp10::composites::{Binary, Field, Flag, Symbol, Text, sasl};
 use posthouse_amqp10::frame::{self, AMQP_HEADER, Kind, SASL_HEADER};
 use posthouse_amqp10::message::Sections;
-use posthouse_amqp10::types::{Descriptor, Value, Writer};
+use posthouse_amqp10::types::{Descriptor, Reader, Value, Writer};
 
 use crate::{Socket, tcp};
 
@@ -39,6 +39,22 @@ pub struct Delivery {
 }
 
 impl Delivery {
+    /// The `delivery-count` of its header.
+    #[track_caller]
+    pub fn count(&self) -> u32 {
+        let header = Reader::new(&self.payload).described("").and_then(|it| it.fields("")).expect("a header");
+        header.flatten().nth(4).and_then(|count| count.as_integer()).unwrap_or(0)
+    }
+
+    /// The values of its message annotations of this name, which must be texts.
+    #[track_caller]
+    pub fn annotations(&self, name: &str) -> Vec<&str> {
+        let all = Sections::parse(&self.payload).expect("a message").annotations.flatten();
+        all.filter(|(key, _)| key.as_text() == Some(name))
+            .map(|(_, it)| it.as_text().expect("a text"))
+            .collect()
+    }
+
     /// Its body, which must be a string.
     #[track_caller]
     pub fn text(&self) -> String {
@@ -268,16 +284,25 @@ impl Amqp10Peer {
     /// Sets the credit of a link, and the window of the session.
     #[track_caller]
     pub fn grant(&mut self, handle: u32, credit: u32, drain: bool) {
-        let flow = Flow {
+        self.send(&Flow { drain: Flag(drain), ..self.granting(handle, credit) }, &[]);
+    }
+
+    /// Takes back the credit of a link, and returns how many messages the broker says are available.
+    #[track_caller]
+    pub fn available(&mut self, handle: u32) -> Option<u32> {
+        self.send(&Flow { echo: Flag(true), ..self.granting(handle, 0) }, &[]);
+        self.flow(handle).available
+    }
+
+    fn granting(&self, handle: u32, credit: u32) -> Flow {
+        Flow {
             next_incoming_id: Some(self.transfers_received),
             incoming_window: self.window,
             handle: Some(handle),
             delivery_count: Some(self.counts[&handle]),
             link_credit: Some(credit),
-            drain: Flag(drain),
             ..Flow::default()
-        };
-        self.send(&flow, &[]);
+        }
     }
 
     /// Takes the next delivery of a link; none if a flow frame for the link comes first.

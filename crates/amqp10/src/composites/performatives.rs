@@ -3,7 +3,7 @@
 use super::states::{Error, State};
 use super::termini::{Source, Terminus};
 use super::{Binary, Field, Flag, Symbols, Text, Unused};
-use crate::types::{DecodeError, Pairs};
+use crate::types::{DecodeError, Pairs, Value, Writer};
 
 /// The value of `snd_settle_mode` with which every delivery waits for an outcome.
 pub const UNSETTLED: u8 = 0;
@@ -68,6 +68,7 @@ composites! {
         available: Option<u32>,
         drain: Flag,
         echo: Flag,
+        properties: Activity,
     }
 
     /// Precedes a message, or a part of one.
@@ -116,6 +117,25 @@ choice! {
         End(End<'a>),
         Open(Open<'a>),
         Close(Close<'a>),
+    }
+}
+
+/// The only property of a flow frame that has a meaning: whether its link is the single active consumer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Activity(pub Option<bool>);
+
+const ACTIVE: &str = "rabbitmq:active";
+
+impl Field<'_> for Activity {
+    #[inline]
+    fn read(value: Value<'_>, _: &'static str) -> Result<Self, DecodeError> {
+        let Value::Map(properties) = value else { return Ok(Self(None)) };
+        Ok(Self(properties.get(ACTIVE)?.map(|it| it == Value::Bool(true))))
+    }
+
+    #[inline]
+    fn write(&self, writer: &mut Writer<'_>) {
+        writer.optional(self.0, |writer, is_active| writer.map(|map| _ = map.symbol(ACTIVE).bool(is_active)));
     }
 }
 

@@ -4,21 +4,17 @@ use posthouse_model::field::raw_table::{RawArray, RawTable, RawValue};
 use posthouse_model::message::record::Record;
 use posthouse_model::text::long_keys;
 
-use super::fields::{Names, milliseconds, push_sized, write_value};
+use super::fields::{Names, milliseconds, push_entry, push_sized, write_value};
 use super::name;
 use super::original::Original;
 use super::outgoing::{Delivery, Outgoing};
 use super::sections::{APPLICATION_PROPERTIES, code_of, map};
-use crate::types::{Reader, Writer};
+use crate::types::{Reader, Value, Writer};
 
 /// The format codes of an array and its elements, all with sizes of four bytes.
 const ARRAY: u8 = 0xf0;
 const MAP: u8 = 0xd1;
 const STRING: u8 = 0xb1;
-
-/// Headers that stand for a property or another annotation of a message of AMQP 1.0.
-const DERIVED: [&str; 5] =
-    [name::GROUP, name::MESSAGE_ID, name::CORRELATION_ID, name::REPLY_TO_TOPIC, name::DELIVERY_TIME];
 
 /// Writes the entries that say where the message comes from, and how often it was delivered.
 #[inline]
@@ -28,21 +24,28 @@ pub(super) fn write_of_delivery(map: &mut Writer<'_>, record: &Record<'_>, deliv
     if let Some(offset) = delivery.stream_offset {
         map.symbol(name::STREAM_OFFSET).long(offset.cast_signed());
     }
-    if delivery.attempts.acquired > 0 {
-        map.symbol(name::ACQUIRED_COUNT).long(delivery.attempts.acquired.into());
-        if delivery.attempts.failed > 0 {
-            map.symbol(name::DELIVERY_COUNT).long(delivery.attempts.failed.into());
+    if delivery.attempts.are_reported() {
+        let (counts, known) = delivery.attempts.headers();
+        for (name, count) in &counts[..known] {
+            map.symbol(name).long(count.cast_signed());
         }
     }
 }
 
-/// Writes the entries for the headers that the broker has added to a message of AMQP 1.0, or has changed.
+/// Writes the entries for the headers that the broker has added to a message of AMQP 1.0, or has changed. Of an
+/// amended message it also writes the annotations that are left.
 #[cold]
 pub(super) fn write_added(entries: &mut Writer<'_>, message: &Outgoing<'_, '_>, original: &Original<'_>) {
     let mut names = Names::default();
-    let mut annotations = Reader::new(original.annotations);
-    while let (Ok(key), Ok(_)) = (annotations.value(), annotations.skip()) {
-        names.insert(key.as_text().unwrap_or_default());
+    let (mut annotations, headers) = (Reader::new(original.annotations), message.header.headers());
+    while let (Ok(key), Ok(value)) = (annotations.value(), annotations.value()) {
+        let name = key.as_text().unwrap_or_default();
+        if !original.is_amended {
+            names.insert(name);
+        } else if !is_replaced(name, value, headers) {
+            names.insert(name);
+            entries.value(key).value(value);
+        }
     }
     let mut prefix = Reader::new(original.prefix);
     while let Ok(section) = prefix.described("a message section") {
@@ -51,12 +54,26 @@ pub(super) fn write_added(entries: &mut Writer<'_>, message: &Outgoing<'_, '_>, 
             names.insert(key.as_text().unwrap_or_default());
         }
     }
-    for (name, value) in message.header.headers().iter().flat_map(RawTable::iter) {
+    for (name, value) in headers.iter().flat_map(RawTable::iter) {
         let Ok(name) = str::from_utf8(name) else { continue };
-        if name.starts_with("x-") && !DERIVED.contains(&name) && names.insert(name) {
+        // Unless a consumer has set it, it may stand for `x-opt-delivery-delay`.
+        let is_derived =
+            name::OF_PROPERTIES.contains(&name) || name == name::DELIVERY_TIME && !original.is_amended;
+        if name.starts_with("x-") && !is_derived && names.insert(name) {
             write_header(entries, message.record, name, value);
         }
     }
+}
+
+/// Whether the header of an annotation's name is no longer what the annotation was converted to.
+fn is_replaced(name: &str, value: Value<'_>, headers: Option<RawTable<'_>>) -> bool {
+    let is_own = name.starts_with("x-") && !name::OF_PROPERTIES.contains(&name);
+    let Some(header) = headers.filter(|_| is_own).and_then(|headers| headers.get(name.as_bytes())) else {
+        return false;
+    };
+    let mut entry = Vec::new();
+    push_entry(&mut entry, name, value).is_ok()
+        && RawTable::from_entries(&entry).get(name.as_bytes()) != Some(header)
 }
 
 /// Writes the entry for a header whose name begins with `x-`, unless the delivery says the same in another way.

@@ -1,10 +1,11 @@
 //! Makes a headers table of a message's annotations and application properties.
 
-use posthouse_model::text::percent;
+use posthouse_model::message::headers::amendment::{self, Amendment};
+use posthouse_model::text::{long_keys, percent};
 
 use super::fields::{Names, SHORT_MAX, push_entry, push_long, push_short};
 use super::{MessageError, Sections, name};
-use crate::types::Value;
+use crate::types::{Pairs, Value};
 
 /// Replies to this address reach the subscribers of MQTT.
 const TO_TOPIC: &str = "/exchanges/amq.topic/";
@@ -30,6 +31,32 @@ pub(super) fn is_kept(key: Value<'_>) -> bool {
             && !name.starts_with("x-first-death-")
             && !name.starts_with("x-last-death-")
     })
+}
+
+/// Converts the [checked](Value::check) annotations of a `modified` outcome. Left out are names without `x-`, and those
+/// that are the broker's or stand for a property. Returns none if nothing is left.
+///
+/// # Errors
+/// They are too large.
+pub fn amendment_of(annotations: Pairs<'_>) -> Result<Option<Amendment>, MessageError> {
+    let mut entries = Vec::new();
+    let (mut table, mut annotated) =
+        (Table { out: &mut entries, names: Names::default() }, Annotated::default());
+    for pair in annotations {
+        let (key, value) = pair?;
+        let is_free = |name: &&str| {
+            is_kept(key)
+                && !name::OF_PROPERTIES.contains(name)
+                && ![name::CC, long_keys::WHOLE].contains(name)
+        };
+        if let Some(name) = key.as_text().filter(|name| name.starts_with("x-")).filter(is_free) {
+            annotated.read(name, value, &mut table)?;
+        }
+    }
+    match entries.len() {
+        bytes if bytes > amendment::MAX_BYTES => Err(MessageError::LongAmendment(bytes)),
+        _ => Ok(Amendment::new(&entries)),
+    }
 }
 
 /// Whether [`push_entries`] may append any.

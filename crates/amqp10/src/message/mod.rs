@@ -7,6 +7,7 @@
 //! ```text
 //!  1 protocol      "amqp1"
 //!  3 properties    those that selectors cannot find in the content header
+//!  4 amended       empty: a consumer has set headers, which replace annotations of their names
 //! 16 annotations   bytes of the headers table u32 | entries u32 | keys and values of the message annotations
 //! 17 prefix        the bare message up to the bytes that are the record's body
 //! 18 data heads    for each of several data sections: bytes of its head u8 | of its data u32 | the head
@@ -29,9 +30,12 @@ mod sections;
 mod tests;
 
 pub(crate) use fields::urn_of;
+pub use headers::amendment_of;
 pub use incoming::{Incoming, Reader};
 pub use outgoing::{Delivery, Rest, write, write_head};
 pub use sections::{Header, Properties, Sections};
+
+use posthouse_model::message::headers::amendment;
 
 use crate::types::DecodeError;
 
@@ -57,6 +61,9 @@ mod name {
     pub(super) const ROUTING_KEY: &str = "x-routing-key";
     pub(super) const STREAM_OFFSET: &str = "x-stream-offset";
 
+    /// Headers that stand for a property of a message of AMQP 1.0.
+    pub(super) const OF_PROPERTIES: [&str; 4] = [GROUP, MESSAGE_ID, CORRELATION_ID, REPLY_TO_TOPIC];
+
     /// Whether only the broker gives a message this annotation. A consumer may publish what it has received.
     pub(super) fn is_of_broker(name: &str) -> bool {
         matches!(
@@ -80,6 +87,8 @@ pub enum MessageError {
     Order { got: &'static str, after: &'static str },
     #[error("expected at most {MAX_METADATA_BYTES} bytes of annotations and properties, got {0} or more")]
     TooLarge(usize),
+    #[error("expected at most {most} bytes of annotations in an outcome, got {0}", most = amendment::MAX_BYTES)]
+    LongAmendment(usize),
     #[error("expected a user-id of at most 255 bytes, got {0}")]
     LongUserId(usize),
 }

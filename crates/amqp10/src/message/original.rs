@@ -122,6 +122,8 @@ fn join(sections: &[u8], heads: &mut Vec<u8>, joined: &mut Vec<u8>) -> Result<()
 pub(super) struct Original<'a> {
     /// See [`section::IMPORTED`].
     pub(super) is_imported: bool,
+    /// See [`section::AMENDED`].
+    pub(super) is_amended: bool,
     /// See [`Annotations::table_bytes`].
     pub(super) table_bytes: usize,
     /// How many annotations there are.
@@ -142,6 +144,7 @@ impl<'a> Original<'a> {
             match tag {
                 section::PROTOCOL => is_ours = bytes == PROTOCOL,
                 section::IMPORTED => original.is_imported = true,
+                section::AMENDED => original.is_amended = true,
                 ANNOTATIONS => {
                     let (table_bytes, rest) = bytes.split_first_chunk()?;
                     let (count, rest) = rest.split_first_chunk()?;

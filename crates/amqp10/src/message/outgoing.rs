@@ -72,7 +72,8 @@ impl<'a> Outgoing<'_, 'a> {
     fn write_header(&self, out: &mut Vec<u8>) {
         let Self { record, header, delivery: Delivery { redelivered, attempts, .. } } = *self;
         let ttl_ms = header.expiration().and_then(annotations::ttl_ms);
-        let is_first = !redelivered && !record.redelivered() && attempts == Attempts::default();
+        let is_first =
+            !redelivered && !record.redelivered() && !record.has_deaths() && attempts == Attempts::default();
         Writer::new(out).composite(HEADER, |fields| {
             fields.bool(header.is_persistent()).optional(header.priority(), Writer::ubyte);
             fields.optional(ttl_ms, Writer::uint).bool(is_first);
@@ -92,6 +93,9 @@ impl<'a> Outgoing<'_, 'a> {
     #[inline]
     fn write_original(&self, out: &mut Vec<u8>, original: &Original<'a>) -> Rest<'a> {
         self.write_annotations(out, |map| {
+            if original.is_amended {
+                return annotations::write_added(map, self, original);
+            }
             map.encoded(2 * original.annotation_count, original.annotations);
             let table_bytes = self.header.headers_bytes().map_or(0, <[u8]>::len);
             if table_bytes != original.table_bytes || self.record.has_deaths() {

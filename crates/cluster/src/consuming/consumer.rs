@@ -8,6 +8,7 @@ use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_queue::delivery::run::{Limits, Run};
 
+use super::inquiries::Inquiry;
 use super::probes::Probe;
 use super::reading::Reading;
 use super::{Credit, Deliveries};
@@ -37,6 +38,7 @@ pub(super) struct Consumer {
     pub(super) taken: Credit,
     pub(super) granted: Credit,
     pub(super) probe: Probe,
+    pub(super) inquiry: Inquiry,
 }
 
 impl Consumer {
@@ -57,6 +59,7 @@ impl Consumer {
             taken: Credit::default(),
             granted: Credit::default(),
             probe: Probe::default(),
+            inquiry: Inquiry::default(),
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::message::headers::amendment::Amendment;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run};
@@ -27,10 +28,10 @@ const RANGES_MAX: usize = REQUESTS_MAX;
 pub struct Consumers {
     /// The newest epoch announced by a leader.
     epoch: Epoch,
-    is_connected: bool,
+    pub(super) is_connected: bool,
     /// Whether the leader speaks protocol 8, and so knows no recalls.
-    lacks_recalls: bool,
-    consumers: BTreeMap<ConsumerId, Consumer>,
+    pub(super) lacks_recalls: bool,
+    pub(super) consumers: BTreeMap<ConsumerId, Consumer>,
     /// Messages delivered to clients and not yet settled.
     held: Held,
     holders: Holders,
@@ -57,9 +58,15 @@ pub struct Consumers {
 struct Settled {
     queue: QueueId,
     ranges: Ranges,
-    how: Settlement,
+    how: How,
     /// Whether a leader may have received the settlement.
     was_sent: bool,
+}
+
+#[derive(Debug)]
+enum How {
+    Settled(Settlement),
+    Amended(Amendment),
 }
 
 /// A notification for a consumer's session.
@@ -71,6 +78,8 @@ pub enum Event {
     Ended(ConsumerId, Bytes),
     /// The leader has answered a [probe](Consumers::probe).
     Exhausted(ConsumerId),
+    /// The leader has sent an [outlook](Consumers::watch).
+    Informed(ConsumerId),
 }
 
 /// A protocol violation by the peer. The connection must be closed.
@@ -166,7 +175,7 @@ impl Consumers {
     }
 
     /// Queues a request if connected. Otherwise it is not needed: all consumers are announced to the next leader.
-    fn change(&mut self, request: Request) {
+    pub(super) fn change(&mut self, request: Request) {
         if self.is_connected {
             self.changes.push_back(request);
         }
@@ -268,8 +277,19 @@ impl Consumers {
         let ranges = self.held.take(queue, ranges);
         self.holders.remove(queue, &ranges);
         if !ranges.is_empty() {
-            self.settled.push_back(Settled { queue, ranges: ranges.into(), how, was_sent: false });
+            self.settled.push_back(Settled {
+                queue,
+                ranges: ranges.into(),
+                how: How::Settled(how),
+                was_sent: false,
+            });
         }
+    }
+
+    /// Amends the given messages, as far as clients of this node hold them. A leader that speaks protocol 8 does not.
+    pub fn amend(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], amendment: Amendment) {
+        let (ranges, how) = (self.held.among(queue, ranges).into(), How::Amended(amendment));
+        self.settled.push_back(Settled { queue, ranges, how, was_sent: false });
     }
 
     /// Settles messages for a reader whose offset is stored.
@@ -309,6 +329,11 @@ impl Consumers {
         needs_credit || self.sent < self.settled.len()
     }
 
+    /// Whether consumers are to be attached, detached or asked about.
+    pub fn has_changes(&self) -> bool {
+        !self.changes.is_empty()
+    }
+
     /// Returns a frame that changes nothing; `None` until a leader has been told of all consumers.
     pub fn no_requests(&self) -> Option<Requests> {
         (self.is_connected && !self.is_holding).then(|| Requests { epoch: self.epoch, requests: Vec::new() })
@@ -323,9 +348,23 @@ impl Consumers {
         if let Some(settled) = self.settled.get_mut(self.sent) {
             settled.was_sent = true;
             self.sent += 1;
-            let (queue, ranges, how) = (settled.queue, settled.ranges.clone(), settled.how);
-            return Some(Request::Settle { number: self.answered + self.sent as u64, queue, ranges, how });
+            let (number, queue, ranges) =
+                (self.answered + self.sent as u64, settled.queue, settled.ranges.clone());
+            return Some(match &settled.how {
+                &How::Settled(how) => Request::Settle { number, queue, ranges, how },
+                How::Amended(_) if self.lacks_recalls => {
+                    Request::Settle { number, queue, ranges: Arc::default(), how: Settlement::Acknowledged }
+                }
+                How::Amended(amendment) => {
+                    Request::Amend { number, queue, ranges, amendment: amendment.clone() }
+                }
+            });
         }
+        while self
+            .changes
+            .pop_front_if(|it| self.lacks_recalls && matches!(it, Request::Inquire { .. }))
+            .is_some()
+        {}
         if let Some(change) = self.changes.pop_front() {
             return Some(change);
         }
@@ -391,8 +430,9 @@ impl Consumers {
         self.disconnect();
         // These may have been carried out by a leader that has forgotten it, in this term too, and the messages may be
         // with a client again. They need no repeating: a leader requeues all that the node does not report as held.
-        let was_requeued =
-            |settled: &&mut Settled| settled.was_sent && matches!(settled.how, Settlement::Requeued(_));
+        let was_requeued = |settled: &&mut Settled| {
+            settled.was_sent && matches!(settled.how, How::Settled(Settlement::Requeued(_)))
+        };
         self.settled.iter_mut().filter(was_requeued).for_each(|settled| settled.ranges = Arc::default());
         self.epoch = epoch;
         self.is_connected = true;
@@ -411,6 +451,7 @@ impl Consumers {
             let standing =
                 (consumer.is_accepted || !held.is_empty()).then_some(Standing { rank: consumer.rank, held });
             self.changes.push_back(Request::Attach { consumer: id, queue, arguments, standing });
+            self.changes.extend(consumer.inquiry.is_open().then_some(Request::Inquire { consumer: id }));
         }
         self.creditors = self.consumers.keys().copied().collect();
         self.consumers
@@ -500,6 +541,10 @@ impl Consumers {
                 events.push(Event::Exhausted(id));
             }
         }
+        for (id, outlook) in notices.outlooks {
+            self.consumers.entry(id).and_modify(|consumer| consumer.inquiry.answer(outlook));
+            events.push(Event::Informed(id));
+        }
         for (id, next) in notices.begun {
             let consumer = self.consumers.get_mut(&id);
             if let Some(reading) = consumer.and_then(|consumer| consumer.reading.as_deref_mut()) {
@@ -527,8 +572,9 @@ impl Consumers {
 impl Requests {
     /// Splits off the holds and settlements with which it begins.
     pub fn take_settlements(&mut self) -> Option<Self> {
-        let is_settlement =
-            |request: &&Request| matches!(request, Request::Hold { .. } | Request::Settle { .. });
+        let is_settlement = |request: &&Request| {
+            matches!(request, Request::Hold { .. } | Request::Settle { .. } | Request::Amend { .. })
+        };
         let count = self.requests.iter().take_while(is_settlement).count();
         (count > 0).then(|| Self { epoch: self.epoch, requests: self.requests.drain(..count).collect() })
     }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::consumers::ConsumerId;
+use posthouse_queue::delivery::outlook::Outlook;
 use posthouse_queue::delivery::run::{Limits, Run};
 
 use super::held::Held;
@@ -156,6 +157,12 @@ impl Leader {
                         known.settle(queue, &ranges, how, queues);
                     }
                 }
+                Request::Amend { number, queue, ranges, amendment } => {
+                    if number > known.settled {
+                        known.settled = number;
+                        queues.amend(queue, &ranges, &amendment);
+                    }
+                }
                 Request::Attach { consumer, queue, arguments, standing } => {
                     if known.consumers.get(&consumer).is_some_and(Seat::is_suspended) {
                         known.answer(consumer, queues.resume(node, consumer, queue, &arguments));
@@ -170,18 +177,17 @@ impl Leader {
                     }
                 }
                 Request::Credit { consumer, credit, taken } => {
-                    if let Some(seat) = known.consumers.get_mut(&consumer) {
+                    known.change_seat((node, consumer), queues, |seat| {
                         seat.credit = credit;
                         taken.into_iter().for_each(|taken| seat.note_taken(taken));
-                        queues.serve(node, consumer, seat.queue);
-                    }
+                    })
                 }
                 Request::Recall { consumer, taken } => known.recall((node, consumer), taken, queues),
                 Request::Probe { consumer, number } => {
-                    if let Some(seat) = known.consumers.get_mut(&consumer) {
-                        seat.probe = Some(number);
-                        queues.serve(node, consumer, seat.queue);
-                    }
+                    known.change_seat((node, consumer), queues, |seat| seat.probe = Some(number));
+                }
+                Request::Inquire { consumer } => {
+                    known.change_seat((node, consumer), queues, |seat| seat.is_asked = true)
                 }
                 Request::Read { consumer, ranges, how } => {
                     match known.consumers.get_mut(&consumer).map(|seat| &mut seat.phase) {
@@ -222,7 +228,7 @@ impl Leader {
         let Some(seat) = known.consumers.get_mut(&consumer) else { return };
         let Phase::Waiting(application) = &mut seat.phase else { return };
         let (standing, read) = (application.standing.take(), std::mem::take(&mut application.read));
-        let (queue, has_credit) = (seat.queue, seat.credit.messages > 0);
+        let (queue, has_wishes) = (seat.queue, seat.credit.messages > 0 || seat.is_asked);
         let verdict = queues.attach(node, consumer, queue, &application.arguments);
         if seat.rank == 0 {
             self.last_rank = self.last_rank.saturating_add(1);
@@ -237,7 +243,7 @@ impl Leader {
             queues.restore_holder(node, consumer, &held);
         }
         read.into_iter().for_each(|(ranges, how)| queues.read(node, consumer, &ranges, how));
-        if has_credit {
+        if has_wishes {
             queues.serve(node, consumer, queue);
         }
     }
@@ -275,6 +281,23 @@ impl Leader {
         let Some(node) = self.nodes.get_mut(&node) else { return };
         if let Some(number) = node.consumers.get_mut(&consumer).and_then(|seat| seat.probe.take()) {
             node.notices.exhausted.push((consumer, number));
+            node.has_news = true;
+        }
+    }
+
+    /// Whether a consumer's node wants to [hear](Self::inform) of its outlook.
+    pub fn is_watched(&self, node: u64, consumer: ConsumerId) -> bool {
+        let seat = self.nodes.get(&node).and_then(|node| node.consumers.get(&consumer));
+        seat.is_some_and(|seat| seat.is_attached() && (seat.is_asked || seat.told_active.is_some()))
+    }
+
+    /// Passes on the outlook of a [watched](Self::is_watched) consumer, if it was asked for or its activity is new.
+    pub fn inform(&mut self, node: u64, consumer: ConsumerId, outlook: Outlook) {
+        let Some(node) = self.nodes.get_mut(&node) else { return };
+        let Some(seat) = node.consumers.get_mut(&consumer) else { return };
+        if std::mem::take(&mut seat.is_asked) || seat.told_active != outlook.is_active {
+            seat.told_active = outlook.is_active;
+            node.notices.outlooks.push((consumer, outlook));
             node.has_news = true;
         }
     }
@@ -358,6 +381,19 @@ impl Node {
                 self.notices.ended.push((consumer, reason));
                 false
             }
+        }
+    }
+
+    /// Changes what a consumer wants, and has it served.
+    fn change_seat(
+        &mut self,
+        (node, consumer): (u64, ConsumerId),
+        queues: &mut impl Queues,
+        change: impl FnOnce(&mut Seat),
+    ) {
+        if let Some(seat) = self.consumers.get_mut(&consumer) {
+            change(seat);
+            queues.serve(node, consumer, seat.queue);
         }
     }
 

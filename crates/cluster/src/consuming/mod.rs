@@ -32,6 +32,7 @@ mod consumers;
 mod frames;
 mod held;
 mod holders;
+mod inquiries;
 mod leader;
 mod probes;
 mod queues;

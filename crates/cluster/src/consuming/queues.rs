@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::message::headers::amendment::Amendment;
 use posthouse_queue::delivery::consumers::ConsumerId;
 
 use super::Settlement;
@@ -67,6 +68,9 @@ pub trait Queues {
 
     /// Settles messages that are unacknowledged.
     fn settle(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], how: Settlement);
+
+    /// Sets headers of messages.
+    fn amend(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], amendment: &Amendment);
 
     /// Undoes the delivery of messages that no client has seen. They had left the queue as `redelivered`, or not.
     fn put_back(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], redelivered: bool);

@@ -23,6 +23,10 @@ pub(super) struct Seat {
     pub(super) untaken: VecDeque<SentRun>,
     /// The number of a probe that is not answered.
     pub(super) probe: Option<u64>,
+    /// Whether an inquiry is not answered.
+    pub(super) is_asked: bool,
+    /// Whether it is active, as its node was told last.
+    pub(super) told_active: Option<bool>,
 }
 
 #[derive(Debug)]
@@ -56,7 +60,19 @@ impl Seat {
     pub(super) fn new(queue: QueueId, application: Application) -> Self {
         let (credit, sent, untaken) = Default::default();
         let phase = Phase::Waiting(Box::new(application));
-        Self { queue, phase, rank: 0, is_reader: false, credit, sent, taken: None, untaken, probe: None }
+        Self {
+            queue,
+            phase,
+            rank: 0,
+            is_reader: false,
+            credit,
+            sent,
+            taken: None,
+            untaken,
+            probe: None,
+            is_asked: false,
+            told_active: None,
+        }
     }
 
     pub(super) fn is_attached(&self) -> bool {

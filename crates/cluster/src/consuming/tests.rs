@@ -1,11 +1,15 @@
 //! A node with consumers and a leader side by side.
 
+use std::task::Poll;
+
 use bytes::Bytes;
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::chunk::ChunkBuilder;
+use posthouse_model::message::headers::amendment::Amendment;
 use posthouse_model::queue_record::attempts::Attempts;
 use posthouse_queue::chunks::ranges::SeqRanges;
 use posthouse_queue::delivery::consumers::ConsumerId;
+use posthouse_queue::delivery::outlook::Outlook;
 use posthouse_queue::delivery::run::{Limits, Run};
 use posthouse_queue::stream::progress::Progress;
 use proptest::prelude::*;
@@ -30,6 +34,7 @@ struct Log {
     /// Consumers of earlier leaders and their messages, in the order in which they were added.
     holders: Vec<(ConsumerId, Vec<(Seq, Seq)>)>,
     put_back: Vec<(Seq, Seq)>,
+    amended: Vec<(Seq, Seq)>,
     /// Reader progress reported by nodes.
     readers: Vec<Progress>,
     /// Where other readers begin.
@@ -58,6 +63,10 @@ impl Queues for Log {
 
     fn put_back(&mut self, _: QueueId, ranges: &[(Seq, Seq)], _: bool) {
         self.put_back.extend(ranges);
+    }
+
+    fn amend(&mut self, _: QueueId, ranges: &[(Seq, Seq)], _: &Amendment) {
+        self.amended.extend(ranges);
     }
 
     fn detach(&mut self, _: u64, consumer: ConsumerId, _: QueueId) {
@@ -383,6 +392,41 @@ fn only_the_answer_to_the_last_probe_counts_and_a_new_leader_is_asked_again() {
     assert!(!pair.node.is_exhausted(1));
     assert_eq!(pair.take(), [(0, 1)]);
     assert!(pair.node.is_exhausted(1));
+}
+
+#[test]
+fn amendment_reaches_a_new_leader_but_none_of_protocol_8() {
+    for (is_known, expected) in [(true, vec![(1, 1)]), (false, vec![])] {
+        let mut pair = Pair::new(10);
+        let deliveries = pair.deliver(0, 2);
+        pair.node.receive(&deliveries).unwrap();
+        pair.take();
+        pair.node.amend(QUEUE, &[(1, 5)], Amendment::new(b"\x01aV").unwrap());
+        pair.change_leader([0, 1]);
+        pair.node.set_recalls(is_known);
+        pair.exchange();
+        assert_eq!((&pair.queues.amended, pair.node.settlements()), (&expected, (1, 1)));
+        assert_eq!(pair.queues.settled, []);
+    }
+}
+
+#[test]
+fn outlook_is_asked_for_anew_and_a_new_leader_goes_on_telling_the_activity() {
+    let (mut pair, active) = (Pair::new(10), Outlook { available: Some(3), is_active: Some(true) });
+    assert!(!pair.leader.is_watched(NODE, 1));
+    for _ in 0..2 {
+        assert_eq!([(); 2].map(|()| pair.node.available(1)), [Poll::Pending; 2]);
+        pair.exchange();
+        (0..2).for_each(|_| pair.leader.inform(NODE, 1, active));
+        assert_eq!(pair.exchange(), [Event::Informed(1)]);
+        assert_eq!(pair.node.available(1), Poll::Ready(Some(3)));
+    }
+    pair.node.disconnect();
+    assert_eq!(pair.node.available(1), Poll::Ready(None));
+    pair.change_leader([]);
+    pair.exchange();
+    assert!(pair.leader.is_watched(NODE, 1));
+    assert_eq!(pair.node.watch(1), active);
 }
 
 #[test]

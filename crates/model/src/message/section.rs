@@ -33,6 +33,10 @@ pub const IMPORTED: u8 = 2;
 /// table, by the names in [`more`].
 pub const MORE_PROPERTIES: u8 = 3;
 
+/// The tag of an empty field: a consumer has [amended](crate::message::headers::amendment) the headers, which count
+/// wherever they contradict the section.
+pub const AMENDED: u8 = 4;
+
 /// The names of [`MORE_PROPERTIES`]. Times are milliseconds since the Unix epoch.
 #[expect(missing_docs, reason = "the names of AMQP 1.0")]
 pub mod more {

@@ -15,14 +15,30 @@ pub struct Attempts {
     pub acquired: u32,
 }
 
+/// Stands for [`Attempts::acquired`] in a delivery that has no headers for its attempts. It is never stored.
+const UNREPORTED: u32 = u32::MAX;
+
 impl Attempts {
+    /// Returns them for a delivery from a queue without a delivery limit. That has no [headers](Self::headers), as from
+    /// RabbitMQ's classic queues: only a protocol with a field for the failures tells of them.
+    #[must_use]
+    pub fn unreported(self) -> Self {
+        if self.failed == 0 { Self::default() } else { Self { acquired: UNREPORTED, ..self } }
+    }
+
+    /// Returns whether a consumer gets headers for them.
+    #[inline]
+    pub fn are_reported(self) -> bool {
+        self != Self::default() && self.acquired != UNREPORTED
+    }
+
     /// Returns the headers that tell a consumer of them, and how many of the two it gets.
     pub fn headers(self) -> ([(&'static str, u64); 2], usize) {
         let Self { failed, acquired } = self;
         // Before a dead letter's first delivery here, only its failures in other queues are known.
         let acquired = if acquired == 0 { failed } else { acquired };
         let known = match (acquired, failed) {
-            (0, _) => 0,
+            (0 | UNREPORTED, _) => 0,
             (_, 0) => 1,
             _ => 2,
         };
@@ -37,7 +53,7 @@ pub enum Return {
     Nacked,
     /// The consumer requeued it with `basic.reject`, or disconnected.
     Failed,
-    /// It was taken from the consumer: an operator closed the connection, or the consumer was too slow.
+    /// It is not at fault: the consumer released it or was too slow, or an operator closed the connection.
     Released,
 }
 
@@ -114,11 +130,6 @@ impl AttemptMap {
         while let Some((&inside, _)) = self.by_first.range(first..=last).next() {
             self.by_first.remove(&inside);
         }
-    }
-
-    /// Forgets everything.
-    pub fn clear(&mut self) {
-        self.by_first.clear();
     }
 
     /// Returns all ranges in order.

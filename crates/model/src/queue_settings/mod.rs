@@ -278,8 +278,8 @@ impl QueueSettings {
         Priorities { base, max: self.max_priority, default: self.default_priority }
     }
 
-    /// Returns how often a message may be requeued; none when failures are not counted. They are counted when delays
-    /// depend on them.
+    /// Returns how often a message may be requeued; none when failures are not reported in headers. They are reported
+    /// when delays depend on them.
     pub fn delivery_limit(&self) -> Option<u64> {
         let limit = self.delivery_limit.or(self.default_delivery_limit);
         limit.or_else(|| self.delayed_retry.is_on().then_some(u64::MAX))

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::ids::Seq;
+use posthouse_model::message::headers::amendment::Amendment;
+use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::retries::Requeue;
@@ -81,6 +83,7 @@ pub fn take(
             return Taken { end: TakeEnd::Parked, timeout_ms: None };
         }
         let (end, settled) = state.machine.take(consumer, limits, no_ack, runs, &mut effects.consumers);
+        state.machine.queue().inspect(|machine| machine.prepare(runs, from));
         after_take(services, queue, state, end, if browses { &[] } else { &runs[from..] });
         if no_ack && settled.count > 0 {
             state.counters.delivered_without_ack += settled.count;
@@ -118,6 +121,7 @@ pub fn get(
         }
         let machine = state.machine.queue()?;
         let (end, settled) = machine.take_any(Limits { messages: 1, bytes: usize::MAX }, no_ack, &mut runs);
+        machine.prepare(&mut runs, 0);
         let left = machine.ready();
         let is_entering = runs.is_empty() && machine.entering() > 0;
         let end = if runs.is_empty() { end } else { TakeEnd::Limit };
@@ -183,6 +187,16 @@ pub fn settle(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges) {
 pub fn reject(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges, reason: Reason) {
     update(services, queue, |state, _| {
         ranges.iter().for_each(|&(first, last)| state.machine.reject(first, last, reason));
+    });
+}
+
+/// Sets headers of delivered messages, for their later deliveries and their dead letters. As in RabbitMQ, only a quorum
+/// queue does so: its messages are all logged, so no note outlasts the number of its message.
+pub fn amend(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges, amendment: &Amendment) {
+    update(services, queue, |state, _| {
+        if let Some(machine) = state.machine.queue().filter(|_| queue.kind() == QueueKind::Quorum) {
+            ranges.iter().for_each(|&(first, last)| machine.amend(first, last, amendment));
+        }
     });
 }
 

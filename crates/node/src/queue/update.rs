@@ -113,6 +113,13 @@ impl<'a> Effects<'a> {
         if state.machine.has_removed() {
             self.gather_removed(queue, state);
         }
+        if let Some(machine) = state.machine.queue() {
+            machine.consumers.wake_changed(&mut self.consumers);
+            if machine.has_amendments() {
+                cold_path();
+                self.noted((queue.definition.group, queue.id), machine.take_amendment_notes());
+            }
+        }
         if !state.waiting.is_empty() {
             cold_path();
             self.sessions.append(&mut paging::take_resumable(state));

@@ -208,7 +208,7 @@ fn inherit_failures(
     (first, count): (Seq, u32),
 ) -> Vec<AttemptRange> {
     let last = first + Seq::from(count) - 1;
-    let counts = state.machine.queue().is_some_and(|queue| queue.inherit_failures(first, last, failures));
-    let attempts = Attempts { failed: failures, acquired: 0 };
-    counts.then_some(AttemptRange { first, last, attempts }).into_iter().collect()
+    let Some(queue) = state.machine.queue() else { return Vec::new() };
+    queue.inherit_failures(first, last, failures);
+    vec![AttemptRange { first, last, attempts: Attempts { failed: failures, acquired: 0 } }]
 }

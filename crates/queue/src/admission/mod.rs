@@ -137,7 +137,9 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             if let Some(window) = &mut self.window {
                 window.note_committed();
             }
-        } else if let Some((producers, (_, name))) = self.producers.as_mut().zip(key.split_first()) {
+        } else if let Some((producers, (_, name))) = self.producers.as_mut().zip(key.split_first())
+            && crate::notes::amended_message(key).is_none()
+        {
             producers.note_committed(name);
         }
     }
@@ -151,6 +153,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         if let Some(window) = &self.window {
             notes.extend(window.notes(durable, now_ms));
         }
+        notes.extend(self.common.amendments.iter().flat_map(|amendments| amendments.notes()));
         notes
     }
 

@@ -8,6 +8,7 @@ use posthouse_model::queue_settings::QueueSettings;
 use posthouse_model::support::rare::Rare;
 
 use crate::admission::values::Values;
+use crate::delivery::amendments::Amendments;
 use crate::delivery::groups::Groups;
 use crate::delivery::selecting::search::Searches;
 use crate::removal::moves::PendingMoves;
@@ -31,6 +32,8 @@ pub(crate) struct Common<L> {
     pub(crate) searches: Option<Box<Searches>>,
     /// The values by which duplicates are found, in queues that drop them.
     pub(crate) values: Option<Box<Values>>,
+    /// Headers that consumers have set; absent while there are none.
+    pub(crate) amendments: Option<Box<Amendments>>,
     /// Places in segments that no chunk uses any more.
     pub(crate) released: Vec<L>,
     /// Delayed messages became ready, and no consumer was woken for it.
@@ -50,6 +53,7 @@ impl<L> Default for Common<L> {
             groups: None,
             searches: None,
             values: None,
+            amendments: None,
             released: Vec::new(),
             freed: false,
             spares: false,
@@ -102,6 +106,7 @@ impl<L> Common<L> {
         let proposals = self.proposals.as_ref().map_or(0, |proposals| proposals.memory_bytes());
         let values = self.values.as_ref().map_or(0, |values| values.memory_bytes());
         let searches = self.searches.as_ref().map_or(0, |searches| searches.memory_bytes());
-        groups + moves + proposals + values + searches
+        let amendments = self.amendments.as_ref().map_or(0, |amendments| amendments.memory_bytes());
+        groups + moves + proposals + values + searches + amendments
     }
 }

@@ -45,7 +45,7 @@ pub struct Backlog<L> {
     pub(crate) cursor_place: Option<(Seq, Place)>,
     /// Messages before the cursor, or taken [ahead] of it, that are ready.
     pub(crate) returned: SeqRanges,
-    /// How often messages were returned, where that is limited.
+    /// How often messages were returned; without a delivery limit only after failures.
     pub(crate) attempts: AttemptMap,
     /// Returned messages that are not ready yet; absent while there are none.
     pub(crate) delays: Option<Box<DelayMap>>,
@@ -103,9 +103,6 @@ impl<L: Copy> Backlog<L> {
 
     /// Updates the per-message state to match the queue's settings.
     pub(crate) fn review(&mut self, common: &mut Common<L>) {
-        if common.settings.delivery_limit().is_none() {
-            self.attempts.clear();
-        }
         self.review_delays(common);
         self.review_details(&common.settings);
         self.review_due(common.settings.message_ttl_ms);
@@ -142,7 +139,7 @@ impl<L: Copy> Backlog<L> {
         self.chunks.live_within(first, last).chain(in_tail.filter(|(first, last)| first <= last)).collect()
     }
 
-    /// Returns how often returned messages failed, in order; nothing in queues without a delivery limit.
+    /// Returns how often returned messages failed, in order.
     pub fn attempts(&self) -> impl Iterator<Item = AttemptRange> + '_ {
         self.attempts.iter()
     }

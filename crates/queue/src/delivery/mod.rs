@@ -1,9 +1,11 @@
 //! Delivery of messages to consumers, and requeueing.
 
+pub(crate) mod amendments;
 pub mod consumers;
 pub(crate) mod delays;
 pub(crate) mod groups;
 mod mark_delivered;
+pub mod outlook;
 mod requeue;
 pub mod retries;
 pub mod run;

@@ -1,12 +1,14 @@
 //! Requeues messages that were delivered and not settled: they are ready again, now or later, or removed.
 //!
 //! A queue with a delivery limit counts, for each requeued message, how often it was delivered and how many of these
-//! deliveries failed. With a limit of n a message is delivered n + 1 times and removed when the last one fails.
+//! deliveries failed. With a limit of n a message is delivered n + 1 times and removed when the last one fails. Other
+//! queues count only the failures, for the `delivery-count` of AMQP 1.0.
 //!
 //! Consumers also see the failures from the queues that a dead letter comes from. These do not count against the limit:
 //! a message that has reached the limit of one queue would be lost by the first failure in the next.
 
 use posthouse_model::ids::{Seq, backlog_of};
+use posthouse_model::message::headers::amendment::Amendment;
 use posthouse_model::queue_record::attempts::{AttemptRange, Attempts, Return};
 use posthouse_model::queue_record::delays::DelayRange;
 
@@ -56,11 +58,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
-    /// Restores delivery attempts after a restart, if the queue has a limit. Skips removed messages.
+    /// Restores delivery attempts after a restart. Skips removed messages.
     pub fn restore_attempts(&mut self, attempts: impl IntoIterator<Item = AttemptRange>) {
-        if self.settings().delivery_limit().is_none() {
-            return;
-        }
         for range in attempts {
             self.in_backlog(backlog_of(range.first), |backlog, _| backlog.restore_attempts(range));
         }
@@ -72,17 +71,12 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     }
 
     /// Records the failures that `first..=last`, a batch that has just entered or is proposed, had in other queues.
-    /// Returns whether this queue counts failures.
-    pub fn inherit_failures(&mut self, first: Seq, last: Seq, failures: u32) -> bool {
-        if self.settings().delivery_limit().is_none() {
-            return false;
-        }
+    pub fn inherit_failures(&mut self, first: Seq, last: Seq, failures: u32) {
         let attempts = Attempts { failed: failures, acquired: 0 };
         match self.common.proposals.as_mut().and_then(|proposals| proposals.entering_at(first)) {
             Some(batch) => batch.failures = failures,
             None => self.restore_attempts([AttemptRange { first, last, attempts }]),
         }
-        true
     }
 }
 
@@ -96,7 +90,12 @@ impl<L: Copy> Backlog<L> {
             self.counts.unacked -= to - from + 1;
             self.counts.ready += self.amount(from, to);
             match common.settings.delivery_limit().zip(requeue) {
-                None => self.make_ready(from, to, common),
+                None => {
+                    if requeue.is_some_and(|requeue| requeue.why == Return::Failed) {
+                        self.attempts.add(from, to, true);
+                    }
+                    self.make_ready(from, to, common);
+                }
                 Some((limit, requeue)) => self.count_attempt((from, to), requeue, limit, &mut spent, common),
             }
             self.note_returned(index, from, to, common.settings.message_ttl_ms);
@@ -122,7 +121,10 @@ impl<L: Copy> Backlog<L> {
         self.attempts.add(first, last, failed);
         let mut next = first;
         while next <= last {
-            let (attempts, end) = self.attempts.run_at(next, last);
+            let (amendment, end) = common.amendment_at(next, last);
+            let asked_ms =
+                amendment.and_then(Amendment::delivery_time).filter(|at_ms| *at_ms > requeue.now_ms);
+            let (attempts, end) = self.attempts.run_at(next, end);
             // The delay grows with each `basic.nack`, also where that is no failure.
             let has_uncounted =
                 requeue.why != Return::Released && !common.settings.counts_as_failure(Return::Nacked);
@@ -131,6 +133,8 @@ impl<L: Copy> Backlog<L> {
             // The lower one is how often it failed in this queue: see `AttemptMap::add`.
             if failed && u64::from(attempts.failed.min(attempts.acquired)) > limit {
                 spent.push((next, end));
+            } else if let Some(due_ms) = asked_ms {
+                self.delay(DelayRange { first: next, last: end, due_ms }, common);
             } else if let Some(delay_ms) = common.settings.delayed_retry.delay_ms(requeue.why, for_delay) {
                 let due_ms = due_ms(requeue.now_ms, delay_ms);
                 self.delay(DelayRange { first: next, last: end, due_ms }, common);

@@ -23,6 +23,8 @@ pub(crate) struct SingleActive {
     outstanding: SeqRanges,
     /// The active consumer was replaced while others settled, and has not been woken.
     pub(crate) unwoken: bool,
+    /// The active consumer as of the last [`Consumers::wake_changed`].
+    announced: Option<ConsumerId>,
 }
 
 /// Whether a consumer is given messages.
@@ -65,6 +67,16 @@ impl<W: Clone> Consumers<W> {
             Some(single) if single.active == Some(id) => Activity::SingleActive,
             Some(_) if self.is_browser(id) => Activity::Up,
             Some(_) => Activity::Waiting,
+        }
+    }
+
+    /// Wakes the consumers that have become or ceased to be the active one since the last call, also if they cannot
+    /// take anything: their clients may want to know.
+    #[inline]
+    pub fn wake_changed(&mut self, wakes: &mut Vec<W>) {
+        if let Some(single) = self.single.as_mut().filter(|single| single.announced != single.active) {
+            let changed = [std::mem::replace(&mut single.announced, single.active), single.active];
+            wakes.extend(changed.into_iter().filter_map(|id| self.waker(id?).cloned()));
         }
     }
 

@@ -141,6 +141,7 @@ pub(crate) fn put_in_force<L: Copy, W: Clone>(
     queue.set_settings(settings);
     // These depend on the settings.
     queue.restore_attempts(known.attempts);
+    queue.restore_amended_delays(now_ms);
     queue.restore_delays(&known.delays, now_ms);
     queue.restore_times(&known.delivery_times, now_ms);
     if is_unique {
@@ -159,6 +160,7 @@ fn remember<L: Copy, W: Clone>(
     if !values.is_empty() {
         unknown += queue.remember_values(values.iter().map(|(key, value)| (&key[..], &value[..])));
     }
+    notes.retain(|(key, value)| !queue.restore_amendment(key, value));
     let mut corrections = Vec::new();
     for (key, value) in notes {
         match queue.remember_producer(&key, &value) {

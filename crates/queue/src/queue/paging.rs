@@ -275,6 +275,7 @@ impl<L: Copy> Backlog<L> {
         self.returned.take_within(first, last);
         self.forget_ahead(first, last);
         self.attempts.forget(first, last);
+        common.forget_amendments(first, last);
         common.forget_groups(first, last);
         common.forget_values(first, last);
         if let Some(proposals) = &mut common.proposals {

@@ -87,6 +87,7 @@ impl<L: Copy> Backlog<L> {
         run: Run,
         left: &mut usize,
         bytes_of: &impl Fn(L) -> usize,
+        common: &Common<L>,
         parcels: &mut Vec<MoveBatch<L>>,
     ) -> Option<Seq> {
         for (first, last) in self.chunks.moving().within(run.first, run.last) {
@@ -101,10 +102,17 @@ impl<L: Copy> Backlog<L> {
                 *left = left.saturating_sub(share as usize + 1);
                 let mut next = from;
                 while next <= to {
-                    let (attempts, end) = self.attempts.run_at(next, to);
+                    let (amendment, end) = common.amendment_at(next, to);
+                    let (amendment, (attempts, end)) = (amendment.cloned(), self.attempts.run_at(next, end));
                     let run = Run { first: next, last: end, ..run };
                     let (failures, page_state) = (attempts.failed, held.page_state.clone());
-                    parcels.push(MoveBatch { run, failures, first_seq: held.first_seq, page_state });
+                    parcels.push(MoveBatch {
+                        run,
+                        failures,
+                        amendment,
+                        first_seq: held.first_seq,
+                        page_state,
+                    });
                     next = end + 1;
                 }
             }
@@ -115,6 +123,7 @@ impl<L: Copy> Backlog<L> {
     /// Settles `first..=last`, which were moving.
     fn settle_moving(&mut self, first: Seq, last: Seq, common: &mut Common<L>) -> Settled {
         self.attempts.forget(first, last);
+        common.forget_amendments(first, last);
         match &mut common.proposals {
             Some(proposals) => proposals.remove_moving(&self.chunks, first, last),
             None => self.chunks.settle_moving(first, last, &mut common.released),
@@ -191,7 +200,8 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         let (mut parcels, mut left) = (Vec::new(), most);
         while let Some(run) = moves.pop(from) {
             let backlog = self.backlog_with(run.first);
-            let next = backlog.and_then(|backlog| backlog.take_run(run, &mut left, &bytes_of, &mut parcels));
+            let next = backlog
+                .and_then(|backlog| backlog.take_run(run, &mut left, &bytes_of, &self.common, &mut parcels));
             if let Some(first) = next {
                 let rest = Run { first, ..run };
                 moves.push_front(from, rest, self.bytes_of_run(rest));

@@ -90,6 +90,7 @@ impl<L: Copy> Backlog<L> {
     pub(crate) fn remove(&mut self, first: Seq, last: Seq, common: &mut Common<L>) -> Settled {
         common.forget_values(first, last);
         self.attempts.forget(first, last);
+        common.forget_amendments(first, last);
         self.forget_ahead(first, last);
         match &mut common.proposals {
             Some(proposals) => proposals.remove(&mut self.chunks, first, last),

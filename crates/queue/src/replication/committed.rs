@@ -75,7 +75,7 @@ impl<L: Copy, W: Clone> Holder for Replica<'_, L, W> {
         if !self.queue.is_following() {
             self.queue.note_committed(key);
         } else if let Some(value) = value {
-            // A replica evicts its oldest notes by itself; only streams delete notes by a record.
+            // A replica evicts its oldest notes by itself; it forgets an amendment with its message.
             self.queue.follow_note(key, value);
         }
     }

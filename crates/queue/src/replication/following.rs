@@ -123,7 +123,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     pub(super) fn follow_note(&mut self, key: &[u8], value: &[u8]) {
         if Note::is_of_values(key) {
             self.follow_values([(key, value)]);
-        } else {
+        } else if !self.restore_amendment(key, value) {
             self.remember_producer(key, value);
         }
     }

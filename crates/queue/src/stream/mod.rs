@@ -182,6 +182,12 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.next_seq() - self.floor
     }
 
+    /// Returns how many messages a reader has not looked at; none while it seeks its first.
+    pub(crate) fn unread(&self, id: ConsumerId) -> Option<u64> {
+        let reader = self.readers.get(&id).filter(|reader| reader.seek_ms.is_none())?;
+        Some(self.next_seq().saturating_sub(reader.cursor.max(self.floor)))
+    }
+
     /// Returns the bytes of the records that are kept.
     pub fn bytes(&self) -> u64 {
         self.retention.bytes()

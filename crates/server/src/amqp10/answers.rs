@@ -306,3 +306,21 @@ impl Connection {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commit_accepts_no_earlier_delivery_that_is_undecided_and_is_accepted_once_it_is_durable() {
+        let (mut answers, mut credit) = (Answers::default(), Credit::default());
+        let at = |lsn| Positions { lsn, ..Positions::default() };
+        // A duplicate, for which no batch is noted while its first copy is undecided, and then a commit.
+        (0..2).for_each(|id| answers.add(id, id, &mut credit));
+        answers.note_commit(at(20));
+        assert_eq!(answers.confirms.confirm(at(30)), None);
+        assert_eq!(answers.note_batch(at(10)), 2);
+        assert_eq!(answers.confirms.confirm(at(19)), None);
+        assert_eq!(answers.confirms.confirm(at(20)).map(|answer| answer.number), Some(2));
+    }
+}

@@ -1,11 +1,15 @@
 //! Serving outbound links: messages go from their queue's chunks into the connection's outbox.
 
-use posthouse_amqp10::composites::performatives::Flow;
+use std::task::Poll;
+
+use posthouse_amqp10::composites::Flag;
+use posthouse_amqp10::composites::performatives::{Activity, Flow};
 use posthouse_amqp10::fault::{Fault, condition};
 use posthouse_amqp10::frame;
 use posthouse_amqp10::message::{self, Delivery, Rest};
 use posthouse_node::session::consuming::consumers::Consumer;
 use posthouse_node::session::consuming::settling::Verdict;
+use posthouse_queue::delivery::outlook::Outlook;
 use posthouse_queue::delivery::run::Run;
 
 use super::connection::Connection;
@@ -29,6 +33,7 @@ impl Connection {
         while self.out.capacity() > 0 {
             let Some((slot, _)) = self.consuming.next_ready() else { break };
             if let Some(at) = self.link_of(slot) {
+                self.tell_activity(at);
                 self.serve(at);
             }
         }
@@ -64,18 +69,59 @@ impl Connection {
             return self.fail_link(at, &Fault::new(condition::MESSAGE_SIZE_EXCEEDED, why));
         }
         // The link is served again when its session's window opens.
-        if !outgoing.is_behind()
-            && let Some((count, credit, drain)) = link.credit.take_answer(self.consuming.is_at_end(slot))
-        {
-            if drain.0 && credit == 0 {
-                self.consuming.forget_end(slot);
-                // Its queue must learn that it has no credit.
-                self.consuming.schedule_consumer(slot);
-            }
-            let flow = Flow { drain, ..session.flow_of(at.handle, count, credit) };
+        if !outgoing.is_behind() && link.credit.owes_answer(self.consuming.is_at_end(slot)) {
+            self.answer_flow(at);
+        }
+    }
+
+    /// Answers a drain or an echo, once it is known how many messages are left.
+    fn answer_flow(&mut self, at: At) {
+        let Some(session) = self.sessions.get(at.channel) else { return };
+        let Some(Link::Outbound(link)) = session.links.get(at.handle) else { return };
+        let (slot, is_at_end) = (link.slot, self.consuming.is_at_end(link.slot));
+        let Some(consumer) = self.consuming.consumer(slot).filter(|consumer| consumer.has_started) else {
+            return;
+        };
+        let available = if is_at_end { Poll::Ready(Some(0)) } else { consumer.available(&self.client) };
+        let Poll::Ready(available) = available else { return };
+        let Some((count, credit, drain)) = link.credit.take_answer(is_at_end) else { return };
+        if drain.0 && credit == 0 {
+            self.consuming.forget_end(slot);
+            // Its queue must learn that it has no credit.
+            self.consuming.schedule_consumer(slot);
+        }
+        let flow =
+            Flow { drain, available: available.map(capped), ..session.flow_of(at.handle, count, credit) };
+        self.send(at.channel, &flow);
+    }
+
+    /// Tells the client when a link has become, or has ceased to be, its queue's single active consumer.
+    fn tell_activity(&mut self, at: At) {
+        let Some(session) = self.sessions.get(at.channel).filter(|it| !it.outgoing.is_behind()) else {
+            return;
+        };
+        let Some(Link::Outbound(link)) = session.links.get(at.handle) else { return };
+        if !link.is_watching {
+            return;
+        }
+        let Some(consumer) = self.consuming.consumer(link.slot).filter(|consumer| consumer.has_started)
+        else {
+            return;
+        };
+        let Outlook { available, is_active } = consumer.watch(&self.client);
+        if is_active.is_some() && std::mem::replace(&mut link.told_active, is_active) != is_active {
+            let (count, credit, drain) =
+                (link.credit.delivery_count, link.credit.left, Flag(link.credit.is_draining));
+            let (available, properties) = (available.map(capped), Activity(is_active));
+            let flow = Flow { drain, available, properties, ..session.flow_of(at.handle, count, credit) };
             self.send(at.channel, &flow);
         }
     }
+}
+
+/// A number of messages for a flow frame. Java has no larger integer.
+fn capped(messages: u64) -> u32 {
+    messages.min(i32::MAX as u64) as u32
 }
 
 impl Turn<'_> {

@@ -69,9 +69,18 @@ impl Credit {
         self.delivery_count = self.delivery_count.wrapping_add(deliveries);
     }
 
+    /// Whether [`Self::take_answer`] has one.
+    pub(super) fn owes_answer(&self, is_at_end: bool) -> bool {
+        self.is_asked_for || self.is_drained(is_at_end)
+    }
+
+    fn is_drained(&self, is_at_end: bool) -> bool {
+        self.is_draining && (is_at_end || self.left == 0)
+    }
+
     /// Returns the delivery count, the credit and the drain flag, if a flow frame is due. That ends a drain.
     pub(super) fn take_answer(&mut self, is_at_end: bool) -> Option<(u32, u32, Flag)> {
-        let is_drained = self.is_draining && (is_at_end || self.left == 0);
+        let is_drained = self.is_drained(is_at_end);
         if is_drained {
             self.spend(self.left);
         }

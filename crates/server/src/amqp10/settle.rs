@@ -5,8 +5,11 @@ use std::ops::RangeInclusive;
 use posthouse_amqp10::composites::performatives::Disposition;
 use posthouse_amqp10::composites::states::{Outcome, State};
 use posthouse_amqp10::fault::{Fault, condition};
+use posthouse_amqp10::message;
+use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_node::session::consuming::settling::Verdict;
+use posthouse_node::session::consuming::unacked::Outstanding;
 use posthouse_queue::removal::removed::Reason;
 
 use super::connection::Connection;
@@ -24,19 +27,29 @@ impl Connection {
             return;
         }
         let tags = tags_of(first, last.unwrap_or(first), deliveries.unacked.last_tag());
-        let verdict = outcome.as_ref().map_or(Verdict::Return(Return::Nacked), verdict_of);
+        let verdict = outcome.as_ref().map_or(Verdict::Return(Return::Released), verdict_of);
+        let amendment = match &outcome {
+            Some(Outcome::Modified(modified)) => match message::amendment_of(modified.message_annotations) {
+                Ok(amendment) => amendment,
+                Err(error) => return self.fail_session(channel, &Fault::limit(error.to_string())),
+            },
+            _ => None,
+        };
+        let amend =
+            |run: &Outstanding| amendment.iter().for_each(|amendment| run.amend(&self.client, amendment));
         if let Some(State::Transactional(state)) = state {
             let Some(open) = transactions.find(TransactionId::of(state.txn_id)) else {
                 return self.fail_session(channel, &transactions::unknown());
             };
             let runs = deliveries.unacked.take_all(tags.clone(), |_| true);
-            runs.into_iter().for_each(|run| open.transaction.settle(run, verdict));
+            runs.into_iter().inspect(amend).for_each(|run| open.transaction.settle(run, verdict));
         } else if first == last.unwrap_or(first) {
-            if let Some(run) = deliveries.unacked.take_one(*tags.end()) {
+            if let Some(run) = deliveries.unacked.take_one(*tags.end()).inspect(amend) {
                 self.consuming.settle(&self.client, deliveries, &run, verdict);
             }
         } else {
             for run in deliveries.unacked.take_all(tags.clone(), |_| true) {
+                amend(&run);
                 self.consuming.settle(&self.client, deliveries, &run, verdict);
             }
         }
@@ -62,13 +75,26 @@ impl Connection {
     }
 }
 
+/// How the unsettled deliveries of a link go back when its client detaches it: as its source asks, or else as in RabbitMQ.
+pub(super) fn return_at_detach(default: Option<&Outcome<'_>>, kind: QueueKind) -> Return {
+    match default.map(verdict_of) {
+        Some(Verdict::Return(why)) => why,
+        _ if kind == QueueKind::Quorum => Return::Released,
+        _ => Return::Failed,
+    }
+}
+
 fn verdict_of(outcome: &Outcome<'_>) -> Verdict {
     match outcome {
         Outcome::Accepted(_) => Verdict::Acknowledge,
         Outcome::Rejected(_) => Verdict::Reject(Reason::Rejected),
-        Outcome::Modified(modified) if modified.undeliverable_here => Verdict::Reject(Reason::Nacked),
-        Outcome::Modified(modified) if modified.delivery_failed => Verdict::Return(Return::Failed),
-        Outcome::Modified(_) | Outcome::Released(_) => Verdict::Return(Return::Nacked),
+        Outcome::Released(_) => Verdict::Return(Return::Released),
+        Outcome::Modified(modified) => match (modified.undeliverable_here, modified.delivery_failed) {
+            (true, true) => Verdict::Reject(Reason::Rejected),
+            (true, false) => Verdict::Reject(Reason::Nacked),
+            (false, true) => Verdict::Return(Return::Failed),
+            (false, false) => Verdict::Return(Return::Released),
+        },
     }
 }
 

@@ -84,7 +84,7 @@ fn dead_letter_has_its_deaths_and_its_bare_message() {
         format!("x-opt-deaths <{{{}}} {{ttl Uint(9) {}}}>", death("b", 2, NOW_MS), death("a", 1, 2000));
     let expected =
         format!("0x72 {{{ROUTE} x-a s {} {deaths} {}}}", summary("first", "a"), summary("last", "b"));
-    assert_eq!(shown(&payload)[..2], ["0x70 [false - - true]", &expected]);
+    assert_eq!(shown(&payload)[..2], ["0x70 [false - - false]", &expected]);
 }
 
 #[test]

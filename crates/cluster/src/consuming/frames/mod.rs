@@ -14,6 +14,8 @@
 //!   credit *       9 u8 | as credit | messages taken u64 |
 //!   recall *      10 u8 | consumer u64 | messages taken u64 |
 //!   probe *       11 u8 | consumer u64 | number u64 |
+//!   amend *       12 u8 | number u64 | queue u64 | ranges | bytes u32 | entries of a field table |
+//!   inquire *     13 u8 | consumer u64 |
 //! 0x31 deliveries: epoch | consumer u64 | queue u64 | runs u32 | run x runs | records of all runs |
 //!                  messages left u64, the maximum for none | timeout in ms u64 * |
 //!   run            first number u64 | messages u32 | redelivered u8 | failed u32 | acquired u32 |
@@ -23,18 +25,23 @@
 //!                  readers u32 | (consumer u64 | next message u64) x readers |
 //!                  ranks u32 * | (consumer u64 | rank u64) x ranks | recalled u32 * | consumer u64 x recalled |
 //!                  exhausted u32 * | (consumer u64 | number of its probe u64) x exhausted |
+//!                  outlooks u32 * | (consumer u64 | available u64, the maximum for none | active u8) x outlooks |
 //!
 //! epoch:           as in lanes/frames.rs
 //! ranges:          ranges u32 | (first u64 | last u64) x ranges |
+//! active:          0 the queue has no single active consumer, 1 no, 2 yes
 //! how:             1 acknowledged, 2 to 6 rejected, 7 to 9 requeued, 10 consumed *, as in `SETTLEMENTS`
 //! ```
 //!
 //! Deliveries end after their records, and notices after `ended`, or after the last later part that is not empty.
 
+mod requests;
+
 use bytes::{Buf, BufMut, Bytes};
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::queue_record::attempts::{Attempts, Return};
 use posthouse_queue::delivery::consumers::ConsumerId;
+use posthouse_queue::delivery::outlook::Outlook;
 use posthouse_queue::removal::removed::Reason;
 
 use super::{Ranges, Settlement};
@@ -42,6 +49,8 @@ use crate::lanes::{Epoch, check_records};
 use crate::link::Frame;
 use crate::link::body::{self, Malformed};
 use crate::link::kind;
+
+pub use requests::{Credit, Request, Standing};
 
 /// Settlements by their codes, from 1.
 const SETTLEMENTS: [Settlement; 10] = [
@@ -60,97 +69,6 @@ const SETTLEMENTS: [Settlement; 10] = [
 /// Minimum size of an ended consumer, and size of a run without its records.
 const ENDED_BYTES: usize = 12;
 const RUN_BYTES: usize = 25;
-
-/// How much a consumer may receive, counted since it was attached.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Credit {
-    /// Messages.
-    pub messages: u64,
-    /// Bytes of records. The last message may go beyond.
-    pub bytes: u64,
-}
-
-/// What a consumer brings along from an earlier connection or leader.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Standing {
-    /// Its place in the order of arrival, from 1; 0 if no leader has told it.
-    pub rank: u64,
-    /// The messages that it has taken and not settled.
-    pub held: Ranges,
-}
-
-/// A request from a node to the leader.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Request {
-    /// Clients of the node hold these messages.
-    Hold {
-        /// Their queue.
-        queue: QueueId,
-        /// Their numbers.
-        ranges: Ranges,
-    },
-    /// Ends the list of held messages: any other deliveries were lost.
-    Held,
-    /// Clients have settled messages.
-    Settle {
-        /// The node's sequence number for this settlement.
-        number: u64,
-        /// The queue.
-        queue: QueueId,
-        /// The messages' numbers.
-        ranges: Ranges,
-        /// How they were settled.
-        how: Settlement,
-    },
-    /// A client starts consuming.
-    Attach {
-        /// The consumer's number on its node.
-        consumer: ConsumerId,
-        /// The queue.
-        queue: QueueId,
-        /// The consumer's arguments, as encoded by the broker.
-        arguments: Bytes,
-        /// Present unless the consumer is new.
-        standing: Option<Standing>,
-    },
-    /// A client stops consuming.
-    Detach {
-        /// The consumer.
-        consumer: ConsumerId,
-    },
-    /// Grants a consumer more credit.
-    Credit {
-        /// The consumer.
-        consumer: ConsumerId,
-        /// The cumulative credit.
-        credit: Credit,
-        /// How many messages its client has taken, if the node may recall the others.
-        taken: Option<u64>,
-    },
-    /// Takes back a consumer's credit, and the deliveries that its client has not taken. Counts begin anew.
-    Recall {
-        /// The consumer.
-        consumer: ConsumerId,
-        /// How many messages its client has taken.
-        taken: u64,
-    },
-    /// Asks to be [told](Notices::exhausted) when a consumer with credit finds nothing more in its queue.
-    Probe {
-        /// The consumer.
-        consumer: ConsumerId,
-        /// Tells the answer from those to earlier probes.
-        number: u64,
-    },
-    /// A reader whose offset is stored has settled messages.
-    Read {
-        /// The reader.
-        consumer: ConsumerId,
-        /// The messages' numbers.
-        ranges: Ranges,
-        /// How they were settled.
-        how: Settlement,
-    },
-}
 
 /// Requests from a node to the leader, in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -212,6 +130,8 @@ pub struct Notices {
     pub recalled: Vec<ConsumerId>,
     /// The answers to [probes](Request::Probe), with their numbers. They follow the deliveries that were made before.
     pub exhausted: Vec<(ConsumerId, u64)>,
+    /// The answers to [inquiries](Request::Inquire).
+    pub outlooks: Vec<(ConsumerId, Outlook)>,
 }
 
 /// A frame about consumers.
@@ -273,97 +193,6 @@ impl ConsumingFrame {
     }
 }
 
-impl Request {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Hold { queue, ranges } => {
-                out.put_u8(1);
-                out.put_u64_le(queue.0);
-                write_ranges(out, ranges);
-            }
-            Self::Held => out.put_u8(2),
-            Self::Settle { number, queue, ranges, how } => {
-                out.put_u8(3);
-                out.put_u64_le(*number);
-                out.put_u64_le(queue.0);
-                write_settlement(out, how);
-                write_ranges(out, ranges);
-            }
-            Self::Attach { consumer, queue, arguments, standing } => {
-                out.put_u8(if standing.is_some() { 8 } else { 4 });
-                out.put_u64_le(*consumer);
-                out.put_u64_le(queue.0);
-                write_bytes(out, arguments);
-                if let Some(Standing { rank, held }) = standing {
-                    out.put_u64_le(*rank);
-                    write_ranges(out, held);
-                }
-            }
-            Self::Detach { consumer } => {
-                out.put_u8(5);
-                out.put_u64_le(*consumer);
-            }
-            Self::Credit { consumer, credit, taken } => {
-                out.put_u8(if taken.is_some() { 9 } else { 6 });
-                out.put_u64_le(*consumer);
-                out.put_u64_le(credit.messages);
-                out.put_u64_le(credit.bytes);
-                taken.iter().for_each(|taken| out.put_u64_le(*taken));
-            }
-            Self::Recall { consumer, taken } => {
-                out.put_u8(10);
-                out.put_u64_le(*consumer);
-                out.put_u64_le(*taken);
-            }
-            Self::Probe { consumer, number } => {
-                out.put_u8(11);
-                out.put_u64_le(*consumer);
-                out.put_u64_le(*number);
-            }
-            Self::Read { consumer, ranges, how } => {
-                out.put_u8(7);
-                out.put_u64_le(*consumer);
-                write_settlement(out, how);
-                write_ranges(out, ranges);
-            }
-        }
-    }
-
-    fn decode(from: &mut Bytes) -> Result<Self, Malformed> {
-        Ok(match from.try_get_u8()? {
-            1 => Self::Hold { queue: QueueId(from.try_get_u64_le()?), ranges: read_ranges(from)? },
-            2 => Self::Held,
-            3 => {
-                let (number, queue) = (from.try_get_u64_le()?, QueueId(from.try_get_u64_le()?));
-                Self::Settle { number, queue, how: read_settlement(from)?, ranges: read_ranges(from)? }
-            }
-            kind @ (4 | 8) => Self::Attach {
-                consumer: from.try_get_u64_le()?,
-                queue: QueueId(from.try_get_u64_le()?),
-                arguments: read_bytes(from)?,
-                standing: match kind {
-                    8 => Some(Standing { rank: from.try_get_u64_le()?, held: read_ranges(from)? }),
-                    _ => None,
-                },
-            },
-            5 => Self::Detach { consumer: from.try_get_u64_le()? },
-            kind @ (6 | 9) => {
-                let consumer = from.try_get_u64_le()?;
-                let credit = Credit { messages: from.try_get_u64_le()?, bytes: from.try_get_u64_le()? };
-                let taken = (kind == 9).then(|| from.try_get_u64_le()).transpose()?;
-                Self::Credit { consumer, credit, taken }
-            }
-            7 => {
-                let consumer = from.try_get_u64_le()?;
-                Self::Read { consumer, how: read_settlement(from)?, ranges: read_ranges(from)? }
-            }
-            10 => Self::Recall { consumer: from.try_get_u64_le()?, taken: from.try_get_u64_le()? },
-            11 => Self::Probe { consumer: from.try_get_u64_le()?, number: from.try_get_u64_le()? },
-            _ => return Err(Malformed("a request of kind 1 to 11")),
-        })
-    }
-}
-
 impl Delivered {
     /// The sequence number of the last message.
     pub(super) fn last(&self) -> Seq {
@@ -422,7 +251,8 @@ impl Notices {
             out.put_u64_le(*consumer);
             write_bytes(out, reason);
         }
-        let has_more = !self.ranks.is_empty() || !self.recalled.is_empty() || !self.exhausted.is_empty();
+        let has_answers = !self.exhausted.is_empty() || !self.outlooks.is_empty();
+        let has_more = !self.ranks.is_empty() || !self.recalled.is_empty() || has_answers;
         if has_more || !self.begun.is_empty() {
             write_pairs(out, &self.begun);
         }
@@ -431,8 +261,16 @@ impl Notices {
             out.put_u32_le(self.recalled.len() as u32);
             self.recalled.iter().for_each(|consumer| out.put_u64_le(*consumer));
         }
-        if !self.exhausted.is_empty() {
+        if has_answers {
             write_pairs(out, &self.exhausted);
+        }
+        if !self.outlooks.is_empty() {
+            out.put_u32_le(self.outlooks.len() as u32);
+        }
+        for (consumer, Outlook { available, is_active }) in &self.outlooks {
+            out.put_u64_le(*consumer);
+            out.put_u64_le(available.unwrap_or(u64::MAX));
+            out.put_u8(is_active.map_or(0, |is_active| 1 + u8::from(is_active)));
         }
     }
 
@@ -449,8 +287,19 @@ impl Notices {
                 false => Vec::new(),
             },
             exhausted: read_pairs(from)?,
+            outlooks: match from.has_remaining() {
+                true => body::list(from, 17, read_outlook)?,
+                false => Vec::new(),
+            },
         })
     }
+}
+
+fn read_outlook(from: &mut Bytes) -> Result<(ConsumerId, Outlook), Malformed> {
+    let (consumer, available) = (from.try_get_u64_le()?, from.try_get_u64_le()?);
+    let is_active = [None, Some(false), Some(true)].get(usize::from(from.try_get_u8()?));
+    let is_active = *is_active.ok_or(Malformed("an activity of 0 to 2"))?;
+    Ok((consumer, Outlook { available: (available != u64::MAX).then_some(available), is_active }))
 }
 
 fn write_pairs(out: &mut Vec<u8>, pairs: &[(ConsumerId, u64)]) {

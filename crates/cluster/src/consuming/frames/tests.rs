@@ -1,6 +1,7 @@
 //! The frame encoding is stable, and damaged frames are handled safely.
 
 use posthouse_model::message::chunk::ChunkBuilder;
+use posthouse_model::message::headers::amendment::Amendment;
 use proptest::prelude::*;
 
 use super::*;
@@ -28,6 +29,10 @@ fn request() -> impl Strategy<Value = Request> {
         }),
         any::<(u64, u64)>().prop_map(|(consumer, taken)| Request::Recall { consumer, taken }),
         any::<(u64, u64)>().prop_map(|(consumer, number)| Request::Probe { consumer, number }),
+        any::<u64>().prop_map(|consumer| Request::Inquire { consumer }),
+        (any::<u64>(), queue(), ranges()).prop_map(|(number, queue, ranges)| {
+            Request::Amend { number, queue, ranges, amendment: Amendment::new(b"\x01aV").unwrap() }
+        }),
         any::<u64>().prop_map(|consumer| Request::Detach { consumer }),
         any::<(u64, u64, u64, Option<u64>)>().prop_map(|(consumer, messages, bytes, taken)| {
             Request::Credit { consumer, credit: Credit { messages, bytes }, taken }
@@ -55,6 +60,9 @@ fn delivered() -> impl Strategy<Value = Delivered> {
 fn consuming_frame() -> impl Strategy<Value = ConsumingFrame> {
     let reason = prop::collection::vec(any::<u8>(), 0..9).prop_map(Bytes::from);
     let ended = prop::collection::vec((any::<u64>(), reason), 0..4);
+    let outlook = (prop::option::of(0..u64::MAX), any::<Option<bool>>())
+        .prop_map(|(available, is_active)| Outlook { available, is_active });
+    let outlooks = prop::collection::vec((any::<u64>(), outlook), 0..3);
     let pairs = || prop::collection::vec(any::<(u64, u64)>(), 0..4);
     let consumers = || prop::collection::vec(any::<u64>(), 0..4);
     prop_oneof![
@@ -77,8 +85,8 @@ fn consuming_frame() -> impl Strategy<Value = ConsumingFrame> {
                     timeout_ms,
                 })
             }),
-        (any::<u64>(), consumers(), ended, pairs(), pairs(), consumers(), pairs()).prop_map(
-            |(settled, attached, ended, begun, ranks, recalled, exhausted)| {
+        (any::<u64>(), consumers(), ended, pairs(), pairs(), consumers(), pairs(), outlooks).prop_map(
+            |(settled, attached, ended, begun, ranks, recalled, exhausted, outlooks)| {
                 ConsumingFrame::Notices(Notices {
                     epoch: EPOCH,
                     settled,
@@ -88,6 +96,7 @@ fn consuming_frame() -> impl Strategy<Value = ConsumingFrame> {
                     ranks,
                     recalled,
                     exhausted,
+                    outlooks,
                 })
             }
         ),

@@ -69,7 +69,9 @@ impl Clients {
 
     pub(super) fn notice(&mut self, event: &Event) {
         match event {
-            Event::Attached(id) | Event::Exhausted(id) => assert!(self.queues.contains_key(id)),
+            Event::Attached(id) | Event::Exhausted(id) | Event::Informed(id) => {
+                assert!(self.queues.contains_key(id))
+            }
             Event::Ended(..) => panic!("no queue ends a consumer"),
         }
     }

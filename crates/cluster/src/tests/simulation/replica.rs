@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::Records;
+use posthouse_model::message::headers::amendment::Amendment;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::consumers::ConsumerId;
 
@@ -272,6 +273,8 @@ impl Replica {
 }
 
 impl Queues for Led<'_> {
+    fn amend(&mut self, _: QueueId, _: &[(Seq, Seq)], _: &Amendment) {}
+
     fn attach(&mut self, _: u64, _: ConsumerId, _: QueueId, arguments: &Bytes) -> Result<Attached, Bytes> {
         assert_eq!(arguments, "arguments");
         Ok(Attached::default())

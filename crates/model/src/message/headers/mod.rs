@@ -1,5 +1,6 @@
 //! Headers with a meaning for the broker, and how they are added to a publisher's own.
 
+pub mod amendment;
 pub mod deaths;
 pub mod delay;
 pub mod delivery_time;

@@ -1,12 +1,15 @@
 //! As [`crate::queue::operations`], for queues of any node.
 
 use std::sync::Arc;
+use std::task::Poll;
 
-use posthouse_cluster::consuming::Settlement;
+use posthouse_cluster::consuming::{Consumers, Settlement};
 use posthouse_model::args::selection::Selection;
 use posthouse_model::errors::BrokerError;
+use posthouse_model::message::headers::amendment::Amendment;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::consumers::ConsumerId;
+use posthouse_queue::delivery::outlook::Outlook;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use posthouse_queue::removal::removed::Reason;
 
@@ -124,6 +127,42 @@ pub(crate) fn is_exhausted(broker: &Broker, queue: &QueueHandle, consumer: Consu
         probe(broker, queue, consumer);
     }
     shard.lock().wants.consumers.is_exhausted(consumer)
+}
+
+/// The last known outlook of a consumer whose queue has a single active one. It is woken when its activity changes.
+pub(crate) fn watch(broker: &Broker, queue: &QueueHandle, consumer: ConsumerId) -> Outlook {
+    match remote(&broker.shards, queue) {
+        Some(shard) => inquire(&shard, |consumers| consumers.watch(consumer)),
+        None => queue.lock().machine.outlook(consumer),
+    }
+}
+
+/// How many messages a consumer could get now, if that is known. While its leader is asked, it will be woken.
+pub(crate) fn available(broker: &Broker, queue: &QueueHandle, consumer: ConsumerId) -> Poll<Option<u64>> {
+    match remote(&broker.shards, queue) {
+        Some(shard) => inquire(&shard, |consumers| consumers.available(consumer)),
+        None => Poll::Ready(queue.lock().machine.outlook(consumer).available),
+    }
+}
+
+/// Wakes the shard's thread only if there is something to send.
+fn inquire<T>(shard: &Shard, ask: impl FnOnce(&mut Consumers) -> T) -> T {
+    let (answer, has_changes) = {
+        let consumers = &mut shard.lock().wants.consumers;
+        (ask(consumers), consumers.has_changes())
+    };
+    if has_changes {
+        shard.waker.resume();
+    }
+    answer
+}
+
+/// Sets headers of messages that a consumer holds.
+pub(crate) fn amend(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges, amendment: &Amendment) {
+    match remote(&broker.shards, queue) {
+        Some(shard) => shard.change(|state| state.wants.consumers.amend(queue.id, ranges, amendment.clone())),
+        None => operations::amend(broker.services(), queue, ranges, amendment),
+    }
 }
 
 /// Settles messages that a consumer acknowledged.

@@ -7,6 +7,7 @@ use std::time::Instant;
 use bytes::{Buf, BufMut, Bytes};
 use posthouse_cluster::consuming::{Attached, Queues, Settlement};
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::message::headers::amendment::Amendment;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::stream::progress::Progress;
 
@@ -291,6 +292,12 @@ impl Queues for Changing<'_> {
     fn restore_holder(&mut self, node: u64, consumer: ConsumerId, ranges: &[(Seq, Seq)]) {
         if let Some(seat) = self.seats.of(node, consumer) {
             remote_deliveries::restore_holder(self.broker.services(), &seat.queue, seat.id, ranges);
+        }
+    }
+
+    fn amend(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], amendment: &Amendment) {
+        if let Some(queue) = self.find(queue) {
+            operations::amend(self.broker.services(), &queue, ranges, amendment);
         }
     }
 

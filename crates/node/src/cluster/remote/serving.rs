@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use posthouse_cluster::consuming::{ConsumingFrame, Deliveries, Leader};
 use posthouse_cluster::lanes::LaneFrame;
-use posthouse_model::queue_record::attempts::Return;
+use posthouse_model::queue_record::attempts::{Attempts, Return};
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use posthouse_storage::meta::MetaPos;
 
@@ -239,6 +239,7 @@ impl Serving {
             for _ in 0..self.consumers.ready.len() {
                 let Some(slot) = self.consumers.ready.pop_front() else { break };
                 self.deliver(broker.services(), shard, slot);
+                self.inform(slot);
             }
         }
         // Settlements are in the log already, or will be in these entries of the group.
@@ -329,6 +330,12 @@ impl Serving {
                 runs.iter().map(|run| u64::from(run.count)).sum(),
             );
         }
+        for run in runs.iter_mut().filter(|run| run.attempts.failed > 0 && !run.attempts.are_reported()) {
+            // It would put them into headers.
+            if shard.speaks_protocol_8(NodeNumber(node as u16)) {
+                run.attempts = Attempts::default();
+            }
+        }
         match self.leader.deliver(node, consumer, &runs) {
             Some(deliveries) => {
                 let entry = if browses { 0 } else { raise_bounds(services, shard, &queue, &runs) };
@@ -344,6 +351,17 @@ impl Serving {
         if is_spent {
             // Its next credit puts it at the end of the line.
             operations::block(services, &queue, id);
+        }
+    }
+
+    /// Tells a consumer's node of its outlook, if it wants that.
+    fn inform(&mut self, slot: u32) {
+        let seat = self.consumers.get(slot).filter(|seat| self.leader.is_watched(seat.node, seat.consumer));
+        let Some(RemoteConsumer { node, consumer, id, queue, .. }) = seat else { return };
+        let state = queue.lock();
+        match state.machine.is_following() {
+            true => self.postponed.push(slot),
+            false => self.leader.inform(*node, *consumer, state.machine.outlook(*id)),
         }
     }
 

@@ -136,7 +136,8 @@ impl ShardClient {
         self.lane.disconnect();
         self.consumers.disconnect();
         // Their clients may have to give up.
-        self.gets.values().filter_map(|(id, _)| self.wakers.get(id)).for_each(ConsumerWaker::wake);
+        let waiting = self.gets.values().map(|(id, _)| *id).chain(self.consumers.inquirers());
+        waiting.filter_map(|id| self.wakers.get(&id)).for_each(ConsumerWaker::wake);
     }
 
     fn note_recipient(&mut self, session: &Arc<SessionWaker>) {
@@ -152,7 +153,9 @@ impl ShardClient {
         let (id, answer) = match event {
             Event::Attached(id) => (id, Ok(())),
             Event::Ended(id, reason) => (id, Err(reason)),
-            Event::Exhausted(id) => return self.wakers.get(&id).into_iter().for_each(|waker| waker.wake()),
+            Event::Exhausted(id) | Event::Informed(id) => {
+                return self.wakers.get(&id).into_iter().for_each(|waker| waker.wake());
+            }
         };
         if let Err(reason) = &answer
             && let Some(waker) = self.wakers.remove(&id)

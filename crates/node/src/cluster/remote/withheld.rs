@@ -45,10 +45,12 @@ impl Withheld {
         self.send(shard, node, ConsumingFrame::Deliveries(deliveries), entry);
     }
 
-    /// Sends notices; after all deliveries so far if they say that none follows.
+    /// Sends notices; after all deliveries so far if they say that none follows, or what is left.
     pub(super) fn notify(&mut self, shard: &Arc<Shard>, node: u64, notices: Notices) {
-        let is_final =
-            !notices.ended.is_empty() || !notices.recalled.is_empty() || !notices.exhausted.is_empty();
+        let is_final = !notices.ended.is_empty()
+            || !notices.recalled.is_empty()
+            || !notices.exhausted.is_empty()
+            || !notices.outlooks.is_empty();
         let entry = self.frames.keys().next_back().copied().filter(|_| is_final);
         self.send(shard, node, ConsumingFrame::Notices(notices), entry.unwrap_or(0));
     }

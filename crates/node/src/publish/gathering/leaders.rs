@@ -111,10 +111,10 @@ impl Enqueuer {
     /// Records earlier delivery failures for the messages that a queue has got since `before`.
     #[cold]
     pub(super) fn inherit_failures(&mut self, queue: &QueueHandle, machine: &mut Machine, before: &Ends) {
-        let mut new = before.added(machine);
+        let new = before.added(machine);
         let Some(machine) = machine.queue() else { return };
         let attempts = Attempts { failed: self.failures, acquired: 0 };
-        new.retain(|&(first, last)| machine.inherit_failures(first, last, self.failures));
+        new.iter().for_each(|&(first, last)| machine.inherit_failures(first, last, self.failures));
         let ranges = new.into_iter().map(|(first, last)| AttemptRange { first, last, attempts });
         self.effects.returned(queue, ranges.collect(), Vec::new());
     }

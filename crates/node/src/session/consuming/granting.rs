@@ -1,8 +1,11 @@
 //! Credit that a client grants, in place of a prefetch: each delivery uses up one, and settling renews none. Such a
-//! client may also ask when its queue has nothing more for it.
+//! client may also ask when its queue has nothing more for it, how much it has, and whether the consumer is active.
+
+use std::task::Poll;
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::queue_record::attempts::Return;
+use posthouse_queue::delivery::outlook::Outlook;
 use posthouse_queue::delivery::run::{Run, TakeEnd};
 
 use super::consumers::Consumer;
@@ -23,6 +26,17 @@ pub(super) enum End {
 }
 
 impl<W> Consumer<W> {
+    /// What it may expect of a queue that has a single active consumer, as far as is known. It is scheduled whenever it
+    /// becomes active or inactive.
+    pub fn watch(&self, client: &Client) -> Outlook {
+        deliver::watch(&client.broker, &self.queue, self.id)
+    }
+
+    /// How many more messages it could get, if that is known. If a leader must be asked, it is scheduled for the answer.
+    pub fn available(&self, client: &Client) -> Poll<Option<u64>> {
+        deliver::available(&client.broker, &self.queue, self.id)
+    }
+
     /// Uses up credit for the runs of a turn that ended so. Returns whether another turn must follow.
     #[inline]
     pub(super) fn note_turn(&mut self, broker: &Broker, end: TakeEnd, runs: &[Run]) -> bool {

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use posthouse_model::ids::{self, Seq};
+use posthouse_model::message::headers::amendment::Amendment;
+use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::removal::removed::Reason;
@@ -12,6 +14,7 @@ use crate::queue::handle::QueueHandle;
 use crate::queue::streams::Outcome;
 use crate::session::channel_counts::DeliveryCounts;
 use crate::session::client::Client;
+use crate::session::consuming::unacked::Outstanding;
 
 /// A client's decision on deliveries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,6 +34,15 @@ impl Verdict {
             Self::Acknowledge => "acknowledged",
             Self::Return(_) => "returned",
             Self::Reject(_) => "rejected",
+        }
+    }
+}
+
+impl Outstanding {
+    /// Sets headers of their messages, before they are returned or rejected. Only a quorum queue keeps them.
+    pub fn amend(&self, client: &Client, amendment: &Amendment) {
+        if self.queue.kind() == QueueKind::Quorum && !self.mark.is_copy() {
+            deliver::amend(&client.broker, &self.queue, &[(self.first_seq, self.last_seq())], amendment);
         }
     }
 }

@@ -60,7 +60,7 @@ mod tests {
             records: 1,
         };
         let run = Run { first: first_seq + at, last: first_seq + at, reason: Reason::Rejected };
-        MoveBatch { run, failures: 0, first_seq, page_state: PageState::Stored(location) }
+        MoveBatch { run, failures: 0, amendment: None, first_seq, page_state: PageState::Stored(location) }
     }
 
     #[test]

@@ -165,7 +165,9 @@ impl Letters<'_> {
             if seq > run.last || self.stays_blocked(Run { first: seq, ..run }) {
                 break;
             }
-            self.add(&record, Run { first: seq, last: seq, ..run }, parcel.failures);
+            let amended = parcel.amendment.as_ref().and_then(|amendment| amendment.apply(&record));
+            let letter = amended.as_ref().and_then(|copy| copy.record_at(0)).unwrap_or(record);
+            self.add(&letter, Run { first: seq, last: seq, ..run }, parcel.failures);
             if let Some((_, capacity)) = &mut self.capacity {
                 capacity.take_up(record.body().len() as u64);
             }

@@ -37,7 +37,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     /// Returns whether requeued messages may be delayed.
     #[inline]
     pub fn delays_retries(&self) -> bool {
-        self.settings().delayed_retry.is_on()
+        self.settings().delayed_retry.is_on() || self.has_amendments()
     }
 
     /// Appends to `delays` the delayed messages among `first..=last`, which were requeued and are of one priority.
@@ -52,12 +52,11 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     ///
     /// With message groups, all become ready: the group of a requeued message is unknown, and this preserves the order.
     pub fn restore_delays(&mut self, delays: &[DelayRange], now_ms: u64) {
-        if !self.delays_retries() || self.common.groups.is_some() {
-            return;
-        }
+        let longest_ms = self.settings().delayed_retry.longest_ms().filter(|_| self.common.groups.is_none());
+        let Some(times) = longest_ms.map(|longest_ms| (now_ms, due_ms(now_ms, longest_ms))) else { return };
         for of_one in delays.chunk_by(|a, b| backlog_of(a.first) == backlog_of(b.first)) {
             let backlog = backlog_of(of_one[0].first);
-            self.in_backlog(backlog, |backlog, common| backlog.restore_delays(of_one, now_ms, common));
+            self.in_backlog(backlog, |backlog, common| backlog.restore_delays(of_one, times, common));
         }
     }
 }
@@ -82,9 +81,12 @@ impl<L: Copy> Backlog<L> {
         timed + self.delays.as_ref().map_or(0, |delays| delays.memory_bytes())
     }
 
-    fn restore_delays(&mut self, delays: &[DelayRange], now_ms: u64, common: &mut Common<L>) {
-        let Some(longest_ms) = common.settings.delayed_retry.longest_ms() else { return };
-        let latest_ms = due_ms(now_ms, longest_ms);
+    pub(crate) fn restore_delays(
+        &mut self,
+        delays: &[DelayRange],
+        (now_ms, latest_ms): (u64, u64),
+        common: &mut Common<L>,
+    ) {
         delays.iter().for_each(|range| self.pass_through(range.first, range.last));
         // Those that are due may have been delivered again.
         for range in delays.iter().filter(|range| range.due_ms > now_ms) {
@@ -182,9 +184,11 @@ impl<L: Copy> Backlog<L> {
         self.counts.ready += amount;
     }
 
-    /// Ends all delays of returned messages where the settings have none.
+    /// Ends all delays of returned messages where the settings have none, unless consumers have asked for some.
     pub(crate) fn review_delays(&mut self, common: &mut Common<L>) {
-        if common.settings.delayed_retry.is_on() {
+        if common.settings.delayed_retry.is_on()
+            || common.amendments.iter().any(|all| all.delays().next().is_some())
+        {
             return;
         }
         while self.end_delays(NEVER_MS, common) {

@@ -12,6 +12,7 @@ pub mod stalled;
 use std::collections::VecDeque;
 
 use posthouse_model::ids::{Lsn, Seq};
+use posthouse_model::message::headers::amendment::Amendment;
 use posthouse_model::name::Name;
 
 use crate::chunks::PageState;
@@ -58,6 +59,8 @@ pub struct MoveBatch<L> {
     pub run: Run,
     /// How often the delivery of each has failed.
     pub failures: u32,
+    /// The headers that consumers have set, if the run is one message that has such.
+    pub amendment: Option<Amendment>,
     /// Identifies the chunk within its queue.
     pub first_seq: Seq,
     /// Where its bytes are.

@@ -13,7 +13,6 @@ use posthouse_amqp::messages::deliver::DeliverPrefix;
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::message::record::Record;
 use posthouse_model::message::section;
-use posthouse_model::queue_record::attempts::Attempts;
 use posthouse_node::session::consuming::consumers;
 use posthouse_queue::delivery::run::Run;
 
@@ -49,7 +48,7 @@ impl Session {
 
 /// Encodes a run's deliveries.
 fn encode_run(out: &mut Outbox, consumer: &Consumer, run: &Run, first_tag: u64, frame_max: u32) {
-    let (was_requeued, header_most) = (run.attempts != Attempts::default(), max_payload(frame_max));
+    let (was_requeued, header_most) = (run.attempts.are_reported(), max_payload(frame_max));
     let (mut offset, mut template) = (run.offset, None::<Template<'_>>);
     for tag in first_tag..first_tag + u64::from(run.count) {
         let Some(record) = run.chunk.record_at(offset) else { return };

@@ -76,6 +76,14 @@ pub(super) struct Outbound {
     /// Whether its deliveries are settled when they are sent.
     pub(super) is_settled: bool,
     pub(super) max_message_bytes: u64,
+    /// Whether its queue has a single active consumer.
+    pub(super) is_watching: bool,
+    /// Whether it is that one, as the client was told last.
+    pub(super) told_active: Option<bool>,
+    /// How its unsettled deliveries go back when the client detaches it.
+    at_detach: Return,
+    /// How they go back if it ends now.
+    at_end: Return,
     lifetime: Lifetime,
 }
 
@@ -206,6 +214,10 @@ impl Connection {
         let Some(session) = self.sessions.get(channel) else { return self.on_stray_frame(channel) };
         let is_answer = match session.links.get(handle) {
             None => return self.on_stray_handle(at),
+            Some(Link::Outbound(link)) => {
+                link.at_end = link.at_detach;
+                false
+            }
             Some(link) => matches!(link, Link::Detached),
         };
         let mut subscription = None;
@@ -253,7 +265,7 @@ impl Connection {
             }
             Link::Outbound(link) => {
                 transactions.forget_consumer(link.slot, deliveries);
-                let why = if self.is_forced { Return::Released } else { Return::Failed };
+                let why = if self.is_forced { Return::Released } else { link.at_end };
                 self.consuming.withdraw(&self.client, deliveries, link.slot, why);
                 link.lifetime
             }

@@ -13,6 +13,7 @@ use posthouse_amqp10::tables;
 use posthouse_model::args::selection::{BROWSE, DISCARDS, SELECTOR, Selection};
 use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
 use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_model::queue_record::attempts::Return;
 use posthouse_node::broker::declare::QueueDeclaration;
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::client::Client;
@@ -26,6 +27,7 @@ use crate::amqp10::connection::Connection;
 use crate::amqp10::outgoing::Credit;
 use crate::amqp10::publish::CONTAINER_HEADER;
 use crate::amqp10::route::{TOPIC_EXCHANGE, lazy_queue};
+use crate::amqp10::settle::return_at_detach;
 
 const OUTCOMES: [&str; 4] =
     ["amqp:accepted:list", "amqp:rejected:list", "amqp:released:list", "amqp:modified:list"];
@@ -263,6 +265,9 @@ impl Connection {
         // Otherwise the link settles what it has sent: streams need that, and a message that is too large must stay.
         let no_ack = is_settled && !queue.is_stream && max_message_bytes > largest + OVERHEAD_BYTES;
         let others = if plan.is_exclusive { Others::Refused } else { Others::Allowed };
+        let at_detach =
+            return_at_detach(request.source.and_then(|it| it.default_outcome).as_ref(), queue.kind());
+        let is_single = !queue.is_stream && queue.lock().setup.settings().single_active_consumer;
         let (tag, arguments) = (tag.into(), std::mem::take(&mut plan.arguments));
         let new = Subscription { queue, tag, is_tag_chosen: false, no_ack, others, prefetch: 0, arguments };
         let (slot, decision) = match self.consuming.subscribe_without_credit(
@@ -274,12 +279,29 @@ impl Connection {
             Ok(subscribed) => subscribed,
             Err(error) => return self.give_up(&attaching, plan, "consume", error),
         };
-        let (credit, lifetime) = (Credit::default(), plan.lifetime.clone());
-        self.add_link(
-            at,
-            Link::Outbound(Box::new(Outbound { slot, credit, is_settled, max_message_bytes, lifetime })),
-        );
-        self.after(decision.unwrap_or_else(|| Reply::ready(Ok(()))), move |this, decision| {
+        let link = Outbound {
+            slot,
+            credit: Credit::default(),
+            is_settled,
+            max_message_bytes,
+            is_watching: is_single && self.consuming.consumer(slot).is_some_and(|consumer| !consumer.browses),
+            told_active: None,
+            at_detach,
+            at_end: Return::Failed,
+            lifetime: plan.lifetime.clone(),
+        };
+        self.add_link(at, Link::Outbound(Box::new(link)));
+        self.await_acceptance(attaching, plan, slot, decision.unwrap_or_else(|| Reply::ready(Ok(()))));
+    }
+
+    fn await_acceptance(
+        &mut self,
+        attaching: Attaching,
+        plan: Plan,
+        slot: u32,
+        decision: Reply<Result<(), BrokerError>>,
+    ) {
+        self.after(decision, move |this, decision| {
             let Self { consuming, client, .. } = this;
             let has_ended = consuming.has_ended(client, slot) && !consuming.follow_conversion(client, slot);
             match decision {

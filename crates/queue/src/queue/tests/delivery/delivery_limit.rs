@@ -57,7 +57,7 @@ fn a_limit_of_n_means_n_plus_1_deliveries() {
 fn failures_in_other_queues_are_reported_but_do_not_count() {
     let mut queue = limited(1);
     push(&mut queue, 2);
-    assert!(queue.inherit_failures(0, 1, 21));
+    queue.inherit_failures(0, 1, 21);
     assert_eq!(take_counted(&mut queue, 9), [(0, 21, 0), (1, 21, 0)]);
     for _ in 0..3 {
         queue.release(0, 0, &mut Vec::new());
@@ -69,10 +69,6 @@ fn failures_in_other_queues_are_reported_but_do_not_count() {
     assert_eq!((queue.removed_counts().delivery_limit, queue.unacked()), (1, 1));
     queue.settle(1, 1);
     assert_eq!(queue.first.attempts().count(), 0);
-    let mut plain = TestQueue::default();
-    push(&mut plain, 1);
-    assert!(!plain.inherit_failures(0, 0, 21));
-    assert_eq!(take_counted(&mut plain, 9), [(0, 0, 0)]);
 }
 
 #[test]
@@ -124,12 +120,17 @@ fn only_messages_over_the_limit_are_removed_from_a_range() {
 }
 
 #[test]
-fn attempts_are_not_tracked_without_a_limit() {
-    let mut queue = TestQueue::default();
-    push(&mut queue, 1);
-    take_counted(&mut queue, 1);
-    requeue(&mut queue, 0, 0);
-    assert_eq!((queue.first.attempts().count(), take_counted(&mut queue, 1)), (0, vec![(0, 0, 0)]));
+fn without_a_limit_only_failures_are_counted_and_get_no_headers() {
+    let (mut queue, mut runs) = (TestQueue::default(), Vec::new());
+    push(&mut queue, 2);
+    take_counted(&mut queue, 2);
+    queue.release(0, 0, &mut Vec::new());
+    requeue(&mut queue, 1, 1);
+    queue.take_any(ALL, false, &mut runs);
+    queue.prepare(&mut runs, 0);
+    let told =
+        runs.iter().map(|run| (run.attempts.failed, run.attempts.are_reported(), run.attempts.headers().1));
+    assert_eq!(Vec::from_iter(told), [(0, false, 0), (1, false, 0)]);
     let mut queue = limited(u64::MAX);
     push(&mut queue, 1);
     for times in 0..100 {
@@ -137,7 +138,7 @@ fn attempts_are_not_tracked_without_a_limit() {
         requeue(&mut queue, 0, 0);
     }
     queue.set_settings(QueueSettings::default());
-    assert_eq!((queue.first.attempts().count(), take_counted(&mut queue, 1)), (0, vec![(0, 0, 0)]));
+    assert_eq!(take_counted(&mut queue, 1), [(0, 100, 100)]);
 }
 
 #[test]
@@ -154,8 +155,6 @@ fn attempts_are_restored_for_surviving_messages() {
         next_seq: 9,
         redelivered_below: 5,
     });
-    kept.restore_attempts(attempts.clone());
-    assert_eq!(kept.first.attempts().count(), 0, "there is no limit");
     kept.set_settings(queue.settings().clone());
     kept.first.chunks.settle(2, 2, &mut Vec::new());
     kept.first.counts.ready.messages -= 1;
@@ -171,7 +170,7 @@ fn attempts_are_restored_for_surviving_messages() {
 fn each_priority_counts_for_itself() {
     let mut queue = TestQueue::default();
     let settings = QueueSettings { max_priority: 9, delivery_limit: Some(1), ..QueueSettings::default() };
-    queue.set_settings(settings.clone());
+    queue.set_settings(settings);
     for backlog in [0, 3] {
         let chunk = Arc::new(chunk(0, 2));
         queue.push_shared(backlog, chunk, Persistence::Persistent, 0, &mut Vec::new());
@@ -193,9 +192,6 @@ fn each_priority_counts_for_itself() {
     assert_eq!(queue.removed_counts().delivery_limit, 2);
     let kept: Vec<_> = queue.backlogs().flat_map(|backlog| backlog.attempts()).collect();
     assert_eq!(kept, [AttemptRange { first: third + 1, last: third + 1, attempts: once }]);
-    queue.set_settings(QueueSettings { delivery_limit: None, ..settings.clone() });
-    assert_eq!(queue.backlogs().flat_map(|backlog| backlog.attempts()).count(), 0);
-    queue.set_settings(settings);
     queue.restore_attempts(kept);
     assert_eq!(take_counted(&mut queue, 9), [(third + 1, 1, 1)]);
 }
@@ -244,11 +240,11 @@ impl Counts {
 
     fn come_back(&mut self, first: Seq, last: Seq, failed: bool) {
         for seq in first..=last {
-            if let Some(limit) = self.limit {
+            if failed || self.limit.is_some() {
                 let counts = self.attempts.entry(seq).or_default();
                 counts.0 += u32::from(failed);
                 counts.1 += 1;
-                if failed && u64::from(counts.0) > limit {
+                if failed && self.limit.is_some_and(|limit| u64::from(counts.0) > limit) {
                     self.removed.push(seq);
                     self.attempts.remove(&seq);
                     continue;
@@ -317,9 +313,6 @@ fn step(step: &Op, queue: &mut TestQueue, counts: &mut Counts, disk: &mut Disk) 
         Op::Limit(limit) => {
             queue.set_settings(QueueSettings { delivery_limit: limit, ..QueueSettings::default() });
             counts.limit = limit;
-            if limit.is_none() {
-                counts.attempts.clear();
-            }
         }
         Op::PageOut(keep) => crate::queue::tests::apply(
             &crate::queue::tests::Op::PageOut(keep),

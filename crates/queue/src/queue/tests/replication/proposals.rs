@@ -344,7 +344,7 @@ fn failures_from_another_queue_count_when_the_messages_enter() {
     let mut driven = replicated(QueueSettings { delivery_limit: Some(9), ..QueueSettings::default() });
     driven.publish(0, 1);
     driven.publish(0, 2);
-    assert!(driven.queue.inherit_failures(1, 2, 4));
+    driven.queue.inherit_failures(1, 2, 4);
     driven.commit(1);
     assert_eq!(driven.queue.first.attempts().count(), 0, "their numbers may still go to other messages");
     driven.commit(1);

@@ -160,9 +160,6 @@ impl World {
             if !settings.delayed_retry.is_on() && matches!(message.fate, Fate::Until(_)) {
                 message.fate = Fate::Ready;
             }
-            if settings.delivery_limit().is_none() {
-                (message.failed, message.acquired) = (0, 0);
-            }
         }
         self.enforce();
     }
@@ -238,7 +235,10 @@ impl World {
         for seq in first..=last {
             let message = self.messages.get_mut(&seq).unwrap();
             message.fate = Fate::Ready;
-            let Some(limit) = settings.delivery_limit() else { continue };
+            let Some(limit) = settings.delivery_limit().or((why == Return::Failed).then_some(u64::MAX))
+            else {
+                continue;
+            };
             message.failed += u32::from(why != Return::Released);
             message.acquired += 1;
             if why != Return::Released && u64::from(message.failed) > limit {

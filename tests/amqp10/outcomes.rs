@@ -1,0 +1,146 @@
+//! What outcomes leave on a message: its delivery count, and annotations.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use posthouse_amqp10::composites::OwnedMap;
+use posthouse_amqp10::composites::states::{Modified, Outcome, Rejected, Released, State};
+use posthouse_amqp10::composites::termini::Source;
+use posthouse_amqp10::types::{Descriptor, Writer};
+use posthouse_testkit::amqp10::{Delivery, source};
+use posthouse_testkit::{Amqp10Peer, Broker, Options, Queue, table, text};
+
+use super::{ACCEPTED, both_ways};
+use crate::management::eventually;
+
+const RELEASED: State<'static> = State::Released(Released {});
+
+/// A broker with the queue `q` of this type, which dead-letters to the classic queue `dead`.
+fn start(kind: &str) -> (Broker, Amqp10Peer) {
+    let broker = Broker::start(Options::log());
+    let mut arguments =
+        table([("x-dead-letter-exchange", text("")), ("x-dead-letter-routing-key", text("dead"))]);
+    arguments.0.push(("x-queue-type".to_owned(), text(kind)));
+    broker.peer().declare(1, &Queue { arguments, ..Queue::durable("q") });
+    broker.peer().declare(1, &Queue::durable("dead"));
+    let peer = Amqp10Peer::guest(broker.address());
+    (broker, peer)
+}
+
+pub(crate) fn note(name: &str, text: &str) -> OwnedMap {
+    OwnedMap::new(|map| _ = map.symbol(name).string(text))
+}
+
+pub(crate) fn modified(delivery_failed: bool, annotations: &OwnedMap) -> State<'_> {
+    State::Modified(Modified {
+        delivery_failed,
+        message_annotations: annotations.pairs(),
+        ..Modified::default()
+    })
+}
+
+/// Waits for one delivery.
+pub(crate) fn next(peer: &mut Amqp10Peer, link: u32) -> Delivery {
+    peer.grant(link, 1, false);
+    peer.receive(link).unwrap()
+}
+
+/// Waits for one delivery, and gives it an outcome.
+pub(crate) fn answer(peer: &mut Amqp10Peer, link: u32, state: State<'_>) -> Delivery {
+    let delivery = next(peer, link);
+    peer.settle(delivery.id, delivery.id, state);
+    delivery
+}
+
+#[test]
+fn only_failures_raise_the_delivery_count_and_a_dead_letter_keeps_it() {
+    for kind in ["classic", "quorum"] {
+        let ((broker, mut peer), none) = (start(kind), OwnedMap::default());
+        let (out, back) = both_ways(&mut peer, "/queues/q");
+        peer.publish(out, &["m"]);
+        let states = [RELEASED, modified(false, &none), modified(true, &none), RELEASED];
+        assert_eq!(states.map(|state| answer(&mut peer, back, state).count()), [0, 0, 0, 1], "{kind}");
+        assert_eq!(next(&mut peer, back).count(), 1, "{kind}");
+        drop(peer);
+        let mut peer = Amqp10Peer::guest(broker.address());
+        let [back, dead] = ["q", "dead"].map(|queue| peer.receiver(queue, source(queue)).unwrap());
+        assert_eq!(answer(&mut peer, back, State::Rejected(Rejected::default())).count(), 2, "{kind}");
+        assert_eq!(next(&mut peer, dead).count(), 3, "{kind}");
+    }
+}
+
+#[test]
+fn detach_from_a_quorum_queue_is_a_failure_only_if_the_source_says_so() {
+    let (_broker, mut peer) = start("quorum");
+    let out = peer.sender("q").unwrap();
+    peer.publish(out, &["m"]);
+    let failed = Outcome::Modified(Modified { delivery_failed: true, ..Modified::default() });
+    let counts = [None, Some(failed), None].map(|default_outcome| {
+        let link = peer.receiver("in", Source { default_outcome, ..source("q") }).unwrap();
+        let count = next(&mut peer, link).count();
+        peer.detach(link, true);
+        count
+    });
+    assert_eq!(counts, [0, 0, 1]);
+}
+
+#[test]
+fn annotations_and_counts_survive_restarts_and_go_with_the_dead_letter() {
+    let (mut broker, mut peer) = start("quorum");
+    let (out, back) = both_ways(&mut peer, "q");
+    let mut payload = Vec::new();
+    let mut writer = Writer::new(&mut payload);
+    writer
+        .descriptor(Descriptor::Code(0x72))
+        .map(|map| _ = map.symbol("x-a").string("0").symbol("own").symbol("0"));
+    writer.descriptor(Descriptor::Code(0x77)).string("m");
+    assert_eq!(peer.outcome(out, &payload, None), "accepted");
+    answer(&mut peer, back, modified(true, &note("x-a", "1")));
+    answer(&mut peer, back, modified(true, &note("x-b", "2")));
+    answer(&mut peer, back, modified(false, &note("x-routing-key", "forged")));
+    // The log has the outcomes once the leader has had them, and has accepted a later message.
+    answer(&mut peer, back, RELEASED);
+    peer.publish(out, &["later"]);
+    // The first start reads the log, and the second a checkpoint.
+    broker.kill();
+    broker.start_again();
+    broker.restart();
+    let mut peer = Amqp10Peer::guest(broker.address());
+    let [back, dead] = ["q", "dead"].map(|queue| peer.receiver(queue, source(queue)).unwrap());
+    let last = note("x-b", "3");
+    let state =
+        Modified { undeliverable_here: true, message_annotations: last.pairs(), ..Modified::default() };
+    let names = ["own", "x-a", "x-b", "x-routing-key"];
+    let seen = |it: Delivery| (it.count(), names.map(|name| it.annotations(name).join("+")).join(" "));
+    assert_eq!(seen(answer(&mut peer, back, State::Modified(state))), (2, "0 1 2 q".to_owned()));
+    assert_eq!(seen(next(&mut peer, dead)), (2, "0 1 3 dead".to_owned()));
+    assert_eq!(seen(next(&mut peer, back)), (0, "   q".to_owned()));
+}
+
+#[test]
+fn delivery_time_in_an_outcome_delays_the_message_also_after_a_restart() {
+    let (mut broker, mut peer) = start("quorum");
+    let (out, back) = both_ways(&mut peer, "q");
+    peer.publish(out, &["late", "soon"]);
+    let now_ms = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap();
+    for delay_ms in [3_600_000, 200] {
+        let time = OwnedMap::new(|map| _ = map.symbol("x-opt-delivery-time").timestamp(now_ms + delay_ms));
+        answer(&mut peer, back, modified(false, &time));
+    }
+    assert_eq!(answer(&mut peer, back, ACCEPTED).text(), "soon");
+    peer.publish(out, &["last"]);
+    eventually(|| (peer.available(back) == Some(1)).then_some(()));
+    broker.restart();
+    let mut peer = Amqp10Peer::guest(broker.address());
+    let back = peer.receiver("in", source("q")).unwrap();
+    assert_eq!(peer.texts(back), ["last"]);
+}
+
+#[test]
+fn annotations_that_are_too_large_end_the_session_and_leave_the_message() {
+    let (broker, mut peer) = start("quorum");
+    let (out, back) = both_ways(&mut peer, "q");
+    peer.publish(out, &["m"]);
+    answer(&mut peer, back, modified(false, &note("x-a", &"x".repeat(16 << 10))));
+    assert_eq!(peer.ended(), "end amqp:resource-limit-exceeded");
+    broker.peer().await_counts(1, "q", (1, 0));
+}

@@ -7,6 +7,7 @@ use super::value::{self, Value};
 use super::{Operator, Scope};
 use crate::field::raw_table::RawTable;
 use crate::message::props::Property;
+use crate::message::reply_to::ReplyTo;
 use crate::message::section::{self, more};
 use crate::text::percent;
 
@@ -123,13 +124,15 @@ impl Field {
 
 /// Returns the property `reply_to` as consumers of AMQP 1.0 get it.
 fn reply_address<'a>(scope: &Scope<'a>) -> Value<'a> {
-    match scope.header.reply_to() {
-        None | Some([]) => Value::Unknown,
-        Some(address) if address.starts_with(b"/exchanges/") => Value::Text(address),
-        Some(queue) => Value::Text(
-            scope.reply_address.get_or_init(|| format!("/queues/{}", percent::encode(queue))).as_bytes(),
-        ),
-    }
+    let Some(ReplyTo { exchange, key }) = ReplyTo::of(scope.header) else { return Value::Unknown };
+    let address = scope.reply_address.get_or_init(|| {
+        let mut address = String::from(if exchange.is_empty() { "/queues" } else { "/exchanges" });
+        for name in [exchange, key].iter().filter(|name| !name.is_empty()) {
+            address.extend(["/", &percent::encode(name)]);
+        }
+        address
+    });
+    Value::Text(address.as_bytes())
 }
 
 impl Dialect {

@@ -29,6 +29,7 @@
 
 mod consumer;
 mod consumers;
+mod events;
 mod frames;
 mod held;
 mod holders;
@@ -47,7 +48,8 @@ use posthouse_model::ids::Seq;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::removal::removed::Reason;
 
-pub use consumers::{ConsumerError, Consumers, Event};
+pub use consumers::Consumers;
+pub use events::{ConsumerError, Event};
 pub use frames::{ConsumingFrame, Credit, Delivered, Deliveries, Notices, Request, Requests, Standing};
 pub use leader::Leader;
 pub use queues::{Attached, Queues};

@@ -1,5 +1,5 @@
-//! The [amendments](posthouse_model::message::headers::amendment) of a queue's messages. They stay in memory until their
-//! messages are removed, and are logged and replicated as [notes](crate::notes).
+//! The [amendments](posthouse_model::message::headers::amendment) of a queue's messages. They stay in memory until
+//! their messages are removed, and are logged and replicated as [notes](crate::notes).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -75,7 +75,7 @@ impl Connection {
     }
 }
 
-/// How the unsettled deliveries of a link go back when its client detaches it: as its source asks, or else as in RabbitMQ.
+/// How unsettled deliveries go back when the client detaches their link: as its source asks, or else as in RabbitMQ.
 pub(super) fn return_at_detach(default: Option<&Outcome<'_>>, kind: QueueKind) -> Return {
     match default.map(verdict_of) {
         Some(Verdict::Return(why)) => why,

@@ -32,7 +32,7 @@ impl<W> Consumer<W> {
         deliver::watch(&client.broker, &self.queue, self.id)
     }
 
-    /// How many more messages it could get, if that is known. If a leader must be asked, it is scheduled for the answer.
+    /// How many more messages it could get, if that is known. It is scheduled when a leader's answer comes.
     pub fn available(&self, client: &Client) -> Poll<Option<u64>> {
         deliver::available(&client.broker, &self.queue, self.id)
     }

@@ -7,8 +7,8 @@ use posthouse_amqp10::composites::states::{
 use posthouse_amqp10::composites::termini::{Coordinator, Source, Target, Terminus};
 use posthouse_amqp10::composites::{Binary, Field, OwnedMap, Symbol, Symbols, Text};
 use posthouse_amqp10::types::{Descriptor, Writer};
-use posthouse_testkit::Amqp10Peer;
 use posthouse_testkit::amqp10::{message, source};
+use posthouse_testkit::{Amqp10Peer, FieldValue, Queue, table, text};
 
 use super::{ACCEPTED, both_ways, start};
 
@@ -123,4 +123,30 @@ fn transaction_takes_effect_at_its_commit_and_not_after_a_rollback() {
     peer.detach(from_in, true);
     let again = peer.receiver("again", source("in")).unwrap();
     assert_eq!(peer.drain(again, 1), []);
+}
+
+#[test]
+fn commit_for_a_full_queue_is_rolled_back() {
+    let (broker, mut peer) = start();
+    let limit = table([("x-max-length", FieldValue::I32(1)), ("x-overflow", text("reject-publish"))]);
+    broker.peer().declare(1, &Queue { arguments: limit, ..Queue::durable("short") });
+    let ((to_in, from_in), to_short) = (both_ways(&mut peer, "in"), peer.sender("/queues/short").unwrap());
+    let target = Some(Terminus::Coordinator(Coordinator::default()));
+    let (coordinator, _) = peer.attach(Attach { target, ..Attach::default() }).unwrap();
+    peer.publish(to_in, &["order"]);
+    for (bills, expected) in [(2, "amqp:transaction:rollback"), (1, "accepted")] {
+        let id = peer.request(coordinator, &control(&Control::Declare(Declare::default())), None, |state| {
+            let State::Declared(declared) = state else { panic!("{state:?}") };
+            declared.txn_id.0.to_vec()
+        });
+        let within = |outcome| State::Transactional(Transactional { txn_id: Binary(&id), outcome });
+        let order = peer.drain(from_in, 1).remove(0);
+        peer.settle(order.id, order.id, within(Some(Outcome::Accepted(Accepted {}))));
+        for _ in 0..bills {
+            assert_eq!(peer.outcome(to_short, &message("bill"), Some(within(None))), "accepted");
+        }
+        let discharge = control(&Control::Discharge(Discharge { txn_id: Binary(&id), fail: false }));
+        assert_eq!(peer.outcome(coordinator, &discharge, None), expected);
+    }
+    assert_eq!((peer.drain(from_in, 1), broker.peer().drain(1, "short")), (vec![], vec!["bill".to_owned()]));
 }

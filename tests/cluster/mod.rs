@@ -43,6 +43,7 @@ mod starting;
 mod stomp;
 mod streams;
 mod survivor;
+mod transactions;
 mod transient;
 mod versions;
 mod views;

@@ -6,6 +6,7 @@ mod failures;
 mod kills;
 mod outbox;
 mod queues;
+mod transactions;
 
 use posthouse_testkit::calls::persistent;
 use posthouse_testkit::postgres::Postgres;

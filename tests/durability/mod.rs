@@ -9,6 +9,7 @@ mod features;
 mod ledger;
 mod lifecycle;
 mod quotas;
+pub(crate) mod transactions;
 mod users;
 
 /// Waits until all changes before it are on disk.

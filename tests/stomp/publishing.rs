@@ -77,7 +77,24 @@ fn commit_that_a_queue_refuses_is_an_error() {
     peer.call("SEND destination:q", "fills it");
     peer.call("BEGIN transaction:t", "");
     peer.call("SEND destination:q transaction:t", "too many");
+    peer.call("SEND destination:other transaction:t", "rolled back");
     assert_eq!(peer.refused("COMMIT transaction:t", "").0, "Message refused");
+    assert_eq!(broker.peer().counts(1, "other"), (0, 0));
+}
+
+#[test]
+fn send_does_not_overtake_a_commit() {
+    let broker = start();
+    broker.peer().declare(1, &Queue::durable("q"));
+    let (mut peer, bodies) = (guest(&broker), (0..40).map(|number| number.to_string()).collect::<Vec<_>>());
+    for pair in bodies.chunks(2) {
+        peer.send("BEGIN transaction:t", "");
+        peer.send("SEND destination:/amq/queue/q transaction:t", &pair[0]);
+        peer.send("COMMIT transaction:t", "");
+        peer.send("SEND destination:/amq/queue/q", &pair[1]);
+    }
+    peer.disconnect();
+    assert_eq!(broker.peer().drain(1, "q"), bodies);
 }
 
 #[test]

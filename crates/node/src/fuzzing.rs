@@ -104,6 +104,7 @@ pub fn request(input: &[u8]) {
         assert!(frame.is_some_and(|frame| protocol_8::requests::decode(&frame.body).is_some()));
     }
     black_box(protocol_8::requests::read_answer(input).is_ok());
+    crate::commit::fuzz(input);
 }
 
 /// Reads a batch of messages in protocol 8.

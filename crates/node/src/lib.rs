@@ -8,6 +8,7 @@ pub mod backup;
 pub mod broker;
 pub mod clock;
 pub mod cluster;
+mod commit;
 pub mod database;
 pub mod definitions;
 #[cfg(feature = "fuzzing")]

@@ -1,6 +1,7 @@
 //! Transactions: publishes and acknowledgements take effect with the commit.
 
-use posthouse_testkit::{Method, Peer, Publish, expect_method};
+use posthouse_model::field::FieldValue;
+use posthouse_testkit::{Method, Peer, Publish, Queue, expect_method, table, text};
 
 use crate::behaviour::{broker, unique};
 
@@ -84,6 +85,33 @@ fn acknowledgements_apply_with_the_commit() {
     assert_eq!(peer.counts(1, &queue), (1, 0));
     peer.close_channel(2);
     assert_eq!(peer.drain(1, &queue), ["b", "c"]);
+}
+
+#[test]
+fn full_queue_rolls_the_whole_commit_back() {
+    let mut peer = broker().peer();
+    let (queue, short) = (transactional(&mut peer), unique("short"));
+    let arguments = table([("x-max-length", FieldValue::I32(2)), ("x-overflow", text("reject-publish"))]);
+    peer.declare(1, &Queue { arguments, ..Queue::named(&short) });
+    peer.publish(1, "", &queue, "job");
+    let work = |peer: &mut Peer, results: usize| {
+        let tag = peer.get(2, &queue, false).expect("a message").tag;
+        peer.ack(2, tag);
+        for _ in 0..results {
+            peer.publish(2, "", &short, "result");
+            peer.publish(2, "", &queue, "next");
+        }
+    };
+    work(&mut peer, 3);
+    peer.refused(2, &Method::TxCommit {}, 406, "PRECONDITION_FAILED - partial tx completion");
+    peer.await_counts(1, &queue, (1, 0));
+    assert_eq!(peer.counts(1, &short), (0, 0));
+    // The capacity that it had reserved is free again.
+    select(&mut peer, 2);
+    work(&mut peer, 2);
+    commit(&mut peer, 2);
+    assert_eq!(peer.drain(1, &queue), ["next"; 2]);
+    assert_eq!(peer.drain(1, &short), ["result"; 2]);
 }
 
 #[test]

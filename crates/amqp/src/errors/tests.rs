@@ -100,6 +100,8 @@ fn broker_errors_that_end_the_connection() {
             feature will be removed from a future major RabbitMQ version, regardless of the configuration."),
         (BrokerError::ClosedByOperator(own("Closed via management plugin")), Closed, 320,
             "Closed via management plugin"),
+        (BrokerError::CommitInDoubt(own("a")), Closed, 320,
+            "node a is down, and only it knows whether a commit has taken effect"),
         (BrokerError::TokenExpired, Closed, 320, "the token has expired"),
         (BrokerError::Shutdown, Closed, 320, "broker forced connection closure with reason 'shutdown'"),
         (BrokerError::Drained, Closed, 320, "Node was put into maintenance mode"),

@@ -37,6 +37,9 @@ pub enum BrokerError {
     /// The cluster cannot do something before all of its nodes are upgraded.
     #[error("a node has an older version, or has not been connected: upgrade and start all nodes for {0}")]
     OlderNode(&'static str),
+    /// The node that decides a commit has failed meanwhile. An error for the commit would claim a rollback.
+    #[error("node {0} is down, and only it knows whether a commit has taken effect")]
+    CommitInDoubt(String),
     /// The virtual host does not exist.
     #[error("vhost {0} not found")]
     VhostNotFound(String),
@@ -367,6 +370,7 @@ impl BrokerError {
             | Self::UserDeleted(_)
             | Self::ClosedByOperator(_)
             | Self::TokenExpired
+            | Self::CommitInDoubt(_)
             | Self::Shutdown
             | Self::Drained => ErrorKind::Closed,
             _ => ErrorKind::Invalid,

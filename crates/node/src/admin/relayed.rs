@@ -48,6 +48,7 @@ use crate::cluster::remote::capacity::{AwaitRoom, MeasureRoom};
 use crate::cluster::remote::mqtt_clients::TakeMqttClients;
 use crate::cluster::requests::format::Request;
 use crate::cluster::requests::{Requests, Transport};
+use crate::commit::Order;
 use crate::publish::quotas::sharing::QuotaReport;
 use crate::publish::refusing::RefuseInAdvance;
 use crate::session::connections::claims::CountUsage;
@@ -70,6 +71,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_as_leader(Purge::run);
     broker.serve_as_leader(Delete::run);
     broker.serve_as_leader(ForgetOffset::run);
+    broker.register(Order::NAME, |broker, order: Order, _| order.run(broker));
     broker.serve_command(|_, SignOfLife {}| Ok(true));
     broker.serve_command(|broker, CountTotals {}| Ok(CountTotals::run(broker)));
     broker.serve_command(|broker, CountValidations {}| Ok(CountValidations::run(broker)));

@@ -16,7 +16,7 @@ use posthouse_backup::manifest::Kind;
 use posthouse_backup::{Digest, Error, PIECE_BYTES, Result};
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
-use posthouse_storage::engine::{Image, Part, Storage};
+use posthouse_storage::engine::{Image, OWN_NOTES, Part, Storage};
 use posthouse_storage::segment::SegmentId;
 use serde::{Deserialize, Serialize};
 
@@ -326,7 +326,7 @@ pub(super) fn backlogs_with(broker: &Broker, groups: &BTreeSet<u16>) -> impl Fn(
     let of_others =
         broker.vhosts().all_queues().filter(|queue| queue.definition.group.is_some_and(is_of_others));
     let of_others: HashSet<QueueId> = of_others.map(|queue| queue.id).collect();
-    move |id| !of_others.contains(&id.without_backlog()) && lanes::group_of(id).is_none()
+    move |id| !of_others.contains(&id.without_backlog()) && lanes::group_of(id).is_none() && id != OWN_NOTES
 }
 
 /// Returns a copy of the database `default`, in a file without a name.

@@ -29,6 +29,7 @@ use crate::cluster::remote::deleted::DeletedQueues;
 use crate::cluster::replicated::groups::Groups;
 use crate::cluster::requests::Requests;
 use crate::cluster::shared::Definitions;
+use crate::commit::own::Commits;
 use crate::database::Databases;
 use crate::links::status::Links;
 use crate::monitoring::events::Events;
@@ -151,6 +152,8 @@ pub struct Broker {
     pub(crate) absences: OfCluster<Absences>,
     /// Queues that other nodes may still send messages to, in a cluster.
     pub(crate) deleted_queues: OfCluster<DeletedQueues>,
+    /// Commits that involve other logs than this broker's.
+    pub(crate) commits: OfCluster<Commits>,
     /// Moves that a database has yet to answer.
     late_moves: LateMoves,
     /// Queues that replicated ones have replaced, in a cluster.
@@ -222,6 +225,7 @@ impl Broker {
             absences: OfCluster::new(),
             interrupted_deletions: Mutex::default(),
             deleted_queues: OfCluster::new(),
+            commits: Commits::default().into(),
             late_moves: LateMoves::default(),
             remainders: OfCluster::new(),
             shards: OfCluster::new(),

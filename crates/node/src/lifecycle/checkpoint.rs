@@ -13,6 +13,7 @@ use posthouse_storage::segment::{Class, Location, is_gone};
 
 use crate::broker::Broker;
 use crate::clock;
+use crate::commit::own::Commits;
 use crate::queue::handle::{Machine, QueueHandle};
 use crate::queue::{paging, streams};
 
@@ -65,6 +66,7 @@ impl QueueOwner for Broker {
         if let Some(groups) = self.services().groups() {
             groups.lanes().states().for_each(&mut *sink);
         }
+        self.commits.get().and_then(Commits::state).into_iter().for_each(&mut *sink);
         for vhost in self.vhosts().list() {
             let states = vhost.windows().states(durable, now_ms);
             states.into_iter().for_each(&mut *sink);

@@ -129,7 +129,7 @@ async fn publish_batch(
     earlier: Option<oneshot::Receiver<()>>,
     enqueued: oneshot::Sender<()>,
 ) {
-    let HeldBatch { client, received_ms, messages, uses, mut ticket } = batch;
+    let HeldBatch { client, received_ms, messages, uses, mut ticket, commit } = batch;
     // On an early return it must be dropped before the ticket, which wakes the session.
     let enqueued = enqueued;
     let Client { broker, vhost, .. } = &client;
@@ -138,10 +138,8 @@ async fn publish_batch(
         let _ = earlier.await;
     }
     let Some(claims) = broker.exchange_claims.get() else { return };
-    if messages.iter().any(|held| held.follows_earlier) {
-        while client.waker().handed().answered() + 1 < ticket.number && !broker.workers().are_stopping() {
-            tokio::time::sleep(THROTTLE_POLL).await;
-        }
+    if commit.is_some() || messages.iter().any(|held| held.follows_earlier) {
+        ticket.until_first(broker).await;
     }
     let is_current = !messages.iter().any(|held| held.is_doubted) || broker.until_current().await;
     let claim = claims.claim(vhost.name(), uses).await;
@@ -152,8 +150,16 @@ async fn publish_batch(
     let mut publishing = Box::new(Publishing::with_waker(&client, waker.clone()));
     publishing.claimed = Some(Vec::new());
     publishing.begin_batch(&client, received_ms);
+    commit.iter().for_each(|_| publishing.publisher.collect());
     let mut refused = publishing.enqueue_held(&client, messages, &ticket.unconfirmed, is_current);
     publishing.end_batch();
+    if let Some(mut commit) = commit {
+        commit.messages.append(publishing.publisher.take_collected());
+        if !commit.carry_out(&client, refused.is_empty()).await {
+            refused =
+                (1..).zip(&ticket.unconfirmed).map(|(number, &(channel, _))| (channel, number)).collect();
+        }
+    }
     let (needs, entries) = (publishing.needs(), publishing.claimed.take().unwrap_or_default());
     let mut duplicates = std::mem::take(&mut publishing.duplicates);
     let read_on = async {

@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
+use crate::broker::Broker;
+use crate::cluster::requests::Backoff;
+use crate::commit::coordinating::Pending;
 use crate::publish::Origin;
 use crate::publish::routing::routes::Route;
 use crate::publish::routing::special::Special;
@@ -30,6 +33,8 @@ pub(super) struct HeldBatch {
     pub(super) messages: Vec<HeldMessage>,
     pub(super) uses: Uses,
     pub(super) ticket: Ticket,
+    /// The rest of their transaction, if they belong to one.
+    pub(super) commit: Option<Pending>,
 }
 
 /// A message that has passed all checks.
@@ -68,6 +73,17 @@ impl HeldBatch {
             messages: Vec::new(),
             uses: Uses::default(),
             ticket: Ticket { number: session.handed().begin(), session, unconfirmed: Vec::new() },
+            commit: None,
+        }
+    }
+}
+
+impl Ticket {
+    /// Waits until the session's earlier batches are answered, or the broker stops.
+    pub(super) async fn until_first(&self, broker: &Broker) {
+        let mut backoff = Backoff::default();
+        while self.session.handed().answered() + 1 < self.number && !broker.workers().are_stopping() {
+            backoff.pause().await;
         }
     }
 }

@@ -97,6 +97,12 @@ impl LazyPublishing {
         self.0.as_ref().is_some_and(|publishing| publishing.is_holding())
     }
 
+    /// See [`Publishing::is_committing`].
+    #[inline]
+    pub fn is_committing(&self, client: &Client) -> bool {
+        self.0.as_ref().is_some_and(|publishing| publishing.is_committing(client))
+    }
+
     /// See [`Publishing::is_blocked`].
     pub fn is_blocked(&self) -> bool {
         self.0.as_ref().is_some_and(|publishing| publishing.is_blocked())

@@ -5,6 +5,7 @@
 //! how the broker publishes messages of its own.
 
 mod claimed;
+mod committing;
 pub mod confirms;
 mod duplicate_answers;
 pub mod firehose;
@@ -20,7 +21,7 @@ mod rehearsing;
 mod routing;
 pub mod throttling;
 
-pub(crate) use gathering::SHARE_BYTES_MIN;
 pub(crate) use gathering::by_priority::priority;
+pub(crate) use gathering::{Collected, SHARE_BYTES_MIN};
 pub use gathering::{Later, Origin, Publisher, SlotId};
 pub(crate) use routing::routes::route_bytes;

@@ -69,6 +69,8 @@ pub struct Publishing {
     pub(super) held: Option<Box<HeldMessages>>,
     /// The number of the last such batch among the session's batches in flight.
     pub(super) last_held: u64,
+    /// The same for the last commit that other logs decide.
+    pub(super) last_commit: u64,
     /// The [replacements](crate::broker::Broker::replacements) of queues that no message of the session is behind.
     pub(super) replacements: u64,
     /// Whether the routes of this batch may be outdated.
@@ -163,6 +165,7 @@ impl Publishing {
             was_plain: false,
             held: None,
             last_held: 0,
+            last_commit: 0,
             doubted: 0,
             replacements: client.broker.replacements(),
             may_lack_definitions: false,
@@ -467,7 +470,7 @@ impl Publishing {
     /// The positions that must pass until all messages that were enqueued are safe.
     pub fn needs(&self) -> Positions {
         let needs = self.publisher.needs();
-        Positions { handed: needs.handed.max(self.last_held), ..needs }
+        Positions { handed: needs.handed.max(self.last_held).max(self.last_commit), ..needs }
     }
 
     /// Returns the refused publishes, after all gathered messages were enqueued, for a channel that must be answered at

@@ -18,6 +18,7 @@ use crate::cluster::replicated::GroupId;
 use crate::monitoring::tail::Tails;
 use crate::queue::capacity::{self, Waiter};
 use crate::queue::drain::Drain;
+use crate::queue::seized::Seized;
 use crate::queue::setup::QueueSetup;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 use crate::vhost::policies::AppliedPolicy;
@@ -113,6 +114,8 @@ pub struct QueueState {
     pub getting: Rare<Vec<Arc<SessionWaker>>>,
     /// Messages that wait for capacity in this queue.
     pub(crate) capacity_waiters: Rare<Vec<Waiter>>,
+    /// Deliveries that commits have taken from their holders.
+    pub(crate) seized: Seized,
     /// How fast consumers drain it.
     pub drain: Drain,
     /// Counted since the start.
@@ -264,6 +267,7 @@ impl QueueState {
             waiting: Rare::default(),
             getting: Rare::default(),
             capacity_waiters: Rare::default(),
+            seized: Seized::default(),
             drain: Drain::default(),
             counters: Rare::default(),
             policy: None,

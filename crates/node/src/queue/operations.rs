@@ -1,5 +1,6 @@
 //! Adds consumers to queues, takes messages from them, settles, returns and removes them.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use posthouse_model::errors::{BrokerError, Resource};
@@ -18,7 +19,7 @@ use crate::clock::now_ms;
 use crate::queue::handle::{QueueHandle, QueueState};
 use crate::queue::mqtt_names;
 use crate::queue::services::Services;
-use crate::queue::update::{update, update_current};
+use crate::queue::update::{Effects, update, update_current};
 use crate::queue::{expiry, paging};
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 
@@ -168,16 +169,28 @@ fn ranges_of(runs: &[Run]) -> Vec<(Seq, Seq)> {
 /// Settles messages that a consumer acknowledged.
 pub fn settle(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges) {
     update(services, queue, |state, effects| {
-        let mut persistent = false;
-        for &(first, last) in ranges {
-            let settled = state.machine.settle(first, last);
-            state.counters.acknowledged += settled.count;
-            persistent |= settled.persistent;
-        }
-        if persistent {
-            effects.removed(queue, ranges);
-        }
+        let ranges = state.seized.give_up(ranges);
+        settle_locked(queue, state, ranges, effects);
     });
+}
+
+/// Like [`settle`], in a locked queue.
+#[inline]
+pub(crate) fn settle_locked<'a>(
+    queue: &QueueHandle,
+    state: &mut QueueState,
+    ranges: Cow<'a, Ranges>,
+    effects: &mut Effects<'a>,
+) {
+    let mut persistent = false;
+    for &(first, last) in &*ranges {
+        let settled = state.machine.settle(first, last);
+        state.counters.acknowledged += settled.count;
+        persistent |= settled.persistent;
+    }
+    if persistent {
+        effects.removed(queue, ranges);
+    }
 }
 
 /// Removes messages that a consumer rejected without returning them.
@@ -186,6 +199,7 @@ pub fn settle(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges) {
 /// move from the thread of `transfer/dead_letters/mod.rs`. They stay in the queue until the move is on disk.
 pub fn reject(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges, reason: Reason) {
     update(services, queue, |state, _| {
+        let ranges = state.seized.give_up(ranges);
         ranges.iter().for_each(|&(first, last)| state.machine.reject(first, last, reason));
     });
 }
@@ -206,7 +220,7 @@ pub fn requeue(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges, w
         let (mut attempts, mut delays) = (Vec::new(), Vec::new());
         // The current, partial millisecond does not count towards the delay.
         let now_ms = if state.machine.delays_retries() { now_ms() + 1 } else { 0 };
-        for &(first, last) in ranges {
+        for &(first, last) in &*state.seized.give_up(ranges) {
             state.machine.requeue(first, last, Requeue { why, now_ms }, &mut effects.consumers);
             state.machine.note_attempts(first, last, &mut attempts);
             state.machine.note_delays(first, last, &mut delays);

@@ -62,8 +62,9 @@ pub(crate) fn restore_holder(
 /// Undoes the delivery of messages that no client has seen. They had left the queue as `redelivered`, or not.
 pub(crate) fn put_back(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges, redelivered: bool) {
     update(services, queue, |state, effects| {
+        let ranges = state.seized.give_up(ranges);
         let Some(machine) = state.machine.queue() else { return };
-        for &(first, last) in ranges {
+        for &(first, last) in &*ranges {
             machine.put_back(first, last, redelivered, &mut effects.consumers);
         }
         expiry::expire_now(services, queue, state);
@@ -73,8 +74,8 @@ pub(crate) fn put_back(services: &Services, queue: &Arc<QueueHandle>, ranges: &R
 /// Settles messages that have reached a client which sends no acknowledgements. They do not count as acknowledged.
 pub(crate) fn settle_consumed(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges) {
     update(services, queue, |state, effects| {
-        let mut persistent = false;
-        for &(first, last) in ranges {
+        let (ranges, mut persistent) = (state.seized.give_up(ranges), false);
+        for &(first, last) in &*ranges {
             persistent |= state.machine.settle(first, last).persistent;
         }
         if persistent {

@@ -152,6 +152,23 @@ impl<'a> Effects<'a> {
         paging::after_push(services, queue, state, now_ms)
     }
 
+    /// Changes a queue and gathers the effects, for callers that hold the log's staging lock. Does nothing and returns
+    /// `None` if the queue was deleted.
+    pub(crate) fn update<R>(
+        &mut self,
+        services: &Services,
+        queue: &Arc<QueueHandle>,
+        change: impl FnOnce(&mut QueueState, &mut Self) -> R,
+    ) -> Option<R> {
+        let mut state = queue.lock();
+        if state.deleted {
+            return None;
+        }
+        let result = change(&mut state, self);
+        self.gather(services, queue, &mut state);
+        Some(result)
+    }
+
     /// Logs the records, sets the timers and wakes the sessions.
     pub(crate) fn carry_out(&mut self, services: &Services) {
         if self.has_records()

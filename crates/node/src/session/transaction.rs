@@ -1,27 +1,33 @@
 //! A transaction: publishes and settlements that take effect at its commit, or not at all.
+//!
+//! A commit whose queues are all in this broker's log is one record there. `commit/` carries out the others.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::message::props::HeaderView;
 
-use crate::publish::Origin;
+use crate::cluster::remote::deliver;
+use crate::commit::coordinating::{Pending, is_known_to_all};
 use crate::publish::lazy::LazyPublishing;
 use crate::publish::publishing::{Destination, Message, Outcome, Publishing, RouteId, Source};
+use crate::publish::{Collected, Origin};
 use crate::queue::handle::QueueHandle;
+use crate::queue::operations::settle_locked;
 use crate::session::channel_counts::PublishCounts;
 use crate::session::client::Client;
 use crate::session::consuming::Consuming;
 use crate::session::consuming::deadlines::NEVER_MS;
 use crate::session::consuming::deliveries::Deliveries;
-use crate::session::consuming::settling::Verdict;
+use crate::session::consuming::settling::{Settling, Verdict};
 use crate::session::consuming::unacked::Outstanding;
 use crate::session::positions::Positions;
 
 /// Bytes that the transactions of one connection may hold: more is refused rather than let a client fill the memory.
 pub const BYTES_MAX: usize = 256 << 20;
 
-/// Bytes that a commit batches before it enqueues them: about the size of one read.
+/// Bytes that a commit gathers at a time: about the size of one read.
 const GATHERED_BYTES_MAX: usize = 1 << 20;
 
 /// The publishes and settlements since the last commit or rollback.
@@ -60,13 +66,30 @@ pub struct Committer<'a, W> {
     pub source: Source<'a>,
 }
 
-/// A commit that has been carried out.
+/// Why nothing of a commit has taken effect.
+#[derive(Debug)]
+pub enum CommitError {
+    /// A message cannot be published any more, for example because its exchange is gone.
+    Invalid(BrokerError),
+    /// A queue is too full for its messages, or the session has refused a message without queues.
+    Refused,
+}
+
+impl From<BrokerError> for CommitError {
+    fn from(error: BrokerError) -> Self {
+        Self::Invalid(error)
+    }
+}
+
+/// A commit that is carried out, or under way.
 #[derive(Debug)]
 #[must_use]
 pub struct Committed {
-    /// False if a queue has refused a message, or its route is gone. The rest has taken effect.
+    /// False if a message is missing, although the rest takes effect: it is a duplicate of one that may be refused, or
+    /// a queue has refused it in a cluster that is being upgraded.
     pub is_complete: bool,
-    /// The commit is durable when these positions have passed, unless its origin is refused by then.
+    /// The commit is durable when these positions have passed. If its origin is refused by then, it was rolled back,
+    /// and its deliveries are requeued.
     pub needs: Positions,
     /// All publishes of the session that were refused meanwhile.
     pub refused: Vec<Origin>,
@@ -149,19 +172,19 @@ impl Transaction {
         }
     }
 
-    /// Publishes in order, then settles. `returned` gets each mandatory message without a queue, after its exchange and
-    /// key as two short strings.
+    /// Publishes and settles, so that a crash leaves all messages and acknowledgements or none. `returned` gets each
+    /// mandatory message without a queue, after its exchange and key as two short strings, and says whether to go on.
     ///
     /// # Errors
-    /// A message cannot be published any more, for example because its exchange is gone. Then none is, and the
-    /// transaction keeps its deliveries.
+    /// Nothing has taken effect, and the transaction keeps its deliveries.
     pub fn commit<W>(
         &mut self,
         mut session: Committer<'_, W>,
-        returned: impl FnMut(&[u8], Message<'_>),
-    ) -> Result<Committed, BrokerError> {
+        returned: impl FnMut(&[u8], Message<'_>) -> bool,
+    ) -> Result<Committed, CommitError> {
         let publishes = std::mem::take(&mut self.publishes);
         self.bytes = 0;
+        session.consuming.flush(session.client);
         let publishing = session.publishing.get(session.client);
         for publish in &publishes {
             let route = publish.route(session.client, publishing)?;
@@ -169,8 +192,16 @@ impl Transaction {
                 publishing.check(session.client, route, message, session.source.reply_queue)?;
             }
         }
-        let are_routed = session.publish(publishes, returned);
-        let settled = session.settle(std::mem::take(&mut self.verdicts));
+        publishing.flush();
+        let (are_routed, settled) = match is_known_to_all(&session.client.broker) {
+            true => (true, session.commit_whole(publishes, &mut self.verdicts, returned)?),
+            false => {
+                let are_routed = session.publish(publishes, returned);
+                session.publishing.flush();
+                let (settling, queues) = session.settle(&mut self.verdicts, false);
+                (are_routed, session.apply(settling, &queues))
+            }
+        };
         let Committer { client, publishing, source, .. } = session;
         let refused = publishing.get(client).refused_now(client, source.origin.0);
         let appended = client.broker.appended();
@@ -197,8 +228,59 @@ impl Transaction {
 }
 
 impl<W> Committer<'_, W> {
-    /// Returns whether all messages still had a route.
-    fn publish(&mut self, publishes: Vec<Publish>, mut returned: impl FnMut(&[u8], Message<'_>)) -> bool {
+    /// Returns the positions at which the settlements are durable, as far as no task waits for that.
+    fn commit_whole(
+        &mut self,
+        publishes: Vec<Publish>,
+        verdicts: &mut Vec<(Outstanding, Verdict)>,
+        returned: impl FnMut(&[u8], Message<'_>) -> bool,
+    ) -> Result<Positions, CommitError> {
+        self.publishing.get(self.client).publisher().collect();
+        let are_routed = self.publish(publishes, returned);
+        let (broker, origin) = (self.client.broker.clone(), self.source.origin);
+        let publishing = self.publishing.get(self.client);
+        let messages = publishing.publisher().take_collected();
+        let is_here = messages.is_here()
+            && !publishing.is_holding()
+            && !publishing.is_committing(self.client)
+            && verdicts.iter().all(|(run, _)| deliver::remote(&broker.shards, &run.queue).is_none());
+        let capacity = if is_here && are_routed { messages.reserve(broker.services()) } else { None };
+        if !are_routed || is_here && capacity.is_none() {
+            publishing.discard(messages, origin);
+            return Err(CommitError::Refused);
+        }
+        let (mut settling, queues) = self.settle(verdicts, true);
+        if !is_here {
+            let commit = Pending { messages, settling, queues };
+            self.publishing.get(self.client).commit_later(self.client, commit, origin);
+            return Ok(Positions::default());
+        }
+        self.enter(messages, &settling);
+        drop(capacity);
+        settling.forget_removals(self.client);
+        Ok(self.apply(settling, &queues))
+    }
+
+    /// Enqueues messages and removes the acknowledged ones, in one record of the log.
+    fn enter(&mut self, messages: Collected, settling: &Settling) {
+        let (publisher, services) =
+            (self.publishing.get(self.client).publisher(), self.client.broker.services());
+        let Ok(()) = publisher.enqueue_with::<_, Infallible>(messages, None, |effects| {
+            for (queue, ranges) in settling.removals() {
+                effects.update(services, queue, |state, effects| {
+                    settle_locked(queue, state, ranges.to_vec().into(), effects);
+                });
+            }
+            Ok(())
+        });
+    }
+
+    /// Gathers the messages. Returns whether all still had a route, and `returned` has accepted those without queues.
+    fn publish(
+        &mut self,
+        publishes: Vec<Publish>,
+        mut returned: impl FnMut(&[u8], Message<'_>) -> bool,
+    ) -> bool {
         let publishing = self.publishing.get(self.client);
         let (mut are_routed, mut gathered) = (true, 0);
         for publish in publishes {
@@ -206,32 +288,41 @@ impl<W> Committer<'_, W> {
             let outcome = publish.route(self.client, publishing).and_then(|route| {
                 self.published.count(publishing, |it| it.publish(self.client, route, message, self.source))
             });
-            match outcome {
+            are_routed &= match outcome {
                 Ok(Outcome::Unroutable(route)) => returned(&route, message),
-                Ok(_) => {}
-                Err(_) => are_routed = false,
-            }
+                other => other.is_ok(),
+            };
             gathered += publish.header.len() + publish.body.len();
             if gathered >= GATHERED_BYTES_MAX {
-                // Otherwise messages for many queues would be in memory twice, here and in the batch.
-                publishing.flush();
+                // Otherwise each of many queues would keep a buffer that is larger than its messages.
+                publishing.publisher().flush();
                 gathered = 0;
             }
         }
-        publishing.flush();
         are_routed
     }
 
-    /// Returns the positions at which the settlements are durable.
-    fn settle(&mut self, verdicts: Vec<(Outstanding, Verdict)>) -> Positions {
+    /// Ends the deliveries for the session, and requeues the returned ones. Returns the other settlements, and the
+    /// queues that must be waited for: if the commit `is_whole`, that has the acknowledgements itself.
+    fn settle(
+        &mut self,
+        verdicts: &mut Vec<(Outstanding, Verdict)>,
+        is_whole: bool,
+    ) -> (Settling, Vec<Arc<QueueHandle>>) {
         let mut queues: Vec<Arc<QueueHandle>> = Vec::new();
-        for (run, verdict) in verdicts {
+        for (run, verdict) in verdicts.drain(..) {
             self.consuming.settle(self.client, self.deliveries, &run, verdict);
-            if !queues.iter().any(|queue| queue.id == run.queue.id) {
+            let is_removal = is_whole && verdict == Verdict::Acknowledge && !run.queue.is_stream;
+            if !is_removal && !queues.iter().any(|queue| queue.id == run.queue.id) {
                 queues.push(run.queue.clone());
             }
         }
-        self.consuming.flush(self.client);
+        (self.consuming.take_settling(), queues)
+    }
+
+    /// Applies settlements. Returns the positions at which those in `queues` are durable.
+    fn apply(&self, mut settling: Settling, queues: &[Arc<QueueHandle>]) -> Positions {
+        settling.flush(self.client);
         let (broker, waker) = (&self.client.broker, self.client.waker());
         queues.iter().map(|queue| broker.settled_at(queue, waker)).fold(Positions::default(), Positions::max)
     }

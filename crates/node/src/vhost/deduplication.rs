@@ -153,19 +153,7 @@ impl WindowsByExchange {
     /// The persistent windows for a checkpoint, when the log is on disk up to `durable`.
     pub(crate) fn states(&self, durable: Lsn, now_ms: u64) -> Vec<QueueState> {
         let kept = self.by_exchange.values().filter_map(|known| Some((known.id?, &known.values)));
-        kept.map(|(id, values)| QueueState {
-            id,
-            next_seq: 0,
-            floor: 0,
-            covered: 0,
-            delivered_below: 0,
-            blocks: Vec::new(),
-            notes: values.notes(durable, now_ms),
-            attempts: Vec::new(),
-            delays: Vec::new(),
-            delivery_times: Vec::new(),
-        })
-        .collect()
+        kept.map(|(id, values)| QueueState::of_notes(id, values.notes(durable, now_ms))).collect()
     }
 }
 

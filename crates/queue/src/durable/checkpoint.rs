@@ -61,6 +61,23 @@ pub struct QueueState<L> {
 }
 
 impl<L> QueueState<L> {
+    /// The state of something that has notes and no messages.
+    pub fn of_notes(id: QueueId, notes: Vec<Note>) -> Self {
+        let (blocks, attempts, delays, delivery_times) = Default::default();
+        Self {
+            id,
+            next_seq: 0,
+            floor: 0,
+            covered: 0,
+            delivered_below: 0,
+            blocks,
+            notes,
+            attempts,
+            delays,
+            delivery_times,
+        }
+    }
+
     /// The same state with other places of its blocks. Blocks without one are left out: their messages must be removed.
     pub fn with_places<M>(self, mut place: impl FnMut(&BlockRef<L>) -> Option<M>) -> QueueState<M> {
         let blocks = self.blocks.into_iter().filter_map(|block| {

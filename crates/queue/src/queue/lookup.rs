@@ -1,9 +1,9 @@
 //! Looks up messages by number, for callers that keep their own index of a queue.
 
-use posthouse_model::ids::{Seq, backlog_of};
+use posthouse_model::ids::{Seq, backlog_of, join};
 
 use crate::chunks::times::NEVER_MS;
-use crate::chunks::{Held, PageState};
+use crate::chunks::{Held, PageState, Persistence};
 use crate::queue::Queue;
 
 /// The size of a part of a backlog.
@@ -53,6 +53,26 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         })
     }
 
+    /// Returns whether all of `first..=last`, which are of one priority, are unacknowledged. Appends those of them that
+    /// survive a restart to `persistent`.
+    pub fn are_unacked(&mut self, first: Seq, last: Seq, persistent: &mut Vec<(Seq, Seq)>) -> bool {
+        let found: u64 = self.in_backlog(backlog_of(first), |backlog, common| {
+            let mut found = 0;
+            for held in backlog.chunks.covering(first, last) {
+                let runs = backlog.unacked_in(held, common.groups.as_deref());
+                let within = runs.iter().map(|run| (run.first.max(first), run.last.min(last)));
+                for (from, to) in within.filter(|(from, to)| from <= to) {
+                    found += to - from + 1;
+                    if held.persistence == Persistence::Persistent {
+                        join(persistent, from, to);
+                    }
+                }
+            }
+            found
+        });
+        found.checked_sub(1) == last.checked_sub(first) && found > 0
+    }
+
     /// Returns the chunk that begins at `first_seq`.
     pub(crate) fn chunk_at(&self, first_seq: Seq) -> Option<&Held<L>> {
         let chunks = &self.backlog_with(first_seq)?.chunks;
@@ -99,6 +119,24 @@ mod tests {
         queue.maybe_moved(first + 1);
         queue.maybe_moved(first);
         assert!(queue.delivered_before_start().eq([first + 2]));
+    }
+
+    #[test]
+    fn only_delivered_and_unsettled_messages_are_unacked() {
+        let (mut queue, mut persistent) = (Queue::default(), Vec::new());
+        push(&mut queue, 0, &[1, 2, 3]);
+        let mut builder = ChunkBuilder::default();
+        (0..3).for_each(|_| builder.push(1, 0, b"\0\x01q", b"", b"x"));
+        queue.push_copied(0, builder.bytes(), 3, Persistence::Persistent, 0, &mut Vec::new());
+        let five = crate::delivery::run::Limits { messages: 5, bytes: usize::MAX };
+        queue.take_any(five, false, &mut Vec::new());
+        assert!(queue.are_unacked(0, 4, &mut persistent));
+        assert_eq!(persistent, [(3, 4)]);
+        queue.settle(0, 0);
+        queue.release(2, 2, &mut Vec::new());
+        let unacked = (0..7).filter(|&seq| queue.are_unacked(seq, seq, &mut persistent));
+        assert!(unacked.eq([1, 3, 4]));
+        assert!(!queue.are_unacked(1, 3, &mut persistent) && !queue.are_unacked(4, 3, &mut persistent));
     }
 
     #[test]

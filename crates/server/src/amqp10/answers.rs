@@ -269,7 +269,7 @@ impl Connection {
             self.reject(
                 channel,
                 span.id,
-                &if origin & COMMITS == 0 { full() } else { transactions::partial() },
+                &if origin & COMMITS == 0 { full() } else { transactions::rolled_back() },
             );
         }
     }

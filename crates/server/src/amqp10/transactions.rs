@@ -11,7 +11,7 @@ use posthouse_node::publish::publishing::Source;
 use posthouse_node::session::consuming::deliveries::Deliveries;
 use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_node::session::consuming::unacked::Outstanding;
-use posthouse_node::session::transaction::{Committed, Committer, Transaction};
+use posthouse_node::session::transaction::{CommitError, Committed, Committer, Transaction};
 use posthouse_queue::chunks::ranges::SeqRanges;
 
 use super::answers::{COMMITS, disposition};
@@ -90,9 +90,10 @@ pub(super) fn unknown() -> Fault {
     Fault::new(condition::UNKNOWN_TRANSACTION, "the session has no open transaction with this id")
 }
 
-/// The error for a commit of which a queue has refused a message.
-pub(super) fn partial() -> Fault {
-    Fault::limit("a queue has refused a message of the transaction; the rest has taken effect")
+/// The error for a commit that a queue has made impossible.
+pub(super) fn rolled_back() -> Fault {
+    let why = "a message has no queue or a full one, or a delivery has returned to its queue meanwhile";
+    Fault::new(condition::TRANSACTION_ROLLBACK, why)
 }
 
 impl Connection {
@@ -155,7 +156,9 @@ impl Connection {
         self.transaction_bytes -= open.transaction.bytes();
         let outcome = match (fail, open.has_failed) {
             (true, _) => Ok(()),
-            (false, true) => Err("a message of the transaction was refused".to_owned()),
+            (false, true) => {
+                Err(Fault::new(condition::TRANSACTION_ROLLBACK, "a message of the transaction was refused"))
+            }
             (false, false) => match self.commit(at, delivery, &mut open.transaction) {
                 Ok(()) => return,
                 Err(why) => Err(why),
@@ -164,12 +167,12 @@ impl Connection {
         self.roll_back(at.channel, open);
         self.when_handled(move |this| match outcome {
             Ok(()) => this.send(at.channel, &disposition(delivery, 1, State::Accepted(Accepted {}))),
-            Err(why) => this.reject(at.channel, delivery, &Fault::new(condition::TRANSACTION_ROLLBACK, why)),
+            Err(fault) => this.reject(at.channel, delivery, &fault),
         });
     }
 
     /// Commits, and answers once that is durable. After an error nothing has taken effect.
-    fn commit(&mut self, at: At, delivery: u32, transaction: &mut Transaction) -> Result<(), String> {
+    fn commit(&mut self, at: At, delivery: u32, transaction: &mut Transaction) -> Result<(), Fault> {
         let Some(Session { links, answers, deliveries, published, .. }) = self.sessions.get(at.channel)
         else {
             return Ok(());
@@ -178,15 +181,20 @@ impl Connection {
         let source = Source { origin, is_answered: true, reply_queue: None };
         let (client, publishing, consuming) = (&mut self.client, &mut self.publishing, &mut self.consuming);
         let committer = Committer { client, publishing, consuming, deliveries, published, source };
-        let mut is_routed = true;
         let Committed { is_complete, needs, mut refused } =
-            transaction.commit(committer, |_, _| is_routed = false).map_err(|error| error.to_string())?;
-        if let Some(Link::Inbound(link)) = links.get(at.handle) {
+            transaction.commit(committer, |_, _| false).map_err(|error| match error {
+                CommitError::Invalid(error) => Fault::new(condition::TRANSACTION_ROLLBACK, error.to_string()),
+                CommitError::Refused => rolled_back(),
+            })?;
+        if !is_complete {
+            refused.retain(|other| *other != origin);
+            let why = "a message is a duplicate of one that may be refused; the rest has taken effect";
+            self.reject(at.channel, delivery, &Fault::limit(why));
+        } else if let Some(Link::Inbound(link)) = links.get(at.handle) {
             answers.add(at.handle, delivery, &mut link.credit);
             answers.list(&mut self.answering, at.channel, at.handle, &mut link.credit);
             answers.note_commit(needs);
         }
-        refused.extend((!is_complete || !is_routed).then_some(origin));
         self.reject_refused(refused);
         Ok(())
     }

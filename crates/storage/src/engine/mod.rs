@@ -91,6 +91,9 @@ pub(crate) use replay::Replay;
 /// An id that is never assigned.
 const NO_QUEUE: QueueId = QueueId(u64::MAX);
 
+/// Has the notes that belong to the log as a whole. No queue gets this id.
+pub const OWN_NOTES: QueueId = QueueId(0xffff << 40);
+
 /// Options of the message store.
 #[derive(Clone, Debug)]
 pub struct StorageOptions {

@@ -142,7 +142,8 @@ impl Replay {
 
     /// Returns an id above that of every queue seen so far.
     pub(super) fn next_queue_id(&self) -> u64 {
-        let named = self.queues.keys().chain(&self.deleted).filter(|&&id| id != NO_QUEUE);
+        let named =
+            self.queues.keys().chain(&self.deleted).filter(|&&id| id != NO_QUEUE && id != super::OWN_NOTES);
         named.map(|id| id.without_backlog().0 + 1).max().unwrap_or(0)
     }
 

@@ -17,7 +17,7 @@ use crate::clock::now_ms;
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::replicated::GroupId;
 use crate::cluster::shared::listeners;
-use crate::publish::Publisher;
+use crate::publish::{Collected, Publisher};
 use crate::queue::handle::QueueHandle;
 use crate::session::positions::{Awaited, Positions};
 use crate::session::waker::SessionWaker;
@@ -27,7 +27,7 @@ use crate::vhost::VirtualHost;
 const ADDRESSES_MAX: usize = 64 << 10;
 
 /// Enqueues messages that sessions have gathered, on the thread of a shard.
-pub(super) struct Entrance {
+pub(crate) struct Entrance {
     broker: Arc<Broker>,
     waker: Arc<SessionWaker>,
     /// This node, unless the shard is a replication group.
@@ -65,12 +65,17 @@ pub(super) struct Receipt {
 
 impl Entrance {
     pub(super) fn new(broker: &Arc<Broker>, shard: &Shard) -> Self {
+        Self::with_waker(broker, shard, shard.waker.clone())
+    }
+
+    /// Like [`Self::new`], for another thread than the shard's.
+    pub(crate) fn with_waker(broker: &Arc<Broker>, shard: &Shard, waker: Arc<SessionWaker>) -> Self {
         let group = GroupId::new(shard.group);
         Self {
             broker: broker.clone(),
-            waker: shard.waker.clone(),
+            waker: waker.clone(),
             node: group.is_none().then_some(shard.own),
-            publisher: Publisher::of_leader(broker.clone(), shard.waker.clone(), group),
+            publisher: Publisher::of_leader(broker.clone(), waker, group),
             addresses: HashMap::default(),
             epochs: Vec::new(),
             terms: BTreeMap::new(),
@@ -163,11 +168,30 @@ impl Entrance {
             }
         }
         self.publisher.flush();
+        self.note_buffered(parts);
+        Receipt { positions: first..self.next_position, needs: self.publisher.needs() }
+    }
+
+    /// Has the proxy queues that these messages have entered drained.
+    pub(crate) fn note_buffered(&self, parts: &[Messages]) {
         if let Some(shards) = self.node.and(self.broker.shards.get()) {
             let proxies = parts.iter().flat_map(|part| self.queues(part)).filter(|(_, queue)| queue.is_proxy);
             proxies.for_each(|(_, proxy)| shards.note_buffered(proxy));
         }
-        Receipt { positions: first..self.next_position, needs: self.publisher.needs() }
+    }
+
+    /// Gathers the messages of a commit without enqueuing them. Returns also whether none of their queues was replaced.
+    pub(crate) fn collect(&mut self, parts: &[Messages]) -> (Collected, bool) {
+        self.resolve(parts);
+        self.publisher.received_ms = now_ms();
+        self.publisher.collect();
+        parts.iter().for_each(|part| self.append(part, 0..u64::from(part.count)));
+        (self.publisher.take_collected(), std::mem::take(&mut self.refused).is_empty())
+    }
+
+    /// The publisher that enqueues what was [collected](Self::collect).
+    pub(crate) fn publisher(&mut self) -> &mut Publisher {
+        &mut self.publisher
     }
 
     fn append(&mut self, part: &Messages, positions: Range<u64>) {

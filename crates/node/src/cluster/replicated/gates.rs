@@ -38,6 +38,8 @@ pub(super) struct Gate {
     pub(super) leadership: u64,
     /// Keeps the entry open, because a batch must be in a single entry.
     pub(super) is_held: bool,
+    /// The same for a commit, which may be recorded while a batch is.
+    pub(super) is_whole: bool,
     /// Entries begun, and entries applied.
     pub(super) begun: u64,
     pub(super) applied: u64,
@@ -123,7 +125,7 @@ impl Gate {
 
     /// Closes the open entry if it has any changes. Returns its size.
     pub(super) fn close(&mut self) -> u64 {
-        if self.is_held {
+        if self.is_held || self.is_whole {
             return 0;
         }
         let (Some((changes, _)), Some(since)) = (self.open.take(), self.open_since.take()) else { return 0 };

@@ -256,6 +256,13 @@ impl Groups {
         }
     }
 
+    /// Keeps the next entry of a group open, or ends that. The caller holds the log's staging lock throughout.
+    pub(super) fn keep_whole(&self, group: GroupId, is_whole: bool) {
+        if let Some(gate) = self.gates.lock().by_group.get_mut(&group.get()) {
+            gate.is_whole = is_whole;
+        }
+    }
+
     /// The number of the entry that has the last change of a group, and that of the last one that is applied. `None`
     /// on a follower, whose changes are dropped.
     pub(crate) fn progress(&self, group: GroupId) -> Option<(u64, u64)> {

@@ -17,6 +17,7 @@ use posthouse_storage::checkpoint::QueueState;
 use super::GroupId;
 use super::bounds::Bounds;
 use crate::cluster::nodes::NodeNumber;
+use crate::commit::book::Book;
 
 /// The lane state by group; empty on a standalone broker.
 #[derive(Default)]
@@ -24,6 +25,8 @@ pub(crate) struct Lanes {
     receivers: BTreeMap<u16, Arc<Mutex<Receiver>>>,
     /// The other notes that entries have for the pseudo-queues.
     bounds: BTreeMap<u16, Bounds>,
+    /// And those of commits.
+    books: BTreeMap<u16, Book>,
     /// The last entry of the snapshot installed for each group.
     copied: Mutex<BTreeMap<u16, EntryId>>,
     /// The log position at which each lost replica restarted.
@@ -36,7 +39,7 @@ pub(crate) struct Lanes {
 const RESERVED_NODE: NodeNumber = NodeNumber(u16::MAX);
 
 /// The queue that has the notes of a group.
-pub(super) fn queue_of(group: GroupId) -> QueueId {
+pub(crate) fn queue_of(group: GroupId) -> QueueId {
     QueueId(RESERVED_NODE.first_id() + u64::from(group.get()))
 }
 
@@ -52,7 +55,13 @@ impl Lanes {
         let receivers: BTreeMap<_, _> = groups.map(|group| (group, Arc::default())).collect();
         let bounds =
             receivers.keys().filter_map(|&group| Some((group, Bounds::new(GroupId::new(group)?)))).collect();
-        Self { receivers, bounds, ..Self::default() }
+        let books = receivers.keys().map(|&group| (group, Book::default())).collect();
+        Self { receivers, bounds, books, ..Self::default() }
+    }
+
+    /// The unfinished commits of a group.
+    pub(crate) fn book(&self, group: u16) -> Option<&Book> {
+        self.books.get(&group)
     }
 
     pub(super) fn bounds(&self, group: u16) -> Option<&Bounds> {
@@ -81,6 +90,7 @@ impl Lanes {
     pub(crate) fn restore<'a>(&self, group: GroupId, notes: impl Iterator<Item = (&'a [u8], &'a [u8])>) {
         let notes: Vec<_> = notes.collect();
         self.bounds(group.get()).inspect(|bounds| bounds.restore(&notes));
+        self.book(group.get()).inspect(|book| book.restore(notes.iter().copied()));
         let mut marks = Vec::new();
         for (key, value) in notes {
             if let Some((group, last)) = copying::of_note(key, value) {
@@ -104,6 +114,7 @@ impl Lanes {
             *receiver = Receiver::default();
         }
         self.bounds(group).inspect(|bounds| bounds.restore(&[]));
+        self.book(group).inspect(|book| book.restore(std::iter::empty()));
         self.copied.lock().remove(&group);
         self.anew.lock().insert(group, from);
         self.fences.lock().extend(fence.map(|fence| (group, fence)));
@@ -121,7 +132,10 @@ impl Lanes {
             let QueueRecord::Note { key, value } = record else { continue };
             match Mark::of_note(key, value) {
                 Ok(mark) => receiver.apply(&mark),
-                Err(_) => _ = self.bounds(group).inspect(|bounds| bounds.apply(key, value)),
+                Err(_) => {
+                    self.bounds(group).inspect(|bounds| bounds.apply(key, value));
+                    self.book(group).inspect(|book| book.apply(key, value));
+                }
             }
         }
     }
@@ -156,20 +170,10 @@ impl Lanes {
     }
 
     fn state<L>(&self, group: u16) -> Option<durable::QueueState<L>> {
-        let bounds = self.bounds(group)?.notes();
+        let others = self.bounds(group)?.notes().into_iter().chain(self.book(group)?.notes());
         let (id, receiver) = (queue_of(GroupId::new(group)?), self.lock(group)?);
-        Some(durable::QueueState {
-            id,
-            next_seq: 0,
-            floor: 0,
-            covered: 0,
-            delivered_below: 0,
-            blocks: Vec::new(),
-            notes: receiver.taken().marks().map(|mark| note(mark.to_note())).chain(bounds).collect(),
-            attempts: Vec::new(),
-            delays: Vec::new(),
-            delivery_times: Vec::new(),
-        })
+        let marks = receiver.taken().marks().map(|mark| note(mark.to_note()));
+        Some(durable::QueueState::of_notes(id, marks.chain(others).collect()))
     }
 }
 

@@ -65,6 +65,19 @@ impl<'a> Recorder<'a> {
         }
     }
 
+    /// Takes records of which a crash leaves all or none, as far as they belong to `group`, or to none.
+    pub(crate) fn whole<T>(&mut self, group: Option<GroupId>, record: impl FnOnce(&mut Self) -> T) -> T {
+        // The entry of a replication group stays open anyway, until the recorder is dropped.
+        let database = group.filter(|group| is_database(*group));
+        let database = database.and_then(|group| Some((group, self.proposals.services.groups_with(group)?)));
+        database.inspect(|(group, groups)| groups.keep_whole(*group, true));
+        self.log.begin_whole();
+        let result = record(self);
+        self.log.end_whole();
+        database.inspect(|(group, groups)| groups.keep_whole(*group, false));
+        result
+    }
+
     /// Completes a group's entry with the mark of the batch that it has.
     pub(crate) fn end_batch(&mut self, group: GroupId, mark: &Mark) {
         let (key, value) = mark.to_note();

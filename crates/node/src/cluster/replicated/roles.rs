@@ -18,6 +18,7 @@ use crate::clock::now_ms;
 use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::lifecycle::start::SegmentsOfQueue;
 use crate::queue::handle::QueueHandle;
+use crate::queue::seized::Seized;
 use crate::queue::services::Services;
 use crate::queue::update::{Effects, update};
 use crate::queue::{expiry, paging};
@@ -130,6 +131,7 @@ impl Broker {
         groups.lead(group, term);
         groups.lanes().bounds(group).inspect(|bounds| bounds.lead(self.services(), self.queues_of(group)));
         self.in_all_queues(group, lead);
+        groups.lanes().book(group).inspect(|book| self.resume_commits(group, book));
         groups.lanes().change_term(group, Some(term));
         groups.note_leader(group, None);
         GroupId::new(group).into_iter().for_each(|group| self.note_leader(groups, group));
@@ -149,6 +151,7 @@ impl Broker {
         drop(staging);
         if let Some(sessions) = sessions {
             groups.lanes().change_term(group, None);
+            groups.lanes().book(group).inspect(|book| self.suspend_commits(group, book));
             self.in_all_queues(group, follow);
             sessions.iter().for_each(|session| session.position_passed());
         }
@@ -228,6 +231,7 @@ fn follow(services: &Services, queue: &Arc<QueueHandle>) {
     {
         let mut state = queue.lock();
         state.machine.follow(now_ms());
+        state.seized = Seized::default();
         effects.sessions.extend(state.waiting.take());
         effects.sessions.extend(state.getting.take());
     }

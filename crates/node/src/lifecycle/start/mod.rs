@@ -248,6 +248,7 @@ fn begin(
             groups.start(Replicas::start(logs, &groups.all(), &apply)?);
         }
     }
+    broker.commits.get().inspect(|commits| broker.resume_commits(0, &commits.book));
     restore::begin(broker.services(), &queues);
     broker.start_databases(options.nodes.is_none())?;
     if options.nodes.is_none() {

@@ -19,7 +19,7 @@ use posthouse_model::queue_record::QueueRecord;
 use posthouse_model::queue_settings::QueueSettings;
 use posthouse_queue::durable::{self, DurableQueue, Segments};
 use posthouse_queue::topology::{DestinationName, TopologyChange};
-use posthouse_storage::engine::{Recovered, RecoveredQueue};
+use posthouse_storage::engine::{OWN_NOTES, Recovered, RecoveredQueue};
 use posthouse_storage::meta::MetaTable;
 use posthouse_storage::segment::{Location, SegmentStore};
 use tracing::{error, info, warn};
@@ -140,6 +140,9 @@ fn restore_queues(
     let mut found = Found::default();
     for backlog in std::mem::take(&mut recovered.queues) {
         found.entry(backlog.id.without_backlog()).or_default().push(backlog);
+    }
+    if let Some((own, commits)) = found.remove(&OWN_NOTES).zip(broker.commits.get()) {
+        commits.book.restore(own.iter().flat_map(|backlog| backlog.state.notes()));
     }
     let groups = broker.services().groups().filter(|groups| groups.are_shared());
     let assign = |groups| first_member::assign_groups(broker.store().meta(), groups, &broker.nodes());

@@ -129,6 +129,7 @@ pub(super) fn start_watch(broker: &Arc<Broker>) -> Result<(), StartError> {
             broker.deadlines().look();
             stored.look(&broker, WATCH_PERIOD);
             QuotaReport::send(&broker);
+            crate::commit::sweeping::sweep(&broker);
             if retained.elapsed() >= streams::RETENTION_PERIOD {
                 retained = Instant::now();
                 streams::retain_all(broker.services(), broker.vhosts().streams_here());

@@ -18,6 +18,7 @@ use crate::cluster::remote::{Outgoing, Shard};
 use crate::cluster::replicated::GroupId;
 use crate::queue::handle::{Machine, QueueHandle};
 use crate::session::waker::SessionWaker;
+use crate::transfer::schedule::QUEUE_NAME;
 use crate::vhost::VirtualHost;
 
 /// For whom a publisher works.
@@ -204,7 +205,9 @@ impl Publisher {
             self.enqueuer = Some(enqueuer);
         }
         let first_target = self.slots.get(id as usize).and_then(|slot| slot.targets.first());
-        if let Some(target) = first_target.filter(|target| target.queue.is_shared_schedule()) {
+        let is_schedule =
+            |queue: &QueueHandle| queue.is_shared_schedule() || *queue.definition.name == *QUEUE_NAME;
+        if let Some(target) = first_target.filter(|target| is_schedule(&target.queue)) {
             return self.append_waiting(&target.queue.clone(), records, first);
         }
         let mut rest = records;

@@ -31,6 +31,7 @@ use crate::vhost::deduplication::EntriesOfMessage;
 use enqueue::Enqueuer;
 use leaders::Role;
 use slot::{Slot, Target};
+pub(crate) use together::Collected;
 pub use waiting::Later;
 use waiting::Waits;
 
@@ -39,6 +40,7 @@ mod enqueue;
 mod leaders;
 mod marks;
 mod slot;
+mod together;
 mod waiting;
 
 /// Batches of this size and more become chunks of their own. Smaller ones are appended to the queue's last chunk, so
@@ -96,6 +98,8 @@ pub struct Publisher {
     shared_schedule: Option<Arc<Schedule>>,
     /// The virtual host, after the first message that a deduplication exchange compared.
     compared_in: Option<Arc<VirtualHost>>,
+    /// Takes the gathered messages in place of their queues, during a commit.
+    collected: Option<Collected>,
     role: Role,
     /// When the current batch was received, in milliseconds since the Unix epoch.
     pub received_ms: u64,
@@ -142,6 +146,7 @@ impl Publisher {
             schedule: None,
             shared_schedule: None,
             compared_in: None,
+            collected: None,
             received_ms: 0,
             user: UserNumber::NONE,
         }
@@ -449,6 +454,9 @@ impl Publisher {
     }
 
     fn hand_over(&mut self, ids: &[SlotId]) {
+        if self.collected.is_some() {
+            return self.set_aside(ids);
+        }
         let mut enqueuer = self.take_enqueuer();
         let (services, compared_in) = (self.broker.services(), self.compared_in.as_deref());
         for &id in ids {

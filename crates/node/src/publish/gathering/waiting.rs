@@ -16,7 +16,7 @@ use crate::transfer::schedule::{Schedule, route_of, route_with_id};
 use crate::vhost::VirtualHost;
 
 /// The schedule's part of a slot.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Waits {
     schedule: Arc<Schedule>,
     /// When the earliest wheel slot of the gathered messages begins; [`NEVER_MS`] while none is gathered.
@@ -28,6 +28,19 @@ pub(super) struct Waits {
 }
 
 impl Waits {
+    /// Returns a copy for the messages that are gathered so far, and goes on without them.
+    pub(super) fn split_off(&mut self) -> Self {
+        Self { start_ms: std::mem::replace(&mut self.start_ms, NEVER_MS), ..self.clone() }
+    }
+
+    /// Notifies the schedule of new messages in a backlog. A replicated one learns of them when they are applied.
+    pub(super) fn notify(&mut self, backlog: u8) {
+        let start_ms = std::mem::replace(&mut self.start_ms, NEVER_MS);
+        if start_ms != NEVER_MS && !self.schedule.queue().is_shared_schedule() {
+            self.schedule.arrived(Place { slot: backlog, start_ms });
+        }
+    }
+
     /// Appends to `refused` the positions of those of `count` messages that exceed the limit besides `waiting` others.
     pub(super) fn refuse(&self, waiting: u64, count: u32, refused: &mut Vec<u32>) {
         let waiting =
@@ -77,18 +90,21 @@ impl Publisher {
         Ok(self.gather_waiting((vhost, &schedule), later, (0, stamp), route, header, body))
     }
 
-    /// Gathers, on the leader of a replicated schedule, a batch that a session has gathered for it. Their origins are
-    /// their positions, from `first` on.
+    /// Gathers, on the leader of a schedule, a batch that a session has gathered for it. Their origins are their
+    /// positions, from `first` on.
     pub(super) fn append_waiting(&mut self, queue: &QueueHandle, records: &[u8], first: u64) {
         let Ok(vhost) = self.broker.vhost(&queue.definition.vhost) else { return };
-        let Some(schedule) = vhost.shared_schedule() else { return };
+        let replicated = queue.is_shared_schedule();
+        let Some(schedule) = (if replicated { vhost.shared_schedule() } else { vhost.schedule() }) else {
+            return;
+        };
         let most = vhost.max_scheduled_messages();
         for (position, record) in (first..).zip(Records::new(records)) {
             // The slot and the id are those of this node's clock.
             let route = route_of(&record);
             let (route, hidden_keys) = route.split_at(record.route().len());
             let (due_ms, persistent) = (record.received_ms(), record.persistent());
-            let later = Later { due_ms, persistent, replicated: true, hidden_keys, also: None };
+            let later = Later { due_ms, persistent, replicated, hidden_keys, also: None };
             let stamp = record::stamp(later.due_ms, record.publisher());
             let head = (record.flags() & record::FLAG_MAYBE_DELIVERED, stamp);
             let id =
@@ -174,8 +190,7 @@ impl Publisher {
         slot
     }
 
-    /// Notifies the schedule of its new messages; a replicated one learns of them when they are applied. Called without
-    /// a lock.
+    /// Notifies the schedule of its new messages. Called without a lock.
     pub(super) fn notify_schedule(&mut self, ids: &[SlotId]) {
         if self.schedule.is_none() {
             return;
@@ -183,10 +198,8 @@ impl Publisher {
         std::hint::cold_path();
         for &id in ids {
             let slot = &mut self.slots[id as usize];
-            let backlog = slot.backlog;
-            if let Some(waits) = slot.waits.as_mut().filter(|waits| waits.start_ms != NEVER_MS) {
-                let start_ms = std::mem::replace(&mut waits.start_ms, NEVER_MS);
-                waits.schedule.arrived(Place { slot: backlog, start_ms });
+            if let Some(waits) = &mut slot.waits {
+                waits.notify(slot.backlog);
             }
         }
     }

@@ -326,6 +326,11 @@ impl<W> Consuming<W> {
         self.settling.flush(client);
     }
 
+    /// Takes the pending settlements, for a commit.
+    pub(crate) fn take_settling(&mut self) -> Settling {
+        std::mem::take(&mut self.settling)
+    }
+
     /// Schedules a consumer to be served, because its queue may have messages or it has credit again.
     pub fn schedule_consumer(&mut self, slot: u32) {
         self.consumers.schedule_consumer(slot);

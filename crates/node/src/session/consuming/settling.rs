@@ -66,9 +66,21 @@ struct OfQueue {
     ranges: Vec<(Seq, Seq)>,
 }
 
+impl OfQueue {
+    fn removes(&self) -> bool {
+        self.how == How::Acknowledged && !self.queue.is_stream && !self.ranges.is_empty()
+    }
+}
+
+#[inline]
+fn count_acknowledged(client: &Client, queue: &QueueHandle, ranges: &[(Seq, Seq)]) {
+    let ack = ranges.iter().map(|(first, last)| last - first + 1).sum();
+    client.count_deliveries(queue, DeliveryCounts { ack, ..DeliveryCounts::default() });
+}
+
 /// Ranges to settle per queue.
 #[derive(Debug, Default)]
-pub(super) struct Settling {
+pub(crate) struct Settling {
     queues: Vec<OfQueue>,
     last: usize,
 }
@@ -86,13 +98,36 @@ impl Settling {
         ids::join(&mut self.queues[self.last].ranges, first, last);
     }
 
+    /// The acknowledgements that remove messages, by queue.
+    pub(crate) fn removals(&self) -> impl Iterator<Item = (&Arc<QueueHandle>, &[(Seq, Seq)])> {
+        self.queues.iter().filter(|entry| entry.removes()).map(|entry| (&entry.queue, &entry.ranges[..]))
+    }
+
+    /// Counts the [removals](Self::removals) and forgets them, because the caller has applied them.
+    pub(crate) fn forget_removals(&mut self, client: &Client) {
+        for OfQueue { queue, ranges, .. } in self.queues.extract_if(.., |entry| entry.removes()) {
+            count_acknowledged(client, &queue, &ranges);
+        }
+    }
+
+    /// Requeues the deliveries instead.
+    pub(crate) fn roll_back(self, client: &Client) {
+        for OfQueue { queue, how, ranges } in self.queues.iter().filter(|entry| !entry.ranges.is_empty()) {
+            match *how {
+                How::Named(consumer) => {
+                    reading::settle(&client.broker, queue, consumer, ranges, Outcome::Requeued)
+                }
+                _ => deliver::requeue(&client.broker, queue, ranges, Return::Failed),
+            }
+        }
+    }
+
     /// Applies the settlements to the queues and the log.
-    pub(super) fn flush(&mut self, client: &Client) {
+    pub(crate) fn flush(&mut self, client: &Client) {
         let broker = &client.broker;
         for OfQueue { queue, how, ranges } in &mut self.queues {
             if !ranges.is_empty() && !matches!(how, How::Rejected(_)) {
-                let ack = ranges.iter().map(|(first, last)| last - first + 1).sum();
-                client.count_deliveries(queue, DeliveryCounts { ack, ..DeliveryCounts::default() });
+                count_acknowledged(client, queue, ranges);
             }
             match *how {
                 _ if ranges.is_empty() => {}

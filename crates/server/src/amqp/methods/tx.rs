@@ -8,7 +8,7 @@ use posthouse_amqp::method::Method;
 use posthouse_amqp::reply::ReplyError;
 use posthouse_node::publish::publishing::Source;
 use posthouse_node::session::positions::Positions;
-use posthouse_node::session::transaction::{BYTES_MAX, Committed, Committer, Transaction};
+use posthouse_node::session::transaction::{BYTES_MAX, CommitError, Committed, Committer, Transaction};
 
 use crate::amqp::channel::{self, Channel};
 use crate::amqp::session::{Failure, Session};
@@ -58,7 +58,7 @@ impl Session {
         Ok(())
     }
 
-    /// `tx.commit`: publishes in order, then settles; the reply waits until it is durable.
+    /// `tx.commit`: publishes and settles at once; the reply waits until it is durable.
     pub(crate) fn tx_commit(&mut self, number: u16) -> Result<(), ReplyError> {
         let Some(Channel { transaction: Some(transaction), deliveries, published, reply_queue, .. }) =
             channel::find(&mut self.channels, number)
@@ -70,11 +70,15 @@ impl Session {
         let source = Source { origin: (number, 0), is_answered: true, reply_queue: reply_queue.as_deref() };
         let (client, publishing, consuming) = (&mut self.client, &mut self.publishing, &mut self.consuming);
         let committer = Committer { client, publishing, consuming, deliveries, published, source };
-        let Committed { is_complete, needs, refused } =
-            transaction.open.commit(committer, |route, message| {
-                let (out, header) = (&mut self.out.bytes, message.header.payload());
-                Return::no_route(route).write(out, number, header, message.body, self.peer.frame_max);
-            })?;
+        let committed = transaction.open.commit(committer, |route, message| {
+            let (out, header) = (&mut self.out.bytes, message.header.payload());
+            Return::no_route(route).write(out, number, header, message.body, self.peer.frame_max);
+            true
+        });
+        let Committed { is_complete, needs, refused } = committed.map_err(|error| match error {
+            CommitError::Invalid(error) => error.into(),
+            CommitError::Refused => errors::partial_tx_completion(),
+        })?;
         if !is_complete {
             // Refusals on other channels must not be lost with this one.
             self.send_nacks(refused);

@@ -146,6 +146,7 @@ impl Session {
             || self.is_disconnected
             || self.out.pending() >= STOP_READING_BYTES
             || self.receipts.are_too_many()
+            || self.publishing.is_committing(&self.client)
     }
 
     /// Handles frames, and adds their bytes to `at`.

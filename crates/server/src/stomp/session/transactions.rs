@@ -6,7 +6,8 @@ use posthouse_model::name::Name;
 use posthouse_node::publish::publishing::{Destination, Message, Source};
 use posthouse_node::session::consuming::deliveries::Deliveries;
 use posthouse_node::session::consuming::unacked::Outstanding;
-use posthouse_node::session::transaction::{BYTES_MAX, Committed, Committer, Transaction};
+use posthouse_node::session::positions::Positions;
+use posthouse_node::session::transaction::{BYTES_MAX, CommitError, Committed, Committer, Transaction};
 use posthouse_stomp::error::{StompError, quoted};
 use posthouse_stomp::frame::Frame;
 
@@ -116,11 +117,20 @@ impl Session {
         let source = Source { origin, is_answered: true, reply_queue: None };
         let committer = Committer { client, publishing, consuming, deliveries, published, source };
         // No message is mandatory, so none is returned.
-        let Committed { is_complete, needs, mut refused } =
-            transaction.commit(committer, |_, _| {}).inspect_err(|error| {
-                self.client.audit_denial("publish", "", error);
-                transaction.roll_back(&self.client, &mut self.consuming, &mut self.deliveries);
-            })?;
+        let committed = transaction.commit(committer, |_, _| true);
+        if committed.is_err() {
+            transaction.roll_back(&self.client, &mut self.consuming, &mut self.deliveries);
+        }
+        let Committed { is_complete, needs, mut refused } = match committed {
+            Ok(committed) => committed,
+            Err(CommitError::Refused) => {
+                Committed { is_complete: false, needs: Positions::default(), refused: Vec::new() }
+            }
+            Err(CommitError::Invalid(error)) => {
+                self.client.audit_denial("publish", "", &error);
+                return Err(error.into());
+            }
+        };
         self.receipts.committed(needs);
         if let Some(id) = frame.header("receipt") {
             self.receipts.confirm_with(&id, Of::Commit);

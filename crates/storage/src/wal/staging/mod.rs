@@ -20,6 +20,9 @@ const LAZY_BYTES: usize = 256 * 1024;
 /// A group of this size is closed and another one begun, because a record must fit into a log file.
 const GROUP_BYTES_MAX: Lsn = 4 << 20;
 
+/// The same for a group that must stay whole, and may get a file of its own: its length must fit into 32 bits.
+const WHOLE_BYTES_MAX: Lsn = 1 << 30;
+
 /// The writer thread's state, which decides whether it must be woken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Writer {
@@ -58,6 +61,8 @@ struct OpenGroup {
     at: usize,
     /// Its position.
     lsn: Lsn,
+    /// The size at which another one is begun.
+    bytes_max: Lsn,
 }
 
 impl Staging {
@@ -117,9 +122,9 @@ impl Staging {
     fn record(&mut self, kind: u8, body_bytes: usize) {
         if let Some(group) = self.group {
             self.inline_shared(group);
-            if self.position - group.lsn >= GROUP_BYTES_MAX {
+            if self.position - group.lsn >= group.bytes_max {
                 self.close_group();
-                self.open_group();
+                self.open_group(group.bytes_max);
             }
         }
         self.put_header(kind, body_bytes);
@@ -133,14 +138,14 @@ impl Staging {
         self.position += u64::from(length);
     }
 
-    fn open_group(&mut self) {
-        self.group = Some(OpenGroup { at: self.buffer.bytes.len(), lsn: self.position });
+    fn open_group(&mut self, bytes_max: Lsn) {
+        self.group = Some(OpenGroup { at: self.buffer.bytes.len(), lsn: self.position, bytes_max });
         self.put_header(KIND_GROUP, 0);
     }
 
     /// Writes the length of the open group, or removes the group when it has no records.
     fn close_group(&mut self) {
-        let Some(OpenGroup { at, lsn }) = self.group.take() else { return };
+        let Some(OpenGroup { at, lsn, .. }) = self.group.take() else { return };
         let length = self.position - lsn;
         if length == RECORD_HEADER_BYTES as u64 {
             self.buffer.bytes.truncate(at);

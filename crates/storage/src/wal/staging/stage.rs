@@ -8,8 +8,8 @@ use posthouse_model::queue_record::delays::DelayRange;
 use posthouse_model::queue_record::{Payload, QueueRecord};
 use posthouse_model::sync::MutexGuard;
 
-use super::Staging;
 use super::buffer::{SharedBytes, SharedPart};
+use super::{GROUP_BYTES_MAX, Staging, WHOLE_BYTES_MAX};
 use crate::wal::Wal;
 use crate::wal::log_format::{
     KIND_ATTEMPTS, KIND_DELAYS, KIND_ENQUEUE, KIND_MOVE, KIND_NOTE, KIND_QUEUE_DELETED, KIND_SETTLE,
@@ -241,13 +241,28 @@ impl<'a> Stage<'a> {
         let begins = |staging: &MutexGuard<'_, Staging>| staging.group.is_none() && !staging.is_of_entries;
         let is_outer = self.staging.as_ref().is_some_and(begins);
         if is_outer && let Some(staging) = self.staging.as_mut() {
-            staging.open_group();
+            staging.open_group(GROUP_BYTES_MAX);
         }
         put(self);
         if is_outer && let Some(staging) = self.staging.as_mut() {
             staging.close_group();
         }
         self.position()
+    }
+
+    /// Begins records of the log of which a crash leaves all or none, up to 1 GiB. [`Self::end_whole`] must follow
+    /// before the stage is dropped.
+    pub fn begin_whole(&mut self) {
+        if let Some(staging) = self.staging.as_mut() {
+            staging.open_group(WHOLE_BYTES_MAX);
+        }
+    }
+
+    /// Ends what [`Self::begin_whole`] has begun.
+    pub fn end_whole(&mut self) {
+        if let Some(staging) = self.staging.as_mut() {
+            staging.close_group();
+        }
     }
 
     /// Returns where the next record will be.
@@ -288,6 +303,10 @@ pub fn is_staging() -> bool {
 impl Drop for Stage<'_> {
     fn drop(&mut self) {
         let Some(mut staging) = self.staging.take() else { return };
+        if staging.group.is_some() {
+            // A panic has interrupted it, and the next records must not become a part of it.
+            staging.close_group();
+        }
         let Some(wal) = self.wal else {
             drop(staging);
             return note_staging(false);

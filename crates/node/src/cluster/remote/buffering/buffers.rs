@@ -96,7 +96,7 @@ impl Buffers {
     }
 
     /// Whether a proxy queue has messages to send.
-    pub(in crate::cluster::remote) fn contains(&self, id: QueueId) -> bool {
+    pub(crate) fn contains(&self, id: QueueId) -> bool {
         self.by_id.lock().contains_key(&id)
     }
 

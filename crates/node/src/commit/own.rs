@@ -1,0 +1,58 @@
+//! What a node knows of commits besides the books of its groups.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use posthouse_model::ids::Seq;
+use posthouse_model::sync::Mutex;
+use posthouse_storage::checkpoint::QueueState;
+use posthouse_storage::engine::OWN_NOTES;
+
+use super::CommitId;
+use super::book::Book;
+use crate::queue::capacity::Reservations;
+use crate::queue::handle::QueueHandle;
+
+/// Deliveries by queue.
+pub(super) type Deliveries = Vec<(Arc<QueueHandle>, Vec<(Seq, Seq)>)>;
+
+/// A node's own state of commits. Its locks are leaves.
+#[derive(Default)]
+pub(crate) struct Commits {
+    /// That of its log.
+    pub(crate) book: Book,
+    /// Those that it coordinates.
+    pub(super) running: Mutex<HashSet<CommitId>>,
+    /// Those of the prepared parts in the places that it leads, by group; 0 for its log.
+    claims: Mutex<BTreeMap<(u16, CommitId), Claim>>,
+}
+
+/// What a prepared part keeps from others.
+#[derive(Default)]
+pub(super) struct Claim {
+    pub(super) seized: Deliveries,
+    /// Ends when it is dropped, which locks queues.
+    pub(super) _capacity: Reservations,
+}
+
+impl Commits {
+    /// The notes of the node's log for a checkpoint, if there are any.
+    pub(crate) fn state(&self) -> Option<QueueState> {
+        let notes = self.book.notes();
+        (!notes.is_empty()).then(|| QueueState::of_notes(OWN_NOTES, notes))
+    }
+
+    pub(super) fn put_claim(&self, group: u16, id: CommitId, claim: Claim) {
+        let earlier = self.claims.lock().insert((group, id), claim);
+        drop(earlier);
+    }
+
+    pub(super) fn take_claim(&self, group: u16, id: CommitId) -> Claim {
+        self.claims.lock().remove(&(group, id)).unwrap_or_default()
+    }
+
+    pub(super) fn drop_claims(&self, group: u16) {
+        let claims: Vec<_> = self.claims.lock().extract_if(.., |(of, _), _| *of == group).collect();
+        drop(claims);
+    }
+}

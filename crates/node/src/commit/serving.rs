@@ -1,0 +1,355 @@
+//! The steps of a commit on the leader of a place. Each blocks until its record is safe.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use posthouse_cluster::lanes::Messages;
+use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::queue_record::attempts::Return;
+use posthouse_queue::delivery::retries::Requeue;
+use posthouse_queue::notes::Note;
+use posthouse_storage::engine::OWN_NOTES;
+use tracing::error;
+
+use super::book::{self, Book};
+use super::own::{Claim, Commits, Deliveries};
+use super::{Answer, CommitId, Head, Order, Part, Place, Step};
+use crate::admin::relay::{CallError, CallResult};
+use crate::broker::Broker;
+use crate::clock::now_ms;
+use crate::cluster::remote::entering::Entrance;
+use crate::cluster::replicated::groups::{Groups, Leadership};
+use crate::cluster::replicated::{GroupId, lanes};
+use crate::publish::Collected;
+use crate::queue::capacity::Reservations;
+use crate::queue::handle::QueueHandle;
+use crate::queue::operations::settle_locked;
+use crate::queue::remote_deliveries::mark_delivered;
+use crate::queue::seized::Obstacle;
+use crate::queue::update::Effects;
+use crate::session::positions::Positions;
+use crate::session::waker::SessionWaker;
+
+/// How long a ticket lasts, and how much longer for each MiB that the other places must prepare.
+const TICKET_TIME: Duration = Duration::from_secs(5);
+const TIME_PER_MIB: Duration = Duration::from_secs(1);
+
+/// How often a step that waits for the disk checks whether the broker stops.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// A place that this node leads.
+struct Leader<'a> {
+    broker: &'a Broker,
+    commits: &'a Commits,
+    book: &'a Book,
+    /// None for the node's own log.
+    group: Option<Led<'a>>,
+    entrance: Entrance,
+    waker: Arc<SessionWaker>,
+}
+
+#[derive(Clone, Copy)]
+struct Led<'a> {
+    groups: &'a Groups,
+    group: GroupId,
+    leadership: Leadership,
+}
+
+/// A part for which there is room.
+struct Admitted {
+    messages: Vec<Messages>,
+    collected: Collected,
+    capacity: Reservations,
+    removals: Deliveries,
+}
+
+/// Why a step ends without a record.
+enum Halt {
+    Answer(Answer),
+    Deposed,
+}
+
+impl Order {
+    /// # Errors
+    /// This node does not lead the place, or has stopped to: the step may still take effect then.
+    pub(crate) fn run(self, broker: &Arc<Broker>) -> CallResult<Answer> {
+        let mut leader = Leader::of(broker, self.place).ok_or(CallError::NotLeader)?;
+        let (commits, book) = (leader.commits, leader.book);
+        let _turn = match self.step {
+            Step::Open { .. } | Step::Await { .. } => None,
+            Step::Prepare { id, .. }
+            | Step::Decide { id, .. }
+            | Step::Ask { id }
+            | Step::Finish { id, .. }
+            | Step::Forget { id } => Some(book.turn(id).ok_or(CallError::Busy)?),
+        };
+        let outcome = match self.step {
+            Step::Open { bytes } => {
+                let mib = u32::try_from(bytes >> 20).unwrap_or(u32::MAX);
+                Ok(Answer::Opened(book.open(TICKET_TIME + TIME_PER_MIB * mib)))
+            }
+            Step::Prepare { id, decider, part } => leader.prepare(id, decider, part),
+            Step::Decide { id, coordinator, others, part } => {
+                leader.decide(id, &Head::Committed { coordinator, others }, &part)
+            }
+            Step::Ask { id } if book.value(id).is_some() => Ok(Answer::Done),
+            Step::Ask { id } if book.has_ticket(id) => Ok(Answer::Later),
+            Step::Ask { id } => leader.erase(id).map(|()| Answer::Refused),
+            Step::Finish { id, is_committed } => leader.finish(id, is_committed),
+            Step::Await { id } if commits.running.lock().contains(&id) => Ok(Answer::Later),
+            Step::Await { .. } => Ok(Answer::Done),
+            // Nothing depends on it, so it goes to the disk with whatever comes next.
+            Step::Forget { id } => {
+                leader.record(Collected::default(), |_| Ok(book::note(id, None, None))).map(|()| Answer::Done)
+            }
+        };
+        match outcome {
+            Ok(answer) | Err(Halt::Answer(answer)) => Ok(answer),
+            Err(Halt::Deposed) => Err(CallError::NotLeader),
+        }
+    }
+}
+
+impl Broker {
+    /// Seizes the deliveries of the prepared parts again, before the queues of a group deliver anything under a new
+    /// leadership. Group 0 is this node's log, at its start.
+    pub(crate) fn resume_commits(&self, group: u16, book: &Book) {
+        let Some(commits) = self.commits.get() else { return };
+        self.suspend_commits(group, book);
+        for (id, value) in book.values() {
+            let part = match book::read_head(&value) {
+                Some(Head::Committed { .. }) => continue,
+                head => head.and_then(|_| book::read_part(&value)),
+            };
+            let Some(part) = part else {
+                error!(id, "a prepared transaction has an unknown form, and stays undecided");
+                continue;
+            };
+            let mut claim = Claim::default();
+            for (queue, ranges) in part.removals {
+                let Some(queue) = self.vhosts().queue_by_id(QueueId(queue)) else { continue };
+                let ranges = mark_delivered(self.services(), &queue, &ranges);
+                queue.lock().seized.seize_again(&ranges);
+                claim.seized.push((queue, ranges));
+            }
+            commits.put_claim(group, id, claim);
+        }
+    }
+
+    /// Forgets what only the leader of a group knows of its commits.
+    pub(crate) fn suspend_commits(&self, group: u16, book: &Book) {
+        book.revoke_tickets();
+        self.commits.get().inspect(|commits| commits.drop_claims(group));
+    }
+}
+
+impl<'a> Leader<'a> {
+    fn of(broker: &'a Arc<Broker>, place: Place) -> Option<Self> {
+        let (shard, commits) = (broker.shards.get()?.at(broker, place)?, broker.commits.get()?);
+        let (book, group) = match place {
+            Place::Node(_) => (&commits.book, None),
+            Place::Group(number) => {
+                let group = GroupId::new(number)?;
+                let groups = broker.services().groups_with(group)?;
+                (
+                    groups.lanes().book(number)?,
+                    Some(Led { groups, group, leadership: groups.leadership(group)? }),
+                )
+            }
+        };
+        // After the leadership was read: a shard is served when the book has resumed.
+        if !shard.is_served_here(broker) {
+            return None;
+        }
+        let waker = Arc::<SessionWaker>::default();
+        Some(Self {
+            broker,
+            commits,
+            book,
+            group,
+            entrance: Entrance::with_waker(broker, &shard, waker.clone()),
+            waker,
+        })
+    }
+
+    /// The number of its group; 0 for the node's log.
+    fn number(&self) -> u16 {
+        self.group.map_or(0, |led| led.group.get())
+    }
+
+    fn prepare(&mut self, id: CommitId, decider: Place, mut part: Part) -> Result<Answer, Halt> {
+        let (broker, commits, group) = (self.broker, self.commits, self.number());
+        let Admitted { capacity, removals, .. } = self.admit(&part)?;
+        self.record(Collected::default(), |effects| {
+            // After a restart, new messages could have the numbers of transient ones.
+            part.removals = seize_all(broker, &removals, effects)?;
+            commits.put_claim(group, id, Claim { seized: removals, _capacity: capacity });
+            Ok(book::note(id, Some(&Head::Prepared { decider }), Some(&part)))
+        })?;
+        self.until_safe().map(|()| Answer::Done)
+    }
+
+    fn decide(&mut self, id: CommitId, head: &Head, part: &Part) -> Result<Answer, Halt> {
+        let broker = self.broker;
+        if self.book.value(id).is_some() {
+            return Ok(Answer::Done);
+        }
+        if !self.book.take_ticket(id) {
+            return self.erase(id).map(|()| Answer::Later);
+        }
+        let Admitted { messages, collected, capacity, removals } = self.admit(part)?;
+        self.record(collected, |effects| {
+            seize_all(broker, &removals, effects)?;
+            remove_all(broker, removals, effects);
+            Ok(book::note(id, Some(head), None))
+        })?;
+        drop(capacity);
+        self.entrance.note_buffered(&messages);
+        self.until_safe().map(|()| Answer::Done)
+    }
+
+    fn finish(&mut self, id: CommitId, is_committed: bool) -> Result<Answer, Halt> {
+        let (broker, commits, group) = (self.broker, self.commits, self.number());
+        let messages = match self.book.value(id).filter(|_| is_committed) {
+            Some(value) => book::read_part(&value).ok_or(Halt::Answer(Answer::Later))?.messages(),
+            None => Vec::new(),
+        };
+        // A queue that was replaced meanwhile loses them with its other messages.
+        let (collected, _) = self.entrance.collect(&messages);
+        let mut claim = Claim::default();
+        self.record(collected, |effects| {
+            claim = commits.take_claim(group, id);
+            match is_committed {
+                true => remove_all(broker, std::mem::take(&mut claim.seized), effects),
+                false => give_all_back(broker, &claim.seized, effects),
+            }
+            Ok(book::note(id, None, None))
+        })?;
+        drop(claim);
+        self.entrance.note_buffered(&messages);
+        self.until_safe().map(|()| Answer::Done)
+    }
+
+    /// Deletes a note that is not there, to learn that no other leader has recorded one.
+    fn erase(&mut self, id: CommitId) -> Result<(), Halt> {
+        self.record(Collected::default(), |_| Ok(book::note(id, None, None)))?;
+        self.until_safe()
+    }
+
+    /// Finds the queues of a part, and reserves capacity in them.
+    fn admit(&mut self, part: &Part) -> Result<Admitted, Halt> {
+        // A replication group gets another leader instead.
+        if self.group.is_none() && !part.batches.is_empty() && self.broker.alarms().any() {
+            return Err(Halt::Answer(Answer::Later));
+        }
+        let messages = part.messages();
+        let (collected, are_current) = self.entrance.collect(&messages);
+        let capacity = are_current.then(|| collected.reserve(self.broker.services())).flatten();
+        let capacity = capacity.ok_or(Halt::Answer(Answer::Refused))?;
+        // The deliveries of a deleted queue are gone in any case.
+        let find =
+            |(id, ranges): &(u64, Vec<_>)| Some((self.broker.defined_queue(QueueId(*id))?, ranges.clone()));
+        Ok(Admitted {
+            messages,
+            collected,
+            capacity,
+            removals: part.removals.iter().filter_map(find).collect(),
+        })
+    }
+
+    /// Records messages, a change and its note at once, if this node still leads.
+    fn record(
+        &mut self,
+        messages: Collected,
+        change: impl FnOnce(&mut Effects<'static>) -> Result<Note, Halt>,
+    ) -> Result<(), Halt> {
+        let (led, book) = (self.group, self.book);
+        let group = led.map(|led| led.group);
+        self.entrance.publisher().enqueue_with(messages, group, |effects| {
+            if led.is_some_and(|led| led.groups.leadership(led.group) != Some(led.leadership)) {
+                return Err(Halt::Deposed);
+            }
+            let note = change(effects)?;
+            // The book of a group follows its entries.
+            if group.is_none() {
+                book.apply(&note.key, &note.value);
+            }
+            effects.noted((group, group.map_or(OWN_NOTES, lanes::queue_of)), [note]);
+            Ok(())
+        })
+    }
+
+    /// Waits until what was recorded is applied or on disk, and so are the definitions of its queues.
+    fn until_safe(&mut self) -> Result<(), Halt> {
+        let broker = self.broker;
+        let is_stopping = || broker.workers().are_stopping();
+        let is_safe = match self.group {
+            Some(Led { groups, group, leadership }) => groups
+                .progress(group)
+                .is_some_and(|(entry, _)| groups.wait_for_entry((group, leadership), entry, is_stopping)),
+            None => broker.wal().is_none_or(|wal| wal.sync().is_ok()),
+        };
+        let Positions { meta, handed, .. } = self.entrance.publisher().needs();
+        let needs = Positions { meta, handed, ..Positions::default() };
+        while is_safe && !is_stopping() {
+            let passed = Positions { handed: self.waker.answered(), ..broker.passed() };
+            if needs.passed_by(passed) {
+                return Ok(());
+            }
+            if meta > passed.meta {
+                broker.notify_when_passed(needs, &self.waker);
+            }
+            self.waker.wait_at_most(PAUSE);
+        }
+        Err(Halt::Deposed)
+    }
+}
+
+/// Seizes all of the deliveries or none. Returns those that survive a restart.
+fn seize_all(
+    broker: &Broker,
+    deliveries: &Deliveries,
+    effects: &mut Effects<'static>,
+) -> Result<Vec<(u64, Vec<(Seq, Seq)>)>, Halt> {
+    let mut persistent = Vec::new();
+    for (done, (queue, ranges)) in deliveries.iter().enumerate() {
+        match effects
+            .update(broker.services(), queue, |state, _| state.seized.seize(&mut state.machine, ranges))
+        {
+            None => {}
+            Some(Ok(ranges)) => persistent.push((queue.id.0, ranges)),
+            Some(Err(obstacle)) => {
+                give_all_back(broker, &deliveries[..done], effects);
+                return Err(Halt::Answer(match obstacle {
+                    Obstacle::Undecided => Answer::Later,
+                    Obstacle::Gone => Answer::Gone,
+                }));
+            }
+        }
+    }
+    Ok(persistent)
+}
+
+fn remove_all(broker: &Broker, deliveries: Deliveries, effects: &mut Effects<'static>) {
+    for (queue, ranges) in deliveries {
+        effects.update(broker.services(), &queue, |state, effects| {
+            state.seized.keep(&ranges);
+            settle_locked(&queue, state, ranges.into(), effects);
+        });
+    }
+}
+
+fn give_all_back(
+    broker: &Broker,
+    deliveries: &[(Arc<QueueHandle>, Vec<(Seq, Seq)>)],
+    effects: &mut Effects<'static>,
+) {
+    let requeue = Requeue { why: Return::Released, now_ms: now_ms() };
+    for (queue, ranges) in deliveries {
+        effects.update(broker.services(), queue, |state, effects| {
+            for (first, last) in state.seized.give_back(ranges) {
+                state.machine.requeue(first, last, requeue, &mut effects.consumers);
+            }
+        });
+    }
+}

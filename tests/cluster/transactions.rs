@@ -1,0 +1,137 @@
+//! Commits that span replication groups and nodes.
+
+use posthouse_model::field::FieldValue;
+use posthouse_testkit::calls::persistent;
+use posthouse_testkit::{Method, Publish, Queue, table, text};
+use rustix::process::Signal;
+
+use super::replicated::quorum;
+use super::{Cluster, name};
+use crate::durability::transactions::{QUEUES, Relay, commit, kills, publish, transactional};
+use crate::management::eventually;
+
+const REFUSAL: &str = "PRECONDITION_FAILED - partial tx completion";
+
+impl Cluster {
+    /// Declares each queue of the relay on its own node.
+    fn with_relay(queue: impl Fn(usize, &'static str) -> Queue<'static>) -> Self {
+        let cluster = Self::start();
+        (0..3).for_each(|node| _ = cluster.nodes[node].peer().declare(1, &queue(node, QUEUES[node])));
+        cluster
+    }
+
+    fn relay(mut self, rounds: usize, fault: impl Fn(&mut Self, usize)) {
+        let addresses = |cluster: &Self| cluster.nodes.iter().map(|node| node.address()).collect::<Vec<_>>();
+        Relay::run(&addresses(&self), 0, |relay| {
+            for node in (0..3).cycle().take(rounds) {
+                fault(&mut self, node);
+                relay.go_on(&addresses(&self));
+            }
+        });
+    }
+
+    fn kill_and_start(&mut self, node: usize) {
+        self.nodes[node].kill();
+        self.nodes[node].start_again();
+    }
+
+    /// Waits until the queues have these ready and unacknowledged messages.
+    #[track_caller]
+    fn has(&self, lines: &[&str]) {
+        let columns = ["list_queues", "name", "messages_ready", "messages_unacknowledged"];
+        lines.iter().for_each(|line| self.all_print(&[0], &columns, line));
+    }
+}
+
+#[test]
+fn commits_across_groups_stay_whole_when_nodes_are_killed() {
+    Cluster::with_relay(|_, name| quorum(name)).relay(kills(3), Cluster::kill_and_start);
+}
+
+#[test]
+fn commits_across_classic_queues_stay_whole_when_nodes_are_killed() {
+    Cluster::with_relay(|_, name| Queue::durable(name)).relay(kills(3), Cluster::kill_and_start);
+}
+
+#[test]
+fn commits_stay_whole_when_a_node_hangs_and_returns() {
+    let cluster =
+        Cluster::with_relay(|node, name| if node == 1 { Queue::durable(name) } else { quorum(name) });
+    cluster.relay(kills(2), |cluster, node| {
+        cluster.nodes[node].process().signal(Signal::STOP);
+        let other = cluster.nodes[(node + 1) % 3].http();
+        let is_given_up = |row: &serde_json::Value| row["name"] == name(node) && row["running"] == false;
+        eventually(|| other.get("nodes").as_array().unwrap().iter().any(is_given_up).then_some(()));
+        cluster.nodes[node].process().signal(Signal::CONT);
+    });
+}
+
+#[test]
+fn full_queue_rolls_back_the_parts_in_other_places() {
+    let cluster =
+        Cluster::with_relay(|node, name| if node == 1 { Queue::durable(name) } else { quorum(name) });
+    for (node, mut short) in
+        [(0, quorum("short-0")), (1, Queue::durable("short-1")), (2, Queue::durable("short-2"))]
+    {
+        short
+            .arguments
+            .0
+            .extend(table([("x-max-length", FieldValue::I32(2)), ("x-overflow", text("reject-publish"))]).0);
+        cluster.nodes[node].peer().declare(1, &short);
+        for (count, lines) in [
+            (3, ["ping\t1\t0", "pong\t1\t0", "journal\t0\t0"]),
+            (2, ["ping\t0\t0", "pong\t0\t0", "journal\t1\t0"]),
+        ] {
+            let mut peer = transactional(cluster.nodes[2].address());
+            if count == 3 {
+                QUEUES[..2].iter().for_each(|queue| publish(&mut peer, queue, "job"));
+                commit(&mut peer);
+            }
+            for queue in &QUEUES[..2] {
+                let tag = peer.get(1, queue, false).unwrap().tag;
+                peer.ack(1, tag);
+            }
+            publish(&mut peer, "journal", "done");
+            (0..count).for_each(|_| publish(&mut peer, short.queue, "result"));
+            match count {
+                3 => peer.refused(1, &Method::TxCommit {}, 406, REFUSAL),
+                _ => commit(&mut peer),
+            }
+            cluster.has(&lines);
+            cluster.has(&[&format!("{}\t{}\t0", short.queue, if count == 3 { 0 } else { 2 })]);
+        }
+        assert_eq!(cluster.nodes[0].peer().drain(1, "journal"), ["done"]);
+    }
+}
+
+#[test]
+fn commit_takes_scheduled_and_large_messages_and_buffers_for_a_node_that_is_down() {
+    let mut cluster =
+        Cluster::with_relay(|node, name| if node == 0 { quorum(name) } else { Queue::durable(name) });
+    let (mut peer, large) = (transactional(cluster.nodes[1].address()), "x".repeat(6 << 20));
+    let mut properties = persistent();
+    properties.headers = Some(table([("x-delay", FieldValue::I32(1))]));
+    for queue in QUEUES {
+        publish(&mut peer, queue, &large);
+        peer.publish_with(
+            1,
+            &Publish { body: b"later", properties: properties.clone(), ..Publish::to("", queue) },
+        );
+    }
+    commit(&mut peer);
+    cluster.has(&["ping\t2\t0", "pong\t2\t0", "journal\t2\t0"]);
+
+    cluster.nodes[2].stop();
+    QUEUES.iter().for_each(|queue| publish(&mut peer, queue, "meanwhile"));
+    commit(&mut peer);
+    cluster.nodes[2].start_again();
+    QUEUES.iter().for_each(|queue| publish(&mut peer, queue, "after"));
+    commit(&mut peer);
+    for queue in QUEUES {
+        let mut bodies = cluster.nodes[0].peer().drain(1, queue);
+        // The schedule may be in a place that finishes first.
+        bodies[..2].sort_by_key(|body| body == "later");
+        assert!(bodies[0] == large);
+        assert_eq!(bodies[1..], ["later", "meanwhile", "after"], "{queue}");
+    }
+}

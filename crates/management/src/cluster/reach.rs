@@ -1,6 +1,6 @@
 //! Which nodes run the handler of a route, and how much of the answer each one forms.
 
-use posthouse_node::queue::mqtt_names;
+use posthouse_node::queue::role::QueueRole;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -27,7 +27,7 @@ impl Reach {
     /// Whether other nodes may have a part in a call.
     pub(crate) fn applies_to(self, call: &Call<'_>) -> bool {
         let is_unknown = || call.vhost().is_ok_and(|vhost| vhost.find_queue(call.part(1)).is_none());
-        !matches!(self, Self::UnsharedQueue) || mqtt_names::is_own(call.part(1)) && is_unknown()
+        !matches!(self, Self::UnsharedQueue) || QueueRole::of(call.part(1)).is_local() && is_unknown()
     }
 }
 

@@ -4,7 +4,6 @@ use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 
 use crate::queue::handle::QueueHandle;
-use crate::queue::mqtt_names;
 
 /// The broker's defaults.
 #[derive(Clone, Debug)]
@@ -33,7 +32,6 @@ impl Defaults {
     /// reader keeps nothing from others.
     #[inline]
     pub(crate) fn consumer_timeout_of(&self, queue: &QueueHandle) -> Option<u64> {
-        self.consumer_timeout_ms
-            .filter(|_| !queue.is_stream && !mqtt_names::is_of_mqtt(&queue.definition.name))
+        self.consumer_timeout_ms.filter(|_| !queue.is_stream && !queue.role.is_managed())
     }
 }

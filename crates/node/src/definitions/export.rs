@@ -19,7 +19,7 @@ use crate::broker::restored;
 use crate::definitions::records::{LIMITS, VHOST_LIMITS};
 use crate::links::SWITCH;
 use crate::queue::handle::QueueDefinition;
-use crate::queue::mqtt_names::LISTENING_PREFIX;
+use crate::queue::role::QueueRole;
 use crate::vhost::{REPLY_QUEUE_PREFIX, VirtualHost};
 
 /// The algorithm of a user without a password.
@@ -253,7 +253,7 @@ fn exchanges(vhost: &VirtualHost) -> Vec<Value> {
 /// Whether a queue belongs in a document. The one by which a node listens for its MQTT clients does not: elsewhere it
 /// would collect every message of the exchange, and nothing would consume them.
 fn is_exported(queue: &QueueDefinition) -> bool {
-    queue.owner.is_none() && (queue.durable || !queue.name.starts_with(LISTENING_PREFIX))
+    queue.owner.is_none() && (queue.durable || !QueueRole::of(&queue.name).is_listening())
 }
 
 fn queues(broker: &Broker, vhost: &VirtualHost) -> Vec<Value> {

@@ -17,7 +17,7 @@ use super::status::LinkId;
 use super::{COMPONENTS, MIGRATION, SHOVEL, SWITCH, Switch, UPSTREAM, UPSTREAM_SET, migration, shovel};
 use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
-use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 use crate::vhost::VirtualHost;
 
 /// The kind of a link for an exchange.
@@ -205,8 +205,7 @@ impl Collector<'_> {
         for queue in vhost.queues() {
             let (definition, arguments) = (&queue.definition, queue.lock().setup.arguments.clone());
             let name = definition.name.as_str();
-            let is_of_others =
-                mqtt_names::is_of_mqtt(name) || mqtt_names::is_internal(name) || name.starts_with("amq.");
+            let is_of_others = QueueRole::of(name).is_managed() || name.starts_with("amq.");
             if queue.is_stream
                 || definition.owner.is_some()
                 || is_of_others

@@ -18,6 +18,7 @@ use crate::cluster::replicated::GroupId;
 use crate::monitoring::tail::Tails;
 use crate::queue::capacity::{self, Waiter};
 use crate::queue::drain::Drain;
+use crate::queue::role::QueueRole;
 use crate::queue::seized::Seized;
 use crate::queue::setup::QueueSetup;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
@@ -69,8 +70,8 @@ pub struct QueueHandle {
     pub has_stream_here: bool,
     /// Whether it recognizes duplicates by their publishers' numbers: a stream, or a queue declared so.
     pub is_numbered: bool,
-    /// Whether its messages are an MQTT session's marks for QoS 2. They neither expire nor wait for a delivery time.
-    pub(crate) has_marks: bool,
+    /// What its name says of it.
+    pub role: QueueRole,
     /// Whether it has a deduplication window.
     pub(crate) has_window: bool,
     /// The place of its [type](Self::kind) in [`QueueKind::ALL`].
@@ -295,7 +296,7 @@ impl QueueHandle {
         let persists_all = setup.kind() != QueueKind::Classic || definition.group.is_some();
         let handle = Self {
             id,
-            has_marks: super::mqtt_names::is_of_marks(&definition.name),
+            role: QueueRole::of(&definition.name),
             definition,
             is_stream: has_stream_here,
             is_proxy: false,
@@ -354,7 +355,7 @@ impl QueueHandle {
     /// Whether its messages expire and become due here. Those of a proxy do so in their queue, which dead-letters them.
     #[inline]
     pub(crate) fn keeps_time(&self) -> bool {
-        !self.has_marks && !self.is_proxy
+        !self.role.has_marks() && !self.is_proxy
     }
 
     /// Whether it holds the scheduled messages of all nodes.

@@ -9,6 +9,7 @@ pub mod mqtt_names;
 pub mod operations;
 pub mod paging;
 pub(crate) mod remote_deliveries;
+pub mod role;
 pub(crate) mod seized;
 pub(crate) mod selecting;
 pub mod services;

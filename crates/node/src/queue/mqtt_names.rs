@@ -22,45 +22,28 @@ pub const QOS_2_SENT: &str = "x-mqtt-qos2-sent";
 /// The argument of a replicated session's queue by which all nodes know that it is the buffer of a bridge.
 pub const OF_BRIDGE: &str = "x-mqtt-bridge";
 
-/// Whether messages may stay in a queue without a consumer: they wait for a disconnected device, or are delivered by
-/// other means. Shared subscriptions serve groups of applications, so one without any member does lack a consumer.
-pub fn needs_no_consumer(queue: &str) -> bool {
-    client_id_in(queue).is_some() || is_common(queue)
-}
-
-/// Whether the broker alone uses a queue: retained messages, wills, or marks of messages with QoS 2. Clients do not
-/// read it, and no policy applies.
-pub fn is_internal(queue: &str) -> bool {
-    is_common(queue) || is_of_marks(queue)
-}
-
 /// Whether it is a session's queue of marks for QoS 2.
-pub(crate) fn is_of_marks(queue: &str) -> bool {
+pub(super) fn is_of_marks(queue: &str) -> bool {
     session_in(queue).is_some_and(|(_, index)| index == 2)
 }
 
 /// Whether it is the queue of retained messages or that of wills.
-pub fn is_common(queue: &str) -> bool {
+pub(super) fn is_common(queue: &str) -> bool {
     [RETAINED, WILLS].contains(&queue.strip_suffix(OF_CLUSTER).unwrap_or(queue))
-}
-
-/// Whether it is an MQTT queue.
-pub fn is_of_mqtt(queue: &str) -> bool {
-    is_own(queue) || is_of_cluster(queue)
 }
 
 /// Begins the name of the queue through which a node's local queues get messages from others. The node's name follows.
 pub(crate) const LISTENING_PREFIX: &str = "mqtt.clients.";
 
 /// Whether a queue is local to this node: an MQTT queue that is not [cluster-wide](of_cluster).
-pub fn is_own(queue: &str) -> bool {
+pub(super) fn is_own(queue: &str) -> bool {
     let is_shared = || queue.strip_prefix(QUEUE_PREFIX).is_some_and(|rest| rest.starts_with(SHARED));
     let is_of_mqtt = client_id_in(queue).is_some() || [RETAINED, WILLS].contains(&queue) || is_shared();
     is_of_mqtt && !is_of_cluster(queue)
 }
 
 /// Whether it is a cluster-wide MQTT queue.
-pub(crate) fn is_of_cluster(queue: &str) -> bool {
+pub(super) fn is_of_cluster(queue: &str) -> bool {
     without_cluster(queue).is_some()
 }
 
@@ -106,12 +89,17 @@ pub fn is_session(queue: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::queue::role::QueueRole;
 
     #[test]
     fn shared_subscriptions_need_a_consumer_but_sessions_do_not() {
         let needed = ["mqtt-subscription-$share/g/t/#", "orders"];
-        assert!(!needed.into_iter().any(needs_no_consumer));
-        assert!([RETAINED, WILLS, &queue_name("lamp", 1)].into_iter().all(needs_no_consumer));
+        assert!(!needed.into_iter().any(|name| QueueRole::of(name).needs_no_consumer()));
+        assert!(
+            [RETAINED, WILLS, &queue_name("lamp", 1)]
+                .into_iter()
+                .all(|name| QueueRole::of(name).needs_no_consumer())
+        );
     }
 
     #[test]
@@ -127,8 +115,16 @@ mod tests {
     #[test]
     fn internal_queues_are_recognized() {
         let marks = queue_name("lamp", 2);
-        assert!([RETAINED, &of_cluster(WILLS.to_owned()), &marks].into_iter().all(is_internal));
-        assert!(![&queue_name("lamp", 1), "mqtt-retained-orders"].into_iter().any(is_internal));
+        assert!(
+            [RETAINED, &of_cluster(WILLS.to_owned()), &marks]
+                .into_iter()
+                .all(|name| QueueRole::of(name).is_internal())
+        );
+        assert!(
+            ![&queue_name("lamp", 1), "mqtt-retained-orders"]
+                .into_iter()
+                .any(|name| QueueRole::of(name).is_internal())
+        );
     }
 
     #[test]

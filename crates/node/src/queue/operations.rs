@@ -17,7 +17,6 @@ use posthouse_storage::segment::Location;
 
 use crate::clock::now_ms;
 use crate::queue::handle::{QueueHandle, QueueState};
-use crate::queue::mqtt_names;
 use crate::queue::services::Services;
 use crate::queue::update::{Effects, update, update_current};
 use crate::queue::{expiry, paging};
@@ -115,7 +114,7 @@ pub fn get(
         // RabbitMQ hands a message to an idle consumer as it arrives. An MQTT session gets beside its own consumer.
         if state.machine.ready() > 0
             && state.machine.consumers().await_all(state.machine.ready())
-            && !mqtt_names::needs_no_consumer(&queue.definition.name)
+            && !queue.role.needs_no_consumer()
         {
             state.counters.got_nothing += 1;
             return Some((TakeEnd::Parked, None, 0));

@@ -16,6 +16,7 @@ use crate::monitoring::events::{self, Fields, OPERATOR};
 use crate::publish::Origin;
 use crate::queue::handle::QueueHandle;
 use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 use crate::session::channel_counts::DeliveryCounts;
 use crate::session::connections::ConnectionInfo;
 use crate::session::logins::token_expiry::ExpiryTimer;
@@ -160,7 +161,7 @@ impl Client {
         key: &str,
     ) -> Result<(), BrokerError> {
         // The default exchange reaches a queue without a binding. It passes over internal ones by itself.
-        if exchange.is_empty() && permission == Permission::Write && !mqtt_names::is_internal(key) {
+        if exchange.is_empty() && permission == Permission::Write && !QueueRole::of(key).is_internal() {
             return self.check_role_of_queue(permission, key);
         }
         let Some(access) = self.access.as_ref().filter(|access| access.has_topics()) else { return Ok(()) };

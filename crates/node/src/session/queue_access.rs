@@ -4,7 +4,8 @@ use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::name::strip_cr_lf;
 
-use crate::queue::mqtt_names::{self, LISTENING_PREFIX};
+use crate::queue::mqtt_names::LISTENING_PREFIX;
+use crate::queue::role::QueueRole;
 use crate::session::client::Client;
 
 /// The exchange of MQTT's topics while MQTT is off: its stored sessions are still there.
@@ -31,12 +32,13 @@ impl Client {
 
     /// Refuses what no pattern grants.
     pub(super) fn check_role_of_queue(&self, permission: Permission, name: &str) -> Result<(), BrokerError> {
-        if !name.starts_with("mqtt") {
+        let role = QueueRole::of(name);
+        if role == QueueRole::default() {
             return Ok(());
         }
         let queue = || Resource::queue(self.vhost.name(), name).into();
-        let is_of_broker = mqtt_names::is_common(name) || self.is_listening_queue(name);
-        let is_of_marks = mqtt_names::is_of_marks(name);
+        let is_of_broker = role.is_common() || self.is_listening_queue(name);
+        let is_of_marks = role.has_marks();
         let is_mqtt = self.info.protocol.is_mqtt();
         match permission {
             Permission::Write if self.is_operator() && (is_of_broker || is_of_marks) => {
@@ -51,7 +53,7 @@ impl Client {
                 })
             }
             // Every MQTT user has permissions on such names, and a session can come to have any topic.
-            _ if !is_mqtt && mqtt_names::is_of_mqtt(name) => match permission {
+            _ if !is_mqtt && role.is_managed() => match permission {
                 Permission::Write => self.check_all_topics(Permission::Write),
                 Permission::Read | Permission::Configure => self.check_all_topics(Permission::Read),
             },

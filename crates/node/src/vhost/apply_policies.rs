@@ -7,7 +7,7 @@ use posthouse_model::queue_kind::QueueKind;
 
 use crate::queue::handle::QueueHandle;
 use crate::queue::handle::SHARED_SCHEDULE;
-use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 use crate::queue::services::Services;
 use crate::queue::update::update;
 use crate::queue::{expiry, paging};
@@ -109,6 +109,6 @@ impl Inner {
 /// MQTT queues whose messages must not be lost, such as retained messages.
 pub(super) fn takes_policies(name: &str) -> bool {
     let is_of_broker =
-        [schedule::QUEUE_NAME, SHARED_SCHEDULE].contains(&name) || mqtt_names::is_internal(name);
+        [schedule::QUEUE_NAME, SHARED_SCHEDULE].contains(&name) || QueueRole::of(name).is_internal();
     !is_of_broker && !name.starts_with(REPLY_QUEUE_PREFIX)
 }

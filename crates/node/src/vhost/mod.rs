@@ -36,7 +36,7 @@ use crate::monitoring::events::{self, Events};
 use crate::monitoring::statistics::totals::Unsampled;
 use crate::publish::quotas::account::Account;
 use crate::queue::handle::{QueueHandle, SHARED_SCHEDULE};
-use crate::queue::mqtt_names::{self, LISTENING_PREFIX};
+use crate::queue::role::QueueRole;
 use crate::session::waker::SessionWaker;
 use crate::transfer::schedule::Schedule;
 use crate::vhost::activity::Activity;
@@ -155,7 +155,8 @@ impl VirtualHost {
     /// Creates a virtual host with the predeclared exchanges only.
     pub(crate) fn new(name: Name, events: Arc<Events>) -> Self {
         let inner = Inner {
-            topology: Topology::new(name.clone()).with_closed_queues(mqtt_names::is_internal),
+            topology: Topology::new(name.clone())
+                .with_closed_queues(|name| QueueRole::of(name).is_internal()),
             queues: HashMap::default(),
             policies: Policies::default(),
             metadata: VhostMetadata::default(),
@@ -440,9 +441,7 @@ impl VirtualHost {
 
 /// Whether a node gets the other nodes' messages for its MQTT clients through this queue.
 pub(crate) fn is_listening(queue: &QueueHandle) -> bool {
-    cfg!(feature = "cluster")
-        && !queue.definition.durable
-        && queue.definition.name.starts_with(LISTENING_PREFIX)
+    cfg!(feature = "cluster") && !queue.definition.durable && queue.role.is_listening()
 }
 
 /// Whether a queue is behind `amq.rabbitmq.reply-to`, that of a schedule, or one by which a node listens.

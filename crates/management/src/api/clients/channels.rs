@@ -6,7 +6,7 @@ use std::sync::Arc;
 use posthouse_node::admin::listings::{self, ChannelRow, ConsumerRow};
 use posthouse_node::monitoring::statistics::history::History;
 use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::queue::mqtt_names;
+use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::channel_counts::ChannelCounts;
 use posthouse_node::session::connections::{ConnectionInfo, addresses};
 use serde_json::{Map, Value, json};
@@ -141,7 +141,7 @@ pub(crate) fn consumers(call: &Call<'_>, queues: &[Arc<QueueHandle>]) -> Result<
 }
 
 fn consumer_value(call: &Call<'_>, mut row: ConsumerRow) -> Value {
-    if mqtt_names::is_of_mqtt(&row.queue_name) && !call.sees_user(&row.user, row.backend) {
+    if QueueRole::of(&row.queue_name).is_managed() && !call.sees_user(&row.user, row.backend) {
         // Its queue has a client identifier in its name, so this would say whose and where each device is.
         (row.user, row.connection) = Default::default();
     }

@@ -12,7 +12,7 @@ use posthouse_node::admin::descriptions::DescribeQueues;
 use posthouse_node::admin::listings::consumers_of;
 use posthouse_node::admin::relay::Command;
 use posthouse_node::broker::Broker;
-use posthouse_node::queue::mqtt_names;
+use posthouse_node::queue::role::QueueRole;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -70,7 +70,7 @@ impl IndexQueues {
             if stats.buffered() > 0 {
                 index.buffered.push((name(), stats.buffered()));
             } else if stats.is_led_here
-                && (needs_all || mqtt_names::is_own(&definition.name))
+                && (needs_all || QueueRole::of(&definition.name).is_local())
                 && only.is_none_or(|only| only(stats))
             {
                 index.led.push((name(), keys(place).into_owned()));
@@ -114,7 +114,7 @@ pub(super) fn list(call: &Call<'_>, vhosts: Vec<String>, only: Option<Selection>
     let (mut keys, mut buffered, mut unshared) = (HashMap::new(), HashMap::<_, u64>::new(), Vec::new());
     for (node, index) in inquiry.answers() {
         for (name, key) in index.led {
-            match mqtt_names::is_own(&name.1) {
+            match QueueRole::of(&name.1).is_local() {
                 true => unshared.push(Entry::Unshared { name, key, node: node.clone() }),
                 false => keys.extend(own.place_of(&name.0, &name.1).map(|place| (place, key))),
             }

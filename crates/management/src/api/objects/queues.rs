@@ -18,7 +18,7 @@ use posthouse_node::monitoring::statistics::counts::Counts;
 use posthouse_node::monitoring::statistics::history::History;
 use posthouse_node::monitoring::statistics::{QueueStats, Sample};
 use posthouse_node::queue::handle::{QueueDefinition, QueueHandle};
-use posthouse_node::queue::mqtt_names;
+use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::connections::ConnectionInfo;
 use posthouse_node::vhost::all::VirtualHosts;
@@ -264,7 +264,7 @@ fn value(
         let mut events = Map::new();
         put(&mut events, once(&messages), EVENTS, series.messages);
         // The address of a device is not for all who see its session.
-        let owner = none_if_empty(&row.owner_connection).filter(|_| !mqtt_names::is_of_mqtt(&row.name));
+        let owner = none_if_empty(&row.owner_connection).filter(|_| !QueueRole::of(&row.name).is_managed());
         let owner = owner.map(|connection| json!({"name": connection}));
         let more = [
             ("consumers", row.consumers.into()),
@@ -393,7 +393,7 @@ fn show(call: &Call<'_>) -> Answer {
     }
     value["settings"] = serde_json::to_value(effective::settings(&vhost, &queue)).unwrap_or_default();
     // Consumers that may be on several nodes are added to the merged answer.
-    if !call.broker().is_in_cluster() || mqtt_names::is_own(call.part(1)) {
+    if !call.broker().is_in_cluster() || QueueRole::of(call.part(1)).is_local() {
         value["consumer_details"] = channels::consumers(call, &[queue])?.into();
         cluster_queues::name_sole_consumer(&mut value);
     }

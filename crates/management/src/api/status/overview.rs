@@ -11,7 +11,6 @@ use posthouse_node::monitoring::statistics::VhostStats;
 use posthouse_node::monitoring::statistics::counts::Counts;
 use posthouse_node::monitoring::statistics::delay::Delay;
 use posthouse_node::monitoring::statistics::history::History;
-use posthouse_node::queue::mqtt_names;
 use posthouse_node::vhost::activity::ActivityCounts;
 use serde_json::{Map, Value, json};
 
@@ -153,12 +152,7 @@ fn object_totals(call: &Call<'_>, seen: &[&VhostStats]) -> Value {
         // The other node counts the objects that all nodes know.
         true => {
             let queues = seen.iter().flat_map(|stats| stats.queues.iter());
-            (
-                0,
-                queues
-                    .filter(|stats| stats.is_led_here && mqtt_names::is_own(&stats.queue.definition.name))
-                    .count(),
-            )
+            (0, queues.filter(|stats| stats.is_led_here && stats.queue.role.is_local()).count())
         }
         false => (exchanges.sum(), seen.iter().map(|stats| stats.vhost.queue_count()).sum()),
     };

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::Inquiry;
 use crate::admin::relay::Command;
 use crate::broker::Broker;
-use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 use crate::vhost::{VirtualHost, is_listening};
 
 /// Selects bindings by their ends; the default selects all.
@@ -68,12 +68,11 @@ impl BindingFilter {
 
 fn is_hidden(vhost: &VirtualHost, destination: &DestinationName) -> bool {
     let DestinationName::Queue(name) = destination else { return false };
-    name.starts_with(mqtt_names::LISTENING_PREFIX)
-        && vhost.find_queue(name).is_none_or(|queue| is_listening(&queue))
+    QueueRole::of(name).is_listening() && vhost.find_queue(name).is_none_or(|queue| is_listening(&queue))
 }
 
 fn is_unshared(destination: &DestinationName) -> bool {
-    matches!(destination, DestinationName::Queue(queue) if mqtt_names::is_own(queue))
+    matches!(destination, DestinationName::Queue(queue) if QueueRole::of(queue).is_local())
 }
 
 /// One node's part of [`BindingFilter::of_all_nodes`].

@@ -12,7 +12,7 @@ use crate::admin::listings::consumers::consumers_of;
 use crate::admin::listings::{Result, paced_queues};
 use crate::admin::relay::Command;
 use crate::broker::Broker;
-use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 
 /// The rows of this node's own queues of a virtual host.
 pub fn own_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
@@ -30,7 +30,7 @@ pub fn all_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
     let mut unshared = Vec::new();
     for row in others.rows() {
         match rows.binary_search_by(|known| name(known).cmp(name(&row))) {
-            _ if mqtt_names::is_own(name(&row)) => unshared.push(row),
+            _ if QueueRole::of(name(&row)).is_local() => unshared.push(row),
             // A former leader may not know of its successor yet.
             Ok(at) if rows[at]["node"] == row["node"] => rows[at] = row,
             _ => {}

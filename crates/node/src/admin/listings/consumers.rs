@@ -18,7 +18,6 @@ use crate::admin::listings::{Result, table_value};
 use crate::admin::relay::Command;
 use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
-use crate::queue::mqtt_names;
 use crate::session::connections::ConnectionInfo;
 use crate::session::survey::SessionReport;
 
@@ -132,8 +131,7 @@ impl Command for ListUnsharedConsumers {
 impl ListUnsharedConsumers {
     pub(in crate::admin) fn run(&self, broker: &Broker) -> Result<Vec<ConsumerRow>> {
         let vhosts = self.vhosts.iter().filter_map(|name| broker.vhost(name).ok());
-        let queues =
-            vhosts.flat_map(|vhost| vhost.queues_where(|queue| mqtt_names::is_own(&queue.definition.name)));
+        let queues = vhosts.flat_map(|vhost| vhost.queues_where(|queue| queue.role.is_local()));
         consumers_of(broker, &Vec::from_iter(queues))
     }
 }

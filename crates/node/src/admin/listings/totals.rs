@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use crate::admin::all_nodes::Inquiry;
 use crate::admin::relay::Command;
 use crate::broker::Broker;
-use crate::queue::mqtt_names;
 
 /// Totals of a broker. In a cluster, the counts cover all nodes that answer; memory, disk and alarm are this node's.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -123,7 +122,7 @@ impl CountTotals {
         let mut counts = NodeCounts { connections: connections.len(), channels, ..NodeCounts::default() };
         for vhost in broker.vhosts().list() {
             for queue in vhost.queues() {
-                match mqtt_names::is_own(&queue.definition.name) {
+                match queue.role.is_local() {
                     true => counts.unshared_queues += 1,
                     false => counts.shared_queues += 1,
                 }

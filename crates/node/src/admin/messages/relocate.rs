@@ -27,8 +27,9 @@ use crate::admin::{AdminError, find_vhost};
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::queue::handle::QueueHandle;
+use crate::queue::operations;
+use crate::queue::role::QueueRole;
 use crate::queue::services::Services;
-use crate::queue::{mqtt_names, operations};
 use crate::transfer::{self, Mode, Moving, Target, Targets, Transfer};
 use crate::vhost::VirtualHost;
 
@@ -165,7 +166,7 @@ pub fn step_as(
         return Err(AdminError::SameQueue(name.clone()));
     }
     if let Action::Move(name) | Action::Copy(name) = &request.action
-        && mqtt_names::is_internal(name)
+        && QueueRole::of(name).is_internal()
     {
         return Err(BrokerError::InternalQueue(Resource::queue(vhost.name(), name).into()).into());
     }

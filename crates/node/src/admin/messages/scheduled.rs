@@ -26,8 +26,9 @@ use crate::admin::relay::{Command, QueueCommand, out_of_reach};
 use crate::admin::{self, AdminError};
 use crate::broker::Broker;
 use crate::queue::handle::{QueueDefinition, QueueHandle, SHARED_SCHEDULE};
+use crate::queue::operations;
+use crate::queue::role::QueueRole;
 use crate::queue::services::Services;
-use crate::queue::{mqtt_names, operations};
 use crate::session::client::check_key;
 use crate::transfer::extra_keys;
 use crate::transfer::schedule::Schedule;
@@ -234,7 +235,7 @@ fn may_read(access: &mut Access, vhost: &VirtualHost, record: &Record<'_>) -> bo
     queues_of(vhost, record).into_iter().filter_map(|id| vhost.queue_by_id(id)).any(|queue| {
         let QueueDefinition { name, owner, .. } = &queue.definition;
         owner.is_none()
-            && !mqtt_names::is_of_mqtt(name)
+            && !QueueRole::of(name).is_managed()
             && access.check(Permission::Read, ResourceKind::Queue, name).is_ok()
     })
 }

@@ -11,13 +11,13 @@ use crate::admin::relay::Command;
 use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
 use crate::monitoring::events;
-use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 
 impl Broker {
     /// Returns the other node that has a queue which this one does not know. Blocks.
     #[inline]
     pub fn node_of_unshared(&self, vhost: &str, queue: &str) -> Option<Name> {
-        if !self.is_in_cluster() || !mqtt_names::is_own(queue) {
+        if !self.is_in_cluster() || !QueueRole::of(queue).is_local() {
             return None;
         }
         let question = HasCaller { vhost: vhost.to_owned(), queue: queue.to_owned() };

@@ -29,6 +29,7 @@ use crate::definitions::records::{self, RecordError};
 use crate::publish::priority;
 use crate::queue::handle::QueueDefinition;
 use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 use crate::queue::setup::QueueSetup;
 
 /// What a restore writes.
@@ -84,7 +85,7 @@ impl Plan {
             for (image, entries) in entries.iter().enumerate().filter(|(image, _)| of_nodes || *image == 0) {
                 for (_, key, value) in entries.iter().filter(|(table, ..)| *table == MetaTable::Queues) {
                     let queue = records::read_queue(key, value)?;
-                    if queue.1.durable && mqtt_names::is_own(&queue.1.name) == of_nodes {
+                    if queue.1.durable && QueueRole::of(&queue.1.name).is_local() == of_nodes {
                         planner.add_queue(image, queue);
                     }
                 }
@@ -115,7 +116,7 @@ impl Planner<'_> {
             |has: &dyn Fn(&NodeImage) -> bool| self.images.iter().position(has).map(|image| (image, id));
         match definition.group {
             _ if definition.is_in_database() => (None, Vec::new()),
-            _ if mqtt_names::is_own(&definition.name) => (Some((image, id)), Vec::new()),
+            _ if QueueRole::of(&definition.name).is_local() => (Some((image, id)), Vec::new()),
             Some(group) => (find(&|image| image.groups.contains(&group.get())), Vec::new()),
             None => {
                 let home =
@@ -225,7 +226,7 @@ impl Planner<'_> {
                 let stays = match &mut binding.destination {
                     DestinationName::Exchange(exchange) => image == 0 && is_durable(exchange),
                     DestinationName::Queue(queue) => {
-                        let is_of_image = image == 0 || mqtt_names::is_own(queue);
+                        let is_of_image = image == 0 || QueueRole::of(queue).is_local();
                         *queue = standalone(queue);
                         is_of_image && self.queues.contains_key(&(vhost.clone(), Some(queue.clone())))
                     }

@@ -12,7 +12,7 @@ use super::plan::Plan;
 use super::{Restored, Result};
 use crate::broker::restored;
 use crate::definitions::records;
-use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 
 /// A source of a mirror, and what it has of the primary.
 pub type Source<'a> = (Slot, &'a NodeImage);
@@ -57,7 +57,7 @@ fn returning(
     for (_, key, value) in entries.iter().filter(|(table, ..)| *table == MetaTable::Queues) {
         let (id, definition, setup) = records::read_queue(key, value)?;
         let place = match definition.group.map(|group| group.get()) {
-            _ if setup.kind() == QueueKind::Stream || mqtt_names::is_internal(&definition.name) => None,
+            _ if setup.kind() == QueueKind::Stream || QueueRole::of(&definition.name).is_internal() => None,
             Some(group) if earlier.groups.contains(&group) => {
                 images.iter().position(|it| it.groups.contains(&group))
             }

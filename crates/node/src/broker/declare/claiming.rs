@@ -15,7 +15,7 @@ use crate::cluster::shared::Definitions;
 use crate::cluster::shared::claims::Claim;
 use crate::definitions::records;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
-use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 use crate::queue::setup::QueueSetup;
 use crate::session::client::Client;
 use crate::session::protocol::Protocol;
@@ -36,7 +36,7 @@ impl Client {
     ) -> Result<Option<Declared>, BrokerError> {
         let name = &declaration.name;
         // Generated names have no rivals.
-        let is_contestable = !name.is_empty() && !name.starts_with("amq.") && !mqtt_names::is_own(name);
+        let is_contestable = !name.is_empty() && !name.starts_with("amq.") && !QueueRole::of(name).is_local();
         let Some(definitions) =
             self.broker.shared_definitions().filter(|_| is_contestable && !claim.is_exhausted())
         else {

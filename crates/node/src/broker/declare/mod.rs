@@ -27,7 +27,7 @@ use crate::database;
 use crate::definitions::records;
 use crate::queue::expiry;
 use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
-use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 use crate::queue::setup::QueueSetup;
 use crate::queue::update::Effects;
 use crate::session::protocol::Protocol;
@@ -294,7 +294,7 @@ impl Broker {
         // Some MQTT queues are local to their node.
         let is_replicated = match setup.kind() {
             QueueKind::Classic => false,
-            QueueKind::Quorum => definition.durable && !mqtt_names::is_own(&definition.name),
+            QueueKind::Quorum => definition.durable && !QueueRole::of(&definition.name).is_local(),
             QueueKind::Stream => true,
         };
         let groups = self.services().groups().filter(|_| is_replicated)?;

@@ -22,7 +22,6 @@ use posthouse_model::sync::Mutex;
 use crate::clock::uptime_ms;
 use crate::cluster::nodes::NodeNumber;
 use crate::queue::handle::{QueueHandle, QueueState};
-use crate::queue::mqtt_names;
 use crate::session::waker::SessionWaker;
 use crate::vhost::VirtualHost;
 
@@ -87,7 +86,7 @@ impl Absences {
     /// Records that a node's consumer is about to be removed from a queue only because that node is lost.
     pub(crate) fn await_consumer(&self, queue: &Arc<QueueHandle>, node: NodeNumber) {
         // An MQTT session expires from the loss of its connection.
-        if queue.definition.durable && !mqtt_names::is_of_mqtt(&queue.definition.name) {
+        if queue.definition.durable && !queue.role.is_managed() {
             let new = || LostConsumers { queue: queue.clone(), nodes: BTreeMap::new() };
             self.lost.lock().entry(queue.id).or_insert_with(new).nodes.insert(node, Duration::ZERO);
         }
@@ -111,7 +110,7 @@ impl Absences {
 
     /// Counts a queue as used for as long as clients of other nodes may have tried to use it.
     pub(crate) fn extend_lease(&self, queue: &QueueHandle, state: &mut QueueState) {
-        if queue.definition.durable && !mqtt_names::is_own(&queue.definition.name) {
+        if queue.definition.durable && !queue.role.is_local() {
             let is_unused = self.has_majority() && !self.awaits_consumers(queue.id);
             let until_ms = if is_unused { self.cut_off_at_ms.load(Ordering::Relaxed) } else { uptime_ms() };
             // An MQTT session may have been unused since before this node started.

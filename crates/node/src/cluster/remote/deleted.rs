@@ -8,7 +8,7 @@ use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 
 use crate::queue::handle::QueueDefinition;
-use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 use crate::vhost::all::VirtualHosts;
 
 /// How many queues are remembered.
@@ -43,7 +43,8 @@ impl DeletedQueues {
     pub(super) fn is_replaced(&self, vhosts: &VirtualHosts, id: QueueId) -> Option<bool> {
         let (vhost, name) = self.0.lock().by_id.get(&id).cloned()?;
         // A new MQTT session has no claim to the messages for the last one.
-        let is_of_mqtt = mqtt_names::is_of_mqtt(&name) || name.starts_with(mqtt_names::LISTENING_PREFIX);
+        let role = QueueRole::of(&name);
+        let is_of_mqtt = role.is_managed() || role.is_listening();
         Some(!is_of_mqtt && vhosts.get(&vhost).is_ok_and(|vhost| vhost.find_queue(&name).is_some()))
     }
 }

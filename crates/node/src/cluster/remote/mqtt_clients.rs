@@ -17,6 +17,7 @@ use crate::broker::Broker;
 use crate::cluster::nodes::ClientName;
 use crate::queue::handle::QueueHandle;
 use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 use crate::vhost::VirtualHost;
 
 /// The argument of a session's queue of marks: the entry of the definitions at which its last connection began.
@@ -101,7 +102,8 @@ impl Broker {
         let why = BrokerError::ClosedByOperator(
             "the node was cut off from its cluster: subscribe again".to_owned(),
         );
-        let is_of_session = |name: &str| mqtt_names::is_own(name) && mqtt_names::session_in(name).is_some();
+        let is_of_session =
+            |name: &str| QueueRole::of(name).is_local() && mqtt_names::session_in(name).is_some();
         for queue in vhost.queues_where(|queue| is_of_session(&queue.definition.name)) {
             for (_, consumer) in queue.lock().machine.consumers().iter() {
                 consumer.waker.session().close(why.clone());
@@ -122,7 +124,8 @@ impl Broker {
 
     /// Whether a queue was [taken](Self::fence_mqtt_session) from a connection that began at this entry.
     pub(super) fn is_fenced_off(&self, queue: &QueueHandle, connected_at: u64) -> bool {
-        let fence = queue.has_marks.then(|| queue.lock().setup.arguments.get(FENCE)?.as_int()).flatten();
+        let fence =
+            queue.role.has_marks().then(|| queue.lock().setup.arguments.get(FENCE)?.as_int()).flatten();
         // One beyond the last entry was imported from another cluster.
         fence
             .map(i64::cast_unsigned)

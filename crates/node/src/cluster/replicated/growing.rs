@@ -9,14 +9,14 @@ use tokio::sync::watch;
 use super::GroupId;
 use super::groups::Groups;
 use crate::broker::Broker;
-use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 
 impl Groups {
     /// The group of a new queue. Nodes that declare it at the same time choose the same one, unless the cluster is
     /// adding groups just then. MQTT session queues share one group, so that a message enters all of them in one step,
     /// together with its mark.
     pub(crate) fn of_new_queue(&self, vhost: &Name, name: &Name) -> GroupId {
-        if mqtt_names::is_of_cluster(name) {
+        if QueueRole::of(name).is_cluster_wide() {
             return self.of_name(vhost, "");
         }
         let last_added = self.added.borrow().keys().next_back().copied().and_then(GroupId::new);

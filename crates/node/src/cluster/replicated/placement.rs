@@ -9,7 +9,7 @@ use posthouse_model::sync::Mutex;
 use super::GroupId;
 use crate::cluster::of_cluster::OfCluster;
 use crate::queue::handle::QueueDefinition;
-use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 
 /// The nodes that have replicas of a group, by name.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ impl Placing {
     /// Notes a new queue. Every node reads retained messages, wills and the state of MQTT sessions from its own
     /// replica, so their group must be on all nodes.
     pub(crate) fn note_queue(&self, queue: &QueueDefinition) {
-        if mqtt_names::is_of_cluster(&queue.name) {
+        if QueueRole::of(&queue.name).is_cluster_wide() {
             self.everywhere.lock().extend(queue.group.map(GroupId::get));
         }
     }

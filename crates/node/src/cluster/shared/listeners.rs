@@ -20,7 +20,8 @@ use crate::admin::relay::SURVEY_TIME;
 use crate::broker::Broker;
 use crate::broker::declare::{DeleteIf, QueueDeclaration};
 use crate::definitions::records;
-use crate::queue::mqtt_names::{self, LISTENING_PREFIX};
+use crate::queue::mqtt_names::LISTENING_PREFIX;
+use crate::queue::role::QueueRole;
 use crate::vhost::VirtualHost;
 
 /// The binding key for all topics.
@@ -30,7 +31,7 @@ impl VirtualHost {
     /// Whether it has persistent MQTT sessions or shared subscriptions that only this node knows.
     pub fn has_own_sessions(&self) -> bool {
         self.all_queues().iter().map(|queue| &queue.definition).any(|queue| {
-            queue.durable && mqtt_names::is_own(&queue.name) && !mqtt_names::is_common(&queue.name)
+            queue.durable && QueueRole::of(&queue.name).is_local() && !QueueRole::of(&queue.name).is_common()
         })
     }
 }
@@ -93,7 +94,6 @@ pub(crate) fn own_queues(
     key: &str,
     header: Option<HeaderView<'_>>,
 ) -> SmallVec<[QueueId; 8]> {
-    let is_own =
-        |id: &QueueId| vhost.queue_by_id(*id).is_some_and(|queue| mqtt_names::is_own(&queue.definition.name));
+    let is_own = |id: &QueueId| vhost.queue_by_id(*id).is_some_and(|queue| queue.role.is_local());
     vhost.route_own(exchange, key, header).into_iter().filter(is_own).collect()
 }

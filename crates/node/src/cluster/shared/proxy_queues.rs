@@ -15,7 +15,7 @@ use crate::broker::declare::DeleteIf;
 use crate::cluster::nodes::Nodes;
 use crate::definitions::records;
 use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
-use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 use crate::queue::setup::QueueSetup;
 use crate::vhost::policies::effective_settings;
 use crate::vhost::{REPLY_QUEUE_PREFIX, VirtualHost};
@@ -56,7 +56,7 @@ impl VirtualHost {
 impl Broker {
     /// Whether a queue's definition is stored: it is durable, or the other nodes of the cluster must know it.
     pub(crate) fn stores(&self, definition: &QueueDefinition) -> bool {
-        let is_own = |name: &str| mqtt_names::is_own(name) || name.starts_with(REPLY_QUEUE_PREFIX);
+        let is_own = |name: &str| QueueRole::of(name).is_local() || name.starts_with(REPLY_QUEUE_PREFIX);
         definition.durable || self.is_in_cluster() && !is_own(&definition.name)
     }
 

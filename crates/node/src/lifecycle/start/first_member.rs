@@ -10,7 +10,7 @@ use crate::cluster::nodes::Nodes;
 use crate::cluster::replicated::groups::Groups;
 use crate::definitions::records;
 use crate::lifecycle::start::StartError;
-use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 
 /// Assigns the groups if the definitions are still those of a standalone broker, and returns whether they are. A start
 /// that was interrupted does the same again.
@@ -23,7 +23,7 @@ pub(super) fn assign_groups(meta: &MetaStore, groups: &Groups, nodes: &Nodes) ->
         let (id, mut definition, setup) = records::read_queue(&key, &value)?;
         if setup.kind() != QueueKind::Classic
             && !definition.is_in_database()
-            && !mqtt_names::is_own(&definition.name)
+            && !QueueRole::of(&definition.name).is_local()
         {
             definition.group = Some(groups.of_new_queue(&definition.vhost, &definition.name));
             ops.push(records::put_queue(id, &definition, &setup));

@@ -36,10 +36,11 @@ use crate::cluster::shared::conversions::Conversion;
 use crate::definitions::records::{self, RecordError};
 use crate::lifecycle::start::{StartError, UndefinedQueues, first_member, orphans, remainders};
 use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
+use crate::queue::role::QueueRole;
 use crate::queue::services::Services;
 use crate::queue::setup::QueueSetup;
 use crate::queue::update::{Effects, update_current};
-use crate::queue::{expiry, mqtt_names, paging};
+use crate::queue::{expiry, paging};
 use crate::random::Random;
 use crate::store::Store;
 use crate::transfer::schedule;
@@ -402,7 +403,7 @@ fn has_remote_consumers(
         && broker.nodes().home_of(id).is_none()
         && definition.group.is_none()
         && setup.kind() != QueueKind::Stream
-        && !mqtt_names::is_own(&definition.name)
+        && !QueueRole::of(&definition.name).is_local()
 }
 
 /// Skips the sequence numbers of the transient and unsynced messages that a crash has lost, so that their late

@@ -5,7 +5,6 @@ use posthouse_model::queue_kind::QueueKind;
 use crate::monitoring::statistics::QueueStats;
 use crate::monitoring::statistics::counts::{Counts, RATE_MS};
 use crate::monitoring::statistics::history::History;
-use crate::queue::mqtt_names;
 
 /// A queue counts as published to if a message arrived within this window.
 const PUBLISHED_MS: u64 = 60_000;
@@ -23,9 +22,7 @@ impl QueueStats {
 
     /// Whether the queue has no consumer, and needs one. Streams, and messages for disconnected MQTT clients, may wait.
     pub fn lacks_consumer(&self) -> bool {
-        self.consumers == 0
-            && self.kind != QueueKind::Stream
-            && !mqtt_names::needs_no_consumer(&self.queue.definition.name)
+        self.consumers == 0 && self.kind != QueueKind::Stream && !self.queue.role.needs_no_consumer()
     }
 
     /// Whether its messages are consumed, or were until its consumers were lost. Queues that only collect messages,

@@ -357,7 +357,7 @@ impl Enqueuer {
     fn log(&mut self, recorder: &mut Recorder<'_>, slot: &mut Slot, count: u32, shared: Option<&Arc<Chunk>>) {
         let groups = std::mem::take(&mut self.groups);
         let is_split = !slot.by_priority.is_empty() || !self.partial.is_empty();
-        let needs_group = is_split && slot.targets.iter().any(|target| target.queue.has_marks);
+        let needs_group = is_split && slot.targets.iter().any(|target| target.queue.role.has_marks());
         if self.notes.is_empty() && self.notes_of_groups.is_empty() && !needs_group {
             for &group in &groups {
                 recorder.record(group, |stage| self.log_messages(stage, group, slot, count, shared));

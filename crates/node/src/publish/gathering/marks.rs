@@ -21,7 +21,7 @@ impl Enqueuer {
         shared: Option<&Arc<Chunk>>,
         arrival: Arrival,
     ) -> Option<u32> {
-        if !queue.has_marks {
+        if !queue.role.has_marks() {
             return None;
         }
         std::hint::cold_path();

@@ -10,7 +10,7 @@ use posthouse_mqtt::packet::{Qos, SubscribeOptions};
 use posthouse_mqtt::property::PropertyWriter;
 use posthouse_mqtt::reason::Reason;
 use posthouse_mqtt::session::subscriptions::{Subscription as Wanted, Terms};
-use posthouse_node::queue::mqtt_names;
+use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::consuming::{Others, Subscription};
 
 use crate::mqtt::failure::Failure;
@@ -72,7 +72,7 @@ impl Session {
         if let Some(slot) = self.deliveries.consumer(filter) {
             self.consuming.unsubscribe(&self.client, &mut self.deliveries, slot);
         }
-        if mqtt_names::is_of_mqtt(named.name) {
+        if QueueRole::of(named.name).is_managed() {
             let text = "expected an application's queue, got an internal MQTT queue";
             return Err(Failure::new(Reason::TOPIC_FILTER_INVALID, text));
         }

@@ -14,7 +14,7 @@ use posthouse_mqtt::reason::Reason;
 use posthouse_mqtt::session::aliases::ReceivedAliases;
 use posthouse_node::clock::now_ms;
 use posthouse_node::publish::publishing::{Destination, Message, Outcome, Publishing, RouteId, Source};
-use posthouse_node::queue::mqtt_names;
+use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::client::Client;
 use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
 use tracing::{debug, warn};
@@ -361,7 +361,7 @@ impl Publisher<'_> {
 
     /// Whether clients may publish to a queue by its name. Reply queues may be on other nodes.
     fn has_queue(&self, name: &str) -> bool {
-        let is_there = || self.client.vhost.find_queue(name).is_some() && !mqtt_names::is_of_mqtt(name);
+        let is_there = || self.client.vhost.find_queue(name).is_some() && !QueueRole::of(name).is_managed();
         name.starts_with(REPLY_QUEUE_PREFIX) || is_there()
     }
 }

@@ -16,7 +16,7 @@ use crate::broker::Broker;
 use crate::clock::uptime_ms;
 use crate::monitoring::tail::Watcher;
 use crate::queue::handle::QueueHandle;
-use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 use crate::vhost::VirtualHost;
 
 /// The pause between two polls.
@@ -75,7 +75,7 @@ fn fetch(broker: &Weak<Broker>, (vhost, queue): (&str, &str), mut catch: Catch, 
         // Without a leader no message enters the queue.
         let passed = broker.on_leader(vhost, queue, &catch);
         // A queue that only its own node knows has no other leader.
-        catch.is_last |= passed.is_err() && mqtt_names::is_own(queue);
+        catch.is_last |= passed.is_err() && QueueRole::of(queue).is_local();
         if let (Ok(Passed { messages, dropped }), Some(into)) = (passed, into.upgrade()) {
             let mut fetched = into.lock();
             fetched.messages.extend(messages);

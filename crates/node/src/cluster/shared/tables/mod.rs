@@ -23,7 +23,7 @@ use super::{added_groups, placement};
 use crate::cluster::nodes::NodeNumber;
 use crate::definitions::records;
 use crate::queue::handle::QueueDefinition;
-use crate::queue::mqtt_names;
+use crate::queue::role::QueueRole;
 
 /// The tables that all nodes share, the last one in part. The rest is each node's own.
 const SHARED: [MetaTable; 10] = [
@@ -50,10 +50,9 @@ pub(super) fn is_predeclared(exchange: &str) -> bool {
 /// Whether all nodes have a definition. Some queues of MQTT are each node's own.
 pub(super) fn is_shared(table: MetaTable, key: &[u8]) -> bool {
     let is_own = match table {
-        MetaTable::Queues => names::<2>(key).is_some_and(|[_, queue]| mqtt_names::is_own(&queue)),
-        MetaTable::Bindings => {
-            names::<6>(key).is_some_and(|[_, _, kind, to, ..]| kind == "queue" && mqtt_names::is_own(&to))
-        }
+        MetaTable::Queues => names::<2>(key).is_some_and(|[_, queue]| QueueRole::of(&queue).is_local()),
+        MetaTable::Bindings => names::<6>(key)
+            .is_some_and(|[_, _, kind, to, ..]| kind == "queue" && QueueRole::of(&to).is_local()),
         MetaTable::System if key == SECTIONS_KEY => false,
         MetaTable::System => !is_about_nodes(key) && !placement::is_key(key) && !conversions::is_key(key),
         _ => false,
@@ -69,7 +68,7 @@ pub(super) fn is_about_nodes(key: &[u8]) -> bool {
 /// Whether a definition may exist only on this node because an earlier release did not share it.
 pub(super) fn was_own(table: MetaTable, key: &[u8]) -> bool {
     // Earlier releases had none of the cluster's sessions, of which there may be very many.
-    let was_own = |queue: &str| queue.starts_with(FORMERLY_OWN) && !mqtt_names::is_of_cluster(queue);
+    let was_own = |queue: &str| queue.starts_with(FORMERLY_OWN) && !QueueRole::of(queue).is_cluster_wide();
     match table {
         MetaTable::Queues => names::<2>(key).is_some_and(|[_, queue]| was_own(&queue)),
         MetaTable::Bindings => {

@@ -158,7 +158,7 @@ impl<'a> Leader<'a> {
             }
         };
         // After the leadership was read: a shard is served when the book has resumed.
-        if !shard.is_served_here(broker) {
+        if !shard.is_served_here(broker) || broker.workers().are_stopping() {
             return None;
         }
         let waker = Arc::<SessionWaker>::default();

@@ -140,6 +140,42 @@ fn prepared_part_takes_effect_if_its_node_and_the_client_s_fail_after_the_decisi
     await_whole_or_nothing(&cluster);
 }
 
+/// Takes the job from `ping`, and prepares a commit that replaces it by a result.
+fn work(peer: &mut Peer, result: &str) {
+    let tag = eventually(|| peer.get(1, "ping", false)).tag;
+    peer.ack(1, tag);
+    publish(peer, "results", result);
+}
+
+#[test]
+fn job_that_was_delivered_twice_or_converted_is_committed_once() {
+    let mut cluster = Cluster::with_relay(|_, name| Queue::durable(name));
+    cluster.nodes[0].peer().declare(1, &Queue::durable("results"));
+    let [mut near, mut far] = [0, 2].map(|node| transactional(cluster.nodes[node].address()));
+    publish(&mut near, "ping", "job");
+    commit(&mut near);
+    work(&mut far, "first");
+    cluster.nodes[2].process().signal(Signal::STOP);
+    work(&mut near, "second");
+    cluster.nodes[2].process().signal(Signal::CONT);
+    cluster.all_print(&[2], &["list_queues", "name", "messages_unacknowledged"], "ping\t1");
+    let first = matches!(far.call(1, &Method::TxCommit {}).get(), Method::TxCommitOk {});
+    let second = matches!(near.call(1, &Method::TxCommit {}).get(), Method::TxCommitOk {});
+    assert_ne!(first, second);
+    assert_eq!(cluster.nodes[1].peer().drain(1, "results"), [if first { "first" } else { "second" }]);
+    cluster.has(&["ping\t0\t0"]);
+
+    let mut peers = [0, 2].map(|node| transactional(cluster.nodes[node].address()));
+    for peer in &mut peers {
+        publish(peer, "ping", "job");
+        commit(peer);
+        work(peer, "never");
+    }
+    cluster.nodes[0].ctl(&["convert_queue", "ping", "--to", "quorum"]);
+    peers.iter_mut().for_each(|peer| peer.refused(1, &Method::TxCommit {}, 406, REFUSAL));
+    cluster.has(&["ping\t2\t0", "results\t0\t0"]);
+}
+
 #[test]
 fn full_queue_rolls_back_the_parts_in_other_places() {
     let cluster =

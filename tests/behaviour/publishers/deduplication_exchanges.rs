@@ -283,3 +283,27 @@ fn invalid_arguments_are_refused() {
     );
     refused(6, arguments, 406, &most);
 }
+
+#[test]
+fn commit_with_a_duplicate_of_a_failing_commit_takes_effect_as_a_whole_or_not_at_all() {
+    let mut peer = broker().peer();
+    let ((exchange, queue), full) = (declare(&mut peer, of_size(99), table([])), unique("full"));
+    let arguments = table([("x-max-length", FieldValue::I32(0)), ("x-overflow", text("reject-publish"))]);
+    peer.declare(1, &Queue { arguments, ..Queue::exclusive(&full) });
+    let plain = peer.server_named(1);
+    for round in 0..5 {
+        let [mut failing, mut other] = [(&full, 5_000), (&plain, 1)].map(|(queue, count)| {
+            let mut peer = broker().peer();
+            peer.call(1, &Method::TxSelect {});
+            publish(&mut peer, &exchange, value(&round.to_string()), "value");
+            (0..count).for_each(|_| peer.publish(1, "", queue, "rest"));
+            peer.prefetch(1, 1, false);
+            peer
+        });
+        failing.send(1, &Method::TxCommit {});
+        let is_committed = matches!(other.call(1, &Method::TxCommit {}).get(), Method::TxCommitOk {});
+        expect_method!(failing, 1, Method::ChannelClose { reply_code: 406, .. });
+        let found = [&queue, &plain].map(|queue| peer.drain(1, queue).len());
+        assert_eq!(found, [usize::from(is_committed); 2]);
+    }
+}

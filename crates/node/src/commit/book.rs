@@ -137,7 +137,9 @@ impl Book {
     pub(super) fn overdue(&self) -> Vec<Overdue> {
         let (pages, now) = (&mut *self.0.lock(), Instant::now());
         pages.tickets.retain(|_, until| *until > now);
-        let due = pages.notes.iter_mut().filter(|(_, entry)| entry.swept_at + PATIENCE <= now);
+        // The note of a step that is under way may not be on disk.
+        let due = pages.notes.iter_mut().filter(|(id, _)| !pages.busy.contains(id));
+        let due = due.filter(|(_, entry)| entry.swept_at + PATIENCE <= now);
         let overdue = due.filter_map(|(&id, entry)| {
             entry.swept_at = now;
             Some(Overdue { id, head: read_head(&entry.value)?, age: now - entry.since })
@@ -175,6 +177,17 @@ mod tests {
         assert_eq!(book.notes(), [committed.clone(), prepared.clone()]);
         book.apply(&prepared.key, &note(258, None, None).value);
         assert_eq!(book.notes(), [committed]);
+    }
+
+    #[test]
+    fn note_is_not_overdue_while_it_is_being_recorded() {
+        let (book, head) = (Book::default(), Head::Committed { coordinator: Place::Node(1), others: vec![] });
+        let (turn, Note { key, value }) = (book.turn(7), note(7, Some(&head), None));
+        book.apply(&key, &value);
+        book.0.lock().notes.values_mut().for_each(|entry| entry.swept_at -= PATIENCE);
+        assert!(book.overdue().is_empty() && book.turn(7).is_none());
+        drop(turn);
+        assert_eq!([book.overdue().len(), book.overdue().len()], [1, 0]);
     }
 
     #[test]

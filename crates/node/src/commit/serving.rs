@@ -246,15 +246,18 @@ impl<'a> Leader<'a> {
         let (collected, are_current) = self.entrance.collect(&messages);
         let capacity = are_current.then(|| collected.reserve(self.broker.services())).flatten();
         let capacity = capacity.ok_or(Halt::Answer(Answer::Refused))?;
-        // The deliveries of a deleted queue are gone in any case.
-        let find =
-            |(id, ranges): &(u64, Vec<_>)| Some((self.broker.defined_queue(QueueId(*id))?, ranges.clone()));
-        Ok(Admitted {
-            messages,
-            collected,
-            capacity,
-            removals: part.removals.iter().filter_map(find).collect(),
-        })
+        let mut removals = Vec::new();
+        for (id, ranges) in part.removals.iter().map(|(id, ranges)| (QueueId(*id), ranges)) {
+            let is_converted =
+                || self.broker.shared_definitions().is_some_and(|all| all.converted_to(id).is_some());
+            match self.broker.defined_queue(id) {
+                Some(queue) => removals.push((queue, ranges.clone())),
+                None if is_converted() => return Err(Halt::Answer(Answer::Refused)),
+                // The deliveries of a deleted queue are gone in any case.
+                None => {}
+            }
+        }
+        Ok(Admitted { messages, collected, capacity, removals })
     }
 
     /// Records messages, a change and its note at once, if this node still leads.
@@ -313,9 +316,14 @@ fn seize_all(
 ) -> Result<Vec<(u64, Vec<(Seq, Seq)>)>, Halt> {
     let mut persistent = Vec::new();
     for (done, (queue, ranges)) in deliveries.iter().enumerate() {
-        match effects
-            .update(broker.services(), queue, |state, _| state.seized.seize(&mut state.machine, ranges))
-        {
+        // A conversion copies the deliveries of the former queue.
+        let is_replaced = queue.lock().is_replaced();
+        let seized = match is_replaced {
+            true => Some(Err(Obstacle::Gone)),
+            false => effects
+                .update(broker.services(), queue, |state, _| state.seized.seize(&mut state.machine, ranges)),
+        };
+        match seized {
             None => {}
             Some(Ok(ranges)) => persistent.push((queue.id.0, ranges)),
             Some(Err(obstacle)) => {

@@ -86,7 +86,8 @@ impl QueueOwner for Broker {
     }
 
     fn needs_durable_log(&self) -> bool {
-        self.is_in_cluster()
+        // The states could have a job's acknowledgement without its results, which only the log has.
+        self.is_in_cluster() || self.services().has_unsynced_commit()
     }
 
     fn checkpoint_written(&self) {

@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::props::HeaderView;
@@ -31,6 +31,9 @@ use crate::vhost::deduplication::AcceptedEntry;
 
 /// How often a throttled task polls. Notifications go to its other half, which waits for confirms.
 const THROTTLE_POLL: Duration = Duration::from_millis(10);
+
+/// How long a commit waits for the verdict on another client's message, of which it has a duplicate.
+const ORIGINAL_TIME: Duration = Duration::from_secs(5);
 
 impl Publishing {
     /// Whether one of these queues has replaced another for which the session's earlier messages may still be waiting.
@@ -113,6 +116,20 @@ impl Publishing {
         refused
     }
 
+    /// Whether the originals of a commit's duplicates enter queues. The wait is limited, because two commits may wait
+    /// for each other.
+    async fn await_originals(&mut self, client: &Client, channel: u16) -> bool {
+        let until = Instant::now() + ORIGINAL_TIME;
+        loop {
+            let own = self.claimed.iter().flatten().map(|(_, accepted)| &accepted.entry);
+            match self.duplicates.have_originals(&client.vhost, channel, own) {
+                None if Instant::now() < until => {}
+                known => return known == Some(true),
+            }
+            tokio::time::sleep(THROTTLE_POLL).await;
+        }
+    }
+
     /// Counts the enqueued messages, and waits while queues or quotas throttle their client.
     async fn until_unthrottled(&mut self, client: &Client) {
         let mut pause = self.throttle(client);
@@ -155,7 +172,9 @@ async fn publish_batch(
     publishing.end_batch();
     if let Some(mut commit) = commit {
         commit.messages.append(publishing.publisher.take_collected());
-        if !commit.carry_out(&client, refused.is_empty()).await {
+        let channel = ticket.unconfirmed.first().map_or(0, |(channel, _)| *channel);
+        let is_possible = refused.is_empty() && publishing.await_originals(&client, channel).await;
+        if !commit.carry_out(&client, is_possible).await {
             refused =
                 (1..).zip(&ticket.unconfirmed).map(|(number, &(channel, _))| (channel, number)).collect();
         }

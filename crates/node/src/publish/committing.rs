@@ -21,6 +21,11 @@ impl Publishing {
         &mut self.publisher
     }
 
+    /// Whether each duplicate of a commit has an original that is in a queue, or is among its own messages.
+    pub(crate) fn has_originals(&self, client: &Client, messages: &Collected, origin: Origin) -> bool {
+        self.duplicates.have_originals(&client.vhost, origin.0, messages.entries()) == Some(true)
+    }
+
     /// Drops the messages of a commit, also those that are held.
     pub(crate) fn discard(&mut self, messages: Collected, origin: Origin) {
         self.publisher.discard(messages);

@@ -4,6 +4,7 @@
 //! when the log is on disk up to the first message, and refused when no queue accepted that one. The first message may
 //! still be in this batch, or in that of another connection.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use crate::publish::Origin;
@@ -11,7 +12,7 @@ use crate::publish::publishing::Publishing;
 use crate::session::client::Client;
 use crate::session::waker::SessionWaker;
 use crate::vhost::VirtualHost;
-use crate::vhost::deduplication::Awaited;
+use crate::vhost::deduplication::{Awaited, WindowEntry};
 
 /// Publishes that were dropped.
 #[derive(Debug, Default)]
@@ -27,6 +28,24 @@ impl Duplicates {
     pub(super) fn note(&mut self, origin: Origin, awaited: Awaited) {
         self.open.push((origin, awaited));
         self.any = true;
+    }
+
+    /// Whether the originals of a channel's duplicates have all entered queues, apart from those with the `own`
+    /// entries. Returns none while that is undecided.
+    pub(super) fn have_originals<'a>(
+        &self,
+        vhost: &VirtualHost,
+        channel: u16,
+        own: impl Iterator<Item = &'a WindowEntry>,
+    ) -> Option<bool> {
+        if self.open.is_empty() {
+            return Some(true);
+        }
+        let windows = vhost.windows();
+        let own: HashSet<_> = own.filter_map(|entry| windows.verdict_on(entry)).map(Arc::as_ptr).collect();
+        let awaited = self.open.iter().filter(|((of, _), _)| *of == channel).flat_map(|(_, awaited)| awaited);
+        let mut others = awaited.filter(|verdict| !own.contains(&Arc::as_ptr(verdict)));
+        others.try_fold(true, |all, verdict| Some(all && verdict.has_place()?))
     }
 
     /// Appends the duplicates of refused messages to `refused`. Returns whether all are decided; if not, `waker` is

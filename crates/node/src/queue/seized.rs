@@ -74,6 +74,11 @@ impl Seized {
         })
     }
 
+    /// Whether a commit has taken some of these deliveries from their holder.
+    pub(crate) fn has_any(&self, ranges: &Ranges) -> bool {
+        self.0.as_ref().is_some_and(|sets| ranges.iter().any(|&(first, last)| sets.held.touches(first, last)))
+    }
+
     /// Notes that a holder settles deliveries. Returns those that are still its own.
     #[inline]
     pub(crate) fn give_up<'a>(&mut self, ranges: &'a Ranges) -> Cow<'a, Ranges> {

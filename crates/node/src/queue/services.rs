@@ -2,7 +2,7 @@
 //! messages and move dead letters.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use posthouse_model::ids::Lsn;
 use posthouse_storage::StorageError;
@@ -33,6 +33,8 @@ pub struct Services {
     timers: Timers,
     memory: Arc<MemoryUse>,
     memory_budget_bytes: AtomicUsize,
+    /// Where the last commit ends in the log.
+    last_commit: AtomicU64,
 }
 
 impl std::fmt::Debug for Services {
@@ -61,6 +63,7 @@ impl Services {
             timers: Timers::default(),
             memory: Arc::default(),
             memory_budget_bytes: memory_budget_bytes.into(),
+            last_commit: AtomicU64::new(0),
         }
     }
 
@@ -107,6 +110,16 @@ impl Services {
     #[inline]
     pub(crate) fn recorder(&self) -> Option<Recorder<'_>> {
         self.wal.as_ref().map(|wal| Recorder::new(wal.stage(), self))
+    }
+
+    /// Notes where a commit ends in the log. The caller holds the staging lock.
+    pub(crate) fn note_commit(&self, end: Lsn) {
+        self.last_commit.store(end, Ordering::Release);
+    }
+
+    /// Whether queues have the changes of a commit that is not on disk.
+    pub(crate) fn has_unsynced_commit(&self) -> bool {
+        self.wal.as_ref().is_some_and(|wal| wal.durable() < self.last_commit.load(Ordering::Acquire))
     }
 
     /// The position up to which the log is durable and everything is applied that was proposed to replication groups.

@@ -2,7 +2,6 @@
 //!
 //! A commit whose queues are all in this broker's log is one record there. `commit/` carries out the others.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use posthouse_model::errors::BrokerError;
@@ -14,7 +13,7 @@ use crate::publish::lazy::LazyPublishing;
 use crate::publish::publishing::{Destination, Message, Outcome, Publishing, RouteId, Source};
 use crate::publish::{Collected, Origin};
 use crate::queue::handle::QueueHandle;
-use crate::queue::operations::settle_locked;
+use crate::queue::operations::{Ranges, settle_locked};
 use crate::session::channel_counts::PublishCounts;
 use crate::session::client::Client;
 use crate::session::consuming::Consuming;
@@ -71,7 +70,8 @@ pub struct Committer<'a, W> {
 pub enum CommitError {
     /// A message cannot be published any more, for example because its exchange is gone.
     Invalid(BrokerError),
-    /// A queue is too full for its messages, or the session has refused a message without queues.
+    /// A queue is too full for its messages, a delivery is not the client's any more, a duplicate's original may be
+    /// refused, or the session has refused a message without queues.
     Refused,
 }
 
@@ -85,8 +85,7 @@ impl From<BrokerError> for CommitError {
 #[derive(Debug)]
 #[must_use]
 pub struct Committed {
-    /// False if a message is missing, although the rest takes effect: it is a duplicate of one that may be refused, or
-    /// a queue has refused it in a cluster that is being upgraded.
+    /// False if a queue has refused a message and the rest takes effect, in a cluster that is being upgraded.
     pub is_complete: bool,
     /// The commit is durable when these positions have passed. If its origin is refused by then, it was rolled back,
     /// and its deliveries are requeued.
@@ -176,7 +175,7 @@ impl Transaction {
     /// mandatory message without a queue, after its exchange and key as two short strings, and says whether to go on.
     ///
     /// # Errors
-    /// Nothing has taken effect, and the transaction keeps its deliveries.
+    /// Nothing has taken effect. The transaction keeps its deliveries, or has requeued them.
     pub fn commit<W>(
         &mut self,
         mut session: Committer<'_, W>,
@@ -244,8 +243,9 @@ impl<W> Committer<'_, W> {
             && !publishing.is_holding()
             && !publishing.is_committing(self.client)
             && verdicts.iter().all(|(run, _)| deliver::remote(&broker.shards, &run.queue).is_none());
-        let capacity = if is_here && are_routed { messages.reserve(broker.services()) } else { None };
-        if !are_routed || is_here && capacity.is_none() {
+        let is_possible = are_routed && publishing.has_originals(self.client, &messages, origin);
+        let capacity = if is_here && is_possible { messages.reserve(broker.services()) } else { None };
+        if !is_possible || is_here && capacity.is_none() {
             publishing.discard(messages, origin);
             return Err(CommitError::Refused);
         }
@@ -255,24 +255,36 @@ impl<W> Committer<'_, W> {
             self.publishing.get(self.client).commit_later(self.client, commit, origin);
             return Ok(Positions::default());
         }
-        self.enter(messages, &settling);
+        let entered = self.enter(messages, &settling);
         drop(capacity);
+        if let Err(error) = entered {
+            settling.roll_back(self.client);
+            return Err(error);
+        }
         settling.forget_removals(self.client);
         Ok(self.apply(settling, &queues))
     }
 
     /// Enqueues messages and removes the acknowledged ones, in one record of the log.
-    fn enter(&mut self, messages: Collected, settling: &Settling) {
+    fn enter(&mut self, messages: Collected, settling: &Settling) -> Result<(), CommitError> {
         let (publisher, services) =
             (self.publishing.get(self.client).publisher(), self.client.broker.services());
-        let Ok(()) = publisher.enqueue_with::<_, Infallible>(messages, None, |effects| {
+        publisher.enqueue_with(messages, None, |effects| {
+            // A client of another node may have had them before, and a conversion copies them.
+            let is_lost = |(queue, ranges): (&Arc<QueueHandle>, &Ranges)| {
+                let state = queue.lock();
+                state.seized.has_any(ranges) || state.is_replaced()
+            };
+            if settling.removals().any(is_lost) {
+                return Err(CommitError::Refused);
+            }
             for (queue, ranges) in settling.removals() {
                 effects.update(services, queue, |state, effects| {
                     settle_locked(queue, state, ranges.to_vec().into(), effects);
                 });
             }
             Ok(())
-        });
+        })
     }
 
     /// Gathers the messages. Returns whether all still had a route, and `returned` has accepted those without queues.

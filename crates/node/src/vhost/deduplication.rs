@@ -131,6 +131,11 @@ impl WindowsByExchange {
         }
     }
 
+    /// The verdict on the message with this entry, if it is undecided and has duplicates.
+    pub(crate) fn verdict_on(&self, entry: &WindowEntry) -> Option<&Arc<Verdict>> {
+        self.by_exchange.get(&entry.exchange)?.awaited.get(&entry.stamp)
+    }
+
     /// Takes the sessions to notify: they wait for undecided messages.
     pub(crate) fn take_waiting(&mut self) -> Vec<Arc<SessionWaker>> {
         std::mem::take(&mut self.waiting)
@@ -248,6 +253,11 @@ impl EntriesOfBatch {
         if !entries.is_empty() {
             self.messages.push((number, entries));
         }
+    }
+
+    /// The entries of all messages.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &WindowEntry> {
+        self.messages.iter().flat_map(|(_, entries)| entries)
     }
 
     /// Whether the batch has no entries.

@@ -186,15 +186,12 @@ impl Connection {
                 CommitError::Invalid(error) => Fault::new(condition::TRANSACTION_ROLLBACK, error.to_string()),
                 CommitError::Refused => rolled_back(),
             })?;
-        if !is_complete {
-            refused.retain(|other| *other != origin);
-            let why = "a message is a duplicate of one that may be refused; the rest has taken effect";
-            self.reject(at.channel, delivery, &Fault::limit(why));
-        } else if let Some(Link::Inbound(link)) = links.get(at.handle) {
+        if let Some(Link::Inbound(link)) = links.get(at.handle) {
             answers.add(at.handle, delivery, &mut link.credit);
             answers.list(&mut self.answering, at.channel, at.handle, &mut link.credit);
             answers.note_commit(needs);
         }
+        refused.extend((!is_complete).then_some(origin));
         self.reject_refused(refused);
         Ok(())
     }

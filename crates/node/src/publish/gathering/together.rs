@@ -6,6 +6,7 @@ use std::sync::Arc;
 use posthouse_model::message::chunk::Records;
 use posthouse_queue::admission::limits::Capacity;
 
+use super::leaders::Role;
 use super::waiting::Waits;
 use super::{Publisher, Slot, SlotId};
 use crate::cluster::replicated::GroupId;
@@ -14,7 +15,7 @@ use crate::queue::capacity::Reservations;
 use crate::queue::handle::QueueHandle;
 use crate::queue::services::Services;
 use crate::queue::update::{Effects, update_current};
-use crate::vhost::deduplication::Fate;
+use crate::vhost::deduplication::{Fate, WindowEntry};
 
 /// Messages that are routed and not enqueued, in their order for each queue.
 #[derive(Debug, Default)]
@@ -48,6 +49,11 @@ impl Collected {
     /// Whether all queues take their messages without a lane.
     pub(crate) fn is_here(&self) -> bool {
         self.0.iter().flat_map(|slot| &slot.targets).all(|target| !target.is_led)
+    }
+
+    /// The values that deduplication exchanges have of them.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &WindowEntry> {
+        self.0.iter().flat_map(|slot| slot.entries.iter())
     }
 
     /// Adds later messages.
@@ -148,6 +154,8 @@ impl Publisher {
         let services = broker.services();
         let must_enter = std::mem::replace(&mut enqueuer.must_enter, true);
         slots.iter_mut().for_each(Slot::split);
+        // A checkpoint with some of a session's acknowledgements only makes the others come again.
+        let is_delicate = !slots.is_empty() || self.role != Role::Session;
         let enter = |mut recorder: Option<&mut Recorder<'_>>| {
             let result = change(&mut enqueuer.effects);
             if result.is_err() {
@@ -166,7 +174,14 @@ impl Publisher {
             result
         };
         let result = match services.recorder() {
-            Some(mut recorder) => recorder.whole(group, |recorder| enter(Some(recorder))),
+            Some(mut recorder) => {
+                let before = recorder.position();
+                let result = recorder.whole(group, |recorder| enter(Some(recorder)));
+                if is_delicate && recorder.position() > before {
+                    services.note_commit(recorder.position());
+                }
+                result
+            }
             None => enter(None),
         };
         enqueuer.must_enter = must_enter;

@@ -112,7 +112,7 @@ fn await_whole_or_nothing(cluster: &Cluster) {
         let listing = cluster.nodes[1].ctl(&columns);
         (0..2).find(|&jobs| lines(jobs).all(|line| listing.contains(&line)))
     });
-    println!("the commit has {}", if jobs == 0 { "happened" } else { "not happened" });
+    eprintln!("TEMP {jobs}");
 }
 
 #[test]

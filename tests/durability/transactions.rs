@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
+use posthouse_model::sync::Mutex;
 use posthouse_testkit::calls::persistent;
 use posthouse_testkit::{Broker, Handshake, Method, Options, Peer, Publish, Queue, expect_method};
 
@@ -74,7 +74,7 @@ impl Relay {
     pub(crate) fn run(addresses: &[SocketAddr], padding: usize, faults: impl FnOnce(&Self)) {
         let commits = addresses.iter().map(|_| AtomicU64::new(0)).collect();
         let (confirmed, is_over) = Default::default();
-        let relay = Self { confirmed, addresses: addresses.to_vec().into(), commits, is_over, padding };
+        let relay = Self { confirmed, addresses: Mutex::new(addresses.to_vec()), commits, is_over, padding };
         let mut peer = transactional(addresses[0]);
         (0..TOKENS).for_each(|token| publish(&mut peer, QUEUES[token % 2], &format!("{token} 0")));
         commit(&mut peer);
@@ -97,12 +97,12 @@ impl Relay {
     }
 
     fn address(&self, worker: usize) -> SocketAddr {
-        self.addresses.lock().unwrap()[worker]
+        self.addresses.lock()[worker]
     }
 
     /// Waits until each worker has committed again, at its present address.
     pub(crate) fn go_on(&self, addresses: &[SocketAddr]) {
-        *self.addresses.lock().unwrap() = addresses.to_vec();
+        *self.addresses.lock() = addresses.to_vec();
         for commits in &self.commits {
             let before = commits.load(SeqCst);
             eventually(|| (commits.load(SeqCst) > before + 1).then_some(()));

@@ -71,7 +71,6 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_as_leader(Purge::run);
     broker.serve_as_leader(Delete::run);
     broker.serve_as_leader(ForgetOffset::run);
-    broker.register(Order::NAME, |broker, order: Order, _| order.run(broker));
     broker.serve_command(|_, SignOfLife {}| Ok(true));
     broker.serve_command(|broker, CountTotals {}| Ok(CountTotals::run(broker)));
     broker.serve_command(|broker, CountValidations {}| Ok(CountValidations::run(broker)));
@@ -138,6 +137,7 @@ impl Broker {
         // A node joins its cluster once.
         let _ = self.requests.set(requests.clone());
         serve_commands(self);
+        self.register(Order::NAME, |broker, order: Order, _| order.run(broker));
         requests
     }
 

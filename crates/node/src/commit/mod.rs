@@ -58,9 +58,11 @@ pub(crate) enum Place {
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 struct Part {
     batches: Vec<Batch>,
-    /// The acknowledged deliveries, by the ids of their queues.
-    removals: Vec<(u64, Vec<(Seq, Seq)>)>,
+    removals: Removals,
 }
+
+/// Acknowledged deliveries, by the ids of their queues.
+type Removals = Vec<(u64, Vec<(Seq, Seq)>)>;
 
 /// Messages for the same queues; see [`Messages`].
 #[derive(Clone, Debug, Serialize, Deserialize)]

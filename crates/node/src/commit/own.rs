@@ -13,8 +13,11 @@ use super::book::Book;
 use crate::queue::capacity::Reservations;
 use crate::queue::handle::QueueHandle;
 
+/// Deliveries of one queue.
+pub(super) type OfQueue = (Arc<QueueHandle>, Vec<(Seq, Seq)>);
+
 /// Deliveries by queue.
-pub(super) type Deliveries = Vec<(Arc<QueueHandle>, Vec<(Seq, Seq)>)>;
+pub(super) type Deliveries = Vec<OfQueue>;
 
 /// A node's own state of commits. Its locks are leaves.
 #[derive(Default)]

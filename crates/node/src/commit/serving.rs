@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use posthouse_cluster::lanes::Messages;
-use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::ids::QueueId;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::retries::Requeue;
 use posthouse_queue::notes::Note;
@@ -12,8 +12,8 @@ use posthouse_storage::engine::OWN_NOTES;
 use tracing::error;
 
 use super::book::{self, Book};
-use super::own::{Claim, Commits, Deliveries};
-use super::{Answer, CommitId, Head, Order, Part, Place, Step};
+use super::own::{Claim, Commits, Deliveries, OfQueue};
+use super::{Answer, CommitId, Head, Order, Part, Place, Removals, Step};
 use crate::admin::relay::{CallError, CallResult};
 use crate::broker::Broker;
 use crate::clock::now_ms;
@@ -22,7 +22,6 @@ use crate::cluster::replicated::groups::{Groups, Leadership};
 use crate::cluster::replicated::{GroupId, lanes};
 use crate::publish::Collected;
 use crate::queue::capacity::Reservations;
-use crate::queue::handle::QueueHandle;
 use crate::queue::operations::settle_locked;
 use crate::queue::remote_deliveries::mark_delivered;
 use crate::queue::seized::Obstacle;
@@ -313,7 +312,7 @@ fn seize_all(
     broker: &Broker,
     deliveries: &Deliveries,
     effects: &mut Effects<'static>,
-) -> Result<Vec<(u64, Vec<(Seq, Seq)>)>, Halt> {
+) -> Result<Removals, Halt> {
     let mut persistent = Vec::new();
     for (done, (queue, ranges)) in deliveries.iter().enumerate() {
         // A conversion copies the deliveries of the former queue.
@@ -347,11 +346,7 @@ fn remove_all(broker: &Broker, deliveries: Deliveries, effects: &mut Effects<'st
     }
 }
 
-fn give_all_back(
-    broker: &Broker,
-    deliveries: &[(Arc<QueueHandle>, Vec<(Seq, Seq)>)],
-    effects: &mut Effects<'static>,
-) {
+fn give_all_back(broker: &Broker, deliveries: &[OfQueue], effects: &mut Effects<'static>) {
     let requeue = Requeue { why: Return::Released, now_ms: now_ms() };
     for (queue, ranges) in deliveries {
         effects.update(broker.services(), queue, |state, effects| {

@@ -41,8 +41,10 @@ impl Connection {
             let Some(open) = transactions.find(TransactionId::of(state.txn_id)) else {
                 return self.fail_session(channel, &transactions::unknown());
             };
-            let runs = deliveries.unacked.take_all(tags.clone(), |_| true);
-            runs.into_iter().inspect(amend).for_each(|run| open.transaction.settle(run, verdict));
+            for run in deliveries.unacked.take_all(tags.clone(), |_| true) {
+                amend(&run);
+                open.transaction.settle(run, verdict);
+            }
         } else if first == last.unwrap_or(first) {
             if let Some(run) = deliveries.unacked.take_one(*tags.end()).inspect(amend) {
                 self.consuming.settle(&self.client, deliveries, &run, verdict);

@@ -108,11 +108,10 @@ fn await_whole_or_nothing(cluster: &Cluster) {
         let results = QUEUES.map(|queue| format!("{queue}\t{}\t0", 1 - jobs));
         results.into_iter().chain([format!("jobs\t{jobs}\t0")])
     };
-    let jobs = eventually(|| {
+    eventually(|| {
         let listing = cluster.nodes[1].ctl(&columns);
         (0..2).find(|&jobs| lines(jobs).all(|line| listing.contains(&line)))
     });
-    eprintln!("TEMP {jobs}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Delivery of messages to consumers, and requeueing.
 
+mod amending;
 pub(crate) mod amendments;
 pub mod consumers;
 pub(crate) mod delays;

@@ -1,7 +1,9 @@
 //! AMQP 1.0 through other nodes than a queue's leader.
 
-use posthouse_amqp10::composites::performatives::Close;
-use posthouse_testkit::amqp10::source;
+use posthouse_amqp10::composites::performatives::{Close, Flow, Performative};
+use posthouse_amqp10::composites::termini::Source;
+use posthouse_amqp10::composites::{Flag, Symbol};
+use posthouse_testkit::amqp10::{message, source};
 use posthouse_testkit::{Amqp10Peer, FieldValue};
 
 use super::Cluster;
@@ -66,4 +68,24 @@ fn new_leader_has_the_annotations_and_counts_of_outcomes_and_tells_who_is_active
     assert_eq!(second.flow(waiting).properties.0, Some(true));
     let again = next(&mut second, waiting);
     assert_eq!((again.text().as_str(), again.count(), again.annotations("x-why")), ("a", 1, vec!["busy"]));
+}
+
+#[test]
+fn drain_is_answered_that_began_before_its_consumer_was_sent_to_a_leader() {
+    let mut cluster = Cluster::start();
+    cluster.nodes[1].peer().declare(1, &quorum("orders"));
+    cluster.move_leaders(&["orders"], 1);
+    let mut peer = Amqp10Peer::guest(cluster.nodes[0].address());
+    let out = peer.sender("/queues/orders").unwrap();
+    (1..3).for_each(|node| cluster.nodes[node].kill());
+    // A browser waits for its connection's messages, as any consumer does for the definition of its queue.
+    peer.transfer(out, &message("a"), None);
+    let copying = Source { distribution_mode: Some(Symbol("copy")), ..source("/queues/orders") };
+    let back = peer.receiver("in", copying).unwrap();
+    peer.grant(back, 5, true);
+    // The session's echo shows that the drain has begun.
+    peer.send(&Flow { incoming_window: peer.window, echo: Flag(true), ..Flow::default() }, &[]);
+    peer.expect(|frame, _| matches!(frame, Performative::Flow(Flow { handle: None, .. })).then_some(()));
+    cluster.nodes[1].start_again();
+    assert_eq!(peer.flow(back).delivery_count, Some(5));
 }

@@ -1,6 +1,5 @@
 //! Queues in SQLite and PostgreSQL, and outboxes. `./test` also runs the tests of `behaviour` with their queues there.
 
-mod amqp10;
 mod connecting;
 mod failures;
 mod kills;

@@ -220,8 +220,7 @@ mod tests {
             rewrite_transient(&broker, messages(&broker), &mut survey);
         }
         let now = usage(&broker);
-        // The file that is being written stays as it is, and may be almost full.
-        assert!(now.bytes * 2 < full.bytes, "{full:?} became {now:?}");
+        assert!(now.bytes * 4 < full.bytes, "{full:?} became {now:?}");
         let unsettled: Vec<_> = unsettled.iter().map(|&seq| (seq, seq)).collect();
         operations::requeue(broker.services(), &queue, &unsettled, Return::Failed);
         let mut again = Vec::new();

@@ -37,7 +37,7 @@ const WORK_TIME: Duration = Duration::from_secs(50);
 pub(super) const ELECTION_TIME: Duration = Duration::from_secs(10);
 
 /// How often a caller checks whether a silent leader has a successor.
-const SUCCESSOR_TIME: Duration = Duration::from_millis(200);
+pub(crate) const SUCCESSOR_TIME: Duration = Duration::from_millis(200);
 
 /// The output of a command, or why there is none.
 pub type CallResult<T> = std::result::Result<T, CallError>;

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::{Answer, Batch, CommitId, Order, Part, Place, Step};
-use crate::admin::relay::{BRIEF_TIME, CallError, CallResult, Command, request};
+use crate::admin::relay::{BRIEF_TIME, CallError, CallResult, Command, SUCCESSOR_TIME, request};
 use crate::broker::Broker;
 use crate::cluster::remote::Shards;
 use crate::cluster::requests::Backoff;
@@ -30,9 +30,6 @@ const NODE_TIME: Duration = Duration::from_secs(10);
 
 /// How long a commit is tried after its client has left.
 const ORPHAN_TIME: Duration = Duration::from_secs(30);
-
-/// How often a caller checks whether a silent leader has a successor.
-const SUCCESSOR_TIME: Duration = Duration::from_millis(200);
 
 /// Larger steps keep off the connection of the heartbeats.
 const BULKY_BYTES: usize = 64 << 10;

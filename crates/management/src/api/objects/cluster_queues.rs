@@ -70,7 +70,7 @@ impl IndexQueues {
             if stats.buffered() > 0 {
                 index.buffered.push((name(), stats.buffered()));
             } else if stats.is_led_here
-                && (needs_all || QueueRole::of(&definition.name).is_local())
+                && (needs_all || stats.queue.role.is_local())
                 && only.is_none_or(|only| only(stats))
             {
                 index.led.push((name(), keys(place).into_owned()));

@@ -196,6 +196,13 @@ struct State {
     welcome: Option<Done>,
 }
 
+impl State {
+    /// Whether this node leads, and the nodes have reported their consumers and holds since.
+    fn is_opened(&self) -> bool {
+        self.leadership.is_some() && self.opened == self.leadership
+    }
+}
+
 /// A node's request to the shard.
 struct Arrived {
     from: NodeNumber,
@@ -318,7 +325,7 @@ impl Broker {
     #[inline]
     pub(crate) fn is_opening(&self, queue: &QueueHandle) -> bool {
         let state = self.replicated_shard_of(queue).map(|shard| shard.lock());
-        state.is_some_and(|state| state.leadership.is_none() || state.opened != state.leadership)
+        state.is_some_and(|state| !state.is_opened())
     }
 
     /// Receives a frame from another node. The result resolves once the frame has been handled.

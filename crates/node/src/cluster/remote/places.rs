@@ -49,8 +49,7 @@ impl Shard {
             return self.home.is_none_or(|home| home == self.own)
                 && (broker.has_joined() || !broker.is_in_cluster());
         }
-        let state = self.lock();
-        state.leadership.is_some() && state.opened == state.leadership
+        self.lock().is_opened()
     }
 
     /// Whether it is that of another node which takes messages through its lane.

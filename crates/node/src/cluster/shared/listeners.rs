@@ -21,7 +21,6 @@ use crate::broker::Broker;
 use crate::broker::declare::{DeleteIf, QueueDeclaration};
 use crate::definitions::records;
 use crate::queue::mqtt_names::LISTENING_PREFIX;
-use crate::queue::role::QueueRole;
 use crate::vhost::VirtualHost;
 
 /// The binding key for all topics.
@@ -30,9 +29,10 @@ const ALL: &str = "#";
 impl VirtualHost {
     /// Whether it has persistent MQTT sessions or shared subscriptions that only this node knows.
     pub fn has_own_sessions(&self) -> bool {
-        self.all_queues().iter().map(|queue| &queue.definition).any(|queue| {
-            queue.durable && QueueRole::of(&queue.name).is_local() && !QueueRole::of(&queue.name).is_common()
-        })
+        let queues = self.all_queues();
+        queues
+            .iter()
+            .any(|queue| queue.definition.durable && queue.role.is_local() && !queue.role.is_common())
     }
 }
 

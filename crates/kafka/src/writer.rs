@@ -1,0 +1,156 @@
+//! Writing the fields of a response, in the encodings that [`crate::Reader`] describes.
+
+use crate::reader::MAX_STRING_BYTES;
+use crate::{ErrorCode, Uuid};
+
+/// The fields of a response so far. Every method returns the writer, so that calls can be chained.
+#[derive(Clone, Debug)]
+pub struct Writer {
+    bytes: Vec<u8>,
+    version: i16,
+    is_flexible: bool,
+}
+
+macro_rules! numbers {
+    ($($name:ident),*) => {$(
+        #[doc = concat!("An `", stringify!($name), "`.")]
+        pub fn $name(&mut self, value: $name) -> &mut Self {
+            self.raw(&value.to_be_bytes())
+        }
+    )*};
+}
+
+impl Writer {
+    /// Begins that `version` of a response.
+    pub fn new(version: i16, is_flexible: bool) -> Self {
+        Self { bytes: Vec::new(), version, is_flexible }
+    }
+
+    /// The version of the response.
+    pub fn version(&self) -> i16 {
+        self.version
+    }
+
+    /// Whether this version has compact lengths and tagged fields.
+    pub fn is_flexible(&self) -> bool {
+        self.is_flexible
+    }
+
+    /// What was written.
+    pub fn into_bytes(self) -> Vec<u8> {
+        self.bytes
+    }
+
+    /// Fields that exist from `version` on.
+    pub fn since(&mut self, version: i16, write: impl FnOnce(&mut Self) -> &mut Self) -> &mut Self {
+        if self.version >= version { write(self) } else { self }
+    }
+
+    numbers!(i8, i16, i32, i64);
+
+    /// A byte that is 1 or 0.
+    pub fn bool(&mut self, value: bool) -> &mut Self {
+        self.i8(value.into())
+    }
+
+    /// The id of a topic.
+    pub fn uuid(&mut self, id: Uuid) -> &mut Self {
+        self.raw(&id)
+    }
+
+    /// The code of an error.
+    pub fn error(&mut self, code: ErrorCode) -> &mut Self {
+        self.i16(code as i16)
+    }
+
+    /// The field `throttle_time_ms`, which exists from `version` on. It is always 0, because the broker slows a client
+    /// down by not reading from it.
+    pub fn throttle_time(&mut self, version: i16) -> &mut Self {
+        self.since(version, |writer| writer.i32(0))
+    }
+
+    /// A string. One that is longer than the protocol allows is cut: only the text of an error can be.
+    pub fn string(&mut self, text: &str) -> &mut Self {
+        self.nullable_string(Some(text))
+    }
+
+    /// A string, or null.
+    pub fn nullable_string(&mut self, text: Option<&str>) -> &mut Self {
+        let text = text.map(|text| &text.as_bytes()[..text.floor_char_boundary(MAX_STRING_BYTES)]);
+        if self.is_flexible {
+            return self.nullable_bytes(text);
+        }
+        self.i16(text.map_or(-1, |text| text.len() as i16)).raw(text.unwrap_or_default())
+    }
+
+    /// Bytes with their length.
+    pub fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
+        self.nullable_bytes(Some(bytes))
+    }
+
+    /// Bytes with their length, or null.
+    pub fn nullable_bytes(&mut self, bytes: Option<&[u8]>) -> &mut Self {
+        self.length(bytes.map(<[u8]>::len)).raw(bytes.unwrap_or_default())
+    }
+
+    /// An array of plain values, such as numbers or strings.
+    pub fn array<T>(
+        &mut self,
+        elements: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>,
+        mut write: impl FnMut(&mut Self, T),
+    ) -> &mut Self {
+        let elements = elements.into_iter();
+        self.length(Some(elements.len()));
+        elements.for_each(|element| write(self, element));
+        self
+    }
+
+    /// An array of structures, each of which is ended without tagged fields.
+    pub fn structs<T>(
+        &mut self,
+        elements: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>,
+        mut write: impl FnMut(&mut Self, T),
+    ) -> &mut Self {
+        self.array(elements, |writer, element| {
+            write(writer, element);
+            writer.tags();
+        })
+    }
+
+    /// An array of 32-bit numbers, such as partitions or nodes.
+    pub fn numbers(&mut self, numbers: &[i32]) -> &mut Self {
+        self.array(numbers, |writer, number| {
+            writer.i32(*number);
+        })
+    }
+
+    /// The length of the bytes or the count of the array that the caller writes next, or null.
+    pub fn length(&mut self, length: Option<usize>) -> &mut Self {
+        if self.is_flexible {
+            put_unsigned_varint(&mut self.bytes, length.map_or(0, |length| length as u64 + 1));
+            self
+        } else {
+            self.i32(length.map_or(-1, |length| length as i32))
+        }
+    }
+
+    /// Ends a structure without tagged fields.
+    pub fn tags(&mut self) -> &mut Self {
+        if self.is_flexible { self.i8(0) } else { self }
+    }
+
+    /// Bytes as they are.
+    pub fn raw(&mut self, bytes: &[u8]) -> &mut Self {
+        self.bytes.extend_from_slice(bytes);
+        self
+    }
+}
+
+#[inline]
+pub(crate) fn put_unsigned_varint(out: &mut Vec<u8>, mut value: u64) {
+    while value >= 0x80 {
+        out.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    out.push(value as u8);
+}

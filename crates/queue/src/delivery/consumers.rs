@@ -227,6 +227,13 @@ impl<W: Clone> Consumers<W> {
         0
     }
 
+    /// Returns whether a consumer is parked, and others of its priority were woken for all `ready` messages. It would
+    /// take their turn if it looked now, as it does whenever it gets credit.
+    pub(crate) fn is_out_of_turn(&self, id: ConsumerId, ready: u64) -> bool {
+        let Some((priority, Standing::Parked)) = self.standing(id) else { return false };
+        self.level_index(priority).is_some_and(|at| self.levels[at].running as u64 >= ready)
+    }
+
     /// Returns whether any consumer could take messages now.
     pub fn any_active(&self) -> bool {
         self.levels.iter().any(|level| level.running > 0 || !level.parked.is_empty())

@@ -56,6 +56,9 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             );
             return (TakeEnd::Parked, Settled::default());
         }
+        if sharers > 1 && self.consumers.is_out_of_turn(consumer, ready) {
+            return (TakeEnd::Parked, Settled::default());
+        }
         self.consumers.set(consumer, Standing::Running);
         let share = if sharers == 1 { u32::MAX } else { self.round.next_share(ready, sharers) };
         let shared = Limits { messages: limits.messages.min(share), ..limits };

@@ -15,6 +15,7 @@ pub mod definitions;
 pub mod fuzzing;
 pub mod lifecycle;
 pub mod links;
+pub mod log;
 pub mod monitoring;
 pub mod publish;
 pub mod queue;

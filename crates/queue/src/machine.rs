@@ -247,7 +247,12 @@ impl<L: Copy, W: Clone> Machine<L, W> {
             }
             Self::Queue(queue) => queue.push_shared(backlog, chunk, persistence, lsn, wakes),
             Self::Stream(stream) if stream.is_replicated() => stream.promise(chunk.count()),
-            Self::Stream(stream) => stream.push_shared(chunk, lsn, wakes),
+            Self::Stream(stream) => {
+                if persistence == Persistence::Persistent {
+                    stream.await_log(lsn);
+                }
+                stream.push_shared(chunk, lsn, wakes)
+            }
         }
     }
 
@@ -266,7 +271,12 @@ impl<L: Copy, W: Clone> Machine<L, W> {
             Self::Queue(queue) if queue.is_replicated() => queue.promise(backlog, records, count),
             Self::Queue(queue) => queue.push_copied(backlog, records, count, persistence, lsn, wakes),
             Self::Stream(stream) if stream.is_replicated() => stream.promise(count),
-            Self::Stream(stream) => stream.push_copied(records, count, lsn, wakes),
+            Self::Stream(stream) => {
+                if persistence == Persistence::Persistent {
+                    stream.await_log(lsn);
+                }
+                stream.push_copied(records, count, lsn, wakes)
+            }
         }
     }
 

@@ -34,7 +34,7 @@ pub(crate) const BRIEF_TIME: Duration = Duration::from_secs(2);
 const WORK_TIME: Duration = Duration::from_secs(50);
 
 /// How long the nodes may take to agree on a new leader.
-pub(super) const ELECTION_TIME: Duration = Duration::from_secs(10);
+pub(crate) const ELECTION_TIME: Duration = Duration::from_secs(10);
 
 /// How often a caller checks whether a silent leader has a successor.
 pub(crate) const SUCCESSOR_TIME: Duration = Duration::from_millis(200);
@@ -190,7 +190,7 @@ fn begin_call(
 }
 
 /// A request that follows the leader of a queue through an election.
-pub(super) struct LeaderCall {
+pub(crate) struct LeaderCall {
     pub(super) requests: Arc<Requests>,
     pub(super) vhost: Arc<VirtualHost>,
     pub(super) queue: Arc<QueueHandle>,
@@ -203,7 +203,7 @@ pub(super) struct LeaderCall {
 }
 
 impl LeaderCall {
-    pub(super) fn new(requests: &Arc<Requests>, vhost: &Arc<VirtualHost>, queue: &Arc<QueueHandle>) -> Self {
+    pub(crate) fn new(requests: &Arc<Requests>, vhost: &Arc<VirtualHost>, queue: &Arc<QueueHandle>) -> Self {
         let (requests, vhost, queue) = (requests.clone(), vhost.clone(), queue.clone());
         Self {
             requests,
@@ -216,7 +216,7 @@ impl LeaderCall {
     }
 
     /// Returns the node that was asked last, and its answer. Each attempt may take `patience`.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         self,
         request: CallResult<Request>,
         patience: Duration,

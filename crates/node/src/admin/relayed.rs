@@ -49,6 +49,7 @@ use crate::cluster::remote::mqtt_clients::TakeMqttClients;
 use crate::cluster::requests::format::Request;
 use crate::cluster::requests::{Requests, Transport};
 use crate::commit::Order;
+use crate::log::relaying::LogRequest;
 use crate::publish::quotas::sharing::QuotaReport;
 use crate::publish::refusing::RefuseInAdvance;
 use crate::session::connections::claims::CountUsage;
@@ -138,6 +139,7 @@ impl Broker {
         let _ = self.requests.set(requests.clone());
         serve_commands(self);
         self.register(Order::NAME, |broker, order: Order, _| order.run(broker));
+        self.register(LogRequest::NAME, |broker, request: LogRequest, _| request.run(broker));
         requests
     }
 

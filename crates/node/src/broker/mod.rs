@@ -32,6 +32,7 @@ use crate::cluster::shared::Definitions;
 use crate::commit::own::Commits;
 use crate::database::Databases;
 use crate::links::status::Links;
+use crate::log::forwarding::Logs;
 use crate::monitoring::events::Events;
 use crate::monitoring::spans::SpanSink;
 use crate::monitoring::statistics::Statistics;
@@ -140,6 +141,7 @@ pub struct Broker {
     /// The sink for spans of traced messages; absent unless span export is enabled.
     spans: OnceLock<SpanSink>,
     links: Links,
+    pub(crate) logs: Logs,
     /// Absent unless the audit log is on.
     audit: OnceLock<Arc<posthouse_audit::log::AuditLog>>,
     /// Ends the process; absent until the broker has started.
@@ -219,6 +221,7 @@ impl Broker {
             retained: OnceLock::new(),
             spans: OnceLock::new(),
             links: Links::default(),
+            logs: Logs::default(),
             audit: OnceLock::new(),
             on_fatal: OnceLock::new(),
             nodes: RwLock::default(),

@@ -12,6 +12,7 @@ pub mod firehose;
 mod gathering;
 mod held;
 pub mod lazy;
+mod of_logs;
 pub(crate) mod outbox_rows;
 mod own_messages;
 pub mod publishing;
@@ -22,6 +23,8 @@ mod routing;
 pub mod throttling;
 
 pub(crate) use gathering::by_priority::priority;
+pub(crate) use gathering::enqueue::enqueue;
 pub(crate) use gathering::{Collected, SHARE_BYTES_MIN};
 pub use gathering::{Later, Origin, Publisher, SlotId};
 pub(crate) use routing::routes::route_bytes;
+pub(crate) use routing::special::check_properties;

@@ -8,6 +8,7 @@ use posthouse_model::ids::Seq;
 use posthouse_model::message::headers::amendment::Amendment;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_record::attempts::Return;
+use posthouse_queue::chunks::Settled;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::retries::Requeue;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
@@ -16,10 +17,10 @@ use posthouse_queue::removal::removed::Reason;
 use posthouse_storage::segment::Location;
 
 use crate::clock::now_ms;
-use crate::queue::handle::{QueueHandle, QueueState};
+use crate::queue::handle::{Machine, QueueHandle, QueueState};
 use crate::queue::services::Services;
 use crate::queue::update::{Effects, update, update_current};
-use crate::queue::{expiry, paging};
+use crate::queue::{expiry, paging, streams};
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 
 pub use crate::queue::update::Ranges;
@@ -82,7 +83,10 @@ pub fn take(
             state.machine.block(consumer, &mut effects.consumers);
             return Taken { end: TakeEnd::Parked, timeout_ms: None };
         }
-        let (end, settled) = state.machine.take(consumer, limits, no_ack, runs, &mut effects.consumers);
+        let (end, settled) = match &mut state.machine {
+            Machine::Queue(queue) => queue.take(consumer, limits, no_ack, runs, &mut effects.consumers),
+            Machine::Stream(it) => (streams::take(services, it, consumer, limits, runs), Settled::default()),
+        };
         state.machine.queue().inspect(|machine| machine.prepare(runs, from));
         after_take(services, queue, state, end, if browses { &[] } else { &runs[from..] });
         if no_ack && settled.count > 0 {

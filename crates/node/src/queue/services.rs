@@ -122,9 +122,14 @@ impl Services {
         self.wal.as_ref().is_some_and(|wal| wal.durable() < self.last_commit.load(Ordering::Acquire))
     }
 
+    /// The position up to which the log is durable; the maximum value without a log.
+    pub(crate) fn durable(&self) -> Lsn {
+        self.wal.as_ref().map_or(Lsn::MAX, |wal| wal.durable())
+    }
+
     /// The position up to which the log is durable and everything is applied that was proposed to replication groups.
     pub(crate) fn completed(&self) -> Lsn {
-        let durable = self.wal.as_ref().map_or(Lsn::MAX, |wal| wal.durable());
+        let durable = self.durable();
         self.groups().map_or(durable, |groups| groups.applied_up_to().min(durable))
     }
 

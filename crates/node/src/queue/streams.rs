@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use posthouse_queue::delivery::consumers::ConsumerId;
+use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use posthouse_queue::stream::directory::{ToStore, join};
 use posthouse_queue::stream::filter::summarize;
 use posthouse_queue::stream::{Read, Stream};
@@ -66,6 +67,24 @@ pub fn settle(
             Outcome::Requeued => stream.requeue(consumer, ranges, &mut effects.consumers),
         }
     });
+}
+
+/// Takes messages for a reader. One that has to wait for a sync of the log is woken after it.
+pub(crate) fn take(
+    services: &Services,
+    stream: &mut Stream<Location, ConsumerWaker>,
+    reader: ConsumerId,
+    limits: Limits,
+    runs: &mut Vec<Run>,
+) -> TakeEnd {
+    stream.synced(services.durable());
+    let end = stream.take(reader, limits, runs);
+    if let Some(wal) = services.wal().filter(|_| end == TakeEnd::Parked)
+        && let Some((position, waker)) = stream.awaited_by(reader)
+    {
+        wal.notify_when_durable(position, waker.into_log_waiter());
+    }
+    end
 }
 
 /// Whether a stream has so much in memory that it must be paged out. Called after messages arrived.

@@ -246,6 +246,12 @@ struct Seat {
     tag: Arc<str>,
 }
 
+impl posthouse_storage::wal::LogWaiter for Seat {
+    fn passed(&self, _lsn: Lsn) {
+        self.session.ready(self.slot);
+    }
+}
+
 impl ConsumerWaker {
     /// The consumer with this number within the session, and its channel and tag.
     pub fn new(session: Arc<SessionWaker>, slot: u32, channel: u16, tag: Arc<str>) -> Self {
@@ -260,6 +266,11 @@ impl ConsumerWaker {
     /// Signals that the consumer's queue was deleted.
     pub fn cancelled(&self) {
         self.0.session.cancelled(self.0.slot);
+    }
+
+    /// Makes it one that the log wakes.
+    pub(crate) fn into_log_waiter(self) -> Arc<dyn posthouse_storage::wal::LogWaiter> {
+        self.0
     }
 
     /// The session it belongs to.

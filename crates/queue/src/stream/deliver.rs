@@ -8,7 +8,7 @@ use posthouse_model::message::chunk::Chunk;
 use crate::delivery::consumers::{ConsumerId, Standing};
 use crate::delivery::run::{Limits, Run, TakeEnd};
 use crate::stream::Stream;
-use crate::stream::reader::{Left, Walked};
+use crate::stream::reader::{Left, Reader, Walked};
 
 /// Bytes of messages that a reader may pass over in one taking.
 const PASSED_OVER_BYTES_MAX: usize = 1 << 20;
@@ -48,20 +48,24 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     }
 
     fn take_some(&mut self, id: ConsumerId, limits: Limits, runs: &mut Vec<Run>) -> TakeEnd {
-        let mut left = Left { limits, passed_over: PASSED_OVER_BYTES_MAX, took: false };
+        let mut left = Left { limits, passed_over: PASSED_OVER_BYTES_MAX, took: false, below: 0 };
         if self.is_seeking(id) && self.seek(id).is_some() {
             return self.wait(id, None);
         }
         loop {
             let Some(reader) = self.readers.get(&id) else { return TakeEnd::Parked };
-            let cursor = reader.cursor.max(self.floor);
-            let found = self.find(cursor);
+            let (cursor, below) = self.next_stretch(reader);
+            left.below = below;
+            let found = if cursor < below { self.find(cursor) } else { Found::End };
+            let is_at_end = cursor >= self.next_seq();
             let Some(reader) = self.readers.get_mut(&id) else { return TakeEnd::Parked };
             reader.cursor = cursor;
             match found {
                 Found::End => {
+                    // What lies between is removed.
+                    reader.cursor = cursor.max(below);
                     // All later messages are newer.
-                    reader.not_before_ms = None;
+                    reader.not_before_ms.take_if(|_| is_at_end);
                     self.release(id);
                     return TakeEnd::Parked;
                 }
@@ -90,10 +94,22 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    fn find(&mut self, cursor: Seq) -> Found {
-        if cursor >= self.next_seq() {
-            return Found::End;
+    /// Returns where a reader goes on, and the number before which it must stop or pass over aborted messages.
+    fn next_stretch(&self, reader: &Reader) -> (Seq, Seq) {
+        let mut cursor = reader.cursor.max(self.floor);
+        if reader.is_uncommitted || self.table.is_empty() {
+            return (cursor, self.safe_end());
         }
+        let end = self.stable_end();
+        loop {
+            match self.aborted_from(cursor).filter(|_| cursor < end) {
+                Some((first, last)) if first <= cursor => cursor = (last + 1).min(end),
+                next => return (cursor, next.map_or(end, |(first, _)| first.min(end))),
+            }
+        }
+    }
+
+    fn find(&mut self, cursor: Seq) -> Found {
         let in_memory = self.window.first_seq();
         if cursor < in_memory {
             let index = self.blocks.index_at_or_after(cursor);

@@ -13,11 +13,17 @@ mod cache;
 pub mod directory;
 pub mod filter;
 pub mod offsets;
+pub mod producers;
 pub mod progress;
 pub mod publishers;
 mod reader;
 pub mod replication;
 pub mod retention;
+mod safety;
+pub mod table;
+mod times;
+pub mod transactions;
+mod unrouted;
 mod window;
 
 use std::collections::VecDeque;
@@ -43,7 +49,9 @@ use publishers::Publishers;
 use reader::Reader;
 use replication::Replication;
 use retention::{Limits, Retention};
+use safety::Safety;
 pub use stored::Read;
+use table::Table;
 use window::{Recent, Window};
 
 /// One stream.
@@ -65,6 +73,8 @@ pub struct Stream<L, W> {
     has_work: bool,
     offsets: Offsets,
     publishers: Publishers,
+    table: Table,
+    safety: Safety,
     /// Present in a cluster.
     replication: Option<Box<Replication>>,
     /// The readers.
@@ -88,6 +98,8 @@ pub struct ReaderOptions {
     pub turn: Option<u64>,
     /// Its progress before it lost its connection to the stream's leader.
     pub progress: Progress,
+    /// Whether it also gets the messages of open and aborted transactions.
+    pub is_uncommitted: bool,
 }
 
 /// The state in which a stream starts after a restart. Messages in memory are newer than every block.
@@ -137,6 +149,8 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             has_work: false,
             offsets: Offsets::default(),
             publishers: Publishers::default(),
+            table: Table::default(),
+            safety: Safety::default(),
             replication: None,
             consumers: Consumers::default(),
         };
@@ -208,9 +222,9 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.window.memory_bytes() + self.cache.memory_bytes()
     }
 
-    /// Returns the bytes of memory taken by block descriptors.
+    /// Returns the bytes of memory taken by block descriptors and notes.
     pub fn descriptor_bytes(&self) -> usize {
-        self.blocks.descriptor_bytes()
+        self.blocks.descriptor_bytes() + self.table.memory_bytes()
     }
 
     /// Returns the bytes of memory taken by the newest messages.
@@ -246,6 +260,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// Removes messages beyond the size or age limit, and wakes the readers that waited for them. In a replicated
     /// stream, the leader proposes the removal.
     pub fn retain(&mut self, now_ms: u64, wakes: &mut Vec<W>) {
+        self.trim_table(now_ms);
         if self.is_following() {
             return;
         }
@@ -278,6 +293,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         match notes::read(key, value) {
             Some(Remembered::Offset(name, next)) => self.offsets.restore(name, next, self.next_seq()),
             Some(Remembered::Publisher(name, id, seq)) => self.publishers.restore(name, id, seq),
+            None if Table::is_for(key) => self.table.apply(key, value),
             None => return false,
         }
         true
@@ -296,10 +312,10 @@ impl<L: Copy, W: Clone> Stream<L, W> {
 
     /// The same when messages below `covered` are in segments.
     fn notes_below(&self, covered: Seq) -> Vec<Note> {
-        let publishers = self.publishers.notes(covered);
+        let others = self.publishers.notes(covered).chain(self.table.notes());
         match &self.replication {
-            Some(replication) => replication.notes().chain(publishers).collect(),
-            None => self.offsets.notes().chain(publishers).collect(),
+            Some(replication) => replication.notes().chain(others).collect(),
+            None => self.offsets.notes().chain(others).collect(),
         }
     }
 
@@ -315,19 +331,24 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         options: ReaderOptions,
         wakes: &mut Vec<W>,
     ) -> Result<(), TooManyNames> {
-        let ReaderOptions { start, filter, selector, name, turn, progress } = options;
+        let ReaderOptions { start, filter, selector, name, turn, progress, is_uncommitted } = options;
         // A number that was lost with its message is another message's now.
         let resumed = progress.next.map(|next| next.min(self.next_seq()));
         let start = resumed.map_or(start, StreamOffset::Number);
         let tracking = name.map(|name| Box::new(Tracking::new(name, turn, start, progress)));
         let selector = selector.map(Box::new);
-        self.readers.insert(id, Reader { filter, selector, tracking, ..Reader::default() });
+        self.readers.insert(id, Reader { filter, selector, tracking, is_uncommitted, ..Reader::default() });
         self.place(id, start);
         self.consumers.add(id, waker, 0, false);
         self.join(id, resumed.is_some(), wakes).inspect_err(|TooManyNames| {
             self.readers.remove(&id);
             self.consumers.remove(id);
         })
+    }
+
+    /// Returns whether it has a reader. It forgets all when it begins to follow.
+    pub fn has_reader(&self, id: ConsumerId) -> bool {
+        self.readers.contains_key(&id)
     }
 
     /// Returns the number of the message that a reader wants next; `None` when that depends on a time.
@@ -339,6 +360,12 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     pub fn longest_lag(&self) -> Option<u64> {
         let slowest = self.readers.values().map(|reader| reader.cursor.max(self.floor)).min()?;
         Some(self.next_seq().saturating_sub(slowest))
+    }
+
+    /// Moves a reader that has no name.
+    pub fn move_reader(&mut self, id: ConsumerId, start: StreamOffset) {
+        self.block(id);
+        self.place(id, start);
     }
 
     /// Sets a reader's start position.

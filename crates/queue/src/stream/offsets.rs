@@ -138,7 +138,31 @@ impl Offsets {
 impl<L: Copy, W: Clone> Stream<L, W> {
     /// Returns the notes since the last call, oldest first.
     pub fn take_notes(&mut self) -> Vec<Note> {
-        std::mem::take(&mut self.offsets.changed)
+        let mut notes = self.table.take_changed();
+        notes.append(&mut self.offsets.changed);
+        notes.append(&mut self.publishers.changed);
+        self.count_proposed(notes.len());
+        notes
+    }
+
+    /// Stores an offset as it is given.
+    ///
+    /// # Errors
+    /// When the name is new, and there are too many.
+    pub fn store_offset(&mut self, name: &[u8], next: Seq) -> Result<(), TooManyNames> {
+        if !self.offsets.by_name.contains_key(name) {
+            if self.offsets.by_name.len() >= NAMES_MAX {
+                return Err(TooManyNames);
+            }
+            self.offsets.by_name.insert(name.into(), Entry::at(None));
+        }
+        self.offsets.store(name, next);
+        Ok(())
+    }
+
+    /// Returns the offset that is stored for a name.
+    pub fn stored_offset(&self, name: &[u8]) -> Option<Seq> {
+        self.offsets.by_name.get(name)?.next
     }
 
     /// Returns the stored offsets, by name.

@@ -7,7 +7,7 @@
 //! The numbers are in the messages, so replaying the log recovers them. The stream must persist the highest number only
 //! for messages that have left the log, and no higher one: the number of a message that a crash may still lose would
 //! make the publisher's retry look like a duplicate. So the highest numbers of messages that are not in a segment yet
-//! are tracked separately.
+//! are tracked separately. A publisher may also name itself beside a batch, whose highest number is then logged with it.
 
 use std::collections::VecDeque;
 
@@ -44,6 +44,8 @@ struct Highest {
 pub(super) struct Publishers {
     /// Per publisher: the highest number in segments, if any, then the highest of each later batch; never empty.
     by_name: HashMap<Box<[u8]>, VecDeque<Highest>, foldhash::fast::FixedState>,
+    /// Notes of batches whose messages do not name their publisher, until they are logged.
+    pub(super) changed: Vec<Note>,
 }
 
 /// A publisher as it is shown.
@@ -161,6 +163,23 @@ impl<L: Copy, W: Clone> Stream<L, W> {
                 kept_before.push(position);
             }
         }
+    }
+
+    /// Returns the highest number of a publisher.
+    pub fn publishing_id(&self, name: &[u8]) -> Option<u64> {
+        self.publishers.by_name.get(name)?.back().map(|highest| highest.id)
+    }
+
+    /// Notes the highest number in a batch of `count` messages that is added next. [`Self::take_notes`] has it.
+    pub fn note_publishing_id(&mut self, name: &[u8], id: u64, count: u32) {
+        let seq = self.next_number() + Seq::from(count) - 1;
+        self.admit_publisher(name, id, seq);
+        self.publishers.changed.push(Note::publisher(name, id, seq));
+    }
+
+    pub(super) fn admit_publisher(&mut self, name: &[u8], id: u64, seq: Seq) {
+        let covered = self.covered();
+        self.publishers.admit(name, Highest { id, seq }, seq, covered);
     }
 
     /// Returns the publishers that are remembered, by name.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use posthouse_model::ids::Seq;
+use posthouse_model::ids::{Lsn, Seq};
 use posthouse_model::message::chunk::{Chunk, Place};
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::Record;
@@ -31,6 +31,10 @@ pub(super) struct Reader {
     pub(super) checked: Option<Seq>,
     /// The messages that a named reader has not settled.
     pub(super) tracking: Option<Box<Tracking>>,
+    /// It also gets the messages of open and aborted transactions.
+    pub(super) is_uncommitted: bool,
+    /// The position of the log at which it will be woken.
+    pub(super) awaited: Lsn,
 }
 
 /// The rest of the limits while messages are taken.
@@ -41,6 +45,8 @@ pub(super) struct Left {
     pub(super) passed_over: usize,
     /// Something was taken.
     pub(super) took: bool,
+    /// The walk through a chunk ends before this number.
+    pub(super) below: Seq,
 }
 
 impl Left {
@@ -59,7 +65,7 @@ impl Left {
 /// Whether a chunk was read to its end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Walked {
-    /// It was; the cursor is behind it.
+    /// It was, or up to [`Left::below`]; the cursor is there.
     Through,
     /// A limit was reached.
     Limit,
@@ -84,7 +90,8 @@ impl Reader {
         let rest_bytes = chunk.bytes().len() - place.offset as usize;
         let takes_all = self.filter.is_none() && self.selector.is_none() && self.not_before_ms.is_none();
         let has_holes = Seq::from(chunk.count()) < end_seq - first_seq;
-        if takes_all && !has_holes && rest <= left.limits.messages && rest_bytes <= left.limits.bytes {
+        let fits = end_seq <= left.below && rest <= left.limits.messages && rest_bytes <= left.limits.bytes;
+        if takes_all && !has_holes && fits {
             left.take(rest, rest_bytes);
             runs.push(run(chunk, first_seq, place, rest));
             return self.through(end_seq);
@@ -101,15 +108,18 @@ impl Reader {
         runs: &mut Vec<Run>,
     ) -> Walked {
         let (mut at, mut start, mut count) = (from, from, 0);
-        let walked = loop {
-            let Some(record) = chunk.record_at(at.offset) else { break Walked::Through };
+        let stopped = loop {
+            let Some(record) = chunk.record_at(at.offset) else { break None };
             at.delta = record.delta();
+            if first_seq + Seq::from(at.delta) >= left.below {
+                break Some(Walked::Through);
+            }
             if left.passed_over == 0 {
-                break Walked::Limit;
+                break Some(Walked::Limit);
             }
             let wanted = self.wants(&record) && self.selects(&record, left);
             if wanted && left.refuses(record.len()) {
-                break Walked::Limit;
+                break Some(Walked::Limit);
             }
             if count > 0 && (!wanted || start.delta + count != at.delta) {
                 runs.push(run(chunk, first_seq, start, count));
@@ -129,12 +139,10 @@ impl Reader {
         if count > 0 {
             runs.push(run(chunk, first_seq, start, count));
         }
-        if walked == Walked::Through {
-            return self.through(end_seq);
-        }
+        let Some(walked) = stopped else { return self.through(end_seq) };
         self.cursor = first_seq + Seq::from(at.delta);
         self.place = Some((first_seq, at));
-        Walked::Limit
+        walked
     }
 
     fn wants(&mut self, record: &Record<'_>) -> bool {

@@ -16,6 +16,7 @@ use super::Stream;
 use super::cache::Cache;
 use super::directory::Block;
 use super::offsets::Offsets;
+use super::table::{KIND_OPEN, Table};
 use crate::delivery::consumers::Consumers;
 use crate::durable::apply::{Holder, apply};
 use crate::durable::restore::restore_stream;
@@ -36,6 +37,16 @@ pub(super) struct Replication {
     unproposed: Option<(Seq, Seq)>,
     /// The committed offsets, by name.
     offsets: BTreeMap<Box<[u8]>, Seq>,
+    /// Notes that were proposed in this leadership, and how many of them are applied.
+    notes_proposed: u64,
+    notes_applied: u64,
+}
+
+/// The changes that a leader has proposed up to some moment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Proposed {
+    end: Seq,
+    notes: u64,
 }
 
 impl Replication {
@@ -57,6 +68,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// Turns on replication: from now on every change is proposed first.
     pub fn replicate(&mut self) {
         if self.replication.is_none() {
+            self.table.is_replicated = true;
             let offsets = self.stored_offsets().into_iter().map(|stored| (stored.name, stored.next));
             self.replication =
                 Some(Box::new(Replication { offsets: offsets.collect(), ..Default::default() }));
@@ -85,6 +97,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         offsets.iter().for_each(|(name, next)| self.offsets.restore(name, *next, next_seq));
         **replication = Replication { follows: true, offsets, ..Replication::default() };
         self.publishers.forget_from(next_seq);
+        self.table.follow();
         self.readers.clear();
         self.waiting.clear();
         self.ahead.clear();
@@ -99,8 +112,26 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
+    /// Returns what is proposed so far, after [`Self::take_notes`].
+    pub fn proposed(&self) -> Proposed {
+        let notes = self.replication.as_ref().map_or(0, |replication| replication.notes_proposed);
+        Proposed { end: self.next_number(), notes }
+    }
+
+    /// Returns whether that is applied. The answer means nothing in another leadership.
+    pub fn has_applied(&self, proposed: Proposed) -> bool {
+        let notes = self.replication.as_ref().map_or(0, |replication| replication.notes_applied);
+        self.next_seq() >= proposed.end && notes >= proposed.notes
+    }
+
+    pub(super) fn count_proposed(&mut self, notes: usize) {
+        if let Some(replication) = self.replication.as_mut().filter(|replication| !replication.follows) {
+            replication.notes_proposed += notes as u64;
+        }
+    }
+
     /// Returns the number that the next message to be proposed gets.
-    pub(super) fn next_number(&self) -> Seq {
+    pub fn next_number(&self) -> Seq {
         let promised = self.replication.as_ref().map_or(0, |replication| replication.promised);
         promised.max(self.next_seq())
     }
@@ -205,10 +236,21 @@ impl<L: Copy, W: Clone> Holder for Replica<'_, L, W> {
         self.stream.remove_below(floor, self.wakes);
     }
 
-    /// Only offsets are logged as notes: publishers are read from the messages.
     fn set_note(&mut self, key: &[u8], value: Option<&[u8]>) {
         let stream = &mut *self.stream;
         let next_seq = stream.next_seq();
+        if let Some(replication) = stream.replication.as_mut().filter(|replication| !replication.follows) {
+            replication.notes_applied += 1;
+        }
+        if Table::is_for(key) {
+            stream.table.commit(key, value.unwrap_or_default());
+            if key.first() == Some(&KIND_OPEN) && value.is_none() {
+                stream.consumers.wake(u64::MAX, self.wakes);
+            }
+        } else if let Some(Remembered::Publisher(name, id, seq)) = notes::read(key, value.unwrap_or_default())
+        {
+            stream.admit_publisher(name, id, seq);
+        }
         let (Some(replication), Some(name)) = (&mut stream.replication, notes::name_of_offset(key)) else {
             return;
         };

@@ -298,7 +298,10 @@ impl Broker {
             QueueKind::Stream => true,
         };
         let groups = self.services().groups().filter(|_| is_replicated)?;
-        Some(groups.of_new_queue(&definition.vhost, &definition.name))
+        Some(match setup.kind() {
+            QueueKind::Stream => groups.of_new_stream(&definition.vhost, &definition.name),
+            _ => groups.of_new_queue(&definition.vhost, &definition.name),
+        })
     }
 
     /// Adds a queue, to a replication group if it is replicated and there are any. `machine` has the settings of the

@@ -79,7 +79,7 @@ pub(crate) struct Groups {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Leadership {
     pub(crate) term: u32,
-    number: u64,
+    pub(crate) number: u64,
 }
 
 impl Groups {

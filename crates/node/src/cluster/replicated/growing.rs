@@ -19,8 +19,21 @@ impl Groups {
         if QueueRole::of(name).is_cluster_wide() {
             return self.of_name(vhost, "");
         }
+        choose(vhost, name, self.last())
+    }
+
+    /// The group of a new stream. Partitions, whose names end in `-` and a number, take the groups in turn.
+    pub(crate) fn of_new_stream(&self, vhost: &Name, name: &Name) -> GroupId {
+        let partition = name.rsplit_once('-').and_then(|(topic, number)| Some((topic, number.parse().ok()?)));
+        match partition {
+            Some((topic, number)) => in_turn(choose(vhost, topic, self.last()), number, self.last()),
+            None => self.of_new_queue(vhost, name),
+        }
+    }
+
+    fn last(&self) -> GroupId {
         let last_added = self.added.borrow().keys().next_back().copied().and_then(GroupId::new);
-        choose(vhost, name, last_added.unwrap_or(self.last_of_first))
+        last_added.unwrap_or(self.last_of_first)
     }
 
     /// A group for a name that stays the same when the cluster adds groups.
@@ -33,6 +46,11 @@ impl Groups {
         self.gates.lock().add_followers(added.keys().copied());
         self.added.send_replace(added);
     }
+}
+
+fn in_turn(first: GroupId, number: u16, last: GroupId) -> GroupId {
+    let place = (u32::from(first.get()) - 1 + u32::from(number)) % u32::from(last.get());
+    GroupId::MIN.saturating_add(place as u16)
 }
 
 fn choose(vhost: &str, name: &str, last: GroupId) -> GroupId {
@@ -61,5 +79,23 @@ impl Broker {
     pub fn added_groups(&self) -> watch::Receiver<AddedGroups> {
         let none = || watch::Sender::default().subscribe();
         self.services().groups().map_or_else(none, |groups| groups.added.subscribe())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn twelve_partitions_have_twelve_groups() {
+        let groups = Groups::new(GroupId::new(12).unwrap(), [], false);
+        for topic in ["orders", "a-7", ""] {
+            let name = |number| Name::truncated(&format!("{topic}-{number}"));
+            let taken =
+                (0..12).map(|number| groups.of_new_stream(&Name::truncated("/"), &name(number)).get());
+            assert_eq!(taken.collect::<BTreeSet<_>>(), (1..=12).collect(), "{topic}");
+        }
     }
 }

@@ -230,6 +230,10 @@ fn follow(services: &Services, queue: &Arc<QueueHandle>) {
     let mut effects = Effects::default();
     {
         let mut state = queue.lock();
+        // The readers of a log learn of it when they take.
+        if let Some(stream) = state.machine.stream() {
+            effects.consumers.extend(stream.consumers.iter().map(|(_, reader)| reader.waker.clone()));
+        }
         state.machine.follow(now_ms());
         state.seized = Seized::default();
         effects.sessions.extend(state.waiting.take());

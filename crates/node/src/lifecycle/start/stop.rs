@@ -34,6 +34,7 @@ pub fn stop(broker: &Broker) -> Result<(), OpenError> {
     broker.workers().stop(|| {
         broker.services().timers().close();
         broker.schedule_waker().close();
+        broker.logs.waker.resume();
         broker.services().pager().inspect(|pager| pager.close());
         broker.remainders.get().inspect(|remainders| remainders.waker.resume());
         broker.shards.get().inspect(|shards| shards.wake());

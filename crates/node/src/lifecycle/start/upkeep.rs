@@ -12,6 +12,7 @@ use tracing::error;
 
 use crate::broker::Broker;
 use crate::lifecycle::start::StartError;
+use crate::log::forwarding;
 use crate::publish::quotas::StoredBytes;
 use crate::publish::quotas::sharing::QuotaReport;
 use crate::queue::{paging, streams};
@@ -121,6 +122,7 @@ pub(super) fn start_watch(broker: &Arc<Broker>) -> Result<(), StartError> {
     let weak = Arc::downgrade(broker);
     broker.workers().spawn("watch", move |stopping| {
         let mut retained = Instant::now();
+        let mut forwarded: Option<Instant> = None;
         let mut stored = StoredBytes::default();
         while let Some(broker) = weak.upgrade() {
             broker.watch(broker.store().free_space());
@@ -130,6 +132,10 @@ pub(super) fn start_watch(broker: &Arc<Broker>) -> Result<(), StartError> {
             stored.look(&broker, WATCH_PERIOD);
             QuotaReport::send(&broker);
             crate::commit::sweeping::sweep(&broker);
+            if forwarded.is_none_or(|at| at.elapsed() >= forwarding::RESUME_PERIOD) {
+                forwarded = Some(Instant::now());
+                forwarding::resume(&broker);
+            }
             if retained.elapsed() >= streams::RETENTION_PERIOD {
                 retained = Instant::now();
                 streams::retain_all(broker.services(), broker.vhosts().streams_here());

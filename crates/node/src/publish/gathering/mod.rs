@@ -18,6 +18,7 @@ use posthouse_model::queue_settings::durability::Durability;
 use smallvec::SmallVec;
 
 use crate::broker::Broker;
+use crate::log::Appended;
 use crate::publish::gathering::by_priority::ByPriority;
 use crate::publish::quotas::account::Published;
 use crate::queue::handle::QueueHandle;
@@ -36,7 +37,7 @@ pub use waiting::Later;
 use waiting::Waits;
 
 pub(crate) mod by_priority;
-mod enqueue;
+pub(super) mod enqueue;
 mod leaders;
 mod marks;
 mod slot;
@@ -350,6 +351,16 @@ impl Publisher {
         }
         self.dirty = dirty;
         self.dirty.clear();
+    }
+
+    /// Accounts for a batch that was appended to a stream directly.
+    pub(super) fn note_appended(&mut self, stream: &Arc<QueueHandle>, appended: &Appended) {
+        self.published.messages += u64::from(appended.messages);
+        self.published.bytes += appended.bytes as u64;
+        self.broker.watch_memory();
+        if appended.is_pressed {
+            self.wait_until_resumed(stream.clone());
+        }
     }
 
     /// Returns the amount enqueued since the last call.

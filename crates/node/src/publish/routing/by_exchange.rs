@@ -45,6 +45,15 @@ impl ByExchange {
         counts.routed += u64::from(queues);
     }
 
+    /// Counts publishes that go to one queue each.
+    pub(in crate::publish) fn published_all(&mut self, place: u32, messages: u64) {
+        self.published(place, 1);
+        if let Some((_, counts)) = self.exchanges.get_mut(place as usize) {
+            counts.published += messages - 1;
+            counts.routed += messages - 1;
+        }
+    }
+
     /// Counts the queues of the last publish, where they were not known before.
     #[inline]
     pub(in crate::publish) fn routed(&mut self, place: u32, queues: u32) {

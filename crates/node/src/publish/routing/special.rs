@@ -233,10 +233,8 @@ pub(in crate::publish) fn check_numbered(header: HeaderView<'_>) -> Result<bool,
 }
 
 /// Refuses properties that are invalid, or that the user may not set.
-pub(in crate::publish) fn check_properties(
-    header: HeaderView<'_>,
-    identity: &Identity,
-) -> Result<(), BrokerError> {
+#[inline]
+pub(crate) fn check_properties(header: HeaderView<'_>, identity: &Identity) -> Result<(), BrokerError> {
     if let Some(expiration) = header.expiration() {
         parse_expiration(expiration)?;
     }

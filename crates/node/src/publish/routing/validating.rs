@@ -66,7 +66,9 @@ impl Publishing {
         origin: Origin,
     ) -> Result<bool, BrokerError> {
         let checks = checks_of(client, route, special, message.header);
-        let Some(verdict) = self.judge(client, &checks, route.key(), message) else { return Ok(false) };
+        let Some(verdict) = Self::judge(client, &checks, route.key(), message, self.received_ms()) else {
+            return Ok(false);
+        };
         let OnFailure::Divert(exchange) = &verdict.0.active.rule.on_failure else {
             return Err(refusal(&verdict));
         };
@@ -95,7 +97,7 @@ impl Publishing {
         let checks = checks_of(client, route, special, message.header);
         for check in checks.iter().filter(|check| check.active.rule.on_failure == OnFailure::Reject) {
             if let Err(violation) = check.run(message.header.content_encoding(), message.body) {
-                self.count_invalid(client, check, route.key(), &violation);
+                Self::count_invalid(client, check, route.key(), &violation, self.received_ms());
                 return Err(refusal(&(check, violation)));
             }
         }
@@ -111,16 +113,27 @@ impl Publishing {
         message: Message<'_>,
     ) -> Result<(), BrokerError> {
         let checks = client.vhost.validation().checks("", [queue]);
-        self.judge(client, &checks, queue, message).map_or(Ok(()), |verdict| Err(refusal(&verdict)))
+        Self::refuse_invalid(client, &checks, queue, message, self.received_ms())
+    }
+
+    /// Applies rules to a message that has one place to go, and arrived at `at`. A rule that diverts refuses it too.
+    pub(crate) fn refuse_invalid(
+        client: &Client,
+        checks: &[Check],
+        key: &str,
+        message: Message<'_>,
+        at: u64,
+    ) -> Result<(), BrokerError> {
+        Self::judge(client, checks, key, message, at).map_or(Ok(()), |verdict| Err(refusal(&verdict)))
     }
 
     /// Runs and counts all checks. Returns the first failed one that rejects, or else the first that diverts.
     fn judge<'a>(
-        &self,
         client: &Client,
         checks: &'a [Check],
         key: &str,
         message: Message<'_>,
+        at: u64,
     ) -> Option<Verdict<'a>> {
         let (mut rejected, mut diverted) = (None, None);
         for check in checks {
@@ -128,7 +141,7 @@ impl Publishing {
                 check.active.count_valid();
                 continue;
             };
-            self.count_invalid(client, check, key, &violation);
+            Self::count_invalid(client, check, key, &violation, at);
             match check.active.rule.on_failure {
                 OnFailure::Reject => drop(rejected.get_or_insert((check, violation))),
                 OnFailure::Divert(_) => drop(diverted.get_or_insert((check, violation))),
@@ -138,10 +151,9 @@ impl Publishing {
         rejected.or(diverted)
     }
 
-    fn count_invalid(&self, client: &Client, check: &Check, key: &str, violation: &Violation) {
+    fn count_invalid(client: &Client, check: &Check, key: &str, violation: &Violation, at: u64) {
         let (Violation { field, reason }, user) = (violation.clone(), client.identity.user.to_string());
-        let failure =
-            Failure { at: self.publisher.received_ms, user, routing_key: key.to_owned(), field, reason };
+        let failure = Failure { at, user, routing_key: key.to_owned(), field, reason };
         if check.active.count_invalid(failure) {
             // Without the reason, which may quote the body.
             warn!(

@@ -59,6 +59,7 @@ fn page_out_excess(
     let machine = match &mut state.machine {
         Machine::Queue(machine) => machine,
         Machine::Stream(stream) => {
+            stream.synced(services.durable());
             let (page_out, throttle) =
                 (streams::must_page_out(stream, over_budget), streams::must_throttle(stream));
             if page_out {

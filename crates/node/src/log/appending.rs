@@ -1,0 +1,243 @@
+//! Appends batches to a log.
+
+use std::sync::Arc;
+
+use posthouse_model::errors::BrokerError;
+use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::ChunkBuilder;
+use posthouse_model::message::record::{FLAG_PERSISTENT, stamp};
+use posthouse_queue::chunks::Persistence;
+use posthouse_storage::wal::Payload;
+
+use super::{Log, LogResult, Producer, Stream};
+use crate::cluster::replicated::recorder::Recorder;
+use crate::publish::publishing::{Message, Publishing};
+use crate::publish::{SHARE_BYTES_MIN, check_properties, enqueue, route_bytes};
+use crate::queue::handle::QueueState;
+use crate::queue::update::Effects;
+use crate::session::client::Client;
+use crate::session::reply::Reply;
+use crate::vhost::activity::Sizes;
+use crate::vhost::validation::rules::Check;
+
+/// Who appends a batch.
+#[derive(Clone, Copy, Debug)]
+pub enum Writer<'a> {
+    /// A publisher whose repeated messages are stored again.
+    Anonymous,
+    /// A publisher with a name of 1 to 255 bytes. An [entry](Batch::end_entry) is left out unless its publishing id is
+    /// above all earlier ones.
+    Named(&'a [u8]),
+    /// An idempotent producer.
+    Producer(Producer),
+}
+
+/// Messages that enter a log together or not at all.
+#[derive(Debug)]
+pub struct Batch {
+    log: Log,
+    exchange: String,
+    key: String,
+    route: Vec<u8>,
+    checks: Vec<Check>,
+    received_ms: u64,
+    stamp: u64,
+    builder: ChunkBuilder,
+    /// The publishing id of each entry, and where it ends in the builder.
+    entries: Vec<(u64, usize)>,
+    greatest_ms: Option<u64>,
+    sizes: Sizes,
+}
+
+/// What a batch has added to its stream.
+#[derive(Debug, Default)]
+pub(crate) struct Appended {
+    pub(crate) messages: u32,
+    pub(crate) bytes: usize,
+    /// Whether the stream throttles its publishers.
+    pub(crate) is_pressed: bool,
+}
+
+impl Batch {
+    /// Adds a message. The broker does not act on its headers.
+    ///
+    /// # Errors
+    /// It is too large, its properties are invalid or forbidden, or a validation rule rejects or diverts it. It is not
+    /// added then.
+    #[inline]
+    pub fn add(&mut self, client: &Client, message: Message<'_>) -> Result<(), BrokerError> {
+        let Message { header, body } = message;
+        client.check_message_size(body.len() as u64)?;
+        client.check_header_size(header.payload().len())?;
+        check_properties(header, &client.identity)?;
+        if !self.checks.is_empty() {
+            Publishing::refuse_invalid(client, &self.checks, &self.key, message, self.received_ms)?;
+        }
+        self.sizes.count(body.len() as u64);
+        self.builder.push(FLAG_PERSISTENT, self.stamp, &self.route, header.payload(), body);
+        Ok(())
+    }
+
+    /// Gives a publishing id to the messages since the last call.
+    #[inline]
+    pub fn end_entry(&mut self, publishing_id: u64) {
+        self.entries.push((publishing_id, self.builder.bytes().len()));
+    }
+
+    /// Notes a time that the producer has given to a message, for [`Log::find_time`].
+    #[inline]
+    pub fn note_time(&mut self, ms: u64) {
+        self.greatest_ms = self.greatest_ms.max(Some(ms));
+    }
+
+    /// The number of its messages.
+    pub fn messages(&self) -> u32 {
+        self.builder.count()
+    }
+
+    /// The bytes of its records.
+    pub fn bytes(&self) -> usize {
+        self.builder.bytes().len()
+    }
+
+    /// Leaves out the entries that the stream has already. Returns the highest id of the others.
+    fn deduplicate(&mut self, mut highest: Option<u64>) -> Option<u64> {
+        let mut ids = self.entries.iter().map(|(id, _)| Some(*id));
+        if ids.try_fold(highest, |before, id| (id > before).then_some(id)).is_some() {
+            return self.entries.last().map(|(id, _)| *id);
+        }
+        let (mut kept, mut start) = (ChunkBuilder::default(), 0);
+        for &(id, end) in &self.entries {
+            if Some(id) > highest {
+                highest = Some(id);
+                kept.append_records(&self.builder.bytes()[start..end]);
+            }
+            start = end;
+        }
+        self.builder = kept;
+        highest
+    }
+
+    /// Makes the stream's notes of the batch. Returns the offset to answer with if there is nothing to add.
+    fn admit(&mut self, stream: &mut Stream, writer: Writer<'_>, is_routed: bool) -> LogResult<Option<Seq>> {
+        let highest = match writer {
+            Writer::Named(name) => self.deduplicate(stream.publishing_id(name)).map(|id| (name, id)),
+            _ => None,
+        };
+        let count = self.builder.count();
+        if count == 0 {
+            return Ok(Some(stream.next_number()));
+        }
+        if let Writer::Producer(producer) = writer
+            && let Some(first) = stream.admit_batch(producer, count, self.received_ms)?
+        {
+            return Ok(Some(first));
+        }
+        highest.into_iter().for_each(|(name, id)| stream.note_publishing_id(name, id, count));
+        self.greatest_ms.into_iter().for_each(|ms| stream.note_time(ms, count, self.bytes()));
+        if is_routed {
+            stream.note_unrouted(count);
+        }
+        Ok(None)
+    }
+
+    /// Adds the messages to the locked stream and to the log.
+    fn enter(
+        &mut self,
+        state: &mut QueueState,
+        effects: &mut Effects<'static>,
+        mut recorder: Option<&mut Recorder<'_>>,
+    ) -> (Seq, Appended) {
+        let (services, queue) = (self.log.broker.services(), &self.log.queue);
+        let (messages, bytes) = (self.builder.count(), self.builder.bytes().len());
+        let (lsn, persistence) = match &recorder {
+            Some(recorder) => (recorder.position(), Persistence::Persistent),
+            None => (0, Persistence::Transient),
+        };
+        // First, so that a replica never shows messages of a transaction before it knows of that.
+        let notes = state.machine.stream().map(|stream| stream.take_notes()).unwrap_or_default();
+        if let Some(recorder) = recorder.as_mut().filter(|_| !notes.is_empty()) {
+            recorder.record(queue.definition.group, |stage| {
+                notes.iter().for_each(|note| _ = stage.note(queue.id, &note.key, &note.value));
+            });
+            services.note_commit(lsn + 1);
+        }
+        if !state.tails.is_empty() {
+            state.tails.show_records(self.builder.bytes(), messages);
+        }
+        let wakes = &mut effects.consumers;
+        let (first, payload) = if bytes >= SHARE_BYTES_MIN {
+            let chunk = Arc::new(std::mem::take(&mut self.builder).finish());
+            (state.machine.push_shared(0, chunk.clone(), persistence, lsn, wakes), Payload::Shared(chunk))
+        } else {
+            let records = self.builder.bytes();
+            (state.machine.push_copied(0, records, messages, persistence, lsn, wakes), Payload::Copy(records))
+        };
+        if let Some(recorder) = recorder {
+            let (durability, targets) = (queue.durability(state), [(queue.id, first)]);
+            let group = queue.definition.group;
+            recorder.record(group, |stage| enqueue(stage, durability, &targets, messages, payload));
+        }
+        state.counters.published += u64::from(messages);
+        let is_pressed = effects.finish_push(services, queue, state, self.received_ms);
+        (first, Appended { messages, bytes, is_pressed })
+    }
+}
+
+impl Publishing {
+    /// Begins a batch for a log, after [`Self::begin_batch`]. Its messages count as published to an exchange with a key:
+    /// the default exchange and the stream's name, or a super stream and the key of the partition. `bytes` is about
+    /// what their records will take.
+    pub fn begin_log_batch(
+        &self,
+        client: &Client,
+        log: &Log,
+        exchange: &str,
+        key: &str,
+        bytes: usize,
+    ) -> Batch {
+        let received_ms = self.received_ms();
+        Batch {
+            log: log.clone(),
+            exchange: exchange.to_owned(),
+            key: key.to_owned(),
+            route: route_bytes(exchange, key).to_vec(),
+            checks: client.vhost.validation().checks(exchange, [key]),
+            received_ms,
+            stamp: stamp(received_ms, client.identity.number),
+            builder: ChunkBuilder::with_capacity(bytes),
+            entries: Vec::new(),
+            greatest_ms: None,
+            sizes: Sizes::default(),
+        }
+    }
+
+    /// Appends a batch, on the stream's leader. The reply has its first offset, once it is safe. Other queues that are
+    /// bound to its exchange get its messages when they are committed.
+    pub fn append(&mut self, client: &Client, mut batch: Batch, writer: Writer<'_>) -> Reply<LogResult<Seq>> {
+        let log = batch.log.clone();
+        let found =
+            (!batch.exchange.is_empty()).then(|| client.vhost.route(&batch.exchange, &batch.key).ok());
+        let found = found.flatten().unwrap_or_default();
+        let is_routed = found.is_per_message || found.queues.iter().any(|id| *id != log.id());
+        if !found.tails.is_empty() {
+            found.tails.show_records(batch.builder.bytes(), batch.builder.count());
+        }
+        let mut appended = Appended::default();
+        let changed = log.record(|state, effects, recorder| {
+            if let Some(first) = batch.admit(log.led(state)?, writer, is_routed)? {
+                return Ok(first);
+            }
+            let first;
+            (first, appended) = batch.enter(state, effects, recorder);
+            Ok(first)
+        });
+        if appended.messages > 0 {
+            self.note_appended(client, log.queue(), &batch.exchange, (&appended, &batch.sizes));
+            if is_routed {
+                log.forward();
+            }
+        }
+        log.when_safe(changed)
+    }
+}

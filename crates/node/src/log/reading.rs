@@ -1,0 +1,209 @@
+//! Reads a log from an offset, and finds offsets by time.
+
+use std::sync::Arc;
+
+use posthouse_model::args::streams::StreamOffset;
+use posthouse_model::ids::Seq;
+use posthouse_model::message::record::Record;
+use posthouse_queue::delivery::consumers::ConsumerId;
+use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
+use posthouse_queue::stream::ReaderOptions;
+use posthouse_queue::stream::filter::Filter;
+
+use super::{Ends, Log, LogError, LogResult};
+use crate::queue::streams;
+use crate::queue::update::update;
+use crate::session::channel_counts::DeliveryCounts;
+use crate::session::client::Client;
+use crate::session::protocol::Protocol;
+use crate::session::reply::Reply;
+use crate::session::waker::{ConsumerWaker, Inbox, SessionWaker};
+
+/// What the broker's own readers take at once.
+pub(super) const PORTION: Limits = Limits { messages: 4096, bytes: 256 << 10 };
+
+/// The options of a reader.
+#[derive(Clone, PartialEq, Default, Debug)]
+pub struct ReadOptions {
+    /// Where it begins.
+    pub start: StreamOffset,
+    /// Which messages it wants; none for all.
+    pub filter: Option<Filter>,
+    /// Whether it also gets the messages of open and aborted transactions.
+    pub is_uncommitted: bool,
+}
+
+/// The result of [`Reader::take`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Taken {
+    /// Whether to take again. Otherwise the session is woken with the reader's slot when there may be more.
+    pub has_more: bool,
+    /// Whether it waits for messages that are read from disk.
+    pub awaits_disk: bool,
+    /// All messages below were taken or passed over. While the reader looks for its start by time, the oldest offset.
+    pub next: Seq,
+    /// The stream's offsets.
+    pub ends: Ends,
+}
+
+/// A consumer of a stream that this node leads. It keeps nothing per message, and ends when it is dropped.
+#[derive(Debug)]
+pub struct Reader {
+    log: Log,
+    id: ConsumerId,
+    /// That of its client, whose deliveries are counted; none for the broker's own readers.
+    protocol: Option<Protocol>,
+}
+
+impl Log {
+    /// Adds a reader, whose session is woken with `slot` among the ready or cancelled consumers.
+    ///
+    /// # Errors
+    /// As [`Self::reign`].
+    pub fn reader(&self, client: &Client, slot: u32, options: ReadOptions) -> LogResult<Reader> {
+        let waker = ConsumerWaker::new(client.waker().clone(), slot, 0, "".into());
+        self.add_reader(waker, options, Some(client.info.protocol))
+    }
+
+    pub(super) fn own_reader(&self, waker: &Arc<SessionWaker>, start: StreamOffset) -> LogResult<Reader> {
+        let options = ReadOptions { start, ..ReadOptions::default() };
+        self.add_reader(ConsumerWaker::new(waker.clone(), 0, 0, "".into()), options, None)
+    }
+
+    fn add_reader(
+        &self,
+        waker: ConsumerWaker,
+        ReadOptions { start, filter, is_uncommitted }: ReadOptions,
+        protocol: Option<Protocol>,
+    ) -> LogResult<Reader> {
+        let (id, options) = (self.broker.next_consumer_id(), ReaderOptions::default());
+        let options = ReaderOptions { start, filter, is_uncommitted, ..options };
+        // A reader without a name is never refused, and wakes nobody.
+        let added = self.look(|stream| stream.add_reader(id, waker, options, &mut Vec::new()))?;
+        added.map_err(|_| LogError::TooManyNames)?;
+        Ok(Reader { log: self.clone(), id, protocol })
+    }
+
+    /// Finds the first committed message whose time is `ms` or later, on the leader. Replies with its offset and time.
+    /// `time_of` returns the time that a batch has [noted](super::Batch::note_time), or else the time of arrival.
+    pub fn find_time(
+        &self,
+        ms: u64,
+        time_of: fn(&Record<'_>) -> u64,
+    ) -> Reply<LogResult<Option<(Seq, u64)>>> {
+        let log = self.clone();
+        Reply::new(async move {
+            let by_producer = match log.look(|stream| stream.first_reaching(ms))? {
+                Some(first) => log.search(StreamOffset::Number(first), Seq::MAX, ms, time_of).await?,
+                None => None,
+            };
+            let below = by_producer.map_or(Seq::MAX, |(seq, _)| seq);
+            Ok(log.search(StreamOffset::Since(ms), below, ms, time_of).await?.or(by_producer))
+        })
+    }
+
+    async fn search(
+        &self,
+        start: StreamOffset,
+        below: Seq,
+        ms: u64,
+        time_of: fn(&Record<'_>) -> u64,
+    ) -> LogResult<Option<(Seq, u64)>> {
+        let (waker, mut runs) = (Arc::default(), Vec::new());
+        let mut reader = self.own_reader(&waker, start)?;
+        loop {
+            runs.clear();
+            let taken = reader.take(PORTION, &mut runs)?;
+            let times = runs.iter().flat_map(Run::records).map(|(seq, record)| (seq, time_of(&record)));
+            if let Some(found) = times.take_while(|(seq, _)| *seq < below).find(|(_, time)| *time >= ms) {
+                return Ok(Some(found));
+            }
+            if taken.next >= below || !taken.has_more && !taken.awaits_disk {
+                return Ok(None);
+            }
+            let next = self.look(|stream| stream.skip_earlier(taken.next, ms))?;
+            if next > taken.next && !runs.is_empty() {
+                reader.seek(StreamOffset::Number(next));
+            } else if !taken.has_more {
+                woken(&waker).await;
+            }
+        }
+    }
+}
+
+/// Waits for an own reader's waker, and empties its inbox.
+pub(super) async fn woken(waker: &SessionWaker) {
+    waker.notified().await;
+    waker.take(&mut Inbox::default());
+}
+
+impl Reader {
+    /// The log that it reads.
+    pub fn log(&self) -> &Log {
+        &self.log
+    }
+
+    /// Its id among the stream's consumers.
+    pub fn id(&self) -> ConsumerId {
+        self.id
+    }
+
+    /// Takes the next messages, appending to `runs`. One is taken even if it exceeds the limit of bytes.
+    ///
+    /// # Errors
+    /// The stream is deleted, or this node has not led it all the time. The reader is of no more use.
+    pub fn take(&mut self, limits: Limits, runs: &mut Vec<Run>) -> LogResult<Taken> {
+        let (log, from) = (&self.log, runs.len());
+        let (services, mut count) = (log.broker.services(), 0);
+        let taken = update(services, &log.queue, |state, _| {
+            let is_paused = state.setup.paused && self.protocol.is_some();
+            let stream = log.led(state)?;
+            if !stream.has_reader(self.id) {
+                return Err(LogError::NotLeader);
+            }
+            let end = if is_paused {
+                stream.block(self.id);
+                TakeEnd::Parked
+            } else {
+                streams::take(services, stream, self.id, limits, runs)
+            };
+            let (ends, next) = (Ends::of(stream), stream.reads_from(self.id));
+            let (has_more, awaits_disk) = (end == TakeEnd::Limit, end == TakeEnd::NeedsPageIn);
+            if self.protocol.is_some() {
+                count = runs[from..].iter().map(|run| u64::from(run.count)).sum();
+                state.counters.delivered += count;
+                state.counters.delivered_without_ack += count;
+            }
+            Ok(Taken { has_more, awaits_disk, next: next.unwrap_or(ends.first), ends })
+        });
+        if let Some(protocol) = self.protocol.filter(|_| count > 0) {
+            let counts = DeliveryCounts { deliver_no_ack: count, ..DeliveryCounts::default() };
+            log.vhost.activity().count_deliveries(protocol, log.queue.kind(), counts);
+        }
+        taken.unwrap_or(Err(LogError::Deleted))
+    }
+
+    /// Moves it to another offset.
+    pub fn seek(&mut self, start: StreamOffset) {
+        self.with_stream(|stream, id| stream.move_reader(id, start));
+    }
+
+    /// Gives up the block that is kept in memory for it, until it takes again. To be called when it has more, and its
+    /// client does not ask for that: a few idle readers would otherwise hold up all others who read from disk.
+    pub fn rest(&mut self) {
+        self.with_stream(|stream, id| stream.block(id));
+    }
+
+    fn with_stream(&self, change: impl FnOnce(&mut super::Stream, ConsumerId)) {
+        update(self.log.broker.services(), &self.log.queue, |state, _| {
+            state.machine.stream().map(|stream| change(stream, self.id))
+        });
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        // Only a reader with a name has a successor to wake.
+        self.with_stream(|stream, id| _ = stream.remove_reader(id, &mut Vec::new()));
+    }
+}

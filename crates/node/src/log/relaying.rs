@@ -1,0 +1,215 @@
+//! The requests that any node takes for a log, and passes on to its leader.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::sync::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+
+use super::{Ends, Log, LogError, LogResult, Turn};
+use crate::admin::relay::{CallError, CallResult, Command, ELECTION_TIME, LeaderCall, request};
+use crate::broker::Broker;
+use crate::clock::now_ms;
+use crate::cluster::requests::format::decode;
+use crate::session::reply::Reply;
+
+/// A request for the leader of a stream. Each may be repeated.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct LogRequest {
+    vhost: String,
+    stream: u64,
+    operation: Operation,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Operation {
+    Ends,
+    StoreOffset { name: Vec<u8>, next: Seq },
+    StoredOffset { name: Vec<u8> },
+    PublishingId { name: Vec<u8> },
+    Begin { producer: u64, epoch: u16, serial: u64 },
+    End { producer: u64, epoch: u16, serial: u64, commits: bool },
+}
+
+/// The answer to a [`LogRequest`].
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Answer {
+    Ends(Ends),
+    Number(Option<u64>),
+    Done,
+    Deleted,
+    Fenced,
+    TooManyNames,
+}
+
+impl Command for LogRequest {
+    const NAME: &str = "log";
+    const PATIENCE: Duration = ELECTION_TIME;
+    const IS_BULKY: bool = false;
+    type Output = Answer;
+}
+
+impl LogRequest {
+    /// Carries it out, and blocks until it is safe.
+    pub(crate) fn run(self, broker: &Arc<Broker>) -> CallResult<Answer> {
+        let vhost = broker.vhost(&self.vhost).map_err(|_| CallError::NotLeader)?;
+        // The other node may know a declaration that this one does not.
+        let found = broker.find_in_cluster(|| vhost.queue_by_id(QueueId(self.stream)));
+        let queue = found.map_err(|_| CallError::NotLeader)?;
+        let Some(log) = queue.and_then(|queue| Log::of(broker, &vhost, queue)) else {
+            return Ok(Answer::Deleted);
+        };
+        match log.carry_out(self.operation).wait() {
+            Ok(answer) => Ok(answer),
+            Err(LogError::Deleted) => Ok(Answer::Deleted),
+            Err(LogError::Fenced) => Ok(Answer::Fenced),
+            Err(LogError::TooManyNames) => Ok(Answer::TooManyNames),
+            Err(_) => Err(CallError::NotLeader),
+        }
+    }
+}
+
+/// Keeps this node's requests about the offsets of each stream in order, while they go to another node.
+#[derive(Debug, Default)]
+pub(crate) struct OffsetRequests(Mutex<HashMap<QueueId, Line>>);
+
+#[derive(Debug)]
+struct Line {
+    /// Closed when the last request is answered.
+    last: oneshot::Receiver<()>,
+    waiting: usize,
+}
+
+impl OffsetRequests {
+    /// Returns what to wait for, and what to drop afterwards.
+    fn join(&self, stream: QueueId) -> (Option<oneshot::Receiver<()>>, oneshot::Sender<()>) {
+        let (done, last) = oneshot::channel();
+        let mut lines = self.0.lock();
+        let before = lines.remove(&stream);
+        lines.insert(stream, Line { last, waiting: before.as_ref().map_or(0, |line| line.waiting) + 1 });
+        (before.map(|line| line.last), done)
+    }
+
+    fn leave(&self, stream: QueueId) {
+        let mut lines = self.0.lock();
+        match lines.get_mut(&stream) {
+            Some(line) if line.waiting > 1 => line.waiting -= 1,
+            _ => _ = lines.remove(&stream),
+        }
+    }
+
+    fn has_line(&self, stream: QueueId) -> bool {
+        self.0.lock().contains_key(&stream)
+    }
+}
+
+impl Log {
+    /// The stream's offsets.
+    pub fn fetch_ends(&self) -> Reply<LogResult<Ends>> {
+        self.relay(Operation::Ends).map(|answer| match answer? {
+            Answer::Ends(ends) => Ok(ends),
+            _ => Err(LogError::NotLeader),
+        })
+    }
+
+    /// Stores the offset of the next message to read under a name of 1 to 255 bytes. That goes on if the reply is
+    /// dropped, and precedes this node's later requests for offsets.
+    pub fn store_offset(&self, name: &[u8], next: Seq) -> Reply<LogResult<()>> {
+        self.relay(Operation::StoreOffset { name: name.to_vec(), next }).map(|answer| answer.map(drop))
+    }
+
+    /// The offset that is stored under a name.
+    pub fn stored_offset(&self, name: &[u8]) -> Reply<LogResult<Option<Seq>>> {
+        self.relay(Operation::StoredOffset { name: name.to_vec() }).map(number)
+    }
+
+    /// The highest publishing id of the publisher with this name. The reply comes when its message is safe.
+    pub fn publishing_id(&self, name: &[u8]) -> Reply<LogResult<Option<u64>>> {
+        self.relay(Operation::PublishingId { name: name.to_vec() }).map(number)
+    }
+
+    /// Lets a producer append transactional batches.
+    pub fn begin_transaction(&self, Turn { producer, epoch, serial }: Turn) -> Reply<LogResult<()>> {
+        self.relay(Operation::Begin { producer, epoch, serial }).map(|answer| answer.map(drop))
+    }
+
+    /// Commits or aborts a transaction. The decision must be stored already: readers see it before the reply comes.
+    pub fn end_transaction(
+        &self,
+        Turn { producer, epoch, serial }: Turn,
+        commits: bool,
+    ) -> Reply<LogResult<()>> {
+        self.relay(Operation::End { producer, epoch, serial, commits }).map(|answer| answer.map(drop))
+    }
+
+    fn carry_out(&self, operation: Operation) -> Reply<LogResult<Answer>> {
+        match operation {
+            Operation::Ends => Reply::ready(self.ends().map(Answer::Ends)),
+            Operation::StoreOffset { name, next } => self.change(|stream, _| {
+                stream.store_offset(&name, next).map(|()| Answer::Done).map_err(|_| LogError::TooManyNames)
+            }),
+            Operation::StoredOffset { name } => {
+                self.change(|it, _| Ok(Answer::Number(it.stored_offset(&name))))
+            }
+            Operation::PublishingId { name } => {
+                self.change(|it, _| Ok(Answer::Number(it.publishing_id(&name))))
+            }
+            Operation::Begin { producer, epoch, serial } => self.change(|stream, _| {
+                stream.begin_transaction(Turn { producer, epoch, serial }, now_ms())?;
+                Ok(Answer::Done)
+            }),
+            Operation::End { producer, epoch, serial, commits } => self.change(|stream, wakes| {
+                stream.end_transaction(Turn { producer, epoch, serial }, commits, now_ms(), wakes);
+                Ok(Answer::Done)
+            }),
+        }
+    }
+
+    fn relay(&self, operation: Operation) -> Reply<LogResult<Answer>> {
+        let is_ordered = matches!(operation, Operation::StoreOffset { .. } | Operation::StoredOffset { .. });
+        let lines = &self.broker.logs.offset_requests;
+        let must_relay =
+            || self.reign() == Err(LogError::NotLeader) || is_ordered && lines.has_line(self.id());
+        let Some(requests) = self.broker.requests.get().filter(|_| must_relay()) else {
+            return self.carry_out(operation);
+        };
+        let command = LogRequest { vhost: self.vhost.name().to_string(), stream: self.id().0, operation };
+        let call = LeaderCall::new(requests, &self.vhost, &self.queue);
+        let (place, log) = (is_ordered.then(|| lines.join(self.id())), self.clone());
+        let (answer, answered) = oneshot::channel();
+        requests.spawn(async move {
+            let (earlier, done) = place.unzip();
+            if let Some(earlier) = earlier.flatten() {
+                // Nothing is ever sent.
+                let _ = earlier.await;
+            }
+            let (_, result) = call.send(request(&command), LogRequest::PATIENCE).await;
+            if done.is_some() {
+                log.broker.logs.offset_requests.leave(log.id());
+            }
+            // Nobody may be waiting.
+            let _ = answer.send(decode::<Answer>(result));
+        });
+        Reply::new(async move {
+            match answered.await {
+                Ok(Ok(Answer::Deleted)) => Err(LogError::Deleted),
+                Ok(Ok(Answer::Fenced)) => Err(LogError::Fenced),
+                Ok(Ok(Answer::TooManyNames)) => Err(LogError::TooManyNames),
+                Ok(Ok(answer)) => Ok(answer),
+                Ok(Err(_)) | Err(_) => Err(LogError::NotLeader),
+            }
+        })
+    }
+}
+
+fn number(answer: LogResult<Answer>) -> LogResult<Option<u64>> {
+    match answer? {
+        Answer::Number(number) => Ok(number),
+        _ => Err(LogError::NotLeader),
+    }
+}

@@ -1,0 +1,181 @@
+//! Idempotent producers: a producer has an id and an epoch, and numbers its messages without gaps. A batch that it
+//! repeats is stored once, and gets the offset of its first arrival.
+//!
+//! ```text
+//! key:   kind 9 | id u64
+//! value: epoch u16 | 1 if a transaction is open u8 | the serial of its last transaction u64 | last used, ms u64 |
+//!        (first sequence u32 | count u32 | first offset u64) x up to 5, the newest last
+//! key:   kind 9
+//! value: 1, once the stream has forgotten a producer
+//! ```
+
+use posthouse_model::ids::Seq;
+use smallvec::SmallVec;
+
+use super::Stream;
+use super::table::{KIND_PRODUCER, key_of};
+
+/// Batches that are remembered of each producer: as many as Kafka's clients have in flight.
+const BATCHES: usize = 5;
+
+/// Sequences wrap to 0 here.
+const SEQUENCES: u64 = 1 << 31;
+
+/// A producer without an open transaction is forgotten after this time without a batch.
+pub const PRODUCER_IDLE_MS: u64 = 7 * 24 * 60 * 60 * 1000;
+
+/// Producers that a stream remembers; those that have been idle for longest are forgotten.
+pub const PRODUCERS_MAX: usize = 10_000;
+
+/// The producer of a batch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Producer {
+    /// Its id, which no other producer ever has.
+    pub id: u64,
+    /// A higher one ends all lower ones.
+    pub epoch: u16,
+    /// Its number for the batch's first message.
+    pub first_sequence: u32,
+    /// Whether the batch belongs to its open transaction.
+    pub is_transactional: bool,
+}
+
+/// Why a stream refuses a producer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Refusal {
+    /// An earlier batch is missing, or this one is too old to be recognized.
+    OutOfSequence,
+    /// It has a successor, or its transaction is not open.
+    Fenced,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct StoredBatch {
+    first_sequence: u32,
+    count: u32,
+    first: Seq,
+}
+
+/// What a stream knows of a producer.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(super) struct Known {
+    pub(super) epoch: u16,
+    pub(super) is_open: bool,
+    /// 0 before its first transaction.
+    pub(super) serial: u64,
+    used_ms: u64,
+    batches: SmallVec<[StoredBatch; BATCHES]>,
+}
+
+impl Known {
+    fn read(value: &[u8]) -> Option<Self> {
+        let (epoch, rest) = value.split_first_chunk()?;
+        let (&is_open, rest) = rest.split_first()?;
+        let (serial, rest) = rest.split_first_chunk()?;
+        let (used_ms, rest) = rest.split_first_chunk()?;
+        let batch = |bytes: &[u8; 16]| {
+            let all = u128::from_le_bytes(*bytes);
+            StoredBatch { first_sequence: all as u32, count: (all >> 32) as u32, first: (all >> 64) as u64 }
+        };
+        Some(Self {
+            epoch: u16::from_le_bytes(*epoch),
+            is_open: is_open == 1,
+            serial: u64::from_le_bytes(*serial),
+            used_ms: u64::from_le_bytes(*used_ms),
+            batches: rest.as_chunks().0.iter().map(batch).collect(),
+        })
+    }
+
+    fn write(&self) -> Vec<u8> {
+        let mut value = Vec::with_capacity(19 + 16 * self.batches.len());
+        value.extend_from_slice(&self.epoch.to_le_bytes());
+        value.push(self.is_open.into());
+        value.extend_from_slice(&self.serial.to_le_bytes());
+        value.extend_from_slice(&self.used_ms.to_le_bytes());
+        for batch in &self.batches {
+            value.extend_from_slice(&batch.first_sequence.to_le_bytes());
+            value.extend_from_slice(&batch.count.to_le_bytes());
+            value.extend_from_slice(&batch.first.to_le_bytes());
+        }
+        value
+    }
+
+    /// Takes on an epoch if it is higher. Sequences then begin anew.
+    pub(super) fn raise(&mut self, epoch: u16) {
+        if epoch > self.epoch {
+            self.epoch = epoch;
+            self.batches.clear();
+        }
+    }
+}
+
+impl<L: Copy, W: Clone> Stream<L, W> {
+    pub(super) fn producer(&self, id: u64) -> Known {
+        self.table.get(&key_of(KIND_PRODUCER, id)).and_then(Known::read).unwrap_or_default()
+    }
+
+    pub(super) fn set_producer(&mut self, id: u64, known: Known, now_ms: u64) {
+        self.table.set(&key_of(KIND_PRODUCER, id), Known { used_ms: now_ms, ..known }.write());
+    }
+
+    /// Returns the first offset of a batch of `count` messages that the stream has already. Without one the batch is
+    /// noted, and must be added next.
+    ///
+    /// # Errors
+    /// Nothing is noted then.
+    pub fn admit_batch(&mut self, of: Producer, count: u32, now_ms: u64) -> Result<Option<Seq>, Refusal> {
+        let mut known = self.producer(of.id);
+        if of.epoch < known.epoch {
+            return Err(Refusal::Fenced);
+        }
+        let is_open = known.is_open && of.epoch == known.epoch;
+        let breaks_in = known.is_open && !(is_open && of.is_transactional);
+        known.raise(of.epoch);
+        let first_sequence = of.first_sequence;
+        let is_same = |batch: &&StoredBatch| (batch.first_sequence, batch.count) == (first_sequence, count);
+        if let Some(stored) = known.batches.iter().find(is_same) {
+            return Ok(Some(stored.first));
+        }
+        if breaks_in || of.is_transactional && !is_open {
+            return Err(Refusal::Fenced);
+        }
+        let is_next = match known.batches.last() {
+            Some(last) => {
+                (u64::from(last.first_sequence) + u64::from(last.count)) % SEQUENCES
+                    == u64::from(first_sequence)
+            }
+            // A second batch must not overtake a first one that was refused during an election.
+            None => first_sequence == 0 || self.table.get(&[KIND_PRODUCER]).is_some(),
+        };
+        if !is_next {
+            return Err(Refusal::OutOfSequence);
+        }
+        let first = self.next_number();
+        if known.batches.len() >= BATCHES {
+            known.batches.remove(0);
+        }
+        known.batches.push(StoredBatch { first_sequence, count, first });
+        self.set_producer(of.id, known, now_ms);
+        if of.is_transactional {
+            self.note_uncommitted(of.id, first, count);
+        }
+        Ok(None)
+    }
+
+    pub(super) fn forget_producers(&mut self, now_ms: u64) {
+        let all = self.table.applied_from(KIND_PRODUCER, 0);
+        let known = all.filter_map(|(id, value)| Some((id, Known::read(value)?)));
+        let mut idle: Vec<_> =
+            known.filter(|(_, known)| !known.is_open).map(|(id, known)| (known.used_ms, id)).collect();
+        let excess = idle.len().saturating_sub(PRODUCERS_MAX);
+        if excess > 0 {
+            idle.select_nth_unstable(excess);
+        }
+        for (place, (used_ms, id)) in idle.into_iter().enumerate() {
+            if place < excess || now_ms.saturating_sub(used_ms) > PRODUCER_IDLE_MS {
+                self.table.apply(&key_of(KIND_PRODUCER, id), &[]);
+                self.table.apply(&[KIND_PRODUCER], &[1]);
+            }
+        }
+    }
+}

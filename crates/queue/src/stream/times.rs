@@ -1,0 +1,49 @@
+//! An index of the times that producers give to their messages. Those are in no order, unlike times of arrival.
+//!
+//! ```text
+//! key:   kind 12 | the first offset of a span u64
+//! value: the offset after it u64 | its greatest time, ms u64 | its bytes u64 | its messages with such a time u64
+//! ```
+
+use posthouse_model::ids::Seq;
+
+use super::Stream;
+use super::table::{KIND_TIMES, key_of, numbers_in, value_of};
+
+/// Bytes of a span, and so about what a search reads.
+const SPAN_BYTES: u64 = 8 << 20;
+
+impl<L: Copy, W: Clone> Stream<L, W> {
+    /// Notes the greatest time of a batch that is added next.
+    pub fn note_time(&mut self, greatest_ms: u64, count: u32, bytes: usize) {
+        let (first, count, bytes) = (self.next_number(), u64::from(count), bytes as u64);
+        let (begins, span) = match self.table.last(KIND_TIMES) {
+            Some((begins, [_, ms, size, timed])) if size < SPAN_BYTES => {
+                (begins, [first + count, ms.max(greatest_ms), size + bytes, timed + count])
+            }
+            _ => (first, [first + count, greatest_ms, bytes, count]),
+        };
+        self.table.set(&key_of(KIND_TIMES, begins), value_of(&span));
+    }
+
+    /// Returns an offset before which no producer has given a time of `ms` or later; none if none has at all.
+    pub fn first_reaching(&self, ms: u64) -> Option<Seq> {
+        self.spans().find(|(_, [_, greatest, ..])| *greatest >= ms).map(|(first, _)| first)
+    }
+
+    /// Returns the first offset from `seq` on that is not known to have a producer's time before `ms`.
+    pub fn skip_earlier(&self, seq: Seq, ms: u64) -> Seq {
+        self.spans().fold(seq, |seq, (first, [end, greatest, _, timed])| {
+            let is_earlier = greatest < ms && end - first == timed;
+            if is_earlier && (first..end).contains(&seq) { end } else { seq }
+        })
+    }
+
+    fn spans(&self) -> impl Iterator<Item = (Seq, [u64; 4])> {
+        self.table.applied_from(KIND_TIMES, 0).filter_map(|(first, value)| Some((first, numbers_in(value)?)))
+    }
+
+    pub(super) fn trim_times(&mut self, floor: Seq) {
+        self.table.trim(KIND_TIMES, |_, value| numbers_in(value).is_none_or(|[end, _, _, _]| end <= floor));
+    }
+}

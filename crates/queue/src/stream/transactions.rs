@@ -1,0 +1,97 @@
+//! Transactions of producers. Their messages get offsets at once, and readers stop before the first one that is not
+//! decided. Aborted messages stay in their blocks, and readers pass over them. A decision takes no offset.
+//!
+//! ```text
+//! key: kind 10 | the first offset u64    value: the last offset u64 | producer u64     not decided
+//! key: kind 11 | the last offset u64     value: the first offset u64                   aborted
+//! ```
+
+use posthouse_model::ids::Seq;
+
+use super::Stream;
+use super::producers::Refusal;
+use super::table::{KIND_ABORTED, KIND_OPEN, key_of, numbers_in, value_of};
+
+/// One transaction of a producer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Turn {
+    /// The producer's id.
+    pub producer: u64,
+    /// Its epoch. Lower ones are refused from now on.
+    pub epoch: u16,
+    /// From 1, and higher for each transaction of this producer: a late request cannot touch the next one.
+    pub serial: u64,
+}
+
+impl<L: Copy, W: Clone> Stream<L, W> {
+    /// Lets a producer add transactional batches. May be repeated while the transaction is open.
+    ///
+    /// # Errors
+    /// The producer has a successor, or the transaction has ended.
+    pub fn begin_transaction(&mut self, turn: Turn, now_ms: u64) -> Result<(), Refusal> {
+        let mut known = self.producer(turn.producer);
+        let has_ended = turn.serial < known.serial || turn.serial == known.serial && !known.is_open;
+        if turn.epoch < known.epoch || has_ended {
+            return Err(Refusal::Fenced);
+        }
+        if known.is_open && turn.serial > known.serial {
+            // A commit would have arrived before the next transaction began.
+            self.decide(turn.producer, false);
+        }
+        known.raise(turn.epoch);
+        (known.is_open, known.serial) = (true, turn.serial);
+        self.set_producer(turn.producer, known, now_ms);
+        Ok(())
+    }
+
+    /// Commits or aborts a transaction, and wakes the readers that it has held up. May be repeated.
+    pub fn end_transaction(&mut self, turn: Turn, commits: bool, now_ms: u64, wakes: &mut Vec<W>) {
+        let mut known = self.producer(turn.producer);
+        if turn.serial < known.serial {
+            return;
+        }
+        self.decide(turn.producer, commits && turn.serial == known.serial);
+        known.raise(turn.epoch);
+        (known.is_open, known.serial) = (false, turn.serial);
+        self.set_producer(turn.producer, known, now_ms);
+        self.consumers.wake(u64::MAX, wakes);
+    }
+
+    fn decide(&mut self, producer: u64, commits: bool) {
+        for (first, [last, of]) in self.table.numbered(KIND_OPEN) {
+            if of != producer {
+                continue;
+            }
+            self.table.set(&key_of(KIND_OPEN, first), Vec::new());
+            if !commits {
+                self.table.set(&key_of(KIND_ABORTED, last), value_of(&[first]));
+            }
+        }
+    }
+
+    /// Notes a batch of an open transaction.
+    pub(super) fn note_uncommitted(&mut self, producer: u64, first: Seq, count: u32) {
+        let begins = match self.table.last(KIND_OPEN) {
+            Some((begins, [last, of])) if of == producer && last + 1 == first => begins,
+            _ => first,
+        };
+        self.table.set(&key_of(KIND_OPEN, begins), value_of(&[first + Seq::from(count) - 1, producer]));
+    }
+
+    /// Returns the number below which messages are [safe](Self::safe_end) and decided.
+    pub fn stable_end(&self) -> Seq {
+        let open = self.table.applied_from(KIND_OPEN, 0).next();
+        open.map_or(Seq::MAX, |(first, _)| first.max(self.floor)).min(self.safe_end())
+    }
+
+    /// Returns whether a message belongs to an aborted transaction.
+    pub fn is_aborted(&self, seq: Seq) -> bool {
+        self.aborted_from(seq).is_some_and(|(first, _)| first <= seq)
+    }
+
+    /// Returns the first and the last number of the first aborted run that ends at or after `seq`.
+    pub(super) fn aborted_from(&self, seq: Seq) -> Option<(Seq, Seq)> {
+        let (last, value) = self.table.applied_from(KIND_ABORTED, seq).next()?;
+        numbers_in(value).map(|[first]| (first, last))
+    }
+}

@@ -12,7 +12,6 @@ use posthouse_node::vhost::activity::{Counted, SIZE_LIMITS};
 use super::View;
 use super::text::{Family, Kind, Text};
 
-/// RabbitMQ's stream protocol is not supported. Its metrics are zero, which RabbitMQ's dashboard displays.
 const STREAM: (&str, &str) = ("protocol", "stream");
 
 /// The stream protocol's errors, as `global_stream_error_*_total`.
@@ -129,7 +128,6 @@ pub(super) fn write(text: &mut Text, view: &View) {
         for (protocol, counts) in Protocol::ALL.iter().zip(&totals.activity) {
             text.value(name, &[label_of(*protocol)], counts.of(*counted));
         }
-        text.value(name, &[STREAM], 0);
     }
     for (name, help, read) in DELIVERED {
         text.family(Family { name, kind: Kind::Counter, help });
@@ -137,7 +135,6 @@ pub(super) fn write(text: &mut Text, view: &View) {
             let total = read(&totals.deliveries[protocol as usize][kind as usize]);
             text.value(name, &[label_of(protocol), ("queue_type", label(kind))], total);
         }
-        text.value(name, &[STREAM, ("queue_type", label(QueueKind::Stream))], 0);
     }
     for (name, help, read) in REMOVED {
         text.family(Family { name, kind: Kind::Counter, help });
@@ -180,7 +177,6 @@ fn write_clients(text: &mut Text, view: &View) {
         for (protocol, number) in Protocol::ALL.into_iter().zip(numbers) {
             text.value(name, &[label_of(protocol)], number);
         }
-        text.value(name, &[STREAM], 0);
     }
 }
 

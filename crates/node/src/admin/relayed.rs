@@ -41,6 +41,7 @@ use crate::admin::relay::{CallError, CallResult, Command, QueueCommand};
 use crate::admin::schemas::CountValidations;
 use crate::admin::{AdminError, Result, listings};
 use crate::broker::Broker;
+use crate::broker::advertised::FindListeners;
 use crate::cluster::absence::mqtt_sessions::ReportAbsence;
 use crate::cluster::remote::AwaitArrival;
 use crate::cluster::remote::buffering::HasBuffered;
@@ -101,6 +102,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, command: IsGroupEmpty| Ok(command.run(broker)));
     broker.serve_command(|broker, command: EndGroup| Ok(command.run(broker)));
     broker.serve_command(|broker, ReportAbsence { client }| Ok(broker.report_mqtt_absence(&client)));
+    broker.serve_command(|broker, command: FindListeners| Ok(command.run(broker)));
     broker.serve_command(|broker, command: HasCaller| Ok(command.run(broker)));
     broker.serve_command(|broker, command: HasBuffered| Ok(command.run(broker)));
     broker.serve_command(|broker, command: AwaitArrival| Ok(command.run(broker)));

@@ -15,6 +15,7 @@ use posthouse_storage::segment::SegmentStore;
 use posthouse_storage::wal::Wal;
 
 use crate::broker::accounts::Accounts;
+use crate::broker::advertised::Advertised;
 use crate::broker::alarms::Alarms;
 use crate::broker::defaults::Defaults;
 use crate::broker::global_parameters::GlobalParameters;
@@ -55,6 +56,7 @@ use crate::vhost::unknown_arguments::UnknownArguments;
 use crate::workers::Workers;
 
 pub mod accounts;
+pub mod advertised;
 pub mod alarms;
 mod audit;
 mod cluster_nodes;
@@ -132,6 +134,7 @@ pub struct Broker {
     /// Held by an operator's change.
     changing: Mutex<()>,
     accounts: Accounts,
+    advertised: Advertised,
     /// Whether this start created the first user.
     has_new_user: AtomicBool,
     /// MQTT sessions that expired before their clients reconnected.
@@ -216,6 +219,7 @@ impl Broker {
             unknown_arguments: UnknownArguments::default(),
             changing: Mutex::default(),
             accounts: Accounts::default(),
+            advertised: Advertised::default(),
             has_new_user: AtomicBool::new(false),
             expired_sessions: AtomicU64::new(0),
             retained: OnceLock::new(),

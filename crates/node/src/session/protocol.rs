@@ -20,11 +20,15 @@ pub enum Protocol {
     Stomp11,
     /// STOMP 1.2
     Stomp12,
+    /// RabbitMQ's stream protocol
+    Stream,
+    /// Kafka's protocol
+    Kafka,
 }
 
 impl Protocol {
     /// Every protocol, in the order of their numbers.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 10] = [
         Self::Amqp091,
         Self::Mqtt310,
         Self::Mqtt311,
@@ -33,6 +37,8 @@ impl Protocol {
         Self::Stomp10,
         Self::Stomp11,
         Self::Stomp12,
+        Self::Stream,
+        Self::Kafka,
     ];
 
     /// Its name in listings.
@@ -46,6 +52,8 @@ impl Protocol {
             Self::Stomp10 => "STOMP 1.0",
             Self::Stomp11 => "STOMP 1.1",
             Self::Stomp12 => "STOMP 1.2",
+            Self::Stream => "stream",
+            Self::Kafka => "Kafka",
         }
     }
 
@@ -60,6 +68,8 @@ impl Protocol {
             Self::Stomp10 => "stomp10",
             Self::Stomp11 => "stomp11",
             Self::Stomp12 => "stomp12",
+            Self::Stream => "stream",
+            Self::Kafka => "kafka",
         }
     }
 

@@ -55,4 +55,8 @@ impl Transport for Links {
     fn may_speak(&self, node: &str, protocol: u16) -> bool {
         self.nodes.id_of(node).is_none_or(|id| self.peers.may_speak(id, protocol))
     }
+
+    fn ip_of(&self, node: &str) -> Option<std::net::IpAddr> {
+        Some(self.peers.address(self.nodes.id_of(node)?)?.ip())
+    }
 }

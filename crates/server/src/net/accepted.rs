@@ -8,7 +8,7 @@ use posthouse_node::session::audit::Handshake;
 use posthouse_node::session::connections::TlsTerms;
 use posthouse_node::session::logins;
 use posthouse_node::session::logins::pending::PendingLogin;
-use posthouse_sockets::Source;
+use posthouse_sockets::{Source, Stream};
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
@@ -52,7 +52,10 @@ pub(super) async fn open<O: Opening>(
     let Accepted { mut io, settings, ends: (peer, local), is_unlisted_page, mut tls, mut opening } =
         *accepted;
     if let Ok(local) = local.parse::<SocketAddr>() {
-        opening.called(local.port());
+        opening.called(match io.socket() {
+            Stream::Tcp(socket) if local.ip().is_unspecified() => socket.local_addr().unwrap_or(local),
+            _ => local,
+        });
     }
     let name = format!("{peer} -> {local}");
     let opened =

@@ -1,6 +1,7 @@
 //! The interface of protocols to the loop that drives their connections.
 
 use std::fmt::Display;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use posthouse_auth::authorities::{Identity, Refusal};
@@ -26,8 +27,8 @@ pub(crate) trait Opening: Send {
     /// Set if its frames are text. Over WebSocket each frame is then a message of its own, as browsers expect.
     const TEXT_FRAMES: Option<FrameBytes> = None;
 
-    /// Called first, with the port that the client has connected to. Behind a proxy it is the proxy's.
-    fn called(&mut self, _port: u16) {}
+    /// Called first, with the address that a client by TCP has connected to. Behind a proxy it is the proxy's.
+    fn called(&mut self, _local: SocketAddr) {}
 
     /// Called after the TLS handshake with the names in the client's certificate: [`Proof::Certificate`] logs in as the
     /// user.

@@ -8,6 +8,7 @@ pub(crate) mod format;
 
 use std::collections::HashMap;
 use std::future::poll_fn;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +43,11 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Whether a node supports a version of the protocol, judging by its last connection.
     fn may_speak(&self, node: &str, protocol: u16) -> bool;
+
+    /// The address at which this node reaches another one, if it knows any.
+    fn ip_of(&self, _node: &str) -> Option<IpAddr> {
+        None
+    }
 }
 
 /// Carries out a request, and may block.
@@ -80,6 +86,11 @@ impl Requests {
     /// Whether a node knows all commands, judging by its last connection.
     pub(crate) fn is_current(&self, node: &str) -> bool {
         self.transport.may_speak(node, ONE_PATH)
+    }
+
+    /// See [`Transport::ip_of`].
+    pub(crate) fn ip_of(&self, node: &str) -> Option<IpAddr> {
+        self.transport.ip_of(node)
     }
 
     pub(crate) fn register(&self, name: &'static str, handler: Handler) {

@@ -230,8 +230,8 @@ impl Login {
 impl Opening for Login {
     type Session = Session;
 
-    fn called(&mut self, port: u16) {
-        self.origin.ports[0] = Some(port);
+    fn called(&mut self, local: std::net::SocketAddr) {
+        self.origin.ports[0] = Some(local.port());
     }
 
     fn certified(&mut self, names: PeerNames) {

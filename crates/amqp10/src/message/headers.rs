@@ -112,9 +112,13 @@ impl<'a> Table<'_, 'a> {
 pub(super) fn push_entries<'a>(
     out: &mut Vec<u8>,
     sections: &Sections<'a>,
+    added: Option<(&'a str, &[u8])>,
     now_ms: u64,
 ) -> Result<Annotated<'a>, MessageError> {
     let (mut table, properties) = (Table { out, names: Names::default() }, &sections.properties);
+    if let Some((name, value)) = added {
+        table.push(name, Value::Binary(value))?;
+    }
     table.push_some(name::GROUP, properties.group_id.map(Value::String))?;
     table.push_id(name::MESSAGE_ID, properties.message_id)?;
     table.push_id(name::CORRELATION_ID, properties.correlation_id)?;

@@ -46,12 +46,39 @@ impl Reader {
     /// # Errors
     /// It is malformed, or above a limit.
     pub fn read<'a>(&'a mut self, payload: &'a [u8], now_ms: u64) -> Result<Incoming<'a>, MessageError> {
+        self.convert(payload, None, false, now_ms)
+    }
+
+    /// Like [`Self::read`], for an entry of the stream protocol, of which [`super::write_entry`] returns every byte.
+    /// `added` is the name and the text of a further header.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub fn read_entry<'a>(
+        &'a mut self,
+        payload: &'a [u8],
+        added: Option<(&'a str, &'a [u8])>,
+        now_ms: u64,
+    ) -> Result<Incoming<'a>, MessageError> {
+        self.convert(payload, added, true, now_ms)
+    }
+
+    fn convert<'a>(
+        &'a mut self,
+        payload: &'a [u8],
+        added: Option<(&'a str, &'a [u8])>,
+        is_entry: bool,
+        now_ms: u64,
+    ) -> Result<Incoming<'a>, MessageError> {
         let sections = &Sections::parse(payload)?;
         self.header.clear();
-        let mut header = Encoder { out: &mut self.header, flags: 0 };
+        let mut header = Encoder { out: &mut self.header, flags: 0, added };
         let (annotated, table_bytes) = header.encode(sections, now_ms)?;
         let annotations = original::Annotations { has_unkept: annotated.has_unkept, table_bytes };
         let body = original::store(&mut self.header, sections, annotations, &mut self.joined)?;
+        if is_entry {
+            original::store_entry(&mut self.header, payload, sections);
+        }
         let Ok(header) = HeaderView::parse(&self.header) else {
             return Err(MessageError::TooLarge(self.header.len()));
         };
@@ -67,15 +94,17 @@ impl Reader {
 }
 
 /// Writes the properties of a content header, in their order.
-struct Encoder<'o> {
+struct Encoder<'o, 'a> {
     out: &'o mut Vec<u8>,
     flags: u16,
+    /// A header that the message does not have itself.
+    added: Option<(&'a str, &'a [u8])>,
 }
 
-impl Encoder<'_> {
+impl<'a> Encoder<'_, 'a> {
     /// Returns what the annotations say, and the size of the headers table.
     #[inline]
-    fn encode<'a>(
+    fn encode(
         &mut self,
         sections: &Sections<'a>,
         now_ms: u64,
@@ -115,16 +144,16 @@ impl Encoder<'_> {
     }
 
     #[inline]
-    fn table<'a>(
+    fn table(
         &mut self,
         sections: &Sections<'a>,
         now_ms: u64,
     ) -> Result<(Annotated<'a>, usize), MessageError> {
-        if !headers::are_needed(sections) {
+        if self.added.is_none() && !headers::are_needed(sections) {
             return Ok(Default::default());
         }
-        let start = self.out.len();
-        let annotated = push_sized(self.out, |out| headers::push_entries(out, sections, now_ms))?;
+        let (start, added) = (self.out.len(), self.added);
+        let annotated = push_sized(self.out, |out| headers::push_entries(out, sections, added, now_ms))?;
         if self.out.len() == start + 4 {
             self.out.truncate(start);
         } else {

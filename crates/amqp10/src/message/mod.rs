@@ -12,6 +12,7 @@
 //! 17 prefix        the bare message up to the bytes that are the record's body
 //! 18 data heads    for each of several data sections: bytes of its head u8 | of its data u32 | the head
 //! 19 footer        the footer section
+//! 20 entry         of an entry of the stream protocol, even if empty: its sections before the bare message
 //! ```
 //!
 //! Empty fields are left out. The header section is not stored, because the content header has all that lasts of it.
@@ -32,7 +33,7 @@ mod tests;
 pub(crate) use fields::urn_of;
 pub use headers::amendment_of;
 pub use incoming::{Incoming, Reader};
-pub use outgoing::{Delivery, Rest, write, write_head};
+pub use outgoing::{Delivery, Rest, write, write_entry, write_head};
 pub use sections::{Header, Properties, Sections};
 
 use posthouse_model::message::headers::amendment;

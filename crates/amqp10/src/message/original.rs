@@ -16,6 +16,7 @@ const ANNOTATIONS: u8 = FIRST_OF_PROTOCOL;
 const PREFIX: u8 = FIRST_OF_PROTOCOL + 1;
 const DATA_HEADS: u8 = FIRST_OF_PROTOCOL + 2;
 const FOOTER: u8 = FIRST_OF_PROTOCOL + 3;
+const ENTRY: u8 = FIRST_OF_PROTOCOL + 4;
 
 /// What became of a message's annotations.
 #[derive(Clone, Copy)]
@@ -57,6 +58,12 @@ pub(super) fn store<'a>(
         push_field(header, FOOTER, sections.footer);
     }
     Ok(body)
+}
+
+/// Adds to the section what only the clients of the stream protocol get back.
+pub(super) fn store_entry(header: &mut Vec<u8>, payload: &[u8], sections: &Sections<'_>) {
+    let bare_bytes = sections.prefix.len() + sections.body.len() + sections.footer.len();
+    push_field(header, ENTRY, &payload[..payload.len() - bare_bytes]);
 }
 
 #[inline]
@@ -133,6 +140,8 @@ pub(super) struct Original<'a> {
     pub(super) prefix: &'a [u8],
     pub(super) data_heads: &'a [u8],
     pub(super) footer: &'a [u8],
+    /// The sections before the bare message, if it came by the stream protocol.
+    pub(super) entry: Option<&'a [u8]>,
 }
 
 impl<'a> Original<'a> {
@@ -155,6 +164,7 @@ impl<'a> Original<'a> {
                 PREFIX => original.prefix = bytes,
                 DATA_HEADS => original.data_heads = bytes,
                 FOOTER => original.footer = bytes,
+                ENTRY => original.entry = Some(bytes),
                 _ => {}
             }
         }

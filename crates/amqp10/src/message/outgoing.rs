@@ -36,6 +36,30 @@ pub fn write(out: &mut Vec<u8>, record: &Record<'_>, delivery: Delivery) {
     write_head(out, record, delivery).append_to(out);
 }
 
+/// Appends a message for a client of the stream protocol: as it was published if [`Reader::read_entry`] has read it and
+/// nothing has changed it since, and otherwise as for a delivery.
+pub fn write_entry(out: &mut Vec<u8>, record: &Record<'_>) {
+    let original = HeaderView::parse(record.header()).ok().and_then(Original::of);
+    match original.filter(|original| !original.is_imported && !original.is_amended && !record.has_deaths()) {
+        Some(original @ Original { entry: Some(before), .. }) => {
+            out.extend_from_slice(before);
+            write_bare(out, &original, record.body()).append_to(out);
+        }
+        _ => write(out, record, Delivery::default()),
+    }
+}
+
+/// Appends the beginning of the bare message and the footer, and returns the rest.
+#[inline]
+fn write_bare<'a>(out: &mut Vec<u8>, original: &Original<'a>, body: &'a [u8]) -> Rest<'a> {
+    out.extend_from_slice(original.prefix);
+    if original.data_heads.is_empty() {
+        return Rest { body, footer: original.footer };
+    }
+    original.write_data(out, body);
+    Rest { body: &[], footer: original.footer }
+}
+
 /// Appends the beginning of a delivery's payload, and returns the rest.
 pub fn write_head<'a>(out: &mut Vec<u8>, record: &Record<'a>, delivery: Delivery) -> Rest<'a> {
     let Ok(header) = HeaderView::parse(record.header()) else {
@@ -102,12 +126,7 @@ impl<'a> Outgoing<'_, 'a> {
                 annotations::write_added(map, self, original);
             }
         });
-        out.extend_from_slice(original.prefix);
-        if original.data_heads.is_empty() {
-            return Rest { body: self.record.body(), footer: original.footer };
-        }
-        original.write_data(out, self.record.body());
-        Rest { body: &[], footer: original.footer }
+        write_bare(out, original, self.record.body())
     }
 
     /// Whether a section from a file gives a message, with the record's body and with the user that was checked. The

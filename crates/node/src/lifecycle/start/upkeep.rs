@@ -180,6 +180,11 @@ mod tests {
                 std::thread::yield_now();
             }
         }
+        // Otherwise a test could take the size of the files while they still grow.
+        while queue.lock().paging_out {
+            assert!(Instant::now() < patience, "still paging out");
+            std::thread::yield_now();
+        }
         queue
     }
 

@@ -12,6 +12,7 @@ use crate::delivery::run::{Run, TakeEnd};
 
 mod blocks;
 mod named;
+mod producers;
 mod replicated;
 
 const UNLIMITED: Limits = Limits { max_bytes: None, max_age_ms: None, segment_bytes: 1 << 40 };

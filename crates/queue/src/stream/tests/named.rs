@@ -179,7 +179,7 @@ fn restart_restores_offsets_up_to_the_end_of_the_stream() {
     let notes = [Note::offset(b"a", Some(7)), Note::offset(b"b", Some(25))];
     rig.stream = rig.restarted(notes.to_vec(), 0, &[Note::offset(b"a", Some(9))]);
     assert_eq!((rig.next_of("a"), rig.next_of("b")), (Some(9), Some(20)));
-    assert!(!rig.stream.remember(b"\x09x", b"?"));
+    assert!(!rig.stream.remember(b"\x7fx", b"?"));
 }
 
 /// Publishes the ids as one batch, as publisher `name`; those that were kept before.

@@ -2,6 +2,7 @@
 //! operation of the disk fails in turn, and then the power. Synced changes must be recovered, and nothing else.
 
 mod durable_state;
+mod logs;
 mod replicated;
 mod stopping;
 mod streams;

@@ -5,3 +5,4 @@ mod delivery_limit;
 mod groups;
 mod selecting;
 mod single_active;
+mod turns;

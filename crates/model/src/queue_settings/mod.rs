@@ -9,6 +9,7 @@ mod from_text;
 mod origins;
 pub mod priorities;
 mod table;
+pub mod topic;
 mod types;
 
 use std::sync::{Arc, LazyLock};
@@ -24,6 +25,7 @@ use crate::queue_settings::delayed_retry::DelayedRetry;
 use crate::queue_settings::durability::Durability;
 use crate::queue_settings::former_priorities::FormerPriorities;
 use crate::queue_settings::priorities::{OverflowPriority, Priorities, PriorityOrder};
+use crate::queue_settings::topic::TopicSettings;
 use crate::support::recent::Recent;
 
 pub use from_text::argument_from_text;
@@ -115,6 +117,8 @@ pub struct QueueSettings {
     pub filter_bytes: Option<u8>,
     /// `x-stream-initial-offset` of a stream: the number of its first message.
     pub initial_offset: u64,
+    /// Compaction, and the other settings of a stream that come from Kafka's topics.
+    pub topic: TopicSettings,
     /// `x-single-active-consumer`: one consumer at a time gets messages.
     pub single_active_consumer: bool,
     /// `x-durability`: when its persistent messages count as stored, if it is durable.

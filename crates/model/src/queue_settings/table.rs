@@ -11,6 +11,7 @@ use crate::queue_kind::QueueKind;
 use crate::queue_settings::delayed_retry::RetryType;
 use crate::queue_settings::durability::Durability;
 use crate::queue_settings::priorities::{OverflowPriority, PriorityOrder};
+use crate::queue_settings::topic::Cleanup;
 
 /// One setting.
 pub(crate) struct Setting {
@@ -526,6 +527,15 @@ pub(crate) const SETTINGS: &[Setting] = &[
         about: "Without effect: if a consumer's node does not answer for 5 seconds, its messages are requeued.",
         ..ROW
     },
+    // Before `x-max-age`, which sets the same field and wins.
+    Setting {
+        argument: Some("x-stream-retention-ms"),
+        queues: Queues::streams(First),
+        values: Numbers::from(0).of("milliseconds").number(),
+        set: |to, given| (to.max_age_ms, to.topic.expires_newest) = (given.number(), true),
+        about: "As `x-max-age`, which wins over it, but the newest segment expires, too.",
+        ..ROW
+    },
     Setting {
         argument: Some("x-max-age"),
         queues: Queues::streams(Second),
@@ -547,6 +557,82 @@ pub(crate) const SETTINGS: &[Setting] = &[
         }),
         set: |to, given| to.segment_bytes = given.number(),
         about: "The size of a segment: a stream deletes whole ones.",
+        ..ROW
+    },
+    Setting {
+        argument: Some("x-stream-max-segment-ms"),
+        queues: Queues::streams(Second),
+        values: Numbers::from(1).of("milliseconds").number(),
+        policy: Some(own_key_of_streams("stream-max-segment-ms", "segment time")),
+        is_own_key: true,
+        set: |to, given| to.topic.segment_ms = given.number(),
+        about: "How long after its first message a segment is closed.",
+        ..ROW
+    },
+    Setting {
+        argument: Some("x-stream-cleanup-policy"),
+        queues: Queues::streams(Second),
+        values: Type::Word(&Cleanup::NAMES, None),
+        policy: Some(own_key_of_streams("stream-cleanup-policy", "cleanup policy")),
+        is_own_key: true,
+        set: |to, given| choose(&mut to.topic.cleanup, Cleanup::from_name(given.word())),
+        about: "Whether retention applies, [compaction](streams.md#compaction), or both.",
+        ..ROW
+    },
+    Setting {
+        argument: Some("x-stream-tombstone-retention-ms"),
+        queues: Queues::streams(Second),
+        values: Numbers::from(0).of("milliseconds").number(),
+        policy: Some(own_key_of_streams("stream-tombstone-retention-ms", "tombstone retention")),
+        is_own_key: true,
+        set: |to, given| choose(&mut to.topic.tombstone_ms, given.number()),
+        about: "How long a tombstone stays after compaction has removed the values of its key.",
+        ..ROW
+    },
+    Setting {
+        argument: Some("x-stream-min-compaction-lag-ms"),
+        queues: Queues::streams(Second),
+        values: Numbers::from(0).of("milliseconds").number(),
+        policy: Some(own_key_of_streams("stream-min-compaction-lag-ms", "minimum compaction lag")),
+        is_own_key: true,
+        set: |to, given| choose(&mut to.topic.min_lag_ms, given.number()),
+        about: "The age below which compaction leaves a message alone.",
+        ..ROW
+    },
+    Setting {
+        argument: Some("x-stream-max-compaction-lag-ms"),
+        queues: Queues::streams(Second),
+        values: Numbers::from(1).of("milliseconds").number(),
+        policy: Some(own_key_of_streams("stream-max-compaction-lag-ms", "maximum compaction lag")),
+        is_own_key: true,
+        set: |to, given| to.topic.max_lag_ms = given.number(),
+        about: "The age at which a message is compacted, however few there are.",
+        ..ROW
+    },
+    Setting {
+        argument: Some("x-stream-min-dirty-permille"),
+        queues: Queues::streams(Second),
+        values: Numbers::from(0).to(1000, "value_too_large").number(),
+        policy: Some(own_key_of_streams("stream-min-dirty-permille", "share of uncompacted bytes")),
+        is_own_key: true,
+        set: |to, given| choose(&mut to.topic.dirty_permille, given.number().map(|share| share as u16)),
+        about: "The thousandths of uncompacted bytes at which compaction begins.",
+        ..ROW
+    },
+    Setting {
+        argument: Some("x-kafka-max-batch-bytes"),
+        queues: Queues::streams(First),
+        values: Type::BYTES,
+        set: |to, given| to.topic.max_batch_bytes = given.number(),
+        about: "The limit of a Kafka producer's batch, as it is sent.",
+        ..ROW
+    },
+    Setting {
+        argument: Some("x-kafka-timestamp-type"),
+        queues: Queues::streams(First),
+        values: Type::Word(&["CreateTime", "LogAppendTime"], None),
+        set: |to, given| to.topic.has_append_time = given.word() == "LogAppendTime",
+        about: "Whether Kafka's records keep the producer's timestamp or get the time of arrival.",
         ..ROW
     },
     Setting {
@@ -653,6 +739,10 @@ pub(crate) const SETTINGS: &[Setting] = &[
         ..ROW
     },
 ];
+
+const fn own_key_of_streams(name: &'static str, called: &'static str) -> Key {
+    Key { name, operator: None, skips: &[Classic, Quorum], called }
+}
 
 fn choose<T>(place: &mut T, value: Option<T>) {
     if let Some(value) = value {

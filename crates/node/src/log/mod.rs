@@ -8,6 +8,7 @@ mod appending;
 pub(crate) mod forwarding;
 mod reading;
 pub(crate) mod relaying;
+mod removing;
 
 use std::sync::Arc;
 

@@ -1,6 +1,7 @@
 //! Queues: each behind a lock, changed through `update`, with its messages paged out and in.
 
 pub(crate) mod capacity;
+pub(crate) mod compaction;
 pub(crate) mod dead_letter_requests;
 pub mod drain;
 pub mod expiry;

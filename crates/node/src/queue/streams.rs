@@ -110,20 +110,28 @@ pub(crate) fn page_out(queue: &QueueHandle, segments: &SegmentStore, over_budget
     paging::in_turns(queue, plan, |writes| write(queue, segments, writes));
 }
 
-fn write(queue: &QueueHandle, segments: &SegmentStore, writes: Vec<ToStore>) -> Result<(), StorageError> {
-    let block = |write: ToStore| {
-        let chunk = join(&write.pieces);
-        let summary = summarize(&chunk, write.filter_bytes);
-        BlockIn { queue: queue.id, first_seq: write.first_seq, chunk, summary }
-    };
-    let blocks: Vec<_> = writes.into_iter().map(block).collect();
+pub(super) fn write(
+    queue: &QueueHandle,
+    segments: &SegmentStore,
+    writes: Vec<ToStore>,
+) -> Result<(), StorageError> {
+    let blocks: Vec<_> = writes.into_iter().map(|write| block_of(queue, &write)).collect();
     let locations = segments.write(Class::Durable, &blocks)?;
     let mut state = queue.lock();
     for (block, location) in blocks.iter().zip(locations) {
-        written(&mut state.machine, segments, block.first_seq, location);
+        match state.machine.stream() {
+            Some(stream) => stream.paged_out(block.first_seq, location.records, location),
+            None => segments.release(&location),
+        }
     }
     paging::release(&mut state, segments);
     Ok(())
+}
+
+pub(super) fn block_of(queue: &QueueHandle, write: &ToStore) -> BlockIn {
+    let chunk = join(&write.pieces);
+    let summary = summarize(&chunk, write.filter_bytes);
+    BlockIn { queue: queue.id, first_seq: write.first_seq, chunk, summary }
 }
 
 /// Records where a block was written.
@@ -197,11 +205,11 @@ fn carry_out(
     let done = update(services, queue, |state, effects| {
         let Some(stream) = state.machine.stream() else { return Ok(()) };
         match found {
+            // The block was moved to another segment, compacted or removed meanwhile.
+            _ if !stream.is_at(first_seq, location) => {}
             Ok(Found::Time(ms)) => stream.time_read(first_seq, ms),
             Ok(Found::Summary(summary)) => stream.summary_read(first_seq, &summary),
             Ok(Found::Block(chunk)) => stream.block_read(first_seq, Arc::new(chunk), &mut effects.consumers),
-            // The block was moved to another segment, or removed, meanwhile.
-            Err(_) if !stream.is_at(first_seq, location) => {}
             Err(problem) => {
                 let failed = paging::note_failed_read(services, queue, &problem);
                 match failed {

@@ -117,6 +117,7 @@ impl<L: Copy> DurableQueue<L> {
             delivered_below: state.delivered_below,
             covered: state.covered,
             entered_below: state.covered,
+            removed_below: state.floor,
             notes: state.notes.into_iter().map(|note| (note.key, note.value)).collect(),
             chunks: chunks.filter(|chunk| chunk.live() > 0).collect(),
             retries: Retries::new(state.attempts, state.delays),
@@ -202,7 +203,7 @@ fn state_of_stream<L: Copy, W: Clone>(id: QueueId, stream: &Stream<L, W>) -> Que
             first_seq: block.first_seq,
             span,
             settled: block.settled.as_deref().cloned(),
-            received: Received::UNKNOWN,
+            received: block.received(),
             expires: false,
             shares: block.shares.clone(),
         })

@@ -17,7 +17,7 @@ mod summary;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use posthouse_model::ids::Seq;
+use posthouse_model::ids::{Seq, backlog_of, first_of_backlog};
 use posthouse_model::message::chunk::{Chunk, Records};
 use posthouse_model::message::headers::delivery_time;
 use posthouse_model::message::record::{FLAG_DELIVERY_TIME, Record};
@@ -39,6 +39,8 @@ pub struct DurableQueue<L> {
     covered: Seq,
     /// Messages below are from the checkpoint or from an earlier record.
     entered_below: Seq,
+    /// The checkpoint's floor, or the number after the highest one that a record has removed since.
+    removed_below: Seq,
     notes: BTreeMap<Vec<u8>, Vec<u8>>,
     /// In ascending order, not overlapping.
     chunks: VecDeque<DurableChunk<L>>,
@@ -56,6 +58,7 @@ impl<L> Default for DurableQueue<L> {
             delivered_below: 0,
             covered: 0,
             entered_below: 0,
+            removed_below: 0,
             notes: BTreeMap::new(),
             chunks: VecDeque::new(),
             growing: None,
@@ -80,6 +83,7 @@ impl<L: Copy> Holder for DurableQueue<L> {
     }
 
     fn remove(&mut self, first: Seq, last: Seq) {
+        self.removed_below = self.removed_below.max(last.saturating_add(1));
         self.delivery_times.take_within(first, last);
         let at = self.chunks.partition_point(|chunk| chunk.end() <= first);
         for chunk in self.chunks.iter_mut().skip(at).take_while(|chunk| chunk.first_seq <= last) {
@@ -216,6 +220,12 @@ impl<L: Copy> DurableQueue<L> {
     pub fn floor(&self) -> Seq {
         let growing = self.growing.as_ref().map(Growing::first);
         self.chunks.iter().find_map(DurableChunk::first_live).or(growing).unwrap_or(self.next_seq)
+    }
+
+    /// Like [`Self::floor`], but not raised by numbers that are merely missing. Compaction leaves such gaps in a stream,
+    /// and a reader may still begin in one.
+    pub fn recorded_floor(&self) -> Seq {
+        self.floor().min(self.removed_below).max(first_of_backlog(backlog_of(self.next_seq)))
     }
 
     /// Messages below may have been delivered before.

@@ -194,7 +194,7 @@ pub(crate) fn restore_stream<L: Copy, W: Clone>(
     // There may have been no message yet. Streams of earlier builds begin at 0, whatever their arguments say.
     let initial = settings.initial_offset;
     let first = state.chunks.front().map_or(initial, |chunk| initial.min(chunk.first_seq));
-    let (floor, next_seq) = (state.floor().max(first), state.next_seq.max(first));
+    let (floor, next_seq) = (state.recorded_floor().max(first), state.next_seq.max(first));
     let (mut blocks, mut recent, mut from_log) = (Vec::new(), Vec::new(), Vec::new());
     for chunk in state.chunks {
         if chunk.end() > state.covered {
@@ -208,7 +208,8 @@ pub(crate) fn restore_stream<L: Copy, W: Clone>(
                     first_seq: chunk.first_seq,
                     span: chunk.span,
                     bytes: segments.bytes(location),
-                    first_ms: 0,
+                    first_ms: chunk.received.first_ms,
+                    last_ms: Some(chunk.received.last_ms).filter(|ms| *ms != u64::MAX).unwrap_or(0),
                     settled: chunk.settled.map(Box::new),
                     shares: chunk.shares,
                     stored: Some((location, chunk.span)),

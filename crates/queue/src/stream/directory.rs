@@ -7,12 +7,12 @@ use std::sync::Arc;
 use posthouse_model::ids::{Lsn, Seq};
 use posthouse_model::message::chunk::bitmap::SeqBitmap;
 use posthouse_model::message::chunk::shares::{self, Shares};
-use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
+use posthouse_model::message::chunk::{Chunk, ChunkBuilder, Received};
 
 use super::window::{Recent, Window};
 
 /// Small chunks are joined to blocks of about this size.
-const BLOCK_BYTES: usize = 256 << 10;
+pub(super) const BLOCK_BYTES: usize = 256 << 10;
 
 /// A chunk of this size is a block by itself, so that it need not be copied.
 const ALONE_BYTES: usize = 128 << 10;
@@ -32,7 +32,9 @@ pub struct Block<L> {
     pub bytes: u32,
     /// When its first message was received, in milliseconds since the Unix epoch; 0 until it was read.
     pub first_ms: u64,
-    /// The numbers, less the first, that are not there; as a restart found them.
+    /// When its last message was received; 0 if that is not known.
+    pub last_ms: u64,
+    /// The numbers, less the first, that are not there, after compaction or as a restart found them.
     pub settled: Option<Box<SeqBitmap>>,
     /// The bytes that each user published.
     pub shares: Shares,
@@ -51,12 +53,19 @@ impl<L: Copy> Block<L> {
         self.first_seq + self.stored.map_or(0, |(_, span)| Seq::from(span))
     }
 
+    /// Returns its times as a checkpoint stores them.
+    pub fn received(&self) -> Received {
+        let last_ms = if self.last_ms == 0 { Received::UNKNOWN.last_ms } else { self.last_ms };
+        Received { first_ms: self.first_ms, last_ms }
+    }
+
     /// Extends the block by the chunk that follows.
     fn add(&mut self, chunk: &Chunk) {
         let bytes = chunk.bytes().len() as u32;
         self.shares = shares::joined(&self.shares, chunk.shares(), (self.bytes, bytes));
         self.span += chunk.count();
         self.bytes += bytes;
+        self.last_ms = chunk.received().last_ms;
     }
 }
 
@@ -267,6 +276,15 @@ impl<L: Copy> Directory<L> {
         block.span
     }
 
+    /// Puts stored blocks in the place of those within `from..to`, which are stored whole.
+    pub(super) fn replace(&mut self, (from, to): (Seq, Seq), blocks: Vec<Block<L>>) {
+        let mut later = self.blocks.split_off(self.index_at_or_after(to));
+        let former = self.blocks.drain(self.index_at_or_after(from)..);
+        self.released.extend(former.filter_map(|block| block.stored).map(|(location, _)| location));
+        self.blocks.extend(blocks);
+        self.blocks.append(&mut later);
+    }
+
     /// Removes every block that ends at or below `floor`.
     pub(super) fn truncate_below(&mut self, floor: Seq) {
         while let Some(block) = self.blocks.front().filter(|block| block.end_seq() <= floor) {
@@ -298,6 +316,7 @@ fn starting_with<L>(recent: &Recent) -> Block<L> {
         span: recent.chunk.count(),
         bytes: recent.chunk.bytes().len() as u32,
         first_ms: recent.first_ms().max(1),
+        last_ms: recent.chunk.received().last_ms,
         settled: None,
         shares: recent.chunk.shares().clone(),
         stored: None,

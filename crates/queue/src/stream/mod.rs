@@ -10,6 +10,7 @@
 //! reader is woken.
 
 mod cache;
+pub mod compaction;
 pub mod directory;
 pub mod filter;
 pub mod offsets;
@@ -41,6 +42,7 @@ use posthouse_model::text::selector::Selector;
 use crate::delivery::consumers::{ConsumerId, Consumers, Standing};
 use crate::notes::{self, Note, Remembered};
 use cache::Cache;
+use compaction::Compaction;
 use directory::{Block, Directory};
 use filter::Filter;
 use offsets::{Offsets, TooManyNames, Tracking};
@@ -64,6 +66,7 @@ pub struct Stream<L, W> {
     cache: Cache,
     settings: QueueSettings,
     retention: Retention,
+    compaction: Compaction,
     readers: HashMap<ConsumerId, Reader, foldhash::fast::FixedState>,
     /// Readers that wait for a read from disk, in order of arrival.
     waiting: VecDeque<ConsumerId>,
@@ -116,7 +119,7 @@ pub struct Recovered<L> {
 }
 
 /// Returns the bytes of a block's filter summary.
-fn filter_bytes(settings: &QueueSettings) -> u8 {
+pub fn filter_bytes(settings: &QueueSettings) -> u8 {
     const DEFAULT: u8 = 16;
     settings.filter_bytes.unwrap_or(DEFAULT)
 }
@@ -143,6 +146,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             cache: Cache::default(),
             settings: QueueSettings::default(),
             retention: Retention::new(limits),
+            compaction: Compaction::default(),
             readers: HashMap::default(),
             waiting: VecDeque::new(),
             ahead: VecDeque::new(),
@@ -156,15 +160,18 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         };
         for block in found.blocks {
             stream.retention.added(block.first_seq, block.bytes as usize, block.first_ms);
+            stream.retention.ended_at(block.last_ms);
             stream.blocks.restore(block);
         }
         for (first_seq, chunk) in found.recent {
             for recent in without_holes(first_seq, chunk) {
                 let (bytes, first_ms) = (recent.chunk.bytes().len(), recent.first_ms());
                 stream.retention.added(recent.first_seq, bytes, first_ms);
+                stream.retention.ended_at(recent.chunk.received().last_ms);
                 stream.window.restore(recent);
             }
         }
+        stream.recount_first_segment();
         stream
     }
 
@@ -264,27 +271,12 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         if self.is_following() {
             return;
         }
+        self.retention.close_if_due(self.next_seq(), now_ms);
         self.has_work |= self.retention.unknown_time().is_some();
         let Some(floor) = self.retention.floor_at(now_ms) else { return };
         match &mut self.replication {
             Some(replication) => replication.condemn(self.floor, floor),
             None => self.remove_below(floor, wakes),
-        }
-    }
-
-    fn remove_below(&mut self, floor: Seq, wakes: &mut Vec<W>) {
-        self.retention.remove_below(floor);
-        self.floor = floor;
-        self.blocks.truncate_below(floor);
-        self.window.evict(floor, 0);
-        let blocks = &self.blocks;
-        self.cache.forget(|first_seq| blocks.find(first_seq).is_none());
-        self.ahead.retain(|first_seq| blocks.find(*first_seq).is_some());
-        let gone = |claim: Option<Seq>| claim.is_some_and(|first_seq| blocks.find(first_seq).is_none());
-        let freed: Vec<_> =
-            self.readers.iter().filter(|(_, reader)| gone(reader.claim)).map(|(id, _)| *id).collect();
-        for id in freed {
-            self.resume(id, wakes);
         }
     }
 
@@ -294,7 +286,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             Some(Remembered::Offset(name, next)) => self.offsets.restore(name, next, self.next_seq()),
             Some(Remembered::Publisher(name, id, seq)) => self.publishers.restore(name, id, seq),
             None if Table::is_for(key) => self.table.apply(key, value),
-            None => return false,
+            None => return self.compaction.remember(key, value),
         }
         true
     }
@@ -312,7 +304,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
 
     /// The same when messages below `covered` are in segments.
     fn notes_below(&self, covered: Seq) -> Vec<Note> {
-        let others = self.publishers.notes(covered).chain(self.table.notes());
+        let others = self.publishers.notes(covered).chain(self.table.notes()).chain(self.compaction.note());
         match &self.replication {
             Some(replication) => replication.notes().chain(others).collect(),
             None => self.offsets.notes().chain(others).collect(),
@@ -444,6 +436,7 @@ fn without_holes(first_seq: Seq, chunk: Arc<Chunk>) -> Vec<Recent> {
 }
 
 mod deliver;
+mod floor;
 mod peek;
 mod stored;
 #[cfg(test)]

@@ -8,7 +8,7 @@ use crate::queue::browse::{ChunkView, MessageRun};
 use crate::stream::Stream;
 
 impl<L: Copy, W: Clone> Stream<L, W> {
-    /// Returns the number of the message that `skip` others precede, those lost to damage counted as well; `None` when
+    /// Returns the number of the message that `skip` others precede, those compacted or lost counted as well; `None` when
     /// there are not so many.
     pub fn nth(&self, skip: u64) -> Option<Seq> {
         self.floor.checked_add(skip).filter(|seq| *seq < self.next_seq())
@@ -18,8 +18,9 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// least one, unless no such message is left.
     pub fn peek(&mut self, from: Seq, most: usize) -> Vec<ChunkView<L>> {
         self.window.close_tail();
+        let from = from.max(self.floor);
         let in_memory = self.window.first_seq();
-        let (mut peeked, mut bytes, mut next) = (Vec::new(), 0, from.max(self.floor));
+        let (mut peeked, mut bytes, mut next) = (Vec::new(), 0, from);
         let mut add = |first_seq: Seq, end_seq: Seq, size: usize, page_state| {
             bytes += size;
             if bytes > most && !peeked.is_empty() {

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use posthouse_model::ids::{Lsn, QueueId, Seq};
-use posthouse_model::message::chunk::{Chunk, ChunkBuilder, Received, Records};
+use posthouse_model::message::chunk::{Chunk, ChunkBuilder, Records};
 use posthouse_model::queue_record::{Payload, QueueRecord};
 
 use super::Stream;
@@ -171,7 +171,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             first_seq: block.first_seq,
             span: block.span,
             settled: block.settled.as_deref().cloned(),
-            received: Received::UNKNOWN,
+            received: block.received(),
             expires: false,
             shares: block.shares.clone(),
         };

@@ -2,18 +2,23 @@
 //!
 //! A stream is divided into segments of a declared size. Only whole segments are removed, oldest first, and never the
 //! newest. The size and age limits are checked when a segment fills, and periodically. (These segments are unrelated to
-//! segment files.)
+//! segment files.) A segment may also be closed by time. An empty one follows it then, so that all messages can expire
+//! or be compacted.
 
 use std::collections::VecDeque;
 
 use posthouse_model::ids::Seq;
 use posthouse_model::queue_settings::QueueSettings;
+use posthouse_model::queue_settings::topic::TopicSettings;
 
 /// Default size of a segment in bytes.
 const SEGMENT_BYTES: u64 = 500_000_000;
 
 /// Minimum size of a segment; smaller ones would only add overhead.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
+
+/// Minimum time for which a segment is open, in milliseconds. It bounds how fast their number grows.
+const SEGMENT_MS_MIN: u64 = 1000;
 
 /// The retained bytes should span at least this many segments, so that retention stays close to the limit.
 const SEGMENTS_MIN: u64 = 8;
@@ -27,15 +32,24 @@ pub struct Limits {
     pub max_age_ms: Option<u64>,
     /// Bytes from which on a segment is full.
     pub segment_bytes: u64,
+    /// Milliseconds after its first message at which a segment is closed.
+    pub segment_ms: Option<u64>,
 }
 
 impl Limits {
     /// Returns the limits for these settings.
-    pub(super) fn of(settings: &QueueSettings) -> Self {
-        let (max_bytes, max_age_ms) = (settings.max_length_bytes, settings.max_age_ms);
+    pub fn of(settings: &QueueSettings) -> Self {
+        let topic = &settings.topic;
+        let [max_bytes, max_age_ms] = [settings.max_length_bytes, settings.max_age_ms]
+            .map(|limit| limit.filter(|_| topic.cleanup.deletes()));
         let usual = max_bytes.map_or(SEGMENT_BYTES, |most| (most / SEGMENTS_MIN).min(SEGMENT_BYTES));
         let segment_bytes = settings.segment_bytes.unwrap_or(usual).max(SEGMENT_BYTES_MIN);
-        Self { max_bytes, max_age_ms, segment_bytes }
+        let expiry = max_age_ms.filter(|_| topic.expires_newest);
+        let compaction = topic.cleanup.compacts().then_some(TopicSettings::SEGMENT_MS);
+        let usual = expiry.map(|ms| ms / SEGMENTS_MIN).into_iter().chain(compaction).min();
+        let bounds = [topic.segment_ms.or(usual), expiry, compaction.and(topic.max_lag_ms)];
+        let segment_ms = bounds.into_iter().flatten().min().map(|ms| ms.max(SEGMENT_MS_MIN));
+        Self { max_bytes, max_age_ms, segment_bytes, segment_ms }
     }
 }
 
@@ -43,7 +57,7 @@ impl Limits {
 struct Segment {
     first_seq: Seq,
     bytes: u64,
-    /// When its first message was received; 0 until it was read.
+    /// When its first message was received, or the one before if that segment was closed by time; 0 until it was read.
     first_ms: u64,
 }
 
@@ -52,12 +66,28 @@ pub(super) struct Retention {
     limits: Limits,
     segments: VecDeque<Segment>,
     bytes: u64,
+    /// When the first message of the newest segment was received; 0 if that is not known, none if it is empty.
+    opened_ms: Option<u64>,
+    /// When the newest message was received; 0 if that is not known.
+    last_ms: u64,
+}
+
+/// The closed segments that compaction may work on.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Closed {
+    /// The number after their last message.
+    pub(super) end: Seq,
+    pub(super) bytes: u64,
+    /// The bytes of those with messages that were never compacted.
+    pub(super) dirty_bytes: u64,
+    /// No such message was received before this time.
+    pub(super) dirty_since_ms: Option<u64>,
 }
 
 impl Retention {
     /// Creates the state of an empty stream.
     pub(super) fn new(limits: Limits) -> Self {
-        Self { limits, segments: VecDeque::new(), bytes: 0 }
+        Self { limits, segments: VecDeque::new(), bytes: 0, opened_ms: None, last_ms: 0 }
     }
 
     /// Changes the limits. Existing segments are unchanged.
@@ -73,18 +103,39 @@ impl Retention {
     /// Accounts for added messages. Returns whether they began a new segment.
     pub(super) fn added(&mut self, first_seq: Seq, bytes: usize, first_ms: u64) -> bool {
         let bytes = bytes as u64;
+        let closed_by_time = self.close_if_due(first_seq, first_ms);
         self.bytes += bytes;
+        self.last_ms = first_ms;
         match self.segments.back_mut() {
             Some(last) if last.bytes < self.limits.segment_bytes => {
                 last.bytes += bytes;
-                false
+                self.opened_ms.get_or_insert(first_ms);
+                closed_by_time
             }
             last => {
                 let began_another = last.is_some();
                 self.segments.push_back(Segment { first_seq, bytes, first_ms });
+                self.opened_ms = Some(first_ms);
                 began_another
             }
         }
+    }
+
+    /// Notes when the last of the messages that were just added was received; 0 if that is not known.
+    pub(super) fn ended_at(&mut self, last_ms: u64) {
+        self.last_ms = last_ms;
+    }
+
+    /// Closes the newest segment before `next_seq` if it has been open for long enough. Returns whether it has.
+    pub(super) fn close_if_due(&mut self, next_seq: Seq, now_ms: u64) -> bool {
+        let times = self.limits.segment_ms.zip(self.opened_ms);
+        let is_due = times.is_some_and(|(open_ms, opened_ms)| now_ms.saturating_sub(opened_ms) >= open_ms);
+        if is_due {
+            let first_ms = if self.last_ms == 0 { now_ms } else { self.last_ms };
+            self.segments.push_back(Segment { first_seq: next_seq, bytes: 0, first_ms });
+            self.opened_ms = None;
+        }
+        is_due
     }
 
     /// Notes when the message that begins a segment was received.
@@ -140,11 +191,64 @@ impl Retention {
             self.bytes -= self.segments.pop_front().map_or(0, |first| first.bytes);
         }
     }
+
+    /// Returns the number at which the oldest segment begins.
+    pub(super) fn first_seq(&self) -> Option<Seq> {
+        self.segments.front().map(|first| first.first_seq)
+    }
+
+    /// Sets the sizes of the segments with numbers in `from..to` anew. `bytes_within` measures a range of numbers.
+    pub(super) fn recount(&mut self, (from, to): (Seq, Seq), bytes_within: impl Fn(Seq, Seq) -> u64) {
+        let mut index = self.segments.partition_point(|segment| segment.first_seq <= from).saturating_sub(1);
+        while self.segments.get(index).is_some_and(|segment| segment.first_seq < to) {
+            let end = self.segments.get(index + 1).map_or(Seq::MAX, |next| next.first_seq);
+            let segment = &mut self.segments[index];
+            let bytes = bytes_within(segment.first_seq, end);
+            self.bytes = self.bytes - segment.bytes + bytes;
+            segment.bytes = bytes;
+            index += 1;
+        }
+    }
+
+    /// Returns the closed segments of which no message is newer than `until_ms`. Those from `clean_below` on were never
+    /// compacted.
+    pub(super) fn closed(&self, clean_below: Seq, until_ms: u64) -> Closed {
+        let pairs = self.segments.iter().zip(self.segments.iter().skip(1));
+        let mut closed = Closed::default();
+        for (segment, next) in pairs.take_while(|(_, next)| next.first_ms <= until_ms) {
+            closed.end = next.first_seq;
+            closed.bytes += segment.bytes;
+            if next.first_seq > clean_below {
+                closed.dirty_bytes += segment.bytes;
+                closed.dirty_since_ms.get_or_insert(segment.first_ms);
+            }
+        }
+        closed
+    }
+
+    /// Joins the segments below `end` that compaction has left small, unless retention removes them one by one.
+    pub(super) fn join_below(&mut self, end: Seq) {
+        let is_limited = self.limits.max_age_ms.is_some() || self.limits.max_bytes.is_some();
+        let mut joined = VecDeque::<Segment>::new();
+        while let Some(segment) = self.segments.pop_front() {
+            let is_clean = self.segments.front().is_some_and(|next| next.first_seq <= end);
+            let fits = |bytes| !is_limited && bytes + segment.bytes <= self.limits.segment_bytes;
+            match joined.back_mut() {
+                Some(last) if is_clean && (last.bytes == 0 || fits(last.bytes)) => {
+                    last.bytes += segment.bytes
+                }
+                _ => joined.push_back(segment),
+            }
+        }
+        self.segments = joined;
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const BRIEF: Limits = Limits { max_bytes: None, max_age_ms: Some(5), segment_bytes: 1, segment_ms: None };
 
     impl Retention {
         fn apply(&mut self, now_ms: u64) -> Option<Seq> {
@@ -153,7 +257,8 @@ mod tests {
     }
 
     fn retention(max_bytes: Option<u64>, max_age_ms: Option<u64>) -> Retention {
-        let mut retention = Retention::new(Limits { max_bytes, max_age_ms, segment_bytes: 100 });
+        let mut retention =
+            Retention::new(Limits { max_bytes, max_age_ms, segment_bytes: 100, segment_ms: None });
         for i in 0..10 {
             let began = retention.added(i * 10, 50, 1000 + i * 100);
             assert_eq!(began, i > 0 && i % 2 == 0);
@@ -179,8 +284,19 @@ mod tests {
     }
 
     #[test]
+    fn segment_that_is_closed_by_time_expires_with_its_last_message() {
+        let limits = Limits { max_age_ms: Some(5000), segment_bytes: 100, segment_ms: Some(1000), ..BRIEF };
+        let mut retention = Retention::new(limits);
+        assert!(!retention.added(0, 1, 100) && !retention.added(1, 1, 600));
+        assert!(!retention.close_if_due(2, 1099) && retention.close_if_due(2, 1100));
+        assert!(!retention.close_if_due(2, 4000), "an empty segment stays open");
+        assert!(!retention.added(2, 1, 4000) && retention.added(3, 1, 5000));
+        assert_eq!([5600, 5601, 9000, 9001].map(|ms| retention.apply(ms)), [None, Some(2), None, Some(3)]);
+    }
+
+    #[test]
     fn unknown_segment_time_is_requested() {
-        let mut retention = Retention::new(Limits { max_bytes: None, max_age_ms: Some(5), segment_bytes: 1 });
+        let mut retention = Retention::new(BRIEF);
         retention.added(0, 1, 0);
         assert_eq!(retention.unknown_time(), None);
         retention.added(7, 1, 0);
@@ -191,7 +307,7 @@ mod tests {
 
     #[test]
     fn age_comes_from_the_next_message_when_the_first_is_lost() {
-        let mut retention = Retention::new(Limits { max_bytes: None, max_age_ms: Some(5), segment_bytes: 1 });
+        let mut retention = Retention::new(BRIEF);
         retention.added(0, 1, 0);
         retention.added(7, 1, 0);
         retention.begin_later(7, 9, 0);

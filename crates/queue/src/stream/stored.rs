@@ -42,6 +42,15 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.blocks.written(first_seq, records, location);
     }
 
+    /// Like [`Self::written`], for a block of [`Self::plan_page_out`]. Another thread may have written it as well, and
+    /// compaction may have replaced it since.
+    pub fn paged_out(&mut self, first_seq: Seq, records: u32, location: L) {
+        match self.compaction.has_sealed(first_seq) {
+            true => self.blocks.release(vec![location]),
+            false => self.written(first_seq, records, location),
+        }
+    }
+
     /// Returns the number below which every message is in a segment.
     pub fn covered(&self) -> Seq {
         self.blocks.covered(&self.window)

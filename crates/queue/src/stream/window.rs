@@ -153,6 +153,15 @@ impl Window {
         }
     }
 
+    /// Puts chunks in the place of those within `from..to`.
+    pub(super) fn replace(&mut self, (from, to): (Seq, Seq), chunks: impl Iterator<Item = Recent>) {
+        let mut later = self.chunks.split_off(self.index_at_or_after(to));
+        let former = self.chunks.drain(self.index_at_or_after(from)..);
+        self.memory_bytes -= former.map(|recent| recent.chunk.memory_bytes()).sum::<usize>();
+        chunks.for_each(|recent| self.restore(recent));
+        self.chunks.append(&mut later);
+    }
+
     /// Who published how much of what is in memory from `seq` on, which is a chunk's first number.
     pub(super) fn shares_from(&self, seq: Seq, mut to: impl FnMut(UserNumber, u64)) {
         for recent in self.from(seq) {

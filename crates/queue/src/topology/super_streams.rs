@@ -33,6 +33,11 @@ impl Topology {
         Some(partitions.into_iter().map(|(_, name)| name).collect())
     }
 
+    /// Returns the names of the super streams, in no order.
+    pub fn super_streams(&self) -> impl Iterator<Item = &Name> {
+        self.exchange_names().filter(|name| self.exchange(name).is_some_and(is_super_stream))
+    }
+
     /// Which partition of a super stream a queue is; `None` when it is none.
     pub fn partition_order(&self, queue: QueueId) -> Option<u64> {
         let destination = Destination::Queue(queue);

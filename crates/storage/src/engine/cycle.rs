@@ -162,6 +162,16 @@ impl MessageStore {
         self.delete_dead_segments(owner, &mut progress).map(drop)
     }
 
+    /// Runs `change` while no block is being moved and no state is being taken, so that it may replace blocks by others
+    /// with the same first number.
+    ///
+    /// # Errors
+    /// The store is [closed](Self::close).
+    pub fn while_blocks_rest<T>(&self, change: impl FnOnce() -> T) -> Result<T, StorageError> {
+        let _between = self.between_cycles()?;
+        Ok(change())
+    }
+
     /// Whether a cycle, or something that must happen between two, is running.
     pub(super) fn is_busy(&self) -> bool {
         self.progress.try_lock().is_none()

@@ -365,7 +365,7 @@ pub(super) fn state_of(RecoveredQueue { id, state, .. }: &RecoveredQueue) -> Que
     QueueState {
         id: *id,
         next_seq: state.next_seq(),
-        floor: state.floor(),
+        floor: state.recorded_floor(),
         covered: state.covered(),
         delivered_below: state.delivered_below(),
         blocks: blocks.collect(),

@@ -256,17 +256,19 @@ fn begin(
     }
     // A failed disk is fatal; here it only means that the first definitions are not stored.
     broker.store().meta().flush()?;
+    let has_freed = Arc::default();
     if events.broker.set(Arc::downgrade(broker)).is_ok()
         && let (Some(work), Some(segments)) = (work, broker.segments())
     {
         paging_threads::start(work, broker, segments.clone())?;
-        upkeep::start_checkpoints(broker, events.take_work(), options.on_fatal)?;
+        upkeep::start_checkpoints(broker, events.take_work(), Arc::clone(&has_freed), options.on_fatal)?;
         upkeep::start_rewriting(broker)?;
         encryption::start_rotating(broker)?;
     }
     broker.open_databases();
     transfer_threads::start_dead_letters(broker, requests)?;
     upkeep::start_watch(broker)?;
+    upkeep::start_compacting(broker, has_freed)?;
     publisher::start(broker)?;
     broker.events().open();
     due_queues::start(broker)?;

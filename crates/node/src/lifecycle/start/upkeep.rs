@@ -1,7 +1,8 @@
-//! Threads that maintain a running broker: one makes checkpoints, one compacts transient segments, one watches
-//! memory and disk.
+//! Threads that maintain a running broker: one makes checkpoints, one compacts transient segments, one compacts
+//! streams, one watches memory and disk.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,7 @@ use crate::lifecycle::start::StartError;
 use crate::log::forwarding;
 use crate::publish::quotas::StoredBytes;
 use crate::publish::quotas::sharing::QuotaReport;
-use crate::queue::{paging, streams};
+use crate::queue::{compaction, paging, streams};
 
 /// How often to check whether a checkpoint is due for another reason than a full log.
 const CHECKPOINT_PERIOD: Duration = Duration::from_secs(1);
@@ -26,14 +27,21 @@ const DEAD_FILES_MAX: usize = 16;
 /// How often to look for transient segments to compact. Those that consumers read are left alone at least that long.
 const REWRITE_PERIOD: Duration = Duration::from_secs(5);
 
+/// How often to look for streams to compact, while there are compacted ones.
+const COMPACTION_PERIOD: Duration = Duration::from_secs(1);
+
+/// Bytes that compaction frees before it asks for a checkpoint, which alone gives their space back.
+const FREED_BYTES_MAX: u64 = 16 << 20;
+
 /// How often watermarks are checked.
 const WATCH_PERIOD: Duration = Duration::from_millis(100);
 
 /// Starts the thread that makes checkpoints; it ends with the broker. An orderly stop need not wait for it: it makes
-/// none after the last one.
+/// none after the last one. `has_freed` asks for checkpoints until no more space is gained.
 pub(super) fn start_checkpoints(
     broker: &Arc<Broker>,
     work: Option<Receiver<()>>,
+    has_freed: Arc<AtomicBool>,
     on_fatal: fn(&str),
 ) -> Result<(), StartError> {
     let Some(work) = work else { return Ok(()) };
@@ -51,12 +59,18 @@ pub(super) fn start_checkpoints(
             }
             let Some(broker) = broker.upgrade() else { return };
             let Some(storage) = broker.store().storage() else { return };
-            if broker.has_waiting_groups() || !checkpoint_helps(&storage.messages, broker.alarms().disk()) {
+            if broker.has_waiting_groups() {
+                continue;
+            }
+            let frees_space = has_freed.swap(false, Ordering::Relaxed);
+            if !frees_space && !checkpoint_helps(&storage.messages, broker.alarms().disk()) {
                 continue;
             }
             let failed_before = std::mem::take(&mut failed);
             match storage.messages.checkpoint(&*broker, false) {
                 Ok(report) => {
+                    // The files that it has emptied are deleted by the next one.
+                    has_freed.fetch_or(frees_space && report.rewritten_bytes > 0, Ordering::Relaxed);
                     for damage in &report.damages {
                         error!(%damage, "damage found");
                     }
@@ -115,6 +129,30 @@ fn rewrite_transient(broker: &Broker, messages: &MessageStore, survey: &mut Tran
         // The messages stay where they are.
         Err(problem) => error!(%problem, "cannot compact spill files, will retry"),
     }
+}
+
+/// Starts the thread that compacts streams, one at a time. It sets `has_freed` for the thread of checkpoints.
+pub(super) fn start_compacting(broker: &Arc<Broker>, has_freed: Arc<AtomicBool>) -> Result<(), StartError> {
+    let weak = Arc::downgrade(broker);
+    broker.workers().spawn("compaction", move |stopping| {
+        let (mut pause, mut freed_bytes) = (COMPACTION_PERIOD, 0);
+        while stopping.pause(pause)
+            && let Some(broker) = weak.upgrade()
+        {
+            pause = streams::RETENTION_PERIOD;
+            let messages = broker.store().storage().map(|storage| &storage.messages);
+            let streams = broker.vhosts().streams_here();
+            for queue in streams.filter(|queue| queue.lock().machine.settings().topic.cleanup.compacts()) {
+                pause = COMPACTION_PERIOD;
+                freed_bytes += compaction::compact(broker.services(), messages, &queue, stopping);
+                if freed_bytes >= FREED_BYTES_MAX {
+                    freed_bytes = 0;
+                    has_freed.store(true, Ordering::Relaxed);
+                }
+            }
+        }
+    })?;
+    Ok(())
 }
 
 /// Starts the thread that checks the watermarks.

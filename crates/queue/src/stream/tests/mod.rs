@@ -11,11 +11,13 @@ use super::*;
 use crate::delivery::run::{Run, TakeEnd};
 
 mod blocks;
+mod compacted;
 mod named;
 mod producers;
 mod replicated;
 
-const UNLIMITED: Limits = Limits { max_bytes: None, max_age_ms: None, segment_bytes: 1 << 40 };
+const UNLIMITED: Limits =
+    Limits { max_bytes: None, max_age_ms: None, segment_bytes: 1 << 40, segment_ms: None };
 
 const NOTHING: Recovered<u64> = Recovered { floor: 0, next_seq: 0, blocks: Vec::new(), recent: Vec::new() };
 
@@ -312,7 +314,7 @@ fn filters_pass_over_whole_blocks() {
 
 #[test]
 fn retention_wakes_readers_of_removed_messages() {
-    let mut rig = Rig::new(Limits { max_bytes: Some(1 << 20), max_age_ms: None, segment_bytes: 256 << 10 });
+    let mut rig = Rig::new(Limits { max_bytes: Some(1 << 20), segment_bytes: 256 << 10, ..UNLIMITED });
     for _ in 0..8 {
         rig.push(100, 1000, true, None);
     }
@@ -332,7 +334,7 @@ fn retention_wakes_readers_of_removed_messages() {
 
 #[test]
 fn age_is_looked_up_after_a_restart() {
-    let limits = Limits { max_bytes: None, max_age_ms: Some(1000), segment_bytes: 1 };
+    let limits = Limits { max_age_ms: Some(1000), segment_bytes: 1, ..UNLIMITED };
     let mut rig = Rig::new(limits);
     let mut blocks = Vec::new();
     for first_seq in [0, 100] {
@@ -476,7 +478,7 @@ proptest! {
 
     #[test]
     fn retention_removes_only_a_prefix(pushes in proptest::collection::vec((1u32..20, 0usize..2000), 1..60)) {
-        let limits = Limits { max_bytes: Some(100_000), max_age_ms: None, segment_bytes: 20_000 };
+        let limits = Limits { max_bytes: Some(100_000), segment_bytes: 20_000, ..UNLIMITED };
         let mut rig = Rig::new(limits);
         rig.add(1, StreamOffset::First, None);
         let mut last = None;

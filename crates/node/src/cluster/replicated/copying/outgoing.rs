@@ -10,6 +10,7 @@ use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::Chunk;
 use posthouse_queue::chunks::PageState;
 use posthouse_queue::durable::BlockRef;
+use posthouse_queue::stream::compaction::Pause;
 use posthouse_queue::stream::replication::Gathered;
 
 use super::parts::{CopiedState, Part, Piece};
@@ -32,6 +33,8 @@ pub(in crate::cluster::replicated) struct OutgoingSnapshot {
     states: std::vec::IntoIter<(Option<Arc<QueueHandle>>, CopiedState)>,
     /// The queue whose state was sent last, with its priority, and its other blocks.
     current: Option<(Arc<QueueHandle>, QueueId, std::vec::IntoIter<BlockRef<()>>)>,
+    /// Its streams are not compacted while they are read.
+    _pauses: Vec<Pause>,
 }
 
 impl OutgoingSnapshot {
@@ -40,7 +43,10 @@ impl OutgoingSnapshot {
         broker: Weak<Broker>,
         states: Vec<(Option<Arc<QueueHandle>>, CopiedState)>,
     ) -> Self {
-        Self { broker, states: states.into_iter(), current: None }
+        let queues = states.iter().filter_map(|(queue, _)| queue.as_ref());
+        let pauses =
+            queues.filter_map(|queue| Some(queue.lock().machine.stream()?.pause_compaction())).collect();
+        Self { broker, states: states.into_iter(), current: None, _pauses: pauses }
     }
 }
 

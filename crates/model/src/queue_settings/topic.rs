@@ -1,0 +1,86 @@
+//! The settings that a stream has as a partition of a Kafka topic: compaction, retention by time, and rules for batches.
+
+/// The header with a message's key, a long string.
+pub const KEY_HEADER: &str = "x-kafka-key";
+
+/// The header that is true if a message with an empty body deletes its key.
+pub const TOMBSTONE_HEADER: &str = "x-kafka-tombstone";
+
+/// How a stream gets rid of messages.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Cleanup {
+    /// The oldest are removed by size and age.
+    #[default]
+    Delete,
+    /// A message is removed when a later one has its key. Size and age do not count.
+    Compact,
+    /// Both.
+    CompactAndDelete,
+}
+
+impl Cleanup {
+    pub(super) const NAMES: [&str; 3] = ["delete", "compact", "compact,delete"];
+
+    /// Returns the name in arguments.
+    pub fn name(self) -> &'static str {
+        Self::NAMES[self as usize]
+    }
+
+    pub(super) fn from_name(name: &str) -> Option<Self> {
+        [Self::Delete, Self::Compact, Self::CompactAndDelete].into_iter().find(|known| known.name() == name)
+    }
+
+    /// Returns whether only the newest message of each key is kept.
+    pub fn compacts(self) -> bool {
+        self != Self::Delete
+    }
+
+    /// Returns whether the limits on size and age apply.
+    pub fn deletes(self) -> bool {
+        self != Self::Compact
+    }
+}
+
+/// These settings of one stream. The defaults are Kafka's, except that a batch has no limit of its own.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TopicSettings {
+    /// `x-stream-cleanup-policy`
+    pub cleanup: Cleanup,
+    /// `x-stream-retention-ms` is set: the newest segment expires, too.
+    pub expires_newest: bool,
+    /// `x-stream-max-segment-ms`: milliseconds after its first message at which a segment is closed.
+    pub segment_ms: Option<u64>,
+    /// `x-stream-tombstone-retention-ms`: milliseconds that a tombstone stays after the values that it has deleted.
+    pub tombstone_ms: u64,
+    /// `x-stream-min-compaction-lag-ms`: the age below which compaction leaves a message alone.
+    pub min_lag_ms: u64,
+    /// `x-stream-max-compaction-lag-ms`: the age at which a message is compacted, however few there are.
+    pub max_lag_ms: Option<u64>,
+    /// `x-stream-min-dirty-permille`: the share of bytes that were never compacted at which compaction begins.
+    pub dirty_permille: u16,
+    /// `x-kafka-max-batch-bytes`: the limit of a producer's batch as it is sent.
+    pub max_batch_bytes: Option<u64>,
+    /// `x-kafka-timestamp-type` is `LogAppendTime`: the time of arrival replaces a producer's timestamps.
+    pub has_append_time: bool,
+}
+
+impl TopicSettings {
+    /// Milliseconds after which a segment of a compacted stream is closed by default: a week.
+    pub const SEGMENT_MS: u64 = 7 * 86_400_000;
+}
+
+impl Default for TopicSettings {
+    fn default() -> Self {
+        Self {
+            cleanup: Cleanup::Delete,
+            expires_newest: false,
+            segment_ms: None,
+            tombstone_ms: 86_400_000,
+            min_lag_ms: 0,
+            max_lag_ms: None,
+            dirty_permille: 500,
+            max_batch_bytes: None,
+            has_append_time: false,
+        }
+    }
+}

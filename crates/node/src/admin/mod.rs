@@ -98,6 +98,17 @@ pub enum AdminError {
         /// Its virtual host.
         vhost: String,
     },
+    /// The name of a super stream, or of one of its partitions, is taken by this queue or exchange.
+    #[error("{0} already exists")]
+    SuperStreamExists(String),
+    /// The super stream does not exist.
+    #[error("no super stream '{name}' in vhost '{vhost}'")]
+    NoSuchSuperStream {
+        /// Its name.
+        name: String,
+        /// Its virtual host.
+        vhost: String,
+    },
     /// An invalid super stream.
     #[error("{0}")]
     SuperStream(String),
@@ -432,6 +443,7 @@ pub mod schemas;
 mod set_policy;
 #[cfg(test)]
 mod tests;
+pub mod topics;
 pub mod topology;
 mod vhosts;
 

@@ -39,6 +39,7 @@ use crate::admin::queues::replicate::{self, HasConverted};
 use crate::admin::queues::tracking::ListTracking;
 use crate::admin::relay::{CallError, CallResult, Command, QueueCommand};
 use crate::admin::schemas::CountValidations;
+use crate::admin::topics::listing::MeasurePartitions;
 use crate::admin::{AdminError, Result, listings};
 use crate::broker::Broker;
 use crate::broker::advertised::FindListeners;
@@ -85,6 +86,7 @@ fn serve_commands(broker: &Arc<Broker>) {
         command.run(broker);
         Ok(())
     });
+    broker.serve_command(|broker, command: MeasurePartitions| Ok(command.run(broker)));
     broker.serve_command(|broker, command: ListHolders| command.run(broker));
     broker.serve_command(|broker, command: ListSeats| command.run(broker));
     broker.serve_command(|broker, command: ListSubscribers| command.run(broker));

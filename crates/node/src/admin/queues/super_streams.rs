@@ -14,8 +14,10 @@ use posthouse_storage::meta::{MetaOp, MetaTable};
 use crate::admin::{AdminError, Result, find_vhost};
 use crate::broker::Broker;
 use crate::broker::declare::{DeleteIf, QueueDeclaration, new_stream};
-use crate::cluster::shared::conditions::if_absent;
+use crate::cluster::shared::conditions::{if_absent, if_present};
 use crate::queue::handle::{QueueDefinition, QueueHandle};
+use crate::session::positions::Positions;
+use crate::session::reply::Reply;
 use crate::vhost::{Inner, VirtualHost};
 
 /// Limit of the partitions of a super stream.
@@ -63,34 +65,36 @@ impl SuperStream {
 /// # Errors
 /// When a queue or exchange of one of the names exists, an argument is refused, or there would be too many queues.
 pub fn add_super_stream(broker: &Broker, vhost: &str, wanted: &SuperStream) -> Result<()> {
-    check(wanted)?;
     let vhost = find_vhost(broker.vhosts(), vhost)?;
-    let partitions = vhost.change(|inner| {
-        let declarations = check_free(inner, &vhost, wanted)?;
-        let (partitions, made) = make(broker, inner, &vhost, wanted, declarations)?;
-        // In one batch, so that a crash leaves all of it or nothing; under the lock, so that changes are stored in
-        // order.
-        broker.store().persist(made);
-        partitions.iter().for_each(|queue| queue.set_defined_at(broker.store().applied()));
-        Ok::<_, AdminError>(partitions)
-    })?;
+    let partitions = add(broker, &vhost, wanted, 0)?;
     let settled = broker.until_settled();
     broker.store().meta().flush()?;
     settled.wait();
-    vhost.look(|inner| {
-        let stands = inner.topology.partitions(&wanted.name).is_some()
-            && partitions
-                .iter()
-                .all(|queue| inner.topology.queue_id(&queue.definition.name) == Some(queue.id));
-        if stands || !broker.shares_definitions() {
-            return Ok(());
-        }
-        check_free(inner, &vhost, wanted)?;
-        Err(invalid(format!(
-            "super stream '{}' was changed at the same time: repeat the request",
-            wanted.name
-        )))
-    })
+    verify(broker, &vhost, (wanted, 0), &partitions)
+}
+
+/// Like [`add_super_stream`], for a session, which must not block.
+pub fn begin_adding(
+    broker: &Arc<Broker>,
+    vhost: &Arc<VirtualHost>,
+    wanted: &SuperStream,
+) -> Reply<Result<()>> {
+    begin_extending(broker, vhost, wanted, 0)
+}
+
+/// Adds partitions to a super stream that has `existing` ones; with none, creates it.
+pub(crate) fn begin_extending(
+    broker: &Arc<Broker>,
+    vhost: &Arc<VirtualHost>,
+    wanted: &SuperStream,
+    existing: usize,
+) -> Reply<Result<()>> {
+    let partitions = match add(broker, vhost, wanted, existing) {
+        Ok(partitions) => partitions,
+        Err(error) => return Reply::ready(Err(error)),
+    };
+    let (broker, vhost, wanted) = (broker.clone(), vhost.clone(), wanted.clone());
+    until_stored(&broker).map(move |()| verify(&broker, &vhost, (&wanted, existing), &partitions))
 }
 
 /// Deletes a super stream's partitions and then its exchange. After a crash half way it can be deleted again.
@@ -99,15 +103,96 @@ pub fn add_super_stream(broker: &Broker, vhost: &str, wanted: &SuperStream) -> R
 /// When there is no such super stream.
 pub fn delete_super_stream(broker: &Broker, vhost: &str, name: &str) -> Result<()> {
     let vhost = find_vhost(broker.vhosts(), vhost)?;
-    let partitions = vhost.look(|inner| inner.topology.partitions(name));
-    let missing = || invalid(format!("no super stream '{name}' in vhost '{}'", vhost.name()));
-    for partition in partitions.ok_or_else(missing)? {
-        if let Some(queue) = vhost.find_queue(&partition) {
-            broker.remove_queue(&vhost, &queue, DeleteIf::default())?;
-        }
-    }
-    vhost.delete_exchange(broker.store(), name, false)?;
+    delete(broker, &vhost, name)?;
     Ok(broker.store().meta().flush()?)
+}
+
+/// Like [`delete_super_stream`], for a session, which must not block.
+pub fn begin_deleting(broker: &Arc<Broker>, vhost: &Arc<VirtualHost>, name: &str) -> Reply<Result<()>> {
+    match delete(broker, vhost, name) {
+        Ok(()) => until_stored(broker).map(Ok),
+        Err(error) => Reply::ready(Err(error)),
+    }
+}
+
+/// Returns the streams that are the partitions of a super stream, in order.
+///
+/// # Errors
+/// When there is no such super stream.
+pub fn partitions(vhost: &VirtualHost, name: &str) -> Result<Vec<Arc<QueueHandle>>> {
+    let missing = || AdminError::NoSuchSuperStream { name: name.to_owned(), vhost: vhost.name().to_string() };
+    vhost.look(|inner| partitions_in(inner, name)).ok_or_else(missing)
+}
+
+pub(crate) fn partitions_in(inner: &Inner, name: &str) -> Option<Vec<Arc<QueueHandle>>> {
+    let names = inner.topology.partitions(name)?;
+    let queues = names.iter().filter_map(|name| inner.queues.get(&inner.topology.queue_id(name)?));
+    Some(queues.filter(|queue| queue.is_stream).cloned().collect())
+}
+
+/// Waits until the changes of definitions so far are stored, and this node knows how they have ended.
+pub(crate) fn until_stored(broker: &Arc<Broker>) -> Reply<()> {
+    let (broker, settled) = (broker.clone(), broker.until_settled());
+    let needs = Positions { meta: broker.store().applied(), ..Positions::default() };
+    Reply::new(async move {
+        broker.until_passed(&Arc::default(), needs).await;
+        settled.await;
+    })
+}
+
+/// Checks a request without carrying it out.
+pub(crate) fn rehearse(vhost: &VirtualHost, wanted: &SuperStream, existing: usize) -> Result<()> {
+    check(wanted)?;
+    vhost.look(|inner| check_free(inner, vhost, wanted, existing)).map(drop)
+}
+
+fn add(
+    broker: &Broker,
+    vhost: &VirtualHost,
+    wanted: &SuperStream,
+    existing: usize,
+) -> Result<Vec<Arc<QueueHandle>>> {
+    check(wanted)?;
+    vhost.change(|inner| {
+        let declarations = check_free(inner, vhost, wanted, existing)?;
+        let (partitions, made) = make(broker, inner, vhost, (wanted, existing), declarations)?;
+        // In one batch, so that a crash leaves all of it or nothing; under the lock, so that changes are stored in
+        // order.
+        broker.store().persist(made);
+        partitions.iter().for_each(|queue| queue.set_defined_at(broker.store().applied()));
+        Ok(partitions)
+    })
+}
+
+/// Checks that no other node has been first.
+fn verify(
+    broker: &Broker,
+    vhost: &VirtualHost,
+    (wanted, existing): (&SuperStream, usize),
+    partitions: &[Arc<QueueHandle>],
+) -> Result<()> {
+    vhost.look(|inner| {
+        let stands = inner.topology.partitions(&wanted.name).is_some()
+            && partitions
+                .iter()
+                .all(|queue| inner.topology.queue_id(&queue.definition.name) == Some(queue.id));
+        if stands || !broker.shares_definitions() {
+            return Ok(());
+        }
+        check_free(inner, vhost, wanted, existing)?;
+        Err(changed_meanwhile(&wanted.name))
+    })
+}
+
+fn delete(broker: &Broker, vhost: &VirtualHost, name: &str) -> Result<()> {
+    for queue in partitions(vhost, name)? {
+        broker.remove_queue(vhost, &queue, DeleteIf::default())?;
+    }
+    Ok(vhost.delete_exchange(broker.store(), name, false)?)
+}
+
+fn changed_meanwhile(name: &str) -> AdminError {
+    invalid(format!("super stream '{name}' was changed at the same time: repeat the request"))
 }
 
 fn invalid(text: String) -> AdminError {
@@ -138,15 +223,23 @@ fn partition_name(super_stream: &str, key: &str) -> String {
 }
 
 /// Returns the declarations of the partitions, none of which exists.
-fn check_free(inner: &Inner, vhost: &VirtualHost, wanted: &SuperStream) -> Result<Vec<QueueDeclaration>> {
+fn check_free(
+    inner: &Inner,
+    vhost: &VirtualHost,
+    wanted: &SuperStream,
+    existing: usize,
+) -> Result<Vec<QueueDeclaration>> {
     inner.check_not_deleted(vhost.name())?;
     let name = &wanted.name;
     if name.starts_with("amq.") {
         return Err(BrokerError::ReservedPrefix(Resource::exchange(vhost.name(), name).into()).into());
     }
-    let is_there = |what: Resource<'_>| invalid(format!("{what} already exists"));
-    if inner.topology.exchange(name).is_some() {
+    let is_there = |what: Resource<'_>| AdminError::SuperStreamExists(what.to_string());
+    if existing == 0 && inner.topology.exchange(name).is_some() {
         return Err(is_there(Resource::exchange(vhost.name(), name)));
+    }
+    if existing > 0 && partitions_in(inner, name).is_none_or(|partitions| partitions.len() != existing) {
+        return Err(changed_meanwhile(name));
     }
     let mut declarations = Vec::new();
     for key in &wanted.keys {
@@ -167,7 +260,7 @@ fn make(
     broker: &Broker,
     inner: &mut Inner,
     vhost: &VirtualHost,
-    wanted: &SuperStream,
+    (wanted, existing): (&SuperStream, usize),
     declarations: Vec<QueueDeclaration>,
 ) -> std::result::Result<(Vec<Arc<QueueHandle>>, Vec<MetaOp>), BrokerError> {
     let mut machines = Vec::new();
@@ -184,15 +277,16 @@ fn make(
         internal: false,
         arguments: FieldTable(vec![(SUPER_STREAM.to_owned(), FieldValue::Bool(true))]),
     };
-    let mut changes = inner.topology.declare_exchange(exchange)?;
+    let mut changes = if existing == 0 { inner.topology.declare_exchange(exchange)? } else { Vec::new() };
     inner.apply_exchange_policy(&source);
     let (mut partitions, mut ops) = (Vec::new(), Vec::new());
     if broker.shares_definitions() {
-        ops.push(if_absent(MetaTable::Exchanges, vhost.name(), &source));
+        let condition = if existing == 0 { if_absent } else { if_present };
+        ops.push(condition(MetaTable::Exchanges, vhost.name(), &source));
         ops.extend(wanted.partitions().map(|name| if_absent(MetaTable::Queues, vhost.name(), &name)));
     }
     let made = declarations.into_iter().zip(machines).zip(&wanted.keys);
-    for (order, ((declaration, machine), key)) in (0i64..).zip(made) {
+    for (order, ((declaration, machine), key)) in (existing as i64..).zip(made) {
         let name = Name::truncated(&declaration.name);
         let definition = QueueDefinition {
             vhost: vhost.name().clone(),

@@ -12,6 +12,7 @@ use crate::definitions::records;
 
 const UNUSED: u8 = b'u';
 const ABSENT: u8 = b'a';
+const PRESENT: u8 = b'p';
 
 /// Keeps an exchange, and the bindings to it, from the rest of a change if a binding leads from it.
 pub(crate) fn if_unused(vhost: &str, exchange: &str) -> MetaOp {
@@ -23,6 +24,11 @@ pub(crate) fn if_absent(table: MetaTable, vhost: &str, name: &str) -> MetaOp {
     condition(ABSENT, table, &[vhost, name])
 }
 
+/// Drops the rest of a change unless a queue or exchange exists.
+pub(crate) fn if_present(table: MetaTable, vhost: &str, name: &str) -> MetaOp {
+    condition(PRESENT, table, &[vhost, name])
+}
+
 fn condition(kind: u8, table: MetaTable, names: &[&str]) -> MetaOp {
     MetaOp::Delete { table, key: [vec![kind], records::key(names)].concat() }
 }
@@ -32,7 +38,7 @@ fn read(op: &MetaOp) -> Option<(u8, Key)> {
         return None;
     };
     let (&kind, key) = key.split_first()?;
-    [UNUSED, ABSENT].contains(&kind).then(|| (kind, (*table, key.to_vec())))
+    [UNUSED, ABSENT, PRESENT].contains(&kind).then(|| (kind, (*table, key.to_vec())))
 }
 
 pub(super) fn is_condition(op: &MetaOp) -> bool {
@@ -44,15 +50,15 @@ pub(super) fn is_condition(op: &MetaOp) -> bool {
 pub(super) struct Failed {
     /// The exchanges that stay.
     pub(super) in_use: Vec<Key>,
-    is_name_taken: bool,
+    is_dropped: bool,
 }
 
 impl Failed {
     /// Checks a condition. Returns false for any other operation.
     pub(super) fn check(&mut self, tables: &Tables, op: &MetaOp) -> bool {
         let Some((kind, key)) = read(op) else { return false };
-        if kind == ABSENT {
-            self.is_name_taken |= tables.get(&key).is_some();
+        if kind != UNUSED {
+            self.is_dropped |= tables.get(&key).is_some() != (kind == PRESENT);
         } else if tables.starting_with(MetaTable::Bindings, &key.1).next().is_some() {
             self.in_use.push(key);
         }
@@ -67,6 +73,6 @@ impl Failed {
                     kind == "exchange" && records::key(&[&vhost, &to]) == exchange.1
                 })
         };
-        self.is_name_taken || self.in_use.iter().any(|exchange| key == exchange || leads_to(exchange))
+        self.is_dropped || self.in_use.iter().any(|exchange| key == exchange || leads_to(exchange))
     }
 }

@@ -40,6 +40,7 @@ const PAGES = [
   ['schemas', 'is a required property'], ['links', 'There are none yet'], ['databases', 'default.sqlite'], ['policies', EVIL], ['parameters', EVIL], ['nodes', 'Where clients connect'], ['cluster', 'is in no cluster'], ['definitions', 'Export'], ['events?filter=img', EVIL], ['events/log', 'HTTP login refused'],
   ['settings', 'Version'], ['mqtt', EVIL], [`mqtt/clients/%2F/${EVIL_IN_PATH}`, 'It disconnected by itself'], ['mqtt/topics?matching=rooms/%2B', EVIL],
   [`mqtt/topics?topic=rooms%2F${EVIL_IN_PATH}`, 'Publish again'], ['mqtt/subscriptions?topic=rooms/x', 'rooms/#'], ['mqtt/disconnects', EVIL], ['mqtt/disconnects?unexpected=true', 'No client is like this'],
+  ['topics', EVIL], [`topics/%2F/${EVIL_IN_PATH}.t`, 'retention.ms'],
   ['mqtt/bridges', 'There are no bridges'], ['audit', 'audit log is off'],
 ];
 
@@ -51,6 +52,7 @@ async function fill(broker) {
   await queue('orders', { 'x-dead-letter-exchange': '', 'x-dead-letter-routing-key': 'orders.dead' });
   await queue('orders.dead');
   await queue('log', { 'x-queue-type': 'stream' });
+  await broker.call('PUT', `stream/super-streams/%2F/${EVIL_IN_PATH}.t`, { partitions: 2 });
   await queue(EVIL);
   await broker.call('PUT', `exchanges/%2F/${EVIL_IN_PATH}`, { type: 'topic', arguments: { note: EVIL } });
   await broker.call('POST', `bindings/%2F/e/${EVIL_IN_PATH}/q/${EVIL_IN_PATH}`, { routing_key: EVIL, arguments: { [EVIL]: EVIL } });

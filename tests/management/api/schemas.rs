@@ -208,6 +208,7 @@ fn fill(http: &HttpClient) {
         ("queues/%2F/log", queue(json!({"x-queue-type": "stream"}))),
         ("queues/%2F/dead", queue(json!({}))),
         ("queues/%2F/dying", queue(dying)),
+        ("stream/super-streams/%2F/t", json!({"partitions": 1})),
         ("exchanges/%2F/work", json!({"type": "fanout", "durable": true})),
         ("policies/%2F/one", policy(json!({"max-length": 99, "alternate-exchange": "amq.fanout"}))),
         ("policies/%2F/own", json!({"pattern": "none", "definition": {"durability": "sync"}})),

@@ -18,7 +18,7 @@ use clients::{channels, connections, mqtt, retained};
 use messages::{contents, files, programs, publishing, tails};
 use objects::{
     bindings, definitions, exchanges, links, members, parameters, policies, previews, queues, replicas,
-    schemas, streams, vhosts,
+    schemas, streams, topics, vhosts,
 };
 use status::{audit, databases, events, features, health, nodes, overview, problems, standbys};
 
@@ -47,6 +47,7 @@ pub(crate) const SUBJECTS: &[Subject] = &[
     ("Publishing and getting", publishing::ROUTES),
     ("Programs without a client library", programs::ROUTES),
     ("Streams", streams::ROUTES),
+    ("Topics of Kafka", topics::ROUTES),
     ("Live tails", tails::ROUTES),
     ("Events", events::ROUTES),
     ("Audit log", audit::ROUTES),

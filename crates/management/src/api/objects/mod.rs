@@ -13,4 +13,5 @@ pub(super) mod queues;
 pub(super) mod replicas;
 pub(super) mod schemas;
 pub(super) mod streams;
+pub(super) mod topics;
 pub(super) mod vhosts;

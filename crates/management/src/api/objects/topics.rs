@@ -1,0 +1,72 @@
+//! `topics`: Kafka's topics, which are the super streams, with their partitions and configurations.
+
+use std::sync::Arc;
+
+use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_node::admin::topics::listing::{self, TopicRow};
+use posthouse_node::vhost::VirtualHost;
+use serde_json::{Value, json};
+
+use crate::http::access::Needs::Management;
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Refusal};
+use crate::http::route::Content::{List, Object};
+use crate::http::route::Route;
+use crate::http::route::Verb::Get;
+use crate::listing::{listed, shown};
+
+pub(crate) const ROUTES: &[Route] = &[
+    Route::new(Get, "topics", Management, list).about("Lists Kafka's topics").gives(List),
+    Route::new(Get, "topics/:vhost", Management, list)
+        .about("Lists the topics of a virtual host")
+        .gives(List),
+    Route::new(Get, "topics/:vhost/:topic", Management, show)
+        .about("Shows a topic with its configuration, and the leader, offsets and size of each partition")
+        .gives(Object),
+];
+
+fn list(call: &Call<'_>) -> Answer {
+    listed(call.request, find(call, &call.vhosts()?, None).iter().map(summarize).collect::<Vec<_>>())
+}
+
+fn show(call: &Call<'_>) -> Answer {
+    let topic = find(call, &[call.vhost()?], Some(call.part(1))).pop().ok_or_else(Refusal::not_found)?;
+    let mut value = summarize(&topic);
+    (value["partitions"], value["config"]) = (json!(topic.partitions), json!(topic.config));
+    shown(call.request, value)
+}
+
+/// The topics that the caller may see: with the tag `monitoring` all, and otherwise those that a Kafka client of the
+/// caller would be told of.
+fn find(call: &Call<'_>, vhosts: &[Arc<VirtualHost>], only: Option<&str>) -> Vec<TopicRow> {
+    let mut topics = listing::list(call.broker(), vhosts, only);
+    for vhost in vhosts.iter().filter(|_| !call.sees_all()) {
+        let mut access = call.access(vhost).ok();
+        let mut may = |permission, kind, name: &str| {
+            access.as_mut().is_some_and(|access| access.check(permission, kind, name).is_ok())
+        };
+        topics.retain(|topic| {
+            topic.vhost != **vhost.name()
+                || may(Permission::Write, ResourceKind::Exchange, &topic.name)
+                || may(Permission::Configure, ResourceKind::Exchange, &topic.name)
+                || topic
+                    .partitions
+                    .first()
+                    .is_some_and(|it| may(Permission::Read, ResourceKind::Queue, &it.stream))
+        });
+    }
+    topics
+}
+
+fn summarize(topic: &TopicRow) -> Value {
+    let partitions = || topic.partitions.iter();
+    json!({
+        "bytes": partitions().filter_map(|it| it.bytes).sum::<u64>(),
+        "cleanup_policy": topic.config.get("cleanup.policy").map(|it| &it.value),
+        "name": topic.name,
+        "offsets": partitions().filter_map(|it| Some(it.end_offset? - it.first_offset?)).sum::<u64>(),
+        "partition_count": topic.partitions.len(),
+        "partitions_without_leader": partitions().filter(|it| it.leader.is_none()).count(),
+        "vhost": topic.vhost,
+    })
+}

@@ -8,7 +8,7 @@
 //! The size counts what follows it. The client id is a classic string in every version. Only flexible versions have tags,
 //! and the response to ApiVersions has none in its header, because the client does not know the broker's versions yet.
 
-use crate::{Reader, WireError};
+use crate::{Reader, WireError, Writer};
 
 /// The bytes of the size that begins a request or response.
 pub const SIZE_BYTES: usize = 4;
@@ -16,6 +16,13 @@ pub const SIZE_BYTES: usize = 4;
 /// The size with which `input` begins, once it has arrived. A negative size is returned as one above 2 GiB.
 pub fn size_of(input: &[u8]) -> Option<usize> {
     input.first_chunk().map(|size| u32::from_be_bytes(*size) as usize)
+}
+
+/// Writes the size of a request or response that was written with any other.
+pub fn set_size(whole: &mut [u8]) {
+    if let Some((size, rest)) = whole.split_first_chunk_mut() {
+        *size = (rest.len() as u32).to_be_bytes();
+    }
 }
 
 /// The beginning of a request.
@@ -55,9 +62,12 @@ impl<'a> Header<'a> {
     }
 }
 
-/// Writes what precedes the `length` bytes of a response.
-pub fn write_response_header(out: &mut Vec<u8>, correlation_id: i32, has_tags: bool, length: usize) {
-    out.extend_from_slice(&((4 + usize::from(has_tags) + length) as u32).to_be_bytes());
+/// Appends a response with these fields. `has_tags` is whether its header has any.
+pub fn write_response(out: &mut Vec<u8>, correlation_id: i32, has_tags: bool, mut fields: Writer) {
+    fields.tags();
+    let fields = fields.into_bytes();
+    out.extend_from_slice(&((4 + usize::from(has_tags) + fields.len()) as u32).to_be_bytes());
     out.extend_from_slice(&correlation_id.to_be_bytes());
     out.extend(has_tags.then_some(0));
+    out.extend_from_slice(&fields);
 }

@@ -4,7 +4,9 @@
 //! version of the request, and choose between the classic and the flexible encoding.
 
 mod api;
+pub mod batch;
 mod code;
+pub mod convert;
 pub mod header;
 mod reader;
 mod writer;

@@ -23,7 +23,12 @@ macro_rules! numbers {
 impl Writer {
     /// Begins that `version` of a response.
     pub fn new(version: i16, is_flexible: bool) -> Self {
-        Self { bytes: Vec::new(), version, is_flexible }
+        Self::after(Vec::new(), version, is_flexible)
+    }
+
+    /// Like [`Self::new`], behind bytes that are there already.
+    pub fn after(bytes: Vec<u8>, version: i16, is_flexible: bool) -> Self {
+        Self { bytes, version, is_flexible }
     }
 
     /// The version of the response.
@@ -91,6 +96,16 @@ impl Writer {
     /// Bytes with their length, or null.
     pub fn nullable_bytes(&mut self, bytes: Option<&[u8]>) -> &mut Self {
         self.length(bytes.map(<[u8]>::len)).raw(bytes.unwrap_or_default())
+    }
+
+    /// The bytes that `write` appends, with their length. They are not copied, so the version must not be flexible.
+    pub fn bytes_in_place(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> &mut Self {
+        debug_assert!(!self.is_flexible);
+        let start = self.i32(0).bytes.len();
+        write(&mut self.bytes);
+        let length = (self.bytes.len() - start) as u32;
+        self.bytes[start - 4..start].copy_from_slice(&length.to_be_bytes());
+        self
     }
 
     /// An array of plain values, such as numbers or strings.

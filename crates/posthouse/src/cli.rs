@@ -112,6 +112,12 @@ pub(crate) struct ServeArgs {
     /// Listen for STOMP by WebSocket here, at /ws; may be repeated
     #[arg(long, value_name = "ADDR")]
     web_stomp: Vec<String>,
+    /// Listen for Kafka's clients here; may be repeated
+    #[arg(long, value_name = "ADDR")]
+    kafka: Vec<String>,
+    /// Listen for Kafka's clients with TLS here; may be repeated
+    #[arg(long, value_name = "ADDR")]
+    kafkas: Vec<String>,
     /// Serve the HTTP API here, or "off"; may be repeated
     #[arg(long, value_name = "ADDR")]
     http: Vec<String>,
@@ -178,6 +184,8 @@ impl ServeArgs {
             ("--stomp", "stomp", "listeners", self.stomp),
             ("--stomps", "stomp", "tls_listeners", self.stomps),
             ("--web-stomp", "stomp", "web_listeners", self.web_stomp),
+            ("--kafka", "kafka", "listeners", self.kafka),
+            ("--kafkas", "kafka", "tls_listeners", self.kafkas),
             ("--http", "http", "listeners", self.http),
             ("--https", "http", "tls_listeners", self.https),
             ("--metrics", "metrics", "listeners", self.metrics),

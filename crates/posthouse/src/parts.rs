@@ -61,6 +61,7 @@ const PARTS: &[Part] = &[
         section: Some("links"),
     },
     Part { is_there: cfg!(feature = "stomp"), name: "STOMP", command: None, section: Some("stomp") },
+    Part { is_there: cfg!(feature = "kafka"), name: "Kafka", command: None, section: Some("kafka") },
     Part { is_there: cfg!(feature = "ldap"), name: "LDAP", command: None, section: Some("auth_ldap") },
 ];
 

@@ -8,6 +8,8 @@ pub mod amqp;
 mod amqp10;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+#[cfg(feature = "kafka")]
+pub mod kafka;
 pub mod mqtt;
 pub mod net;
 #[cfg(feature = "stomp")]

@@ -161,29 +161,14 @@ fn write_table(
             || Property::ALL.iter().any(is_property)
     };
     for (name, value) in table.iter().filter(|(name, _)| !is_taken(name)) {
-        let text = match value {
-            RawValue::LongStr(text) => {
-                frame.header(name, text);
-                if name == b"x-reply-to-topic" && !header.has(Property::ReplyTo) {
-                    write_reply_to(frame, TOPIC_EXCHANGE, text);
-                }
-                continue;
+        if let RawValue::LongStr(text) = value {
+            frame.header(name, text);
+            if name == b"x-reply-to-topic" && !header.has(Property::ReplyTo) {
+                write_reply_to(frame, TOPIC_EXCHANGE, text);
             }
-            RawValue::Bool(value) => value.to_string(),
-            RawValue::I8(value) => value.to_string(),
-            RawValue::U8(value) => value.to_string(),
-            RawValue::I16(value) => value.to_string(),
-            RawValue::U16(value) => value.to_string(),
-            RawValue::I32(value) => value.to_string(),
-            RawValue::U32(value) => value.to_string(),
-            RawValue::I64(value) => value.to_string(),
-            RawValue::F32(value) => value.to_string(),
-            RawValue::F64(value) => value.to_string(),
-            RawValue::Timestamp(value) => value.to_string(),
-            RawValue::Decimal { scale, value } => format!("{value}e-{scale}"),
-            RawValue::Bytes(_) | RawValue::Array(_) | RawValue::Table(_) | RawValue::Void => continue,
-        };
-        frame.header(name, text);
+        } else if let Some(text) = value.scalar_text() {
+            frame.header(name, text);
+        }
     }
 }
 

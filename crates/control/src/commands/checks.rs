@@ -92,6 +92,8 @@ fn listener(node: &str, protocol: &str, address: &Address) -> Value {
         "stomp" => "STOMP",
         "stomp/ssl" => "STOMP over TLS",
         "http/web-stomp" => "STOMP over WebSockets",
+        "kafka" => "Kafka",
+        "kafka/ssl" => "Kafka over TLS",
         "http" => "HTTP API",
         "https" => "HTTP API over TLS (HTTPS)",
         "http/prometheus" => "Prometheus exporter API over HTTP",

@@ -40,6 +40,27 @@ pub enum RawValue<'a> {
     Void,
 }
 
+impl RawValue<'_> {
+    /// Returns a boolean, a number or a timestamp as text, for protocols whose headers have no types.
+    pub fn scalar_text(self) -> Option<String> {
+        Some(match self {
+            Self::Bool(value) => value.to_string(),
+            Self::I8(value) => value.to_string(),
+            Self::U8(value) => value.to_string(),
+            Self::I16(value) => value.to_string(),
+            Self::U16(value) => value.to_string(),
+            Self::I32(value) => value.to_string(),
+            Self::U32(value) => value.to_string(),
+            Self::I64(value) => value.to_string(),
+            Self::F32(value) => value.to_string(),
+            Self::F64(value) => value.to_string(),
+            Self::Timestamp(value) => value.to_string(),
+            Self::Decimal { scale, value } => format!("{value}e-{scale}"),
+            Self::LongStr(_) | Self::Bytes(_) | Self::Array(_) | Self::Table(_) | Self::Void => return None,
+        })
+    }
+}
+
 impl<'a> RawTable<'a> {
     /// Takes the table at the start of `bytes` (its length first) and returns how many bytes it has.
     #[inline]

@@ -94,6 +94,14 @@ impl Client {
         false
     }
 
+    /// Rehearses more checks of a frame whose rehearsal has ended, for a session that learns them only as it handles the
+    /// frame. No answer is forgotten. Returns what [`Self::end_rehearsal`] does.
+    pub fn rehearse_further(&mut self, checks: impl FnOnce(&mut Self)) -> bool {
+        self.asking().inspect(|asking| asking.begin_rehearsal());
+        checks(self);
+        self.end_rehearsal()
+    }
+
     /// Rehearses checks and awaits their answers, for a task.
     pub async fn ask_ahead(&mut self, checks: impl FnOnce(&mut Self)) {
         self.asking().inspect(|asking| asking.begin_rehearsal());

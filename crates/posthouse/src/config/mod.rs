@@ -17,6 +17,7 @@ mod fields;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 pub(crate) mod identity;
+mod kafka;
 mod layers;
 mod named;
 mod oauth2;

@@ -81,6 +81,7 @@ fn harden(loaded: &mut Loaded) -> Result<(), ConfigError> {
         ("mqtt", "web_listeners", &settings.mqtt.web_listeners, "/mqtt with --https"),
         ("stomp", "listeners", &settings.stomp.listeners, "--stomps"),
         ("stomp", "web_listeners", &settings.stomp.web_listeners, "/stomp with --https and --stomps"),
+        ("kafka", "listeners", &settings.kafka.listeners, "--kafkas"),
         ("http", "listeners", &settings.http.listeners, "--https"),
         ("metrics", "listeners", &settings.metrics.listeners, "/metrics with --https"),
     ] {

@@ -20,6 +20,7 @@ use super::audit::Audit;
 use super::cluster::Cluster;
 use super::encryption::Encryption;
 use super::identity::{AuthHttp, Ldap};
+use super::kafka::Kafka;
 use super::oauth2::OAuth2;
 use super::stomp::Stomp;
 use super::system::Machine;
@@ -38,6 +39,8 @@ pub(crate) struct Settings {
     pub(crate) mqtt: Mqtt,
     /// `[stomp]`
     pub(crate) stomp: Stomp,
+    /// `[kafka]`
+    pub(crate) kafka: Kafka,
     /// `[http]`
     pub(crate) http: Http,
     /// `[metrics]`
@@ -445,6 +448,7 @@ impl Settings {
             amqp: Amqp::default(),
             mqtt: Mqtt::default(),
             stomp: Stomp::default(),
+            kafka: Kafka::default(),
             http: Http {
                 listeners: vec![loopback(15_672)],
                 tls_listeners: Vec::new(),

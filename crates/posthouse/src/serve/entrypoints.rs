@@ -23,7 +23,7 @@ use crate::config::{Loaded, Settings, Storage};
 use crate::output::logging;
 use crate::process::files::Places;
 use crate::serve::listeners::{Listeners, Own, Sockets};
-use crate::serve::{http, mqtt, stomp};
+use crate::serve::{http, kafka, mqtt, stomp};
 
 /// How long connections may take to close when the broker stops.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
@@ -93,6 +93,7 @@ pub(super) fn start_servers(
     let speaks_stomp = listeners.speak(Own::Stomp, Service::WebStomp);
     let [of_amqp, of_mqtt, of_stomp] =
         [Own::Amqp, Own::Mqtt, Own::Stomp].map(|protocol| listeners.take(protocol));
+    let of_kafka = listeners.take(Own::Kafka);
     let Listeners { http: http_listeners, titles, endpoints, .. } = listeners;
     let backups = Backups::start(
         broker,
@@ -130,6 +131,7 @@ pub(super) fn start_servers(
     let spans = collector.map(|collector| Exporter::start(broker, collector, env!("CARGO_PKG_VERSION")));
     of_amqp.into_iter().for_each(|listener| server.accept_amqp(listener, amqp_settings.clone()));
     stomp::accept(&mut server, settings, of_stomp);
+    kafka::accept(&mut server, broker, settings, of_kafka);
     if let Some(mqtt) = &mqtt {
         of_mqtt.into_iter().for_each(|listener| server.accept_mqtt(listener, mqtt));
         mqtt::bridge(&mut server, mqtt, settings)?;

@@ -20,6 +20,7 @@ pub(super) enum Own {
     Amqp,
     Mqtt,
     Stomp,
+    Kafka,
 }
 
 /// Who accepts the clients of a listener.
@@ -107,6 +108,26 @@ const KINDS: &[Kind] = &[
         optional: None,
     },
     Kind {
+        setting: ("kafka", "listeners"),
+        flag: "--kafka",
+        addresses: |settings| &settings.kafka.listeners,
+        service: Service::Own(Own::Kafka),
+        is_secure: false,
+        title: "Kafka",
+        endpoint: "kafka",
+        optional: None,
+    },
+    Kind {
+        setting: ("kafka", "tls_listeners"),
+        flag: "--kafkas",
+        addresses: |settings| &settings.kafka.tls_listeners,
+        service: Service::Own(Own::Kafka),
+        is_secure: true,
+        title: "Kafka with TLS",
+        endpoint: "kafka/ssl",
+        optional: None,
+    },
+    Kind {
         setting: ("http", "listeners"),
         flag: "--http",
         addresses: |settings| &settings.http.listeners,
@@ -175,6 +196,7 @@ impl Service {
             Self::Own(Own::Amqp) => settings.amqp.proxy_protocol,
             Self::Own(Own::Mqtt) => settings.mqtt.proxy_protocol,
             Self::Own(Own::Stomp) => settings.stomp.proxy_protocol,
+            Self::Own(Own::Kafka) => settings.kafka.proxy_protocol,
             Self::Http(Http::WebStomp) => settings.stomp.web_proxy_protocol,
             Self::Http(Http::Api) => settings.http.proxy_protocol,
             Self::Http(Http::Metrics) => settings.metrics.proxy_protocol,

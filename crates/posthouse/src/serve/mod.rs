@@ -4,6 +4,7 @@ mod audit;
 mod entrypoints;
 pub(super) mod http;
 mod identity;
+mod kafka;
 pub(super) mod listeners;
 pub(super) mod mqtt;
 mod options;

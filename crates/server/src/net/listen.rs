@@ -66,6 +66,11 @@ impl Listener {
     pub fn address(&self) -> &Address {
         self.socket.address()
     }
+
+    /// Whether its clients use TLS.
+    pub fn is_secure(&self) -> bool {
+        self.settings.tls.is_some()
+    }
 }
 
 /// The client's end of a connection, and the server's as the client sees it.

@@ -176,7 +176,7 @@ pub(crate) fn listeners(call: &Call<'_>, protocol: Option<&str>) -> Value {
             "ip_address": listener.address.host(),
             "port": listener.address.port(),
             "socket_opts": {},
-            "tls": matches!(listener.protocol, "https" | "https/prometheus" | "amqp/ssl" | "mqtt/ssl" | "stomp/ssl"),
+            "tls": listener.protocol.starts_with("https") || listener.protocol.ends_with("/ssl"),
         })
     });
     rows.collect()

@@ -75,12 +75,14 @@ macro_rules! field {
 }
 
 mod identity;
+mod kafka;
 mod stomp;
 
 /// All settings, in the order they are printed; fields of one section stand together.
 pub(super) static FIELDS: LazyLock<Vec<&Field>> = LazyLock::new(|| {
     let mut all: Vec<_> = GENERAL.iter().collect();
     let after_mqtt = all.iter().rposition(|field| field.section == "mqtt").map_or(0, |last| last + 1);
+    all.splice(after_mqtt..after_mqtt, kafka::FIELDS);
     all.splice(after_mqtt..after_mqtt, stomp::FIELDS);
     for field in identity::FIELDS {
         let last_of = |is_it: &dyn Fn(&str) -> bool| all.iter().rposition(|known| is_it(known.section));

@@ -1,0 +1,63 @@
+//! Record batches, in which Produce and Fetch carry records. This is Kafka's format 2; older ones are refused.
+//!
+//! ```text
+//!  0 i64 first offset | 8 i32 length of the rest | 12 i32 leader epoch | 16 i8 format | 17 u32 CRC-32C of the rest
+//! 21 i16 attributes | 23 i32 last offset less the first | 27 i64 first time | 35 i64 greatest time
+//! 43 i64 producer id | 51 i16 producer epoch | 53 i32 first sequence | 57 i32 count | 61 records, possibly compressed
+//!
+//! record = length | i8 0 | time less the first | offset less the first | key | value | count of headers | headers
+//! header = name | value
+//! ```
+//!
+//! The numbers of a record are signed varints. Keys, names and values have such a length, which is -1 for null.
+
+mod read;
+#[cfg(test)]
+mod tests;
+mod write;
+
+pub use read::{Batch, Headers, MAX_HEADERS, MAX_RECORDS, Producer, Records};
+pub use write::{BatchWriter, TimeKind, write_header, write_marker};
+
+use crate::ErrorCode;
+
+const FORMAT: i8 = 2;
+const HEAD_BYTES: usize = 61;
+const LENGTH_END: usize = 12;
+const CRC_END: usize = 21;
+
+const COMPRESSION: i16 = 0b111;
+const APPEND_TIME: i16 = 1 << 3;
+const TRANSACTIONAL: i16 = 1 << 4;
+const CONTROL: i16 = 1 << 5;
+
+/// One record, without its offset.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Record<'a> {
+    /// Milliseconds since the Unix epoch, or -1.
+    pub time_ms: i64,
+    /// The key, or null.
+    pub key: Option<&'a [u8]>,
+    /// The value. It is null in a tombstone.
+    pub value: Option<&'a [u8]>,
+    /// The headers.
+    pub headers: Headers<'a>,
+}
+
+/// Why a batch is not stored.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct Refusal {
+    /// What the client acts on.
+    pub code: ErrorCode,
+    /// What its user reads.
+    pub text: String,
+}
+
+impl Refusal {
+    /// A refusal with this code and text.
+    #[cold]
+    pub fn new(code: ErrorCode, text: impl ToString) -> Self {
+        Self { code, text: text.to_string() }
+    }
+}

@@ -1,0 +1,239 @@
+//! Reading a batch in place.
+
+use posthouse_compression::{Compression, DecompressError};
+
+use super::{COMPRESSION, CONTROL, CRC_END, FORMAT, LENGTH_END, Record, Refusal, TRANSACTIONAL};
+use crate::{ErrorCode, Reader, WireError};
+
+/// The most records in a batch: more than fit into Kafka's default size of a batch without compression.
+pub const MAX_RECORDS: u32 = 200_000;
+
+/// The most headers of a record.
+pub const MAX_HEADERS: u32 = 1_000;
+
+/// A batch whose checksum is right. Its records are checked as they are read.
+#[derive(Clone, Copy, Debug)]
+pub struct Batch<'a> {
+    /// The offset of its first record. Producers send 0.
+    pub first_offset: i64,
+    /// The offset at which a consumer goes on.
+    pub next_offset: i64,
+    /// Its producer, if that is idempotent.
+    pub producer: Option<Producer>,
+    /// The number of its records, from 1 to [`MAX_RECORDS`].
+    pub count: u32,
+    /// Whether it has a marker of a transaction in place of records.
+    pub is_control: bool,
+    compression: Option<Compression>,
+    first_time_ms: i64,
+    records: &'a [u8],
+}
+
+/// The idempotent producer of a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Producer {
+    /// What InitProducerId gave it.
+    pub id: u64,
+    /// Rises when a successor takes the id.
+    pub epoch: u16,
+    /// The number of the first record among those of the producer for this partition.
+    pub first_sequence: u32,
+    /// Whether the batch is part of a transaction.
+    pub is_transactional: bool,
+}
+
+fn invalid(text: impl ToString) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRecord, text)
+}
+
+impl From<WireError> for Refusal {
+    fn from(error: WireError) -> Self {
+        invalid(format!("the record batch is malformed: {error}"))
+    }
+}
+
+impl<'a> Batch<'a> {
+    /// Reads what a producer has sent for a partition.
+    ///
+    /// # Errors
+    /// Those of [`Self::read`], or the bytes are not exactly one batch of records.
+    pub fn of_producer(bytes: &'a [u8]) -> Result<Self, Refusal> {
+        match Self::read(bytes)? {
+            (_, [_, ..]) => Err(invalid("expected one record batch for a partition, got more")),
+            (batch, _) if batch.is_control => Err(invalid("expected records, got a control batch")),
+            (batch, _) if batch.next_offset.wrapping_sub(batch.first_offset) != i64::from(batch.count) => {
+                Err(invalid(format!("expected offsets for {} records, got others", batch.count)))
+            }
+            (batch, _) => Ok(batch),
+        }
+    }
+
+    /// Reads the batch at the start of `bytes`, and returns what follows it too.
+    ///
+    /// # Errors
+    /// It is cut short, damaged or of an older format, or has no records or too many.
+    pub fn read(bytes: &'a [u8]) -> Result<(Self, &'a [u8]), Refusal> {
+        let mut all = Reader::new(bytes, 0, false);
+        let (first_offset, batch) = (all.i64()?, all.bytes()?);
+        let mut head = Reader::new(batch, 0, false);
+        let (_leader_epoch, format, crc) = (head.i32()?, head.i8()?, head.i32()? as u32);
+        if format != FORMAT {
+            let text = format!("expected records of format {FORMAT} (Kafka 0.11 and later), got {format}");
+            return Err(Refusal::new(ErrorCode::UnsupportedForMessageFormat, text));
+        }
+        let actual = crc32c::crc32c(&batch[CRC_END - LENGTH_END..]);
+        if actual != crc {
+            let text =
+                format!("expected a record batch with the checksum {crc:#x}, got one with {actual:#x}");
+            return Err(Refusal::new(ErrorCode::CorruptMessage, text));
+        }
+        let (attributes, last_delta, first_time_ms, _greatest_time) =
+            (head.i16()?, head.i32()?, head.i64()?, head.i64()?);
+        let batch = Self {
+            first_offset,
+            next_offset: first_offset.wrapping_add(i64::from(last_delta) + 1),
+            producer: read_producer(&mut head, attributes)?,
+            count: check_count(head.i32()?)?,
+            is_control: attributes & CONTROL != 0,
+            compression: compression_of(attributes)?,
+            first_time_ms,
+            records: head.rest(),
+        };
+        Ok((batch, all.rest()))
+    }
+
+    /// Returns its records. Compressed ones are put into `buffer`, up to `max_bytes`.
+    ///
+    /// # Errors
+    /// They cannot be decompressed within that size.
+    pub fn records<'b>(&self, buffer: &'b mut Vec<u8>, max_bytes: usize) -> Result<Records<'b>, Refusal>
+    where
+        'a: 'b,
+    {
+        let bytes = match self.compression {
+            None => self.records,
+            Some(compression) => match compression.decompress(self.records, max_bytes, buffer) {
+                Ok(()) => buffer,
+                Err(error @ DecompressError::TooLarge { .. }) => {
+                    return Err(Refusal::new(ErrorCode::MessageTooLarge, error));
+                }
+                Err(error) => return Err(invalid(error)),
+            },
+        };
+        Ok(Records {
+            rest: Reader::new(bytes, 0, false),
+            left: self.count,
+            first_time_ms: self.first_time_ms,
+        })
+    }
+}
+
+fn read_producer(head: &mut Reader<'_>, attributes: i16) -> Result<Option<Producer>, Refusal> {
+    let (id, epoch, sequence) = (head.i64()?, head.i16()?, head.i32()?);
+    let is_transactional = attributes & TRANSACTIONAL != 0;
+    match (u64::try_from(id), u16::try_from(epoch), u32::try_from(sequence)) {
+        _ if attributes & CONTROL != 0 => Ok(None),
+        (Ok(id), Ok(epoch), Ok(first_sequence)) => {
+            Ok(Some(Producer { id, epoch, first_sequence, is_transactional }))
+        }
+        (Err(_), ..) if !is_transactional => Ok(None),
+        _ => Err(invalid(format!(
+            "expected a producer id, epoch and sequence of 0 or more, got {id}, {epoch} and {sequence}"
+        ))),
+    }
+}
+
+fn check_count(count: i32) -> Result<u32, Refusal> {
+    let text = || format!("expected 1 to {MAX_RECORDS} records in a batch, got {count}");
+    match u32::try_from(count) {
+        Ok(count @ 1..=MAX_RECORDS) => Ok(count),
+        Ok(0) | Err(_) => Err(invalid(text())),
+        // Java's producer splits the batch after this code.
+        Ok(_) => Err(Refusal::new(ErrorCode::MessageTooLarge, text())),
+    }
+}
+
+fn compression_of(attributes: i16) -> Result<Option<Compression>, Refusal> {
+    match (attributes & COMPRESSION) as u8 {
+        0 => Ok(None),
+        code => Compression::from_code(code).map(Some).ok_or_else(|| {
+            let text = format!("expected a compression from 0 to 4, got {code}");
+            Refusal::new(ErrorCode::UnsupportedCompressionType, text)
+        }),
+    }
+}
+
+/// The records of a batch that are not read yet.
+#[derive(Debug)]
+pub struct Records<'a> {
+    rest: Reader<'a>,
+    left: u32,
+    first_time_ms: i64,
+}
+
+impl<'a> Records<'a> {
+    /// Returns their bytes, without compression.
+    pub fn bytes(&self) -> usize {
+        self.rest.rest().len()
+    }
+
+    /// Returns the next record, or `None` after the last.
+    ///
+    /// # Errors
+    /// The record is malformed, or the batch has more or fewer than it says.
+    #[inline]
+    pub fn next_record(&mut self) -> Result<Option<Record<'a>>, Refusal> {
+        if self.left == 0 {
+            return match self.bytes() {
+                0 => Ok(None),
+                bytes => {
+                    Err(invalid(format!("expected the batch to end after its records, got {bytes} bytes")))
+                }
+            };
+        }
+        self.left -= 1;
+        let mut fields = Reader::new(self.rest.varint_bytes()?.ok_or(WireError::Null)?, 0, false);
+        // Offsets are given by the broker, in the order of the records.
+        let (_attributes, time_delta, _offset_delta) = (fields.i8()?, fields.varint()?, fields.varint()?);
+        let (key, value) = (fields.varint_bytes()?, fields.varint_bytes()?);
+        let headers = Headers::read(fields.varint()?, fields.rest())?;
+        Ok(Some(Record { time_ms: self.first_time_ms.wrapping_add(time_delta), key, value, headers }))
+    }
+}
+
+/// The headers of a record, which are known to be well-formed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Headers<'a> {
+    pub(crate) count: u32,
+    pub(crate) bytes: &'a [u8],
+}
+
+impl<'a> Headers<'a> {
+    /// Checks that `bytes` are `count` headers.
+    ///
+    /// # Errors
+    /// They are not, or there are more than [`MAX_HEADERS`].
+    #[inline]
+    pub fn read(count: i64, bytes: &'a [u8]) -> Result<Self, Refusal> {
+        let Ok(count @ 0..=MAX_HEADERS) = u32::try_from(count) else {
+            return Err(invalid(format!("expected at most {MAX_HEADERS} headers in a record, got {count}")));
+        };
+        let mut reader = Reader::new(bytes, 0, false);
+        for _ in 0..count {
+            // Consumers fail at a name that is no text, and would never get past the record.
+            let name = reader.varint_bytes()?.ok_or(WireError::Null)?;
+            str::from_utf8(name).map_err(|_| WireError::NotUtf8)?;
+            reader.varint_bytes()?;
+        }
+        match reader.rest().len() {
+            0 => Ok(Self { count, bytes }),
+            more => Err(invalid(format!("expected a record to end after its headers, got {more} bytes"))),
+        }
+    }
+
+    /// Returns their names and values, in order.
+    pub fn iter(&self) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + use<'a> {
+        let mut reader = Reader::new(self.bytes, 0, false);
+        (0..self.count).map_while(move |_| Some((reader.varint_bytes().ok()??, reader.varint_bytes().ok()?)))
+    }
+}

@@ -1,0 +1,40 @@
+//! `[kafka]`
+
+use posthouse_sockets::Address;
+
+/// The settings of Kafka's protocol, which is off without a listener.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Kafka {
+    pub(crate) listeners: Vec<Address>,
+    pub(crate) tls_listeners: Vec<Address>,
+    /// The host that clients are told to connect to, in place of the address at which they have arrived.
+    pub(crate) advertised_host: Option<String>,
+    /// The same for the port of `listeners`; 0 for its own.
+    pub(crate) advertised_port: u16,
+    /// The same for the port of `tls_listeners`.
+    pub(crate) advertised_tls_port: u16,
+    /// The virtual host of clients that name none.
+    pub(crate) vhost: String,
+    /// Whether a topic is created when a client asks for it.
+    pub(crate) auto_create_topics: bool,
+    /// The partitions of a topic whose creator names no number.
+    pub(crate) partitions: usize,
+    /// Whether connections begin with a header of the PROXY protocol.
+    pub(crate) proxy_protocol: bool,
+}
+
+impl Default for Kafka {
+    fn default() -> Self {
+        Self {
+            listeners: Vec::new(),
+            tls_listeners: Vec::new(),
+            advertised_host: None,
+            advertised_port: 0,
+            advertised_tls_port: 0,
+            vhost: "/".to_owned(),
+            auto_create_topics: true,
+            partitions: 1,
+            proxy_protocol: false,
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The nodes as Kafka's brokers. A broker's id is the node's number, which is 0 for a standalone broker.
+
+use std::sync::Arc;
+
+use posthouse_node::broker::Broker;
+use posthouse_node::broker::advertised::Arrival;
+use posthouse_node::log::{Leader, Log};
+use posthouse_node::session::reply::Reply;
+
+/// A node, and where a client reaches it.
+#[derive(Clone, Debug)]
+pub(super) struct Node {
+    pub(super) id: i32,
+    pub(super) host: String,
+    pub(super) port: i32,
+    /// Its zone.
+    pub(super) rack: Option<String>,
+}
+
+/// The nodes as the client of one connection is to see them.
+#[derive(Clone, Debug)]
+pub(super) struct Brokers {
+    pub(super) broker: Arc<Broker>,
+    pub(super) arrival: Arrival,
+}
+
+impl Brokers {
+    pub(super) fn own_id(&self) -> i32 {
+        self.broker.nodes().own.0.into()
+    }
+
+    /// Returns the id of the node with this name.
+    pub(super) fn id_of(&self, name: &str) -> Option<i32> {
+        if name == self.broker.settings().node_name {
+            return Some(self.own_id());
+        }
+        self.broker
+            .nodes()
+            .names
+            .iter()
+            .find(|(_, known)| known.as_str() == name)
+            .map(|(number, _)| number.0.into())
+    }
+
+    /// Returns the id of the node that leads a stream, if one is known.
+    pub(super) fn leader_id(&self, log: &Log) -> Option<i32> {
+        match log.leader() {
+            Leader::Here => Some(self.own_id()),
+            Leader::Node(name) => self.id_of(&name),
+            Leader::Unknown => None,
+        }
+    }
+
+    /// Returns the nodes that accept clients now, this one first.
+    pub(super) fn list(&self) -> Reply<Vec<Node>> {
+        let broker = self.broker.clone();
+        self.broker.node_addresses(self.arrival).map(move |addresses| {
+            let nodes = addresses.into_iter().map(|address| Node {
+                id: address.number.into(),
+                rack: broker.membership().and_then(|membership| membership.zone_of(&address.node)),
+                host: address.host,
+                port: address.port.into(),
+            });
+            nodes.collect()
+        })
+    }
+
+    /// Returns the node that leads a stream, if it accepts clients.
+    pub(super) fn leader_of(&self, log: &Log) -> Reply<Option<Node>> {
+        let leader = self.leader_id(log);
+        self.list().map(move |nodes| nodes.into_iter().find(|node| Some(node.id) == leader))
+    }
+
+    /// Returns what tells this cluster from others.
+    pub(super) fn cluster_id(&self) -> String {
+        let of_cluster = self.broker.membership().map(|membership| membership.identity().id.clone());
+        of_cluster.unwrap_or_else(|| self.broker.cluster_name())
+    }
+}

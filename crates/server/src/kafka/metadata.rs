@@ -1,0 +1,169 @@
+//! Metadata and DescribeCluster: which nodes and topics there are, and who leads each partition.
+
+use std::collections::HashSet;
+
+use posthouse_kafka::{ErrorCode, Reader, Uuid, WireError, Writer};
+use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_node::log::Log;
+use posthouse_node::session::client::Client;
+use posthouse_node::session::reply::Reply;
+
+use super::brokers::{Brokers, Node};
+use super::context::{Answer, Context, Halt};
+use super::partitions::topic_id;
+
+/// Stands for the operations that Kafka's ACLs would allow, which the broker does not report.
+const NO_OPERATIONS: i32 = i32::MIN;
+
+/// The most topics that one request creates. The client asks again for the others.
+const MAX_CREATIONS: usize = 100;
+
+/// The kind of endpoint that brokers are, as against controllers.
+const BROKERS: i8 = 1;
+
+/// A topic as a request names it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Named<'a> {
+    Name(&'a str),
+    Id(Uuid),
+}
+
+/// A topic of the response.
+struct Topic {
+    /// None for an id that no topic has.
+    name: Option<String>,
+    id: Uuid,
+    partitions: Result<Vec<Log>, ErrorCode>,
+}
+
+impl Topic {
+    fn new(name: &str, partitions: Result<Vec<Log>, ErrorCode>) -> Self {
+        Self {
+            name: Some(name.to_owned()),
+            id: partitions.as_deref().map(topic_id).unwrap_or_default(),
+            partitions,
+        }
+    }
+
+    fn find(client: &Client, name: &str) -> Self {
+        Self::new(
+            name,
+            Log::partitions(&client.broker, &client.vhost, name).ok_or(ErrorCode::UnknownTopicOrPartition),
+        )
+    }
+}
+
+pub(super) fn metadata(context: &mut Context<'_>, request: &mut Reader<'_>) -> Answer {
+    // Version 0 has no null, and means all topics by none.
+    let is_version_0 = request.version() == 0;
+    let named = request.nullable_structs(read_topic)?.filter(|named| !(is_version_0 && named.is_empty()));
+    let may_create = request.since(4, true, Reader::bool)? && context.kafka.settings.auto_create_topics;
+    let topics = match named {
+        None => Reply::ready(all_topics(context)?),
+        Some(named) => {
+            let found = named_topics(context, named)?;
+            if may_create { create_missing(context, found)? } else { Reply::ready(found) }
+        }
+    };
+    let (brokers, mut writer) = (context.brokers.clone(), context.writer());
+    Ok(Reply::new(async move {
+        let (topics, nodes) = (topics.await, brokers.list().await);
+        writer.throttle_time(3).structs(&nodes, |writer, node| {
+            writer.i32(node.id).string(&node.host).i32(node.port);
+            writer.since(1, |writer| writer.nullable_string(node.rack.as_deref()));
+        });
+        writer.since(2, |writer| writer.string(&brokers.cluster_id()));
+        // Every node administers topics, so it is the controller of its own clients.
+        writer.since(1, |writer| writer.i32(brokers.own_id()));
+        writer.structs(&topics, |writer, topic| write_topic(writer, topic, &brokers, &nodes));
+        if (8..=10).contains(&writer.version()) {
+            writer.i32(NO_OPERATIONS);
+        }
+        writer
+    }))
+}
+
+fn read_topic<'a>(topic: &mut Reader<'a>) -> Result<Named<'a>, WireError> {
+    let id = topic.since(10, Uuid::default(), Reader::uuid)?;
+    match topic.nullable_string()? {
+        _ if id != Uuid::default() && topic.version() >= 12 => Ok(Named::Id(id)),
+        name => name.map(Named::Name).ok_or(WireError::Null),
+    }
+}
+
+/// Returns the topics that the user may know of.
+fn all_topics(context: &mut Context<'_>) -> Result<Vec<Topic>, Halt> {
+    let names = context.client.vhost.with_topology(|it| it.exchange_names().cloned().collect::<Vec<_>>());
+    let names: Vec<&str> = names.iter().map(|name| name.as_str()).collect();
+    let described = names.iter().zip(context.may_describe(&names)?).filter(|(_, is_allowed)| *is_allowed);
+    let topics = described.map(|(name, _)| Topic::find(context.client, name));
+    Ok(topics.filter(|topic| topic.partitions.is_ok()).collect())
+}
+
+fn named_topics(context: &mut Context<'_>, mut named: Vec<Named<'_>>) -> Result<Vec<Topic>, Halt> {
+    // A topic is described once, so that a small request cannot ask for a huge response.
+    let mut seen = HashSet::new();
+    named.retain(|topic| seen.insert(*topic));
+    let names: Vec<&str> = named
+        .iter()
+        .filter_map(|topic| if let Named::Name(name) = topic { Some(*name) } else { None })
+        .collect();
+    let are_allowed = context.may_describe(&names)?;
+    let describe = |(name, is_allowed): (&&str, bool)| match is_allowed {
+        true => Topic::find(context.client, name),
+        false => Topic::new(name, Err(ErrorCode::TopicAuthorizationFailed)),
+    };
+    let mut found: Vec<_> = names.iter().zip(are_allowed).map(describe).collect();
+    if names.len() < named.len() {
+        found.extend(all_topics(context)?.into_iter().filter(|topic| seen.remove(&Named::Id(topic.id))));
+        let unknown = named.iter().filter(|topic| seen.contains(topic)).filter_map(|topic| match *topic {
+            Named::Id(id) => Some(Topic { name: None, id, partitions: Err(ErrorCode::UnknownTopicId) }),
+            Named::Name(_) => None,
+        });
+        found.extend(unknown);
+    }
+    Ok(found)
+}
+
+fn create_missing(_: &mut Context<'_>, found: Vec<Topic>) -> Result<Reply<Vec<Topic>>, Halt> {
+    Ok(Reply::ready(found))
+}
+
+fn write_topic(writer: &mut Writer, topic: &Topic, brokers: &Brokers, nodes: &[Node]) {
+    let is_up = |id: &i32| nodes.iter().any(|node| node.id == *id);
+    writer.error(ErrorCode::of(&topic.partitions)).nullable_string(topic.name.as_deref());
+    writer.since(10, |writer| writer.uuid(topic.id)).since(1, |writer| writer.bool(false));
+    writer.structs(
+        topic.partitions.as_deref().unwrap_or_default().iter().enumerate(),
+        |writer, (number, log)| {
+            let leader = brokers.leader_id(log).filter(is_up).ok_or(ErrorCode::LeaderNotAvailable);
+            let replicas: Vec<i32> = log.replicas().iter().filter_map(|name| brokers.id_of(name)).collect();
+            let (up, down): (Vec<i32>, Vec<i32>) = replicas.iter().copied().partition(is_up);
+            writer.error(ErrorCode::of(&leader)).i32(number as i32).i32(leader.unwrap_or(-1));
+            writer.since(7, |writer| writer.i32(log.epoch().map_or(-1, |epoch| epoch as i32)));
+            writer.numbers(&replicas).numbers(&up).since(5, |writer| writer.numbers(&down));
+        },
+    );
+    writer.since(8, |writer| writer.i32(NO_OPERATIONS));
+}
+
+pub(super) fn describe_cluster(context: &mut Context<'_>, request: &mut Reader<'_>) -> Answer {
+    let (_wants_operations, endpoint) = (request.bool()?, request.since(1, BROKERS, Reader::i8)?);
+    let (brokers, mut writer) = (context.brokers.clone(), context.writer());
+    Ok(brokers.list().map(move |nodes| {
+        let (code, text, nodes) = match endpoint {
+            BROKERS => (ErrorCode::None, None, nodes),
+            _ => (
+                ErrorCode::MismatchedEndpointType,
+                Some("there are brokers only, and no controllers"),
+                Vec::new(),
+            ),
+        };
+        writer.throttle_time(0).error(code).nullable_string(text).since(1, |writer| writer.i8(BROKERS));
+        writer.string(&brokers.cluster_id()).i32(brokers.own_id()).structs(&nodes, |writer, node| {
+            writer.i32(node.id).string(&node.host).i32(node.port).nullable_string(node.rack.as_deref());
+        });
+        writer.i32(NO_OPERATIONS);
+        writer
+    }))
+}

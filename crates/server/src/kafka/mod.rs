@@ -1,0 +1,55 @@
+//! Connections of Kafka's clients.
+//!
+//! `opening/` logs a client in, and `session/` is an open connection; [`crate::net`] drives both. `requests.rs` lists
+//! what the broker answers, and `context.rs` is what a handler gets. A topic is a super stream, and each of its
+//! partitions a [`posthouse_node::log::Log`].
+
+mod brokers;
+mod context;
+mod metadata;
+mod offsets;
+mod opening;
+mod partitions;
+mod requests;
+mod session;
+
+use std::sync::Arc;
+
+use posthouse_node::broker::Broker;
+
+use crate::net::listen::{Listener, Server};
+use opening::Opening;
+
+/// The Kafka settings.
+#[derive(Clone, Debug)]
+pub struct KafkaSettings {
+    /// The virtual host of clients that name none.
+    pub vhost: String,
+    /// Whether a topic is created when a client asks for it.
+    pub auto_create_topics: bool,
+    /// The partitions of a topic whose creator names no number.
+    pub partitions: usize,
+}
+
+/// What all Kafka connections of a broker share.
+#[derive(Debug)]
+pub struct Kafka {
+    broker: Arc<Broker>,
+    settings: KafkaSettings,
+}
+
+impl Kafka {
+    /// Prepares a broker for Kafka's clients. It must be called in the runtime.
+    pub fn new(broker: &Arc<Broker>, settings: KafkaSettings) -> Arc<Self> {
+        Arc::new(Self { broker: broker.clone(), settings })
+    }
+}
+
+impl Server {
+    /// Starts accepting Kafka's clients on a listener. They learn the addresses that are
+    /// [advertised](Broker::advertise) for its `kind`.
+    pub fn accept_kafka(&mut self, listener: Listener, kind: &'static str, kafka: &Arc<Kafka>) {
+        let kafka = kafka.clone();
+        self.accept(listener, move |_| Opening::new(kafka.clone(), kind));
+    }
+}

@@ -1,0 +1,101 @@
+//! The requests that the broker answers. ApiVersions lists this table, and nothing else.
+//!
+//! Ranges begin at 0 where librdkafka tests for a feature by that version.
+
+use std::ops::RangeInclusive;
+
+use posthouse_kafka::header::{self, Header};
+use posthouse_kafka::{ApiKey, ErrorCode, Reader, Writer};
+
+use super::context::{Answer, Context};
+use super::{metadata, offsets};
+use Handler::Plain;
+
+/// The first flexible version of a request that has none.
+const NEVER: i16 = i16::MAX;
+
+/// Key, versions, first flexible version, action in the audit log, and handler; in the order of the keys.
+const REQUESTS: &[Request] = &[
+    row(ApiKey::Produce, 0..=12, 9, "publish", Handler::Produce),
+    row(ApiKey::Fetch, 4..=11, NEVER, "consume", Handler::Fetch),
+    row(ApiKey::ListOffsets, 1..=6, 6, "list_offsets", Plain(offsets::list_offsets)),
+    row(ApiKey::Metadata, 0..=12, 9, "declare_exchange", Plain(metadata::metadata)),
+    row(ApiKey::SaslHandshake, 0..=1, NEVER, "login", Handler::SaslHandshake),
+    row(ApiKey::ApiVersions, 0..=4, 3, "login", Handler::ApiVersions),
+    row(ApiKey::OffsetForLeaderEpoch, 2..=4, 4, "list_offsets", Plain(offsets::offset_for_leader_epoch)),
+    row(ApiKey::SaslAuthenticate, 0..=2, 2, "login", Handler::SaslAuthenticate),
+    row(ApiKey::DescribeCluster, 0..=1, 0, "describe_cluster", Plain(metadata::describe_cluster)),
+];
+
+/// One kind of request.
+pub(super) struct Request {
+    pub(super) key: ApiKey,
+    versions: RangeInclusive<i16>,
+    first_flexible: i16,
+    /// What the audit log calls it when it is refused.
+    pub(super) action: &'static str,
+    pub(super) handler: Handler,
+}
+
+/// Who answers a request. All but [`Handler::Plain`] need the state of their connection.
+#[derive(Clone, Copy)]
+pub(super) enum Handler {
+    Plain(fn(&mut Context<'_>, &mut Reader<'_>) -> Answer),
+    Produce,
+    Fetch,
+    ApiVersions,
+    SaslHandshake,
+    SaslAuthenticate,
+}
+
+const fn row(
+    key: ApiKey,
+    versions: RangeInclusive<i16>,
+    first_flexible: i16,
+    action: &'static str,
+    handler: Handler,
+) -> Request {
+    Request { key, versions, first_flexible, action, handler }
+}
+
+impl Request {
+    /// Finds the kind of a request. ApiVersions is found in any version, because it has an answer for unknown ones.
+    ///
+    /// # Errors
+    /// The request or its version was not advertised. Kafka closes the connection then, as no response has a known form.
+    pub(super) fn of(header: &Header<'_>) -> Result<&'static Self, String> {
+        let Some(request) = REQUESTS.iter().find(|request| request.key as i16 == header.key) else {
+            return Err(format!("expected a request that ApiVersions lists, got the key {}", header.key));
+        };
+        if request.key != ApiKey::ApiVersions && !request.versions.contains(&header.version) {
+            let Self { key, versions, .. } = request;
+            let (first, last) = (versions.start(), versions.end());
+            return Err(format!("expected {key:?} in version {first} to {last}, got {}", header.version));
+        }
+        Ok(request)
+    }
+
+    pub(super) fn is_flexible(&self, version: i16) -> bool {
+        version >= self.first_flexible
+    }
+
+    /// Appends a whole response to this request.
+    pub(super) fn respond(&self, out: &mut Vec<u8>, correlation_id: i32, fields: Writer) {
+        let has_tags = fields.is_flexible() && self.key != ApiKey::ApiVersions;
+        header::write_response(out, correlation_id, has_tags, fields);
+    }
+
+    /// Answers this request, which is ApiVersions. A client whose version is too new gets the list in version 0.
+    pub(super) fn list_all(&self, version: i16) -> Writer {
+        let (version, code) = match self.versions.contains(&version) {
+            true => (version, ErrorCode::None),
+            false => (0, ErrorCode::UnsupportedVersion),
+        };
+        let mut writer = Writer::new(version, self.is_flexible(version));
+        writer.error(code).structs(REQUESTS, |writer, request| {
+            writer.i16(request.key as i16).i16(*request.versions.start()).i16(*request.versions.end());
+        });
+        writer.throttle_time(1);
+        writer
+    }
+}

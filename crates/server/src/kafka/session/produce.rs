@@ -1,0 +1,249 @@
+//! Produce: each batch is converted record by record, and enters its partition whole or not at all.
+
+use posthouse_kafka::batch::{Batch, Producer, Records, Refusal};
+use posthouse_kafka::convert::Incoming;
+use posthouse_kafka::{ErrorCode, Reader, Writer};
+use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_model::ids::Seq;
+use posthouse_model::message::props::HeaderView;
+#[derive(Clone, Copy, Default)]
+struct TopicSettings {
+    max_batch_bytes: Option<u64>,
+    has_append_time: bool,
+}
+use posthouse_node::log::{self, Log, LogError, LogResult};
+use posthouse_node::publish::publishing::{Message, Publishing};
+use posthouse_node::session::client::Client;
+use posthouse_node::session::reply::Reply;
+use posthouse_node::vhost::activity::Counted;
+
+use super::max_request_bytes;
+use crate::kafka::context::{Context, Halt};
+use crate::kafka::partitions::{ByTopic, Topics, code_of, read_by_topic, refusal_of};
+
+/// About what the broker stores for a record besides the bytes that it has in a batch, its topic and its partition.
+const RECORD_OVERHEAD_BYTES: usize = 96;
+
+/// Memory for decompressing and converting is given up after a request that has needed more.
+const KEPT_BYTES: usize = 1 << 20;
+
+/// What a session reuses from one Produce to the next.
+#[derive(Debug, Default)]
+pub(super) struct Producing {
+    incoming: Incoming,
+    decompressed: Vec<u8>,
+}
+
+/// What a request has begun.
+pub(super) struct Counts {
+    pub(super) records: u64,
+    /// At least 1.
+    pub(super) batches: usize,
+}
+
+/// The end of a request.
+pub(super) struct Produced {
+    /// None with `acks=0`. Such a producer learns of an error only by the end of its connection.
+    pub(super) response: Result<Option<Writer>, String>,
+    /// The records that the response confirms.
+    pub(super) confirmed: u64,
+}
+
+/// A batch that was given to its partition.
+struct Appended {
+    first_offset: Reply<LogResult<Seq>>,
+    records: u32,
+    /// The partition's oldest offset.
+    start: Seq,
+    /// The time that the records were given, if their topic asks for that.
+    append_time_ms: Option<i64>,
+}
+
+/// The state of one request.
+struct Produce<'a> {
+    client: &'a Client,
+    publishing: &'a mut Publishing,
+    has_transaction: bool,
+    now_ms: u64,
+    /// The bytes that it may still decompress and store. Compression must not let one request hold up its thread.
+    bytes_left: usize,
+    records: u64,
+}
+
+impl Producing {
+    pub(super) fn produce(
+        &mut self,
+        context: &mut Context<'_>,
+        request: &mut Reader<'_>,
+        (topics, publishing): (&mut Topics, &mut Publishing),
+        now_ms: u64,
+    ) -> Result<(Reply<Produced>, Counts), Halt> {
+        // The client's own timeout ends a wait for replicas.
+        let (transaction, acks, _timeout_ms) =
+            (request.since(3, None, Reader::nullable_string)?, request.i16()?, request.i32()?);
+        let asked = read_by_topic(request, |partition| Ok(partition.nullable_bytes()?.unwrap_or_default()))?;
+        let refusal = match transaction {
+            _ if !(-1..=1).contains(&acks) => Some(Refusal::new(
+                ErrorCode::InvalidRequiredAcks,
+                format!("expected acks -1, 0 or 1, got {acks}"),
+            )),
+            Some(id) if !context.may(Permission::Write, ResourceKind::Queue, id)? => Some(Refusal::new(
+                ErrorCode::TransactionalIdAuthorizationFailed,
+                "access to the transactional id refused",
+            )),
+            _ => None,
+        };
+        let names: Vec<_> = asked.iter().map(|(topic, _)| *topic).collect();
+        let are_allowed = context.may_each(Permission::Write, ResourceKind::Exchange, &names)?;
+        let client = &*context.client;
+        let (has_transaction, bytes_left) = (transaction.is_some(), 4 * max_request_bytes(&client.broker));
+        let mut produce = Produce { client, publishing, has_transaction, now_ms, bytes_left, records: 0 };
+        let mut appended: ByTopic<String, Result<Appended, Refusal>> = Vec::with_capacity(asked.len());
+        for ((topic, partitions), is_allowed) in asked.into_iter().zip(are_allowed) {
+            let mut append = |number, bytes| match &refusal {
+                Some(refusal) => Err(refusal.clone()),
+                None if !is_allowed => {
+                    Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, "access to the topic refused"))
+                }
+                None => match topics.find(client, topic, number) {
+                    Ok(log) => self.append(&mut produce, (topic, number), log, bytes),
+                    Err(code) => Err(Refusal::new(code, "the topic or the partition does not exist")),
+                },
+            };
+            let partitions = partitions.into_iter().map(|(number, bytes)| (number, append(number, bytes)));
+            appended.push((topic.to_owned(), partitions.collect()));
+        }
+        if self.decompressed.capacity().max(self.incoming.capacity()) > KEPT_BYTES {
+            *self = Self::default();
+        }
+        let batches = appended.iter().map(|(_, partitions)| partitions.len().max(1)).sum::<usize>().max(1);
+        let counts = Counts { records: produce.records, batches };
+        client.count(Counted::ConfirmWanted, if acks == 0 { 0 } else { counts.records });
+        Ok((Reply::new(respond(context.writer(), appended, acks != 0)), counts))
+    }
+
+    fn append(
+        &mut self,
+        produce: &mut Produce<'_>,
+        (topic, number): (&str, i32),
+        log: &Log,
+        bytes: &[u8],
+    ) -> Result<Appended, Refusal> {
+        let (client, start) = (produce.client, log.ends().map_err(|error| refusal_of_log(&error))?.first);
+        let settings = TopicSettings::default();
+        if let Some(max) = settings.max_batch_bytes.filter(|max| bytes.len() as u64 > *max) {
+            let text =
+                format!("expected a batch of at most {max} bytes (max.message.bytes), got {}", bytes.len());
+            return Err(Refusal::new(ErrorCode::MessageTooLarge, text));
+        }
+        let batch = Batch::of_producer(bytes)?;
+        let writer = writer_of(batch.producer, produce.has_transaction)?;
+        if produce.bytes_left == 0 {
+            return Err(Refusal::new(
+                ErrorCode::RequestTimedOut,
+                "the request has too much data: send this again",
+            ));
+        }
+        let max_bytes = max_request_bytes(&client.broker);
+        let records = batch.records(&mut self.decompressed, max_bytes);
+        let overhead = batch.count as usize * (RECORD_OVERHEAD_BYTES + topic.len());
+        let expected_bytes = records.as_ref().map_or(max_bytes, |records| records.bytes() + overhead);
+        produce.bytes_left = produce.bytes_left.saturating_sub(expected_bytes);
+        let records = records?;
+        // The key of a partition's binding ends its name, unless somebody has declared the super stream by hand.
+        let key = log.name().strip_prefix(topic).and_then(|rest| rest.strip_prefix('-'));
+        let key = key.map_or_else(|| number.to_string().into(), std::borrow::Cow::Borrowed);
+        let mut stored = produce.publishing.begin_log_batch(client, log, topic, &key, expected_bytes);
+        let append_time_ms = settings.has_append_time.then_some(produce.now_ms as i64);
+        convert(records, &mut self.incoming, (settings, append_time_ms), client, &mut stored)?;
+        produce.records += u64::from(batch.count);
+        let first_offset = produce.publishing.append(client, stored, writer);
+        Ok(Appended { first_offset, records: batch.count, start, append_time_ms })
+    }
+}
+
+fn writer_of(producer: Option<Producer>, has_transaction: bool) -> Result<log::Writer<'static>, Refusal> {
+    match producer {
+        None => Ok(log::Writer::Anonymous),
+        Some(Producer { is_transactional: true, .. }) if !has_transaction => {
+            let text = "expected a transactional id with a transactional batch, got none";
+            Err(Refusal::new(ErrorCode::TransactionalIdAuthorizationFailed, text))
+        }
+        Some(Producer { id, epoch, first_sequence, is_transactional }) => {
+            Ok(log::Writer::Producer(log::Producer { id, epoch, first_sequence, is_transactional }))
+        }
+    }
+}
+
+fn convert(
+    mut records: Records<'_>,
+    incoming: &mut Incoming,
+    (settings, append_time_ms): (TopicSettings, Option<i64>),
+    client: &Client,
+    stored: &mut log::Batch,
+) -> Result<(), Refusal> {
+    let (needs_key, mut greatest_time_ms) = (false, 0);
+    while let Some(mut record) = records.next_record()? {
+        if needs_key && record.key.is_none() {
+            return Err(Refusal::new(
+                ErrorCode::InvalidRecord,
+                "expected a key in a compacted topic, got null",
+            ));
+        }
+        record.time_ms = append_time_ms.unwrap_or(record.time_ms);
+        greatest_time_ms = record.time_ms.max(greatest_time_ms);
+        let header = HeaderView::parse(incoming.header_of(&record))
+            .map_err(|error| Refusal::new(ErrorCode::InvalidRecord, error))?;
+        let message = Message { header, body: record.value.unwrap_or_default() };
+        stored.add(client, message).map_err(|error| refusal_of(&error))?;
+    }
+    stored.note_time(greatest_time_ms as u64);
+    Ok(())
+}
+
+fn refusal_of_log(error: &LogError) -> Refusal {
+    Refusal::new(code_of(error), error)
+}
+
+/// Waits until every batch is safe or refused.
+async fn respond(
+    mut writer: Writer,
+    topics: ByTopic<String, Result<Appended, Refusal>>,
+    is_wanted: bool,
+) -> Produced {
+    let (mut confirmed, mut failure) = (0, None);
+    writer.length(Some(topics.len()));
+    for (topic, partitions) in topics {
+        writer.string(&topic).length(Some(partitions.len()));
+        for (number, appended) in partitions {
+            let stored = match appended {
+                Ok(Appended { first_offset, records, start, append_time_ms }) => match first_offset.await {
+                    Ok(offset) => {
+                        confirmed += u64::from(records);
+                        Ok([offset as i64, append_time_ms.unwrap_or(-1), start as i64])
+                    }
+                    Err(error) => Err(refusal_of_log(&error)),
+                },
+                Err(refusal) => Err(refusal),
+            };
+            let ([offset, time_ms, start], refusal) = (*stored.as_ref().unwrap_or(&[-1; 3]), stored.err());
+            writer
+                .i32(number)
+                .error(refusal.as_ref().map_or(ErrorCode::None, |refusal| refusal.code))
+                .i64(offset);
+            writer.since(2, |writer| writer.i64(time_ms)).since(5, |writer| writer.i64(start));
+            let text = refusal.as_ref().map(|refusal| refusal.text.as_str());
+            writer.since(8, |writer| writer.length(Some(0)).nullable_string(text)).tags();
+            failure = failure.or(refusal);
+        }
+        writer.tags();
+    }
+    writer.throttle_time(1);
+    match failure {
+        _ if is_wanted => Produced { response: Ok(Some(writer)), confirmed },
+        Some(refusal) => {
+            Produced { response: Err(format!("a batch with acks=0 was refused: {refusal}")), confirmed: 0 }
+        }
+        None => Produced { response: Ok(None), confirmed: 0 },
+    }
+}

@@ -1,5 +1,5 @@
-//! `posthouse bench`: a load generator for any broker of AMQP 0-9-1, AMQP 1.0, MQTT or STOMP, and reference
-//! measurements.
+//! `posthouse bench`: a load generator for any broker of AMQP 0-9-1, AMQP 1.0, MQTT, STOMP or Kafka, and
+//! reference measurements.
 //!
 //! As many threads as there are cores for each side, each with an event loop over its connections (`event_loop.rs`);
 //! large reads and writes, templates in which only numbers are patched: so that the broker is measured and not the
@@ -9,6 +9,7 @@ mod ahead;
 mod amqp;
 mod consuming;
 mod event_loop;
+mod kafka;
 mod load;
 mod modes;
 mod mqtt;
@@ -46,6 +47,8 @@ enum BenchCommand {
     Amqp10(Box<queues::QueueArgs>),
     /// Load a STOMP broker, measure it, verify what arrives
     Stomp(Box<queues::StompArgs>),
+    /// Load a Kafka broker, measure it, verify what arrives
+    Kafka(Box<kafka::KafkaArgs>),
     /// Measure write and fdatasync on a disk: the floor of durable confirms
     Fdatasync(fdatasync::FdatasyncArgs),
     /// Measure how long a broker takes from start to accepting: bench start -- COMMAND ARGS
@@ -92,6 +95,10 @@ pub fn run(args: BenchArgs) -> Result<Report, Failure> {
         BenchCommand::Stomp(args) => {
             args.queues.check().map_err(Failure::Usage)?;
             on_queues(&queues::Stomp(args.uri()), &args.queues)
+        }
+        BenchCommand::Kafka(args) => {
+            args.check().map_err(Failure::Usage)?;
+            kafka::run(&args).and_then(outcome).map(|shown| report(shown, args.load.json))
         }
         BenchCommand::Fdatasync(args) => fdatasync::run(&args).map(plain),
         BenchCommand::Start(args) => start::run(&args).map(plain),

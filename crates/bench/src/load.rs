@@ -95,6 +95,11 @@ pub(crate) trait Sides {
     /// Whether the broker acknowledges messages.
     fn confirms(&self) -> bool;
 
+    /// Whether consumers begin only when all is published.
+    fn is_backlog(&self) -> bool {
+        false
+    }
+
     /// Compares what the consumers have seen with what was published.
     fn verdict(&self, published: &[Published], seen: &[Seen]) -> Verdict;
 }
@@ -165,12 +170,16 @@ impl<'a> Load<'a> {
         monitor: &mut Monitor<'_>,
     ) -> Result<Outcome> {
         let phases = self.phases();
-        let consumers = sides.spawn_consumers(scope)?;
+        let early = (!sides.is_backlog()).then(|| sides.spawn_consumers(scope)).transpose()?;
         let begin = monitor.mark()?;
         let publishers = sides.spawn_publishers(scope)?;
         let timed = phases.timed(monitor)?;
         let published = phases.join(publishers, monitor)?;
         let all_published = monitor.mark()?;
+        let (consumers, consuming) = match early {
+            Some(consumers) => (consumers, begin),
+            None => (sides.spawn_consumers(scope)?, all_published),
+        };
         let deliveries =
             |(number, of): (usize, &Published)| (of.sent - of.refused) * sides.readers_of(number);
         let all_consumed = phases.drain(monitor, published.iter().enumerate().map(deliveries).sum())?;
@@ -178,7 +187,7 @@ impl<'a> Load<'a> {
         let seen = phases.join(consumers, monitor)?;
         let (publish, consume) = match timed {
             Some(marks) => (marks, marks),
-            None => ((begin, all_published), (begin, all_consumed)),
+            None => ((begin, all_published), (consuming, all_consumed)),
         };
         let verdict = (self.args.size >= WORD_BYTES && !seen.is_empty()).then(|| {
             let mut verdict = sides.verdict(&published, &seen);

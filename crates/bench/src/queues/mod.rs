@@ -4,7 +4,7 @@ mod amqp10;
 mod flags;
 mod run;
 mod stomp;
-mod wire;
+pub(crate) mod wire;
 
 pub(super) use amqp10::Amqp10;
 pub(super) use flags::{QueueArgs, StompArgs};

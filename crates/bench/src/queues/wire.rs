@@ -10,32 +10,32 @@ use posthouse_client::socket::Socket;
 use posthouse_client::uri::Uri;
 
 /// An open connection.
-pub(super) struct Wire {
+pub(crate) struct Wire {
     /// Its socket.
-    pub(super) socket: Socket,
+    pub(crate) socket: Socket,
     /// Bytes that were read and not processed.
-    pub(super) input: Input,
+    pub(crate) input: Input,
 }
 
 impl Wire {
     /// Connects.
-    pub(super) fn connect(uri: &Uri) -> Result<Self> {
+    pub(crate) fn connect(uri: &Uri) -> Result<Self> {
         Ok(Self { socket: Socket::connect_to_anybody(uri)?, input: Input::new() })
     }
 
     /// Reads once; returns whether there was any input.
-    pub(super) fn read(&mut self) -> Result<bool> {
+    pub(crate) fn read(&mut self) -> Result<bool> {
         self.input.fill(&self.socket)
     }
 
     /// Writes everything.
-    pub(super) fn send(&self, bytes: &[u8]) -> Result<()> {
+    pub(crate) fn send(&self, bytes: &[u8]) -> Result<()> {
         self.socket.send(bytes).context("writing to the broker")
     }
 
     /// Passes over frames until one gives a result. `next` reads the one at the start of its bytes if that is complete,
     /// and returns its length and the result.
-    pub(super) fn wait_for<T>(
+    pub(crate) fn wait_for<T>(
         &mut self,
         what: &str,
         mut next: impl FnMut(&[u8]) -> Result<Option<(usize, Option<T>)>>,

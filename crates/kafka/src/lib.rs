@@ -7,8 +7,11 @@ mod api;
 pub mod batch;
 mod code;
 pub mod convert;
+pub mod groups;
 pub mod header;
 mod reader;
+pub mod table;
+pub mod transactions;
 mod writer;
 
 pub use api::ApiKey;

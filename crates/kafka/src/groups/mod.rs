@@ -1,0 +1,289 @@
+//! The coordinator of consumer groups, by Kafka's classic protocol, as a state machine without I/O or a clock.
+//!
+//! Members compute their assignments, which are opaque here, so eager and cooperative rebalancing need no difference.
+//! After each call the caller takes the [`Effects`], stores their changes, and gives no answer before those are safe.
+//! Times are milliseconds since the Unix epoch, and must not go back.
+
+pub mod consumer;
+mod joining;
+mod membership;
+mod offsets;
+#[cfg(test)]
+mod simulation;
+mod stored;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+pub use joining::Join;
+pub use membership::{Caller, Grant, Member, Membership, Protocol, State, Subscription, SyncRequest};
+pub use offsets::{Offset, Offsets, Partition};
+
+use crate::ErrorCode;
+use crate::table::{Entry, is_valid_name};
+use crate::transactions::{Producer, Transaction};
+
+/// The session timeouts that a member may ask for, in milliseconds.
+pub const SESSION_TIMEOUTS_MS: std::ops::RangeInclusive<i32> = 1_000..=1_800_000;
+/// The most members of a group, including those that have only been given an id.
+pub const MAX_MEMBERS: usize = 1_000;
+/// The most bytes of a member's subscriptions, and of its assignment.
+pub const MAX_MEMBER_BYTES: usize = 500_000;
+/// The most bytes of an offset's metadata.
+pub const MAX_METADATA_BYTES: usize = 4_096;
+/// The most bytes of members and offsets in one coordinator.
+pub const MAX_BYTES: usize = 48 << 20;
+/// How long offsets are kept that no member uses.
+pub const RETENTION_MS: u64 = 7 * 24 * 3_600_000;
+
+/// The bytes that a group, a member or an offset counts for beside its texts.
+const OVERHEAD_BYTES: usize = 128;
+
+/// The caller's number for a request whose answer may come later.
+pub type Ticket = u64;
+
+/// What the calls so far leave to be done.
+#[derive(Debug, Default)]
+pub struct Effects {
+    /// Changes of the table, to be stored together and in this order.
+    pub changes: Vec<Entry>,
+    /// Answers to joins and syncs.
+    pub answers: Vec<(Ticket, Result<Grant, ErrorCode>)>,
+}
+
+/// The surroundings of a change to one group.
+struct Step<'a> {
+    group: &'a str,
+    now: u64,
+    /// The bytes by which the group may grow.
+    room: usize,
+    effects: &'a mut Effects,
+}
+
+impl Step<'_> {
+    /// Refuses growth beyond [`MAX_BYTES`].
+    fn reserve(&mut self, bytes: usize) -> Result<(), ErrorCode> {
+        self.room = self.room.checked_sub(bytes).ok_or(ErrorCode::PolicyViolation)?;
+        Ok(())
+    }
+}
+
+/// A consumer group.
+#[derive(Debug, Default)]
+pub struct Group {
+    /// Its members.
+    pub membership: Membership,
+    /// Its offsets.
+    pub offsets: Offsets,
+    /// Its share of [`Groups::bytes`].
+    bytes: usize,
+}
+
+impl Group {
+    fn weigh(&self, name: &str) -> usize {
+        OVERHEAD_BYTES + self.membership.bytes(name) + self.offsets.bytes(name)
+    }
+}
+
+/// The groups of one coordinator.
+#[derive(Debug, Default)]
+pub struct Groups {
+    by_name: BTreeMap<String, Group>,
+    bytes: usize,
+    /// No timeout ends before this.
+    next_deadline: u64,
+    effects: Effects,
+}
+
+impl Groups {
+    /// Takes what the calls so far leave to be done.
+    pub fn take_effects(&mut self) -> Effects {
+        std::mem::take(&mut self.effects)
+    }
+
+    /// The group of that name.
+    pub fn get(&self, name: &str) -> Option<&Group> {
+        self.by_name.get(name)
+    }
+
+    /// All groups by name.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &Group)> {
+        self.by_name.iter().map(|(name, group)| (name.as_str(), group))
+    }
+
+    /// JoinGroup. The answer is among the effects, now or when the other members have joined.
+    pub fn join(&mut self, group: &str, join: Join, ticket: Ticket, now: u64) {
+        if let Err(code) = self.change(group, now, |group, step| group.membership.join(join, ticket, step)) {
+            self.effects.answers.push((ticket, Err(code)));
+        }
+    }
+
+    /// SyncGroup. The answer is among the effects, now or when the leader has sent the assignments.
+    pub fn sync(&mut self, group: &str, sync: SyncRequest<'_>, ticket: Ticket, now: u64) {
+        if let Err(code) = self.change(group, now, |group, step| group.membership.sync(sync, ticket, step)) {
+            self.effects.answers.push((ticket, Err(code)));
+        }
+    }
+
+    /// Heartbeat. It has no effects.
+    pub fn heartbeat(&mut self, group: &str, caller: Caller<'_>, now: u64) -> Result<(), ErrorCode> {
+        self.by_name.get_mut(group).ok_or(ErrorCode::UnknownMemberId)?.membership.heartbeat(caller, now)
+    }
+
+    /// LeaveGroup, for each member by its id or its static name.
+    pub fn leave(
+        &mut self,
+        group: &str,
+        members: &[(&str, Option<&str>)],
+        now: u64,
+    ) -> Result<Vec<ErrorCode>, ErrorCode> {
+        self.change(group, now, |group, step| Ok(group.membership.leave(members, step)))
+    }
+
+    /// OffsetCommit, or TxnOffsetCommit if there is a producer. All offsets are stored, or none.
+    pub fn commit(
+        &mut self,
+        group: &str,
+        (caller, producer): (Caller<'_>, Option<Producer>),
+        offsets: Vec<(Partition, Offset)>,
+        now: u64,
+    ) -> Result<(), ErrorCode> {
+        self.change(group, now, |group, step| {
+            group.membership.check_commit(caller, producer.is_some(), now)?;
+            group.offsets.commit(producer, offsets, step)
+        })
+    }
+
+    /// Lets a transaction commit offsets of the group. It may be repeated.
+    pub fn begin_transaction(
+        &mut self,
+        group: &str,
+        transaction: Transaction,
+        now: u64,
+    ) -> Result<(), ErrorCode> {
+        self.change(group, now, |group, step| group.offsets.begin(transaction, step))
+    }
+
+    /// Commits or discards the offsets of a transaction. It may be repeated.
+    pub fn end_transaction(&mut self, group: &str, transaction: Transaction, is_commit: bool, now: u64) {
+        // No transaction has begun in a group with an invalid name.
+        let _ = self.change(group, now, |group, step| {
+            group.offsets.end(transaction, is_commit, step);
+            Ok(())
+        });
+    }
+
+    /// DeleteGroups, for one group.
+    pub fn delete(&mut self, group: &str, now: u64) -> Result<(), ErrorCode> {
+        self.change(group, now, |group, step| {
+            if !group.is_listed() {
+                return Err(ErrorCode::GroupIdNotFound);
+            }
+            if group.membership.state() != State::Empty || group.offsets.has_open_transaction() {
+                return Err(ErrorCode::NonEmptyGroup);
+            }
+            group.offsets.retain(step, |_, _| false);
+            group.membership.erase(step);
+            Ok(())
+        })
+    }
+
+    /// OffsetDelete. Returns a code for each partition.
+    pub fn delete_offsets(
+        &mut self,
+        group: &str,
+        partitions: &[Partition],
+        now: u64,
+    ) -> Result<Vec<ErrorCode>, ErrorCode> {
+        self.change(group, now, |group, step| {
+            if !group.is_listed() {
+                return Err(ErrorCode::GroupIdNotFound);
+            }
+            let subscribed = group.membership.topics().ok_or(ErrorCode::NonEmptyGroup)?;
+            let codes = partitions.iter().map(|partition| {
+                if subscribed.contains(partition.topic.as_str()) {
+                    return ErrorCode::GroupSubscribedToTopic;
+                }
+                group.offsets.remove(partition, step);
+                ErrorCode::None
+            });
+            Ok(codes.collect())
+        })
+    }
+
+    /// Ends the sessions and rebalances whose time is over. It costs nothing while there are none.
+    pub fn expire_members(&mut self, now: u64) {
+        if now < self.next_deadline {
+            return;
+        }
+        let deadlines = self.iter().map(|(name, group)| (name, group.membership.next_deadline()));
+        let (due, later): (Vec<_>, Vec<_>) = deadlines.partition(|(_, deadline)| *deadline <= now);
+        let due: Vec<_> = due.into_iter().map(|(name, _)| name.to_owned()).collect();
+        self.next_deadline = later.into_iter().map(|(_, deadline)| deadline).min().unwrap_or(u64::MAX);
+        self.change_each(due, now, |group, step| group.membership.expire(step));
+    }
+
+    /// Removes offsets that have expired or whose stream `is_deleted`, and groups that have nothing left.
+    pub fn expire_offsets(&mut self, now: u64, mut is_deleted: impl FnMut(&Partition, &Offset) -> bool) {
+        self.change_each(self.by_name.keys().cloned().collect(), now, |group, step| {
+            let (subscribed, emptied_at) = (group.membership.topics(), group.membership.emptied_at());
+            group.offsets.retain(step, |partition, offset| {
+                let is_used = subscribed.as_ref().is_none_or(|all| all.contains(partition.topic.as_str()));
+                let usual_end = || offset.committed_at.max(emptied_at).saturating_add(RETENTION_MS);
+                (is_used || now < offset.expires_at.unwrap_or_else(usual_end))
+                    && !is_deleted(partition, offset)
+            });
+            group.offsets.forget_ended_transactions(step);
+            if group.offsets.is_unused() && group.membership.is_abandoned(now) {
+                group.membership.erase(step);
+            }
+        });
+    }
+
+    fn change_each(
+        &mut self,
+        names: Vec<String>,
+        now: u64,
+        mut change: impl FnMut(&mut Group, &mut Step<'_>),
+    ) {
+        for name in names {
+            // The names of existing groups are valid.
+            let _ = self.change(&name, now, |group, step| {
+                change(group, step);
+                Ok(())
+            });
+        }
+    }
+
+    /// Changes a group, which exists only while it has something to remember.
+    fn change<T>(
+        &mut self,
+        name: &str,
+        now: u64,
+        change: impl FnOnce(&mut Group, &mut Step<'_>) -> Result<T, ErrorCode>,
+    ) -> Result<T, ErrorCode> {
+        if !is_valid_name(name) {
+            return Err(ErrorCode::InvalidGroupId);
+        }
+        let (name, mut group) =
+            self.by_name.remove_entry(name).unwrap_or_else(|| (name.to_owned(), Group::default()));
+        let room = MAX_BYTES.saturating_sub(self.bytes);
+        let outcome = change(&mut group, &mut Step { group: &name, now, room, effects: &mut self.effects });
+        self.bytes -= group.bytes;
+        if !group.membership.is_unused() || !group.offsets.is_unused() {
+            group.bytes = group.weigh(&name);
+            self.bytes += group.bytes;
+            self.next_deadline = self.next_deadline.min(group.membership.next_deadline());
+            self.by_name.insert(name, group);
+        }
+        outcome
+    }
+}
+
+impl Group {
+    /// Whether clients see it. Otherwise it only remembers transactions, or ids that it has given to future members.
+    pub fn is_listed(&self) -> bool {
+        !self.membership.protocol_type().is_empty() || self.offsets.committed().next().is_some()
+    }
+}

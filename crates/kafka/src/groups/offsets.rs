@@ -1,0 +1,180 @@
+//! The offsets of one group: those that are committed, and those that wait for the end of a transaction.
+
+use std::collections::BTreeMap;
+
+use super::{OVERHEAD_BYTES, Step, stored};
+use crate::ErrorCode;
+use crate::transactions::{Producer, Transaction};
+
+/// How long an ended transaction is remembered, so that late requests of its coordinator are recognized.
+const ENDED_RETENTION_MS: u64 = 3_600_000;
+
+/// A partition of a topic.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Partition {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's number.
+    pub index: i32,
+}
+
+/// Where a group continues in a partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Offset {
+    /// The next offset to read.
+    pub next: i64,
+    /// The epoch of the partition's leader at the last record that was read, or -1.
+    pub leader_epoch: i32,
+    /// The client's own text.
+    pub metadata: String,
+    /// The identity of the partition's stream. The offset does not apply to another stream of the same name.
+    pub stream: u64,
+    /// When it was committed.
+    pub committed_at: u64,
+    /// When it expires unless a member uses it, if the client has chosen that.
+    pub expires_at: Option<u64>,
+}
+
+/// The latest transaction of a producer in this group.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Participation {
+    pub(super) transaction: Transaction,
+    /// None while it is open.
+    pub(super) ended_at: Option<u64>,
+    pub(super) offsets: BTreeMap<Partition, Offset>,
+}
+
+/// The offsets of a group.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Offsets {
+    pub(super) committed: BTreeMap<Partition, Offset>,
+    /// By producer id.
+    pub(super) transactions: BTreeMap<u64, Participation>,
+}
+
+impl Offsets {
+    /// The committed offset in a partition.
+    pub fn get(&self, partition: &Partition) -> Option<&Offset> {
+        self.committed.get(partition)
+    }
+
+    /// All committed offsets, in the order of their partitions.
+    pub fn committed(&self) -> impl Iterator<Item = (&Partition, &Offset)> {
+        self.committed.iter()
+    }
+
+    /// Whether an open transaction may still change the offset in a partition.
+    pub fn is_unstable(&self, partition: &Partition) -> bool {
+        self.transactions.values().any(|open| open.offsets.contains_key(partition))
+    }
+
+    pub(super) fn is_unused(&self) -> bool {
+        self.committed.is_empty() && self.transactions.is_empty()
+    }
+
+    pub(super) fn has_open_transaction(&self) -> bool {
+        self.transactions.values().any(|known| known.ended_at.is_none())
+    }
+
+    pub(super) fn bytes(&self, group: &str) -> usize {
+        let all = self.committed.iter().chain(self.transactions.values().flat_map(|open| &open.offsets));
+        let offsets: usize = all.map(|(partition, offset)| weigh(group, partition, offset)).sum();
+        offsets + self.transactions.len() * (OVERHEAD_BYTES + group.len())
+    }
+
+    pub(super) fn commit(
+        &mut self,
+        producer: Option<Producer>,
+        offsets: Vec<(Partition, Offset)>,
+        step: &mut Step<'_>,
+    ) -> Result<(), ErrorCode> {
+        let target = match producer {
+            None => &mut self.committed,
+            Some(producer) => match self.transactions.get_mut(&producer.id) {
+                Some(known) if producer.epoch < known.transaction.producer.epoch => {
+                    return Err(ErrorCode::InvalidProducerEpoch);
+                }
+                Some(open) if open.transaction.producer == producer && open.ended_at.is_none() => {
+                    &mut open.offsets
+                }
+                _ => return Err(ErrorCode::InvalidTxnState),
+            },
+        };
+        let growth = offsets.iter().map(|(partition, offset)| {
+            let before = target.get(partition).map_or(0, |known| weigh(step.group, partition, known));
+            weigh(step.group, partition, offset).saturating_sub(before)
+        });
+        step.reserve(growth.sum())?;
+        for (partition, offset) in offsets {
+            stored::put_offset(step, producer.map(|producer| producer.id), &partition, Some(&offset));
+            target.insert(partition, offset);
+        }
+        Ok(())
+    }
+
+    pub(super) fn begin(&mut self, transaction: Transaction, step: &mut Step<'_>) -> Result<(), ErrorCode> {
+        match self.transactions.get(&transaction.producer.id) {
+            Some(known) if known.transaction == transaction && known.ended_at.is_none() => return Ok(()),
+            Some(known) if known.transaction.serial >= transaction.serial => {
+                return Err(ErrorCode::ProducerFenced);
+            }
+            Some(_) => {}
+            None => step.reserve(OVERHEAD_BYTES + step.group.len())?,
+        }
+        self.replace(transaction, None, step);
+        Ok(())
+    }
+
+    pub(super) fn end(&mut self, transaction: Transaction, is_commit: bool, step: &mut Step<'_>) {
+        let known = self.transactions.get(&transaction.producer.id).map(|known| known.transaction.serial);
+        if known > Some(transaction.serial) {
+            return;
+        }
+        let offsets = self.replace(transaction, Some(step.now), step);
+        for (partition, offset) in
+            offsets.into_iter().filter(|_| is_commit && known == Some(transaction.serial))
+        {
+            stored::put_offset(step, None, &partition, Some(&offset));
+            self.committed.insert(partition, offset);
+        }
+    }
+
+    /// Makes a transaction the latest of its producer. Returns the offsets that were waiting.
+    fn replace(
+        &mut self,
+        transaction: Transaction,
+        ended_at: Option<u64>,
+        step: &mut Step<'_>,
+    ) -> BTreeMap<Partition, Offset> {
+        let (id, latest) =
+            (transaction.producer.id, Participation { transaction, ended_at, offsets: BTreeMap::new() });
+        stored::put_participation(step, id, Some(&latest));
+        let offsets = self.transactions.insert(id, latest).map(|former| former.offsets).unwrap_or_default();
+        offsets.keys().for_each(|partition| stored::put_offset(step, Some(id), partition, None));
+        offsets
+    }
+
+    pub(super) fn remove(&mut self, partition: &Partition, step: &mut Step<'_>) {
+        if self.committed.remove(partition).is_some() {
+            stored::put_offset(step, None, partition, None);
+        }
+    }
+
+    pub(super) fn retain(&mut self, step: &mut Step<'_>, mut stays: impl FnMut(&Partition, &Offset) -> bool) {
+        for (partition, _) in self.committed.extract_if(.., |partition, offset| !stays(partition, offset)) {
+            stored::put_offset(step, None, &partition, None);
+        }
+    }
+
+    pub(super) fn forget_ended_transactions(&mut self, step: &mut Step<'_>) {
+        let now = step.now;
+        let is_old = |ended_at: u64| now >= ended_at + ENDED_RETENTION_MS;
+        for (id, _) in self.transactions.extract_if(.., |_, known| known.ended_at.is_some_and(is_old)) {
+            stored::put_participation(step, id, None);
+        }
+    }
+}
+
+fn weigh(group: &str, partition: &Partition, offset: &Offset) -> usize {
+    OVERHEAD_BYTES + group.len() + partition.topic.len() + offset.metadata.len()
+}

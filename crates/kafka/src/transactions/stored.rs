@@ -1,0 +1,86 @@
+//! Transactional ids as entries of a [table](crate::table), version 1.
+//!
+//! ```text
+//! key          't' transactional id
+//! value        producer i64, epoch i16, serial i64, previous producer i64 or -1, its epoch i16, timeout i32,
+//!              phase i8, since i64, [is a group i8, name]
+//! phase        0 empty, 1 ongoing, 2 aborting, 3 committing, 4 aborted, 5 committed
+//! ```
+
+use super::{Participant, Phase, Producer, Registration, Transaction, Transactions};
+use crate::table::{self, Entry, Fields, TableError};
+use crate::{Reader, WireError};
+
+pub(crate) const KIND: u8 = b't';
+
+impl Transactions {
+    /// Continues with the entries of a table. Its decisions that are not complete are to be taken again.
+    ///
+    /// # Errors
+    /// An entry is of another version, or malformed.
+    pub fn load(entries: &[Entry]) -> Result<Self, TableError> {
+        let mut transactions = Self::default();
+        for entry in entries {
+            if let Fields { kind: KIND, name, mut value, .. } = table::read(entry)? {
+                transactions.insert(name, read(&mut value)?);
+            }
+        }
+        Ok(transactions)
+    }
+}
+
+/// Stores or deletes a transactional id.
+pub(super) fn entry(name: &str, registration: Option<&Registration>) -> Entry {
+    (table::key(KIND, name).into_bytes(), registration.map(write).unwrap_or_default())
+}
+
+fn write(
+    Registration { latest, previous, timeout_ms, phase, since, participants }: &Registration,
+) -> Vec<u8> {
+    let phase = match *phase {
+        Phase::Empty => 0,
+        Phase::Ongoing => 1,
+        Phase::Decided { is_commit } => 2 + i8::from(is_commit),
+        Phase::Complete { is_commit } => 4 + i8::from(is_commit),
+    };
+    let (previous_id, previous_epoch) = previous.map_or((-1, -1), |it| (it.id as i64, it.epoch as i16));
+    table::value(|value| {
+        value.i64(latest.producer.id as i64).i16(latest.producer.epoch as i16).i64(latest.serial as i64);
+        value.i64(previous_id).i16(previous_epoch).i32(*timeout_ms as i32).i8(phase).i64(*since as i64);
+        value.array(participants, |value, participant| match participant {
+            Participant::Stream(name) => _ = value.bool(false).string(name),
+            Participant::Group(name) => _ = value.bool(true).string(name),
+        })
+    })
+}
+
+fn read(value: &mut Reader<'_>) -> Result<Registration, TableError> {
+    let producer = Producer::read(value)?.ok_or(WireError::Null)?;
+    Ok(Registration {
+        latest: Transaction { producer, serial: value.i64()? as u64 },
+        previous: Producer::read(value)?,
+        timeout_ms: value.i32()? as u32,
+        phase: match value.i8()? {
+            0 => Phase::Empty,
+            1 => Phase::Ongoing,
+            phase @ (2 | 3) => Phase::Decided { is_commit: phase == 3 },
+            phase @ (4 | 5) => Phase::Complete { is_commit: phase == 5 },
+            other => return Err(TableError::Kind(other)),
+        },
+        since: value.i64()?.max(0) as u64,
+        participants: value.array(read_participant)?.into_iter().collect(),
+    })
+}
+
+fn read_participant(value: &mut Reader<'_>) -> Result<Participant, WireError> {
+    let kind = if value.bool()? { Participant::Group } else { Participant::Stream };
+    Ok(kind(value.string()?.to_owned()))
+}
+
+impl Producer {
+    /// Reads an id and an epoch, as requests have them too. Returns none if one of them is negative.
+    pub fn read(fields: &mut Reader<'_>) -> Result<Option<Self>, WireError> {
+        let (id, epoch) = (fields.i64()?.try_into().ok(), fields.i16()?.try_into().ok());
+        Ok(id.zip(epoch).map(|(id, epoch)| Self { id, epoch }))
+    }
+}

@@ -17,6 +17,7 @@ use posthouse_storage::wal::Wal;
 use crate::broker::accounts::Accounts;
 use crate::broker::advertised::Advertised;
 use crate::broker::alarms::Alarms;
+use crate::broker::consumer_groups::ConsumerGroups;
 use crate::broker::defaults::Defaults;
 use crate::broker::global_parameters::GlobalParameters;
 use crate::broker::retained_topics::RetainedTopics;
@@ -61,6 +62,7 @@ pub mod alarms;
 mod audit;
 mod cluster_nodes;
 pub mod condition;
+pub mod consumer_groups;
 pub mod declare;
 pub mod defaults;
 pub mod demoted;
@@ -141,6 +143,8 @@ pub struct Broker {
     expired_sessions: AtomicU64,
     /// Absent unless MQTT is enabled.
     retained: OnceLock<Weak<dyn RetainedTopics>>,
+    /// Absent unless Kafka's protocol is enabled.
+    consumer_groups: OnceLock<Weak<dyn ConsumerGroups>>,
     /// The sink for spans of traced messages; absent unless span export is enabled.
     spans: OnceLock<SpanSink>,
     links: Links,
@@ -223,6 +227,7 @@ impl Broker {
             has_new_user: AtomicBool::new(false),
             expired_sessions: AtomicU64::new(0),
             retained: OnceLock::new(),
+            consumer_groups: OnceLock::new(),
             spans: OnceLock::new(),
             links: Links::default(),
             logs: Logs::default(),

@@ -342,6 +342,11 @@ impl QueueHandle {
         self.persists_all.store(persists_all || self.definition.group.is_some(), Ordering::Relaxed);
     }
 
+    /// The id that it was declared with. For a stream this survives a restore, so stored data may refer to it.
+    pub fn first_id(&self) -> QueueId {
+        self.lock().setup.first_id.unwrap_or(self.id)
+    }
+
     /// The metadata store position that persists the queue's definition: its messages are not safe before that.
     pub fn defined_at(&self) -> u64 {
         self.defined_at.load(Ordering::Acquire)

@@ -9,6 +9,10 @@ const COMMON: u8 = 4;
 const MARKS: u8 = 8;
 const OF_SESSION: u8 = 16;
 const LISTENING: u8 = 32;
+const COORDINATOR: u8 = 64;
+
+/// Begins the names of the streams in which Kafka's coordinators store their state.
+pub(crate) const COORDINATOR_PREFIX: &str = "amq.posthouse.coordinator.";
 
 /// The role of a queue. A live queue has it as [`QueueHandle::role`](crate::queue::handle::QueueHandle::role).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -20,7 +24,8 @@ impl QueueRole {
         let flags = [
             (LOCAL, mqtt_names::is_own(name)),
             (CLUSTER_WIDE, mqtt_names::is_of_cluster(name)),
-            (COMMON, mqtt_names::is_common(name)),
+            (COMMON, mqtt_names::is_common(name) || name.starts_with(COORDINATOR_PREFIX)),
+            (COORDINATOR, name.starts_with(COORDINATOR_PREFIX)),
             (MARKS, mqtt_names::is_of_marks(name)),
             (OF_SESSION, mqtt_names::client_id_in(name).is_some()),
             (LISTENING, name.starts_with(mqtt_names::LISTENING_PREFIX)),
@@ -69,6 +74,11 @@ impl QueueRole {
     pub fn is_listening(self) -> bool {
         self.0 & LISTENING != 0
     }
+
+    /// Whether it is an internal stream that holds consumer groups and transactions. No listing or limit counts it.
+    pub fn is_coordinator(self) -> bool {
+        self.0 & COORDINATOR != 0
+    }
 }
 
 #[cfg(test)]
@@ -86,6 +96,7 @@ mod tests {
             ("mqtt-retained", LOCAL | COMMON),
             ("mqtt-wills.cluster", CLUSTER_WIDE | COMMON),
             ("mqtt.clients.node", LISTENING),
+            ("amq.posthouse.coordinator.a", COMMON | COORDINATOR),
         ];
         for (name, flags) in roles {
             assert_eq!(QueueRole::of(name), QueueRole(flags), "{name}");

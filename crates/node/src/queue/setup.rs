@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_model::ids::QueueId;
 use posthouse_model::policy::PolicySettings;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::QueueSettings;
@@ -24,6 +25,8 @@ pub struct QueueSetup {
     pub former_priorities: FormerPriorities,
     /// Whether deliveries are paused.
     pub paused: bool,
+    /// The id that a stream was declared with, if it was restored, which may have given it another.
+    pub first_id: Option<QueueId>,
 }
 
 impl QueueSetup {
@@ -33,6 +36,7 @@ impl QueueSetup {
             arguments: RECENT.share(Arc::new(arguments)),
             former_priorities: FormerPriorities::default(),
             paused: false,
+            first_id: None,
         }
     }
 

@@ -93,8 +93,8 @@ pub(crate) struct Inner {
     pub(crate) shared_schedule: Option<Arc<Schedule>>,
     /// Number of queues behind `amq.rabbitmq.reply-to`, which no limit counts.
     pub(crate) reply_queues: usize,
-    /// The queues by which nodes listen for their MQTT clients, which no limit counts. Some may be deleted.
-    listening: Vec<QueueId>,
+    /// The queues by which nodes listen, and the streams of coordinators. Some may be deleted.
+    uncounted: Vec<QueueId>,
     /// Live tails of exchanges.
     pub(crate) tails: ExchangeTails,
     /// Proxies for queues on other nodes, with the names of those nodes.
@@ -120,9 +120,9 @@ impl Inner {
 
     /// Adds a queue that has a name.
     pub(crate) fn insert_queue(&mut self, queue: Arc<QueueHandle>) {
-        if is_listening(&queue) {
-            self.listening.retain(|id| *id != queue.id && self.queues.contains_key(id));
-            self.listening.push(queue.id);
+        if is_listening(&queue) || queue.role.is_coordinator() {
+            self.uncounted.retain(|id| *id != queue.id && self.queues.contains_key(id));
+            self.uncounted.push(queue.id);
         }
         self.queues.insert(queue.id, queue);
     }
@@ -131,8 +131,8 @@ impl Inner {
     fn queue_count(&self) -> usize {
         let schedules = self.schedules().filter(|schedule| self.queues.contains_key(&schedule.queue().id));
         let is_counted = |id: &&QueueId| self.queues.contains_key(*id) && !self.remainders.contains(*id);
-        let listening = self.listening.iter().filter(is_counted).count();
-        self.queues.len() - self.remainders.len() - self.reply_queues - schedules.count() - listening
+        let uncounted = self.uncounted.iter().filter(is_counted).count();
+        self.queues.len() - self.remainders.len() - self.reply_queues - schedules.count() - uncounted
     }
 
     fn schedules(&self) -> impl Iterator<Item = &Arc<Schedule>> {
@@ -142,7 +142,8 @@ impl Inner {
     /// Refuses `more` queues if they would exceed the queue limit.
     pub(crate) fn check_queues_limit(&self, vhost: &str, name: &str, more: usize) -> Result<(), BrokerError> {
         let queues = self.queue_count() + more;
-        match limits::bound(self.limits.max_queues).filter(|max| queues > *max as usize) {
+        let is_exceeded = |max: &u32| queues > *max as usize && !QueueRole::of(name).is_coordinator();
+        match limits::bound(self.limits.max_queues).filter(is_exceeded) {
             Some(max) => {
                 Err(BrokerError::QueueLimit { queue: name.to_owned(), vhost: vhost.to_owned(), limit: max })
             }
@@ -165,7 +166,7 @@ impl VirtualHost {
             schedule: None,
             shared_schedule: None,
             reply_queues: 0,
-            listening: Vec::new(),
+            uncounted: Vec::new(),
             replies: Vec::new(),
             tails: ExchangeTails::default(),
             elsewhere: HashMap::default(),
@@ -444,11 +445,13 @@ pub(crate) fn is_listening(queue: &QueueHandle) -> bool {
     cfg!(feature = "cluster") && !queue.definition.durable && queue.role.is_listening()
 }
 
-/// Whether a queue is behind `amq.rabbitmq.reply-to`, that of a schedule, or one by which a node listens.
+/// Whether a queue is behind `amq.rabbitmq.reply-to`, that of a schedule or a coordinator, or one by which a node
+/// listens.
 pub(crate) fn is_hidden(queue: &Arc<QueueHandle>, schedule: Option<&Schedule>) -> bool {
     schedule.is_some_and(|schedule| Arc::ptr_eq(schedule.queue(), queue))
         || queue.is_shared_schedule()
         || is_listening(queue)
+        || queue.role.is_coordinator()
         || queue.definition.name.starts_with(REPLY_QUEUE_PREFIX)
 }
 

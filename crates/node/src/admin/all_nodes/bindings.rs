@@ -68,7 +68,9 @@ impl BindingFilter {
 
 fn is_hidden(vhost: &VirtualHost, destination: &DestinationName) -> bool {
     let DestinationName::Queue(name) = destination else { return false };
-    QueueRole::of(name).is_listening() && vhost.find_queue(name).is_none_or(|queue| is_listening(&queue))
+    let role = QueueRole::of(name);
+    role.is_coordinator()
+        || role.is_listening() && vhost.find_queue(name).is_none_or(|queue| is_listening(&queue))
 }
 
 fn is_unshared(destination: &DestinationName) -> bool {

@@ -261,6 +261,11 @@ impl Planner<'_> {
         let (mut all, mut kept) = (std::mem::take(&mut self.queues), HashSet::new());
         // Nodes that have been standalone brokers may have used the same ids.
         for queue in all.values_mut() {
+            // The offsets of consumer groups name streams by their ids.
+            if let Some((_, setup)) = queue.defined.as_mut().filter(|(_, it)| it.kind() == QueueKind::Stream)
+            {
+                setup.first_id = setup.first_id.or(queue.id);
+            }
             queue.id = queue
                 .id
                 .and_then(|id| self.reserve(id))

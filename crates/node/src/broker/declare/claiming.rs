@@ -10,7 +10,9 @@ use posthouse_model::name::Name;
 use posthouse_queue::topology::{DestinationName, ExchangeRecord, TopologyChange};
 use posthouse_storage::meta::MetaOp;
 
-use super::{Declared, NAME_PREFIX, QueueDeclaration, new_machine, redeclare, with_default_type};
+use super::{
+    Declared, NAME_PREFIX, QueueDeclaration, is_reserved, new_machine, redeclare, with_default_type,
+};
 use crate::cluster::shared::Definitions;
 use crate::cluster::shared::claims::Claim;
 use crate::definitions::records;
@@ -36,7 +38,7 @@ impl Client {
     ) -> Result<Option<Declared>, BrokerError> {
         let name = &declaration.name;
         // Generated names have no rivals.
-        let is_contestable = !name.is_empty() && !name.starts_with("amq.") && !QueueRole::of(name).is_local();
+        let is_contestable = !name.is_empty() && !is_reserved(name) && !QueueRole::of(name).is_local();
         let Some(definitions) =
             self.broker.shared_definitions().filter(|_| is_contestable && !claim.is_exhausted())
         else {

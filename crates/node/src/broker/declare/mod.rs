@@ -120,6 +120,11 @@ fn name_prefix(vhost: &VirtualHost, arguments: &FieldTable) -> Result<Option<Str
     Ok(Some(strip_cr_lf(prefix).into_owned()))
 }
 
+/// Whether no queue may be declared with this name. Clients are kept from the streams of coordinators by their role.
+fn is_reserved(name: &str) -> bool {
+    name.starts_with("amq.") && !QueueRole::of(name).is_coordinator()
+}
+
 /// Generates the name of a queue with these arguments.
 pub(crate) fn generate_name(vhost: &VirtualHost, arguments: &FieldTable) -> Result<String, BrokerError> {
     let prefix = name_prefix(vhost, arguments)?;
@@ -163,7 +168,7 @@ impl Broker {
             if let Some(queue) = redeclare(inner, &declaration, connection)? {
                 return Ok(queue);
             }
-            if !generated && name.starts_with("amq.") {
+            if !generated && is_reserved(&name) {
                 return Err(BrokerError::ReservedPrefix(resource.into()));
             }
             let claimed = |all: Arc<_>| claiming::claimed_queues(inner, &all, vhost.name(), &name);

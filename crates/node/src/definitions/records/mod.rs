@@ -25,6 +25,7 @@
 //! is the first backlog of the current type. In version 3 types have no first backlogs: the first type began at 0, and
 //! the others each after the one before. Streams of a replication group have version 5: other brokers would make quorum
 //! queues of them. Queues in a database have version 6: other brokers would take its group for a replication group.
+//! A restored stream has its original id as `first_id`, in any version.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -103,6 +104,8 @@ struct QueueValue {
     transient: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     exclusive: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    first_id: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -188,6 +191,7 @@ pub fn put_queue(id: QueueId, definition: &QueueDefinition, setup: &QueueSetup) 
         group: definition.group,
         transient: !definition.durable,
         exclusive: definition.owner.is_some(),
+        first_id: setup.first_id.map(|id| id.0),
     };
     put(MetaTable::Queues, &[&definition.vhost, &definition.name], &value)
 }
@@ -222,7 +226,12 @@ pub fn read_queue(
     };
     let former_priorities = read_former_priorities(&value).ok_or_else(bad)?;
     let declared = QueueSetup::declared(read_table(table, &value.arguments)?);
-    let setup = QueueSetup { former_priorities, paused: value.paused, ..declared };
+    let setup = QueueSetup {
+        former_priorities,
+        paused: value.paused,
+        first_id: value.first_id.map(QueueId),
+        ..declared
+    };
     let settings = setup.settings();
     if setup.former_priorities.base().checked_add(settings.max_priority).is_none() {
         return Err(bad());

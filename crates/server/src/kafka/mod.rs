@@ -6,18 +6,22 @@
 
 mod brokers;
 mod context;
+mod coordinator;
+mod groups;
 mod metadata;
 mod offsets;
 mod opening;
 mod partitions;
 mod requests;
 mod session;
+mod transactions;
 
 use std::sync::Arc;
 
 use posthouse_node::broker::Broker;
 
 use crate::net::listen::{Listener, Server};
+use coordinator::Coordinators;
 use opening::Opening;
 
 /// The Kafka settings.
@@ -36,12 +40,13 @@ pub struct KafkaSettings {
 pub struct Kafka {
     broker: Arc<Broker>,
     settings: KafkaSettings,
+    coordinators: Arc<Coordinators>,
 }
 
 impl Kafka {
     /// Prepares a broker for Kafka's clients. It must be called in the runtime.
     pub fn new(broker: &Arc<Broker>, settings: KafkaSettings) -> Arc<Self> {
-        Arc::new(Self { broker: broker.clone(), settings })
+        Arc::new(Self { broker: broker.clone(), settings, coordinators: Coordinators::start(broker) })
     }
 }
 

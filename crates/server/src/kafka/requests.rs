@@ -8,6 +8,8 @@ use posthouse_kafka::header::{self, Header};
 use posthouse_kafka::{ApiKey, ErrorCode, Reader, Writer};
 
 use super::context::{Answer, Context};
+use super::groups::{self, finding, members};
+use super::transactions;
 use super::{metadata, offsets};
 use Handler::Plain;
 
@@ -20,10 +22,26 @@ const REQUESTS: &[Request] = &[
     row(ApiKey::Fetch, 4..=11, NEVER, "consume", Handler::Fetch),
     row(ApiKey::ListOffsets, 1..=6, 6, "list_offsets", Plain(offsets::list_offsets)),
     row(ApiKey::Metadata, 0..=12, 9, "declare_exchange", Plain(metadata::metadata)),
+    row(ApiKey::OffsetCommit, 0..=8, 8, "commit_offsets", Plain(groups::offsets::offset_commit)),
+    row(ApiKey::OffsetFetch, 0..=8, 6, "fetch_offsets", Plain(groups::offsets::offset_fetch)),
+    row(ApiKey::FindCoordinator, 0..=4, 3, "find_coordinator", Plain(finding::find_coordinator)),
+    row(ApiKey::JoinGroup, 0..=9, 6, "join_group", Plain(members::join_group)),
+    row(ApiKey::Heartbeat, 0..=4, 4, "join_group", Plain(members::heartbeat)),
+    row(ApiKey::LeaveGroup, 0..=5, 4, "leave_group", Plain(members::leave_group)),
+    row(ApiKey::SyncGroup, 0..=5, 4, "join_group", Plain(members::sync_group)),
+    row(ApiKey::DescribeGroups, 0..=5, 5, "describe_group", Plain(groups::admin::describe_groups)),
+    row(ApiKey::ListGroups, 0..=5, 3, "list_groups", Plain(groups::admin::list_groups)),
     row(ApiKey::SaslHandshake, 0..=1, NEVER, "login", Handler::SaslHandshake),
     row(ApiKey::ApiVersions, 0..=4, 3, "login", Handler::ApiVersions),
+    row(ApiKey::InitProducerId, 0..=4, 2, "init_transactions", Plain(transactions::init_producer_id)),
     row(ApiKey::OffsetForLeaderEpoch, 2..=4, 4, "list_offsets", Plain(offsets::offset_for_leader_epoch)),
+    row(ApiKey::AddPartitionsToTxn, 0..=3, 3, "transact", Plain(transactions::add_partitions_to_txn)),
+    row(ApiKey::AddOffsetsToTxn, 0..=3, 3, "transact", Plain(transactions::add_offsets_to_txn)),
+    row(ApiKey::EndTxn, 0..=3, 3, "transact", Plain(transactions::end_txn)),
+    row(ApiKey::TxnOffsetCommit, 0..=3, 3, "commit_offsets", Plain(transactions::txn_offset_commit)),
     row(ApiKey::SaslAuthenticate, 0..=2, 2, "login", Handler::SaslAuthenticate),
+    row(ApiKey::DeleteGroups, 0..=2, 2, "delete_group", Plain(groups::admin::delete_groups)),
+    row(ApiKey::OffsetDelete, 0..=0, NEVER, "delete_offsets", Plain(groups::offsets::offset_delete)),
     row(ApiKey::DescribeCluster, 0..=1, 0, "describe_cluster", Plain(metadata::describe_cluster)),
 ];
 

@@ -1,0 +1,129 @@
+//! The consumer groups of this node as operators see them.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use posthouse_kafka::ErrorCode;
+use posthouse_kafka::groups::{Group, Partition, consumer};
+use posthouse_model::ids::QueueId;
+use posthouse_node::admin::relay::SURVEY_TIME;
+use posthouse_node::broker::consumer_groups::{
+    ConsumerGroups, GroupRefusal, GroupRow, MemberRow, PartitionRow,
+};
+use posthouse_node::log::{Ends, Log};
+use posthouse_node::session::reply::Reply;
+use posthouse_node::vhost::VirtualHost;
+use tokio::time::timeout;
+
+use super::{Coordinators, Streams};
+
+impl ConsumerGroups for Coordinators {
+    fn list(
+        &self,
+        vhosts: &[Arc<VirtualHost>],
+        is_wanted: &mut dyn FnMut(&str, &str) -> bool,
+    ) -> Vec<GroupRow> {
+        // The stream of each partition of the rows, in their order.
+        let (mut rows, mut logs) = (Vec::new(), Vec::new());
+        for vhost in vhosts {
+            let mut streams = Streams::new(&self.broker, vhost);
+            for coordinator in self.all_of(vhost) {
+                let names = coordinator.run(|machines, _| {
+                    let listed = machines.groups.iter().filter(|(_, group)| group.is_listed());
+                    Ok(listed.map(|(name, _)| name.to_owned()).collect::<Vec<_>>())
+                });
+                // Outside the lock, because a server may be asked for the permission.
+                for name in names.into_iter().flatten().filter(|name| is_wanted(vhost.name(), name)) {
+                    rows.extend(coordinator.run(|machines, _| {
+                        let group = machines.groups.get(&name).ok_or(ErrorCode::GroupIdNotFound)?;
+                        let (partitions, of_group): (_, Vec<_>) =
+                            partitions_of(group, &mut streams).into_iter().unzip();
+                        logs.extend(of_group);
+                        Ok(GroupRow { partitions, ..self.row(vhost, &name, group) })
+                    }));
+                }
+            }
+        }
+        let ends = self.block_on(fetch_ends(logs.iter().map(|log| (log.id(), log.clone())).collect()));
+        for (row, log) in rows.iter_mut().flat_map(|group| &mut group.partitions).zip(&logs) {
+            let Some(Ends { first, end, .. }) = ends.get(&log.id()) else { continue };
+            let next = row.offset.and_then(|offset| u64::try_from(offset).ok()).unwrap_or(0).max(*first);
+            (row.end_offset, row.lag) = (Some(*end), Some(end.saturating_sub(next)));
+        }
+        rows.sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
+        rows
+    }
+
+    fn delete(&self, vhost: &Arc<VirtualHost>, name: &str) -> Result<(), GroupRefusal> {
+        let coordinator = self.of(vhost, name).map_err(|_| GroupRefusal::NotHere)?;
+        coordinator.run(|machines, now| machines.groups.delete(name, now)).map_err(|code| match code {
+            ErrorCode::NonEmptyGroup => GroupRefusal::InUse,
+            _ => GroupRefusal::NotHere,
+        })?;
+        self.block_on(async move { coordinator.until_safe().await }).map_err(|_| GroupRefusal::Unavailable)
+    }
+}
+
+impl Coordinators {
+    /// Waits on an operator's thread for something that needs timers.
+    fn block_on<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> T {
+        let _runtime = self.runtime.enter();
+        Reply::new(future).wait()
+    }
+
+    /// A group without its partitions.
+    fn row(&self, vhost: &VirtualHost, name: &str, Group { membership, .. }: &Group) -> GroupRow {
+        let members = membership.members().iter().map(|(id, member)| MemberRow {
+            id: id.clone(),
+            instance_id: member.instance_id.clone(),
+            client_id: member.client_id.clone(),
+            host: member.host.clone(),
+        });
+        GroupRow {
+            vhost: vhost.name().to_string(),
+            name: name.to_owned(),
+            node: self.broker.settings().node_name.clone(),
+            state: membership.state().name(),
+            protocol_type: membership.protocol_type().to_owned(),
+            protocol: membership.protocol().to_owned(),
+            generation: membership.generation(),
+            members: members.collect(),
+            partitions: Vec::new(),
+        }
+    }
+}
+
+/// The existing partitions for which a group has an offset or a member, without their ends.
+fn partitions_of(group: &Group, streams: &mut Streams) -> Vec<(PartitionRow, Log)> {
+    let mut rows: BTreeMap<Partition, PartitionRow> = BTreeMap::new();
+    for (partition, offset) in group.offsets.committed().filter(|(of, offset)| streams.applies(of, offset)) {
+        let row = rows.entry(partition.clone()).or_default();
+        (row.offset, row.committed_at) = (Some(offset.next), Some(offset.committed_at));
+    }
+    let are_consumers = group.membership.protocol_type() == consumer::PROTOCOL_TYPE;
+    for (id, member) in group.membership.members().iter().filter(|_| are_consumers) {
+        for (topic, indexes) in consumer::assigned_partitions(&member.assignment).unwrap_or_default() {
+            let mut partition = Partition { topic: topic.to_owned(), index: 0 };
+            for index in indexes {
+                partition.index = index;
+                if streams.find(&partition).is_some() {
+                    rows.entry(partition.clone()).or_default().member = Some(id.clone());
+                }
+            }
+        }
+    }
+    let rows = rows.into_iter().filter_map(|(partition, row)| {
+        let log = streams.find(&partition)?.clone();
+        Some((PartitionRow { topic: partition.topic, partition: partition.index, ..row }, log))
+    });
+    rows.collect()
+}
+
+/// Asks all leaders at once, and leaves out those that are silent.
+async fn fetch_ends(logs: HashMap<QueueId, Log>) -> HashMap<QueueId, Ends> {
+    let questions = logs
+        .into_iter()
+        .map(|(id, log)| async move { Some((id, timeout(SURVEY_TIME, log.fetch_ends()).await.ok()?.ok()?)) });
+    join_all(questions).await.into_iter().flatten().collect()
+}

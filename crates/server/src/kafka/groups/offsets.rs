@@ -1,0 +1,236 @@
+//! OffsetCommit, OffsetFetch and OffsetDelete. A user also needs the permission to read each partition's stream.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use posthouse_kafka::groups::{Caller, Group, MAX_METADATA_BYTES, Offset, Partition};
+use posthouse_kafka::transactions::Producer;
+use posthouse_kafka::{ErrorCode, Reader, WireError, Writer};
+use posthouse_model::errors::{Permission, ResourceKind};
+
+use super::{Found, Tentative, partition, read_caller, write_codes};
+use crate::kafka::context::{Answer, Context, Halt};
+use crate::kafka::coordinator::Streams;
+
+/// An offset as a client commits it.
+pub(in crate::kafka) struct Commit<'a> {
+    partition: Partition,
+    next: i64,
+    leader_epoch: i32,
+    /// The time from which its retention counts, if the client has chosen one.
+    committed_at: Option<u64>,
+    metadata: &'a str,
+}
+
+/// OffsetCommit or TxnOffsetCommit.
+pub(in crate::kafka) struct Commits<'a> {
+    pub(in crate::kafka) group: &'a str,
+    pub(in crate::kafka) caller: Caller<'a>,
+    pub(in crate::kafka) producer: Option<Producer>,
+    pub(in crate::kafka) retention_ms: Option<u64>,
+    pub(in crate::kafka) offsets: Vec<Commit<'a>>,
+}
+
+pub(in crate::kafka) fn offset_commit(context: &mut Context<'_>, request: &mut Reader<'_>) -> Answer {
+    let (version, group) = (request.version(), request.string()?);
+    let caller = request.since(1, Caller::OUTSIDER, |request| read_caller(request, 7))?;
+    let retention_ms = if (2..=4).contains(&version) { request.i64()?.try_into().ok() } else { None };
+    let offsets = read_commits(request, version >= 6, version == 1)?;
+    let found = context.group_coordinator(group)?;
+    commit(context, found, Commits { group, caller, producer: None, retention_ms, offsets }, 3)
+}
+
+pub(in crate::kafka) fn read_commits<'a>(
+    request: &mut Reader<'a>,
+    has_epoch: bool,
+    has_time: bool,
+) -> Result<Vec<Commit<'a>>, WireError> {
+    let topics = request.structs(|request| {
+        let topic = request.string()?;
+        request.structs(|request| {
+            Ok(Commit {
+                partition: partition(topic, request.i32()?),
+                next: request.i64()?,
+                leader_epoch: if has_epoch { request.i32()? } else { -1 },
+                committed_at: if has_time { request.i64()?.try_into().ok() } else { None },
+                metadata: request.nullable_string()?.unwrap_or_default(),
+            })
+        })
+    })?;
+    Ok(topics.into_iter().flatten().collect())
+}
+
+/// Stores the offsets that are valid. The response has a throttle time from version `throttle_since` on.
+pub(in crate::kafka) fn commit(
+    context: &mut Context<'_>,
+    found: Found,
+    commits: Commits<'_>,
+    throttle_since: i16,
+) -> Answer {
+    let Commits { group, caller, producer, retention_ms, offsets } = commits;
+    let partitions: Vec<_> = offsets.iter().map(|commit| commit.partition.clone()).collect();
+    let mut streams = check_partitions(context, &found, &partitions)?;
+    for (stream, _) in
+        streams.iter_mut().zip(&offsets).filter(|(_, it)| it.metadata.len() > MAX_METADATA_BYTES)
+    {
+        *stream = stream.and(Err(ErrorCode::OffsetMetadataTooLarge));
+    }
+    let stored = Tentative::run(found, |machines, now| {
+        let valid = offsets.into_iter().zip(&streams).filter_map(|(commit, stream)| {
+            let Commit { partition, next, leader_epoch, committed_at, metadata } = commit;
+            let (stream, committed_at) = (stream.ok()?, committed_at.unwrap_or(now));
+            let expires_at = retention_ms.map(|ms| now.saturating_add(ms));
+            let metadata = metadata.to_owned();
+            Some((partition, Offset { next, leader_epoch, metadata, stream, committed_at, expires_at }))
+        });
+        let has_members =
+            machines.groups.get(group).is_some_and(|it| !it.membership.protocol_type().is_empty());
+        machines.groups.commit(group, (caller, producer), valid.collect(), now).map(|()| has_members)
+    });
+    // Somebody moves a group that consumers use. Their own commits are too many to record.
+    if stored.peek() == Some(&true) && caller.generation < 0 && producer.is_none() {
+        context.client.audit("reset_offsets", group);
+    }
+    context.answer_with(stored.safe(), move |writer, stored| {
+        let codes = streams.into_iter().map(|stream| ErrorCode::of(&stream.and(stored)));
+        write_codes(
+            writer.throttle_time(throttle_since),
+            &partitions.into_iter().zip(codes).collect::<Vec<_>>(),
+        );
+    })
+}
+
+/// Returns the identity of each partition's stream, or why the partition is refused.
+fn check_partitions(
+    context: &mut Context<'_>,
+    found: &Found,
+    partitions: &[Partition],
+) -> Result<Vec<Result<u64, ErrorCode>>, Halt> {
+    if let Err(code) = found {
+        return Ok(vec![Err(*code); partitions.len()]);
+    }
+    let mut streams = Streams::new(&context.client.broker, &context.client.vhost);
+    let names: Vec<_> = partitions.iter().map(|partition| streams.name_of(partition)).collect();
+    let allowed = context.may_each(Permission::Read, ResourceKind::Queue, &names)?;
+    let checked = partitions.iter().zip(allowed).map(|(partition, is_allowed)| match is_allowed {
+        true => streams.identity_of(partition).ok_or(ErrorCode::UnknownTopicOrPartition),
+        false => Err(ErrorCode::TopicAuthorizationFailed),
+    });
+    Ok(checked.collect())
+}
+
+/// The partitions that OffsetFetch asks about in a group; none for all.
+type Question = Option<BTreeSet<Partition>>;
+
+/// What OffsetFetch says of a partition.
+type Fetched = (Partition, Result<Option<Offset>, ErrorCode>);
+
+pub(in crate::kafka) fn offset_fetch(context: &mut Context<'_>, request: &mut Reader<'_>) -> Answer {
+    let is_batch = request.version() >= 8;
+    // Repetitions count once, or a small request could ask for a huge response.
+    let questions: BTreeMap<_, _> = match is_batch {
+        true => request.structs(read_question)?.into_iter().collect(),
+        false => [read_question(request)?].into(),
+    };
+    let needs_stable = request.since(7, false, Reader::bool)?;
+    let found = context.group_coordinators(&questions.keys().copied().collect::<Vec<_>>())?;
+    let mut answers = Vec::new();
+    for ((group, question), found) in questions.into_iter().zip(found) {
+        let fetched = fetch(context, &found, (group, &question), needs_stable)?;
+        let (group, fetched) = (group.to_owned(), Tentative::run(found, |_, _| fetched));
+        answers.push(async move { (group, question, fetched.safe().await) });
+    }
+    context.answer_with(join_all(answers), move |writer, answers| {
+        writer.throttle_time(3);
+        if is_batch {
+            writer.structs(answers, |writer, (group, question, fetched)| {
+                write_fetched(writer.string(&group), question, fetched);
+            });
+        } else {
+            answers.into_iter().for_each(|(_, question, fetched)| write_fetched(writer, question, fetched));
+        }
+    })
+}
+
+fn read_question<'a>(request: &mut Reader<'a>) -> Result<(&'a str, Question), WireError> {
+    let group = request.string()?;
+    let topics = request.nullable_structs(|request| {
+        let topic = request.string()?;
+        request.array(|request| Ok(partition(topic, request.i32()?)))
+    })?;
+    Ok((group, topics.map(|topics| topics.into_iter().flatten().collect())))
+}
+
+fn fetch(
+    context: &mut Context<'_>,
+    found: &Found,
+    (group, question): (&str, &Question),
+    needs_stable: bool,
+) -> Result<Result<Vec<Fetched>, ErrorCode>, Halt> {
+    let read = |Group { offsets, .. }: &Group| -> Vec<Fetched> {
+        let of = |partition: &Partition| match needs_stable && offsets.is_unstable(partition) {
+            true => (partition.clone(), Err(ErrorCode::UnstableOffsetCommit)),
+            false => (partition.clone(), Ok(offsets.get(partition).cloned())),
+        };
+        match question {
+            Some(partitions) => partitions.iter().map(of).collect(),
+            None => offsets.committed().map(|(partition, _)| of(partition)).collect(),
+        }
+    };
+    let fetched = found.clone().and_then(|coordinator| {
+        coordinator.run(|machines, _| Ok(read(machines.groups.get(group).unwrap_or(&Group::default()))))
+    });
+    let Ok(fetched) = fetched else { return Ok(fetched) };
+    let mut streams = Streams::new(&context.client.broker, &context.client.vhost);
+    let names: Vec<_> = fetched.iter().map(|(partition, _)| streams.name_of(partition)).collect();
+    let allowed = match question {
+        Some(_) => context.may_each(Permission::Read, ResourceKind::Queue, &names)?,
+        None => context.may_read_quietly(&names)?,
+    };
+    let fetched = fetched.into_iter().zip(allowed).filter_map(|((partition, offset), is_allowed)| {
+        let offset = offset.map(|offset| offset.filter(|offset| streams.applies(&partition, offset)));
+        let is_shown = question.is_some() || is_allowed && offset != Ok(None);
+        is_shown.then_some((
+            partition,
+            if is_allowed { offset } else { Err(ErrorCode::TopicAuthorizationFailed) },
+        ))
+    });
+    Ok(Ok(fetched.collect()))
+}
+
+fn write_fetched(writer: &mut Writer, question: Question, fetched: Result<Vec<Fetched>, ErrorCode>) {
+    let code = ErrorCode::of(&fetched);
+    // Before version 2 only partitions have codes.
+    let refused = question.into_iter().flatten().filter(|_| writer.version() < 2);
+    let fetched = fetched.unwrap_or_else(|code| refused.map(|partition| (partition, Err(code))).collect());
+    let topics: Vec<_> = fetched.chunk_by(|(one, _), (other, _)| one.topic == other.topic).collect();
+    let none = Offset { next: -1, leader_epoch: -1, ..Offset::default() };
+    writer.structs(topics, |writer, partitions| {
+        writer.string(&partitions[0].0.topic).structs(partitions, |writer, (partition, fetched)| {
+            let offset = fetched.as_ref().ok().and_then(Option::as_ref).unwrap_or(&none);
+            writer.i32(partition.index).i64(offset.next).since(5, |writer| writer.i32(offset.leader_epoch));
+            writer.string(&offset.metadata).error(ErrorCode::of(fetched));
+        });
+    });
+    writer.since(2, |writer| writer.error(code));
+}
+
+pub(in crate::kafka) fn offset_delete(context: &mut Context<'_>, request: &mut Reader<'_>) -> Answer {
+    let (group, question) = read_question(request)?;
+    let partitions = Vec::from_iter(question.ok_or(WireError::Null)?);
+    let found = context.group_coordinator(group)?;
+    let streams = check_partitions(context, &found, &partitions)?;
+    let valid = partitions.iter().zip(&streams).filter(|(_, stream)| stream.is_ok());
+    let valid: Vec<_> = valid.map(|(partition, _)| partition.clone()).collect();
+    let deleted = Tentative::run(found, |machines, now| machines.groups.delete_offsets(group, &valid, now));
+    if deleted.peek().is_some_and(|codes| codes.contains(&ErrorCode::None)) {
+        context.client.audit("delete_offsets", group);
+    }
+    context.answer_with(deleted.safe(), move |writer, deleted| {
+        writer.error(ErrorCode::of(&deleted)).throttle_time(0);
+        let Ok(of_valid) = deleted else { return write_codes(writer, &[]) };
+        let mut of_valid = of_valid.into_iter();
+        let codes = streams.into_iter().filter_map(|stream| stream.err().or_else(|| of_valid.next()));
+        write_codes(writer, &partitions.into_iter().zip(codes).collect::<Vec<_>>());
+    })
+}

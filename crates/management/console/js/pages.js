@@ -25,6 +25,7 @@ export const PAGES = [
   { at: 'scheduled', title: () => t('Scheduled'), needs: 'monitoring', load: async () => (await import('./pages/queues/scheduled.js')).Scheduled },
   { at: 'streams', title: () => t('Streams'), load: async () => (await import('./pages/queues/streams.js')).Streams },
   { at: 'topics', title: () => t('Topics'), load: async () => (await import('./pages/queues/topics.js')).Topics },
+  { at: 'consumer-groups', title: () => t('Consumer groups'), load: async () => (await import('./pages/queues/consumer_groups.js')).ConsumerGroups },
   { at: 'exchanges', title: () => t('Exchanges'), load: async () => (await import('./pages/exchanges.js')).Exchanges },
   { at: 'connections', title: () => t('Connections'), load: async () => (await import('./pages/connections.js')).Connections },
   { at: 'channels', title: () => t('Channels'), load: async () => (await import('./pages/channels.js')).Channels },

@@ -14,7 +14,7 @@ use posthouse_node::definitions::arguments;
 use serde_json::{Map, Value};
 
 use accounts::{logins, permissions, sessions, users};
-use clients::{channels, connections, mqtt, retained};
+use clients::{channels, connections, consumer_groups, mqtt, retained};
 use messages::{contents, files, programs, publishing, tails};
 use objects::{
     bindings, definitions, exchanges, links, members, parameters, policies, previews, queues, replicas,
@@ -57,6 +57,7 @@ pub(crate) const SUBJECTS: &[Subject] = &[
     ("Connections", connections::ROUTES),
     ("MQTT", mqtt::ROUTES),
     ("Retained messages of MQTT", retained::ROUTES),
+    ("Consumer groups of Kafka", consumer_groups::ROUTES),
     ("Channels and consumers", channels::ROUTES),
     ("Virtual hosts", vhosts::ROUTES),
     ("Users", users::ROUTES),

@@ -22,6 +22,7 @@ use crate::shared::Shared;
 mod audit;
 mod bridges;
 mod cluster;
+mod consumer_groups;
 mod databases;
 mod global;
 mod links;
@@ -95,6 +96,7 @@ fn aggregated(call: &Call<'_>) -> Answer {
     databases::write(&mut text, &view);
     protection::write(&mut text, &view);
     cluster::write(&mut text, &view);
+    consumer_groups::write(&mut text, &view, consumer_groups::Detail::Topics);
     Ok(Reply::Metrics(Box::new(once(text.into()))))
 }
 
@@ -115,6 +117,7 @@ fn per_object(call: &Call<'_>) -> Answer {
     let channels = listings::channels(call.broker().connections(), |_| true)?;
     objects::write_channels(&mut text, &channels, &|group| group == "channel_metrics");
     objects::write_exchanges(&mut text, &view);
+    consumer_groups::write(&mut text, &view, consumer_groups::Detail::Partitions);
     let queues = Lines::new(view, "rabbitmq_", None, Chosen::default());
     Ok(Reply::Metrics(Box::new(once(text.into()).chain(queues))))
 }

@@ -2,5 +2,6 @@
 
 pub(super) mod channels;
 pub(super) mod connections;
+pub(super) mod consumer_groups;
 pub(super) mod mqtt;
 pub(super) mod retained;

@@ -1,0 +1,106 @@
+//! `consumer-groups`: the groups of Kafka's clients, with their members, offsets and lag. Each node answers for the
+//! groups that it coordinates.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_node::broker::consumer_groups::{GroupRefusal, GroupRow};
+use posthouse_node::vhost::VirtualHost;
+use serde_json::{Value, json};
+
+use crate::cluster::Reach;
+use crate::http::access::Needs::Management;
+use crate::http::request::call::Call;
+use crate::http::response::reply::{Answer, Refusal, Reply};
+use crate::http::route::Content::{List, Object};
+use crate::http::route::Route;
+use crate::http::route::Verb::{Delete, Get};
+use crate::listing::{Row, listed, shown};
+
+pub(crate) const ROUTES: &[Route] = &[
+    Route::new(Get, "consumer-groups", Management, list)
+        .reach(Reach::Rows)
+        .about("Lists consumer groups with their lag")
+        .gives(List),
+    Route::new(Get, "consumer-groups/:vhost", Management, list)
+        .reach(Reach::Rows)
+        .about("Lists the consumer groups of a virtual host")
+        .gives(List),
+    Route::new(Get, "consumer-groups/:vhost/:group", Management, show)
+        .reach(Reach::Owner)
+        .about("Shows a consumer group with its members, and its offset and lag in each partition")
+        .gives(Object),
+    Route::new(Delete, "consumer-groups/:vhost/:group", Management, delete)
+        .reach(Reach::Owner)
+        .about("Deletes a consumer group that has no members, and its offsets"),
+];
+
+/// A group without its members and partitions.
+struct Summary(Value);
+
+impl Row for Summary {
+    const ORDER: Option<&'static str> = Some("name");
+
+    fn name(&self) -> Option<&str> {
+        self.0.name()
+    }
+
+    fn field(&self, path: &str) -> Value {
+        self.0.field(path)
+    }
+
+    fn take(&mut self) -> Value {
+        self.0.take()
+    }
+}
+
+fn list(call: &Call<'_>) -> Answer {
+    let summarize = |group: GroupRow| {
+        let mut row = describe(&group);
+        row.as_object_mut()
+            .into_iter()
+            .for_each(|row| row.retain(|name, _| name != "members" && name != "partitions"));
+        Summary(row)
+    };
+    listed(call.request, find(call, &call.vhosts()?, None).into_iter().map(summarize).collect())
+}
+
+fn show(call: &Call<'_>) -> Answer {
+    let group = find(call, &[call.vhost()?], Some(call.part(1))).pop().ok_or_else(Refusal::not_found)?;
+    shown(call.request, describe(&group))
+}
+
+fn delete(call: &Call<'_>) -> Answer {
+    let (vhost, name) = (call.vhost()?, call.part(1));
+    call.client(&vhost)?.check_access(Permission::Read, ResourceKind::Queue, name)?;
+    match call.broker().consumer_groups().ok_or_else(Refusal::not_found)?.delete(&vhost, name) {
+        Ok(()) => Ok(Reply::Done),
+        Err(GroupRefusal::NotHere) => Err(Refusal::not_found()),
+        Err(GroupRefusal::InUse) => Err(Refusal::bad_request(
+            "expected a group without members and open transactions, got one in use",
+        )),
+        Err(GroupRefusal::Unavailable) => Err(Refusal::unavailable("the deletion could not be stored")),
+    }
+}
+
+/// The groups that the caller may see: with the tag `monitoring` all, and otherwise those that the caller may join.
+fn find(call: &Call<'_>, vhosts: &[Arc<VirtualHost>], name: Option<&str>) -> Vec<GroupRow> {
+    let Some(groups) = call.broker().consumer_groups() else { return Vec::new() };
+    let checked = vhosts.iter().filter(|_| !call.sees_all());
+    let mut clients: Vec<_> = checked.filter_map(|vhost| call.client(vhost).ok()).collect();
+    groups.list(vhosts, &mut |vhost, group| {
+        let client = clients.iter_mut().find(|client| **client.vhost.name() == *vhost);
+        let may_read =
+            || client.is_some_and(|it| it.check_access(Permission::Read, ResourceKind::Queue, group).is_ok());
+        name.is_none_or(|name| name == group) && (call.sees_all() || may_read())
+    })
+}
+
+fn describe(group: &GroupRow) -> Value {
+    let topics: BTreeSet<_> = group.partitions.iter().map(|partition| &partition.topic).collect();
+    let mut row = json!(group);
+    (row["member_count"], row["topics"], row["lag"]) =
+        (group.members.len().into(), json!(topics), group.lag().into());
+    row
+}

@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use posthouse_node::session::audit::Handshake;
 use posthouse_node::session::connections::TlsTerms;
-use posthouse_node::session::logins;
 use posthouse_node::session::logins::pending::PendingLogin;
+use posthouse_node::session::logins::{self, Proof};
 use posthouse_sockets::{Source, Stream};
-use tokio::time::timeout;
+use posthouse_tls::server::Tls;
+use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{debug, info, warn};
 
 use super::connection::{out, wait_for_answer};
@@ -94,17 +95,18 @@ async fn run_handshakes<O: Opening>(
     shared: &Shared,
 ) -> io::Result<Option<Step<Agreed<O>>>> {
     if let Some(tls) = settings.tls.as_ref().filter(|_| secured.is_none()) {
-        let (terms, names) = io.transport.secure(tls, &mut io.input).await?;
-        if let Some(names) = names {
-            let exists = |user: &str| shared.broker.authorities().identity(user).is_some();
-            opening.certified(names.of_existing_user(exists));
-        }
-        *secured = Some(Box::new(terms));
+        *secured = Some(secure(io, tls, &mut opening, shared).await?);
     }
     let mut audit = Handshake::new(&shared.broker, O::Session::METRICS_NAME, peer.ip());
+    // The rest of the time is for the login itself.
+    let (implied_at, mut implied) = (Instant::now() + settings.handshake_timeout * 3 / 4, None);
     loop {
-        let (bytes, mut step) = opening.input(&io.input, out(&mut io.out));
+        let (bytes, mut step) = match implied.take() {
+            Some(proof) => (0, Step::Login(proof)),
+            None => opening.input(&io.input, out(&mut io.out)),
+        };
         io.consume(bytes);
+        let has_advanced = bytes > 0 || matches!(step, Step::Login(_));
         if let Step::Login(proof) = step {
             let mechanism = proof.mechanism().to_owned();
             let from =
@@ -130,10 +132,10 @@ async fn run_handshakes<O: Opening>(
         }
         io.write_all().await?;
         match step {
-            Step::More if bytes > 0 => {}
+            Step::More if has_advanced => {}
             Step::More | Step::Login(_) | Step::Admit { .. } => {
                 if !io.may_have_more {
-                    io.socket().readable().await?;
+                    implied = await_input(io, &mut opening, implied_at).await?;
                 }
                 if io.try_read()? == Some(0) {
                     return Ok(None);
@@ -151,5 +153,33 @@ async fn run_handshakes<O: Opening>(
                 return Ok(None);
             }
         }
+    }
+}
+
+/// Runs the TLS handshake, and gives the names in the client's certificate to its protocol.
+async fn secure(
+    io: &mut Io,
+    tls: &Tls,
+    opening: &mut impl Opening,
+    shared: &Shared,
+) -> io::Result<Box<TlsTerms>> {
+    let (terms, names) = io.transport.secure(tls, &mut io.input).await?;
+    if let Some(names) = names {
+        let exists = |user: &str| shared.broker.authorities().identity(user).is_some();
+        opening.certified(names.of_existing_user(exists));
+    }
+    Ok(Box::new(terms))
+}
+
+/// Waits until the socket may have input. Returns the login of a client that is silent until `implied_at`, if its
+/// protocol has one.
+async fn await_input(io: &Io, opening: &mut impl Opening, implied_at: Instant) -> io::Result<Option<Proof>> {
+    // Boxed, to keep the future of every connection small.
+    match Box::pin(timeout_at(implied_at, io.socket().readable())).await {
+        Ok(readable) => readable.map(|()| None),
+        Err(_) => match opening.implied_login() {
+            None => io.socket().readable().await.map(|()| None),
+            proof => Ok(proof),
+        },
     }
 }

@@ -42,6 +42,12 @@ pub(crate) trait Opening: Send {
         None
     }
 
+    /// Called when the client is silent and its time for the handshake is nearly over. Returns a login that needs no
+    /// input, if the protocol lets a client stay idle before it shows whether it has credentials.
+    fn implied_login(&mut self) -> Option<Proof> {
+        None
+    }
+
     /// Called after a successful login. The protocol must then name a virtual host with [`Step::Admit`].
     fn logged_in(&mut self, identity: Arc<Identity>, out: &mut Vec<u8>);
 

@@ -1,7 +1,7 @@
 //! Opening a connection: ApiVersions and SASL, then the virtual host.
 //!
 //! A client that sends any other request first has no credentials. It is the user of its certificate, or else the
-//! anonymous user, and its request stays in the input for the session.
+//! anonymous user, and its request stays in the input for the session. So is one that is silent after ApiVersions.
 
 mod sasl;
 
@@ -46,6 +46,8 @@ pub(super) struct Opening {
     certified: Option<String>,
     /// What the client has said of itself, as listings name it.
     properties: [(&'static str, Name); 3],
+    /// Whether it has sent ApiVersions.
+    knows_versions: bool,
     mechanism: String,
     sasl: Option<Sasl>,
     /// Whether messages of SASL come without a request around them, as they do after SaslHandshake in version 0.
@@ -63,6 +65,7 @@ impl Opening {
             arrival: Arrival { kind, local: None },
             certified: None,
             properties: ["client_id", "product", "version"].map(|name| (name, Name::truncated(""))),
+            knows_versions: false,
             mechanism: String::new(),
             sasl: None,
             is_bare: false,
@@ -86,9 +89,7 @@ impl Opening {
         self.properties[0].1 = Name::truncated(header.client_id);
         match request.handler {
             Handler::Plain(_) | Handler::Produce | Handler::Fetch if self.sasl.is_none() => {
-                let proof = self.certified.clone().map_or_else(Proof::anonymous, Proof::Certificate);
-                self.mechanism = proof.mechanism().to_owned();
-                Ok((0, Step::Login(proof)))
+                Ok((0, Step::Login(self.proof_without_sasl())))
             }
             _ if size > MAX_BYTES => {
                 Err(format!("expected at most {MAX_BYTES} bytes before the login, got {size}"))
@@ -100,6 +101,12 @@ impl Opening {
         }
     }
 
+    fn proof_without_sasl(&mut self) -> Proof {
+        let proof = self.certified.clone().map_or_else(Proof::anonymous, Proof::Certificate);
+        self.mechanism = proof.mechanism().to_owned();
+        proof
+    }
+
     fn on_request(
         &mut self,
         request: &'static Request,
@@ -109,6 +116,7 @@ impl Opening {
         let fields = header.fields(request.is_flexible(header.version));
         match (request.handler, &self.sasl) {
             (Handler::ApiVersions, _) => {
+                self.knows_versions = true;
                 let response = request.list_all(header.version);
                 if response.is_flexible() {
                     let mut fields = fields?;
@@ -227,6 +235,11 @@ impl protocol::Opening for Opening {
             );
         }
         self.read(input, out).unwrap_or_else(|reason| (input.len(), close(reason)))
+    }
+
+    /// Clients with SASL begin it right after ApiVersions. Others may then keep a connection without using it.
+    fn implied_login(&mut self) -> Option<Proof> {
+        (self.knows_versions && self.sasl.is_none()).then(|| self.proof_without_sasl())
     }
 
     fn logged_in(&mut self, identity: Arc<Identity>, _: &mut Vec<u8>) {

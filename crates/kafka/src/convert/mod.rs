@@ -17,10 +17,11 @@ mod tests;
 pub use incoming::Incoming;
 pub use outgoing::{Outgoing, time_of};
 use posthouse_model::message::section::FIRST_OF_PROTOCOL;
+use posthouse_model::queue_settings::topic;
 
 const PROTOCOL: &[u8] = b"kafka";
 const TIME: u8 = FIRST_OF_PROTOCOL;
 const HEADERS: u8 = FIRST_OF_PROTOCOL + 1;
 
-const KEY_HEADER: &[u8] = b"x-kafka-key";
-const TOMBSTONE_HEADER: &[u8] = b"x-kafka-tombstone";
+const KEY_HEADER: &[u8] = topic::KEY_HEADER.as_bytes();
+const TOMBSTONE_HEADER: &[u8] = topic::TOMBSTONE_HEADER.as_bytes();

@@ -11,6 +11,7 @@ use crate::admin::queues::on_leader::Removed;
 use crate::broker::Broker;
 use crate::session::client::Client;
 use crate::session::connections;
+use crate::session::reply::Reply;
 
 /// Returns the interface in records for a protocol's name in metrics, which may end in a version.
 fn interface(protocol: &str) -> &str {
@@ -127,6 +128,28 @@ impl Client {
                 Err(error) => action.end(Outcome::Failed, &error.to_string()),
             }
             removed
+        })
+    }
+
+    /// Notes an action with its outcome, when that is known. The client may leave before.
+    pub fn audit_outcome<T, E>(
+        &self,
+        action: &str,
+        object: &str,
+        outcome: Reply<Result<T, E>>,
+    ) -> Reply<Result<T, E>>
+    where
+        T: Send + 'static,
+        E: ToString + Send + 'static,
+    {
+        let Some(log) = self.broker.audit() else { return outcome };
+        let action = log.watch(self.event(action, object));
+        outcome.map(move |outcome| {
+            match &outcome {
+                Ok(_) => action.end(Outcome::Succeeded, ""),
+                Err(error) => action.end(Outcome::Failed, &error.to_string()),
+            }
+            outcome
         })
     }
 

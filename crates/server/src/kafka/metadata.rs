@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use posthouse_kafka::{ErrorCode, Reader, Uuid, WireError, Writer};
 use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_node::admin::topics::{self, TopicError};
 use posthouse_node::log::Log;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::reply::Reply;
@@ -93,7 +94,7 @@ fn read_topic<'a>(topic: &mut Reader<'a>) -> Result<Named<'a>, WireError> {
 
 /// Returns the topics that the user may know of.
 fn all_topics(context: &mut Context<'_>) -> Result<Vec<Topic>, Halt> {
-    let names = context.client.vhost.with_topology(|it| it.exchange_names().cloned().collect::<Vec<_>>());
+    let names = topics::names(&context.client.vhost);
     let names: Vec<&str> = names.iter().map(|name| name.as_str()).collect();
     let described = names.iter().zip(context.may_describe(&names)?).filter(|(_, is_allowed)| *is_allowed);
     let topics = described.map(|(name, _)| Topic::find(context.client, name));
@@ -125,8 +126,34 @@ fn named_topics(context: &mut Context<'_>, mut named: Vec<Named<'_>>) -> Result<
     Ok(found)
 }
 
-fn create_missing(_: &mut Context<'_>, found: Vec<Topic>) -> Result<Reply<Vec<Topic>>, Halt> {
-    Ok(Reply::ready(found))
+/// Creates the topics that do not exist, where the user may. The others stay unknown, as a consumer that may not create
+/// a topic can still wait for it.
+fn create_missing(context: &mut Context<'_>, mut found: Vec<Topic>) -> Result<Reply<Vec<Topic>>, Halt> {
+    let is_missing = |topic: &Topic| matches!(topic.partitions, Err(ErrorCode::UnknownTopicOrPartition));
+    let missing = found.iter().enumerate().filter(|(_, topic)| is_missing(topic));
+    let (places, names): (Vec<usize>, Vec<String>) =
+        missing.filter_map(|(place, topic)| Some((place, topic.name.clone()?))).unzip();
+    let are_allowed = context.may_each(Permission::Configure, ResourceKind::Exchange, &names)?;
+    let (broker, vhost) = (context.client.broker.clone(), context.client.vhost.clone());
+    let allowed = places.into_iter().zip(names).zip(are_allowed).filter(|(_, is_allowed)| *is_allowed);
+    let begin = |((place, name), _): ((usize, String), bool)| {
+        let created = topics::create(&broker, &vhost, &name, context.kafka.settings.partitions, &[]);
+        (place, context.client.audit_outcome("create_topic", &name, created), name)
+    };
+    let creations: Vec<_> = allowed.take(MAX_CREATIONS).map(begin).collect();
+    Ok(Reply::new(async move {
+        for (place, created, name) in creations {
+            let partitions = match created.await {
+                Ok(()) | Err(TopicError::Exists(..)) => {
+                    Log::partitions(&broker, &vhost, &name).ok_or(ErrorCode::InvalidTopicException)
+                }
+                Err(TopicError::InvalidName(..)) => Err(ErrorCode::InvalidTopicException),
+                Err(_) => Err(ErrorCode::PolicyViolation),
+            };
+            found[place] = Topic::new(&name, partitions);
+        }
+        found
+    }))
 }
 
 fn write_topic(writer: &mut Writer, topic: &Topic, brokers: &Brokers, nodes: &[Node]) {

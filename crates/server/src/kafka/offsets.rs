@@ -1,7 +1,7 @@
 //! ListOffsets and OffsetForLeaderEpoch: where a consumer starts, and whether it can go on.
 //!
-//! Consumers see only records that no change of the leader can lose. So the epoch of the leader that a client knows
-//! decides nothing, and the log of every epoch ends where the partition does.
+//! Consumers see only records that no change of the leader can lose. So a client may know an earlier epoch of the
+//! leader, and the log of every epoch ends where the partition does.
 
 use posthouse_kafka::convert::time_of;
 use posthouse_kafka::{ErrorCode, Reader};
@@ -9,7 +9,7 @@ use posthouse_node::log::Log;
 use posthouse_node::session::reply::Reply;
 
 use super::context::{Answer, Context};
-use super::partitions::{Topics, code_of, read_by_topic};
+use super::partitions::{Topics, code_of, ends_of, read_by_topic};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -19,10 +19,8 @@ const NONE: i64 = -1;
 
 pub(super) fn list_offsets(context: &mut Context<'_>, request: &mut Reader<'_>) -> Answer {
     let (_replica, is_committed) = (request.i32()?, request.since(2, false, Reader::bool)?);
-    let asked = read_by_topic(request, |partition| {
-        let _leader_epoch = partition.since(4, -1, Reader::i32)?;
-        partition.i64()
-    })?;
+    let asked =
+        read_by_topic(request, |partition| Ok((partition.since(4, -1, Reader::i32)?, partition.i64()?)))?;
     let (topics, mut writer) = (Topics::default().find_readable(context, asked)?, context.writer());
     Ok(Reply::new(async move {
         writer.throttle_time(2).length(Some(topics.len()));
@@ -31,7 +29,7 @@ pub(super) fn list_offsets(context: &mut Context<'_>, request: &mut Reader<'_>) 
             // One after the other, because a search by time may read from disk.
             for (number, partition) in partitions {
                 let found = match partition {
-                    Ok((log, time_ms)) => find(&log, time_ms, is_committed).await,
+                    Ok((log, asked)) => find(&log, asked, is_committed).await,
                     Err(code) => Err(code),
                 };
                 let (offset, time_ms) = found.unwrap_or((NONE, NONE));
@@ -45,8 +43,8 @@ pub(super) fn list_offsets(context: &mut Context<'_>, request: &mut Reader<'_>) 
 }
 
 /// Returns an offset, and the time of its record if that was searched for.
-async fn find(log: &Log, time_ms: i64, is_committed: bool) -> Result<(i64, i64), ErrorCode> {
-    let ends = log.ends().map_err(|error| code_of(&error))?;
+async fn find(log: &Log, (epoch, time_ms): (i32, i64), is_committed: bool) -> Result<(i64, i64), ErrorCode> {
+    let ends = ends_of(log, epoch)?;
     let end = if is_committed { ends.stable } else { ends.end };
     match time_ms {
         LATEST => Ok((end as i64, NONE)),
@@ -62,16 +60,12 @@ async fn find(log: &Log, time_ms: i64, is_committed: bool) -> Result<(i64, i64),
 
 pub(super) fn offset_for_leader_epoch(context: &mut Context<'_>, request: &mut Reader<'_>) -> Answer {
     let _replica = request.since(3, -1, Reader::i32)?;
-    let asked = read_by_topic(request, |partition| {
-        let _current_epoch = partition.i32()?;
-        partition.i32()
-    })?;
+    let asked = read_by_topic(request, |partition| Ok((partition.i32()?, partition.i32()?)))?;
     let (topics, mut writer) = (Topics::default().find_readable(context, asked)?, context.writer());
     writer.throttle_time(2).structs(topics, |writer, (topic, partitions)| {
         writer.string(&topic).structs(partitions, |writer, (number, partition)| {
-            let found = partition.and_then(|(log, epoch)| {
-                log.ends().map(|ends| (epoch, ends.end as i64)).map_err(|error| code_of(&error))
-            });
+            let found =
+                partition.and_then(|(log, (known, epoch))| Ok((epoch, ends_of(&log, known)?.end as i64)));
             let (epoch, end) = found.unwrap_or((NONE as i32, NONE));
             writer.error(ErrorCode::of(&found)).i32(number).i32(epoch).i64(end);
         });

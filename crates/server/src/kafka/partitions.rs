@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use posthouse_kafka::batch::Refusal;
 use posthouse_kafka::{ErrorCode, Reader, Uuid, WireError};
 use posthouse_model::errors::{BrokerError, ErrorKind, Permission, ResourceKind};
-use posthouse_node::log::{Log, LogError};
+use posthouse_node::log::{Ends, Log, LogError};
 use posthouse_node::session::client::Client;
 
 use super::context::{Context, Halt};
@@ -82,6 +82,16 @@ pub(super) fn topic_id(partitions: &[Log]) -> Uuid {
     // Kafka reserves the ids whose first half is zero.
     let first = partitions.first().map_or(0, |log| log.id().0);
     (u128::from(u64::from_be_bytes(*b"Posthous")) << 64 | u128::from(first)).to_be_bytes()
+}
+
+/// Returns the offsets of a partition for a client that knows this epoch of its leader, or -1. A later epoch shows that
+/// this node was deposed unawares. Its end is then outdated, and would make the consumer reset its position.
+pub(super) fn ends_of(log: &Log, known_epoch: i32) -> Result<Ends, ErrorCode> {
+    let ends = log.ends().map_err(|error| code_of(&error))?;
+    match log.epoch() {
+        Some(epoch) if i64::from(known_epoch) > i64::from(epoch) => Err(ErrorCode::UnknownLeaderEpoch),
+        _ => Ok(ends),
+    }
 }
 
 /// Returns the code for an error of a partition.

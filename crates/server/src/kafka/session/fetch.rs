@@ -19,7 +19,7 @@ use posthouse_queue::delivery::run::{Limits, Run};
 
 use super::cursors::Cursors;
 use crate::kafka::context::{Context, Halt};
-use crate::kafka::partitions::{Topics, code_of, read_by_topic};
+use crate::kafka::partitions::{Topics, code_of, ends_of, read_by_topic};
 
 /// The most bytes of stored records in a response, whatever the client allows. The last record may exceed it.
 const MAX_BYTES: usize = 4 << 20;
@@ -74,9 +74,9 @@ impl Fetch {
         let (_session, session_epoch) =
             (request.since(7, 0, Reader::i32)?, request.since(7, -1, Reader::i32)?);
         let mut asked = read_by_topic(request, |partition| {
-            let (_leader_epoch, offset) = (partition.since(9, -1, Reader::i32)?, partition.i64()?);
+            let (epoch, offset) = (partition.since(9, -1, Reader::i32)?, partition.i64()?);
             let _start_of_follower = partition.since(5, -1, Reader::i64)?;
-            Ok((offset, size(partition.i32()?)))
+            Ok((epoch, offset, size(partition.i32()?)))
         })?;
         let is_incremental = session_epoch > 0;
         if is_incremental {
@@ -119,13 +119,13 @@ impl Fetch {
         client: &Client,
         cursors: &mut Cursors,
         log: Log,
-        (offset, max_bytes): (i64, usize),
+        (epoch, offset, max_bytes): (i32, i64, usize),
         is_committed: bool,
     ) -> Result<Partition, ErrorCode> {
         if cursors.is_placed(&log) {
             return Err(ErrorCode::InvalidRequest);
         }
-        let ends = log.ends().map_err(|error| code_of(&error))?;
+        let ends = ends_of(&log, epoch)?;
         let offset = Seq::try_from(offset).ok().filter(|offset| (ends.first..=ends.end).contains(offset));
         let offset = offset.ok_or(ErrorCode::OffsetOutOfRange)?;
         let slot = cursors.place(client, &log, offset, !is_committed).map_err(|error| code_of(&error))?;
@@ -218,7 +218,7 @@ impl Partition {
 
     fn write(&self, out: &mut Vec<u8>, outgoing: &mut Outgoing) {
         if !self.runs.is_empty() {
-            let has_append_time = false;
+            let has_append_time = self.log.queue().lock().machine.settings().topic.has_append_time;
             let mut batch =
                 BatchWriter::new(out, if has_append_time { TimeKind::Appended } else { TimeKind::Created });
             for (offset, stored) in self.runs.iter().flat_map(Run::records) {

@@ -6,11 +6,7 @@ use posthouse_kafka::{ErrorCode, Reader, Writer};
 use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_model::ids::Seq;
 use posthouse_model::message::props::HeaderView;
-#[derive(Clone, Copy, Default)]
-struct TopicSettings {
-    max_batch_bytes: Option<u64>,
-    has_append_time: bool,
-}
+use posthouse_model::queue_settings::topic::TopicSettings;
 use posthouse_node::log::{self, Log, LogError, LogResult};
 use posthouse_node::publish::publishing::{Message, Publishing};
 use posthouse_node::session::client::Client;
@@ -130,8 +126,9 @@ impl Producing {
         bytes: &[u8],
     ) -> Result<Appended, Refusal> {
         let (client, start) = (produce.client, log.ends().map_err(|error| refusal_of_log(&error))?.first);
-        let settings = TopicSettings::default();
-        if let Some(max) = settings.max_batch_bytes.filter(|max| bytes.len() as u64 > *max) {
+        let settings = log.queue().lock().machine.settings().topic;
+        let max = settings.max_batch_bytes.unwrap_or(client.broker.settings().max_message_bytes);
+        if bytes.len() as u64 > max {
             let text =
                 format!("expected a batch of at most {max} bytes (max.message.bytes), got {}", bytes.len());
             return Err(Refusal::new(ErrorCode::MessageTooLarge, text));
@@ -182,7 +179,7 @@ fn convert(
     client: &Client,
     stored: &mut log::Batch,
 ) -> Result<(), Refusal> {
-    let (needs_key, mut greatest_time_ms) = (false, 0);
+    let (needs_key, mut greatest_time_ms) = (settings.cleanup.compacts(), 0);
     while let Some(mut record) = records.next_record()? {
         if needs_key && record.key.is_none() {
             return Err(Refusal::new(

@@ -28,12 +28,15 @@ Variables = dict[str, str]
 def posthouse() -> Iterator[Variables]:
     api, mqtt, stomp, web = (f"127.0.0.1:{port}" for port in brokers.free_ports(4))
     options = ["--http", api, "--mqtt", mqtt, "--stomp", stomp, "--web-stomp", web]
+    kafka = f"127.0.0.1:{brokers.free_ports(1)[0]}"
+    options += ["--kafka", kafka]
     with brokers.posthouse(os.environ["POSTHOUSE"], options=options) as uri:
         _add_users(Api(api))
         yield {
             "AMQP_URI": uri,
             "AMQP_WEB_SOCKET": f"ws://{api}/amqp",
             "HTTP_ADDRESS": api,
+            "KAFKA_ADDRESS": kafka,
             "MQTT_ADDRESS": mqtt,
             "MQTT_WEB_SOCKET": f"ws://{api}/mqtt",
             "STOMP_ADDRESS": stomp,

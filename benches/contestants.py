@@ -99,7 +99,7 @@ def await_port(server: Process, port: int, stack: contextlib.ExitStack) -> None:
 
 
 class Broker(Contestant):
-    """A contestant whose single server also speaks AMQP 1.0 and STOMP."""
+    """A contestant whose single server also speaks AMQP 1.0, STOMP and the stream protocol."""
 
     _listening: Listening
 
@@ -127,13 +127,14 @@ class Posthouse(Broker):
         self._has_protocols = binary == generator
 
     def _start_alone(self, stack: contextlib.ExitStack) -> tuple[Node, Listening]:
-        port, stomp = brokers.free_ports(2)
-        settings = {"POSTHOUSE__STOMP__LISTENERS": f"127.0.0.1:{stomp}"} if self._has_protocols else {}
+        port, stomp, stream = brokers.free_ports(3)
+        ports = {"STOMP": stomp, "STREAM": stream} if self._has_protocols else {}
+        settings = {f"POSTHOUSE__{name}__LISTENERS": f"127.0.0.1:{own}" for name, own in ports.items()}
         node = Node(self._binary, directory_in(stack), port, settings=settings)
         await_port(node, port, stack)
-        if self._has_protocols:
-            await_port(node, stomp, stack)
-        return node, Listening(node.uri, stomp, node.pid)
+        for own in ports.values():
+            await_port(node, own, stack)
+        return node, Listening(node.uri, stomp, stream, node.pid)
 
     def start(self, count: int, stack: contextlib.ExitStack) -> None:
         if count > 1:
@@ -199,11 +200,13 @@ class Rabbitmq(Broker):
         return nodes
 
     def _start_alone(self, stack: contextlib.ExitStack) -> tuple[brokers.RabbitmqNode, Listening]:
-        [stomp] = brokers.free_ports(1)
-        [node] = self._start_nodes(1, stack, f"stomp.listeners.tcp.1 = 127.0.0.1:{stomp}\n", ["rabbitmq_stomp"])
-        checks.until(lambda: brokers.listens(stomp), "RabbitMQ listens for STOMP", PATIENCE)
+        stomp, stream = brokers.free_ports(2)
+        settings = f"stomp.listeners.tcp.1 = 127.0.0.1:{stomp}\nstream.listeners.tcp.1 = 127.0.0.1:{stream}\n"
+        settings += "stream.advertised_host = 127.0.0.1\n"
+        [node] = self._start_nodes(1, stack, settings, ["rabbitmq_stomp", "rabbitmq_stream"])
+        checks.until(lambda: brokers.listens(stomp) and brokers.listens(stream), "RabbitMQ's plugins listen", PATIENCE)
         # Its STOMP delivers much more slowly behind a long backlog, which would flatter the comparison.
-        return node, Listening(node.uri, stomp, node.pid, stomp_backlog=1000)
+        return node, Listening(node.uri, stomp, stream, node.pid, stomp_backlog=1000)
 
     def start(self, count: int, stack: contextlib.ExitStack) -> None:
         if count > 1:

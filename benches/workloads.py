@@ -18,6 +18,8 @@ WARMUP_SECONDS = 0.5
 # Of a run, beyond its own time.
 PATIENCE = 120
 IDLE_CONNECTIONS = 5000
+# Of the bodies that a row of the stream protocol writes, however long that takes.
+STREAM_BYTES = 500_000_000
 
 
 @dataclasses.dataclass(frozen=True)
@@ -36,9 +38,11 @@ class Row:
     # Measures the longest pause of confirms instead of a rate.
     kills_leader: bool = False
     # Instead of AMQP 0-9-1.
-    protocol: Literal["stomp", "amqp10"] | None = None
+    protocol: Literal["stream", "stomp", "amqp10"] | None = None
     # Measures the memory of an idle connection instead of a rate.
     is_idle: bool = False
+    # Measures how fast a stream is read after it was written.
+    reads: bool = False
 
     @property
     def is_rate(self) -> bool:
@@ -60,6 +64,10 @@ ROWS = (
     Row("one-by-one", "durable, window 1", window=1),
     Row("pika", "the same with pika", window=1, library="pika"),
     Row("java", "the same with the Java client", window=1, library="java"),
+    Row("stream-write-100", "stream protocol: writing 100 B", size=100, window=10_000, protocol="stream"),
+    Row("stream-write-1k", "stream protocol: writing 1 KiB", window=10_000, protocol="stream"),
+    Row("stream-read-100", "stream protocol: reading 100 B", size=100, window=10_000, protocol="stream", reads=True),
+    Row("stream-read-1k", "stream protocol: reading 1 KiB", window=10_000, protocol="stream", reads=True),
     Row("stomp-16", "STOMP, 16 B transient", size=16, protocol="stomp"),
     Row("stomp-durable", "STOMP, durable, window 1,000", window=1000, protocol="stomp"),
     Row("stomp-idle", "STOMP: memory of an idle connection, bytes", protocol="stomp", is_idle=True),
@@ -114,16 +122,23 @@ def load_amqp(generator: str, uri: str, row: Row, seconds: float) -> Outcome:
 
 @dataclasses.dataclass(frozen=True)
 class Listening:
-    """A single broker that speaks AMQP 1.0 and STOMP."""
+    """A single broker that speaks AMQP 1.0, STOMP and the stream protocol."""
 
     uri: str
     stomp_port: int
+    stream_port: int
     pid: int
     # The most messages that may wait for a STOMP consumer, beyond the window.
     stomp_backlog: int | None = None
 
     def load(self, generator: str, row: Row, seconds: float) -> Outcome:
         command = [generator, "bench", str(row.protocol), f"--uri={self.uri}", "--json", *timing(seconds)]
+        if row.protocol == "stream":
+            count = STREAM_BYTES // row.size
+            command += [f"--port={self.stream_port}", f"--size={row.size}", f"--confirm={row.window}"]
+            flags = [f"--messages={count}", "--backlog" if row.reads else "--consumers=0"]
+            summary = summary_of(*command, *flags, seconds=PATIENCE)
+            return Outcome(summary["consumed_per_s" if row.reads else "confirmed_per_s"], count)
         if row.protocol == "stomp":
             command.append(f"--port={self.stomp_port}")
             if self.stomp_backlog:

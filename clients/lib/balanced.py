@@ -20,7 +20,7 @@ NODES = 3
 LOOPBACK = "127.0.0.1"
 LISTENERS = {"--amqp", "--amqps", "--mqtt", "--mqtts", "--web-mqtt", "--http", "--https", "--metrics"}
 LISTENERS |= {"--stomp", "--web-stomp"}
-LISTENERS |= {"--kafka", "--kafkas"}
+LISTENERS |= {"--kafka", "--kafkas", "--stream"}
 
 
 def main() -> int:

@@ -2,9 +2,9 @@
 
     lib/listening.py PROGRAM [ARGUMENT...]     with the broker's binary in POSTHOUSE
 
-The program finds the broker by the variables AMQP_URI, HTTP_ADDRESS, MQTT_ADDRESS and STOMP_ADDRESS, and by WebSocket
-at the URLs in AMQP_WEB_SOCKET, MQTT_WEB_SOCKET and STOMP_WEB_SOCKET. With the word `rabbitmq` in POSTHOUSE, the broker
-is RabbitMQ 4, without MQTT and without AMQP by WebSocket.
+The program finds the broker by the variables AMQP_URI, HTTP_ADDRESS, MQTT_ADDRESS, STOMP_ADDRESS and STREAM_ADDRESS,
+and by WebSocket at the URLs in AMQP_WEB_SOCKET, MQTT_WEB_SOCKET and STOMP_WEB_SOCKET. With the word `rabbitmq` in
+POSTHOUSE, the broker is RabbitMQ 4, without MQTT and without AMQP by WebSocket.
 
 Beside `guest` there are the users `powerless`, who may do nothing in the virtual host, and `stranger`, who may not
 enter it. Each password is the user's name.
@@ -26,10 +26,9 @@ Variables = dict[str, str]
 
 @contextlib.contextmanager
 def posthouse() -> Iterator[Variables]:
-    api, mqtt, stomp, web = (f"127.0.0.1:{port}" for port in brokers.free_ports(4))
+    api, mqtt, stomp, web, kafka, stream = (f"127.0.0.1:{port}" for port in brokers.free_ports(6))
     options = ["--http", api, "--mqtt", mqtt, "--stomp", stomp, "--web-stomp", web]
-    kafka = f"127.0.0.1:{brokers.free_ports(1)[0]}"
-    options += ["--kafka", kafka]
+    options += ["--kafka", kafka, "--stream", stream]
     with brokers.posthouse(os.environ["POSTHOUSE"], options=options) as uri:
         _add_users(Api(api))
         yield {
@@ -41,23 +40,28 @@ def posthouse() -> Iterator[Variables]:
             "MQTT_WEB_SOCKET": f"ws://{api}/mqtt",
             "STOMP_ADDRESS": stomp,
             "STOMP_WEB_SOCKET": f"ws://{web}/ws",
+            "STREAM_ADDRESS": stream,
         }
 
 
 @contextlib.contextmanager
 def rabbitmq() -> Iterator[Variables]:
-    stomp, web = brokers.free_ports(2)
+    stomp, web, stream = brokers.free_ports(3)
     settings = f"{newer.PERMITTED}stomp.listeners.tcp.1 = 127.0.0.1:{stomp}\n"
     # By default it sends binary bodies as text, and browsers then end the connection.
     settings += f"web_stomp.tcp.ip = 127.0.0.1\nweb_stomp.tcp.port = {web}\nweb_stomp.ws_frame = binary\n"
-    with brokers.rabbitmq_with_api(newer.rabbitmq(), settings, ["rabbitmq_web_stomp"]) as (uri, api):
-        checks.until(lambda: brokers.listens(web), "its plugins listen", brokers.RABBITMQ_START_SECONDS)
+    settings += f"stream.listeners.tcp.1 = 127.0.0.1:{stream}\nstream.advertised_host = 127.0.0.1\n"
+    plugins = ["rabbitmq_web_stomp", "rabbitmq_stream_management"]
+    with brokers.rabbitmq_with_api(newer.rabbitmq(), settings, plugins) as (uri, api):
+        ports = (web, stream)
+        checks.until(lambda: all(map(brokers.listens, ports)), "its plugins listen", brokers.RABBITMQ_START_SECONDS)
         _add_users(Api(api))
         yield {
             "AMQP_URI": uri,
             "HTTP_ADDRESS": api,
             "STOMP_ADDRESS": f"127.0.0.1:{stomp}",
             "STOMP_WEB_SOCKET": f"ws://127.0.0.1:{web}/ws",
+            "STREAM_ADDRESS": f"127.0.0.1:{stream}",
         }
 
 

@@ -42,6 +42,20 @@ fn mqtt_broker_is_measured_and_verified_at_each_qos() {
 }
 
 #[test]
+fn stream_broker_is_measured_and_verified() {
+    let broker = Broker::start(Options::log().streams());
+    let command = ["bench", "stream", "--port", &broker.stream_address().port().to_string()];
+    for (words, expected) in [
+        ("--size 100 --confirm 250", 3_000),
+        ("--size 1024 --backlog --credit 1", 3_000),
+        ("--streams 2 --producers 2 --consumers 4 --batch 1", 6_000),
+    ] {
+        assert_verified(&command, &Vec::from_iter(words.split(' ')), expected);
+    }
+    assert_eq!(broker.ctl(&["list_queues", "name"]), "");
+}
+
+#[test]
 fn stomp_broker_is_measured_and_verified() {
     let broker = Broker::start(Options::memory().stomp());
     measure_queues(&broker, &["stomp", "--port", &broker.stomp_address().port().to_string()]);

@@ -21,6 +21,7 @@ mod queues;
 mod repeated;
 mod results;
 mod shared;
+mod stream;
 mod window;
 
 use anyhow::Result;
@@ -43,6 +44,8 @@ enum BenchCommand {
     Amqp(Box<flags::AmqpArgs>),
     /// Load an MQTT broker, measure it, verify what arrives
     Mqtt(Box<mqtt::MqttArgs>),
+    /// Load a broker of RabbitMQ's stream protocol, measure it, verify what arrives
+    Stream(Box<stream::StreamArgs>),
     /// Load an AMQP 1.0 broker, measure it, verify what arrives
     Amqp10(Box<queues::QueueArgs>),
     /// Load a STOMP broker, measure it, verify what arrives
@@ -87,6 +90,10 @@ pub fn run(args: BenchArgs) -> Result<Report, Failure> {
         BenchCommand::Mqtt(args) => {
             args.check().map_err(Failure::Usage)?;
             mqtt(&args)
+        }
+        BenchCommand::Stream(args) => {
+            args.check().map_err(Failure::Usage)?;
+            stream::run(&args).and_then(outcome).map(|shown| report(shown, args.load.json))
         }
         BenchCommand::Amqp10(args) => {
             args.check().map_err(Failure::Usage)?;

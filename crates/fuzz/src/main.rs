@@ -10,6 +10,7 @@ mod groups;
 mod network;
 mod stomp;
 mod stored;
+mod stream;
 mod text;
 
 use std::sync::LazyLock;
@@ -20,6 +21,7 @@ static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| match std::env::var("FUZZ_
     Ok("mqtt") => network::mqtt,
     Ok("stomp") => stomp::frames,
     Ok("proxy") => network::proxy,
+    Ok("stream") => stream::frames,
     Ok("stored") => stored::records,
     Ok("text") => text::files_and_selectors,
     Ok("pattern") => text::pattern,
@@ -27,7 +29,8 @@ static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| match std::env::var("FUZZ_
     Ok("links") => groups::links,
     Ok("files") => groups::files,
     _ => panic!(
-        "the target is one of amqp, amqp10, mqtt, stomp, proxy, stored, text, pattern, clients, links and files"
+        "the target is one of amqp, amqp10, mqtt, stomp, stream, \
+         proxy, stored, text, pattern, clients, links and files"
     ),
 });
 

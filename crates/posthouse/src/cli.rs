@@ -103,6 +103,12 @@ pub(crate) struct ServeArgs {
     /// Listen for MQTT by WebSocket here, or "off"; may be repeated
     #[arg(long, value_name = "ADDR")]
     web_mqtt: Vec<String>,
+    /// Listen for RabbitMQ's stream protocol here; may be repeated
+    #[arg(long, value_name = "ADDR")]
+    stream: Vec<String>,
+    /// Listen for the stream protocol with TLS here; may be repeated
+    #[arg(long, value_name = "ADDR")]
+    stream_tls: Vec<String>,
     /// Listen for STOMP here; may be repeated
     #[arg(long, value_name = "ADDR")]
     stomp: Vec<String>,
@@ -181,6 +187,8 @@ impl ServeArgs {
             ("--mqtt", "mqtt", "listeners", self.mqtt),
             ("--mqtts", "mqtt", "tls_listeners", self.mqtts),
             ("--web-mqtt", "mqtt", "web_listeners", self.web_mqtt),
+            ("--stream", "stream", "listeners", self.stream),
+            ("--stream-tls", "stream", "tls_listeners", self.stream_tls),
             ("--stomp", "stomp", "listeners", self.stomp),
             ("--stomps", "stomp", "tls_listeners", self.stomps),
             ("--web-stomp", "stomp", "web_listeners", self.web_stomp),

@@ -14,3 +14,5 @@ pub mod mqtt;
 pub mod net;
 #[cfg(feature = "stomp")]
 pub mod stomp;
+#[cfg(feature = "stream")]
+pub mod stream;

@@ -7,6 +7,8 @@
 //! entry    size u32 | message
 //! ```
 
+use std::ops::Range;
+
 use posthouse_model::message::record::Record;
 
 use crate::wire::{Frame, Reader, Writer};
@@ -85,8 +87,8 @@ impl<'o> Chunk<'o> {
         true
     }
 
-    /// Completes the frame. Returns how many messages it has.
-    pub fn finish(self) -> u16 {
+    /// Completes the frame. Returns the offsets of its messages.
+    pub fn finish(self) -> Range<u64> {
         let size = (self.out.len() - self.start - 4) as u32;
         self.out[self.start..self.start + 4].copy_from_slice(&size.to_be_bytes());
         let (head, entries) = self.out[self.head..].split_at_mut(HEAD_BYTES);
@@ -98,7 +100,7 @@ impl<'o> Chunk<'o> {
         head[24..32].copy_from_slice(&self.first_offset.to_be_bytes());
         head[32..36].copy_from_slice(&crc32fast::hash(entries).to_be_bytes());
         head[36..40].copy_from_slice(&(entries.len() as u32).to_be_bytes());
-        self.count
+        self.first_offset..self.first_offset + u64::from(self.count)
     }
 }
 

@@ -79,7 +79,6 @@ pub enum Code {
     SaslMechanismNotSupported = 7,
     AuthenticationFailure = 8,
     SaslError = 9,
-    SaslAuthenticationFailureLoopback = 11,
     VirtualHostAccessFailure = 12,
     UnknownFrame = 13,
     FrameTooLarge = 14,

@@ -43,7 +43,7 @@ pub struct Node {
 
 impl Call {
     /// Begins the response.
-    pub fn begin<'o>(self, out: &'o mut Vec<u8>, code: Code) -> Writer<'o> {
+    pub fn begin(self, out: &mut Vec<u8>, code: Code) -> Writer<'_> {
         Writer::response(out, self.key, self.correlation, code)
     }
 

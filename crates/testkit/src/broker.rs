@@ -29,6 +29,7 @@ pub fn program() -> Command {
 const LISTENING: &str = "listening for AMQP 0-9-1 on ";
 const LISTENING_FOR_MQTT: &str = "listening for MQTT on ";
 const LISTENING_FOR_STOMP: &str = "listening for STOMP on ";
+const LISTENING_FOR_STREAMS: &str = "listening for the stream protocol on ";
 const LISTENING_FOR_HTTP: &str = "listening for HTTP on ";
 const LISTENING_FOR_METRICS: &str = "listening for metrics on ";
 
@@ -56,6 +57,8 @@ pub struct Options {
     pub http: bool,
     /// Whether it listens for STOMP.
     pub stomp: bool,
+    /// Whether it listens for the stream protocol.
+    pub streams: bool,
     /// Whether it stays a single broker where tests run against clusters.
     pub standalone: bool,
     /// Whether it starts as a standby, and so has no addresses.
@@ -72,6 +75,7 @@ impl Options {
             open_files: None,
             http: false,
             stomp: false,
+            streams: false,
             standalone: false,
             is_standby: false,
         }
@@ -103,6 +107,12 @@ impl Options {
     pub fn stomp(mut self) -> Self {
         self.stomp = true;
         self
+    }
+
+    /// Turns the stream protocol on.
+    #[must_use]
+    pub fn streams(self) -> Self {
+        Self { streams: true, ..self.standalone("its stream client does not look for leaders") }
     }
 
     /// Keeps it a single broker where tests run against clusters. The reason tells the reader why the test is
@@ -147,6 +157,7 @@ struct Addresses {
     /// `None` when the broker is external.
     mqtt: Option<SocketAddr>,
     stomp: Option<SocketAddr>,
+    streams: Option<SocketAddr>,
     http: Option<HttpAddresses>,
 }
 
@@ -185,6 +196,7 @@ impl Broker {
                     amqp: address.parse().expect("IP:PORT"),
                     mqtt: None,
                     stomp: None,
+                    streams: None,
                     http: None,
                 }],
                 external: true,
@@ -254,6 +266,11 @@ impl Broker {
     /// AMQP client nor its queues.
     pub fn stomp_address(&self) -> SocketAddr {
         self.addresses[usize::from(self.is_balanced())].stomp.expect("started with STOMP")
+    }
+
+    /// Returns the address where it speaks the stream protocol.
+    pub fn stream_address(&self) -> SocketAddr {
+        self.addresses[0].streams.expect("started with the stream protocol")
     }
 
     /// Returns the address of its HTTP API.
@@ -502,6 +519,7 @@ fn launch(options: &Options, data_dir: &TempDir) -> Process {
     let or_off = if options.http { "127.0.0.1:0" } else { "off" };
     command.args(["--http", or_off, "--metrics", or_off, "--mqtt", "127.0.0.1:0", "--web-mqtt", "off"]);
     command.args(options.stomp.then_some("--stomp=127.0.0.1:0"));
+    command.args(options.streams.then_some("--stream=127.0.0.1:0"));
     command.args(options.listeners.iter().flat_map(|(flag, address)| [flag, address.as_str()]));
     command.envs(options.settings.iter().map(|(variable, value)| (variable, value)));
     Process::spawn(&mut command)
@@ -510,12 +528,13 @@ fn launch(options: &Options, data_dir: &TempDir) -> Process {
 /// Waits until the broker listens.
 fn addresses(process: &Process, options: &Options) -> Addresses {
     let (amqp, mqtt) = (listening(process, LISTENING), listening(process, LISTENING_FOR_MQTT));
+    let streams = options.streams.then(|| listening(process, LISTENING_FOR_STREAMS));
     let stomp = options.stomp.then(|| listening(process, LISTENING_FOR_STOMP));
     let http = options.http.then(|| HttpAddresses {
         api: listening(process, LISTENING_FOR_HTTP),
         metrics: listening(process, LISTENING_FOR_METRICS),
     });
-    Addresses { amqp, mqtt: Some(mqtt), stomp, http }
+    Addresses { amqp, mqtt: Some(mqtt), stomp, streams, http }
 }
 
 /// Waits until the broker prints its listening address.

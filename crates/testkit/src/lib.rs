@@ -27,6 +27,7 @@ mod scraper;
 mod socket;
 pub mod sql;
 pub mod stomp;
+pub mod stream;
 mod time_limit;
 
 use std::time::Duration;
@@ -48,6 +49,7 @@ pub use process::Process;
 pub use scraper::Scraper;
 pub use socket::{Socket, tcp};
 pub use stomp::StompPeer;
+pub use stream::StreamPeer;
 pub use time_limit::{TimeLimit, repeat_if_slow};
 
 /// The limit of every wait: far more than an event takes, also for a cluster beside two builds.

@@ -185,6 +185,24 @@ fn stomp_session_asks_about_each_use_without_blocking() {
 }
 
 #[test]
+fn stream_session_asks_about_each_use_without_blocking() {
+    use posthouse_testkit::stream::{Code, StreamPeer, key};
+
+    let Setup { broker, .. } = start(Options::streams);
+    let mut ann = StreamPeer::log_in(broker.stream_address(), ANN.0, ANN.1);
+    assert_eq!(["log", "secret"].map(|name| ann.create(name)), [Code::Ok as u16, Code::AccessRefused as u16]);
+    ann.attach("log");
+    ann.publish(b"one");
+    ann.expect(key::PUBLISH_CONFIRM);
+    ann.send(key::STORE_OFFSET, |fields| _ = fields.string("app").string("other").u64(0));
+    ann.call(key::METADATA, |fields| _ = fields.strings(&["third", "secret.too"]));
+    let added = ann
+        .call(key::CREATE_SUPER_STREAM, |it| _ = it.string("s").strings(&["s-0"]).strings(&["0"]).pairs(&[]));
+    assert_eq!(added, Code::Ok as u16);
+    assert_no_thread_has_waited(&broker);
+}
+
+#[test]
 fn mqtt_session_asks_about_each_use_without_blocking() {
     let Setup { server, broker, .. } =
         start(|options| options.set("POSTHOUSE__AUTH_HTTP__HTTP_METHOD", "get"));

@@ -286,3 +286,33 @@ fn connection_of_stomp_or_amqp_1_0_ends_with_its_token() {
         renewed.sender("q").unwrap();
     });
 }
+
+#[test]
+fn stream_connection_lasts_and_may_do_as_its_newest_token_says() {
+    use posthouse_testkit::stream::{Code, StreamPeer, key};
+
+    let signer = Key::new("first");
+    let (server, _) = provider(&signer);
+    let broker = Broker::start(options(&server.url).streams());
+    let [long, narrow] =
+        [ALL, "mq.read:*/other"].map(|scope| signer.sign(&server.url, json!({"scope": scope})));
+    repeat_if_slow(1_000, |limit| {
+        limit.start();
+        let expiry = now_s() + limit.duration().as_secs() + 1;
+        let short = signer.sign(&server.url, json!({"scope": ALL, "exp": expiry}));
+        let [mut renewed, expiring] =
+            [(); 2].map(|()| StreamPeer::log_in(broker.stream_address(), "", &short));
+        assert_eq!(renewed.authenticate("", &long), Code::Ok as u16);
+        limit.stop();
+        expiring.ended();
+        renewed.create("log");
+        renewed.attach("log");
+        let response = format!("\0\0{narrow}");
+        renewed.send(key::SASL_AUTHENTICATE, |fields| {
+            _ = fields.u32(1).string("PLAIN").bytes(response.as_bytes())
+        });
+        assert!(renewed.expect(key::METADATA_UPDATE).ends_with(b"log"));
+        renewed.expect(key::SASL_AUTHENTICATE | key::RESPONSE);
+        assert_eq!(renewed.create("other"), Code::AccessRefused as u16);
+    });
+}

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 
 use posthouse_mqtt::packet::{Kind, PublishHead, Qos, Version};
 use posthouse_testkit::mqtt::connect;
-use posthouse_testkit::{Broker, Consume, HttpClient, MqttPeer, Options, Peer, table, text};
+use posthouse_testkit::{Broker, Consume, HttpClient, MqttPeer, Options, Peer, StreamPeer, table, text};
 use serde_json::{Value, json};
 
 use crate::audit::Audit;
@@ -79,10 +79,13 @@ impl Comparison<'_> {
     /// Gets every path that answers JSON, and a page of every list.
     fn get_all(&mut self) {
         let connections = self.http.get("connections");
-        let amqp = connections.as_array().unwrap().iter().find(|row| row["client_id"].is_null()).unwrap();
-        let connection = amqp["name"].as_str().unwrap().replace(' ', "%20").replace('>', "%3E");
+        let amqp =
+            connections.as_array().unwrap().iter().find(|row| row["protocol"] == "AMQP 0-9-1").unwrap();
+        let name_of = |row: &Value| row["name"].as_str().unwrap().replace(' ', "%20").replace('>', "%3E");
+        let (connection, of_streams) = (name_of(amqp), name_of(&self.http.get("stream/connections")[0]));
         let overview = self.http.get("overview");
         let parts = [
+            ("stream/connections/%2F/{connection}", format!("stream/connections/%2F/{of_streams}")),
             ("{connection}", connection.clone()),
             ("{channel}", format!("{connection}%20(1)")),
             ("{node}", overview["node"].as_str().unwrap().to_owned()),
@@ -278,6 +281,7 @@ fn answers_have_exactly_the_documented_fields_and_types() {
             .of(0, Options::log())
             .standalone("its health checks ask one node about its own ports")
             .http()
+            .streams()
             .flag("--config", config.display()),
     );
     let http = broker.http();
@@ -287,6 +291,8 @@ fn answers_have_exactly_the_documented_fields_and_types() {
     assert_eq!(http.send("PUT", "parameters/shovel/%2F/one", &shovel).0, 201);
     let _standby = Broker::start(Site::of(&broker).options([broker.http_address()]));
     let _clients = connect_clients(&broker);
+    let mut of_streams = StreamPeer::log_in(broker.stream_address(), "guest", "guest");
+    of_streams.attach("log");
     for (path, text) in [
         ("dead-letters", "expired"),
         ("queues/%2F/log/tracking", "app"),

@@ -89,6 +89,8 @@ fn listener(node: &str, protocol: &str, address: &Address) -> Value {
         "amqp/ssl" => "AMQP 0-9-1 and AMQP 1.0 over TLS",
         "mqtt" => "MQTT",
         "mqtt/ssl" => "MQTT over TLS",
+        "stream" => "Stream",
+        "stream/ssl" => "Stream over TLS",
         "stomp" => "STOMP",
         "stomp/ssl" => "STOMP over TLS",
         "http/web-stomp" => "STOMP over WebSockets",

@@ -55,6 +55,7 @@ pub(crate) const SUBJECTS: &[Subject] = &[
     ("Bindings", bindings::ROUTES),
     ("Previews", previews::ROUTES),
     ("Connections", connections::ROUTES),
+    ("The stream protocol", clients::streams::ROUTES),
     ("MQTT", mqtt::ROUTES),
     ("Retained messages of MQTT", retained::ROUTES),
     ("Consumer groups of Kafka", consumer_groups::ROUTES),

@@ -12,27 +12,25 @@ use posthouse_node::vhost::activity::{Counted, SIZE_LIMITS};
 use super::View;
 use super::text::{Family, Kind, Text};
 
-const STREAM: (&str, &str) = ("protocol", "stream");
-
-/// The stream protocol's errors, as `global_stream_error_*_total`.
-const STREAM_ERRORS: [&str; 17] = [
-    "global_stream_error_access_refused_total",
-    "global_stream_error_authentication_failure_total",
-    "global_stream_error_frame_too_large_total",
-    "global_stream_error_internal_error_total",
-    "global_stream_error_precondition_failed_total",
-    "global_stream_error_publisher_does_not_exist_total",
-    "global_stream_error_sasl_authentication_failure_loopback_total",
-    "global_stream_error_sasl_challenge_total",
-    "global_stream_error_sasl_error_total",
-    "global_stream_error_sasl_mechanism_not_supported_total",
-    "global_stream_error_stream_already_exists_total",
-    "global_stream_error_stream_does_not_exist_total",
-    "global_stream_error_stream_not_available_total",
-    "global_stream_error_subscription_id_already_exists_total",
-    "global_stream_error_subscription_id_does_not_exist_total",
-    "global_stream_error_unknown_frame_total",
-    "global_stream_error_vhost_access_failure_total",
+/// The stream protocol's errors, with their response codes.
+const STREAM_ERRORS: [(&str, u16); 17] = [
+    ("global_stream_error_access_refused_total", 16),
+    ("global_stream_error_authentication_failure_total", 8),
+    ("global_stream_error_frame_too_large_total", 14),
+    ("global_stream_error_internal_error_total", 15),
+    ("global_stream_error_precondition_failed_total", 17),
+    ("global_stream_error_publisher_does_not_exist_total", 18),
+    ("global_stream_error_sasl_authentication_failure_loopback_total", 11),
+    ("global_stream_error_sasl_challenge_total", 10),
+    ("global_stream_error_sasl_error_total", 9),
+    ("global_stream_error_sasl_mechanism_not_supported_total", 7),
+    ("global_stream_error_stream_already_exists_total", 5),
+    ("global_stream_error_stream_does_not_exist_total", 2),
+    ("global_stream_error_stream_not_available_total", 6),
+    ("global_stream_error_subscription_id_already_exists_total", 3),
+    ("global_stream_error_subscription_id_does_not_exist_total", 4),
+    ("global_stream_error_unknown_frame_total", 13),
+    ("global_stream_error_vhost_access_failure_total", 12),
 ];
 
 const PUBLISHED: &[(&str, &str, Counted)] = &[
@@ -149,9 +147,10 @@ pub(super) fn write(text: &mut Text, view: &View) {
         }
     }
     write_clients(text, view);
-    for name in STREAM_ERRORS {
-        let help = "Errors of the stream protocol, which is not supported";
-        text.single(Family { name, kind: Kind::Counter, help }, &[STREAM], 0);
+    for (name, code) in STREAM_ERRORS {
+        let help = "Errors that clients of the stream protocol have got";
+        let count = view.shared.broker.connections().stream_errors.of(code);
+        text.single(Family { name, kind: Kind::Counter, help }, &[label_of(Protocol::Stream)], count);
     }
     write_sizes(text, &totals);
 }

@@ -51,6 +51,7 @@ pub fn protocol_name(protocol: &str) -> &str {
         "amqps" | "amqp/ssl" => "amqp/ssl",
         "mqtts" => "mqtt/ssl",
         "stomps" => "stomp/ssl",
+        "streams" | "stream+ssl" => "stream/ssl",
         "web-stomp" => "http/web-stomp",
         "management" | "http" => "http",
         "prometheus" => "http/prometheus",

@@ -9,6 +9,7 @@ pub(crate) mod forwarding;
 mod reading;
 pub(crate) mod relaying;
 mod removing;
+mod watching;
 
 use std::sync::Arc;
 
@@ -36,6 +37,7 @@ use crate::vhost::VirtualHost;
 pub(crate) use appending::Appended;
 pub use appending::{Batch, Writer};
 pub use reading::{ReadOptions, Reader, Taken};
+pub use watching::Watch;
 
 type Stream = posthouse_queue::stream::Stream<Location, ConsumerWaker>;
 

@@ -102,7 +102,7 @@ impl Log {
         })
     }
 
-    async fn search(
+    pub(super) async fn search(
         &self,
         start: StreamOffset,
         below: Seq,

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_model::args::streams::StreamOffset;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::sync::Mutex;
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,7 @@ pub(crate) struct LogRequest {
 #[serde(rename_all = "snake_case")]
 enum Operation {
     Ends,
+    Arrival { ms: u64 },
     StoreOffset { name: Vec<u8>, next: Seq },
     StoredOffset { name: Vec<u8> },
     PublishingId { name: Vec<u8> },
@@ -117,6 +119,11 @@ impl Log {
         })
     }
 
+    /// The offset of the first message that has arrived at `ms` or later, in milliseconds since the Unix epoch.
+    pub fn find_arrival(&self, ms: u64) -> Reply<LogResult<Option<Seq>>> {
+        self.relay(Operation::Arrival { ms }).map(number)
+    }
+
     /// Stores the offset of the next message to read under a name of 1 to 255 bytes. That goes on if the reply is
     /// dropped, and precedes this node's later requests for offsets.
     pub fn store_offset(&self, name: &[u8], next: Seq) -> Reply<LogResult<()>> {
@@ -150,6 +157,14 @@ impl Log {
     fn carry_out(&self, operation: Operation) -> Reply<LogResult<Answer>> {
         match operation {
             Operation::Ends => Reply::ready(self.ends().map(Answer::Ends)),
+            Operation::Arrival { ms } => {
+                let log = self.clone();
+                Reply::new(async move {
+                    let found =
+                        log.search(StreamOffset::Since(ms), Seq::MAX, ms, |it| it.received_ms()).await?;
+                    Ok(Answer::Number(found.map(|(seq, _)| seq)))
+                })
+            }
             Operation::StoreOffset { name, next } => self.change(|stream, _| {
                 stream.store_offset(&name, next).map(|()| Answer::Done).map_err(|_| LogError::TooManyNames)
             }),

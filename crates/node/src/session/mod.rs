@@ -22,6 +22,7 @@ mod queue_access;
 mod rehearsing;
 pub mod reply;
 mod sections;
+pub mod stream_reports;
 pub mod survey;
 pub mod transaction;
 pub mod waker;

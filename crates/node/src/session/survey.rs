@@ -14,6 +14,7 @@ use posthouse_queue::delivery::consumers::ConsumerId;
 
 use crate::session::channel_counts::ChannelCounts;
 use crate::session::connections::{ConnectionInfo, Connections};
+use crate::session::stream_reports::StreamReport;
 
 /// How long sessions are waited for. They never block, so they answer at once unless the machine is very busy.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -123,6 +124,8 @@ pub struct ChannelReport {
     pub held: Vec<HeldRun>,
     /// Its messages.
     pub counts: ChannelCounts,
+    /// What it has in the stream protocol.
+    pub streams: StreamReport,
 }
 
 /// A consumer, as its session knows it.

@@ -26,6 +26,7 @@ mod protection;
 pub(crate) mod rabbitmq;
 mod settings;
 mod stomp;
+mod stream;
 mod system;
 #[cfg(test)]
 mod tests;

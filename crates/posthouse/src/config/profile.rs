@@ -79,6 +79,7 @@ fn harden(loaded: &mut Loaded) -> Result<(), ConfigError> {
         ("amqp", "listeners", &settings.amqp.listeners, "--amqps"),
         ("mqtt", "listeners", &settings.mqtt.listeners, "--mqtts"),
         ("mqtt", "web_listeners", &settings.mqtt.web_listeners, "/mqtt with --https"),
+        ("stream", "listeners", &settings.stream.listeners, "--stream-tls"),
         ("stomp", "listeners", &settings.stomp.listeners, "--stomps"),
         ("stomp", "web_listeners", &settings.stomp.web_listeners, "/stomp with --https and --stomps"),
         ("kafka", "listeners", &settings.kafka.listeners, "--kafkas"),

@@ -23,6 +23,7 @@ use super::identity::{AuthHttp, Ldap};
 use super::kafka::Kafka;
 use super::oauth2::OAuth2;
 use super::stomp::Stomp;
+use super::stream::Stream;
 use super::system::Machine;
 use super::units::Share;
 
@@ -37,6 +38,8 @@ pub(crate) struct Settings {
     pub(crate) cluster: Cluster,
     /// `[mqtt]`
     pub(crate) mqtt: Mqtt,
+    /// `[stream]`
+    pub(crate) stream: Stream,
     /// `[stomp]`
     pub(crate) stomp: Stomp,
     /// `[kafka]`
@@ -447,22 +450,10 @@ impl Settings {
             },
             amqp: Amqp::default(),
             mqtt: Mqtt::default(),
+            stream: Stream::default(),
             stomp: Stomp::default(),
             kafka: Kafka::default(),
-            http: Http {
-                listeners: vec![loopback(15_672)],
-                tls_listeners: Vec::new(),
-                max_connections: 2_000,
-                proxy_protocol: false,
-                allowed_origins: Vec::new(),
-                cors_allow_origins: Vec::new(),
-                path_prefix: String::new(),
-                public_url: None,
-                oauth_client_id: None,
-                oauth_client_secret: None,
-                oauth_scopes: vec!["openid".into(), "profile".into()],
-                oauth_authorization_endpoint_params: Vec::new(),
-            },
+            http: Http::default(),
             metrics: Metrics {
                 listeners: vec![loopback(15_692)],
                 tls_listeners: Vec::new(),
@@ -499,6 +490,25 @@ impl Settings {
             cluster: Cluster::default(),
             bridges: Vec::new(),
             databases: Vec::new(),
+        }
+    }
+}
+
+impl Default for Http {
+    fn default() -> Self {
+        Self {
+            listeners: vec![loopback(15_672)],
+            tls_listeners: Vec::new(),
+            max_connections: 2_000,
+            proxy_protocol: false,
+            allowed_origins: Vec::new(),
+            cors_allow_origins: Vec::new(),
+            path_prefix: String::new(),
+            public_url: None,
+            oauth_client_id: None,
+            oauth_client_secret: None,
+            oauth_scopes: vec!["openid".into(), "profile".into()],
+            oauth_authorization_endpoint_params: Vec::new(),
         }
     }
 }

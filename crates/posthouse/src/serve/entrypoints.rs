@@ -91,6 +91,7 @@ pub(super) fn start_servers(
     let mut listeners = sockets.listen(loaded, tls.as_ref())?;
     let speaks_mqtt = listeners.speak(Own::Mqtt, Service::WebSocket);
     let speaks_stomp = listeners.speak(Own::Stomp, Service::WebStomp);
+    let of_streams = listeners.take(Own::Stream);
     let [of_amqp, of_mqtt, of_stomp] =
         [Own::Amqp, Own::Mqtt, Own::Stomp].map(|protocol| listeners.take(protocol));
     let of_kafka = listeners.take(Own::Kafka);
@@ -130,6 +131,7 @@ pub(super) fn start_servers(
     let collector = settings.telemetry.collector.clone().zip(Some(client));
     let spans = collector.map(|collector| Exporter::start(broker, collector, env!("CARGO_PKG_VERSION")));
     of_amqp.into_iter().for_each(|listener| server.accept_amqp(listener, amqp_settings.clone()));
+    super::stream::accept(&mut server, broker, settings, of_streams);
     stomp::accept(&mut server, settings, of_stomp);
     kafka::accept(&mut server, broker, settings, of_kafka);
     if let Some(mqtt) = &mqtt {

@@ -15,7 +15,6 @@ pub(super) fn accept(
     settings: &Settings,
     listeners: Vec<Listener>,
 ) {
-    use posthouse_node::broker::advertised::Advertisement;
     use posthouse_server::kafka::{Kafka, KafkaSettings};
 
     if listeners.is_empty() {
@@ -24,17 +23,10 @@ pub(super) fn accept(
     let own = &settings.kafka;
     let (vhost, auto_create_topics, partitions) = (own.vhost.clone(), own.auto_create_topics, own.partitions);
     let kafka = Kafka::new(broker, KafkaSettings { vhost, auto_create_topics, partitions });
-    let (secure, plain): (Vec<_>, Vec<_>) = listeners.into_iter().partition(Listener::is_secure);
-    for (kind, listeners, port) in
-        [("kafka", plain, own.advertised_port), ("kafka/ssl", secure, own.advertised_tls_port)]
-    {
-        let addresses = listeners.iter().filter_map(|listener| match listener.address() {
-            posthouse_sockets::Address::Tcp(address) => Some(*address),
-            posthouse_sockets::Address::Unix(_) => None,
-        });
-        let (host, port) = (own.advertised_host.clone(), Some(port).filter(|port| *port > 0));
-        broker.advertise(kind, Advertisement { listeners: addresses.collect(), host, port });
-        listeners.into_iter().for_each(|listener| server.accept_kafka(listener, kind, &kafka));
+    let host = own.advertised_host.as_ref();
+    let kinds = [("kafka", host, own.advertised_port), ("kafka/ssl", host, own.advertised_tls_port)];
+    for (kind, listener) in super::advertised::advertise(broker, listeners, kinds) {
+        server.accept_kafka(listener, kind, &kafka);
     }
 }
 

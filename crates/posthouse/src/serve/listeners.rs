@@ -19,6 +19,7 @@ const HTTP_BACKLOG: i32 = 128;
 pub(super) enum Own {
     Amqp,
     Mqtt,
+    Stream,
     Stomp,
     Kafka,
 }
@@ -86,6 +87,26 @@ const KINDS: &[Kind] = &[
         title: "MQTT with TLS",
         endpoint: "mqtt/ssl",
         optional: Some("MQTT with TLS"),
+    },
+    Kind {
+        setting: ("stream", "listeners"),
+        flag: "--stream",
+        addresses: |settings| &settings.stream.listeners,
+        service: Service::Own(Own::Stream),
+        is_secure: false,
+        title: "the stream protocol",
+        endpoint: "stream",
+        optional: None,
+    },
+    Kind {
+        setting: ("stream", "tls_listeners"),
+        flag: "--stream-tls",
+        addresses: |settings| &settings.stream.tls_listeners,
+        service: Service::Own(Own::Stream),
+        is_secure: true,
+        title: "the stream protocol with TLS",
+        endpoint: "stream/ssl",
+        optional: None,
     },
     Kind {
         setting: ("stomp", "listeners"),
@@ -195,6 +216,7 @@ impl Service {
         match self {
             Self::Own(Own::Amqp) => settings.amqp.proxy_protocol,
             Self::Own(Own::Mqtt) => settings.mqtt.proxy_protocol,
+            Self::Own(Own::Stream) => settings.stream.proxy_protocol,
             Self::Own(Own::Stomp) => settings.stomp.proxy_protocol,
             Self::Own(Own::Kafka) => settings.kafka.proxy_protocol,
             Self::Http(Http::WebStomp) => settings.stomp.web_proxy_protocol,

@@ -1,5 +1,7 @@
 //! Runs the broker from its settings until a signal or `posthouse ctl stop`.
 
+#[cfg(any(feature = "kafka", feature = "stream"))]
+mod advertised;
 mod audit;
 mod entrypoints;
 pub(super) mod http;
@@ -12,6 +14,7 @@ mod protection;
 #[cfg(feature = "backups")]
 mod standby;
 mod stomp;
+mod stream;
 pub(super) mod tls;
 
 use std::process::ExitCode;

@@ -68,6 +68,8 @@ pub struct Stream<L, W> {
     retention: Retention,
     compaction: Compaction,
     readers: HashMap<ConsumerId, Reader, foldhash::fast::FixedState>,
+    /// Who is to be woken when the stream is deleted or led elsewhere, without being a reader.
+    pub watchers: Vec<W>,
     /// Readers that wait for a read from disk, in order of arrival.
     waiting: VecDeque<ConsumerId>,
     /// Blocks that readers will need next.
@@ -141,6 +143,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     fn with_limits(limits: Limits, filter_bytes: u8, found: Recovered<L>) -> Self {
         let mut stream = Self {
             floor: found.floor,
+            watchers: Vec::new(),
             window: Window::starting_at(found.next_seq),
             blocks: Directory::new(filter_bytes),
             cache: Cache::default(),

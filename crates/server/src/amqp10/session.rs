@@ -103,10 +103,9 @@ impl Session {
             uncommitted: open().map(|transaction| transaction.publishes()).sum(),
             acks_uncommitted: open().map(|transaction| transaction.deliveries()).sum(),
             unconfirmed: self.answers.unanswered(),
-            prefetch: 0,
-            prefetch_global: 0,
             held: wanted.map_or_else(Vec::new, |wanted| self.deliveries.held(wanted, settled())),
             counts: ChannelCounts { published: self.published, delivered: self.deliveries.counts },
+            ..ChannelReport::default()
         }
     }
 }

@@ -148,7 +148,7 @@ fn stats(sample: &Sample, info: Arc<ConnectionInfo>) -> ConnectionStats {
     }
 }
 
-fn list_if(call: &Call<'_>, which: impl Fn(&ConnectionInfo) -> bool) -> Answer {
+pub(super) fn list_if(call: &Call<'_>, which: impl Fn(&ConnectionInfo) -> bool) -> Answer {
     let sample = call.broker().statistics().latest(call.broker());
     let wanted = call.broker().connections().list().into_iter();
     let rows = wanted
@@ -190,8 +190,15 @@ fn list_of_vhost(call: &Call<'_>) -> Answer {
 
 /// Returns the connection that the path names.
 pub(crate) fn find(call: &Call<'_>) -> Result<Arc<ConnectionInfo>, Refusal> {
+    find_by(call, |info| info.name == call.part(0))
+}
+
+pub(super) fn find_by(
+    call: &Call<'_>,
+    is_it: impl Fn(&ConnectionInfo) -> bool,
+) -> Result<Arc<ConnectionInfo>, Refusal> {
     let mut all = call.broker().connections().list().into_iter();
-    let found = all.find(|info| info.name == call.part(0)).ok_or_else(Refusal::not_found)?;
+    let found = all.find(|info| is_it(info)).ok_or_else(Refusal::not_found)?;
     match sees(call, &found) {
         true => Ok(found),
         false => Err(Refusal::not_allowed("User not authorised to access object")),
@@ -199,7 +206,10 @@ pub(crate) fn find(call: &Call<'_>) -> Result<Arc<ConnectionInfo>, Refusal> {
 }
 
 fn show(call: &Call<'_>) -> Answer {
-    let info = find(call)?;
+    show_one(call, find(call)?)
+}
+
+pub(super) fn show_one(call: &Call<'_>, info: Arc<ConnectionInfo>) -> Answer {
     let sample = call.broker().statistics().latest(call.broker());
     let series = Wanted::of(call.request)?.data;
     shown(
@@ -215,7 +225,10 @@ fn reason<'a>(call: &Call<'a>) -> &'a str {
 }
 
 fn close(call: &Call<'_>) -> Answer {
-    let info = find(call)?;
+    close_one(call, &*find(call)?)
+}
+
+pub(super) fn close_one(call: &Call<'_>, info: &ConnectionInfo) -> Answer {
     if !call.is_administrator() && !call.is_user(&info.user, info.backend) {
         return Err(Refusal::not_allowed("User not authorised to access object"));
     }

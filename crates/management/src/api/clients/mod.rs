@@ -5,3 +5,4 @@ pub(super) mod connections;
 pub(super) mod consumer_groups;
 pub(super) mod mqtt;
 pub(super) mod retained;
+pub(super) mod streams;

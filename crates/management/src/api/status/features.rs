@@ -1,4 +1,4 @@
-//! Feature flags and deprecated features under RabbitMQ's names, and empty lists for plugins that Posthouse lacks.
+//! Feature flags and deprecated features under RabbitMQ's names.
 
 use serde_json::{Value, json};
 
@@ -20,19 +20,6 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "deprecated-features/used", Management, none)
         .about("Lists deprecated features in use: none")
         .gives(List),
-    // Tools request these routes without checking whether the plugin is enabled.
-    Route::new(Get, "stream/connections", Management, none)
-        .about("Lists connections of the stream protocol: none")
-        .gives(List),
-    Route::new(Get, "stream/connections/:vhost", Management, none_in_vhost).about("The same").gives(List),
-    Route::new(Get, "stream/consumers", Management, none)
-        .about("Lists consumers of the stream protocol: none")
-        .gives(List),
-    Route::new(Get, "stream/consumers/:vhost", Management, none_in_vhost).about("The same").gives(List),
-    Route::new(Get, "stream/publishers", Management, none)
-        .about("Lists publishers of the stream protocol: none")
-        .gives(List),
-    Route::new(Get, "stream/publishers/:vhost", Management, none_in_vhost).about("The same").gives(List),
 ];
 
 /// RabbitMQ's flags that are visible to clients or operators, with descriptions. All are permanently enabled.
@@ -98,9 +85,4 @@ fn list_deprecated(call: &Call<'_>) -> Answer {
 
 fn none(call: &Call<'_>) -> Answer {
     listed(call.request, Vec::<Value>::new())
-}
-
-fn none_in_vhost(call: &Call<'_>) -> Answer {
-    call.vhost()?;
-    none(call)
 }

@@ -102,6 +102,9 @@ pub(in crate::admin) struct Subscriber {
     prefetch: u16,
     timeout_ms: Option<u64>,
     arguments: Value,
+    /// Set for a subscription of the stream protocol, whose session decides whether it is active.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    activity: Option<String>,
 }
 
 /// All consumers of a virtual host's queues; see [`consumers_of`].
@@ -170,6 +173,7 @@ pub fn consumers_of(broker: &Broker, queues: &[Arc<QueueHandle>]) -> Result<Vec<
 }
 
 fn row(queue: &QueueHandle, seat: &Seat, subscriber: Subscriber) -> ConsumerRow {
+    let activity = subscriber.activity.unwrap_or_else(|| seat.activity.clone());
     ConsumerRow {
         queue_name: queue.definition.name.to_string(),
         channel_pid: subscriber.channel_pid,
@@ -178,8 +182,8 @@ fn row(queue: &QueueHandle, seat: &Seat, subscriber: Subscriber) -> ConsumerRow 
         consumer_tag: subscriber.tag,
         ack_required: subscriber.ack_required,
         prefetch_count: subscriber.prefetch,
-        active: seat.active,
-        activity_status: seat.activity.clone(),
+        active: seat.active && activity != Activity::Waiting.name(),
+        activity_status: activity,
         exclusive: seat.exclusive,
         priority: seat.priority,
         consumer_timeout: subscriber.timeout_ms.or(seat.timeout_ms).filter(|_| subscriber.ack_required),
@@ -255,9 +259,12 @@ fn own_subscribers(
     }
     let is_asked = |info: &ConnectionInfo| sessions.contains(&Arc::as_ptr(&info.waker));
     let (node, mut subscribers) = (broker.nodes().own.0, Vec::new());
-    for SessionReport { info, consumers, .. } in ask(broker.connections(), is_asked)? {
+    for SessionReport { info, consumers, channels } in ask(broker.connections(), is_asked)? {
         for consumer in consumers.into_iter().filter(|consumer| ids.contains(&consumer.id)) {
+            let mut subscriptions = channels.iter().flat_map(|channel| &channel.streams.subscriptions);
+            let subscription = subscriptions.find(|subscription| subscription.consumer == consumer.id);
             subscribers.push(Subscriber {
+                activity: subscription.map(|subscription| subscription.activity.name().to_owned()),
                 node,
                 id: consumer.id,
                 node_name: broker.settings().node_name.clone(),

@@ -120,6 +120,9 @@ impl Broker {
         effects
             .cancelled
             .extend(state.machine.consumers().iter().map(|(_, consumer)| consumer.waker.clone()));
+        if let Some(stream) = state.machine.stream() {
+            effects.consumers.append(&mut stream.watchers);
+        }
         let locations = state.machine.locations();
         if queue.definition.durable {
             let next_seqs = state.machine.next_seqs().into_iter();

@@ -233,6 +233,7 @@ fn follow(services: &Services, queue: &Arc<QueueHandle>) {
         // The readers of a log learn of it when they take.
         if let Some(stream) = state.machine.stream() {
             effects.consumers.extend(stream.consumers.iter().map(|(_, reader)| reader.waker.clone()));
+            effects.consumers.extend_from_slice(&stream.watchers);
         }
         state.machine.follow(now_ms());
         state.seized = Seized::default();

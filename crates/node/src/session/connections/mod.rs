@@ -50,6 +50,8 @@ pub struct Connections {
     traced: Mutex<HashMap<String, u64, foldhash::quality::RandomState>>,
     /// Holders of unacknowledged messages that have no connection, such as HTTP leases.
     lenders: Mutex<Vec<Weak<dyn LeaseHolder>>>,
+    /// The errors that clients of the stream protocol have got.
+    pub stream_errors: super::stream_reports::StreamErrors,
 }
 
 /// A reason for which a node serves no clients.

@@ -77,6 +77,7 @@ macro_rules! field {
 mod identity;
 mod kafka;
 mod stomp;
+mod stream;
 
 /// All settings, in the order they are printed; fields of one section stand together.
 pub(super) static FIELDS: LazyLock<Vec<&Field>> = LazyLock::new(|| {
@@ -84,6 +85,7 @@ pub(super) static FIELDS: LazyLock<Vec<&Field>> = LazyLock::new(|| {
     let after_mqtt = all.iter().rposition(|field| field.section == "mqtt").map_or(0, |last| last + 1);
     all.splice(after_mqtt..after_mqtt, kafka::FIELDS);
     all.splice(after_mqtt..after_mqtt, stomp::FIELDS);
+    all.splice(after_mqtt..after_mqtt, stream::FIELDS);
     for field in identity::FIELDS {
         let last_of = |is_it: &dyn Fn(&str) -> bool| all.iter().rposition(|known| is_it(known.section));
         let last =

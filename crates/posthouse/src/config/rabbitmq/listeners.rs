@@ -40,6 +40,12 @@ pub(super) fn translate(
         named(to, "stomp.listeners.tcp", "stomp.listeners", Some("61613"));
         named(to, "stomp.listeners.ssl", "stomp.tls_listeners", None);
     }
+    if is_on(to, enabled, "stream")
+        || enabled.is_some_and(|all| all.iter().any(|it| it == "rabbitmq_stream_management"))
+    {
+        named(to, "stream.listeners.tcp", "stream.listeners", Some("5552"));
+        named(to, "stream.listeners.ssl", "stream.tls_listeners", None);
+    }
     if is_on(to, enabled, "management") {
         management(to)?;
     }

@@ -27,6 +27,8 @@ pub(crate) const BUILT_IN: &[(&str, Option<&str>)] = &[
     ("rabbitmq_random_exchange", None),
     ("rabbitmq_recent_history_exchange", None),
     ("rabbitmq_stomp", Some("stomp.listeners")),
+    ("rabbitmq_stream", Some("stream.listeners")),
+    ("rabbitmq_stream_management", Some("stream.listeners")),
     ("rabbitmq_web_dispatch", None),
     ("rabbitmq_web_mqtt", Some("mqtt.web_listeners")),
     ("rabbitmq_web_stomp", Some("stomp.web_listeners")),

@@ -36,5 +36,6 @@ fn channel_report(channel: &Channel, wanted: Option<&Wanted>) -> ChannelReport {
         prefetch_global: channel.deliveries.prefetch,
         held: wanted.map_or_else(Vec::new, |wanted| channel.deliveries.held(wanted, settled())),
         counts: ChannelCounts { published: channel.published, delivered: channel.deliveries.counts },
+        ..ChannelReport::default()
     }
 }

@@ -1,0 +1,62 @@
+"""One broker or a cluster for Kafka's clients, whose nodes can be killed and started again."""
+
+import contextlib
+import os
+import subprocess
+import tempfile
+from collections.abc import Iterator
+
+import balanced
+import brokers
+import checks
+from api import Api
+
+# How long anything may take that must happen. It promises no speed: the machine may be busy.
+PATIENCE_SECONDS = 120
+
+
+class Node:
+    def __init__(self, flags: dict[str, str], ports: list[int]) -> None:
+        self.amqp, self.kafka, http = (f"127.0.0.1:{port}" for port in ports)
+        self.api, self.data, self.name = Api(http), flags["--data-dir"], flags.get("--node-name")
+        self.flags = {"--amqp": self.amqp, "--kafka": self.kafka, "--http": http, **flags}
+        self.flags |= dict.fromkeys(("--mqtt", "--web-mqtt", "--metrics"), "off")
+        self._ports = ports
+        self.start()
+
+    def start(self) -> None:
+        self._process = balanced.start(os.environ["POSTHOUSE"], self.flags)
+
+    def await_members(self, count: int) -> None:
+        checks.until(lambda: all(map(brokers.listens, self._ports)), "the node listens", PATIENCE_SECONDS)
+        self.ctl("await_online_nodes", str(count))
+
+    def ctl(self, *words: str) -> str:
+        command = [os.environ["POSTHOUSE"], "ctl", "--data-dir", self.flags["--data-dir"], *words]
+        return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+    def kill(self) -> None:
+        ended = self._process.poll()
+        self._process.kill()
+        self._process.wait()
+        checks.equal(ended, None, "the exit code of a node before it was killed")
+
+
+@contextlib.contextmanager
+def started(count: int, flags: dict[str, str] | None = None) -> Iterator[list[Node]]:
+    """Yields that many nodes, which have found each other."""
+    ports = brokers.free_ports(4 * count)
+    with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
+        members = [{"--data-dir": f"{directory}/data"}]
+        if count > 1:
+            members = balanced.memberships(f"{directory}/data", ports[3 * count :])
+        nodes = [Node(member | (flags or {}), ports[3 * at : 3 * at + 3]) for at, member in enumerate(members)]
+        for node in nodes:
+            stack.callback(node.kill)
+        for node in nodes:
+            node.await_members(count)
+        yield nodes
+
+
+def bootstrap(nodes: list[Node]) -> str:
+    return ",".join(node.kafka for node in nodes)

@@ -1,0 +1,150 @@
+//! The permissions that commands need, which are RabbitMQ's, and new credentials for an open connection.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use posthouse_auth::authorities::Identity;
+use posthouse_model::errors::Permission::{Configure, Read, Write};
+use posthouse_model::errors::ResourceKind::{Exchange, Queue};
+use posthouse_model::errors::{BrokerError, ResourceKind};
+use posthouse_node::session::client::Client;
+use posthouse_node::session::connections::addresses;
+use posthouse_node::session::logins::verifying::log_in;
+use posthouse_node::session::logins::{Peer, Proof};
+use posthouse_node::session::reply::Reply;
+use posthouse_stream::Code;
+use posthouse_stream::request::{Command, Request};
+use posthouse_stream::response::Response;
+
+use super::Session;
+use super::requests::{Outcome, Work};
+use crate::stream::refusal::Refusal;
+
+/// Refuses to describe an object to a user who may neither read nor write it.
+pub(super) fn check_use(client: &mut Client, kind: ResourceKind, name: &str) -> Result<(), BrokerError> {
+    // Both are checked, because in a rehearsal the first always passes.
+    client.check_access(Write, kind, name).or(client.check_access(Read, kind, name))
+}
+
+/// Checks what declaring and binding the parts of a super stream would need.
+fn check_super_stream(
+    client: &mut Client,
+    name: &str,
+    partitions: &[impl AsRef<str>],
+) -> Result<(), BrokerError> {
+    client.check_access(Configure, Exchange, name)?;
+    client.check_access(Read, Exchange, name)?;
+    partitions.iter().try_for_each(|partition| {
+        client.check_access(Configure, Queue, partition.as_ref())?;
+        client.check_access(Write, Queue, partition.as_ref())
+    })
+}
+
+/// Checks a request. Returns its action and object in the audit log, and the result.
+fn check<'a>(client: &mut Client, request: &Request<'a>) -> (&'static str, &'a str, Result<(), BrokerError>) {
+    let (action, permission, stream) = match *request {
+        Request::DeclarePublisher { stream, .. } => ("publish", Write, stream),
+        Request::Subscribe(ref subscribe) => ("consume", Read, subscribe.stream),
+        Request::QueryPublisherSequence { stream, .. }
+        | Request::QueryOffset { stream, .. }
+        | Request::ResolveOffsetSpec { stream, .. }
+        | Request::StreamStats { stream } => ("access", Read, stream),
+        Request::Create { stream, .. } => ("declare_queue", Configure, stream),
+        Request::Delete { stream } => ("delete_queue", Configure, stream),
+        Request::Route { key, super_stream } => {
+            return ("publish", super_stream, client.check_route(Write, super_stream, key));
+        }
+        Request::Partitions { super_stream } => {
+            return ("access", super_stream, check_use(client, Exchange, super_stream));
+        }
+        Request::CreateSuperStream(ref wanted) => {
+            return (
+                "add_super_stream",
+                wanted.name,
+                check_super_stream(client, wanted.name, &wanted.partitions),
+            );
+        }
+        Request::DeleteSuperStream { name } => {
+            let partitions =
+                client.vhost.with_topology(|topology| topology.partitions(name)).unwrap_or_default();
+            let partitions = Vec::from_iter(partitions.iter().map(|partition| partition.as_str()));
+            return ("delete_super_stream", name, check_super_stream(client, name, &partitions));
+        }
+        // Metadata has a code for each stream.
+        _ => return ("", "", Ok(())),
+    };
+    (action, stream, client.check_access(permission, Queue, stream))
+}
+
+impl Session {
+    /// Refuses a request that the user may not make.
+    pub(super) fn authorize(&mut self, request: &Request<'_>) -> Result<(), Refusal> {
+        let (action, object, checked) = check(&mut self.client, request);
+        Ok(checked.inspect_err(|error| self.client.audit_denial(action, object, error))?)
+    }
+
+    /// Returns whether an identity provider has said what the checks of a command need to know. If not, the session is
+    /// woken when it has.
+    #[inline(never)]
+    pub(super) fn is_prepared_for(&mut self, command: &Command<'_>) -> Result<bool, Refusal> {
+        let client = &mut self.client;
+        if let ControlFlow::Break(is_ready) = client.begin_rehearsal(&mut self.publishing)? {
+            return Ok(is_ready);
+        }
+        match command {
+            Command::Publish(publish) => {
+                if let Some(publisher) = self.publishers.get(&publish.publisher) {
+                    client.rehearse(&[Write], Queue, publisher.watch.log().name());
+                }
+            }
+            Command::StoreOffset { stream, .. } => client.rehearse(&[Read], Queue, stream),
+            Command::Request(_, Request::Metadata { streams }) => {
+                streams.iter().for_each(|stream| _ = check_use(client, Queue, stream));
+            }
+            Command::Request(_, request) => _ = check(client, request),
+            _ => {}
+        }
+        Ok(client.end_rehearsal())
+    }
+
+    /// Verifies new credentials, by which clients replace a token before it expires.
+    pub(super) fn log_in_again(&self, mechanism: &str, response: &[u8]) -> Result<Work, Refusal> {
+        let (broker, info) = (self.client.broker.clone(), &self.client.info);
+        if mechanism != info.terms.mechanism {
+            return Err(Code::SaslCannotChangeMechanism.into());
+        }
+        let [(host, _), _] = addresses(&info.name);
+        // A client of a Unix socket has no address.
+        let address = host.trim_matches(['[', ']']).parse().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
+        let peer = Peer { protocol: info.protocol.label(), address, is_unlisted_page: false };
+        let proof = Proof::Response(mechanism.to_owned(), response.to_vec()).or_token(broker.authorities());
+        let verified =
+            async move { log_in(&broker, peer, proof, None).await.map_err(|refusal| (&refusal).into()) };
+        Ok(Work::LogIn(Reply::new(verified)))
+    }
+
+    /// Lets a new token's scopes and expiry apply, and ends what they do not allow.
+    pub(super) fn renew_login(&mut self, identity: Arc<Identity>) -> Outcome {
+        let client = &mut self.client;
+        if !client.info.is_of(&identity.user, identity.backend()) {
+            return Err(Code::SaslCannotChangeUsername.into());
+        }
+        if client.has_token() {
+            client.identity = identity;
+            let renewed =
+                client.renew_access().inspect_err(|error| client.audit_denial("renew_login", "", error));
+            renewed.map_err(|error| Refusal::new(Code::VirtualHostAccessFailure, error))?;
+            let written = self.publishers.values().map(|publisher| (Write, publisher.watch.log().name()));
+            let read =
+                self.subscriptions.values().map(|subscription| (Read, subscription.watch.log().name()));
+            let lost = written
+                .chain(read)
+                .filter(|(needed, name)| client.check_access(*needed, Queue, name).is_err());
+            let lost = lost.map(|(_, name)| name.to_owned()).collect();
+            self.end_streams(lost);
+        }
+        self.client.audit("renew_login", "");
+        Ok(Response::Done)
+    }
+}

@@ -1,0 +1,113 @@
+//! Serving subscriptions: messages go from their stream into chunks in the connection's output.
+
+use posthouse_node::log::LogResult;
+use posthouse_queue::delivery::run::{Limits, Run};
+use posthouse_stream::chunk::{Chunk, Terms};
+
+use super::Session;
+use super::subscriptions::{State, Subscription};
+
+/// What a subscription with a filter takes at once. Each of these may need a chunk of its own, and keeps its block in
+/// memory until there is credit for it.
+const FILTERED_MESSAGES: u32 = 64;
+
+impl Session {
+    /// Lets a subscription be served, if it may have something to send.
+    pub(super) fn schedule(&mut self, id: u8) {
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        if !subscription.is_ready && subscription.may_send() && subscription.may_have_more() {
+            subscription.is_ready = true;
+            self.ready.push_back(id);
+        }
+    }
+
+    /// Serves the ready subscriptions in turn, while the output has capacity.
+    pub(super) fn deliver(&mut self) {
+        while self.out.capacity() > 0
+            && let Some(id) = self.ready.pop_front()
+        {
+            let Some(subscription) = self.subscriptions.get_mut(&id) else { continue };
+            subscription.is_ready = false;
+            if !subscription.may_send() {
+                continue;
+            }
+            let frame_max = self.agreed.frame_max;
+            if subscription.take(self.out.capacity().min(frame_max as usize)).is_err() {
+                let stream = subscription.watch.log().name().to_owned();
+                self.end_streams([stream].into());
+                continue;
+            }
+            let last_offset = self.wants_last_offset.then(|| subscription.end.saturating_sub(1));
+            let terms = Terms { subscription: id, last_offset, epoch: subscription.epoch, frame_max };
+            let sent = subscription.send(&mut self.out.bytes, terms);
+            self.counts.delivered.deliver_no_ack += sent;
+            match subscription.may_have_more() {
+                false => {}
+                true if subscription.credit == 0 => subscription.rest(),
+                // A filter that matches nothing must not keep the task from everything else.
+                true if sent == 0 => self.client.waker().ready(id.into()),
+                true => self.schedule(id),
+            }
+        }
+    }
+}
+
+impl Subscription {
+    pub(super) fn may_send(&self) -> bool {
+        self.credit > 0 && matches!(self.state, State::Reading)
+    }
+
+    /// Gives up what its stream keeps in memory for it. No wake-up comes until it takes again.
+    pub(super) fn rest(&mut self) {
+        self.is_parked = false;
+        self.reader.rest();
+    }
+
+    fn may_have_more(&self) -> bool {
+        !self.is_parked || !self.runs.is_empty()
+    }
+
+    /// Takes up to so many bytes of records, unless some are left from the last time.
+    fn take(&mut self, bytes: usize) -> LogResult<()> {
+        if !self.runs.is_empty() {
+            return Ok(());
+        }
+        let messages = if self.is_filtered { FILTERED_MESSAGES } else { u16::MAX.into() };
+        let mut runs = Vec::from(std::mem::take(&mut self.runs));
+        let taken = self.reader.take(Limits { messages, bytes }, &mut runs)?;
+        (self.runs, self.is_parked, self.end) = (runs.into(), !taken.has_more, taken.ends.stable);
+        Ok(())
+    }
+
+    /// Appends as many chunks as there are messages and credit for. Returns the number of messages.
+    fn send(&mut self, out: &mut Vec<u8>, terms: Terms) -> u64 {
+        let before = self.delivered;
+        while self.credit > 0 && !self.runs.is_empty() {
+            let mut chunk = Chunk::new(out, terms);
+            while self.runs.front_mut().is_some_and(|run| fill(&mut chunk, run)) {
+                self.runs.pop_front();
+            }
+            let offsets = chunk.finish();
+            self.credit -= 1;
+            self.delivered += offsets.end - offsets.start;
+            self.last_delivered = offsets.last();
+        }
+        self.delivered - before
+    }
+}
+
+/// Moves messages from the start of a run into a chunk. Returns whether that has taken all.
+#[inline]
+fn fill(chunk: &mut Chunk<'_>, run: &mut Run) -> bool {
+    while run.count > 0
+        && let Some(record) = run.chunk.record_at(run.offset)
+    {
+        if !chunk.push(run.first_seq, &record) {
+            return false;
+        }
+        run.offset += record.len() as u32;
+        run.first_seq += 1;
+        run.count -= 1;
+    }
+    true
+}

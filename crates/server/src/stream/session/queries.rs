@@ -1,0 +1,130 @@
+//! The commands that any node answers: where streams are led, their offsets, and the partitions of super streams.
+
+use std::time::Duration;
+
+use posthouse_model::args::streams::StreamOffset;
+use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_node::broker::advertised::NodeAddress;
+use posthouse_node::log::{Ends, Leader, Log};
+use posthouse_node::session::reply::Reply;
+use posthouse_stream::Code;
+use posthouse_stream::arguments::check_name;
+use posthouse_stream::response::{Node, Response};
+use tokio::time::{Instant, sleep};
+
+use super::Session;
+use super::access::check_use;
+use super::requests::Work;
+use crate::stream::refusal::Refusal;
+
+/// How long Metadata waits for an election. Few clients ask again by themselves.
+const LEADER_WAIT: Duration = Duration::from_secs(3);
+
+/// How often it looks for a leader meanwhile.
+const LEADER_PAUSE: Duration = Duration::from_millis(50);
+
+/// Returns the reference of a stream's leader. This node is the first of `nodes`.
+fn leader_among(nodes: &[NodeAddress], log: &Log) -> Result<u16, Code> {
+    let found = match log.leader() {
+        Leader::Here => Some(0),
+        Leader::Node(name) => nodes.iter().position(|known| known.node == name),
+        Leader::Unknown => None,
+    };
+    found.map(|index| index as u16).ok_or(Code::StreamNotAvailable)
+}
+
+impl Session {
+    pub(super) fn metadata(&mut self, streams: &[&str]) -> Work {
+        let mut find = |name: &str| -> Result<Log, Code> {
+            let checked = check_use(&mut self.client, ResourceKind::Queue, name);
+            let checked = checked.inspect_err(|error| self.client.audit_denial("access", name, error));
+            let found = checked.map_err(Refusal::from).and_then(|()| self.find(name));
+            found.inspect_err(|refusal| self.note_refusal(refusal, 1)).map_err(|refusal| refusal.code)
+        };
+        let streams = Vec::from_iter(streams.iter().map(|name| ((*name).to_owned(), find(name))));
+        let (broker, arrival) = (self.client.broker.clone(), self.agreed.arrival);
+        Work::Await(Reply::new(async move {
+            let deadline = Instant::now() + LEADER_WAIT;
+            let any_led =
+                |by: fn(Leader) -> bool| streams.iter().flat_map(|(_, log)| log).any(|log| by(log.leader()));
+            while any_led(|leader| leader == Leader::Unknown) && Instant::now() < deadline {
+                sleep(LEADER_PAUSE).await;
+            }
+            let nodes = match any_led(|leader| leader != Leader::Here) {
+                true => broker.node_addresses(arrival).await,
+                false => vec![broker.own_address(arrival)],
+            };
+            let leaders =
+                streams.into_iter().map(|(name, log)| (name, log.and_then(|log| leader_among(&nodes, &log))));
+            let leaders = leaders.collect();
+            let nodes =
+                (0..).zip(nodes).map(|(reference, at)| Node { reference, host: at.host, port: at.port });
+            Ok(Response::Metadata(nodes.collect(), leaders))
+        }))
+    }
+
+    /// Clients store the last offset that they have processed, and the broker the next.
+    pub(super) fn store_offset(&mut self, reference: &str, stream: &str, offset: u64) -> Result<(), Refusal> {
+        let checked = self.client.check_access(Permission::Read, ResourceKind::Queue, stream);
+        checked.inspect_err(|error| self.client.audit_denial("access", stream, error))?;
+        let next =
+            offset.checked_add(1).ok_or_else(|| Refusal::invalid("expected an offset below 2^64 - 1"))?;
+        self.stores.push_back(self.find(stream)?.store_offset(check_name(reference)?.as_bytes(), next));
+        Ok(())
+    }
+
+    pub(super) fn query_offset(&self, reference: &str, stream: &str) -> Result<Work, Refusal> {
+        let next = self.find(stream)?.stored_offset(check_name(reference)?.as_bytes());
+        Ok(Work::Await(next.map(|next| {
+            Ok(Response::Number(next?.and_then(|next| next.checked_sub(1)).ok_or(Code::NoOffset)?))
+        })))
+    }
+
+    pub(super) fn query_sequence(&self, reference: &str, stream: &str) -> Result<Work, Refusal> {
+        let log = self.find(stream)?;
+        // Some clients ask for publishers without a name, too.
+        if reference.is_empty() {
+            return Ok(Work::Done(Response::Number(0)));
+        }
+        let highest = log.publishing_id(check_name(reference)?.as_bytes());
+        Ok(Work::Await(highest.map(|highest| Ok(Response::Number(highest?.unwrap_or(0))))))
+    }
+
+    pub(super) fn stats(&self, stream: &str) -> Result<Work, Refusal> {
+        Ok(Work::Await(self.find(stream)?.fetch_ends().map(|ends| {
+            let Ends { first, stable, .. } = ends?;
+            Ok(Response::Stats((first < stable).then(|| (first, stable - 1))))
+        })))
+    }
+
+    /// Finds the offset at which a subscription would begin.
+    pub(super) fn resolve(&self, stream: &str, start: StreamOffset) -> Result<Work, Refusal> {
+        let log = self.find(stream)?;
+        Ok(Work::Await(Reply::new(async move {
+            let Ends { first, stable, .. } = log.fetch_ends().await?;
+            let offset = match start {
+                StreamOffset::First => first,
+                StreamOffset::Last => stable.saturating_sub(1),
+                StreamOffset::Next => stable,
+                StreamOffset::Number(offset) => offset,
+                StreamOffset::Since(ms) => log.find_arrival(ms).await?.unwrap_or(stable),
+            };
+            Ok(Response::Number(offset.max(first)))
+        })))
+    }
+
+    pub(super) fn route(&self, key: &str, super_stream: &str) -> Result<Work, Refusal> {
+        let vhost = &self.client.vhost;
+        let queues =
+            vhost.route(super_stream, key)?.queues.into_iter().filter_map(|id| vhost.queue_by_id(id));
+        let streams = queues.filter(|queue| queue.is_stream).map(|queue| queue.definition.name.to_string());
+        Ok(Work::Done(Response::Names(streams.collect())))
+    }
+
+    pub(super) fn partitions(&self, super_stream: &str) -> Result<Work, Refusal> {
+        let (broker, vhost) = (&self.client.broker, &self.client.vhost);
+        vhost.with_topology(|topology| topology.check_exchange(super_stream))?;
+        let partitions = Log::partitions(broker, vhost, super_stream).unwrap_or_default();
+        Ok(Work::Done(Response::Names(partitions.iter().map(|log| log.name().to_owned()).collect())))
+    }
+}

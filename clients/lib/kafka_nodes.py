@@ -29,7 +29,9 @@ class Node:
 
     def await_members(self, count: int) -> None:
         checks.until(lambda: all(map(brokers.listens, self._ports)), "the node listens", PATIENCE_SECONDS)
-        self.ctl("await_online_nodes", str(count))
+        # Without a data directory there is no control socket.
+        if self.flags.get("--storage") != "memory":
+            self.ctl("await_online_nodes", str(count))
 
     def ctl(self, *words: str) -> str:
         command = [os.environ["POSTHOUSE"], "ctl", "--data-dir", self.flags["--data-dir"], *words]

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use posthouse_kafka::header::{self, Header};
 use posthouse_kafka::{ApiKey, ErrorCode, Reader, Writer};
 
+use super::admin::{configs, records, topics};
 use super::context::{Answer, Context};
 use super::groups::{self, finding, members};
 use super::transactions;
@@ -33,14 +34,21 @@ const REQUESTS: &[Request] = &[
     row(ApiKey::ListGroups, 0..=5, 3, "list_groups", Plain(groups::admin::list_groups)),
     row(ApiKey::SaslHandshake, 0..=1, NEVER, "login", Handler::SaslHandshake),
     row(ApiKey::ApiVersions, 0..=4, 3, "login", Handler::ApiVersions),
+    row(ApiKey::CreateTopics, 0..=7, 5, "create_topic", Plain(topics::create_topics)),
+    row(ApiKey::DeleteTopics, 0..=6, 4, "delete_topic", Plain(topics::delete_topics)),
+    row(ApiKey::DeleteRecords, 0..=2, 2, "delete_records", Plain(records::delete_records)),
     row(ApiKey::InitProducerId, 0..=4, 2, "init_transactions", Plain(transactions::init_producer_id)),
     row(ApiKey::OffsetForLeaderEpoch, 2..=4, 4, "list_offsets", Plain(offsets::offset_for_leader_epoch)),
     row(ApiKey::AddPartitionsToTxn, 0..=3, 3, "transact", Plain(transactions::add_partitions_to_txn)),
     row(ApiKey::AddOffsetsToTxn, 0..=3, 3, "transact", Plain(transactions::add_offsets_to_txn)),
     row(ApiKey::EndTxn, 0..=3, 3, "transact", Plain(transactions::end_txn)),
     row(ApiKey::TxnOffsetCommit, 0..=3, 3, "commit_offsets", Plain(transactions::txn_offset_commit)),
+    row(ApiKey::DescribeConfigs, 0..=4, 4, "describe_topic", Plain(configs::describe_configs)),
+    row(ApiKey::AlterConfigs, 0..=2, 2, "configure_topic", Plain(configs::alter_configs)),
     row(ApiKey::SaslAuthenticate, 0..=2, 2, "login", Handler::SaslAuthenticate),
+    row(ApiKey::CreatePartitions, 0..=3, 2, "add_partitions", Plain(topics::create_partitions)),
     row(ApiKey::DeleteGroups, 0..=2, 2, "delete_group", Plain(groups::admin::delete_groups)),
+    row(ApiKey::IncrementalAlterConfigs, 0..=1, 1, "configure_topic", Plain(configs::incremental_alter)),
     row(ApiKey::OffsetDelete, 0..=0, NEVER, "delete_offsets", Plain(groups::offsets::offset_delete)),
     row(ApiKey::DescribeCluster, 0..=1, 0, "describe_cluster", Plain(metadata::describe_cluster)),
 ];

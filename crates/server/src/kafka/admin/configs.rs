@@ -1,0 +1,251 @@
+//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs. The settings of a broker can only be read.
+
+use std::collections::HashSet;
+
+use posthouse_kafka::{ErrorCode, Reader, WireError, Writer};
+use posthouse_node::admin::topics::config::{self, Change, Entry, Kind, Operation, Origin};
+use posthouse_node::admin::topics::{self, Checked};
+use posthouse_node::session::reply::Reply;
+
+use super::{Failure, Manner, Outcome, change, outcomes, permits, write_outcome};
+use crate::kafka::context::{Answer, Context};
+
+/// Types of resources.
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
+
+/// Sources of values.
+const OF_TOPIC: i8 = 1;
+const OF_ALL_BROKERS: i8 = 3;
+const OF_BROKER: i8 = 4;
+const DEFAULT: i8 = 5;
+
+/// Types of values.
+const BOOLEAN: i8 = 1;
+const STRING: i8 = 2;
+const INT: i8 = 3;
+const LONG: i8 = 5;
+const DOUBLE: i8 = 6;
+const LIST: i8 = 7;
+
+/// One setting in a description.
+struct Described {
+    name: &'static str,
+    value: String,
+    is_read_only: bool,
+    source: i8,
+    value_type: i8,
+}
+
+/// Returns Kafka's code for the origin of a value. A policy is nearest to a default for the cluster.
+pub(super) fn source_of(origin: Origin) -> i8 {
+    match origin {
+        Origin::Topic => OF_TOPIC,
+        Origin::Policy => OF_ALL_BROKERS,
+        Origin::Default => DEFAULT,
+    }
+}
+
+impl From<Entry> for Described {
+    fn from(Entry { setting, value, origin }: Entry) -> Self {
+        let value_type = match setting.kind {
+            Kind::Flag => BOOLEAN,
+            Kind::Word(_) => STRING,
+            Kind::Int(_) => INT,
+            Kind::Long(_) => LONG,
+            Kind::Ratio => DOUBLE,
+            Kind::List => LIST,
+        };
+        Self {
+            name: setting.name,
+            value,
+            is_read_only: setting.is_fixed(),
+            source: source_of(origin),
+            value_type,
+        }
+    }
+}
+
+pub(in crate::kafka) fn describe_configs(context: &mut Context<'_>, request: &mut Reader<'_>) -> Answer {
+    let mut resources =
+        request.structs(|it| Ok((it.i8()?, it.string()?, it.nullable_array(Reader::string)?)))?;
+    let has_synonyms = request.since(1, false, Reader::bool)?;
+    // A resource is described once, so that a small request cannot ask for a huge response.
+    let mut seen = HashSet::new();
+    resources.retain(|(kind, name, _)| seen.insert((*kind, *name)));
+    let names: Vec<_> =
+        resources.iter().filter(|(kind, ..)| *kind == TOPIC).map(|(_, name, _)| *name).collect();
+    let (mut are_allowed, mut writer) = (context.may_describe(&names)?.into_iter(), context.writer());
+    writer.throttle_time(0).structs(&resources, |writer, (kind, name, keys)| {
+        let described = match *kind {
+            TOPIC if are_allowed.next() == Some(true) => of_topic(context, name),
+            TOPIC => Err(Failure::denied(name)),
+            BROKER => of_broker(context, name),
+            other => Err(unsupported(other)),
+        };
+        write_outcome(writer, &described, 0).i8(*kind).string(name);
+        let mut described = described.unwrap_or_default();
+        if let Some(keys) = keys.as_ref().filter(|keys| !keys.is_empty()) {
+            described.retain(|setting| keys.contains(&setting.name));
+        }
+        writer.structs(&described, |writer, setting| write_setting(writer, setting, has_synonyms));
+    });
+    Ok(Reply::ready(writer))
+}
+
+fn unsupported(kind: i8) -> Failure {
+    Failure::new(
+        ErrorCode::InvalidRequest,
+        format!("expected a topic or a broker, got the resource type {kind}"),
+    )
+}
+
+fn of_topic(context: &Context<'_>, name: &str) -> Outcome<Vec<Described>> {
+    let (broker, vhost) = (&context.client.broker, &context.client.vhost);
+    let partitions = topics::partitions(vhost, name)?;
+    Ok(config::of_partition(broker, vhost, &partitions[0]).into_iter().map(Described::from).collect())
+}
+
+/// Describes this node. As in Kafka, the empty name stands for the defaults that were set at run time: there are none.
+fn of_broker(context: &Context<'_>, name: &str) -> Outcome<Vec<Described>> {
+    let (broker, settings, id) = (&context.client.broker, &context.kafka.settings, context.brokers.own_id());
+    if name.is_empty() {
+        return Ok(Vec::new());
+    }
+    if name.parse() != Ok(id) || name.len() > id.to_string().len() {
+        let text = format!("expected the id of this broker, {id}, got '{name:.300}'");
+        return Err(Failure::new(ErrorCode::InvalidRequest, text));
+    }
+    let own = [
+        ("auto.create.topics.enable", settings.auto_create_topics.to_string(), BOOLEAN),
+        ("broker.id", id.to_string(), INT),
+        ("default.replication.factor", config::replicas(broker).to_string(), INT),
+        ("delete.topic.enable", true.to_string(), BOOLEAN),
+        ("node.id", id.to_string(), INT),
+        ("num.partitions", settings.partitions.to_string(), INT),
+    ];
+    let own = own.map(|(name, value, value_type)| Described {
+        name,
+        value,
+        is_read_only: true,
+        source: OF_BROKER,
+        value_type,
+    });
+    let of_topics = config::defaults(broker).into_iter().map(Described::from);
+    let of_topics =
+        of_topics.map(|it| Described { name: name_at_brokers(it.name), is_read_only: true, ..it });
+    Ok(own.into_iter().chain(of_topics).collect())
+}
+
+/// Returns the name that the default of a topic's setting has.
+fn name_at_brokers(name: &'static str) -> &'static str {
+    match name {
+        "cleanup.policy" => "log.cleanup.policy",
+        "delete.retention.ms" => "log.cleaner.delete.retention.ms",
+        "max.compaction.lag.ms" => "log.cleaner.max.compaction.lag.ms",
+        "max.message.bytes" => "message.max.bytes",
+        "message.timestamp.type" => "log.message.timestamp.type",
+        "min.cleanable.dirty.ratio" => "log.cleaner.min.cleanable.ratio",
+        "min.compaction.lag.ms" => "log.cleaner.min.compaction.lag.ms",
+        "retention.bytes" => "log.retention.bytes",
+        "retention.ms" => "log.retention.ms",
+        "segment.bytes" => "log.segment.bytes",
+        "segment.ms" => "log.roll.ms",
+        same => same,
+    }
+}
+
+fn write_setting(writer: &mut Writer, setting: &Described, has_synonyms: bool) {
+    let Described { name, value, is_read_only, source, value_type } = setting;
+    writer.string(name).string(value).bool(*is_read_only);
+    match writer.version() {
+        0 => writer.bool(*source == DEFAULT),
+        _ => writer.i8(*source),
+    };
+    let synonyms = has_synonyms.then_some(setting);
+    writer.bool(false).since(1, |writer| {
+        writer.structs(synonyms, |writer, _| _ = writer.string(name).string(value).i8(*source))
+    });
+    writer.since(3, |writer| writer.i8(*value_type).nullable_string(None));
+}
+
+/// A resource with its changes.
+type Altered<'a> = (i8, &'a str, Outcome<Vec<Change>>);
+
+/// Settings that the request does not name get their defaults.
+pub(in crate::kafka) fn alter_configs(context: &mut Context<'_>, request: &mut Reader<'_>) -> Answer {
+    let resources = request.structs(|resource| {
+        let (kind, name) = (resource.i8()?, resource.string()?);
+        let changes = resource.structs(|it| {
+            let (name, value) = (it.string()?.to_owned(), it.nullable_string()?);
+            Ok(Change {
+                name,
+                operation: value.map_or(Operation::Delete, |it| Operation::Set(it.to_owned())),
+            })
+        })?;
+        Ok((kind, name, Ok(changes)))
+    })?;
+    alter(context, resources, request.bool()?, true)
+}
+
+pub(in crate::kafka) fn incremental_alter(context: &mut Context<'_>, request: &mut Reader<'_>) -> Answer {
+    let resources =
+        request.structs(|it| Ok((it.i8()?, it.string()?, it.structs(read_change)?.into_iter().collect())))?;
+    alter(context, resources, request.bool()?, false)
+}
+
+fn read_change(change: &mut Reader<'_>) -> Result<Outcome<Change>, WireError> {
+    let (name, code, value) = (change.string()?.to_owned(), change.i8()?, change.nullable_string()?);
+    let operation = match (code, value.map(str::to_owned)) {
+        (0, Some(value)) => Operation::Set(value),
+        (1, _) => Operation::Delete,
+        (2, Some(items)) => Operation::Append(items),
+        (3, Some(items)) => Operation::Subtract(items),
+        _ => {
+            let text = format!("expected to delete {name:.300}, or a value to set, append or subtract");
+            return Ok(Err(Failure::new(ErrorCode::InvalidRequest, text)));
+        }
+    };
+    Ok(Ok(Change { name, operation }))
+}
+
+fn alter(
+    context: &mut Context<'_>,
+    resources: Vec<Altered<'_>>,
+    only_validates: bool,
+    resets: bool,
+) -> Answer {
+    let names: Vec<_> =
+        resources.iter().filter(|(kind, ..)| *kind == TOPIC).map(|(_, name, _)| *name).collect();
+    let mut permits = permits(context, &names)?.into_iter();
+    let named: Vec<_> = resources.iter().map(|(kind, name, _)| (*kind, (*name).to_owned())).collect();
+    let begin = |(kind, _, changes): Altered<'_>| {
+        let refused = || match kind {
+            BROKER => Err(Failure::new(
+                ErrorCode::InvalidConfig,
+                "a broker's settings are in its configuration file",
+            )),
+            other => Err(unsupported(other)),
+        };
+        let permit = (kind == TOPIC).then(|| permits.next()).flatten().unwrap_or_else(refused);
+        change(
+            context,
+            Manner { action: "configure_topic", only_validates },
+            permit,
+            move |broker, vhost, name| {
+                let reset =
+                    |it: &config::Setting| Change { name: it.name.to_owned(), operation: Operation::Delete };
+                let changes = config::SETTINGS.iter().filter(|_| resets).map(reset).chain(changes?).collect();
+                Ok((Checked::configuration(broker, vhost, name, changes)?, ()))
+            },
+        )
+    };
+    let (changes, mut writer) = (resources.into_iter().map(begin).collect(), context.writer());
+    Ok(Reply::new(async move {
+        let outcomes = outcomes(changes, 0).await;
+        writer.throttle_time(0).structs(named.iter().zip(&outcomes), |writer, ((kind, name), outcome)| {
+            write_outcome(writer, outcome, 0).i8(*kind).string(name);
+        });
+        writer
+    }))
+}

@@ -1,0 +1,157 @@
+//! The administration of topics and their configurations. Any node carries it out, except that records are deleted by
+//! their partition's leader.
+
+pub(super) mod configs;
+pub(super) mod records;
+pub(super) mod topics;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use posthouse_kafka::{ErrorCode, Writer};
+use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_node::admin::topics::{self as stored, Checked, TopicError};
+use posthouse_node::broker::Broker;
+use posthouse_node::monitoring::events;
+use posthouse_node::session::reply::Reply;
+use posthouse_node::vhost::VirtualHost;
+use tokio::time::{Instant, timeout_at};
+
+use super::context::{Context, Halt};
+
+/// Limit of the topics that one request changes.
+const MAX_CHANGES: usize = 1000;
+
+/// How long a request waits that has no timeout of its own.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Why one part of a request has failed.
+#[derive(Clone, Debug)]
+struct Failure {
+    code: ErrorCode,
+    text: String,
+}
+
+type Outcome<T = ()> = Result<T, Failure>;
+
+impl Failure {
+    fn new(code: ErrorCode, text: impl Into<String>) -> Self {
+        Self { code, text: text.into() }
+    }
+
+    fn denied(topic: &str) -> Self {
+        Self::new(ErrorCode::TopicAuthorizationFailed, format!("access to topic '{topic:.300}' refused"))
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl From<TopicError> for Failure {
+    fn from(error: TopicError) -> Self {
+        let code = match error {
+            TopicError::Exists(_) => ErrorCode::TopicAlreadyExists,
+            TopicError::Missing(_) => ErrorCode::UnknownTopicOrPartition,
+            TopicError::InvalidName(_) => ErrorCode::InvalidTopicException,
+            TopicError::InvalidPartitions(_) => ErrorCode::InvalidPartitions,
+            TopicError::InvalidConfig(_) => ErrorCode::InvalidConfig,
+            TopicError::Refused(_) => ErrorCode::PolicyViolation,
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+/// The permission to change one topic.
+struct Permit {
+    topic: String,
+    /// Its [foreign](foreign_streams) streams when the permission was checked.
+    streams: Vec<String>,
+}
+
+/// Returns the partitions of a topic that are not named after it and a number. Any stream can be bound as a partition,
+/// so the permission for the exchange does not cover these.
+fn foreign_streams(vhost: &VirtualHost, topic: &str) -> Vec<String> {
+    let partitions = stored::partitions(vhost, topic).unwrap_or_default();
+    let names = partitions.iter().map(|queue| queue.definition.name.to_string()).enumerate();
+    names.filter(|(number, name)| *name != format!("{topic}-{number}")).map(|(_, name)| name).collect()
+}
+
+/// Checks that the user may configure each of these topics.
+fn permits(context: &mut Context<'_>, topics: &[&str]) -> Result<Vec<Outcome<Permit>>, Halt> {
+    if topics.len() > MAX_CHANGES {
+        let text = format!("expected at most {MAX_CHANGES} topics in a request, got {}", topics.len());
+        return Ok(topics.iter().map(|_| Err(Failure::new(ErrorCode::InvalidRequest, &text))).collect());
+    }
+    let are_allowed = context.may_each(Permission::Configure, ResourceKind::Exchange, topics)?;
+    let mut permits = Vec::new();
+    for (&topic, is_allowed) in topics.iter().zip(are_allowed) {
+        let streams = if is_allowed { foreign_streams(&context.client.vhost, topic) } else { Vec::new() };
+        let is_allowed = is_allowed
+            && !context.may_each(Permission::Configure, ResourceKind::Queue, &streams)?.contains(&false);
+        permits.push(if is_allowed {
+            Ok(Permit { topic: topic.to_owned(), streams })
+        } else {
+            Err(Failure::denied(topic))
+        });
+    }
+    Ok(permits)
+}
+
+/// How the changes of one request are made.
+#[derive(Clone, Copy)]
+struct Manner {
+    /// What the audit log calls them.
+    action: &'static str,
+    only_validates: bool,
+}
+
+/// Checks and makes a change when its reply is first polled, so that a large request takes turns with other sessions.
+/// `check` also returns what the response needs.
+fn change<T: Send + 'static>(
+    context: &Context<'_>,
+    manner: Manner,
+    permit: Outcome<Permit>,
+    check: impl FnOnce(&Arc<Broker>, &VirtualHost, &str) -> Outcome<(Checked, T)> + Send + 'static,
+) -> Reply<Outcome<T>> {
+    let Permit { topic, streams } = match permit {
+        Ok(permit) => permit,
+        Err(failure) => return Reply::ready(Err(failure)),
+    };
+    let client = &context.client;
+    let (broker, vhost, user) = (client.broker.clone(), client.vhost.clone(), client.identity.user.clone());
+    let name = topic.clone();
+    let changed = Reply::new(async move {
+        if foreign_streams(&vhost, &topic) != streams {
+            return Err(Failure::denied(&topic));
+        }
+        let (checked, result) = check(&broker, &vhost, &topic)?;
+        if !manner.only_validates {
+            events::acting(&user, || checked.carry_out(&broker, &vhost)).await?;
+        }
+        Ok(result)
+    });
+    if manner.only_validates { changed } else { client.audit_outcome(manner.action, &name, changed) }
+}
+
+/// Waits for the changes in turn. Those that take longer than `timeout_ms` may still take effect.
+async fn outcomes<T>(changes: Vec<Reply<Outcome<T>>>, timeout_ms: i32) -> Vec<Outcome<T>> {
+    let timeout = u64::try_from(timeout_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
+    let (deadline, mut outcomes) = (Instant::now() + timeout.unwrap_or(DEFAULT_TIMEOUT), Vec::new());
+    for change in changes {
+        let late = |_| Err(Failure::new(ErrorCode::RequestTimedOut, "the change was not confirmed in time"));
+        outcomes.push(timeout_at(deadline, change).await.unwrap_or_else(late));
+        tokio::task::yield_now().await;
+    }
+    outcomes
+}
+
+/// Writes a code, and from `version` on its text.
+fn write_outcome<'a, T>(writer: &'a mut Writer, outcome: &Outcome<T>, version: i16) -> &'a mut Writer {
+    let failure = outcome.as_ref().err();
+    writer.error(failure.map_or(ErrorCode::None, |failure| failure.code));
+    writer.since(version, |writer| writer.nullable_string(failure.map(|failure| failure.text.as_str())))
+}

@@ -1,0 +1,78 @@
+//! DeleteRecords: raises the first offset of partitions.
+
+use posthouse_kafka::{ErrorCode, Reader};
+use posthouse_node::log::Log;
+use posthouse_node::session::client::Client;
+use posthouse_node::session::reply::Reply;
+
+use super::{Failure, Outcome, Permit, outcomes, permits};
+use crate::kafka::context::{Answer, Context};
+use crate::kafka::partitions::{code_of, read_by_topic};
+
+/// Stands for the high watermark.
+const END: i64 = -1;
+
+pub(in crate::kafka) fn delete_records(context: &mut Context<'_>, request: &mut Reader<'_>) -> Answer {
+    let (asked, timeout_ms) = (read_by_topic(request, Reader::i64)?, request.i32()?);
+    let permits = permits(context, &asked.iter().map(|(topic, _)| *topic).collect::<Vec<_>>())?;
+    let (client, mut removals) = (&*context.client, Vec::new());
+    for ((topic, partitions), permit) in asked.iter().zip(&permits) {
+        let mut logs = permitted(client, topic, permit);
+        for &(number, offset) in partitions {
+            // A partition that is named again counts as unknown, which bounds the work of a request.
+            let log = logs.as_mut().map_err(|failure| failure.clone()).and_then(|logs| {
+                let log = usize::try_from(number).ok().and_then(|number| logs.get_mut(number)?.take());
+                log.ok_or_else(|| Failure::new(ErrorCode::UnknownTopicOrPartition, ""))
+            });
+            removals.push(
+                log.map_or_else(|failure| Reply::ready(Err(failure)), |log| remove(client, &log, offset)),
+            );
+        }
+    }
+    let asked: Vec<_> = asked.into_iter().map(|(topic, partitions)| (topic.to_owned(), partitions)).collect();
+    let mut writer = context.writer();
+    Ok(Reply::new(async move {
+        let mut outcomes = outcomes(removals, timeout_ms).await.into_iter();
+        writer.throttle_time(0).structs(&asked, |writer, (topic, partitions)| {
+            let outcomes: Vec<_> = outcomes.by_ref().take(partitions.len()).collect();
+            writer.string(topic).structs(
+                partitions.iter().zip(outcomes),
+                |writer, ((number, _), outcome)| {
+                    let (first, code) =
+                        outcome.map_or_else(|failure| (-1, failure.code), |first| (first, ErrorCode::None));
+                    writer.i32(*number).i64(first).error(code);
+                },
+            );
+        });
+        writer
+    }))
+}
+
+/// Returns the partitions that a permit covers.
+fn permitted(client: &Client, topic: &str, permit: &Outcome<Permit>) -> Outcome<Vec<Option<Log>>> {
+    let streams = &permit.as_ref().map_err(Failure::clone)?.streams;
+    let logs = Log::partitions(&client.broker, &client.vhost, topic).unwrap_or_default();
+    let is_covered = |number: usize, name: &str| {
+        name == format!("{topic}-{number}") || streams.iter().any(|it| it == name)
+    };
+    Ok(logs
+        .into_iter()
+        .enumerate()
+        .map(|(number, log)| is_covered(number, log.name()).then_some(log))
+        .collect())
+}
+
+fn remove(client: &Client, log: &Log, offset: i64) -> Reply<Outcome<i64>> {
+    let out_of_range = move || {
+        let text = format!("expected an offset up to the end of the partition, got {offset}");
+        Failure::new(ErrorCode::OffsetOutOfRange, text)
+    };
+    if offset < END {
+        return Reply::ready(Err(out_of_range()));
+    }
+    let removed = log.remove_below(u64::try_from(offset).ok()).map(move |removed| {
+        let first = removed.map_err(|error| Failure::new(code_of(&error), error.to_string()))?;
+        first.map(|first| first as i64).ok_or_else(out_of_range)
+    });
+    client.audit_outcome("delete_records", log.name(), removed)
+}

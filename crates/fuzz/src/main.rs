@@ -7,6 +7,7 @@
 
 mod amqp10;
 mod groups;
+mod kafka;
 mod network;
 mod stomp;
 mod stored;
@@ -20,6 +21,7 @@ static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| match std::env::var("FUZZ_
     Ok("amqp10") => amqp10::frames_and_messages,
     Ok("mqtt") => network::mqtt,
     Ok("stomp") => stomp::frames,
+    Ok("kafka") => kafka::requests_and_batches,
     Ok("proxy") => network::proxy,
     Ok("stream") => stream::frames,
     Ok("stored") => stored::records,
@@ -29,7 +31,7 @@ static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| match std::env::var("FUZZ_
     Ok("links") => groups::links,
     Ok("files") => groups::files,
     _ => panic!(
-        "the target is one of amqp, amqp10, mqtt, stomp, stream, \
+        "the target is one of amqp, amqp10, mqtt, stomp, stream, kafka, \
          proxy, stored, text, pattern, clients, links and files"
     ),
 });

@@ -8,6 +8,8 @@ mod admin;
 mod brokers;
 mod context;
 mod coordinator;
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing;
 mod groups;
 mod metadata;
 mod offsets;

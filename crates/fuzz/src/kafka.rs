@@ -1,0 +1,83 @@
+//! Requests and record batches of Kafka, and what the broker makes of them.
+
+use std::sync::{Arc, LazyLock};
+
+use posthouse_kafka::batch::{Batch, BatchWriter, Record, TimeKind};
+use posthouse_kafka::convert::{Incoming, Outgoing};
+use posthouse_model::message::chunk::ChunkBuilder;
+use posthouse_model::message::props::HeaderView;
+use posthouse_node::admin::topics::{self, Checked};
+use posthouse_node::broker::Broker;
+use posthouse_node::test_broker;
+use posthouse_server::kafka::{Kafka, KafkaSettings};
+use tokio::runtime::{Builder, Runtime};
+
+const MAX_BYTES: usize = 64 << 10;
+
+static SERVER: LazyLock<(Runtime, Arc<Broker>, Arc<Kafka>)> = LazyLock::new(|| {
+    let Ok(runtime) = Builder::new_current_thread().enable_time().build() else { panic!("no runtime") };
+    let settings = KafkaSettings { vhost: "/".to_owned(), auto_create_topics: true, partitions: 1 };
+    let broker = test_broker::broker();
+    let kafka = runtime.block_on(async { Kafka::new(&broker, settings) });
+    (runtime, broker, kafka)
+});
+
+/// The first byte says what follows: requests, a batch from its attributes on, or a stored content header.
+pub(crate) fn requests_and_batches(input: &[u8]) {
+    match input {
+        [b'r', input @ ..] => requests(input),
+        [b'b', input @ ..] => batch(input),
+        [b'h', header @ ..] => deliver(header, b"", None),
+        _ => {}
+    }
+}
+
+/// Each input finds the topic `t`, and no other.
+fn requests(input: &[u8]) {
+    let (runtime, broker, kafka) = &*SERVER;
+    let Ok(vhost) = broker.vhost("/") else { return };
+    runtime.block_on(async {
+        assert!(topics::create(broker, &vhost, "t", 2, &[]).await.is_ok());
+        posthouse_server::fuzzing::kafka_requests(kafka, input);
+        for deletion in topics::names(&vhost).iter().filter_map(|name| Checked::deletion(&vhost, name).ok()) {
+            assert!(deletion.carry_out(broker, &vhost).await.is_ok());
+        }
+    });
+}
+
+/// The input gets a length and a checksum, which the fuzzer would hardly find.
+fn batch(input: &[u8]) {
+    let (length, crc) = ((input.len() as u32 + 9).to_be_bytes(), crc32c::crc32c(input).to_be_bytes());
+    let bytes = [&[0; 8][..], &length, &[0, 0, 0, 0, 2], &crc, input].concat();
+    let (mut buffer, mut incoming) = (Vec::new(), Incoming::default());
+    let Ok(mut records) = Batch::of_producer(&bytes).and_then(|batch| batch.records(&mut buffer, MAX_BYTES))
+    else {
+        return;
+    };
+    while let Ok(Some(record)) = records.next_record() {
+        let header = incoming.header_of(&record);
+        assert_eq!(HeaderView::parse(header).map(|header| header.check_headers()), Ok(Ok(false)));
+        deliver(header, record.value.unwrap_or_default(), Some(record));
+    }
+}
+
+/// The delivery is a valid batch, and has the record that was produced.
+fn deliver(header: &[u8], body: &[u8], produced: Option<Record<'_>>) {
+    let (mut builder, mut outgoing) = (ChunkBuilder::default(), Outgoing::default());
+    builder.push(0, 0, b"\x01t\x010", header, body);
+    for stored in builder.finish().records() {
+        let record = outgoing.record_of(&stored);
+        let bytes = crate::written(|out| {
+            let mut writer = BatchWriter::new(out, TimeKind::Created);
+            writer.push(0, &record);
+            writer.finish();
+        });
+        assert!(Batch::of_producer(&bytes).is_ok());
+        let Some(produced) = produced else { continue };
+        assert_eq!(
+            (record.time_ms, record.key, record.value),
+            (produced.time_ms, produced.key, produced.value)
+        );
+        assert!(record.headers.iter().eq(produced.headers.iter()));
+    }
+}

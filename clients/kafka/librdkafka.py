@@ -1,5 +1,6 @@
 """confluent-kafka and kcat, which are librdkafka in a new and an old release. It runs under lib/listening.py."""
 
+import json
 import os
 import subprocess
 import time
@@ -64,6 +65,16 @@ def keys_keep_their_order_in_partitions() -> None:
     for number in range(4):
         sent, got = ([it.value() for it in side if it.partition() == number] for side in (reports, taken))
         checks.true(got == sent != [], f"partition {number} has its records in order")
+
+
+def old_records_are_read_from_disk() -> None:
+    # A stream keeps at most 8 MiB in memory.
+    name, values = topic("disk"), [b"%d" % number + checks.body(10_000) for number in range(2_500)]
+    produce(name, ({"value": value} for value in values))
+    for first, settings in ((0, {}), (1_234, {"fetch.wait.max.ms": 1, "max.partition.fetch.bytes": 100_000})):
+        with reader(name, first, settings) as consumer:
+            got = [record.value() for record in take(consumer, len(values) - first)]
+        checks.true(got == values[first:], f"the values from {first} on")
 
 
 def topic_is_created_for_its_first_producer() -> None:
@@ -134,14 +145,26 @@ def kcat_produces_and_consumes() -> None:
     checks.true(f'topic "{name}" with 1 partitions' in kcat("-L"), "kcat lists the topic")
 
 
+def load_generator_verifies_what_it_reads() -> None:
+    bench = [os.environ["POSTHOUSE"], "bench", "kafka", "--port", ADDRESS.rpartition(":")[2], "--messages", "3000"]
+    for words, expected in (
+        ("--size 1024 --backlog", 3_000),
+        ("--producers 3 --consumers 4 --partitions 2 --confirm 70 --batch-bytes 500", 6_000),
+    ):
+        done = subprocess.run([*bench, "--json", *words.split()], stdout=subprocess.PIPE, check=True)
+        checks.equal(json.loads(done.stdout)["verdict"]["received"], expected, f"the records with {words}")
+
+
 checks.run(
     every_compression_with_and_without_idempotence,
     records_return_as_they_were,
     offsets_are_found_by_the_time_of_the_producer,
     keys_keep_their_order_in_partitions,
+    old_records_are_read_from_disk,
     topic_is_created_for_its_first_producer,
     other_protocols_share_the_topic,
     listings_show_the_connection_and_its_reader,
     logins_and_permissions_are_checked,
     kcat_produces_and_consumes,
+    load_generator_verifies_what_it_reads,
 )

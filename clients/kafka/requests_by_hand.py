@@ -21,7 +21,7 @@ from topics import amqp, topic
 
 OUT_OF_RANGE, CORRUPT, UNKNOWN_TOPIC, TOO_LARGE, INVALID_ACKS, NOT_AUTHORIZED = 1, 2, 3, 10, 21, 29
 UNKNOWN_MECHANISM, OUT_OF_TURN, UNKNOWN_VERSION, OLD_FORMAT, OUT_OF_ORDER, OLD_EPOCH = 33, 34, 35, 43, 45, 47
-REFUSED_LOGIN, UNKNOWN_EPOCH, INVALID_RECORD, UNKNOWN_TOPIC_ID = 58, 75, 87, 100
+INVALID_REQUEST, REFUSED_LOGIN, UNKNOWN_EPOCH, INVALID_RECORD, UNKNOWN_TOPIC_ID = 42, 58, 75, 87, 100
 GZIP = 1
 # The broker ends such a wait after a minute, without records.
 FOR_EVER_MS = 2**31 - 1
@@ -114,6 +114,15 @@ def leader_does_not_answer_for_a_later_one() -> None:
         request.topics[0].partitions[0].current_leader_epoch = 2**31 - 1
         [response] = peer.call(request, FetchResponse, 11).responses
         checks.equal(response.partitions[0].error_code, UNKNOWN_EPOCH, "the error beyond its end")
+
+
+def partition_is_read_once_by_a_request() -> None:
+    name = topic("twice")
+    with at_leader(name) as peer:
+        request = fetching(name, 0)
+        request.topics *= 2
+        responses = peer.call(request, FetchResponse, 11).responses
+        checks.equal([it.partitions[0].error_code for it in responses], [0, INVALID_REQUEST], "the errors")
 
 
 def repeated_batch_gets_its_first_offset() -> None:
@@ -225,6 +234,7 @@ checks.run(
     responses_keep_their_order_and_acks_0_has_none,
     fetch_waits_for_enough_records_or_the_end_of_its_topic,
     leader_does_not_answer_for_a_later_one,
+    partition_is_read_once_by_a_request,
     repeated_batch_gets_its_first_offset,
     nothing_of_a_bad_batch_is_stored,
     bad_request_ends_its_connection,

@@ -1,5 +1,5 @@
-//! What the loads of MQTT, STOMP and AMQP 1.0 have in common: flags, and the course of a run from its connections to
-//! its verdict.
+//! What the loads of all protocols but AMQP 0-9-1 have in common: flags, and the course of a run from its connections
+//! to its verdict.
 
 use std::thread::Scope;
 

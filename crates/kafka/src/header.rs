@@ -5,8 +5,8 @@
 //! response   i32 size | i32 correlation id | tags | fields | tags
 //! ```
 //!
-//! The size counts what follows it. The client id is a classic string in every version. Only flexible versions have tags,
-//! and the response to ApiVersions has none in its header, because the client does not know the broker's versions yet.
+//! The size counts what follows it. The client id is a classic string in every version. Only flexible versions have
+//! tags. The response to ApiVersions has none in its header, because the client does not know the broker's versions.
 
 use crate::{Reader, WireError, Writer};
 

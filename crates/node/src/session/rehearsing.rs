@@ -94,8 +94,8 @@ impl Client {
         false
     }
 
-    /// Rehearses more checks of a frame whose rehearsal has ended, for a session that learns them only as it handles the
-    /// frame. No answer is forgotten. Returns what [`Self::end_rehearsal`] does.
+    /// Rehearses more checks of a frame whose rehearsal has ended, for a session that learns them only as it handles
+    /// the frame. No answer is forgotten. Returns what [`Self::end_rehearsal`] does.
     pub fn rehearse_further(&mut self, checks: impl FnOnce(&mut Self)) -> bool {
         self.asking().inspect(|asking| asking.begin_rehearsal());
         checks(self);

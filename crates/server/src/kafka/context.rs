@@ -14,7 +14,6 @@ use posthouse_node::session::reply::Reply;
 
 use super::Kafka;
 use super::brokers::Brokers;
-use super::requests::Request;
 
 /// The fields of a response, now or later. The session adds the header, and the tagged fields that end the response.
 ///
@@ -47,7 +46,10 @@ pub(super) struct Context<'a> {
     pub(super) brokers: &'a Brokers,
     /// The header of the request, which has the client's id.
     pub(super) header: Header<'a>,
-    pub(super) request: &'static Request,
+    /// Whether that version has the flexible encoding.
+    pub(super) is_flexible: bool,
+    /// What the audit log calls the request.
+    pub(super) action: &'static str,
     /// The objects that were refused. They are audited when the handler is not called again.
     pub(super) denials: Vec<(String, BrokerError)>,
 }
@@ -55,7 +57,7 @@ pub(super) struct Context<'a> {
 impl Context<'_> {
     /// Begins the response, in the version of the request.
     pub(super) fn writer(&self) -> Writer {
-        Writer::new(self.header.version, self.request.is_flexible(self.header.version))
+        Writer::new(self.header.version, self.is_flexible)
     }
 
     /// Whether the user has a permission. A refusal enters the audit log under the action of the request.
@@ -103,7 +105,7 @@ impl Context<'_> {
     pub(super) fn end<T>(self, handled: Result<T, Halt>) -> Result<T, Halt> {
         if handled.is_ok() {
             for (object, error) in &self.denials {
-                self.client.audit_denial(self.request.action, object, error);
+                self.client.audit_denial(self.action, object, error);
             }
         }
         handled

@@ -1,6 +1,6 @@
 //! Finding the partitions that a request names, and Kafka's codes for what goes wrong with them.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use posthouse_kafka::batch::Refusal;
 use posthouse_kafka::{ErrorCode, Reader, Uuid, WireError};
@@ -45,7 +45,8 @@ impl Topics {
     }
 
     /// Finds each partition that a request names, if the user may read it. A user without any permission for a topic
-    /// does not learn whether it exists.
+    /// does not learn whether it exists. A partition that is named again is refused: it has one reader, and each
+    /// mention could cost a search.
     pub(super) fn find_readable<T>(
         &mut self,
         context: &mut Context<'_>,
@@ -64,12 +65,15 @@ impl Topics {
         let lacks_any = |partitions: &[(i32, Result<_, _>)]| partitions.iter().any(|(_, it)| it.is_err());
         let lacking: Vec<_> = found.iter().filter(|(_, it)| lacks_any(it)).map(|(topic, _)| topic).collect();
         let mut is_described = context.may_describe(&lacking)?.into_iter();
+        let mut seen = HashSet::new();
         for (_, partitions) in &mut found {
             let may_know = lacks_any(partitions) && is_described.next() == Some(true);
             for (_, partition) in partitions {
                 let is_allowed = if partition.is_ok() { is_readable.next() == Some(true) } else { may_know };
                 if !is_allowed {
                     *partition = Err(ErrorCode::TopicAuthorizationFailed);
+                } else if partition.as_ref().is_ok_and(|(log, _)| !seen.insert(log.id())) {
+                    *partition = Err(ErrorCode::InvalidRequest);
                 }
             }
         }

@@ -88,7 +88,7 @@ impl Request {
     /// Finds the kind of a request. ApiVersions is found in any version, because it has an answer for unknown ones.
     ///
     /// # Errors
-    /// The request or its version was not advertised. Kafka closes the connection then, as no response has a known form.
+    /// The request or its version was not advertised. No response has a known form then.
     pub(super) fn of(header: &Header<'_>) -> Result<&'static Self, String> {
         let Some(request) = REQUESTS.iter().find(|request| request.key as i16 == header.key) else {
             return Err(format!("expected a request that ApiVersions lists, got the key {}", header.key));

@@ -49,11 +49,6 @@ impl Cursors {
         self.fetch
     }
 
-    /// Whether the newest Fetch has placed a reader in this partition already.
-    pub(super) fn is_placed(&self, log: &Log) -> bool {
-        self.all.get(&log.id()).is_some_and(|cursor| cursor.fetch == self.fetch)
-    }
-
     /// Puts a partition's reader at an offset. Returns the slot with which it wakes the session.
     pub(super) fn place(
         &mut self,

@@ -1,7 +1,7 @@
 //! Fetch: records are gathered until there are enough or the client's time is over, and are then written as batches.
 //!
-//! Aborted and compacted records are gaps, so a response lists no aborted transactions. Fetch sessions are declined, and
-//! every request names all of its partitions.
+//! Aborted and compacted records are gaps, so a response lists no aborted transactions. Fetch sessions are declined,
+//! and every request names all of its partitions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -122,9 +122,6 @@ impl Fetch {
         (epoch, offset, max_bytes): (i32, i64, usize),
         is_committed: bool,
     ) -> Result<Partition, ErrorCode> {
-        if cursors.is_placed(&log) {
-            return Err(ErrorCode::InvalidRequest);
-        }
         let ends = ends_of(&log, epoch)?;
         let offset = Seq::try_from(offset).ok().filter(|offset| (ends.first..=ends.end).contains(offset));
         let offset = offset.ok_or(ErrorCode::OffsetOutOfRange)?;

@@ -144,9 +144,11 @@ impl Session {
         now_ms: u64,
     ) -> Result<Response, Halt> {
         let Self { client, kafka, brokers, topics, .. } = self;
-        let fields = header.fields(request.is_flexible(header.version));
+        let (is_flexible, action) = (request.is_flexible(header.version), request.action);
+        let fields = header.fields(is_flexible);
         let publishing = (request.key == ApiKey::Produce).then(|| self.publishing.get(client));
-        let mut context = Context { client, kafka, brokers, header, request, denials: Vec::new() };
+        let mut context =
+            Context { client, kafka, brokers, header, is_flexible, action, denials: Vec::new() };
         let handled = match (request.handler, publishing) {
             (Handler::Plain(handler), _) => handler(&mut context, &mut fields?).map(Response::Plain),
             (_, Some(publishing)) => {

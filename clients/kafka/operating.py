@@ -128,6 +128,9 @@ class Scenarios:
             checks.equal(self._outcome("elsewhere", login("other:a:b", "secret", mechanism)), {None}, "errors")
             error = first_error(self._plain | login("other:a:b", "wrong", mechanism))
             checks.equal(error.name(), "_AUTHENTICATION", f"the error of a wrong password by {mechanism}")
+        # Its librdkafka repeats the client's nonce.
+        settings = login("other:a:b", "secret", "SCRAM-SHA-256").items()
+        run("kcat", "-L", "-m", str(PATIENCE_SECONDS), "-b", self._node.address, *(f"-X{k}={v}" for k, v in settings))
         checks.true("elsewhere-1" in self._node.ctl("list_queues", "-p", "other", "name"), "the topic is there")
 
     def token_gives_its_scopes(self) -> None:

@@ -194,7 +194,9 @@ impl Exchange {
         let signature = sign(&self.key.stored, &signed);
         client_key.iter_mut().zip(signature).for_each(|(byte, mask)| *byte ^= mask);
         let is_known: bool = Sha256::digest(client_key)[..].ct_eq(&self.key.stored[..]).into();
-        let is_right = is_known && bound == self.header.as_bytes() && nonce == self.nonce;
+        // Older releases of librdkafka put their own nonce in front once more. The proof covers the server's.
+        let is_fresh = nonce.strip_suffix(&self.nonce).is_some_and(|before| self.nonce.starts_with(before));
+        let is_right = is_known && bound == self.header.as_bytes() && is_fresh;
         Some(Outcome {
             is_right,
             signature: format!("v={}", STANDARD.encode(sign(&self.key.server, &signed))),

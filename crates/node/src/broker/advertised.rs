@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use posthouse_model::name::Name;
@@ -52,7 +53,22 @@ pub struct NodeAddress {
 pub(crate) struct Advertised {
     own: Mutex<BTreeMap<String, Advertisement>>,
     /// The last answer of each other node, which stands in for one that is late.
-    others: Mutex<BTreeMap<(u16, &'static str), Advertisement>>,
+    others: Mutex<BTreeMap<(u16, &'static str), LastAnswer>>,
+}
+
+#[derive(Clone, Debug)]
+struct LastAnswer {
+    advertisement: Advertisement,
+    /// The node's end of the cluster link.
+    linked: Option<IpAddr>,
+    at: Instant,
+}
+
+impl LastAnswer {
+    fn address(&self, number: u16, node: Name, arrival: Arrival) -> Option<NodeAddress> {
+        let (host, port) = self.advertisement.of_other(arrival.local.map(|local| local.ip()), self.linked)?;
+        Some(NodeAddress { number, node, host, port })
+    }
 }
 
 /// Asks a node for its listeners of a kind.
@@ -126,6 +142,16 @@ impl Broker {
         Reply::new(async move { [own].into_iter().chain(others.await.into_iter().flatten()).collect() })
     }
 
+    /// Returns the other nodes that [`Self::node_addresses`] has found within this time, whether they still run or not.
+    pub fn recent_addresses(&self, arrival: Arrival, within: Duration) -> Vec<NodeAddress> {
+        let (nodes, others) = (self.nodes(), self.advertised.others.lock());
+        let recent = nodes.others().filter_map(|(number, node)| {
+            let last = others.get(&(number.0, arrival.kind)).filter(|last| last.at.elapsed() < within)?;
+            last.address(number.0, node.clone(), arrival)
+        });
+        recent.collect()
+    }
+
     fn address_of(self: &Arc<Self>, number: u16, node: Name, arrival: Arrival) -> Reply<Option<NodeAddress>> {
         let (broker, key) = (self.clone(), (number, arrival.kind));
         let last = self.advertised.others.lock().get(&key).cloned();
@@ -133,13 +159,13 @@ impl Broker {
         self.call_within(&node, &FindListeners(arrival.kind.to_owned()), timeout).map(move |answer| {
             let advertisement = match answer {
                 Ok(advertisement) => advertisement?,
-                Err(CallError::TimedOut(_)) => last?,
+                Err(CallError::TimedOut(_)) => return last?.address(number, node, arrival),
                 Err(_) => return None,
             };
             let linked = broker.requests.get().and_then(|requests| requests.ip_of(&node));
-            let address = advertisement.of_other(arrival.local.map(|local| local.ip()), linked);
-            broker.advertised.others.lock().insert(key, advertisement);
-            address.map(|(host, port)| NodeAddress { number, node, host, port })
+            let answer = LastAnswer { advertisement, linked, at: Instant::now() };
+            broker.advertised.others.lock().insert(key, answer.clone());
+            answer.address(number, node, arrival)
         })
     }
 }

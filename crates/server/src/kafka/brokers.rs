@@ -1,11 +1,17 @@
 //! The nodes as Kafka's brokers. A broker's id is the node's number, which is 0 for a standalone broker.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use posthouse_node::broker::Broker;
-use posthouse_node::broker::advertised::Arrival;
+use posthouse_node::broker::advertised::{Arrival, NodeAddress};
 use posthouse_node::log::{Leader, Log};
 use posthouse_node::session::reply::Reply;
+use tokio::time::sleep;
+
+/// How long Metadata lists a node after its last answer.
+const LISTED_AFTER_ANSWER: Duration = Duration::from_secs(15);
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A node, and where a client reaches it.
 #[derive(Clone, Debug)]
@@ -53,16 +59,36 @@ impl Brokers {
 
     /// Returns the nodes that accept clients now, this one first.
     pub(super) fn list(&self) -> Reply<Vec<Node>> {
-        let broker = self.broker.clone();
-        self.broker.node_addresses(self.arrival).map(move |addresses| {
-            let nodes = addresses.into_iter().map(|address| Node {
-                id: address.number.into(),
-                rack: broker.membership().and_then(|membership| membership.zone_of(&address.node)),
-                host: address.host,
-                port: address.port.into(),
-            });
-            nodes.collect()
-        })
+        let brokers = self.clone();
+        let addresses = self.broker.node_addresses(self.arrival);
+        addresses
+            .map(move |addresses| addresses.into_iter().map(|address| brokers.node_at(address)).collect())
+    }
+
+    /// Adds the nodes that have only just gone, as Kafka lists a broker until its session ends. A transactional
+    /// producer of librdkafka waits for ever if the coordinator of its group is no longer listed when it looks for it.
+    pub(super) fn with_departed(&self, nodes: &[Node]) -> Vec<Node> {
+        let recent = self.broker.recent_addresses(self.arrival, LISTED_AFTER_ANSWER);
+        let recent = recent.into_iter().map(|address| self.node_at(address));
+        let departed = recent.filter(|recent| nodes.iter().all(|node| node.id != recent.id));
+        nodes.iter().cloned().chain(departed).collect()
+    }
+
+    /// Keeps asking the other nodes, so that this one knows of a departure even if no client has asked before.
+    pub(super) async fn watch(broker: Weak<Broker>, kind: &'static str) {
+        while let Some(asking) = broker.upgrade().map(|it| it.node_addresses(Arrival { kind, local: None })) {
+            asking.await;
+            sleep(WATCH_INTERVAL).await;
+        }
+    }
+
+    fn node_at(&self, address: NodeAddress) -> Node {
+        Node {
+            id: address.number.into(),
+            rack: self.broker.membership().and_then(|membership| membership.zone_of(&address.node)),
+            host: address.host,
+            port: address.port.into(),
+        }
     }
 
     /// Returns the node that leads a stream, if it accepts clients.

@@ -69,7 +69,7 @@ pub(super) fn metadata(context: &mut Context<'_>, request: &mut Reader<'_>) -> A
     let (brokers, mut writer) = (context.brokers.clone(), context.writer());
     Ok(Reply::new(async move {
         let (topics, nodes) = (topics.await, brokers.list().await);
-        writer.throttle_time(3).structs(&nodes, |writer, node| {
+        writer.throttle_time(3).structs(&brokers.with_departed(&nodes), |writer, node| {
             writer.i32(node.id).string(&node.host).i32(node.port);
             writer.since(1, |writer| writer.nullable_string(node.rack.as_deref()));
         });

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use posthouse_node::broker::Broker;
 
 use crate::net::listen::{Listener, Server};
+use brokers::Brokers;
 use coordinator::Coordinators;
 use opening::Opening;
 
@@ -57,6 +58,9 @@ impl Server {
     /// Starts accepting Kafka's clients on a listener. They learn the addresses that are
     /// [advertised](Broker::advertise) for its `kind`.
     pub fn accept_kafka(&mut self, listener: Listener, kind: &'static str, kafka: &Arc<Kafka>) {
+        if kafka.broker.is_in_cluster() {
+            tokio::spawn(Brokers::watch(Arc::downgrade(&kafka.broker), kind));
+        }
         let kafka = kafka.clone();
         self.accept(listener, move |_| Opening::new(kafka.clone(), kind));
     }

@@ -14,7 +14,7 @@ mod stored;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use joining::Join;
 pub use membership::{Caller, Grant, Member, Membership, Protocol, State, Subscription, SyncRequest};
@@ -174,13 +174,24 @@ impl Groups {
         });
     }
 
+    /// Aborts the open transactions whose producer ids and serials are not `known`.
+    pub fn abort_transactions_except(&mut self, known: &BTreeSet<(u64, u64)>, now: u64) {
+        self.change_each(self.by_name.keys().cloned().collect(), now, |group, step| {
+            for open in group.offsets.open_transactions() {
+                if !known.contains(&(open.producer.id, open.serial)) {
+                    group.offsets.end(open, false, step);
+                }
+            }
+        });
+    }
+
     /// DeleteGroups, for one group.
     pub fn delete(&mut self, group: &str, now: u64) -> Result<(), ErrorCode> {
         self.change(group, now, |group, step| {
             if !group.is_listed() {
                 return Err(ErrorCode::GroupIdNotFound);
             }
-            if group.membership.state() != State::Empty || group.offsets.has_open_transaction() {
+            if group.membership.state() != State::Empty || !group.offsets.open_transactions().is_empty() {
                 return Err(ErrorCode::NonEmptyGroup);
             }
             group.offsets.retain(step, |_, _| false);

@@ -72,8 +72,12 @@ impl Offsets {
         self.committed.is_empty() && self.transactions.is_empty()
     }
 
-    pub(super) fn has_open_transaction(&self) -> bool {
-        self.transactions.values().any(|known| known.ended_at.is_none())
+    pub(super) fn open_transactions(&self) -> Vec<Transaction> {
+        self.transactions
+            .values()
+            .filter(|known| known.ended_at.is_none())
+            .map(|open| open.transaction)
+            .collect()
     }
 
     pub(super) fn bytes(&self, group: &str) -> usize {
@@ -127,7 +131,9 @@ impl Offsets {
 
     pub(super) fn end(&mut self, transaction: Transaction, is_commit: bool, step: &mut Step<'_>) {
         let known = self.transactions.get(&transaction.producer.id).map(|known| known.transaction.serial);
-        if known > Some(transaction.serial) {
+        // A transaction that a full coordinator has refused must not take room by its end.
+        let is_refused = known.is_none() && step.reserve(OVERHEAD_BYTES + step.group.len()).is_err();
+        if is_refused || known > Some(transaction.serial) {
             return;
         }
         let offsets = self.replace(transaction, Some(step.now), step);

@@ -345,7 +345,8 @@ fn stored_bytes_are_those_of_version_1() {
             .unwrap();
     }
     scene.settle();
-    let offset = b"\x01\0\0\0\0\0\0\0\x05\0\0\0\x02\x02m\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\x03\xff\xff\xff\xff\xff\xff\xff\xff";
+    let offset = b"\x01\0\0\0\0\0\0\0\x05\0\0\0\x02\x02m\0\0\0\0\0\0\0\x09\
+        \0\0\0\0\0\0\0\x03\xff\xff\xff\xff\xff\xff\xff\xff";
     let expected: [(&[u8], &[u8]); 5] = [
         (b"g\0\x01g", b"\x01\0\0\0\x01\x09consumer\x02p\x02a\0\0\0\0\0\0\0\0"),
         (b"m\0\x01g\0\x01a", b"\x01\x07static\x02c\x02h\0\0\x27\x10\0\0\x0f\xa0\x02\x02p\x01\x02A"),

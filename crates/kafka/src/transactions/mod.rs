@@ -157,6 +157,12 @@ impl Transactions {
         self.by_name.get(name).is_some_and(|known| matches!(known.phase, Phase::Decided { .. }))
     }
 
+    /// The producer ids and serials of the transactions that are not complete.
+    pub fn unfinished(&self) -> Vec<(u64, u64)> {
+        let unfinished = self.by_name.values().filter(|known| !known.participants.is_empty());
+        unfinished.map(|known| (known.latest.producer.id, known.latest.serial)).collect()
+    }
+
     /// InitProducerId: fences the former producer of this name, and aborts its transaction. A producer that only wants
     /// a new epoch passes itself as `current`. `new_id` is an id that no producer has had.
     pub fn init(

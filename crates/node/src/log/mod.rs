@@ -205,6 +205,14 @@ impl Log {
         self.look(|stream| Ends::of(stream))
     }
 
+    /// The transactions that hold up readers.
+    ///
+    /// # Errors
+    /// As [`Self::reign`].
+    pub fn open_transactions(&self) -> LogResult<Vec<Turn>> {
+        self.look(|stream| stream.open_transactions())
+    }
+
     /// The value of a key in the stream's table, which has each [`Self::put`] at once.
     ///
     /// # Errors

@@ -6,6 +6,8 @@
 //! key: kind 11 | the last offset u64     value: the first offset u64                   aborted
 //! ```
 
+use std::collections::BTreeSet;
+
 use posthouse_model::ids::Seq;
 
 use super::Stream;
@@ -55,6 +57,17 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         (known.is_open, known.serial) = (false, turn.serial);
         self.set_producer(turn.producer, known, now_ms);
         self.consumers.wake(u64::MAX, wakes);
+    }
+
+    /// Returns the transactions that hold up readers.
+    pub fn open_transactions(&self) -> Vec<Turn> {
+        let producers: BTreeSet<_> =
+            self.table.numbered(KIND_OPEN).into_iter().map(|(_, [_, of])| of).collect();
+        let turns = producers.into_iter().map(|producer| {
+            let known = self.producer(producer);
+            Turn { producer, epoch: known.epoch, serial: known.serial }
+        });
+        turns.collect()
     }
 
     fn decide(&mut self, producer: u64, commits: bool) {

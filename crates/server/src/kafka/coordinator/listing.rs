@@ -29,12 +29,12 @@ impl ConsumerGroups for Coordinators {
         for vhost in vhosts {
             let mut streams = Streams::new(&self.broker, vhost);
             for coordinator in self.all_of(vhost) {
-                let names = coordinator.run(|machines, _| {
+                let names: Vec<_> = coordinator.look(|machines| {
                     let listed = machines.groups.iter().filter(|(_, group)| group.is_listed());
-                    Ok(listed.map(|(name, _)| name.to_owned()).collect::<Vec<_>>())
+                    listed.map(|(name, _)| name.to_owned()).collect()
                 });
                 // Outside the lock, because a server may be asked for the permission.
-                for name in names.into_iter().flatten().filter(|name| is_wanted(vhost.name(), name)) {
+                for name in names.into_iter().filter(|name| is_wanted(vhost.name(), name)) {
                     rows.extend(coordinator.run(|machines, _| {
                         let group = machines.groups.get(&name).ok_or(ErrorCode::GroupIdNotFound)?;
                         let (partitions, of_group): (_, Vec<_>) =

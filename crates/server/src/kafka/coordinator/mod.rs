@@ -1,9 +1,10 @@
 //! Runs the state machines of consumer groups and transactions on the leaders of the streams that store them.
 //!
-//! A name belongs to one of a virtual host's [coordinator streams](coordinator_stream_of). Its leader loads the stream's
-//! table into a [`Coordinator`], which is void as soon as another node leads.
+//! A name belongs to one of a virtual host's [coordinator streams](coordinator_stream_of). Its leader loads the
+//! stream's table into a [`Coordinator`], which is void as soon as another node leads.
 
 mod listing;
+mod orphans;
 mod participants;
 mod reign;
 
@@ -59,6 +60,9 @@ impl Coordinators {
         });
         broker.show_consumer_groups(Arc::downgrade(&all) as Weak<dyn ConsumerGroups>);
         participants::serve(&all);
+        if !broker.is_in_cluster() {
+            broker.vhosts().list().iter().for_each(|vhost| all.abort_orphans(vhost));
+        }
         all.runtime.spawn(keep_time(Arc::downgrade(&all)));
         all
     }

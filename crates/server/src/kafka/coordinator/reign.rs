@@ -110,6 +110,11 @@ impl Coordinator {
         outcome
     }
 
+    /// Reads the machines, which may be out of date.
+    pub(super) fn look<T>(&self, look: impl FnOnce(&Machines) -> T) -> T {
+        look(&self.machines.lock())
+    }
+
     /// Waits until all changes so far are safe from crashes and failovers.
     pub(in crate::kafka) async fn until_safe(&self) -> Result<(), ErrorCode> {
         match timeout(WAIT_TIMEOUT, self.log.put(Vec::new())).await {

@@ -3,7 +3,7 @@
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
-import { createServer } from 'node:net';
+import { connect, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
@@ -43,7 +43,7 @@ export class Broker {
   }
 
   async run() {
-    const options = ['--data-dir', this.directory, '--amqp', '127.0.0.1:0', '--mqtt', '127.0.0.1:0', '--web-mqtt', 'off', '--http', `127.0.0.1:${this.port}`, '--metrics', 'off'];
+    const options = ['--data-dir', this.directory, '--amqp', '127.0.0.1:0', '--mqtt', '127.0.0.1:0', '--web-mqtt', 'off', '--http', `127.0.0.1:${this.port}`, '--metrics', 'off', '--kafka', '127.0.0.1:0'];
     this.process = spawn(this.binary, ['serve', ...options], {
       stdio: ['ignore', 'pipe', 'ignore'], env: { ...process.env, ...this.settings } });
     const addresses = {};
@@ -52,6 +52,7 @@ export class Broker {
       addresses[protocol] = address;
       this.amqp = `amqp://guest:guest@${addresses['AMQP 0-9-1']}/`;
       this.mqtt = `mqtt://${addresses.MQTT}`;
+      this.kafka = addresses.Kafka;
       if (protocol === 'HTTP') return;
     }
     throw new Error('the broker did not start');
@@ -86,6 +87,22 @@ export class Broker {
   async vanish(client) {
     (await this.connect(client)).kill('SIGKILL');
     while (await this.#knows(client)) await setTimeout(50);
+  }
+
+  /** Gives a consumer group an offset in a topic and a member, by version 0 of Kafka's requests. */
+  async joinGroup(group, topic) {
+    const number = (value, bytes) => Buffer.from(value.toString(16).padStart(2 * bytes, '0'), 'hex');
+    const text = (value) => Buffer.concat([number(value.length, 2), Buffer.from(value)]);
+    const socket = connect(this.kafka.split(':')[1], '127.0.0.1');
+    const findCoordinator = [10];
+    const offsetCommit = [8, number(1, 4), text(topic), number(1, 4), number(0, 4), number(0, 8), text('')];
+    const join = [11, number(1_800_000, 4), text(''), text('consumer'), number(1, 4), text('range'), number(0, 4)];
+    for (const [key, ...fields] of [findCoordinator, offsetCommit, join]) {
+      const request = Buffer.concat([number(key, 2), number(0, 6), text(group), text(group), ...fields]);
+      socket.write(Buffer.concat([number(request.length, 4), request]));
+      await once(socket, 'data');
+    }
+    socket.destroy();
   }
 
   async #knows(client) {

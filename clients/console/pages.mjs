@@ -41,6 +41,7 @@ const PAGES = [
   ['settings', 'Version'], ['mqtt', EVIL], [`mqtt/clients/%2F/${EVIL_IN_PATH}`, 'It disconnected by itself'], ['mqtt/topics?matching=rooms/%2B', EVIL],
   [`mqtt/topics?topic=rooms%2F${EVIL_IN_PATH}`, 'Publish again'], ['mqtt/subscriptions?topic=rooms/x', 'rooms/#'], ['mqtt/disconnects', EVIL], ['mqtt/disconnects?unexpected=true', 'No client is like this'],
   ['topics', EVIL], [`topics/%2F/${EVIL_IN_PATH}.t`, 'retention.ms'],
+  ['consumer-groups', EVIL], [`consumer-groups/%2F/${EVIL_IN_PATH}`, 'Committed offset'],
   ['mqtt/bridges', 'There are no bridges'], ['audit', 'audit log is off'],
 ];
 
@@ -53,6 +54,7 @@ async function fill(broker) {
   await queue('orders.dead');
   await queue('log', { 'x-queue-type': 'stream' });
   await broker.call('PUT', `stream/super-streams/%2F/${EVIL_IN_PATH}.t`, { partitions: 2 });
+  await broker.joinGroup(EVIL, `${EVIL}.t`);
   await queue(EVIL);
   await broker.call('PUT', `exchanges/%2F/${EVIL_IN_PATH}`, { type: 'topic', arguments: { note: EVIL } });
   await broker.call('POST', `bindings/%2F/e/${EVIL_IN_PATH}/q/${EVIL_IN_PATH}`, { routing_key: EVIL, arguments: { [EVIL]: EVIL } });

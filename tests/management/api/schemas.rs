@@ -1,7 +1,8 @@
 //! The schemas of the OpenAPI document match the answers of a broker in use, field by field.
 
 use std::collections::BTreeSet;
-use std::net::TcpListener;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 
 use posthouse_mqtt::packet::{Kind, PublishHead, Qos, Version};
 use posthouse_testkit::mqtt::connect;
@@ -190,7 +191,8 @@ fn filled(template: &str) -> String {
     let queue = if template.ends_with("tracking") { "log" } else { "work" };
     let parts = format!(
         "vhost=%2F queue={queue} exchange=amq.topic source=amq.topic destination=work properties=work user=guest \
-         name=one component=operator_policy within=1 unit=days protocols=amqp pattern=work client=device topic=t"
+         name=one component=operator_policy within=1 unit=days protocols=amqp pattern=work client=device topic=t \
+         group=one"
     );
     let parts = parts.split(' ').filter_map(|part| part.split_once('='));
     parts.fold(template.to_owned(), |path, (part, name)| path.replace(&format!("{{{part}}}"), name))
@@ -264,6 +266,25 @@ fn connect_clients(broker: &Broker) -> (Peer, MqttPeer) {
     (peer, device)
 }
 
+/// Makes the consumer group `one`, with an offset in the topic `t` and a member.
+fn join_consumer_group(http: &HttpClient) {
+    let overview = http.get("overview");
+    let listener = overview["listeners"].as_array().unwrap().iter().find(|it| it["protocol"] == "kafka");
+    let mut socket = TcpStream::connect(format!("127.0.0.1:{}", listener.unwrap()["port"])).unwrap();
+    // FindCoordinator, OffsetCommit and JoinGroup in version 0, after the name of the group.
+    for (key, rest) in [
+        (10, &b""[..]),
+        (8, b"\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
+        (11, b"\0\x10\0\0\0\0\0\x01p\0\0\0\x01\0\x01p\0\0\0\0"),
+    ] {
+        let request = [&[0, key][..], &[0; 8], b"\0\x03one", rest].concat();
+        socket.write_all(&[&(request.len() as u32).to_be_bytes()[..], &request].concat()).unwrap();
+        let mut size = [0; 4];
+        socket.read_exact(&mut size).unwrap();
+        socket.read_exact(&mut vec![0; u32::from_be_bytes(size) as usize]).unwrap();
+    }
+}
+
 #[test]
 fn answers_have_exactly_the_documented_fields_and_types() {
     let directory = tempfile::tempdir().unwrap();
@@ -282,10 +303,12 @@ fn answers_have_exactly_the_documented_fields_and_types() {
             .standalone("its health checks ask one node about its own ports")
             .http()
             .streams()
+            .listen("--kafka", "127.0.0.1:0")
             .flag("--config", config.display()),
     );
     let http = broker.http();
     fill(&http);
+    join_consumer_group(&http);
     let uri = format!("amqp://{address}");
     let shovel = json!({"value": {"src-uri": uri, "src-queue": "a", "dest-uri": uri}});
     assert_eq!(http.send("PUT", "parameters/shovel/%2F/one", &shovel).0, 201);

@@ -2,7 +2,8 @@
 //! broker's own beside them.
 //!
 //! A scrape reads the latest sample of the [statistics](posthouse_node::monitoring::statistics) and locks no queue,
-//! except for the sizes of the group `queue_metrics`. Metrics of each queue are written as the client reads them.
+//! except for the sizes of the group `queue_metrics` and the ends of the streams that consumer groups read. Metrics of
+//! each queue are written as the client reads them.
 
 use std::iter::once;
 use std::sync::Arc;

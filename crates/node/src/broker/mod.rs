@@ -63,6 +63,7 @@ mod audit;
 mod cluster_nodes;
 pub mod condition;
 pub mod consumer_groups;
+pub mod coordinators;
 pub mod declare;
 pub mod defaults;
 pub mod demoted;

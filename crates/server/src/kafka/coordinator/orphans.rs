@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use posthouse_node::broker::consumer_groups::coordinator_streams;
+use posthouse_node::broker::coordinators::coordinator_streams;
 use posthouse_node::log::Log;
 use posthouse_node::vhost::VirtualHost;
 use tracing::warn;

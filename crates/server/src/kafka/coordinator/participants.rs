@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use posthouse_kafka::ErrorCode;
 use posthouse_kafka::transactions::{Decision, Participant, Producer, Transaction};
 use posthouse_node::admin::relay::Command;
-use posthouse_node::broker::consumer_groups::coordinator_stream_of;
+use posthouse_node::broker::coordinators::coordinator_stream_of;
 use posthouse_node::log::{Leader, Log, LogError, Turn};
 use posthouse_node::session::reply::Reply;
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use futures_util::future::join_all;
 use posthouse_kafka::{ErrorCode, Reader, Writer};
 use posthouse_model::errors::{Permission, ResourceKind};
-use posthouse_node::broker::consumer_groups::coordinator_stream_of;
+use posthouse_node::broker::coordinators::coordinator_stream_of;
 
 use crate::kafka::brokers::Node;
 use crate::kafka::context::{Answer, Context};

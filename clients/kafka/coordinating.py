@@ -30,7 +30,7 @@ def _build(kind: Fields, fields: Arguments) -> Fields:
 
 
 def ask(peer: Peer, name: str, version: int, /, **fields: Fields) -> Fields:
-    """Sends the request of that name. Arguments that its version lacks are left out."""
+    """Sends the request of that name. Fields that its version lacks are left out."""
     return peer.call(_build(_kind(f"{name}Request"), fields), _kind(f"{name}Response"), version)
 
 

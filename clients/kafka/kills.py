@@ -14,7 +14,7 @@ import threading
 import balanced
 import checks
 from confluent_kafka import KafkaError, Message, Producer
-from own_brokers import nodes
+from kafka_nodes import bootstrap, started
 from topics import PATIENCE_SECONDS, Settings, codes, reader, take, topic
 
 IS_LONG = bool(os.environ.get("POSTHOUSE_LONG"))
@@ -66,9 +66,9 @@ class Load:
 
 
 def survive(count: int, kills: int) -> None:
-    with nodes(count) as members, concurrent.futures.ThreadPoolExecutor() as threads:
+    with started(count) as members, concurrent.futures.ThreadPoolExecutor() as threads:
         name = topic("numbers", PARTITIONS, members[0].uri)
-        settings = {"bootstrap.servers": ",".join(node.address for node in members), **QUICK}
+        settings = {"bootstrap.servers": bootstrap(members), **QUICK}
         load = Load(name, settings)
         running = threads.submit(load.run)
         try:

@@ -20,7 +20,7 @@ import checks
 from by_hand import Peer, batch, production, values_of
 from kafka.protocol.metadata import ApiVersionsRequest, ApiVersionsResponse, MetadataRequest
 from kafka.protocol.producer import ProduceResponse
-from own_brokers import Node, nodes
+from kafka_nodes import Node, started
 from topics import PATIENCE_SECONDS, Settings, codes, first_error, login, produce, topic
 
 UNKNOWN_TOPIC, NOT_AUTHORIZED, INVALID_RECORD = 3, 29, 87
@@ -74,13 +74,13 @@ def prepare(files: str, backend: str) -> dict[str, str]:
 class Scenarios:
     def __init__(self, node: Node, files: str, tls_port: int) -> None:
         self._node, self._files, self._tls_port = node, files, tls_port
-        self._plain = {"bootstrap.servers": node.address, "broker.address.family": "v4"}
+        self._plain = {"bootstrap.servers": node.kafka, "broker.address.family": "v4"}
 
     def _outcome(self, name: str, settings: Settings) -> set[str | None]:
         return codes(produce(name, [{"value": b"v"}], self._plain | settings))
 
     def _peer(self, user: str = "guest") -> Peer:
-        peer = Peer(self._node.address)
+        peer = Peer(self._node.kafka)
         checks.equal(peer.log_in(user), 0, "the error of the login")
         return peer
 
@@ -99,7 +99,7 @@ class Scenarios:
         return False
 
     def client_without_sasl_needs_an_anonymous_user(self) -> None:
-        with Peer(self._node.address) as peer:
+        with Peer(self._node.kafka) as peer:
             peer.send(MetadataRequest(topics=None), 12)
             checks.equal(peer.receive_bytes(), None, "the answer")
 
@@ -130,7 +130,7 @@ class Scenarios:
             checks.equal(error.name(), "_AUTHENTICATION", f"the error of a wrong password by {mechanism}")
         # Its librdkafka repeats the client's nonce.
         settings = login("other:a:b", "secret", "SCRAM-SHA-256").items()
-        run("kcat", "-L", "-m", str(PATIENCE_SECONDS), "-b", self._node.address, *(f"-X{k}={v}" for k, v in settings))
+        run("kcat", "-L", "-m", str(PATIENCE_SECONDS), "-b", self._node.kafka, *(f"-X{k}={v}" for k, v in settings))
         checks.true("elsewhere-1" in self._node.ctl("list_queues", "-p", "other", "name"), "the topic is there")
 
     def token_gives_its_scopes(self) -> None:
@@ -224,7 +224,7 @@ def main() -> None:
         files, [tls_port] = f"{directory}/files", brokers.free_ports(1)
         settings = prepare(files, f"http://127.0.0.1:{backend.server_port}")
         os.environ |= {f"POSTHOUSE__{name}": value for name, value in settings.items()}
-        with nodes(1, {"--kafkas": f"127.0.0.1:{tls_port}"}) as [node]:
+        with started(1, {"--kafkas": f"127.0.0.1:{tls_port}"}) as [node]:
             scenarios = Scenarios(node, files, tls_port)
             checks.run(*(getattr(scenarios, name) for name in vars(Scenarios) if not name.startswith("_")))
 

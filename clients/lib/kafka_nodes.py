@@ -19,6 +19,7 @@ class Node:
     def __init__(self, flags: dict[str, str], ports: list[int]) -> None:
         self.amqp, self.kafka, http = (f"127.0.0.1:{port}" for port in ports)
         self.api, self.data, self.name = Api(http), flags["--data-dir"], flags.get("--node-name")
+        self.uri = f"amqp://guest:guest@{self.amqp}/%2f"
         self.flags = {"--amqp": self.amqp, "--kafka": self.kafka, "--http": http, **flags}
         self.flags |= dict.fromkeys(("--mqtt", "--web-mqtt", "--metrics"), "off")
         self._ports = ports

@@ -1,4 +1,4 @@
-//! The settings that a stream has as a partition of a Kafka topic: compaction, retention by time, and rules for batches.
+//! The settings that a stream has as a partition of a Kafka topic: compaction, retention by time, rules for batches.
 
 /// The header with a message's key, a long string.
 pub const KEY_HEADER: &str = "x-kafka-key";

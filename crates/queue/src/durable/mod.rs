@@ -222,8 +222,8 @@ impl<L: Copy> DurableQueue<L> {
         self.chunks.iter().find_map(DurableChunk::first_live).or(growing).unwrap_or(self.next_seq)
     }
 
-    /// Like [`Self::floor`], but not raised by numbers that are merely missing. Compaction leaves such gaps in a stream,
-    /// and a reader may still begin in one.
+    /// Like [`Self::floor`], but not raised by numbers that are merely missing. Compaction leaves such gaps in a
+    /// stream, and a reader may still begin in one.
     pub fn recorded_floor(&self) -> Seq {
         self.floor().min(self.removed_below).max(first_of_backlog(backlog_of(self.next_seq)))
     }

@@ -8,7 +8,7 @@ use crate::queue::browse::{ChunkView, MessageRun};
 use crate::stream::Stream;
 
 impl<L: Copy, W: Clone> Stream<L, W> {
-    /// Returns the number of the message that `skip` others precede, those compacted or lost counted as well; `None` when
+    /// Returns the number of the message that `skip` others precede, gaps counted as well; `None` when
     /// there are not so many.
     pub fn nth(&self, skip: u64) -> Option<Seq> {
         self.floor.checked_add(skip).filter(|seq| *seq < self.next_seq())

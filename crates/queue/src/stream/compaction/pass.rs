@@ -47,8 +47,8 @@ pub struct Keys<S> {
 }
 
 impl<S: BuildHasher> Keys<S> {
-    /// Creates a table of up to `max_keys` entries of 25 bytes. The hashers must have secret and different keys, because
-    /// a collision removes another key's value.
+    /// Creates a table of up to `max_keys` entries of 25 bytes. The hashers must have secret and different keys,
+    /// because a collision removes another key's value.
     pub fn new(hashers: [S; 2], max_keys: usize) -> Self {
         Self { hashers, max_keys, newest: HashMap::default() }
     }

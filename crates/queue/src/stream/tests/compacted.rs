@@ -278,7 +278,10 @@ impl Topic {
             let ((key, _), ms, _) = self.model[*seq as usize];
             assert!(self.is_tombstone(*seq), "the newest value {seq} is lost");
             assert!(ms + TOMBSTONE_MS <= self.now_ms, "the tombstone {seq} is removed early");
-            let is_value = |older: &&Seq| matches!(self.model[**older as usize], ((of, Some(_)), _, Fate::Committed) if of == key);
+            let is_value = |older: &&Seq| {
+                let ((of, value), _, fate) = self.model[**older as usize];
+                of == key && value.is_some() && fate == Fate::Committed
+            };
             assert_eq!(found.range(..seq).find(is_value), None, "the key of tombstone {seq} is back");
         }
         let min_lag_ms = self.rig.stream.settings().topic.min_lag_ms;
@@ -439,4 +442,16 @@ fn stream_is_not_compacted_while_a_snapshot_reads_it() {
     assert_eq!(topic.settle(1000), [0, 1].into());
     drop(pause);
     assert_eq!(topic.settle(0), [1].into());
+}
+
+#[test]
+fn block_around_the_floor_is_written_whole() {
+    let mut topic = Topic::new(true, TopicSettings::default());
+    (0..3).for_each(|_| topic.push(&[(None, Some(9)); 2], false));
+    // The first attempt to write it has failed.
+    topic.step(Step::SlowPageOut);
+    topic.step(Step::RemoveFirst(3));
+    topic.step(Step::PageOut);
+    topic.step(Step::Crash);
+    assert_eq!(read_all(&mut topic.rig), [3, 4, 5].into());
 }

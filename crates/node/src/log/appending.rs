@@ -20,6 +20,9 @@ use crate::session::reply::Reply;
 use crate::vhost::activity::Sizes;
 use crate::vhost::validation::rules::Check;
 
+/// No message is added to a batch of this size. It must fit into one record of the log, and one frame of a link.
+const BATCH_BYTES_MAX: usize = 256 << 20;
+
 /// Who appends a batch.
 #[derive(Clone, Copy, Debug)]
 pub enum Writer<'a> {
@@ -62,11 +65,17 @@ impl Batch {
     /// Adds a message. The broker does not act on its headers.
     ///
     /// # Errors
-    /// It is too large, its properties are invalid or forbidden, or a validation rule rejects or diverts it. It is not
+    /// It or the batch is too large, its properties are invalid or forbidden, or a validation rule rejects or diverts it. It is not
     /// added then.
     #[inline]
     pub fn add(&mut self, client: &Client, message: Message<'_>) -> Result<(), BrokerError> {
         let Message { header, body } = message;
+        if self.bytes() > BATCH_BYTES_MAX {
+            return Err(BrokerError::MessageTooLarge {
+                size: self.bytes() as u64,
+                max: BATCH_BYTES_MAX as u64,
+            });
+        }
         client.check_message_size(body.len() as u64)?;
         client.check_header_size(header.payload().len())?;
         check_properties(header, &client.identity)?;
@@ -205,7 +214,7 @@ impl Publishing {
             checks: client.vhost.validation().checks(exchange, [key]),
             received_ms,
             stamp: stamp(received_ms, client.identity.number),
-            builder: ChunkBuilder::with_capacity(bytes),
+            builder: ChunkBuilder::with_capacity(bytes.min(BATCH_BYTES_MAX)),
             entries: Vec::new(),
             greatest_ms: None,
             sizes: Sizes::default(),

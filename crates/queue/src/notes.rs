@@ -24,6 +24,9 @@
 //! Little-endian, version 1; another form gets another kind. An empty value deletes the note.
 
 use posthouse_model::ids::Seq;
+use posthouse_model::queue_record::QueueRecord;
+
+use crate::stream::table;
 
 const KIND_OFFSET: u8 = 1;
 const KIND_PUBLISHER: u8 = 2;
@@ -185,6 +188,13 @@ impl Note {
     pub(crate) fn amendment(seq: Seq, entries: &[u8]) -> Self {
         Self { key: [&[KIND_AMENDMENT][..], &seq.to_le_bytes()].concat(), value: entries.to_vec() }
     }
+}
+
+/// Whether a record says what a stream's messages are: who wrote them, and whether they are committed. A copy that
+/// takes newer messages than removals must take such a record with the messages.
+pub fn describes_messages(record: &QueueRecord<'_>) -> bool {
+    let QueueRecord::Note { key, value } = record else { return false };
+    key.first() == Some(&KIND_PUBLISHER) || table::describes_messages(key, value)
 }
 
 /// The number of the message whose amendment a note has, or deletes; `None` for other notes.

@@ -48,6 +48,15 @@ pub(super) struct Table {
     memory_bytes: usize,
 }
 
+/// See [`crate::notes::describes_messages`]. That messages were routed, or a group has read them, is like a removal.
+pub(crate) fn describes_messages(key: &[u8], value: &[u8]) -> bool {
+    match key.first() {
+        Some(&(KIND_PRODUCER | KIND_OPEN | KIND_ABORTED | KIND_TIMES)) => true,
+        Some(&KIND_UNROUTED) => !value.is_empty(),
+        _ => false,
+    }
+}
+
 /// The key of a kind for a number.
 pub(super) fn key_of(kind: u8, number: u64) -> [u8; 9] {
     let mut key = [kind; 9];

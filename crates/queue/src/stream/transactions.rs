@@ -33,10 +33,11 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     pub fn begin_transaction(&mut self, turn: Turn, now_ms: u64) -> Result<(), Refusal> {
         let mut known = self.producer(turn.producer);
         let has_ended = turn.serial < known.serial || turn.serial == known.serial && !known.is_open;
-        if turn.epoch < known.epoch || has_ended {
+        // A restored coordinator may be behind its partitions. Its producer's next epoch begins anew.
+        if turn.epoch < known.epoch || has_ended && turn.epoch == known.epoch {
             return Err(Refusal::Fenced);
         }
-        if known.is_open && turn.serial > known.serial {
+        if known.is_open && turn.serial != known.serial {
             // A commit would have arrived before the next transaction began.
             self.decide(turn.producer, false);
         }
@@ -49,7 +50,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// Commits or aborts a transaction, and wakes the readers that it has held up. May be repeated.
     pub fn end_transaction(&mut self, turn: Turn, commits: bool, now_ms: u64, wakes: &mut Vec<W>) {
         let mut known = self.producer(turn.producer);
-        if turn.serial < known.serial {
+        if turn.serial < known.serial && turn.epoch <= known.epoch {
             return;
         }
         self.decide(turn.producer, commits && turn.serial == known.serial);

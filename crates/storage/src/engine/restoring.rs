@@ -16,6 +16,7 @@ use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::message::record::Record;
 use posthouse_model::queue_record::{Payload, QueueRecord};
 use posthouse_queue::durable::Source;
+use posthouse_queue::notes::describes_messages;
 
 use super::image::{Part, read_states};
 use super::{RecoveredQueue, Replay, StorageOptions};
@@ -276,10 +277,12 @@ fn apply_journal(replay: &mut Replay, image: &dyn StoredImage, part: Part) -> Re
     if pending.is_empty() { Ok(()) } else { Err(UNREADABLE.into()) }
 }
 
-/// Applies a record, or if it is not `whole` only what adds messages.
+/// Applies a record, or if it is not `whole` only what adds or describes messages.
 fn apply(replay: &mut Replay, image: &dyn StoredImage, record: LogRecord<'_>, whole: bool) -> Result<()> {
     let mut change = |queue, record: QueueRecord<'_>| match backlog_id(image, queue) {
-        Some(queue) if whole || matches!(record, QueueRecord::Enqueued { .. }) => {
+        Some(queue)
+            if whole || matches!(record, QueueRecord::Enqueued { .. }) || describes_messages(&record) =>
+        {
             replay.apply_to(queue, record)
         }
         _ => Ok(()),

@@ -85,6 +85,7 @@ fn late_requests_leave_the_next_transaction_alone() {
         (2, false, true)
     );
     assert_eq!(rig.stream.begin_transaction(turn(3), 0), Err(Refusal::Fenced), "it has a successor");
+    assert_eq!(rig.stream.begin_transaction(Turn { epoch: 2, ..turn(1) }, 0), Ok(()), "after a restore");
 }
 
 #[test]

@@ -5,8 +5,8 @@
 //! a slot of its own, and each of its queues gets a new id when it is first seen. So the sources of new images are
 //! filled beside those that they replace, and a [promotion](Mirror::promote) copies next to nothing.
 //!
-//! Records that add messages are applied as they arrive. All others are *held* until every source has been read up to a
-//! later cut: a message that has left a queue of one node has then entered the queue of the next.
+//! Records that add or describe messages are applied as they arrive. All others are *held* until every source has been
+//! read up to a later cut: a message that has left a queue of one node has then entered the queue of the next.
 //!
 //! The notes of the queue with the id 0 are the *book*:
 //!
@@ -26,6 +26,7 @@ use std::sync::Arc;
 use posthouse_model::ids::{Lsn, QueueId, Seq, backlog_of, first_of_backlog};
 use posthouse_model::queue_record::{Payload, QueueRecord};
 use posthouse_queue::durable::DurableQueue;
+use posthouse_queue::notes::describes_messages;
 
 use super::feed::{SUMMARY, summary_of};
 use super::restoring::{Result, UNREADABLE, Unheard, copy_blocks, state_of};
@@ -262,12 +263,21 @@ impl Queues {
                 self.enter(stage, slot, entered)?;
                 held.extend(removed.into_owned().map(|record| (slot, source, Some(record))));
             }
+            LogRecord::Queue { queue, record } if describes_messages(&record) => {
+                let id = self.new_id(stage, slot, queue);
+                stage.record(id, record.clone());
+                self.replay.change(id, record);
+            }
             LogRecord::Queue { queue, record } => {
                 held.extend(record.into_owned().map(|record| (slot, queue, Some(record))));
             }
             LogRecord::QueueDeleted { queue } => held.push((slot, queue, None)),
             LogRecord::Group(group) => {
-                group.records().try_for_each(|record| self.receive(stage, slot, record, held))?;
+                let mut done = Ok(());
+                stage.atomically(|stage| {
+                    done = group.records().try_for_each(|record| self.receive(stage, slot, record, held));
+                });
+                done?;
             }
             // No journal has these.
             LogRecord::Raft { .. } => {}

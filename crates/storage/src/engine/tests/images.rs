@@ -83,6 +83,17 @@ fn only_new_messages_count_after_the_mark() {
 }
 
 #[test]
+fn open_transaction_comes_with_its_messages_after_the_mark() {
+    let (owner, _) = start(&new_disk(1), None);
+    let image = owner.store.begin_image(&owner, BTreeSet::new(), &|_| true).unwrap();
+    // A group's offset, and a range that is not decided.
+    [8, 10].into_iter().for_each(|kind| owner.note(1, kind, Some(1)));
+    owner.enqueue(&[1], 2, 100, 0);
+    image.end(false).unwrap();
+    assert_eq!(restore(&owner, &Taken { image, deleted: BTreeSet::new() }, &[]).keys_of_notes(1), [10]);
+}
+
+#[test]
 fn replaced_replica_spoils_the_image_and_a_dropped_one_pins_nothing() {
     let (owner, _) = start(&new_disk(1), None);
     (0..9).for_each(|_| owner.enqueue(&[1], 10, 500, 0));

@@ -142,6 +142,18 @@ fn removals_wait_for_the_next_cut() {
 }
 
 #[test]
+fn open_transaction_arrives_with_its_messages() {
+    let (owner, _) = start(&new_disk(1), None);
+    let feed = begin(&owner);
+    let mut standby = Standby::of(&feed, 2);
+    // A group's offset, and a range that is not decided.
+    [8, 10].into_iter().for_each(|kind| owner.note(1, kind, Some(1)));
+    owner.enqueue(&[1], 2, 100, 0);
+    standby.round(&feed);
+    assert_eq!(standby.promote(&owner).keys_of_notes(1), [10]);
+}
+
+#[test]
 fn mirror_frees_what_is_settled_and_sources_that_are_not_kept() {
     let (owner, _) = start(&new_disk(1), None);
     (0..18).for_each(|number| owner.enqueue(&[1 + number / 9], 10, 500, 0));

@@ -135,4 +135,8 @@ impl Owner {
     pub(in super::super) fn delivered_below(&self, id: u64) -> Seq {
         self.queues.lock()[&QueueId(id)].delivered_below
     }
+
+    pub(in super::super) fn keys_of_notes(&self, id: u64) -> Vec<u8> {
+        self.queues.lock()[&QueueId(id)].notes.keys().copied().collect()
+    }
 }

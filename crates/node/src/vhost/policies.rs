@@ -11,6 +11,7 @@ use posthouse_model::policy::{self, Definition, InvalidPolicy, Object, Policy, P
 use posthouse_model::text::pattern::Pattern;
 
 use posthouse_model::queue_settings::QueueSettings;
+use posthouse_model::queue_settings::topic::Cleanup;
 
 use crate::queue::setup::QueueSetup;
 use crate::vhost::policy_list::{Compiled, PolicyList};
@@ -26,6 +27,8 @@ pub struct AppliedPolicy {
     pub definition: Definition,
     /// The merged definition as typed settings.
     pub settings: PolicySettings,
+    /// The operator policy's own `max-length-bytes`.
+    operator_max_bytes: Option<u64>,
 }
 
 /// The policies of one virtual host.
@@ -134,6 +137,7 @@ fn merge([user, operator]: [Option<&Policy>; 2]) -> AppliedPolicy {
     AppliedPolicy {
         policy: user.map(|policy| policy.name.clone()),
         operator_policy: operator.map(|policy| policy.name.clone()),
+        operator_max_bytes: operator.and_then(|policy| policy.definition.get("max-length-bytes")?.as_u64()),
         settings: PolicySettings::of_merged(&definition),
         definition,
     }
@@ -142,10 +146,14 @@ fn merge([user, operator]: [Option<&Policy>; 2]) -> AppliedPolicy {
 /// The settings of a queue: its arguments merged with the policies that apply to it. Called when it is declared or
 /// restored, and whenever the policies change.
 pub(crate) fn effective_settings(setup: &QueueSetup, applied: Option<&AppliedPolicy>) -> QueueSettings {
-    match applied {
-        Some(applied) => setup.settings_under(&applied.settings),
-        None => setup.settings(),
+    let Some(applied) = applied else { return setup.settings() };
+    let mut settings = setup.settings_under(&applied.settings);
+    // Compaction alone switches off a user's limits, but not an operator's.
+    if settings.topic.cleanup == Cleanup::Compact && applied.operator_max_bytes.is_some() {
+        settings.topic.cleanup = Cleanup::CompactAndDelete;
+        (settings.max_length_bytes, settings.max_age_ms) = (applied.operator_max_bytes, None);
     }
+    settings
 }
 
 /// Compiles a policy's pattern.
@@ -181,6 +189,26 @@ mod tests {
         };
         let text = |name: &Option<Name>| name.as_ref().map(|name| name.to_string());
         (text(&applied.policy), text(&applied.operator_policy))
+    }
+
+    #[test]
+    fn compacted_stream_keeps_the_limit_of_an_operator_alone() {
+        use posthouse_model::field::{FieldTable, FieldValue};
+        let arguments =
+            [("x-queue-type", "stream"), ("x-stream-cleanup-policy", "compact"), ("x-max-age", "1h")];
+        let arguments = arguments.map(|(name, value)| (name.to_owned(), FieldValue::string(value)));
+        let setup = QueueSetup::declared(FieldTable(arguments.into()));
+        let limit = |bytes| policy("p", &json!({"pattern": "", "definition": {"max-length-bytes": bytes}}));
+        let limits = |policies| {
+            let limits = posthouse_queue::stream::retention::Limits::of(&effective_settings(
+                &setup,
+                Some(&merge(policies)),
+            ));
+            (limits.max_bytes, limits.max_age_ms)
+        };
+        let (small, large) = (limit(5), limit(9));
+        assert_eq!(limits([Some(&small), None]), (None, None));
+        assert_eq!(limits([Some(&small), Some(&large)]), (Some(9), None));
     }
 
     #[test]

@@ -44,12 +44,15 @@ def promised(path):
 
 def main():
     programs = sorted(path for path in EXAMPLES.iterdir() if path.suffix in {".py", ".sh"})
-    checks.equal(len(programs), 10, "examples")
+    checks.equal(len(programs), 11, "examples")
     with postgres.server() as database, tempfile.NamedTemporaryFile("w", suffix=".toml") as settings:
         print(f'[database.shop]\nurl = "{database}"', file=settings, flush=True)
-        with brokers.posthouse_with_api(os.environ["POSTHOUSE"], "--config", settings.name) as (uri, api):
+        mqtt, kafka = (f"127.0.0.1:{port}" for port in brokers.free_ports(2))
+        options = ["--config", settings.name, "--mqtt", mqtt, "--kafka", kafka]
+        with brokers.posthouse_with_api(os.environ["POSTHOUSE"], *options) as (uri, api):
             checks.until(lambda: Api(api).get("databases/shop")["state"] == "running", "the database", seconds=60)
             addresses = {"AMQP_URI": uri, "POSTHOUSE_API": f"http://guest:guest@{api}/api", "DATABASE_URL": database}
+            addresses |= {"MQTT_ADDRESS": mqtt, "KAFKA_ADDRESS": kafka}
             checks.run(*(scenario(path, {**os.environ, **addresses}) for path in programs))
 
 

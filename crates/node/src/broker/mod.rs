@@ -15,7 +15,7 @@ use posthouse_storage::segment::SegmentStore;
 use posthouse_storage::wal::Wal;
 
 use crate::broker::accounts::Accounts;
-use crate::broker::advertised::Advertised;
+use crate::broker::advertisements::Advertised;
 use crate::broker::alarms::Alarms;
 use crate::broker::consumer_groups::ConsumerGroups;
 use crate::broker::defaults::Defaults;
@@ -34,7 +34,7 @@ use crate::cluster::shared::Definitions;
 use crate::commit::own::Commits;
 use crate::database::Databases;
 use crate::links::status::Links;
-use crate::log::forwarding::Logs;
+use crate::log::shared::Logs;
 use crate::monitoring::events::Events;
 use crate::monitoring::spans::SpanSink;
 use crate::monitoring::statistics::Statistics;
@@ -58,6 +58,7 @@ use crate::workers::Workers;
 
 pub mod accounts;
 pub mod advertised;
+mod advertisements;
 pub mod alarms;
 mod audit;
 mod cluster_nodes;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::Seq;
-use posthouse_model::message::chunk::ChunkBuilder;
-use posthouse_model::message::record::{FLAG_PERSISTENT, stamp};
+use posthouse_model::message::record::{FIXED_BYTES, FLAG_PERSISTENT, stamp};
 use posthouse_queue::chunks::Persistence;
 use posthouse_storage::wal::Payload;
 
+use super::pieces::Pieces;
 use super::{Log, LogResult, Producer, Stream};
 use crate::cluster::replicated::recorder::Recorder;
 use crate::publish::publishing::{Message, Publishing};
@@ -45,9 +45,9 @@ pub struct Batch {
     checks: Vec<Check>,
     received_ms: u64,
     stamp: u64,
-    builder: ChunkBuilder,
-    /// The publishing id of each entry, and where it ends in the builder.
-    entries: Vec<(u64, usize)>,
+    records: Pieces,
+    /// The publishing id of each entry, and the number of messages up to its end.
+    entries: Vec<(u64, u32)>,
     greatest_ms: Option<u64>,
     sizes: Sizes,
 }
@@ -65,8 +65,8 @@ impl Batch {
     /// Adds a message. The broker does not act on its headers.
     ///
     /// # Errors
-    /// It or the batch is too large, its properties are invalid or forbidden, or a validation rule rejects or diverts it. It is not
-    /// added then.
+    /// It or the batch is too large, its properties are invalid or forbidden, or a validation rule rejects or diverts
+    /// it. It is not added then.
     #[inline]
     pub fn add(&mut self, client: &Client, message: Message<'_>) -> Result<(), BrokerError> {
         let Message { header, body } = message;
@@ -83,14 +83,16 @@ impl Batch {
             Publishing::refuse_invalid(client, &self.checks, &self.key, message, self.received_ms)?;
         }
         self.sizes.count(body.len() as u64);
-        self.builder.push(FLAG_PERSISTENT, self.stamp, &self.route, header.payload(), body);
+        let (route, header) = (&self.route, header.payload());
+        let bytes = FIXED_BYTES + route.len() + header.len() + body.len();
+        self.records.push(bytes, |chunk| chunk.push(FLAG_PERSISTENT, self.stamp, route, header, body));
         Ok(())
     }
 
     /// Gives a publishing id to the messages since the last call.
     #[inline]
     pub fn end_entry(&mut self, publishing_id: u64) {
-        self.entries.push((publishing_id, self.builder.bytes().len()));
+        self.entries.push((publishing_id, self.records.count()));
     }
 
     /// Notes a time that the producer has given to a message, for [`Log::find_time`].
@@ -101,12 +103,12 @@ impl Batch {
 
     /// The number of its messages.
     pub fn messages(&self) -> u32 {
-        self.builder.count()
+        self.records.count()
     }
 
     /// The bytes of its records.
     pub fn bytes(&self) -> usize {
-        self.builder.bytes().len()
+        self.records.bytes()
     }
 
     /// Leaves out the entries that the stream has already. Returns the highest id of the others.
@@ -115,15 +117,12 @@ impl Batch {
         if ids.try_fold(highest, |before, id| (id > before).then_some(id)).is_some() {
             return self.entries.last().map(|(id, _)| *id);
         }
-        let (mut kept, mut start) = (ChunkBuilder::default(), 0);
+        let mut is_new = Vec::new();
         for &(id, end) in &self.entries {
-            if Some(id) > highest {
-                highest = Some(id);
-                kept.append_records(&self.builder.bytes()[start..end]);
-            }
-            start = end;
+            is_new.resize(end as usize, Some(id) > highest);
+            highest = highest.max(Some(id));
         }
-        self.builder = kept;
+        self.records.retain(|place| is_new.get(place as usize) == Some(&true));
         highest
     }
 
@@ -133,7 +132,7 @@ impl Batch {
             Writer::Named(name) => self.deduplicate(stream.publishing_id(name)).map(|id| (name, id)),
             _ => None,
         };
-        let count = self.builder.count();
+        let count = self.records.count();
         if count == 0 {
             return Ok(Some(stream.next_number()));
         }
@@ -158,7 +157,7 @@ impl Batch {
         mut recorder: Option<&mut Recorder<'_>>,
     ) -> (Seq, Appended) {
         let (services, queue) = (self.log.broker.services(), &self.log.queue);
-        let (messages, bytes) = (self.builder.count(), self.builder.bytes().len());
+        let (messages, bytes) = (self.records.count(), self.records.bytes());
         let (lsn, persistence) = match &recorder {
             Some(recorder) => (recorder.position(), Persistence::Persistent),
             None => (0, Persistence::Transient),
@@ -171,32 +170,39 @@ impl Batch {
             });
             services.note_commit(lsn + 1);
         }
-        if !state.tails.is_empty() {
-            state.tails.show_records(self.builder.bytes(), messages);
-        }
-        let wakes = &mut effects.consumers;
-        let (first, payload) = if bytes >= SHARE_BYTES_MIN {
-            let chunk = Arc::new(std::mem::take(&mut self.builder).finish());
-            (state.machine.push_shared(0, chunk.clone(), persistence, lsn, wakes), Payload::Shared(chunk))
-        } else {
-            let records = self.builder.bytes();
-            (state.machine.push_copied(0, records, messages, persistence, lsn, wakes), Payload::Copy(records))
-        };
-        if let Some(recorder) = recorder {
-            let (durability, targets) = (queue.durability(state), [(queue.id, first)]);
-            let group = queue.definition.group;
-            recorder.record(group, |stage| enqueue(stage, durability, &targets, messages, payload));
+        let mut first = None;
+        for piece in self.records.iter_mut() {
+            let (count, wakes) = (piece.count(), &mut effects.consumers);
+            if !state.tails.is_empty() {
+                state.tails.show_records(piece.bytes(), count);
+            }
+            let (seq, payload) = if piece.bytes().len() >= SHARE_BYTES_MIN {
+                let chunk = Arc::new(std::mem::take(piece).finish());
+                (state.machine.push_shared(0, chunk.clone(), persistence, lsn, wakes), Payload::Shared(chunk))
+            } else {
+                let records = piece.bytes();
+                (
+                    state.machine.push_copied(0, records, count, persistence, lsn, wakes),
+                    Payload::Copy(records),
+                )
+            };
+            first.get_or_insert(seq);
+            if let Some(recorder) = &mut recorder {
+                let (durability, group) = (queue.durability(state), queue.definition.group);
+                recorder
+                    .record(group, |stage| enqueue(stage, durability, &[(queue.id, seq)], count, payload));
+            }
         }
         state.counters.published += u64::from(messages);
         let is_pressed = effects.finish_push(services, queue, state, self.received_ms);
-        (first, Appended { messages, bytes, is_pressed })
+        (first.unwrap_or_default(), Appended { messages, bytes, is_pressed })
     }
 }
 
 impl Publishing {
-    /// Begins a batch for a log, after [`Self::begin_batch`]. Its messages count as published to an exchange with a key:
-    /// the default exchange and the stream's name, or a super stream and the key of the partition. `bytes` is about
-    /// what their records will take.
+    /// Begins a batch for a log, after [`Self::begin_batch`]. Its messages count as published to an exchange with a
+    /// key: the default exchange and the stream's name, or a super stream and the key of the partition. `bytes` is
+    /// about what their records will take.
     pub fn begin_log_batch(
         &self,
         client: &Client,
@@ -214,7 +220,7 @@ impl Publishing {
             checks: client.vhost.validation().checks(exchange, [key]),
             received_ms,
             stamp: stamp(received_ms, client.identity.number),
-            builder: ChunkBuilder::with_capacity(bytes.min(BATCH_BYTES_MAX)),
+            records: Pieces::expecting(bytes),
             entries: Vec::new(),
             greatest_ms: None,
             sizes: Sizes::default(),
@@ -230,7 +236,7 @@ impl Publishing {
         let found = found.flatten().unwrap_or_default();
         let is_routed = found.is_per_message || found.queues.iter().any(|id| *id != log.id());
         if !found.tails.is_empty() {
-            found.tails.show_records(batch.builder.bytes(), batch.builder.count());
+            batch.records.iter_mut().for_each(|piece| found.tails.show_records(piece.bytes(), piece.count()));
         }
         let mut appended = Appended::default();
         let changed = log.record(|state, effects, recorder| {

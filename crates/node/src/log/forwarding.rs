@@ -15,12 +15,10 @@ use posthouse_model::args::streams::StreamOffset;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::Record;
-use posthouse_model::sync::Mutex;
 use posthouse_queue::delivery::run::Run;
 use tracing::error;
 
 use super::reading::{PORTION, woken};
-use super::relaying::OffsetRequests;
 use super::{Log, LogResult};
 use crate::broker::Broker;
 use crate::clock::now_ms;
@@ -35,16 +33,6 @@ const RETRY: Duration = Duration::from_millis(100);
 
 /// How often to call [`resume`].
 pub(crate) const RESUME_PERIOD: Duration = Duration::from_secs(2);
-
-/// What a broker keeps for its logs.
-#[derive(Debug, Default)]
-pub(crate) struct Logs {
-    pub(super) offset_requests: OffsetRequests,
-    /// Streams that may have messages to route; none until the thread runs.
-    wanted: Mutex<Option<HashMap<QueueId, (String, String)>>>,
-    /// Wakes that thread.
-    pub(crate) waker: Arc<SessionWaker>,
-}
 
 /// Goes on with the messages that a restart or an earlier leader has left.
 pub(crate) fn resume(broker: &Arc<Broker>) {

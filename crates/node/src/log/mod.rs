@@ -6,9 +6,11 @@
 
 mod appending;
 pub(crate) mod forwarding;
+mod pieces;
 mod reading;
 pub(crate) mod relaying;
 mod removing;
+pub(crate) mod shared;
 mod watching;
 
 use std::sync::Arc;

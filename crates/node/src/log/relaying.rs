@@ -1,12 +1,10 @@
 //! The requests that any node takes for a log, and passes on to its leader.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use posthouse_model::args::streams::StreamOffset;
 use posthouse_model::ids::{QueueId, Seq};
-use posthouse_model::sync::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
@@ -73,40 +71,6 @@ impl LogRequest {
             Err(LogError::TooManyNames) => Ok(Answer::TooManyNames),
             Err(_) => Err(CallError::NotLeader),
         }
-    }
-}
-
-/// Keeps this node's requests about the offsets of each stream in order, while they go to another node.
-#[derive(Debug, Default)]
-pub(crate) struct OffsetRequests(Mutex<HashMap<QueueId, Line>>);
-
-#[derive(Debug)]
-struct Line {
-    /// Closed when the last request is answered.
-    last: oneshot::Receiver<()>,
-    waiting: usize,
-}
-
-impl OffsetRequests {
-    /// Returns what to wait for, and what to drop afterwards.
-    fn join(&self, stream: QueueId) -> (Option<oneshot::Receiver<()>>, oneshot::Sender<()>) {
-        let (done, last) = oneshot::channel();
-        let mut lines = self.0.lock();
-        let before = lines.remove(&stream);
-        lines.insert(stream, Line { last, waiting: before.as_ref().map_or(0, |line| line.waiting) + 1 });
-        (before.map(|line| line.last), done)
-    }
-
-    fn leave(&self, stream: QueueId) {
-        let mut lines = self.0.lock();
-        match lines.get_mut(&stream) {
-            Some(line) if line.waiting > 1 => line.waiting -= 1,
-            _ => _ = lines.remove(&stream),
-        }
-    }
-
-    fn has_line(&self, stream: QueueId) -> bool {
-        self.0.lock().contains_key(&stream)
     }
 }
 

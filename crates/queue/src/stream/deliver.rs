@@ -13,6 +13,9 @@ use crate::stream::reader::{Left, Reader, Walked};
 /// Bytes of messages that a reader may pass over in one taking.
 const PASSED_OVER_BYTES_MAX: usize = 1 << 20;
 
+/// Blocks that are read ahead for all readers together, and at least one for each: a quarter of the cache.
+const AHEAD_BLOCKS: usize = 4;
+
 /// Where a reader's next message is.
 enum Found {
     /// In memory: what the chunk covers, and the chunk.
@@ -80,7 +83,8 @@ impl<L: Copy, W: Clone> Stream<L, W> {
                     let (filtered, walked) =
                         (reader.filter.is_some(), reader.walk(covers, &chunk, &mut left, runs));
                     if !filtered {
-                        self.read_ahead(index + 1);
+                        let blocks = (AHEAD_BLOCKS / self.readers.len()).max(1);
+                        (index + 1..=index + blocks).for_each(|index| self.read_ahead(index));
                     }
                     if walked == Walked::Limit {
                         return TakeEnd::Limit;

@@ -16,7 +16,7 @@ use std::hash::Hasher;
 use fnv::FnvHasher;
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::message::chunk::Chunk;
-use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::props::{HeaderView, has_headers};
 use posthouse_model::message::record::Record;
 
 /// The header that a message's filter value is in.
@@ -73,7 +73,7 @@ pub fn summarize(chunk: &Chunk, bytes: u8) -> Vec<u8> {
 }
 
 fn value_of<'a>(record: &Record<'a>) -> Option<&'a [u8]> {
-    let header = HeaderView::parse(record.header()).ok()?;
+    let header = HeaderView::parse(Some(record.header()).filter(|header| has_headers(header))?).ok()?;
     match header.headers()?.get(FILTER_VALUE)? {
         RawValue::LongStr(value) => Some(value),
         _ => None,

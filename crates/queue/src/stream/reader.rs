@@ -96,18 +96,31 @@ impl Reader {
             runs.push(run(chunk, first_seq, place, rest));
             return self.through(end_seq);
         }
-        self.pick((first_seq, end_seq), chunk, place, left, runs)
+        // The index spares a walk through most records.
+        let most = left
+            .below
+            .saturating_sub(first_seq)
+            .min(u64::from(place.delta) + u64::from(left.limits.messages));
+        let last_offset = (place.offset as usize).saturating_add(left.limits.bytes);
+        let indexed = chunk.indexed_within(most.try_into().unwrap_or(u32::MAX), last_offset);
+        let skipped_to =
+            indexed.filter(|to| takes_all && !has_holes && to.delta > place.delta).unwrap_or(place);
+        if skipped_to != place {
+            left.take(skipped_to.delta - place.delta, (skipped_to.offset - place.offset) as usize);
+        }
+        self.pick((first_seq, end_seq), chunk, (place, skipped_to), left, runs)
     }
 
+    /// Walks on from `at`. The records between `start` and there are taken already.
     fn pick(
         &mut self,
         (first_seq, end_seq): (Seq, Seq),
         chunk: &Arc<Chunk>,
-        from: Place,
+        (mut start, mut at): (Place, Place),
         left: &mut Left,
         runs: &mut Vec<Run>,
     ) -> Walked {
-        let (mut at, mut start, mut count) = (from, from, 0);
+        let mut count = at.delta - start.delta;
         let stopped = loop {
             let Some(record) = chunk.record_at(at.offset) else { break None };
             at.delta = record.delta();

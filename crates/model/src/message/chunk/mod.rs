@@ -142,6 +142,12 @@ impl Chunk {
         }
     }
 
+    /// Returns the last place in the index whose delta and offset are at most these.
+    pub fn indexed_within(&self, delta: u32, offset: usize) -> Option<Place> {
+        let slot = self.index.partition_point(|&(d, at)| d <= delta && at as usize <= offset);
+        self.index.get(slot.checked_sub(1)?).map(|&(delta, offset)| Place { delta, offset })
+    }
+
     /// Returns the bytes of `count` records without holes, from the one that starts at `offset`.
     pub fn bytes_of(&self, offset: u32, count: u32) -> usize {
         let rest = self.bytes.get(offset as usize..).unwrap_or_default();

@@ -365,6 +365,12 @@ pub fn has_expiration(header: &[u8]) -> bool {
     header.get(AT).is_some_and(|high| high >> (Property::Expiration as u8 - 8) & 1 != 0)
 }
 
+/// Returns whether a content header has a table of headers, without checking it.
+#[inline]
+pub fn has_headers(header: &[u8]) -> bool {
+    header.get(FIXED_BYTES - 2).is_some_and(|high| high >> (Property::Headers as u8 - 8) & 1 != 0)
+}
+
 fn is_short(property: Property) -> bool {
     use Property::{DeliveryMode, Headers, Priority, Timestamp};
     !matches!(property, Headers | DeliveryMode | Priority | Timestamp)

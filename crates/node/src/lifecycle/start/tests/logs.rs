@@ -120,7 +120,7 @@ fn transact(user: &mut User, rounds: std::ops::Range<u64>) -> u64 {
         // After a crash the transaction may have ended already.
         drop(user.log.begin_transaction(turn(round + 1)));
         let first = user.produce(round * COUNT, COUNT, true);
-        drop(user.log.end_transaction(turn(round + 1), round % 3 != 0));
+        drop(user.log.end_transaction(turn(round + 1), !round.is_multiple_of(3)));
         drop(user.log.put(vec![(b"round".to_vec(), round.to_le_bytes().to_vec())]));
         if !user.node.sync() {
             return round;
@@ -139,7 +139,8 @@ fn finish(disk: &SimDisk, definitions: &[MetaOp], (answered, is_replicated): (u6
     let round = user.log.get(b"round").unwrap().map(|value| u64::from_le_bytes(value.try_into().unwrap()));
     assert!(round >= answered.checked_sub(1), "{what}: {round:?} after {answered} rounds");
     assert_eq!(transact(&mut user, answered.saturating_sub(1)..ROUNDS), ROUNDS);
-    let committed: Vec<_> = (0..ROUNDS * COUNT).filter(|number| number / COUNT % 3 != 0).collect();
+    let committed: Vec<_> =
+        (0..ROUNDS * COUNT).filter(|number| !(number / COUNT).is_multiple_of(3)).collect();
     assert_eq!(user.read(), committed, "{what}");
 }
 
@@ -207,6 +208,20 @@ fn named_publisher_and_stored_offset_survive_a_power_failure() {
         let batch = user.batch(4..8);
         assert_eq!(user.append(batch, Writer::Named(b"p")).wait(), Ok(3));
         assert_eq!(user.read(), [0, 1, 5, 6, 7]);
+    }
+}
+
+#[test]
+fn batch_of_several_chunks_is_deduplicated_and_keeps_its_order() {
+    for is_replicated in [false, true] {
+        let disk = SimDisk::new(0);
+        let mut user = User::open(&disk, &[], is_replicated);
+        for (numbers, first) in [(0..500, 0), (100..1400, 500)] {
+            let batch = user.batch(numbers);
+            assert_eq!(user.append(batch, Writer::Named(b"p")).wait(), Ok(first));
+        }
+        let user = User::open(&disk.crash(), &user.node.definitions(), is_replicated);
+        assert_eq!(user.read(), (0..1400).collect::<Vec<_>>());
     }
 }
 

@@ -1,9 +1,12 @@
 //! Requests and record batches of Kafka, and what the broker makes of them.
 
+use std::hint::black_box;
 use std::sync::{Arc, LazyLock};
 
 use posthouse_kafka::batch::{Batch, BatchWriter, Record, TimeKind};
 use posthouse_kafka::convert::{Incoming, Outgoing};
+use posthouse_kafka::groups::{Groups, consumer};
+use posthouse_kafka::transactions::Transactions;
 use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::message::props::HeaderView;
 use posthouse_node::admin::topics::{self, Checked};
@@ -22,12 +25,16 @@ static SERVER: LazyLock<(Runtime, Arc<Broker>, Arc<Kafka>)> = LazyLock::new(|| {
     (runtime, broker, kafka)
 });
 
-/// The first byte says what follows: requests, a batch from its attributes on, or a stored content header.
+/// The first byte says what follows: requests, a batch from its attributes on, a stored content header, or an
+/// entry of a coordinator's table.
 pub(crate) fn requests_and_batches(input: &[u8]) {
     match input {
         [b'r', input @ ..] => requests(input),
         [b'b', input @ ..] => batch(input),
         [b'h', header @ ..] => deliver(header, b"", None),
+        [b't', key_bytes, entry @ ..] => {
+            entry.split_at_checked((*key_bytes).into()).into_iter().for_each(table)
+        }
         _ => {}
     }
 }
@@ -43,6 +50,13 @@ fn requests(input: &[u8]) {
             assert!(deletion.carry_out(broker, &vhost).await.is_ok());
         }
     });
+}
+
+/// A coordinator reads the entry or refuses it. The value also serves as a member's subscription and assignment.
+fn table((key, value): (&[u8], &[u8])) {
+    let entries = [(key.to_vec(), value.to_vec())];
+    black_box((Groups::load(&entries, 0).is_ok(), Transactions::load(&entries).is_ok()));
+    black_box((consumer::subscribed_topics(value), consumer::assigned_partitions(value)));
 }
 
 /// The input gets a length and a checksum, which the fuzzer would hardly find.

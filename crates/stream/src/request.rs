@@ -1,4 +1,4 @@
-//! What clients send. Bytes after a command's last field are skipped, as some clients send an offset that they need not.
+//! What clients send. Bytes after a command's last field are skipped, as some clients send a needless offset.
 
 use posthouse_model::args::streams::StreamOffset;
 

@@ -139,7 +139,10 @@ impl World {
                 client.on_answer(answer);
             }
         }
-        assert_eq!(self.groups.bytes, self.groups.iter().map(|(name, group)| group.weigh(name)).sum());
+        assert_eq!(
+            self.groups.bytes,
+            self.groups.iter().map(|(name, group)| group.weigh(name)).sum::<usize>()
+        );
     }
 
     /// The partitions of the clients whose commits would be accepted.

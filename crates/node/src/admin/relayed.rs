@@ -57,8 +57,8 @@ use crate::publish::refusing::RefuseInAdvance;
 use crate::session::connections::claims::CountUsage;
 use crate::session::logins::sharing::LoginReport;
 
-/// Registers the handlers of this crate's commands.
-fn serve_commands(broker: &Arc<Broker>) {
+/// Registers the handlers of this crate's commands for the leaders of queues.
+fn serve_queue_commands(broker: &Arc<Broker>) {
     broker.serve_queue_command::<Browse>();
     broker.serve_queue_command::<BeginExport>();
     broker.serve_queue_command::<ExportPart>();
@@ -74,6 +74,10 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_as_leader(Purge::run);
     broker.serve_as_leader(Delete::run);
     broker.serve_as_leader(ForgetOffset::run);
+}
+
+/// Registers the handlers of its other commands.
+fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|_, SignOfLife {}| Ok(true));
     broker.serve_command(|broker, CountTotals {}| Ok(CountTotals::run(broker)));
     broker.serve_command(|broker, CountValidations {}| Ok(CountValidations::run(broker)));
@@ -141,6 +145,7 @@ impl Broker {
             Arc::new(Requests::new(Name::truncated(&self.settings().node_name), transport, runtime));
         // A node joins its cluster once.
         let _ = self.requests.set(requests.clone());
+        serve_queue_commands(self);
         serve_commands(self);
         self.register(Order::NAME, |broker, order: Order, _| order.run(broker));
         self.register(LogRequest::NAME, |broker, request: LogRequest, _| request.run(broker));

@@ -7,7 +7,8 @@
 //! The numbers are in the messages, so replaying the log recovers them. The stream must persist the highest number only
 //! for messages that have left the log, and no higher one: the number of a message that a crash may still lose would
 //! make the publisher's retry look like a duplicate. So the highest numbers of messages that are not in a segment yet
-//! are tracked separately. A publisher may also name itself beside a batch, whose highest number is then logged with it.
+//! are tracked separately. A publisher may also name itself beside a batch, whose highest number is then logged with
+//! it.
 
 use std::collections::VecDeque;
 

@@ -12,8 +12,8 @@
 //!
 //! Numbers in keys are big-endian, so that keys sort by them, and numbers in values little-endian. Version 1.
 //!
-//! The leader decides by what it has *proposed*. Readers, checkpoints and followers go by what is *applied*. In a stream
-//! that is not replicated a change is applied at once.
+//! The leader decides by what it has *proposed*. Readers, checkpoints and followers go by what is *applied*. In a
+//! stream that is not replicated a change is applied at once.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -37,11 +37,14 @@ const ENTRY_BYTES: usize = 64;
 /// A key and its value.
 pub type Entry = (Vec<u8>, Vec<u8>);
 
+/// A value, and the number of changes that have led to it.
+type Proposal = (Box<[u8]>, u32);
+
 #[derive(Debug, Default)]
 pub(super) struct Table {
     applied: BTreeMap<Box<[u8]>, Box<[u8]>>,
     /// The newest value of each key with changes that are not applied, and their number. An empty one deletes.
-    proposed: BTreeMap<Box<[u8]>, (Box<[u8]>, u32)>,
+    proposed: BTreeMap<Box<[u8]>, Proposal>,
     pub(super) is_replicated: bool,
     /// Changes that are not in the log yet.
     changed: Vec<Note>,
@@ -168,9 +171,9 @@ impl Table {
     /// The last one of those.
     pub(super) fn last<const N: usize>(&self, kind: u8) -> Option<(u64, [u64; N])> {
         let of_kind = || Box::from(key_of(kind, 0))..Box::<[u8]>::from([kind + 1]);
-        let is_there = |key: &&Box<[u8]>| self.get(key).is_some();
-        let applied = self.applied.range(of_kind()).map(|(key, _)| key).rfind(is_there);
-        let proposed = self.proposed.range(of_kind()).map(|(key, _)| key).rfind(is_there);
+        let is_there = |key: &&[u8]| self.get(key).is_some();
+        let applied = self.applied.range(of_kind()).map(|(key, _)| &**key).rfind(is_there);
+        let proposed = self.proposed.range(of_kind()).map(|(key, _)| &**key).rfind(is_there);
         let key = applied.max(proposed)?;
         Some((number_in(key)?, numbers_in(self.get(key)?)?))
     }

@@ -1,4 +1,4 @@
-//! Messages that were appended to a stream for an exchange, and have yet to reach the other queues that are bound to it.
+//! Messages that were appended to a stream for an exchange, and have yet to reach its other queues.
 //!
 //! ```text
 //! key: kind 13 | the first offset u64    value: the offset after the last u64

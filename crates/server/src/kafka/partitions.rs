@@ -10,6 +10,9 @@ use posthouse_node::session::client::Client;
 
 use super::context::{Context, Halt};
 
+/// The partitions that a request names, each with what it asks of it.
+pub(super) type Readable<T> = ByTopic<String, Result<(Log, T), ErrorCode>>;
+
 /// The topics of a request: each name with its partitions, which have their number and what is asked of them.
 pub(super) type ByTopic<N, T> = Vec<(N, Vec<(i32, T)>)>;
 
@@ -51,7 +54,7 @@ impl Topics {
         &mut self,
         context: &mut Context<'_>,
         asked: ByTopic<&str, T>,
-    ) -> Result<ByTopic<String, Result<(Log, T), ErrorCode>>, Halt> {
+    ) -> Result<Readable<T>, Halt> {
         let mut found = Vec::with_capacity(asked.len());
         for (topic, partitions) in asked {
             let find = |(number, what)| {

@@ -59,7 +59,7 @@ pub(in crate::kafka) fn create_topics(context: &mut Context<'_>, request: &mut R
 
 fn read_new_topic<'a>(topic: &mut Reader<'a>) -> Result<(&'a str, NewTopic), WireError> {
     let (name, partitions, replicas) = (topic.string()?, topic.i32()?, topic.i16()?.into());
-    let assignments = topic.structs(|it| Ok((it.i32()?, it.array(Reader::i32)?)).map(drop))?;
+    let assignments = topic.structs(|it| it.i32().and_then(|_| it.array(Reader::i32)).map(drop))?;
     let configs =
         topic.structs(|it| Ok((it.string()?.to_owned(), it.nullable_string()?.map(str::to_owned))))?;
     Ok((name, NewTopic { partitions, replicas, has_assignments: !assignments.is_empty(), configs }))

@@ -35,13 +35,15 @@ const TICKS_PER_SEARCH: u64 = 4;
 /// How long a request waits for other nodes or the disk. The client then gets an error on which it tries again.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The reign in which a coordinator was loaded; none if its table is unreadable.
+type Loaded = (u64, Option<Arc<Coordinator>>);
+
 /// The coordinators of this node.
 pub(super) struct Coordinators {
     broker: Arc<Broker>,
     runtime: Handle,
     itself: Weak<Self>,
-    /// With the reign in which each was loaded; none if its table is unreadable.
-    by_stream: Mutex<HashMap<QueueId, (u64, Option<Arc<Coordinator>>)>>,
+    by_stream: Mutex<HashMap<QueueId, Loaded>>,
 }
 
 impl std::fmt::Debug for Coordinators {

@@ -183,6 +183,11 @@ impl Reader {
         taken.unwrap_or(Err(LogError::Deleted))
     }
 
+    /// The offset of the next message that it looks at; none while it looks for its start by time.
+    pub fn position(&self) -> Option<Seq> {
+        self.log.look(|stream| Some(stream.reads_from(self.id)?.max(stream.floor()))).ok().flatten()
+    }
+
     /// Moves it to another offset.
     pub fn seek(&mut self, start: StreamOffset) {
         self.with_stream(|stream, id| stream.move_reader(id, start));

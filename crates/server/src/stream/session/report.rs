@@ -55,6 +55,8 @@ impl Session {
 impl Subscription {
     fn report(&self, id: u8) -> SubscriptionReport {
         let end = self.watch.log().ends().map_or(self.end, |ends| ends.stable);
+        let next = self.runs.front().map(|run| run.first_seq).or_else(|| self.reader.position());
+        let next = next.filter(|_| !matches!(self.state, State::Waiting));
         SubscriptionReport {
             id,
             consumer: self.reader.id(),
@@ -67,7 +69,7 @@ impl Subscription {
             credit: self.credit,
             delivered: self.delivered,
             offset: self.last_delivered.unwrap_or(0),
-            lag: self.last_delivered.map_or(0, |last| end.saturating_sub(last + 1)),
+            lag: next.map_or(0, |next| end.saturating_sub(next)),
             properties: self.properties.clone(),
         }
     }

@@ -412,7 +412,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
     }
 
     /// Returns whether messages were removed without an acknowledgement since [`Self::take_removed`], which must be
-    /// logged. A stream logs removals only if it is replicated.
+    /// logged.
     pub fn has_removed(&self) -> bool {
         match self {
             Self::Queue(queue) => queue.has_removed(),

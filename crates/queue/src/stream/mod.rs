@@ -80,6 +80,8 @@ pub struct Stream<L, W> {
     publishers: Publishers,
     table: Table,
     safety: Safety,
+    /// Messages that retention has removed, until that is logged. A replicated stream has none.
+    unlogged: Option<(Seq, Seq)>,
     /// Present in a cluster.
     replication: Option<Box<Replication>>,
     /// The readers.
@@ -158,9 +160,11 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             publishers: Publishers::default(),
             table: Table::default(),
             safety: Safety::default(),
+            unlogged: None,
             replication: None,
             consumers: Consumers::default(),
         };
+        stream.retention.rebuilt_below = found.next_seq;
         for block in found.blocks {
             stream.retention.added(block.first_seq, block.bytes as usize, block.first_ms);
             stream.retention.ended_at(block.last_ms);
@@ -279,7 +283,11 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         let Some(floor) = self.retention.floor_at(now_ms) else { return };
         match &mut self.replication {
             Some(replication) => replication.condemn(self.floor, floor),
-            None => self.remove_below(floor, wakes),
+            None => {
+                let first = self.unlogged.map_or(self.floor, |(first, _)| first);
+                self.unlogged = (floor > first).then(|| (first, floor.max(self.floor) - 1));
+                self.remove_below(floor, wakes);
+            }
         }
     }
 

@@ -145,15 +145,16 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         first
     }
 
-    /// Returns whether messages are to be removed, and that is to be proposed.
+    /// Returns whether messages are removed, and that is to be logged or proposed.
     pub(crate) fn has_removed(&self) -> bool {
-        self.replication.as_ref().is_some_and(|replication| replication.unproposed.is_some())
+        self.unlogged.is_some()
+            || self.replication.as_ref().is_some_and(|replication| replication.unproposed.is_some())
     }
 
     /// Returns the messages that are to be removed since the last call.
     pub(crate) fn take_removed(&mut self) -> Removed {
         let range = self.replication.as_mut().and_then(|replication| replication.unproposed.take());
-        Removed { ranges: range.into_iter().collect(), persistent: true }
+        Removed { ranges: self.unlogged.take().into_iter().chain(range).collect(), persistent: true }
     }
 
     /// Makes a change that is committed; its record is at `lsn` in the log.

@@ -70,6 +70,8 @@ pub(super) struct Retention {
     opened_ms: Option<u64>,
     /// When the newest message was received; 0 if that is not known.
     last_ms: u64,
+    /// Segments below were rebuilt from blocks after a restart, and may be much larger than they were.
+    pub(super) rebuilt_below: Seq,
 }
 
 /// The closed segments that compaction may work on.
@@ -87,7 +89,7 @@ pub(super) struct Closed {
 impl Retention {
     /// Creates the state of an empty stream.
     pub(super) fn new(limits: Limits) -> Self {
-        Self { limits, segments: VecDeque::new(), bytes: 0, opened_ms: None, last_ms: 0 }
+        Self { limits, segments: VecDeque::new(), bytes: 0, opened_ms: None, last_ms: 0, rebuilt_below: 0 }
     }
 
     /// Changes the limits. Existing segments are unchanged.
@@ -173,7 +175,9 @@ impl Retention {
     pub(super) fn floor_at(&self, now_ms: u64) -> Option<Seq> {
         let (mut floor, mut bytes) = (None, self.bytes);
         for (first, second) in self.segments.iter().zip(self.segments.iter().skip(1)) {
-            let too_much = self.limits.max_bytes.is_some_and(|most| bytes > most);
+            let is_coarse = first.first_seq < self.rebuilt_below;
+            let leaves_enough = |most| !is_coarse || bytes - first.bytes + self.limits.segment_bytes >= most;
+            let too_much = self.limits.max_bytes.is_some_and(|most| bytes > most && leaves_enough(most));
             let age_ms = now_ms.saturating_sub(second.first_ms);
             let too_old = second.first_ms > 0 && self.limits.max_age_ms.is_some_and(|most| age_ms > most);
             if !too_much && !too_old {
@@ -273,6 +277,17 @@ mod tests {
         assert_eq!((retention.bytes(), retention.apply(0)), (200, None));
         assert_eq!(super::tests::retention(Some(0), None).apply(0), Some(80), "the newest stays");
         assert_eq!(super::tests::retention(None, None).apply(u64::MAX), None);
+    }
+
+    #[test]
+    fn segment_that_a_restart_has_made_larger_stays_until_enough_follows_it() {
+        let mut retention = retention(Some(300), None);
+        retention = Retention { rebuilt_below: 11, ..Retention::new(retention.limits) };
+        retention.added(0, 400, 1);
+        retention.added(10, 100, 1);
+        assert_eq!(retention.apply(0), None);
+        retention.added(20, 100, 1);
+        assert_eq!(retention.apply(0), Some(10));
     }
 
     #[test]

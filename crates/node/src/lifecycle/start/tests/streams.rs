@@ -170,6 +170,19 @@ fn synced_stream_survives_a_power_failure() {
 }
 
 #[test]
+fn messages_that_retention_has_removed_stay_removed_after_a_power_failure() {
+    let disk = SimDisk::new(0);
+    let (node, queue) = open(&disk, &[]);
+    (0..40).for_each(|batch| node.publish(&queue, 10 * batch..10 * batch + 10));
+    let floor = |queue: &QueueHandle| queue.lock().machine.stream().unwrap().floor();
+    assert!(floor(&queue) > 0);
+    let (again, recovered) = open(&disk.crash(), &node.definitions());
+    assert_eq!(floor(&recovered), floor(&queue));
+    crate::queue::streams::retain_all(again.broker.services(), [recovered.clone()]);
+    assert!(floor(&recovered) <= 400 - 170, "the limit less a segment stays: {}", floor(&recovered));
+}
+
+#[test]
 fn synced_replicated_stream_survives_a_power_failure() {
     survives_a_power_failure(open_replicated);
 }

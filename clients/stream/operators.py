@@ -1,6 +1,6 @@
 """What operators set and see of the stream protocol: TLS, addresses, listings, alarms, quotas, schemas and audit.
 
-    stream/operating.py     with posthouse's binary in POSTHOUSE
+    stream/operators.py     with posthouse's binary in POSTHOUSE
 """
 
 import asyncio

@@ -1,6 +1,6 @@
 """Kills brokers under an idempotent producer and a consumer of confluent-kafka.
 
-    kafka/kills.py     with posthouse's binary in POSTHOUSE
+    kafka/producer_kills.py     with posthouse's binary in POSTHOUSE
 
 One broker is killed, and then each node of a cluster in turn: five times in all, or 120 times with POSTHOUSE_LONG.
 Every record must be stored once, in order, at the offset that its producer was told. The consumer must see just that.

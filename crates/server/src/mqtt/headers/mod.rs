@@ -26,6 +26,7 @@ use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::headers::delivery_time;
 use posthouse_model::message::props::Properties;
 use posthouse_model::name::Name;
+use posthouse_model::queue_settings::topic::{KEY_HEADER, TOMBSTONE_HEADER};
 use posthouse_model::text::{long_keys, topic_keys};
 use posthouse_mqtt::bridge::path::{PATH_BYTES_MAX, RECEIVED_FROM};
 use posthouse_mqtt::packet::Qos;
@@ -227,6 +228,8 @@ fn add_users(users: &[(&str, &str)], headers: &mut Vec<(String, FieldValue)>) {
         let is_repeated = users[..index].iter().any(|(earlier, _)| *earlier == name);
         if is_repeated || !can_be_header(name) {
             is_lossy = true;
+        } else if (name, value) == (TOMBSTONE_HEADER, "true") {
+            headers.push((name.to_owned(), FieldValue::Bool(true)));
         } else {
             headers.push((name.to_owned(), FieldValue::string(value)));
         }
@@ -239,5 +242,19 @@ fn add_users(users: &[(&str, &str)], headers: &mut Vec<(String, FieldValue)>) {
 
 /// Whether a header of that name is the application's own.
 pub(in crate::mqtt) fn can_be_header(name: &str) -> bool {
-    name.len() <= SHORT_MAX && !name.starts_with("x-") && name != "CC" && name != "BCC"
+    let is_brokers = name.starts_with("x-") && name != KEY_HEADER && name != TOMBSTONE_HEADER;
+    name.len() <= SHORT_MAX && !is_brokers && name != "CC" && name != "BCC"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_and_null_value_of_kafka_are_headers() {
+        let mut headers = Vec::new();
+        add_users(&[(KEY_HEADER, "hall"), (TOMBSTONE_HEADER, "true")], &mut headers);
+        let key = (KEY_HEADER.to_owned(), FieldValue::string("hall"));
+        assert_eq!(headers, [key, (TOMBSTONE_HEADER.to_owned(), FieldValue::Bool(true))]);
+    }
 }

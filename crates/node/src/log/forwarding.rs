@@ -136,6 +136,7 @@ impl Forwarder {
                 self.pause().await?;
             }
             let mut refused = self.publish(&left).await;
+            refused.retain(|place| !self.dead_letters_refused(left[*place].0));
             if refused.is_empty() {
                 return Ok(());
             }
@@ -144,6 +145,14 @@ impl Forwarder {
             left = refused.into_iter().map(|place| left[place]).collect();
             self.pause().await?;
         }
+    }
+
+    /// Whether a message that a queue has refused is a dead letter now, and must not be sent again.
+    fn dead_letters_refused(&self, queue: QueueId) -> bool {
+        let Log { broker, vhost, .. } = &self.log;
+        let is_reached = vhost.home_elsewhere(queue).is_none_or(|node| broker.is_online(&node));
+        is_reached
+            && vhost.queue_by_id(queue).is_some_and(|it| vhost.settings_at_leader(&it).dead_letters_refused())
     }
 
     fn targets<'a>(&self, record: Record<'a>) -> impl Iterator<Item = (QueueId, Record<'a>)> + use<'a> {

@@ -253,6 +253,23 @@ fn bound_queues_get_committed_messages_once_although_one_is_full() {
 }
 
 #[test]
+fn record_that_a_full_queue_has_dead_lettered_is_not_routed_again() {
+    let mut user = User::open(&SimDisk::new(0), &[], false);
+    let dead = user.node.declare("dead", &[]);
+    let texts = [
+        ("x-overflow", "reject-publish-dlx"),
+        ("x-dead-letter-exchange", ""),
+        ("x-dead-letter-routing-key", "dead"),
+    ];
+    let texts = texts.into_iter().map(|(name, value)| (name.to_owned(), FieldValue::string(value)));
+    user.bind("small", FieldTable(texts.chain([("x-max-length".to_owned(), FieldValue::I32(1))]).collect()));
+    user.produce(0, 3, false).wait().unwrap();
+    assert_eq!(user.receive(&dead, 2), [1, 2]);
+    user.produce(3, 1, false).wait().unwrap();
+    assert_eq!(user.receive(&dead, 1), [3]);
+}
+
+#[test]
 fn time_is_that_of_the_producer_and_in_no_order() {
     let mut user = User::open(&SimDisk::new(0), &[], false);
     let future = now_ms() + 1_000_000;

@@ -135,6 +135,7 @@ def repeated_batch_gets_its_first_offset() -> None:
             ((7, 1, 5), (OUT_OF_ORDER, -1)),
             ((7, 0, 4), (OLD_EPOCH, -1)),
             ((7, 2, 0), (0, 4)),
+            ((8, 0, 40), (0, 6)),  # As after the topic was made anew.
         ):
             response = peer.produce(name, batch([b"a", b"b"], producer))
             checks.equal((response.error_code, response.base_offset), expected, f"the answer to {producer}")

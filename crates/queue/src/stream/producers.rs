@@ -5,8 +5,6 @@
 //! key:   kind 9 | id u64
 //! value: epoch u16 | 1 if a transaction is open u8 | the serial of its last transaction u64 | last used, ms u64 |
 //!        (first sequence u32 | count u32 | first offset u64) x up to 5, the newest last
-//! key:   kind 9
-//! value: 1, once the stream has forgotten a producer
 //! ```
 
 use posthouse_model::ids::Seq;
@@ -130,6 +128,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
         let is_open = known.is_open && of.epoch == known.epoch;
         let breaks_in = known.is_open && !(is_open && of.is_transactional);
+        let has_new_epoch = of.epoch > known.epoch && !known.batches.is_empty();
         known.raise(of.epoch);
         let first_sequence = of.first_sequence;
         let is_same = |batch: &&StoredBatch| (batch.first_sequence, batch.count) == (first_sequence, count);
@@ -144,8 +143,8 @@ impl<L: Copy, W: Clone> Stream<L, W> {
                 (u64::from(last.first_sequence) + u64::from(last.count)) % SEQUENCES
                     == u64::from(first_sequence)
             }
-            // A second batch must not overtake a first one that was refused during an election.
-            None => first_sequence == 0 || self.table.get(&[KIND_PRODUCER]).is_some(),
+            // It may have been forgotten, or have written to an earlier stream of this name.
+            None => first_sequence == 0 || !has_new_epoch,
         };
         if !is_next {
             return Err(Refusal::OutOfSequence);
@@ -174,7 +173,6 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         for (place, (used_ms, id)) in idle.into_iter().enumerate() {
             if place < excess || now_ms.saturating_sub(used_ms) > PRODUCER_IDLE_MS {
                 self.table.apply(&key_of(KIND_PRODUCER, id), &[]);
-                self.table.apply(&[KIND_PRODUCER], &[1]);
             }
         }
     }

@@ -23,7 +23,6 @@ impl Rig {
 #[test]
 fn last_five_batches_get_their_offsets_again() {
     let mut rig = Rig::new(UNLIMITED);
-    assert_eq!(rig.produce(producer(1, 0, 2), 2), Err(Refusal::OutOfSequence), "its first batch is missing");
     for batch in 0..6 {
         rig.push(1, 0, false, None);
         assert_eq!(rig.produce(producer(1, 0, 2 * batch), 2), Ok(u64::from(3 * batch + 1)));

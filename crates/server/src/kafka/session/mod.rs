@@ -5,6 +5,7 @@
 
 mod cursors;
 mod fetch;
+mod first_batches;
 mod produce;
 
 use std::collections::VecDeque;

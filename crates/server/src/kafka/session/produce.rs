@@ -13,6 +13,7 @@ use posthouse_node::session::client::Client;
 use posthouse_node::session::reply::Reply;
 use posthouse_node::vhost::activity::Counted;
 
+use super::first_batches::FirstBatches;
 use super::max_request_bytes;
 use crate::kafka::context::{Context, Halt};
 use crate::kafka::partitions::{ByTopic, Topics, code_of, read_by_topic, refusal_of};
@@ -28,6 +29,7 @@ const KEPT_BYTES: usize = 1 << 20;
 pub(super) struct Producing {
     incoming: Incoming,
     decompressed: Vec<u8>,
+    first_batches: FirstBatches,
 }
 
 /// What a request has begun.
@@ -101,21 +103,31 @@ impl Producing {
                 None if !is_allowed => {
                     Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, "access to the topic refused"))
                 }
-                None => match topics.find(client, topic, number) {
-                    Ok(log) => self.append(&mut produce, (topic, number), log, bytes),
-                    Err(code) => Err(Refusal::new(code, "the topic or the partition does not exist")),
-                },
+                None => topics
+                    .find(client, topic, number)
+                    .map_err(|code| Refusal::new(code, "the topic or the partition does not exist"))
+                    .and_then(|log| self.append(&mut produce, (topic, number), log, bytes))
+                    .inspect_err(|refusal| self.note_refusal(refusal, (topic, number), bytes, now_ms)),
             };
             let partitions = partitions.into_iter().map(|(number, bytes)| (number, append(number, bytes)));
             appended.push((topic.to_owned(), partitions.collect()));
         }
         if self.decompressed.capacity().max(self.incoming.capacity()) > KEPT_BYTES {
-            *self = Self::default();
+            (self.decompressed, self.incoming) = Default::default();
         }
         let batches = appended.iter().map(|(_, partitions)| partitions.len().max(1)).sum::<usize>().max(1);
         let counts = Counts { records: produce.records, batches };
         client.count(Counted::ConfirmWanted, if acks == 0 { 0 } else { counts.records });
         Ok((Reply::new(respond(context.writer(), appended, acks != 0)), counts))
+    }
+
+    fn note_refusal(&mut self, refusal: &Refusal, partition: (&str, i32), bytes: &[u8], now_ms: u64) {
+        use ErrorCode::{NotLeaderOrFollower, RequestTimedOut, UnknownTopicOrPartition};
+        if matches!(refusal.code, NotLeaderOrFollower | RequestTimedOut | UnknownTopicOrPartition)
+            && let Ok(Batch { producer: Some(producer), .. }) = Batch::of_producer(bytes)
+        {
+            self.first_batches.note_refusal(producer, partition, now_ms);
+        }
     }
 
     fn append(
@@ -135,6 +147,12 @@ impl Producing {
         }
         let batch = Batch::of_producer(bytes)?;
         let writer = writer_of(batch.producer, produce.has_transaction)?;
+        if batch.producer.is_some_and(|it| self.first_batches.is_early(it, (topic, number), produce.now_ms)) {
+            return Err(Refusal::new(
+                ErrorCode::NotLeaderOrFollower,
+                "an earlier batch must be sent again first",
+            ));
+        }
         if produce.bytes_left == 0 {
             return Err(Refusal::new(
                 ErrorCode::RequestTimedOut,

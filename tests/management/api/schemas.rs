@@ -191,8 +191,7 @@ fn filled(template: &str) -> String {
     let queue = if template.ends_with("tracking") { "log" } else { "work" };
     let parts = format!(
         "vhost=%2F queue={queue} exchange=amq.topic source=amq.topic destination=work properties=work user=guest \
-         name=one component=operator_policy within=1 unit=days protocols=amqp pattern=work client=device topic=t \
-         group=one"
+         name=one component=operator_policy within=1 unit=days protocols=amqp pattern=work client=device topic=t"
     );
     let parts = parts.split(' ').filter_map(|part| part.split_once('='));
     parts.fold(template.to_owned(), |path, (part, name)| path.replace(&format!("{{{part}}}"), name))
@@ -213,7 +212,7 @@ fn fill(http: &HttpClient) {
         ("queues/%2F/log", queue(json!({"x-queue-type": "stream"}))),
         ("queues/%2F/dead", queue(json!({}))),
         ("queues/%2F/dying", queue(dying)),
-        ("stream/super-streams/%2F/t", json!({"partitions": 1})),
+        ("stream/super-streams/%2F/one", json!({"partitions": 1})),
         ("exchanges/%2F/work", json!({"type": "fanout", "durable": true})),
         ("policies/%2F/one", policy(json!({"max-length": 99, "alternate-exchange": "amq.fanout"}))),
         ("policies/%2F/own", json!({"pattern": "none", "definition": {"durability": "sync"}})),
@@ -266,7 +265,7 @@ fn connect_clients(broker: &Broker) -> (Peer, MqttPeer) {
     (peer, device)
 }
 
-/// Makes the consumer group `one`, with an offset in the topic `t` and a member.
+/// Makes the consumer group `one`, with an offset in the topic of that name and a member.
 fn join_consumer_group(http: &HttpClient) {
     let overview = http.get("overview");
     let listener = overview["listeners"].as_array().unwrap().iter().find(|it| it["protocol"] == "kafka");
@@ -274,7 +273,7 @@ fn join_consumer_group(http: &HttpClient) {
     // FindCoordinator, OffsetCommit and JoinGroup in version 0, after the name of the group.
     for (key, rest) in [
         (10, &b""[..]),
-        (8, b"\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
+        (8, b"\0\0\0\x01\0\x03one\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
         (11, b"\0\x10\0\0\0\0\0\x01p\0\0\0\x01\0\x01p\0\0\0\0"),
     ] {
         let request = [&[0, key][..], &[0; 8], b"\0\x03one", rest].concat();

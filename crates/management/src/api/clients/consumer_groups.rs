@@ -27,11 +27,11 @@ pub(crate) const ROUTES: &[Route] = &[
         .reach(Reach::Rows)
         .about("Lists the consumer groups of a virtual host")
         .gives(List),
-    Route::new(Get, "consumer-groups/:vhost/:group", Management, show)
+    Route::new(Get, "consumer-groups/:vhost/:name", Management, show)
         .reach(Reach::Owner)
         .about("Shows a consumer group with its members, and its offset and lag in each partition")
         .gives(Object),
-    Route::new(Delete, "consumer-groups/:vhost/:group", Management, delete)
+    Route::new(Delete, "consumer-groups/:vhost/:name", Management, delete)
         .reach(Reach::Owner)
         .about("Deletes a consumer group that has no members, and its offsets"),
 ];

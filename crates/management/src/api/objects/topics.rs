@@ -20,7 +20,7 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "topics/:vhost", Management, list)
         .about("Lists the topics of a virtual host")
         .gives(List),
-    Route::new(Get, "topics/:vhost/:topic", Management, show)
+    Route::new(Get, "topics/:vhost/:name", Management, show)
         .about("Shows a topic with its configuration, and the leader, offsets and size of each partition")
         .gives(Object),
 ];

@@ -344,7 +344,7 @@ impl QueueHandle {
 
     /// The id that it was declared with. For a stream this survives a restore, so stored data may refer to it.
     pub fn first_id(&self) -> QueueId {
-        self.lock().setup.first_id.unwrap_or(self.id)
+        self.lock().setup.first_id.get().unwrap_or(self.id)
     }
 
     /// The metadata store position that persists the queue's definition: its messages are not safe before that.

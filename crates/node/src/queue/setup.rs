@@ -26,7 +26,26 @@ pub struct QueueSetup {
     /// Whether deliveries are paused.
     pub paused: bool,
     /// The id that a stream was declared with, if it was restored, which may have given it another.
-    pub first_id: Option<QueueId>,
+    pub first_id: PackedId,
+}
+
+/// An optional id in the seven bytes that a setup has to spare. No queue has the id 0, or uses the top byte.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct PackedId([u8; 7]);
+
+impl PackedId {
+    /// Packs an id.
+    pub fn new(id: Option<QueueId>) -> Self {
+        let [bytes @ .., _] = id.map_or(0, |id| id.0).to_le_bytes();
+        Self(bytes)
+    }
+
+    /// Returns the id.
+    pub fn get(self) -> Option<QueueId> {
+        let mut bytes = [0; 8];
+        bytes[..7].copy_from_slice(&self.0);
+        Some(QueueId(u64::from_le_bytes(bytes))).filter(|id| id.0 != 0)
+    }
 }
 
 impl QueueSetup {
@@ -36,7 +55,7 @@ impl QueueSetup {
             arguments: RECENT.share(Arc::new(arguments)),
             former_priorities: FormerPriorities::default(),
             paused: false,
-            first_id: None,
+            first_id: PackedId::default(),
         }
     }
 

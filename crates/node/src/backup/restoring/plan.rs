@@ -30,7 +30,7 @@ use crate::publish::priority;
 use crate::queue::handle::QueueDefinition;
 use crate::queue::mqtt_names;
 use crate::queue::role::QueueRole;
-use crate::queue::setup::QueueSetup;
+use crate::queue::setup::{PackedId, QueueSetup};
 
 /// What a restore writes.
 pub(super) struct Plan {
@@ -264,7 +264,7 @@ impl Planner<'_> {
             // The offsets of consumer groups name streams by their ids.
             if let Some((_, setup)) = queue.defined.as_mut().filter(|(_, it)| it.kind() == QueueKind::Stream)
             {
-                setup.first_id = setup.first_id.or(queue.id);
+                setup.first_id = PackedId::new(setup.first_id.get().or(queue.id));
             }
             queue.id = queue
                 .id

@@ -43,7 +43,7 @@ use serde_json::{Map, Value};
 
 use crate::cluster::replicated::GroupId;
 use crate::queue::handle::QueueDefinition;
-use crate::queue::setup::QueueSetup;
+use crate::queue::setup::{PackedId, QueueSetup};
 use crate::vhost::metadata::{InvalidMetadata, VhostMetadata};
 
 /// The version written, and the newest read, of everything but virtual hosts and queues with priorities.
@@ -191,7 +191,7 @@ pub fn put_queue(id: QueueId, definition: &QueueDefinition, setup: &QueueSetup) 
         group: definition.group,
         transient: !definition.durable,
         exclusive: definition.owner.is_some(),
-        first_id: setup.first_id.map(|id| id.0),
+        first_id: setup.first_id.get().map(|id| id.0),
     };
     put(MetaTable::Queues, &[&definition.vhost, &definition.name], &value)
 }
@@ -229,7 +229,7 @@ pub fn read_queue(
     let setup = QueueSetup {
         former_priorities,
         paused: value.paused,
-        first_id: value.first_id.map(QueueId),
+        first_id: PackedId::new(value.first_id.map(QueueId)),
         ..declared
     };
     let settings = setup.settings();

@@ -219,7 +219,7 @@ def a_cluster_and_its_backup() -> None:
         survive(nodes, 60 if IS_LONG else balanced.NODES)
 
         def offsets(node: Node) -> list[tuple[str, list[int]]]:
-            names = [group["name"] for group in node.api.get("consumer-groups")]
+            names = [group["name"] for group in node.api.get("consumer-groups?sort=name")]
             return [
                 (it, [row["offset"] for row in node.api.get(f"consumer-groups/%2F/{it}")["partitions"]]) for it in names
             ]

@@ -21,9 +21,10 @@ impl Session {
         }
     }
 
-    /// Serves the ready subscriptions in turn, while the output has capacity.
+    /// Serves the ready subscriptions in turn, until the output is half full. Filling the rest would take ever smaller
+    /// chunks, each of which costs a credit.
     pub(super) fn deliver(&mut self) {
-        while self.out.capacity() > 0
+        while self.out.capacity() > self.out.pending()
             && let Some(id) = self.ready.pop_front()
         {
             let Some(subscription) = self.subscriptions.get_mut(&id) else { continue };

@@ -261,6 +261,17 @@ def chunks_fit_the_frame_limit_and_end_at_gaps() -> None:
         checks.equal([offset for offset, _ in peer.messages(len(offsets))], offsets, f"the offsets for {properties}")
 
 
+def backlog_comes_in_large_chunks() -> None:
+    publisher = create("backlog")
+    for first in range(0, 20_000, 5_000):
+        publish(publisher, *(entry(number, bytes(100)) for number in range(first, first + 5_000)))
+    peer = connect("backlog")
+    peer.subscribe("backlog", credit=8)
+    counts = [len(peer.chunk()) for _ in range(8)]
+    # A chunk also ends where the frames above arrived a second apart.
+    checks.true(sum(count < 500 for count in counts) <= 3, f"most chunks are large: {counts}")
+
+
 def subscriptions_begin_exactly() -> None:
     publisher = create("starts", b"0", b"1")
     later = time.time_ns() // 10**6 + 1
@@ -309,6 +320,7 @@ if os.environ["POSTHOUSE"] != "rabbitmq":
         malformed_frames_end_the_connection,
         refused_frame_stores_nothing_and_spares_its_neighbours,
         chunks_fit_the_frame_limit_and_end_at_gaps,
+        backlog_comes_in_large_chunks,
         subscriptions_begin_exactly,
         silent_client_gets_heartbeats_and_is_dropped,
         invalid_definitions_are_refused,

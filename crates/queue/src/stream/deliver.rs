@@ -13,8 +13,8 @@ use crate::stream::reader::{Left, Reader, Walked};
 /// Bytes of messages that a reader may pass over in one taking.
 const PASSED_OVER_BYTES_MAX: usize = 1 << 20;
 
-/// Blocks that are read ahead for all readers together, and at least one for each: a quarter of the cache.
-const AHEAD_BLOCKS: usize = 4;
+/// Blocks that are read ahead for all readers together, and at least one for each: half of the cache.
+const AHEAD_BLOCKS: usize = 8;
 
 /// Where a reader's next message is.
 enum Found {
@@ -83,8 +83,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
                     let (filtered, walked) =
                         (reader.filter.is_some(), reader.walk(covers, &chunk, &mut left, runs));
                     if !filtered {
-                        let blocks = (AHEAD_BLOCKS / self.readers.len()).max(1);
-                        (index + 1..=index + blocks).for_each(|index| self.read_ahead(index));
+                        self.read_ahead(index);
                     }
                     if walked == Walked::Limit {
                         return TakeEnd::Limit;
@@ -129,15 +128,26 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    /// Requests the block at an index, unless readers will find it in memory.
+    /// Requests the blocks that follow an index, once less than half of them are there. Waking the thread that reads
+    /// takes about as long as reading a block.
     fn read_ahead(&mut self, index: usize) {
-        let in_memory = self.window.first_seq();
-        let Some(block) = self.blocks.get(index).filter(|block| block.first_seq < in_memory) else { return };
-        let first_seq = block.first_seq;
-        if !self.cache.has(first_seq) && !self.ahead.contains(&first_seq) {
-            self.ahead.push_back(first_seq);
-            self.has_work = true;
+        let blocks = (AHEAD_BLOCKS / self.readers.len()).max(1);
+        if (1..=blocks.div_ceil(2)).all(|step| self.to_request(index + step).is_none()) {
+            return;
         }
+        for step in 1..=blocks {
+            self.ahead.extend(self.to_request(index + step));
+        }
+        self.has_work = true;
+    }
+
+    /// Returns the first number of the block at an index, unless it is in memory or requested.
+    fn to_request(&self, index: usize) -> Option<Seq> {
+        let first_seq = self.blocks.get(index)?.first_seq;
+        (first_seq < self.window.first_seq()
+            && !self.cache.has(first_seq)
+            && !self.ahead.contains(&first_seq))
+        .then_some(first_seq)
     }
 
     /// Makes the reader wait until a block, or the data for its search, is read.

@@ -48,6 +48,30 @@ fn an_extended_block_covers_what_was_stored_before() {
 }
 
 #[test]
+fn blocks_are_read_ahead_in_batches_and_only_once() {
+    const BLOCKS: usize = 60;
+    for readers in 1..=8 {
+        let mut rig = Rig::new(UNLIMITED);
+        for _ in 0..readers * BLOCKS {
+            rig.push(1, 260_000, true, None);
+            rig.page_out(0);
+        }
+        let start_of = |reader| (reader * BLOCKS) as Seq;
+        (0..readers).for_each(|it| rig.add(it as ConsumerId, StreamOffset::Number(start_of(it)), None));
+        let (mut reads, mut batches, mut waits) = (Vec::new(), 0, 0);
+        // They end before any reads ahead into the blocks of the next one.
+        for turn in 0..readers * (BLOCKS - 10) {
+            waits += usize::from(rig.take((turn % readers) as ConsumerId, 1, 1).0 == TakeEnd::NeedsPageIn);
+            batches += usize::from(rig.stream.has_work());
+            reads.extend(rig.read());
+        }
+        assert_eq!(waits, readers, "only the first block is waited for");
+        assert_eq!(std::collections::BTreeSet::from_iter(&reads).len(), reads.len(), "{readers}: {reads:?}");
+        assert!(readers > 1 || batches * 4 <= reads.len(), "{batches} batches for {reads:?}");
+    }
+}
+
+#[test]
 fn lost_blocks_are_passed_over() {
     let mut rig = Rig::new(UNLIMITED);
     for _ in 0..4 {

@@ -94,8 +94,9 @@ impl Rig {
         self.store(writes);
     }
 
-    /// Reads what is asked for, as the reading thread does.
-    fn read(&mut self) {
+    /// Reads what is asked for, as the reading thread does. Returns the first number of each block.
+    fn read(&mut self) -> Vec<Seq> {
+        let mut blocks = Vec::new();
         while let Some(read) = self.stream.next_read(&mut self.woken) {
             let (Read::Time(seq, at) | Read::Summary(seq, at) | Read::Block(seq, at)) = read;
             let (first_seq, chunk) = self.segments[&at].clone();
@@ -105,7 +106,9 @@ impl Rig {
                 Read::Summary(..) => self.stream.summary_read(seq, &filter::summarize(&chunk, 16)),
                 Read::Block(..) => self.stream.block_read(seq, chunk, &mut self.woken),
             }
+            blocks.push(seq);
         }
+        blocks
     }
 
     fn add(&mut self, id: ConsumerId, offset: StreamOffset, filter: Option<Filter>) {
@@ -448,7 +451,7 @@ proptest! {
                     let below = rig.lsn.saturating_sub(back);
                     rig.migrate(below);
                 }
-                Step::Read => rig.read(),
+                Step::Read => drop(rig.read()),
                 Step::Take { reader, messages, bytes } => {
                     let (_, seqs) = rig.take(reader, messages, bytes);
                     read[reader as usize].extend(seqs);

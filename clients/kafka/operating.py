@@ -14,6 +14,7 @@ import tempfile
 import threading
 import time
 import urllib.parse
+import urllib.request
 
 import brokers
 import checks
@@ -201,6 +202,22 @@ class Scenarios:
                 (response.error_code, "numbers" in response.error_message), (INVALID_RECORD, True), "the error"
             )
             checks.equal(peer.produce(name, batch([b"1"])).base_offset, 0, "the offset of a valid batch")
+
+    def metrics_count_each_record_once(self) -> None:
+        def counts() -> list[int]:
+            headers = {"Authorization": self._node.api.login}
+            request = urllib.request.Request(f"http://{self._node.flags['--http']}/metrics", headers=headers)
+            with urllib.request.urlopen(request) as answer:
+                lines = [line for line in answer.read().decode().splitlines() if 'protocol="kafka"' in line]
+            names = [f"rabbitmq_global_messages_{kind}_total{{" for kind in ("received", "confirmed", "delivered")]
+            return [sum(int(line.split()[-1]) for line in lines if line.startswith(name)) for name in names]
+
+        name, before = topic("counted", uri=self._node.uri), counts()
+        with self._peer() as peer:
+            peer.produce(name, batch([b"v"] * 5))
+            peer.fetch(name, 2)
+        expected = [before[0] + 5, before[1] + 5, before[2] + 3]
+        checks.until(lambda: counts() == expected, f"the counts have gone from {before} to {expected}", PATIENCE_SECONDS)
 
     def alarm_and_quota_hold_a_producer_back(self) -> None:
         name = topic("held", uri=self._node.uri)

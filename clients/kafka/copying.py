@@ -22,14 +22,17 @@ from typing import TypeVar
 import balanced
 import checks
 import kafka_nodes
+from by_hand import at_leader, fetching
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
 from coordinating import ask, at_coordinator, commit, fetch, heartbeat, join, offsets_of, sync
+from kafka.protocol.consumer import FetchResponse
 from kafka_nodes import Node, bootstrap
 from topics import PATIENCE_SECONDS, Settings, codes, produce, reader, take, topic
 
 IS_LONG = bool(os.environ.get("POSTHOUSE_LONG"))
 PARTITIONS = 3
 BATCH = 30
+UNKNOWN_EPOCH = 75
 # Of each worker, between two kills.
 COMMITS = 3
 QUICK: Settings = {"reconnect.backoff.max.ms": 200, "retry.backoff.max.ms": 200, "log_level": 0}
@@ -224,13 +227,26 @@ def a_cluster_and_its_backup() -> None:
                 (it, [row["offset"] for row in node.api.get(f"consumer-groups/%2F/{it}")["partitions"]]) for it in names
             ]
 
+        probed = topic("epochs", uri=uri_of(nodes[0]))
+        epoch, code = epoch_and_code(nodes[0], probed)
+        checks.equal((epoch >= 0, code), (True, UNKNOWN_EPOCH), "a leader does not answer for a later one")
         with restored(nodes[0]) as copy:
             kept = offsets(copy)
+            checks.equal(epoch_and_code(copy, probed), (-1, 0), "a standalone broker serves the clients of any epoch")
         checks.equal(
             [(name, len(of)) for name, of in kept], [("Copying", 3), ("Reading", 3), ("idle", 0)], "restored groups"
         )
         for node in nodes:
             checks.until(lambda: shows(node, offsets) == kept, f"{node.name} shows the same", PATIENCE_SECONDS)  # noqa: B023
+
+
+def epoch_and_code(node: Node, name: str) -> tuple[int, int]:
+    """The epoch of a topic's leader, and its answer to a consumer that knows a later one."""
+    with at_leader(name, node.kafka) as peer:
+        request = fetching(name, 0)
+        request.topics[0].partitions[0].current_leader_epoch = 2**31 - 1
+        [response] = peer.call(request, FetchResponse, 11).responses
+        return peer.metadata(name).topics[0].partitions[0].leader_epoch, response.partitions[0].error_code
 
 
 def shows(node: Node, look: Callable[[Node], T]) -> T | None:

@@ -21,7 +21,7 @@ from topics import amqp, topic
 
 OUT_OF_RANGE, CORRUPT, UNKNOWN_TOPIC, TOO_LARGE, INVALID_ACKS, NOT_AUTHORIZED = 1, 2, 3, 10, 21, 29
 UNKNOWN_MECHANISM, OUT_OF_TURN, UNKNOWN_VERSION, OLD_FORMAT, OUT_OF_ORDER, OLD_EPOCH = 33, 34, 35, 43, 45, 47
-INVALID_REQUEST, REFUSED_LOGIN, UNKNOWN_EPOCH, INVALID_RECORD, UNKNOWN_TOPIC_ID = 42, 58, 75, 87, 100
+INVALID_REQUEST, REFUSED_LOGIN, INVALID_RECORD, UNKNOWN_TOPIC_ID = 42, 58, 87, 100
 GZIP = 1
 # The broker ends such a wait after a minute, without records.
 FOR_EVER_MS = 2**31 - 1
@@ -105,15 +105,6 @@ def fetch_waits_for_enough_records_or_the_end_of_its_topic() -> None:
             connection.channel().queue_delete(f"{name}-0")
         [response] = consumer.receive(FetchResponse, 11, number).responses
         checks.equal(response.partitions[0].error_code, UNKNOWN_TOPIC, "the error after the deletion")
-
-
-def leader_does_not_answer_for_a_later_one() -> None:
-    name = topic("deposed")
-    with at_leader(name) as peer:
-        request = fetching(name, 5)
-        request.topics[0].partitions[0].current_leader_epoch = 2**31 - 1
-        [response] = peer.call(request, FetchResponse, 11).responses
-        checks.equal(response.partitions[0].error_code, UNKNOWN_EPOCH, "the error beyond its end")
 
 
 def partition_is_read_once_by_a_request() -> None:
@@ -234,7 +225,6 @@ checks.run(
     every_advertised_version_is_answered,
     responses_keep_their_order_and_acks_0_has_none,
     fetch_waits_for_enough_records_or_the_end_of_its_topic,
-    leader_does_not_answer_for_a_later_one,
     partition_is_read_once_by_a_request,
     repeated_batch_gets_its_first_offset,
     nothing_of_a_bad_batch_is_stored,

@@ -174,10 +174,11 @@ impl Log {
         })
     }
 
-    /// A number that rises with each change of the leader; none if this node has no replica of a replicated stream.
+    /// A number that rises with each change of the leader; none unless this node has one of the stream's replicas.
+    /// A standalone broker has none: it may succeed a cluster, and clients ignore a leader whose epoch has fallen.
     pub fn epoch(&self) -> Option<u32> {
-        let Some(group) = self.queue.definition.group else { return Some(0) };
-        u32::try_from(self.broker.services().groups()?.term(group)?).ok()
+        let groups = self.broker.services().groups().filter(|groups| groups.are_shared())?;
+        u32::try_from(groups.term(self.queue.definition.group?)?).ok()
     }
 
     /// A number that changes whenever this node begins to lead the stream anew.

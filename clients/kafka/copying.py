@@ -282,21 +282,6 @@ def transaction_that_no_coordinator_knows_is_aborted_at_the_start() -> None:
             checks.equal(fetch(peer, "b", name, is_stable=True).committed_offset, 1, "the group's offset")
 
 
-def offset_beyond_the_end_is_lowered_at_the_start() -> None:
-    with kafka_nodes.started(1) as [node]:
-        name, groups = topic("shortened", uri=uri_of(node)), {"behind": 2, "level": 3, "ahead": 50}
-        checks.equal(codes(produce(name, [{"value": b"v"}] * 3, {"bootstrap.servers": node.kafka})), {None}, "errors")
-        for group, offset in groups.items():
-            with at_coordinator(group, node.kafka) as peer:
-                checks.equal(commit(peer, group, offsets_of(name, offset)), 0, "the error of a commit")
-        node.kill()
-        node.start()
-        node.await_members(1)
-        for group, offset in groups.items():
-            with at_coordinator(group, node.kafka) as peer:
-                checks.equal(fetch(peer, group, name).committed_offset, min(offset, 3), f"the offset of {group}")
-
-
 def audit_log_has_joins_resets_and_denials() -> None:
     with tempfile.TemporaryDirectory() as files:
         subprocess.run(
@@ -326,7 +311,6 @@ try:
         one_broker,
         a_cluster_and_its_backup,
         transaction_that_no_coordinator_knows_is_aborted_at_the_start,
-        offset_beyond_the_end_is_lowered_at_the_start,
         audit_log_has_joins_resets_and_denials,
     )
 except SystemExit:

@@ -185,18 +185,6 @@ impl Groups {
         });
     }
 
-    /// Lowers each offset, also in open transactions, to the end of its partition. `end_of` gets the group's name too.
-    pub fn limit_offsets(
-        &mut self,
-        now: u64,
-        mut end_of: impl FnMut(&str, &Partition, &Offset) -> Option<i64>,
-    ) {
-        self.change_each(self.by_name.keys().cloned().collect(), now, |group, step| {
-            let name = step.group;
-            group.offsets.limit(step, |partition, offset| end_of(name, partition, offset));
-        });
-    }
-
     /// DeleteGroups, for one group.
     pub fn delete(&mut self, group: &str, now: u64) -> Result<(), ErrorCode> {
         self.change(group, now, |group, step| {

@@ -172,22 +172,6 @@ impl Offsets {
         }
     }
 
-    pub(super) fn limit(
-        &mut self,
-        step: &mut Step<'_>,
-        mut end_of: impl FnMut(&Partition, &Offset) -> Option<i64>,
-    ) {
-        let waiting = self.transactions.iter_mut().map(|(id, open)| (Some(*id), &mut open.offsets));
-        for (producer, offsets) in waiting.chain([(None, &mut self.committed)]) {
-            for (partition, offset) in offsets {
-                if let Some(end) = end_of(partition, offset).filter(|end| *end < offset.next) {
-                    offset.next = end;
-                    stored::put_offset(step, producer, partition, Some(offset));
-                }
-            }
-        }
-    }
-
     pub(super) fn forget_ended_transactions(&mut self, step: &mut Step<'_>) {
         let now = step.now;
         let is_old = |ended_at: u64| now >= ended_at + ENDED_RETENTION_MS;

@@ -279,21 +279,6 @@ fn offsets_end_at_their_own_time_or_with_their_stream() {
 }
 
 #[test]
-fn offsets_beyond_the_end_are_lowered_for_good() {
-    let (mut scene, open) = (Scene::default(), transaction(0, 1));
-    scene.groups.begin_transaction("g", open, 0).unwrap();
-    for (producer, topic, next) in [(None, "below", 4), (None, "beyond", 6), (Some(open.producer), "open", 9)]
-    {
-        assert_eq!(scene.commit((Caller::OUTSIDER, producer), topic, next), ErrorCode::None);
-    }
-    scene.groups.limit_offsets(0, |_, _, _| Some(5));
-    scene.fail_over();
-    assert_eq!(scene.offset("open"), None);
-    scene.groups.end_transaction("g", open, true, 0);
-    assert_eq!(["below", "beyond", "open"].map(|topic| scene.offset(topic)), [Some(4), Some(5), Some(5)]);
-}
-
-#[test]
 fn only_what_no_member_uses_is_deleted() {
     let mut scene = Scene::of_two(|join| join);
     for topic in ["t", "unused"] {

@@ -4,8 +4,8 @@
 //! stream's table into a [`Coordinator`], which is void as soon as another node leads.
 
 mod listing;
+mod orphans;
 mod participants;
-mod reconciling;
 mod reign;
 
 use std::collections::HashMap;
@@ -64,7 +64,7 @@ impl Coordinators {
         broker.show_consumer_groups(Arc::downgrade(&all) as Weak<dyn ConsumerGroups>);
         participants::serve(&all);
         if !broker.is_in_cluster() {
-            broker.vhosts().list().iter().for_each(|vhost| all.reconcile(vhost));
+            broker.vhosts().list().iter().for_each(|vhost| all.abort_orphans(vhost));
         }
         all.runtime.spawn(keep_time(Arc::downgrade(&all)));
         all

@@ -217,7 +217,7 @@ class Scenarios:
             peer.produce(name, batch([b"v"] * 5))
             peer.fetch(name, 2)
         expected = [before[0] + 5, before[1] + 5, before[2] + 3]
-        checks.until(lambda: counts() == expected, f"the counts have gone from {before} to {expected}", PATIENCE_SECONDS)
+        checks.until(lambda: counts() == expected, f"the counts go from {before} to {expected}", PATIENCE_SECONDS)
 
     def alarm_and_quota_hold_a_producer_back(self) -> None:
         name = topic("held", uri=self._node.uri)

@@ -2,7 +2,7 @@
 //! published returns byte for byte.
 //!
 //! An entry is usually a message of AMQP 1.0, which [`posthouse_amqp10::message`] converts. Two kinds need no more than
-//! their body, and have a [section](posthouse_model::message::section) of this protocol:
+//! their body, and have a [section] of this protocol:
 //!
 //! ```text
 //!  1 protocol  "stream"   alone: the entry is the body in one data section, encoded in the shortest way

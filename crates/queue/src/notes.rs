@@ -19,7 +19,7 @@
 //! value: kind 7, its amendment: the entries of a field table
 //! ```
 //!
-//! Kinds 8 to 15 are those of a stream's [table](crate::stream::table).
+//! Kinds 8 to 15 are those of a stream's [table].
 //!
 //! Little-endian, version 1; another form gets another kind. An empty value deletes the note.
 

@@ -40,6 +40,9 @@ def main() -> int:
         for membership in members:
             waiting = [binary, "ctl", "--data-dir", membership["--data-dir"], "await_online_nodes", str(NODES)]
             subprocess.run(waiting, check=True, stdout=subprocess.DEVNULL)
+        # Otherwise leaders move half a minute later, and whatever is requeued just then is not counted.
+        rebalancing = [binary, "ctl", "--data-dir", flags["--data-dir"], "rebalance"]
+        subprocess.run(rebalancing, check=True, stdout=subprocess.DEVNULL)
         amqp = behind.pop("--amqp")
         for flag, addresses in behind.items():
             # Not the node that the first AMQP client reaches.

@@ -11,6 +11,7 @@ mod consuming;
 mod event_loop;
 mod kafka;
 mod load;
+mod logs;
 mod modes;
 mod mqtt;
 mod pace;

@@ -116,6 +116,16 @@ impl<'a> Load<'a> {
         Self { args, shared: Shared::new(publishers, consumers, 0) }
     }
 
+    /// Returns the number of its publishers.
+    pub(crate) fn publishers(&self) -> usize {
+        self.shared.producers.len()
+    }
+
+    /// Returns the number of its consumers.
+    pub(crate) fn consumers(&self) -> usize {
+        self.shared.consumers.len()
+    }
+
     /// Returns its phases.
     pub(crate) fn phases(&self) -> Phases<'_> {
         let LoadArgs { warmup, seconds, messages, .. } = *self.args;

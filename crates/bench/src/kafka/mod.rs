@@ -5,20 +5,14 @@ mod connection;
 mod consumer;
 mod producer;
 
-use std::thread::Scope;
-
 use anyhow::{Context, Result};
 use clap::Args;
 use posthouse_client::uri::{self, Uri};
 
 use crate::amqp::flags::between;
 use crate::amqp::run::Outcome;
-use crate::consuming::{Consuming, Seen};
-use crate::load::{Load, LoadArgs, Sides};
-use crate::phases::Handles;
-use crate::publishing::{Published, Publishing};
-use crate::results::tally::{Verdict, judge};
-use crate::window::Window;
+use crate::load::{Load, LoadArgs};
+use crate::logs::Logs;
 use connection::Connection;
 use consumer::Consumer;
 use producer::{Batches, Producer};
@@ -75,80 +69,25 @@ pub(crate) fn run(args: &KafkaArgs) -> Result<Outcome> {
     let (uri, topic) = (Uri { port, ..args.uri.clone() }, args.load.prefix());
     let mut control = Connection::open(&uri)?;
     control.create_topic(&topic, args.partitions)?;
-    let load = &Load::new(&args.load, args.producers, args.consumers);
-    let outcome = control
-        .leaders(&topic, &uri)
-        .and_then(|leaders| load.run(&Run { args, load, topic: &topic, leaders }));
+    let outcome = control.leaders(&topic, &uri).and_then(|leaders| measure(args, &topic, &leaders));
     let deleted = control.delete_topic(&topic);
     let outcome = outcome?;
     deleted.context("deleting the topic of the run")?;
     Ok(outcome)
 }
 
-struct Run<'a> {
-    args: &'a KafkaArgs,
-    load: &'a Load<'a>,
-    topic: &'a str,
-    /// Of each partition.
-    leaders: Vec<Uri>,
-}
-
-impl Run<'_> {
-    /// Connects a producer or a consumer, and returns its partition too.
-    fn connect(&self, number: usize) -> Result<(Connection, (String, i32))> {
-        let partition = number % self.leaders.len();
-        Ok((Connection::open(&self.leaders[partition])?, (self.topic.to_owned(), partition as i32)))
-    }
-
-    fn consumers_of(&self, producer: usize) -> impl Iterator<Item = usize> {
-        (producer % self.args.partitions..self.args.consumers).step_by(self.args.partitions)
-    }
-}
-
-impl Sides for Run<'_> {
-    fn spawn_consumers<'s>(&'s self, scope: &'s Scope<'s, '_>) -> Result<Handles<'s, Seen>> {
-        let connect = |number| {
-            let (connection, partition) = self.connect(number)?;
-            Consuming::new(
-                Consumer::new(connection, partition, self.args.load.size)?,
-                self.load.consuming(number),
-            )
-        };
-        let all = (0..self.args.consumers).map(connect).collect::<Result<_>>()?;
-        Ok(self.load.phases().spawn(scope, all, Consuming::finish))
-    }
-
-    fn spawn_publishers<'s>(&'s self, scope: &'s Scope<'s, '_>) -> Result<Handles<'s, Published>> {
-        let connect = |number| {
-            let (connection, partition) = self.connect(number)?;
-            let batches = Batches::new(number as u16, partition, self.args.load.size, self.args.batch_bytes);
-            let task = self.load.publishing(number, Some(Window::new(self.args.confirm)), None);
-            Publishing::new(Producer(connection), batches, task)
-        };
-        let all = (0..self.args.producers).map(connect).collect::<Result<_>>()?;
-        Ok(self.load.phases().spawn(scope, all, Publishing::finish))
-    }
-
-    fn readers_of(&self, producer: usize) -> u64 {
-        self.consumers_of(producer).count() as u64
-    }
-
-    fn confirms(&self) -> bool {
-        true
-    }
-
-    fn is_backlog(&self) -> bool {
-        self.args.backlog
-    }
-
-    fn verdict(&self, published: &[Published], seen: &[Seen]) -> Verdict {
-        let mut total = Verdict::default();
-        for (producer, of) in published.iter().enumerate() {
-            for (consumer, seen) in seen.iter().enumerate() {
-                let sent = if self.consumers_of(producer).any(|it| it == consumer) { of.sent } else { 0 };
-                total.add(judge(&[&seen.streams[producer]], Some((sent, 0))));
-            }
-        }
-        total
-    }
+fn measure(args: &KafkaArgs, topic: &str, leaders: &[Uri]) -> Result<Outcome> {
+    let (connect, size) = (|index: usize| Connection::open(&leaders[index]), args.load.size);
+    let partition = |index: usize| (topic.to_owned(), index as i32);
+    let logs = Logs {
+        load: Load::new(&args.load, args.producers, args.consumers),
+        count: leaders.len(),
+        window: args.confirm,
+        is_backlog: args.backlog,
+        consumer: &|index| Consumer::new(connect(index)?, partition(index), size),
+        producer: &|number, index| {
+            Ok((Producer(connect(index)?), Batches::new(number, partition(index), size, args.batch_bytes)))
+        },
+    };
+    logs.load.run(&logs)
 }

@@ -5,20 +5,14 @@ mod connection;
 mod consumer;
 mod producer;
 
-use std::thread::Scope;
-
 use anyhow::{Context, Result};
 use clap::Args;
 use posthouse_client::uri::{self, Uri};
 
 use crate::amqp::flags::between;
 use crate::amqp::run::Outcome;
-use crate::consuming::{Consuming, Seen};
-use crate::load::{Load, LoadArgs, Sides};
-use crate::phases::Handles;
-use crate::publishing::{Published, Publishing};
-use crate::results::tally::{Verdict, judge};
-use crate::window::Window;
+use crate::load::{Load, LoadArgs};
+use crate::logs::Logs;
 use connection::Connection;
 use consumer::Consumer;
 use producer::{Frames, Producer};
@@ -79,78 +73,27 @@ pub(crate) fn run(args: &StreamArgs) -> Result<Outcome> {
     let uri = Uri { port, ..args.uri.clone() };
     let names = Vec::from_iter((0..args.streams).map(|number| format!("{}-{number:05}", args.load.prefix())));
     let mut control = Connection::open(&uri)?;
-    let load = &Load::new(&args.load, args.producers, args.consumers);
-    let streams =
-        names.iter().map(|name| Ok((name.as_str(), control.create(name, &uri)?))).collect::<Result<_>>();
-    let outcome = streams.and_then(|streams| load.run(&Run { args, load, streams }));
+    let leaders = names.iter().map(|name| control.create(name, &uri)).collect::<Result<Vec<_>>>();
+    let outcome = leaders.and_then(|leaders| measure(args, &names, &leaders));
     let deleted = names.iter().try_for_each(|name| control.delete(name)).and_then(|()| control.close());
     let outcome = outcome?;
     deleted.context("deleting the streams of the run")?;
     Ok(outcome)
 }
 
-struct Run<'a> {
-    args: &'a StreamArgs,
-    load: &'a Load<'a>,
-    /// The name and the leader of each.
-    streams: Vec<(&'a str, Uri)>,
-}
-
-impl Run<'_> {
-    /// Connects a producer or a consumer, and returns its stream too.
-    fn connect(&self, number: usize) -> Result<(Connection, &str)> {
-        let (name, leader) = &self.streams[number % self.streams.len()];
-        Ok((Connection::open(leader)?, name))
-    }
-
-    fn reads(&self, consumer: usize, producer: usize) -> bool {
-        consumer % self.streams.len() == producer % self.streams.len()
-    }
-}
-
-impl Sides for Run<'_> {
-    fn spawn_consumers<'s>(&'s self, scope: &'s Scope<'s, '_>) -> Result<Handles<'s, Seen>> {
-        let connect = |number| {
-            let (connection, stream) = self.connect(number)?;
-            let consumer = Consumer::new(connection, stream, self.args.credit, self.args.load.size)?;
-            Consuming::new(consumer, self.load.consuming(number))
-        };
-        let all = (0..self.args.consumers).map(connect).collect::<Result<_>>()?;
-        Ok(self.load.phases().spawn(scope, all, Consuming::finish))
-    }
-
-    fn spawn_publishers<'s>(&'s self, scope: &'s Scope<'s, '_>) -> Result<Handles<'s, Published>> {
-        let connect = |number| {
-            let (connection, stream) = self.connect(number)?;
-            let frames =
-                Frames::new(number as u16, self.args.load.size, self.args.batch, connection.frame_max)?;
-            let task = self.load.publishing(number, Some(Window::new(self.args.confirm)), None);
-            Publishing::new(Producer::new(connection, stream)?, frames, task)
-        };
-        let all = (0..self.args.producers).map(connect).collect::<Result<_>>()?;
-        Ok(self.load.phases().spawn(scope, all, Publishing::finish))
-    }
-
-    fn readers_of(&self, producer: usize) -> u64 {
-        (0..self.args.consumers).filter(|consumer| self.reads(*consumer, producer)).count() as u64
-    }
-
-    fn confirms(&self) -> bool {
-        true
-    }
-
-    fn is_backlog(&self) -> bool {
-        self.args.backlog
-    }
-
-    fn verdict(&self, published: &[Published], seen: &[Seen]) -> Verdict {
-        let mut total = Verdict::default();
-        for (consumer, seen) in seen.iter().enumerate() {
-            for (producer, of) in published.iter().enumerate() {
-                let sent = if self.reads(consumer, producer) { of.sent } else { 0 };
-                total.add(judge(&[&seen.streams[producer]], Some((sent, 0))));
-            }
-        }
-        total
-    }
+fn measure(args: &StreamArgs, names: &[String], leaders: &[Uri]) -> Result<Outcome> {
+    let (connect, size) = (|stream: usize| Connection::open(&leaders[stream]), args.load.size);
+    let logs = Logs {
+        load: Load::new(&args.load, args.producers, args.consumers),
+        count: leaders.len(),
+        window: args.confirm,
+        is_backlog: args.backlog,
+        consumer: &|stream| Consumer::new(connect(stream)?, &names[stream], args.credit, size),
+        producer: &|number, stream| {
+            let connection = connect(stream)?;
+            let frames = Frames::new(number, size, args.batch, connection.frame_max)?;
+            Ok((Producer::new(connection, &names[stream])?, frames))
+        },
+    };
+    logs.load.run(&logs)
 }

@@ -218,7 +218,8 @@ fn check(wanted: &SuperStream) -> Result<()> {
     Ok(())
 }
 
-fn partition_name(super_stream: &str, key: &str) -> String {
+/// Returns the name that a super stream's partition is declared with. In a topic, its key is its number.
+pub fn partition_name(super_stream: &str, key: impl std::fmt::Display) -> String {
     format!("{super_stream}-{key}")
 }
 

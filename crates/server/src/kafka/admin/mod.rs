@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use posthouse_kafka::{ErrorCode, Writer};
 use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_node::admin::queues::super_streams::partition_name;
 use posthouse_node::admin::topics::{self as stored, Checked, TopicError};
 use posthouse_node::broker::Broker;
 use posthouse_node::monitoring::events;
@@ -77,7 +78,7 @@ struct Permit {
 fn foreign_streams(vhost: &VirtualHost, topic: &str) -> Vec<String> {
     let partitions = stored::partitions(vhost, topic).unwrap_or_default();
     let names = partitions.iter().map(|queue| queue.definition.name.to_string()).enumerate();
-    names.filter(|(number, name)| *name != format!("{topic}-{number}")).map(|(_, name)| name).collect()
+    names.filter(|(number, name)| *name != partition_name(topic, number)).map(|(_, name)| name).collect()
 }
 
 /// Checks that the user may configure each of these topics.

@@ -1,6 +1,7 @@
 //! DeleteRecords: raises the first offset of partitions.
 
 use posthouse_kafka::{ErrorCode, Reader};
+use posthouse_node::admin::queues::super_streams::partition_name;
 use posthouse_node::log::Log;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::reply::Reply;
@@ -53,7 +54,7 @@ fn permitted(client: &Client, topic: &str, permit: &Outcome<Permit>) -> Outcome<
     let streams = &permit.as_ref().map_err(Failure::clone)?.streams;
     let logs = Log::partitions(&client.broker, &client.vhost, topic).unwrap_or_default();
     let is_covered = |number: usize, name: &str| {
-        name == format!("{topic}-{number}") || streams.iter().any(|it| it == name)
+        name == partition_name(topic, number) || streams.iter().any(|it| it == name)
     };
     Ok(logs
         .into_iter()

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use posthouse_kafka::{ErrorCode, Reader, Uuid, WireError, Writer};
+use posthouse_node::admin::queues::super_streams::partition_name;
 use posthouse_node::admin::topics::config::{self, Change, Entry, Operation};
 use posthouse_node::admin::topics::{self, Checked};
 use posthouse_node::broker::Broker;
@@ -91,7 +92,7 @@ impl NewTopic {
             return Err(Failure::new(ErrorCode::InvalidReplicationFactor, text));
         }
         let configs =
-            checked.arguments().map(|it| config::of_arguments(broker, vhost, &format!("{name}-0"), it));
+            checked.arguments().map(|it| config::of_arguments(broker, vhost, &partition_name(name, 0), it));
         Ok((checked, Created { partitions, configs: configs.unwrap_or_default() }))
     }
 }

@@ -16,6 +16,7 @@ use posthouse_kafka::ErrorCode;
 use posthouse_kafka::groups::{Offset, Partition};
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
+use posthouse_node::admin::queues::super_streams::partition_name;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::consumer_groups::ConsumerGroups;
 use posthouse_node::broker::coordinators::{coordinator_stream_of, coordinator_streams};
@@ -159,7 +160,7 @@ impl Streams {
 
     /// The name by which permissions for reading a partition are checked, whether it exists or not.
     pub(super) fn name_of(&mut self, partition: &Partition) -> String {
-        let usual = || format!("{}-{}", partition.topic, partition.index);
+        let usual = || partition_name(&partition.topic, partition.index);
         self.find(partition).map_or_else(usual, |log| log.name().to_owned())
     }
 

@@ -55,7 +55,7 @@ pub struct SubscriptionReport {
     pub delivered: u64,
     /// The offset of the last of them; 0 before the first.
     pub offset: u64,
-    /// How many offsets follow that message; 0 before the first.
+    /// How many offsets it has yet to read; 0 while it waits for its turn.
     pub lag: u64,
     /// As the client sent them.
     pub properties: Vec<(String, String)>,

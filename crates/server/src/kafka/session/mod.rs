@@ -59,7 +59,8 @@ pub(crate) struct Session {
     unanswered_batches: usize,
     counts: ChannelCounts,
     out: Outbox,
-    /// No request is handled until these positions have passed: the broker must be ready for records with a section.
+    /// Produce waits until these positions have passed: the broker must be ready for records with a section. Other
+    /// requests do not, so that consumers are served while a full disk holds up definitions.
     gate: Option<Positions>,
     /// Whether a whole request is in the input, and waits for something that wakes the session.
     is_waiting: bool,
@@ -117,20 +118,20 @@ impl Session {
 
     /// Whether a request can be handled now. If not, the session is woken when that may have changed.
     fn is_ready_for(&mut self, request: &Request) -> Result<bool, String> {
-        self.gate.take_if(|gate| self.client.has_passed(*gate));
         let may_join = request.key == ApiKey::Produce
             && self.unanswered_batches < MAX_UNANSWERED_BATCHES
             && self.unanswered.back().is_none_or(|last| last.request.key == ApiKey::Produce);
         if !may_join {
             self.answer();
         }
-        if self.gate.is_some() || self.failure.is_some() || !may_join && !self.unanswered.is_empty() {
+        if self.failure.is_some() || !may_join && !self.unanswered.is_empty() {
             return Ok(false);
         }
         if request.key == ApiKey::Produce {
+            self.gate.take_if(|gate| self.client.has_passed(*gate));
             // Kafka has no way to notify the client of an alarm.
             let _ = self.publishing.get(&self.client).note_publish(&self.client);
-            if self.publishing.is_blocked() {
+            if self.gate.is_some() || self.publishing.is_blocked() {
                 return Ok(false);
             }
         }

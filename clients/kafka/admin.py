@@ -128,7 +128,7 @@ def settings_act_on_records(nodes: list[Node]) -> None:
     client.create("small", {"retention.bytes": "300000"})
     for _ in range(8):
         client.produce("small", [(None, bytes(100_000))])
-    until(lambda: client.offsets("small") == [6, 7], "only the newest records are left")
+    until(lambda: client.offsets("small") == [5, 6, 7], "just enough records are left")
     client.alter("small", "retention.ms", "1")
     until(lambda: partitions(nodes[0], "small")[0]["first_offset"] == 8, "the newest segment has expired")
 

@@ -200,9 +200,10 @@ fn all_nodes_apply_the_leaders_retention() {
         read(&mut peer, 2, 1, [(OFFSET, text("first"))]);
         peer.message(2).text().parse::<u64>().unwrap()
     };
-    // The last removal is committed after the confirm of the message that caused it. 13 messages fit.
-    let first = eventually(|| Some(oldest(&cluster, &[0, 1, 2])).filter(|first| *first >= 27));
-    assert!((27..32).contains(&first), "{first}");
+    // The last removal is committed after the confirm of the message that caused it. 14 messages reach the limit,
+    // and a segment has 4.
+    let first = eventually(|| Some(oldest(&cluster, &[0, 1, 2])).filter(|first| *first >= 24));
+    assert_eq!(first, 24);
     let leader = cluster.leader(&[0, 1, 2]);
     cluster.nodes[leader].kill();
     let running: Vec<_> = (0..3).filter(|node| *node != leader).collect();

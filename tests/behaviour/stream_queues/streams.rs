@@ -225,16 +225,32 @@ fn retention_of_a_policy_applies_to_a_stream_in_use() {
     assert_eq!(fill(&mut peer, 100), 100);
     let limit = r#"{"max-length-bytes":500000,"stream-max-segment-size-bytes":100000}"#;
     broker.ctl(&["set_policy", "short", "^stream", limit, "--apply-to", "streams"]);
-    // The limit allows 25 messages, but whole segments of five are removed, when a new one begins.
+    // The limit is 25 messages, and whole segments of five are removed.
     let kept = fill(&mut peer, 60);
-    assert!((11..=30).contains(&kept), "{kept} are kept");
+    assert!((25..=30).contains(&kept), "{kept} are kept");
     broker.kill();
     broker.start_again();
     peer = broker.peer();
     let kept = fill(&mut peer, 60);
-    assert!((11..=30).contains(&kept), "{kept} are kept after a restart");
+    assert!((25..=40).contains(&kept), "{kept} are kept after a restart");
     broker.ctl(&["clear_policy", "short"]);
     assert_eq!(fill(&mut peer, 60), kept + 60);
+}
+
+#[test]
+fn limit_of_bytes_stays_although_a_segment_is_as_large() {
+    let mut peer = broker().peer();
+    let (stream, limit) = (unique("stream"), FieldValue::I64(200_000));
+    let sizes = ["x-max-length-bytes", "x-stream-max-segment-size-bytes"].map(|name| (name, limit.clone()));
+    let arguments = table(&[&sizes[..], &[("x-queue-type", text("stream"))]].concat());
+    peer.declare(1, &Queue { arguments, ..Queue::durable(&stream) });
+    peer.select_confirms(1);
+    for published in 1..=35 {
+        peer.publish(1, "", &stream, &"x".repeat(20_000));
+        assert!(matches!(peer.method(1).get(), Method::BasicAck { .. }));
+        let kept = peer.counts(1, &stream).0;
+        assert!((published.min(10)..=21).contains(&kept), "{kept} of {published} are kept");
+    }
 }
 
 #[test]

@@ -164,7 +164,6 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             replication: None,
             consumers: Consumers::default(),
         };
-        stream.retention.rebuilt_below = found.next_seq;
         for block in found.blocks {
             stream.retention.added(block.first_seq, block.bytes as usize, block.first_ms);
             stream.retention.ended_at(block.last_ms);
@@ -265,8 +264,8 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     }
 
     fn arrived(&mut self, first_seq: Seq, bytes: usize, now_ms: u64, wakes: &mut Vec<W>) {
-        if self.retention.added(first_seq, bytes, now_ms) {
-            self.retain(now_ms, wakes);
+        if self.retention.added(first_seq, bytes, now_ms) || self.retention.floor_at(now_ms).is_some() {
+            self.remove_excess(now_ms, wakes);
         }
         self.consumers.wake(u64::MAX, wakes);
     }
@@ -275,6 +274,10 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// stream, the leader proposes the removal.
     pub fn retain(&mut self, now_ms: u64, wakes: &mut Vec<W>) {
         self.trim_table(now_ms);
+        self.remove_excess(now_ms, wakes);
+    }
+
+    fn remove_excess(&mut self, now_ms: u64, wakes: &mut Vec<W>) {
         if self.is_following() {
             return;
         }

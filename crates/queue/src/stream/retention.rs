@@ -1,9 +1,9 @@
 //! Retention of streams.
 //!
 //! A stream is divided into segments of a declared size. Only whole segments are removed, oldest first, and never the
-//! newest. The size and age limits are checked when a segment fills, and periodically. (These segments are unrelated to
-//! segment files.) A segment may also be closed by time. An empty one follows it then, so that all messages can expire
-//! or be compacted.
+//! newest. One is removed by size when the later ones alone reach the limit, and by age when all of its messages are too
+//! old. (These segments are unrelated to segment files.) A segment may also be closed by time. An empty one follows it
+//! then, so that all messages can expire or be compacted.
 
 use std::collections::VecDeque;
 
@@ -26,7 +26,7 @@ const SEGMENTS_MIN: u64 = 8;
 /// The retention of a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// Bytes of records; the oldest segments go while there are more.
+    /// Bytes of records; the oldest segments go while at least so many remain.
     pub max_bytes: Option<u64>,
     /// Age in milliseconds; segments of which every message is older go.
     pub max_age_ms: Option<u64>,
@@ -70,8 +70,6 @@ pub(super) struct Retention {
     opened_ms: Option<u64>,
     /// When the newest message was received; 0 if that is not known.
     last_ms: u64,
-    /// Segments below were rebuilt from blocks after a restart, and may be much larger than they were.
-    pub(super) rebuilt_below: Seq,
 }
 
 /// The closed segments that compaction may work on.
@@ -89,7 +87,7 @@ pub(super) struct Closed {
 impl Retention {
     /// Creates the state of an empty stream.
     pub(super) fn new(limits: Limits) -> Self {
-        Self { limits, segments: VecDeque::new(), bytes: 0, opened_ms: None, last_ms: 0, rebuilt_below: 0 }
+        Self { limits, segments: VecDeque::new(), bytes: 0, opened_ms: None, last_ms: 0 }
     }
 
     /// Changes the limits. Existing segments are unchanged.
@@ -107,7 +105,9 @@ impl Retention {
         let bytes = bytes as u64;
         let closed_by_time = self.close_if_due(first_seq, first_ms);
         self.bytes += bytes;
-        self.last_ms = first_ms;
+        // A batch may have waited on another node. Its time must not make the messages before it look older.
+        self.ended_at(first_ms);
+        let first_ms = self.last_ms;
         match self.segments.back_mut() {
             Some(last) if last.bytes < self.limits.segment_bytes => {
                 last.bytes += bytes;
@@ -125,7 +125,7 @@ impl Retention {
 
     /// Notes when the last of the messages that were just added was received; 0 if that is not known.
     pub(super) fn ended_at(&mut self, last_ms: u64) {
-        self.last_ms = last_ms;
+        self.last_ms = if last_ms == 0 { 0 } else { last_ms.max(self.last_ms) };
     }
 
     /// Closes the newest segment before `next_seq` if it has been open for long enough. Returns whether it has.
@@ -175,9 +175,7 @@ impl Retention {
     pub(super) fn floor_at(&self, now_ms: u64) -> Option<Seq> {
         let (mut floor, mut bytes) = (None, self.bytes);
         for (first, second) in self.segments.iter().zip(self.segments.iter().skip(1)) {
-            let is_coarse = first.first_seq < self.rebuilt_below;
-            let leaves_enough = |most| !is_coarse || bytes - first.bytes + self.limits.segment_bytes >= most;
-            let too_much = self.limits.max_bytes.is_some_and(|most| bytes > most && leaves_enough(most));
+            let too_much = self.limits.max_bytes.is_some_and(|most| bytes - first.bytes >= most);
             let age_ms = now_ms.saturating_sub(second.first_ms);
             let too_old = second.first_ms > 0 && self.limits.max_age_ms.is_some_and(|most| age_ms > most);
             if !too_much && !too_old {
@@ -273,21 +271,28 @@ mod tests {
     #[test]
     fn size_keeps_the_newest_segments() {
         let mut retention = retention(Some(250), None);
-        assert_eq!(retention.apply(0), Some(60));
-        assert_eq!((retention.bytes(), retention.apply(0)), (200, None));
+        assert_eq!(retention.apply(0), Some(40));
+        assert_eq!((retention.bytes(), retention.apply(0)), (300, None));
         assert_eq!(super::tests::retention(Some(0), None).apply(0), Some(80), "the newest stays");
         assert_eq!(super::tests::retention(None, None).apply(u64::MAX), None);
     }
 
     #[test]
-    fn segment_that_a_restart_has_made_larger_stays_until_enough_follows_it() {
-        let mut retention = retention(Some(300), None);
-        retention = Retention { rebuilt_below: 11, ..Retention::new(retention.limits) };
+    fn segment_stays_until_the_later_ones_reach_the_limit() {
+        let mut retention = Retention::new(retention(Some(100), None).limits);
         retention.added(0, 400, 1);
-        retention.added(10, 100, 1);
+        retention.added(10, 99, 1);
         assert_eq!(retention.apply(0), None);
-        retention.added(20, 100, 1);
+        retention.added(20, 1, 1);
         assert_eq!(retention.apply(0), Some(10));
+    }
+
+    #[test]
+    fn late_batch_does_not_age_the_messages_before_it() {
+        let mut retention = Retention::new(BRIEF);
+        retention.added(0, 1, 1000);
+        retention.added(1, 1, 100);
+        assert_eq!([1005, 1006].map(|ms| retention.apply(ms)), [None, Some(1)]);
     }
 
     #[test]

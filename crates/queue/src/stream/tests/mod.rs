@@ -328,7 +328,7 @@ fn retention_wakes_readers_of_removed_messages() {
         rig.push(100, 1000, true, None);
         rig.page_out(0);
     }
-    assert!(rig.stream.bytes() <= (1 << 20) + (256 << 10) && rig.stream.floor() > 1000);
+    assert!((1 << 20..(1 << 20) + 320_000).contains(&rig.stream.bytes()) && rig.stream.floor() > 1000);
     assert_eq!(rig.woken, [1]);
     assert_eq!(rig.drain(1), (rig.stream.floor()..2800).collect::<Vec<_>>());
     let kept: usize = rig.segments.values().map(|(_, chunk)| chunk.bytes().len()).sum();

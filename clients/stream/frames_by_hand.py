@@ -114,6 +114,13 @@ def stored_offsets() -> None:
         checks.until(lambda: peer.ask(Key.QUERY_OFFSET, name).rest == wanted, "it is stored")  # noqa: B023
 
 
+def subscription_beyond_the_end_begins_there() -> None:
+    publisher, peer = create("beyond", b"0"), connect("beyond")
+    peer.subscribe("beyond", f.at_offset(3))
+    publish(publisher, *(entry(number, b"new") for number in range(1, 5)))
+    checks.equal(peer.chunk()[0], (1, b"new"), "the first message")
+
+
 def credit_counts_chunks() -> None:
     publisher, peer = create("credit", b"0"), connect("credit")
     codes = [peer.subscribe("none"), peer.subscribe("credit", credit=1), peer.subscribe("credit")]
@@ -283,6 +290,8 @@ def subscriptions_begin_exactly() -> None:
         resolved = connect().call(Key.RESOLVE, text("starts"), start, pairs()).rest
         checks.equal(resolved, f.at_offset(offset), f"the offset that {start!r} resolves to")
     peer = connect("starts")
+    resolved = peer.call(Key.RESOLVE, text("starts"), f.at_offset(99), pairs()).rest
+    checks.equal(resolved, f.at_offset(4), "what an offset beyond the end resolves to")
     peer.subscribe("starts", f.NEXT)
     publish(publisher, entry(4, b"4"))
     checks.equal(peer.chunk(), [(4, b"4")], "the next message")
@@ -308,6 +317,7 @@ checks.run(
     any_bytes_return_unchanged,
     repeated_ids_are_confirmed_and_not_stored,
     stored_offsets,
+    subscription_beyond_the_end_begins_there,
     credit_counts_chunks,
     deletion_ends_publishers_and_subscriptions,
     single_active_consumers_take_turns,

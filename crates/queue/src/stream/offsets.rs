@@ -358,10 +358,10 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             return self.place(id, StreamOffset::Number(next));
         }
         self.place(id, start);
-        // The reader's place is promised from now on, if it is known and there.
+        // The reader's place is promised from now on, if it is known.
         let known =
             self.readers.get(&id).filter(|reader| reader.seek_ms.is_none()).map(|reader| reader.cursor);
-        if let Some(cursor) = known.filter(|cursor| *cursor <= self.next_seq()) {
+        if let Some(cursor) = known {
             self.offsets.store(&name, cursor);
         }
     }

@@ -101,12 +101,12 @@ impl Session {
     pub(super) fn resolve(&self, stream: &str, start: StreamOffset) -> Result<Work, Refusal> {
         let log = self.find(stream)?;
         Ok(Work::Await(Reply::new(async move {
-            let Ends { first, stable, .. } = log.fetch_ends().await?;
+            let Ends { first, stable, end } = log.fetch_ends().await?;
             let offset = match start {
                 StreamOffset::First => first,
                 StreamOffset::Last => stable.saturating_sub(1),
                 StreamOffset::Next => stable,
-                StreamOffset::Number(offset) => offset,
+                StreamOffset::Number(offset) => offset.min(end),
                 StreamOffset::Since(ms) => log.find_arrival(ms).await?.unwrap_or(stable),
             };
             Ok(Response::Number(offset.max(first)))

@@ -297,6 +297,19 @@ def subscriptions_begin_exactly() -> None:
     checks.equal(peer.chunk(), [(4, b"4")], "the next message")
 
 
+def offsets_are_kept_up_to_a_limit_that_ends_the_connection() -> None:
+    peer, stream = create("names"), text("names")
+    for number in range(100_000):
+        peer.send(Key.STORE_OFFSET, text(str(number)), stream, struct.pack(">Q", number))
+    for number in (0, 1099, 99_999):
+        checks.equal(peer.call(Key.QUERY_OFFSET, text(str(number)), stream).number(8), number, "a stored offset")
+    peer.send(Key.STORE_OFFSET, text("one more"), stream, bytes(8))
+    closed = peer.expect(Key.CLOSE)
+    closed.take(4)
+    checks.equal(closed.number(2), PRECONDITION_FAILED, "the code of Close")
+    connect().call(Key.DELETE, stream)
+
+
 def silent_client_gets_heartbeats_and_is_dropped() -> None:
     peer = Peer(ADDRESS).log_in(heartbeat=1).open()
     peer.await_end()
@@ -332,6 +345,7 @@ if os.environ["POSTHOUSE"] != "rabbitmq":
         chunks_fit_the_frame_limit_and_end_at_gaps,
         backlog_comes_in_large_chunks,
         subscriptions_begin_exactly,
+        offsets_are_kept_up_to_a_limit_that_ends_the_connection,
         silent_client_gets_heartbeats_and_is_dropped,
         invalid_definitions_are_refused,
     )

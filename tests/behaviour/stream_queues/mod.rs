@@ -1,5 +1,6 @@
 //! Streams and their consumers.
 
+mod many_publishers;
 mod selectors;
 mod stream_consumers;
 mod streams;

@@ -61,8 +61,8 @@ pub enum LogError {
     /// The producer has a successor, or its transaction is not open.
     #[error("the producer has a successor, or its transaction is not open")]
     Fenced,
-    /// The stream stores offsets for as many names as it can.
-    #[error("the stream stores offsets for too many names")]
+    /// The stream remembers as many names of offsets, publishers or producers as it can.
+    #[error("the stream has reached its limit of stored offsets, publishers or producers")]
     TooManyNames,
     /// The broker refuses the messages.
     #[error(transparent)]
@@ -74,6 +74,7 @@ impl From<Refusal> for LogError {
         match refusal {
             Refusal::OutOfSequence => Self::OutOfSequence,
             Refusal::Fenced => Self::Fenced,
+            Refusal::TooMany => Self::TooManyNames,
         }
     }
 }

@@ -32,6 +32,8 @@ pub struct Batch<'a> {
     pub logged: bool,
     /// Whether messages may be refused; false if they were batched before the limit was set.
     pub may_refuse: bool,
+    /// Whether the messages of publishers beyond their limit may be refused.
+    pub may_refuse_publishers: bool,
     /// The time of arrival, in milliseconds since the Unix epoch.
     pub now_ms: u64,
 }
@@ -43,6 +45,8 @@ pub struct Admission {
     pub entered_before: Vec<u32>,
     /// Messages for which there is no capacity.
     pub refused: Vec<u32>,
+    /// Whether some are refused because no further publisher can be remembered.
+    pub has_too_many_publishers: bool,
     /// Notes to log in the same record as the admitted messages.
     pub notes: Vec<Note>,
 }
@@ -57,9 +61,6 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         if self.producers.is_none() && self.window.is_none() {
             return;
         }
-        if let Some(producers) = &mut self.producers {
-            producers.begin_batch();
-        }
         let mut capacity = self.capacity_of_refusing().filter(|_| batch.may_refuse);
         let (mut changed, mut arrived) = (Changed::new(), Vec::new());
         for (position, record) in (0..).zip(Records::new(batch.records)) {
@@ -67,6 +68,14 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             let mark = self.window.as_ref().and_then(|_| mark_of(&record));
             if self.has_entered(publishing, mark, batch.now_ms) {
                 admission.entered_before.push(position);
+                continue;
+            }
+            if let Some((producers, (name, _))) = self.producers.as_ref().zip(publishing)
+                && batch.may_refuse_publishers
+                && !producers.has_room_for(name)
+            {
+                admission.refused.push(position);
+                admission.has_too_many_publishers = true;
                 continue;
             }
             let fits = capacity.as_mut().is_none_or(|capacity| capacity.take(record.body().len() as u64));

@@ -13,7 +13,7 @@
 //! A checkpoint contains only durable state: changes that the log has not synced yet are left out. If they become
 //! durable later, their notes are replayed from the log.
 //!
-//! When there are too many publishers, the least recently active are forgotten.
+//! No publisher is forgotten. When there are too many, new ones are refused.
 
 use std::collections::VecDeque;
 
@@ -22,9 +22,7 @@ use hashbrown::HashMap;
 use posthouse_model::ids::Lsn;
 
 use crate::notes::{Gaps, Note};
-
-/// Publishers that a queue remembers.
-pub const PRODUCERS_MAX: usize = 1000;
+use crate::stream::publishers::{PUBLISHERS_MAX, publishers_fit};
 
 /// Maximum gaps per publisher. The lowest is evicted first, because publishers resend refused messages in order.
 pub const GAPS_MAX: usize = 100;
@@ -33,7 +31,8 @@ pub const GAPS_MAX: usize = 100;
 pub(crate) struct Producers {
     by_name: HashMap<Box<[u8]>, Producer, FixedState>,
     names_bytes: usize,
-    batches: u64,
+    /// The gaps of all publishers.
+    gaps: usize,
     /// Whether unknown publishers may have been refused before a restart.
     was_restarted: bool,
     /// Notes that the log may not have on disk yet, the oldest first.
@@ -65,8 +64,6 @@ struct Producer {
     /// Between which two numbers above the highest some may have been refused. The second one is [`u64::MAX`] where
     /// that is not known, because of a restart.
     refused: Option<(u64, u64)>,
-    /// The last batch in which the publisher appeared.
-    used: u64,
 }
 
 impl Entered {
@@ -97,6 +94,10 @@ impl Entered {
 }
 
 impl Producer {
+    fn gaps(&self) -> usize {
+        self.entered.as_ref().map_or(0, |entered| entered.gaps.len())
+    }
+
     /// Records a new number as entered. Unless the queue `refuses`, there are no unknown refusals.
     fn enter(&mut self, id: u64, refuses: bool) {
         if let Some(entered) = self.entered.as_mut().filter(|entered| id <= entered.highest) {
@@ -124,16 +125,19 @@ impl Producer {
 pub(crate) type Changed<'a> = Vec<(&'a [u8], Option<Entered>)>;
 
 impl Producers {
-    pub(crate) fn begin_batch(&mut self) {
-        self.batches += 1;
+    /// Returns whether a publisher is known, or can be remembered.
+    pub(crate) fn has_room_for(&self, name: &[u8]) -> bool {
+        self.by_name.len() < PUBLISHERS_MAX || self.by_name.contains_key(name)
+    }
+
+    /// Returns the same for all publishers of these records together.
+    pub(crate) fn fit(&self, records: &[u8]) -> bool {
+        publishers_fit(records, self.by_name.len(), |name| self.by_name.contains_key(name))
     }
 
     /// Returns whether a publisher's number has entered before.
-    pub(crate) fn has(&mut self, name: &[u8], id: u64) -> bool {
-        self.by_name.get_mut(name).is_some_and(|producer| {
-            producer.used = self.batches;
-            producer.entered.as_ref().is_some_and(|entered| entered.has(id))
-        })
+    pub(crate) fn has(&self, name: &[u8], id: u64) -> bool {
+        self.by_name.get(name).and_then(|producer| producer.entered.as_ref()).is_some_and(|it| it.has(id))
     }
 
     /// Records a new number as entered; `refuses` is whether the queue may refuse messages.
@@ -143,7 +147,9 @@ impl Producers {
         if !changed.iter().any(|(known, _)| *known == name) {
             changed.push((name, producer.entered.clone()));
         }
+        self.gaps -= producer.gaps();
         producer.enter(id, refuses);
+        self.gaps += producer.gaps();
     }
 
     /// Records that a new number was refused.
@@ -186,16 +192,9 @@ impl Producers {
         if self.by_name.contains_key(name) {
             return;
         }
-        if self.by_name.len() >= PRODUCERS_MAX {
-            let quiet = self.by_name.iter().min_by_key(|(_, producer)| producer.used);
-            if let Some(name) = quiet.map(|(name, _)| name.clone()) {
-                self.names_bytes -= name.len();
-                self.by_name.remove(&name);
-            }
-        }
         self.names_bytes += name.len();
         let refused = self.was_restarted.then_some((0, u64::MAX));
-        let producer = Producer { entered: None, refused, used: self.batches };
+        let producer = Producer { entered: None, refused };
         self.by_name.insert(name.into(), producer);
     }
 
@@ -218,23 +217,18 @@ impl Producers {
 
     /// Restores a publisher's state after a restart.
     pub(crate) fn restore(&mut self, name: &[u8], highest: u64, gaps: Gaps) {
-        self.batches += 1;
         self.make_known(name);
         let Some(producer) = self.by_name.get_mut(name) else { return };
-        producer.used = self.batches;
+        self.gaps = self.gaps - producer.gaps() + gaps.len();
         producer.entered = Some(Entered { highest, gaps });
         producer.refused = highest.checked_add(1).map(|first| (first, u64::MAX));
     }
 
     /// Returns their memory use in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let gaps =
-            |producer: &Producer| producer.entered.as_ref().map_or(0, |entered| entered.gaps.capacity());
-        // Only queues that refuse have gaps.
-        let gaps: usize = self.by_name.values().map(gaps).sum();
         self.by_name.capacity() * size_of::<(Box<[u8]>, Producer)>()
             + self.names_bytes
-            + gaps * size_of::<(u64, u64)>()
+            + self.gaps * size_of::<(u64, u64)>()
             + self.pending.capacity() * size_of::<Pending>()
     }
 }

@@ -237,7 +237,10 @@ impl<L: Copy, W: Clone> Stream<L, W> {
 
     /// Returns the bytes of memory taken by block descriptors and notes.
     pub fn descriptor_bytes(&self) -> usize {
-        self.blocks.descriptor_bytes() + self.table.memory_bytes()
+        /// About what a stored offset or a publisher takes.
+        const NAME_BYTES: usize = 200;
+        let names = self.offsets.len() + self.publishers.len();
+        self.blocks.descriptor_bytes() + self.table.memory_bytes() + names * NAME_BYTES
     }
 
     /// Returns the bytes of memory taken by the newest messages.
@@ -274,6 +277,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// stream, the leader proposes the removal.
     pub fn retain(&mut self, now_ms: u64, wakes: &mut Vec<W>) {
         self.trim_table(now_ms);
+        self.publishers.forget_removed(self.floor);
         self.remove_excess(now_ms, wakes);
     }
 

@@ -24,7 +24,7 @@ use crate::delivery::single_active::Activity;
 use crate::notes::Note;
 
 /// Names whose offsets a stream remembers.
-pub const NAMES_MAX: usize = 1000;
+pub const NAMES_MAX: usize = 100_000;
 
 /// Bytes of a name.
 pub const NAME_BYTES_MAX: usize = 255;
@@ -108,6 +108,10 @@ impl Tracking {
 }
 
 impl Offsets {
+    pub(super) fn len(&self) -> usize {
+        self.by_name.len()
+    }
+
     /// Restores an offset after a restart. A number that was lost with its message now belongs to another message.
     pub(super) fn restore(&mut self, name: &[u8], next: Seq, next_seq: Seq) {
         self.by_name.insert(name.into(), Entry::at(Some(next.min(next_seq))));

@@ -22,8 +22,12 @@ const SEQUENCES: u64 = 1 << 31;
 /// A producer without an open transaction is forgotten after this time without a batch.
 pub const PRODUCER_IDLE_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
-/// Producers that a stream remembers; those that have been idle for longest are forgotten.
-pub const PRODUCERS_MAX: usize = 10_000;
+/// The same once half of [`PRODUCERS_MAX`] is reached. Kafka always forgets them after this time.
+pub const CROWDED_IDLE_MS: u64 = 24 * 60 * 60 * 1000;
+
+/// Producers that a stream remembers; further ones are refused. Those with transactions are limited by their
+/// coordinator.
+pub const PRODUCERS_MAX: usize = 100_000;
 
 /// The producer of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,6 +49,8 @@ pub enum Refusal {
     OutOfSequence,
     /// It has a successor, or its transaction is not open.
     Fenced,
+    /// It is new, and there are [`PRODUCERS_MAX`] already.
+    TooMany,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -123,6 +129,9 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// Nothing is noted then.
     pub fn admit_batch(&mut self, of: Producer, count: u32, now_ms: u64) -> Result<Option<Seq>, Refusal> {
         let mut known = self.producer(of.id);
+        if self.table.producers >= PRODUCERS_MAX && known == Known::default() {
+            return Err(Refusal::TooMany);
+        }
         if of.epoch < known.epoch {
             return Err(Refusal::Fenced);
         }
@@ -164,16 +173,12 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     pub(super) fn forget_producers(&mut self, now_ms: u64) {
         let all = self.table.applied_from(KIND_PRODUCER, 0);
         let known = all.filter_map(|(id, value)| Some((id, Known::read(value)?)));
-        let mut idle: Vec<_> =
-            known.filter(|(_, known)| !known.is_open).map(|(id, known)| (known.used_ms, id)).collect();
-        let excess = idle.len().saturating_sub(PRODUCERS_MAX);
-        if excess > 0 {
-            idle.select_nth_unstable(excess);
-        }
-        for (place, (used_ms, id)) in idle.into_iter().enumerate() {
-            if place < excess || now_ms.saturating_sub(used_ms) > PRODUCER_IDLE_MS {
-                self.table.apply(&key_of(KIND_PRODUCER, id), &[]);
-            }
+        let idle_ms =
+            if self.table.producers > PRODUCERS_MAX / 2 { CROWDED_IDLE_MS } else { PRODUCER_IDLE_MS };
+        let idle =
+            known.filter(|(_, known)| !known.is_open && now_ms.saturating_sub(known.used_ms) > idle_ms);
+        for id in idle.map(|(id, _)| id).collect::<Vec<_>>() {
+            self.table.apply(&key_of(KIND_PRODUCER, id), &[]);
         }
     }
 }

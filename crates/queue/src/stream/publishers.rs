@@ -12,7 +12,7 @@
 
 use std::collections::VecDeque;
 
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use posthouse_model::field::raw_table::{RawTable, RawValue};
 use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Records;
@@ -20,6 +20,7 @@ use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::{FLAG_MOVED, Record};
 
 use super::Stream;
+use crate::admission::{Admission, Batch};
 use crate::notes::Note;
 
 /// The header with a publisher's name.
@@ -28,8 +29,8 @@ pub const REFERENCE: &[u8] = b"x-stream-publisher-reference";
 /// The header with its number of the message.
 pub const PUBLISHING_ID: &[u8] = b"x-stream-publishing-id";
 
-/// Publishers that a stream remembers; those that have published nothing for longest are forgotten.
-const PUBLISHERS_MAX: usize = 1000;
+/// Publishers that a stream or queue remembers; the messages of further ones are refused.
+pub const PUBLISHERS_MAX: usize = 100_000;
 
 /// Bytes of a publisher's name.
 pub const REFERENCE_BYTES_MAX: usize = 255;
@@ -78,7 +79,18 @@ pub(crate) fn publishing_of_record<'a>(record: &Record<'a>) -> Option<(&'a [u8],
     publishing_of(HeaderView::parse(record.header()).ok()?.headers()?)
 }
 
+/// Whether the publishers of these records fit into a table that has `known` ones.
+pub(crate) fn publishers_fit(records: &[u8], known: usize, is_known: impl Fn(&[u8]) -> bool) -> bool {
+    let names = Records::new(records).filter_map(|record| Some(publishing_of_record(&record)?.0));
+    let new: HashSet<_, foldhash::fast::FixedState> = names.filter(|name| !is_known(name)).collect();
+    new.len() <= PUBLISHERS_MAX.saturating_sub(known)
+}
+
 impl Publishers {
+    pub(super) fn len(&self) -> usize {
+        self.by_name.len()
+    }
+
     pub(super) fn restore(&mut self, name: &[u8], id: u64, seq: Seq) {
         self.by_name.insert(name.into(), VecDeque::from([Highest { id, seq }]));
     }
@@ -100,7 +112,6 @@ impl Publishers {
     /// of them matters; those below `covered` are in segments.
     fn admit(&mut self, name: &[u8], new: Highest, batch: Seq, covered: Seq) -> bool {
         let Some(recent) = self.by_name.get_mut(name) else {
-            self.forget_one();
             self.by_name.insert(name.into(), VecDeque::from([new]));
             return true;
         };
@@ -119,14 +130,10 @@ impl Publishers {
         true
     }
 
-    fn forget_one(&mut self) {
-        if self.by_name.len() < PUBLISHERS_MAX {
-            return;
-        }
-        let last = |recent: &VecDeque<Highest>| recent.back().map_or(0, |highest| highest.seq);
-        let quiet = self.by_name.iter().min_by_key(|(_, recent)| last(recent)).map(|(name, _)| name.clone());
-        if let Some(name) = quiet {
-            self.by_name.remove(&name);
+    /// Makes room, once half of it is taken: forgets the publishers of which no message is left.
+    pub(super) fn forget_removed(&mut self, floor: Seq) {
+        if self.len() > PUBLISHERS_MAX / 2 && floor > 0 {
+            self.by_name.retain(|_, recent| recent.back().is_some_and(|highest| highest.seq >= floor));
         }
     }
 
@@ -148,22 +155,35 @@ impl Publishers {
 }
 
 impl<L: Copy, W: Clone> Stream<L, W> {
-    /// Appends to `kept_before` the positions within `records` of messages that their publishers have published
-    /// before. The others are noted as published: they must be added next. Where nothing is `logged` nothing comes
-    /// back after a crash either.
-    pub fn admit(&mut self, records: &[u8], logged: bool, kept_before: &mut Vec<u32>) {
-        let (first, covered) = (self.next_number(), if logged { self.covered() } else { Seq::MAX });
+    /// Finds the messages that their publishers have published before, and those of publishers beyond the limit. The
+    /// others are noted as published: they must be added next.
+    pub fn admit(&mut self, batch: Batch<'_>, admission: &mut Admission) {
+        // Where nothing is logged, nothing comes back after a crash either.
+        let (first, covered) = (self.next_number(), if batch.logged { self.covered() } else { Seq::MAX });
         let mut next = first;
-        for (position, record) in (0..).zip(Records::new(records)) {
-            let is_new = publishing_of_record(&record).is_none_or(|(name, id)| {
-                self.publishers.admit(name, Highest { id, seq: next }, first, covered)
-            });
-            if is_new {
-                next += 1;
-            } else {
-                kept_before.push(position);
+        for (position, record) in (0..).zip(Records::new(batch.records)) {
+            match publishing_of_record(&record) {
+                Some((name, _)) if batch.may_refuse_publishers && !self.has_room_for(name) => {
+                    admission.refused.push(position);
+                    admission.has_too_many_publishers = true;
+                }
+                Some((name, id))
+                    if !self.publishers.admit(name, Highest { id, seq: next }, first, covered) =>
+                {
+                    admission.entered_before.push(position);
+                }
+                _ => next += 1,
             }
         }
+    }
+
+    /// Returns whether a publisher is known, or can be remembered.
+    pub fn has_room_for(&self, name: &[u8]) -> bool {
+        self.publishers.len() < PUBLISHERS_MAX || self.publishers.by_name.contains_key(name)
+    }
+
+    pub(crate) fn publishers_fit(&self, records: &[u8]) -> bool {
+        publishers_fit(records, self.publishers.len(), |name| self.publishers.by_name.contains_key(name))
     }
 
     /// Returns the highest number of a publisher.

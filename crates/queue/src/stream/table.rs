@@ -49,6 +49,8 @@ pub(super) struct Table {
     /// Changes that are not in the log yet.
     changed: Vec<Note>,
     memory_bytes: usize,
+    /// How many of the applied entries are producers.
+    pub(super) producers: usize,
 }
 
 /// See [`crate::notes::describes_messages`]. That messages were routed, or a group has read them, is like a removal.
@@ -116,6 +118,9 @@ impl Table {
             (Some(known), _) => Some(std::mem::replace(known, value.into())),
             (None, _) => self.applied.insert(key.into(), value.into()),
         };
+        if key.first() == Some(&KIND_PRODUCER) {
+            self.producers = self.producers + usize::from(!value.is_empty()) - usize::from(before.is_some());
+        }
         self.memory_bytes -= before.as_deref().map_or(0, bytes);
         self.memory_bytes += if value.is_empty() { 0 } else { bytes(value) };
     }

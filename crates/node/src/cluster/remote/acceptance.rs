@@ -102,6 +102,8 @@ fn refusal(queue: &QueueHandle, reason: &[u8]) -> BrokerError {
     [
         BrokerError::InExclusiveUse(resource()),
         BrokerError::TooManyStoredOffsets { stream: resource(), limit: NAMES_MAX },
+        // The limit of a leader that is not upgraded yet.
+        BrokerError::TooManyStoredOffsets { stream: resource(), limit: 1000 },
     ]
     .into_iter()
     .find(|error| error.to_string().as_bytes() == reason)

@@ -262,13 +262,11 @@ impl Enqueuer {
         let Arrival { persistence, lsn, now_ms } = arrival;
         let logged = arrival.is_logged();
         // Without origins nothing can be refused: the limit was set after the messages were gathered.
-        let mut origins = &slot.origins[..];
-        if let Some(stream) = machine.stream().filter(|_| slot.numbered) {
-            stream.admit(records, logged, &mut self.left_out);
-            // The stream has them already: they are not refused.
-            origins = &[];
-        } else if slot.numbered && queue.is_numbered || queue.has_window {
-            let batch = Batch { records, logged, may_refuse: slot.tracked && !self.must_enter, now_ms };
+        let origins = &slot.origins[..];
+        if slot.numbered && queue.is_numbered || queue.has_window {
+            let (may_refuse, may_refuse_publishers) =
+                (slot.tracked && !self.must_enter, slot.numbered && !self.must_enter);
+            let batch = Batch { records, logged, may_refuse, may_refuse_publishers, now_ms };
             self.admit(queue, machine, batch);
         } else if let Some(waits) = slot.waits.as_ref().filter(|_| !self.must_enter) {
             waits.refuse(
@@ -441,13 +439,18 @@ impl Enqueuer {
     /// Finds the messages that are duplicates for a queue, and those beyond its capacity.
     #[inline(never)]
     fn admit(&mut self, queue: &Arc<QueueHandle>, machine: &mut Machine, batch: Batch<'_>) {
-        let Some(machine) = machine.queue() else { return };
         let mut admission = Admission {
             entered_before: std::mem::take(&mut self.entered_before),
             refused: std::mem::take(&mut self.left_out),
-            notes: Vec::new(),
+            ..Admission::default()
         };
-        machine.admit(batch, &mut admission);
+        match machine {
+            Machine::Queue(machine) => machine.admit(batch, &mut admission),
+            Machine::Stream(stream) => stream.admit(batch, &mut admission),
+        }
+        if admission.has_too_many_publishers {
+            super::slot::warn_of_publishers(queue);
+        }
         self.entered_before = admission.entered_before;
         self.left_out = admission.refused;
         if !admission.notes.is_empty() {

@@ -222,7 +222,9 @@ impl Publisher {
             }
             let slot = &mut self.slots[id as usize];
             slot.builder.copy_record_as(bytes, slot.builder.end_delta());
-            slot.numbered |= messages.is_numbered;
+            if messages.is_numbered {
+                slot.note_numbered((0, position));
+            }
             if slot.tracked {
                 slot.origins.push((0, position));
             }

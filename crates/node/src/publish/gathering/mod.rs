@@ -323,9 +323,9 @@ impl Publisher {
 
     /// Records that the publisher of the last appended message numbers its messages, so that such a queue stores it
     /// once. A repeated message is confirmed like a new one.
-    pub fn note_numbered(&mut self, id: SlotId) {
+    pub fn note_numbered(&mut self, id: SlotId, origin: Origin) {
         if let Some(slot) = self.slots.get_mut(id as usize) {
-            slot.numbered = true;
+            slot.note_numbered(origin);
         }
     }
 

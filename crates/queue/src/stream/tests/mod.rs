@@ -503,3 +503,12 @@ proptest! {
         prop_assert_eq!(rig.drain(2), kept);
     }
 }
+
+/// Returns the positions of the numbered messages that are not to be added.
+fn left_out<L: Copy, W: Clone>(stream: &mut Stream<L, W>, records: &[u8]) -> Vec<u32> {
+    use crate::admission::{Admission, Batch};
+    let batch = Batch { records, logged: true, may_refuse: false, may_refuse_publishers: true, now_ms: 0 };
+    let mut admission = Admission::default();
+    stream.admit(batch, &mut admission);
+    [admission.entered_before, admission.refused].concat()
+}

@@ -153,7 +153,8 @@ fn active_reader_is_chosen_modulo_group_size_once_nothing_is_outstanding() {
 #[test]
 fn names_are_bounded_and_can_be_forgotten() {
     let mut rig = Rig::new(UNLIMITED);
-    for id in 0..NAMES_MAX as u64 {
+    (10..NAMES_MAX).for_each(|id| rig.stream.store_offset(id.to_string().as_bytes(), 0).unwrap());
+    for id in 0..10 {
         rig.add_named(id, &id.to_string(), StreamOffset::First, false);
     }
     let another = |name: &[u8]| ReaderOptions {
@@ -162,7 +163,7 @@ fn names_are_bounded_and_can_be_forgotten() {
         ..ReaderOptions::default()
     };
     assert_eq!(rig.stream.add_reader(5000, 5000, another(b"one more"), &mut Vec::new()), Err(TooManyNames));
-    assert_eq!(rig.stream.consumers.len(), NAMES_MAX);
+    assert_eq!(rig.stream.consumers.len(), 10);
     rig.leave(7);
     assert!(rig.stream.forget_offset(b"7") && !rig.stream.forget_offset(b"7"));
     assert_eq!(rig.stream.take_notes().last(), Some(&Note::offset(b"7", None)));
@@ -185,7 +186,7 @@ fn restart_restores_offsets_up_to_the_end_of_the_stream() {
 /// Publishes the ids as one batch, as publisher `name`; those that were kept before.
 fn publish(rig: &mut Rig, name: &str, ids: &[i64]) -> Vec<u32> {
     let mut builder = ChunkBuilder::default();
-    let (mut kept_before, mut all) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
     for id in ids {
         let entries = vec![
             ("x-stream-publisher-reference".to_owned(), FieldValue::string(name)),
@@ -199,7 +200,7 @@ fn publish(rig: &mut Rig, name: &str, ids: &[i64]) -> Vec<u32> {
         all.push(one);
     }
     let records: Vec<u8> = all.iter().flat_map(|one| one.bytes().to_vec()).collect();
-    rig.stream.admit(&records, true, &mut kept_before);
+    let kept_before = left_out(&mut rig.stream, &records);
     for (position, one) in (0..).zip(&all) {
         if !kept_before.contains(&position) {
             builder.append_records(one.bytes());
@@ -254,13 +255,16 @@ fn restart_restores_the_publishers_of_surviving_messages() {
 }
 
 #[test]
-fn publishers_are_bounded_and_the_quietest_is_forgotten() {
+fn publishers_beyond_the_limit_are_refused_until_the_messages_of_others_are_removed() {
     let mut rig = Rig::new(UNLIMITED);
-    for i in 0..1000 {
-        publish(&mut rig, &i.to_string(), &[1]);
+    publish(&mut rig, "first", &[1]);
+    for name in 1..publishers::PUBLISHERS_MAX {
+        rig.stream.admit_publisher(name.to_string().as_bytes(), 1, 1);
     }
-    publish(&mut rig, "0", &[2]);
+    assert_eq!((publish(&mut rig, "another", &[1]), publish(&mut rig, "1", &[1, 2])), (vec![0], vec![0]));
+    rig.stream.remove_first(1, &mut rig.woken);
+    rig.stream.retain(0, &mut rig.woken);
     publish(&mut rig, "another", &[1]);
-    assert_eq!((known(&rig, "0"), known(&rig, "1"), known(&rig, "another")), (Some(2), None, Some(1)));
-    assert_eq!(rig.stream.known_publishers().len(), 1000);
+    let ids = ["first", "2", "another"].map(|name| rig.stream.publishing_id(name.as_bytes()));
+    assert_eq!(ids, [None, Some(1), Some(1)]);
 }

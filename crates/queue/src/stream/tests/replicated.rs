@@ -353,8 +353,8 @@ fn publisher_numbers_are_known_to_each_leader() {
         Arc::new(builder.finish())
     };
     let publish = |replicas: &mut Replicas, id| {
-        let (chunk, mut before) = (chunk(id), Vec::new());
-        stream(&mut replicas.leader).admit(chunk.bytes(), true, &mut before);
+        let chunk = chunk(id);
+        let before = super::left_out(stream(&mut replicas.leader), chunk.bytes());
         if before.is_empty() {
             let first = replicas.leader.push_shared(
                 0,

@@ -15,7 +15,7 @@ mod subscriptions;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use posthouse_node::clock::now_ms;
-use posthouse_node::log::{Log, LogResult};
+use posthouse_node::log::{Log, LogError, LogResult};
 use posthouse_node::monitoring::tally::LogRateLimiter;
 use posthouse_node::publish::lazy::LazyPublishing;
 use posthouse_node::session::channel_counts::ChannelCounts;
@@ -59,6 +59,8 @@ pub(crate) struct Session {
     /// The correlation id of the last ConsumerUpdate.
     last_update: u32,
     stores: VecDeque<Reply<LogResult<()>>>,
+    /// Why the connection ends. StoreOffset has no response, so a client learns in no other way that it is refused.
+    unstored: Option<Refusal>,
     /// The request that stops the input.
     pending: Option<Box<(Call, Work)>>,
     counts: ChannelCounts,
@@ -115,6 +117,10 @@ impl Session {
             self.stores.pop_front();
             if let Err(error) = stored {
                 let reason = format!("an offset was not stored: {error}");
+                if error == LogError::TooManyNames {
+                    self.unstored = Some(Refusal::invalid(&reason));
+                    self.client.waker().position_passed();
+                }
                 self.note_refusal(&Refusal::new(Refusal::from(error).code, reason), 1);
             }
         }
@@ -176,6 +182,7 @@ impl protocol::Session for Session {
             wants_last_offset: false,
             last_update: 0,
             stores: VecDeque::new(),
+            unstored: None,
             pending: None,
             counts: ChannelCounts::default(),
             refusals: LogRateLimiter::default(),
@@ -236,6 +243,7 @@ impl protocol::Session for Session {
         if let Some(why) = inbox.close.take() {
             return Err(Refusal::new(Code::StreamNotAvailable, why));
         }
+        self.unstored.take().map_or(Ok(()), Err)?;
         if inbox.alarms_changed {
             // The protocol has no way to notify the client.
             let _ = self.publishing.check_alarms(&self.client);

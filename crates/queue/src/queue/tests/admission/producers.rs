@@ -10,10 +10,11 @@ use posthouse_model::queue_record::QueueRecord;
 
 use posthouse_model::queue_settings::Overflow;
 
-use crate::admission::publisher_numbers::{GAPS_MAX, PRODUCERS_MAX, RestoredNote};
+use crate::admission::publisher_numbers::{GAPS_MAX, RestoredNote};
 use crate::admission::{Admission, Batch};
 use crate::notes::Note;
 use crate::queue::tests::*;
+use crate::stream::publishers::PUBLISHERS_MAX;
 
 fn numbered() -> TestQueue {
     let mut queue = TestQueue::default();
@@ -39,7 +40,7 @@ fn records(messages: &[(&str, i64)]) -> Chunk {
 }
 
 fn one_batch(chunk: &Chunk, may_refuse: bool) -> Batch<'_> {
-    Batch { records: chunk.bytes(), logged: true, may_refuse, now_ms: 0 }
+    Batch { records: chunk.bytes(), logged: true, may_refuse, may_refuse_publishers: true, now_ms: 0 }
 }
 
 /// Publishes messages as the broker does. Returns the accepted and the refused messages, and the notes to log.
@@ -47,7 +48,7 @@ fn offer(queue: &mut TestQueue, messages: &[(&str, i64)]) -> (Vec<i64>, Vec<i64>
     let chunk = records(messages);
     let mut admission = Admission::default();
     queue.admit(one_batch(&chunk, true), &mut admission);
-    let Admission { entered_before, refused, notes } = admission;
+    let Admission { entered_before, refused, notes, .. } = admission;
     let is_new = |(position, _): &(u32, _)| !entered_before.contains(position) && !refused.contains(position);
     let new: Vec<(&str, i64)> = (0..).zip(messages.iter().copied()).filter(is_new).map(|(_, m)| m).collect();
     let part = records(&new);
@@ -212,18 +213,16 @@ fn publisher_is_logged_once_per_batch() {
 }
 
 #[test]
-fn least_recently_active_publisher_is_forgotten() {
+fn publishers_beyond_the_limit_are_refused() {
     let mut queue = numbered();
-    let names: Vec<String> = (0..PRODUCERS_MAX).map(|n| n.to_string()).collect();
-    for name in &names {
-        publish(&mut queue, &[(name, 9)]);
+    for name in 1..PUBLISHERS_MAX {
+        let note = Note::entered(name.to_string().as_bytes(), 9, &[]);
+        queue.remember_producer(&note.key, &note.value);
     }
-    publish(&mut queue, &[("0", 9)]);
-    publish(&mut queue, &[("another", 9)]);
-    assert_eq!(publish(&mut queue, &[("0", 9)]).0, [] as [i64; 0], "resent messages count");
-    assert_eq!(publish(&mut queue, &[("1", 9)]).0, [9], "it was evicted");
-    assert_eq!(queue.notes(Lsn::MAX, 0).len(), PRODUCERS_MAX);
-    assert!(queue.descriptor_bytes() < 250 * PRODUCERS_MAX, "{} bytes", queue.descriptor_bytes());
+    let (new, refused, _) = offer(&mut queue, &[("last", 1), ("another", 2), ("1", 9), ("1", 10)]);
+    assert_eq!((new, refused), (vec![1, 10], vec![2]));
+    assert_eq!(queue.notes(Lsn::MAX, 0).len(), PUBLISHERS_MAX);
+    assert!(queue.descriptor_bytes() < 250 * PUBLISHERS_MAX, "{} bytes", queue.descriptor_bytes());
 }
 
 #[test]

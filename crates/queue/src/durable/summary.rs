@@ -3,6 +3,8 @@
 //! Checkpoints alone have the publishers of a stream's older messages, and they alone drop the values that a queue has
 //! forgotten. A *summary* is that part of a checkpoint.
 
+use std::collections::BTreeSet;
+
 use posthouse_model::ids::Seq;
 
 use super::{DurableQueue, QueueState};
@@ -23,11 +25,17 @@ impl<L> QueueState<L> {
         Self { blocks, attempts, delays, delivery_times, ..self }
     }
 
-    /// Gives the state of a copy the publishers of its last summary. A start finds later ones in the messages.
+    /// Gives the state of a copy the publishers of its last summary. Later ones have notes of their own, or a start
+    /// finds them in the messages.
     pub fn take_publishers(&mut self, summary: Option<Self>) {
         self.covered = summary.as_ref().map_or(0, |summary| summary.covered.min(self.next_seq));
-        self.notes.retain(|note| !is_of_publisher(note));
-        self.notes.extend(summary.into_iter().flat_map(|summary| summary.notes).filter(is_of_publisher));
+        self.notes.retain(|note| match notes::read(&note.key, &note.value) {
+            Some(Remembered::Publisher(_, _, seq)) => (self.covered..self.next_seq).contains(&seq),
+            _ => true,
+        });
+        let later: BTreeSet<_> = self.notes.iter().map(|note| note.key.clone()).collect();
+        let earlier = summary.into_iter().flat_map(|summary| summary.notes).filter(is_of_publisher);
+        self.notes.extend(earlier.filter(|note| !later.contains(&note.key)));
     }
 }
 
@@ -119,7 +127,15 @@ mod tests {
     }
 
     #[test]
-    fn copy_gets_the_publishers_of_its_summary_alone() {
+    fn copy_keeps_the_publishers_that_were_logged_after_its_summary() {
+        let later = vec![Note::publisher(b"known", 8, 5), Note::publisher(b"new", 1, 8)];
+        let mut copy = state(9, later.clone());
+        copy.take_publishers(Some(state(5, vec![Note::publisher(b"known", 7, 4)])));
+        assert_eq!(copy, state(5, later));
+    }
+
+    #[test]
+    fn copy_gets_earlier_publishers_from_its_summary_alone() {
         let (offset, newer) = (Note::offset(b"app", Some(3)), Note::publisher(b"new", 7, 4));
         let mut copy = state(9, vec![Note::publisher(b"old", 1, 1), offset.clone()]);
         copy.take_publishers(Some(state(5, vec![Note::offset(b"app", Some(1)), newer.clone()]).summary()));

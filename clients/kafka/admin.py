@@ -3,6 +3,7 @@
     kafka/admin.py     with posthouse's binary in POSTHOUSE
 """
 
+import contextlib
 import functools
 import json
 import os
@@ -22,7 +23,7 @@ from administering import Kafka, led_partition, refused, result, until
 from api import Api
 from by_hand import Peer, at_leader
 from checks import equal, true
-from confluent_kafka import OFFSET_END, TIMESTAMP_CREATE_TIME, TIMESTAMP_LOG_APPEND_TIME
+from confluent_kafka import OFFSET_END, TIMESTAMP_CREATE_TIME, TIMESTAMP_LOG_APPEND_TIME, Consumer, TopicPartition
 from confluent_kafka.admin import ConfigResource, ConfigSource, NewPartitions, NewTopic
 from kafka_nodes import Node
 
@@ -60,6 +61,26 @@ def topics_are_created_extended_and_deleted(nodes: list[Node]) -> None:
     equal([api.call("GET", f"queues/%2F/{name}")[0] for name in ("life-3", "workers")], [404, 200], "the queues")
     with refused("UNKNOWN_TOPIC_OR_PART"):
         result(first.admin.delete_topics(["life"]))
+
+
+def deleted_partition_leaves_the_others_their_numbers_and_offsets(nodes: list[Node]) -> None:
+    client = Kafka(nodes)
+    client.create("gap", partitions=4)
+    with contextlib.closing(Consumer(client.settings | {"group.id": "gap"})) as consumer:
+        consumer.commit(offsets=[TopicPartition("gap", 2, 7)], asynchronous=False)
+        for stream in ("gap-1", "gap-3"):
+            nodes[-1].api.call("DELETE", f"queues/%2F/{stream}")
+        [stored] = consumer.committed([TopicPartition("gap", 2)], kafka_nodes.PATIENCE_SECONDS)
+    equal(stored.offset, 7, "the group's offset")
+    result(client.admin.create_partitions([NewPartitions("gap", 5)]))
+    for node in nodes:
+        streams = {row["partition"]: row["stream"] for row in partitions(node, "gap")}
+        equal(streams, {0: "gap-0", 2: "gap-2", 4: "gap-4"}, "the partitions")
+    shown = client.admin.list_topics("gap", kafka_nodes.PATIENCE_SECONDS).topics["gap"].partitions
+    equal((len(shown), shown[1].leader), (5, -1), "the count of partitions, and the leader of a deleted one")
+    client.produce("gap", [(None, b"v")])
+    equal(client.offsets("gap"), [0], "the records of another partition")
+    result(client.admin.delete_topics(["gap"]))
 
 
 def mistakes_are_refused_by_name(nodes: list[Node]) -> None:
@@ -230,6 +251,7 @@ def kafkajs_administers(nodes: list[Node]) -> None:
 
 SCENARIOS = (
     topics_are_created_extended_and_deleted,
+    deleted_partition_leaves_the_others_their_numbers_and_offsets,
     mistakes_are_refused_by_name,
     settings_change_on_all_nodes_and_are_exported,
     settings_act_on_records,

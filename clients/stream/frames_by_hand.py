@@ -310,6 +310,16 @@ def offsets_are_kept_up_to_a_limit_that_ends_the_connection() -> None:
     connect().call(Key.DELETE, stream)
 
 
+def keys_lead_to_the_same_partitions_whatever_others_bind_or_delete() -> None:
+    peer = create("bystander")
+    create_super(peer, "lasting", "012")
+    API.call("POST", "bindings/%2f/e/lasting/q/bystander", {"routing_key": "1"})
+    checks.equal(peer.call(Key.ROUTE, text("1"), text("lasting")).texts(), ["lasting-1"], "the route")
+    peer.call(Key.DELETE, text("lasting-0"))
+    names = peer.call(Key.PARTITIONS, text("lasting")).texts()
+    checks.equal(names, [f"lasting-{key}" for key in "012"], "the partitions")
+
+
 def silent_client_gets_heartbeats_and_is_dropped() -> None:
     peer = Peer(ADDRESS).log_in(heartbeat=1).open()
     peer.await_end()
@@ -345,6 +355,7 @@ if os.environ["POSTHOUSE"] != "rabbitmq":
         chunks_fit_the_frame_limit_and_end_at_gaps,
         backlog_comes_in_large_chunks,
         subscriptions_begin_exactly,
+        keys_lead_to_the_same_partitions_whatever_others_bind_or_delete,
         offsets_are_kept_up_to_a_limit_that_ends_the_connection,
         silent_client_gets_heartbeats_and_is_dropped,
         invalid_definitions_are_refused,

@@ -135,10 +135,14 @@ impl Log {
         queue.is_stream.then(|| Self { broker: broker.clone(), vhost: vhost.clone(), queue })
     }
 
-    /// Finds the partitions of a super stream, in their order.
-    pub fn partitions(broker: &Arc<Broker>, vhost: &Arc<VirtualHost>, name: &str) -> Option<Vec<Self>> {
-        let names = vhost.look(|inner| inner.topology.partitions(name))?;
-        Some(names.iter().filter_map(|name| Self::open(broker, vhost, name)).collect())
+    /// Finds the partitions of a super stream, by their numbers. One whose stream is deleted or unbound is none.
+    pub fn partitions(
+        broker: &Arc<Broker>,
+        vhost: &Arc<VirtualHost>,
+        name: &str,
+    ) -> Option<Vec<Option<Self>>> {
+        let places = vhost.places(name)?.into_iter();
+        Some(places.map(|place| Self::of(broker, vhost, vhost.queue_by_id(place.queue?)?)).collect())
     }
 
     /// The stream's name.

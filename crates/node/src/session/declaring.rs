@@ -7,6 +7,7 @@ use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::strip_cr_lf;
 use posthouse_model::text::{long_keys, topic_keys};
+use posthouse_queue::topology::super_streams::is_super_stream;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord};
 use tokio::sync::oneshot;
 
@@ -212,6 +213,7 @@ impl Client {
         if let DestinationName::Queue(name) = &binding.destination {
             self.vhost.queue_anywhere(name, self.info.id)?;
         }
+        self.vhost.check_order_is_free(&binding)?;
         let to = binding.destination.clone();
         let kept = self.vhost.bind(self.broker.store(), binding)?;
         if !kept.is_empty() {
@@ -223,18 +225,25 @@ impl Client {
     /// Removes a binding; a missing one is no error, even if its queue is another connection's.
     pub fn unbind(&mut self, binding: BindingRecord) -> Result<(), BrokerError> {
         self.check_binding(&binding)?;
+        self.check_partitioning(&binding)?;
         if let DestinationName::Queue(name) = &binding.destination
             && self.vhost.with_topology(|topology| topology.has_binding(&binding))
             && let Some(queue) = self.vhost.find_queue(name)
         {
             self.vhost.check_owner(&queue, self.info.id)?;
         }
-        self.vhost.unbind(self.broker.store(), binding)
+        self.vhost.unbind_in_place(self.broker.store(), binding)
     }
 
     /// Refuses a binding that the user may not make.
     pub(super) fn check_binding_to_be_made(&mut self, binding: &BindingRecord) -> Result<(), BrokerError> {
         self.check_binding(binding)?;
+        // To repeat a binding changes nothing. It is checked all the same, because this also rehearses its removal.
+        if let Err(error) = self.check_partitioning(binding)
+            && !self.vhost.with_topology(|topology| topology.has_binding(binding))
+        {
+            return Err(error);
+        }
         match &binding.destination {
             DestinationName::Exchange(name)
                 if !self.vhost.with_topology(|topology| topology.has_binding(binding)) =>
@@ -242,6 +251,19 @@ impl Client {
                 self.check_forwarding(name, None)
             }
             _ => Ok(()),
+        }
+    }
+
+    /// Refuses the binding of a partition to a user who may not configure the super stream.
+    fn check_partitioning(&mut self, binding: &BindingRecord) -> Result<(), BrokerError> {
+        // A missing exchange may be a super stream by the time of the change.
+        let is_partition = binding.partition_order().is_some()
+            && self
+                .vhost
+                .with_topology(|topology| topology.exchange(&binding.source).is_none_or(is_super_stream));
+        match is_partition {
+            true => self.check_access(Permission::Configure, ResourceKind::Exchange, &binding.source),
+            false => Ok(()),
         }
     }
 

@@ -37,7 +37,7 @@ impl VirtualHost {
         self.change_topology(store, |inner| {
             inner.check_not_deleted(self.name())?;
             let epoch = inner.topology.epoch();
-            let changes = inner.topology.bind(binding)?;
+            let changes = inner.bind(binding)?;
             let routes_as = inner.topology.routes_as(&source);
             if inner.topology.epoch() != epoch && routes_as == Some(ExchangeKind::RecentHistory) {
                 kept = self.history(&source);

@@ -9,6 +9,7 @@ pub mod deduplication;
 mod exchanges;
 pub mod metadata;
 mod parameters;
+mod partitions;
 pub mod policies;
 mod policy_list;
 pub mod recent_history;

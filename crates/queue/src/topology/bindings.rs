@@ -30,12 +30,23 @@ impl Topology {
         let key = binding.routing_key;
         let is_stored = self.is_stored(source, destination);
         let Some(exchange) = self.at_mut(source) else { return Ok(Vec::new()) };
-        validate(exchange.arguments.routes_as, destination, &key, &arguments)?;
+        let routes = exchange.routes_to(source, destination);
+        if routes {
+            validate(exchange.arguments.routes_as, destination, &key, &arguments)?;
+        }
         let sets = exchange.bindings.entry((destination, key.clone())).or_default();
         if !sets.insert(EncodedArguments::new(&arguments).shared(), ()) {
             return Ok(Vec::new());
         }
-        exchange.router.insert(destination, binding.destination.name(), &key, &arguments, sets.len() == 1);
+        if routes {
+            exchange.router.insert(
+                destination,
+                binding.destination.name(),
+                &key,
+                &arguments,
+                sets.len() == 1,
+            );
+        }
         self.incoming.entry(destination).or_default().insert((source, key.clone()), ());
         self.epoch += 1;
         let record = BindingRecord {
@@ -75,7 +86,9 @@ impl Topology {
         }
         let last = sets.get().is_empty();
         let key = if last { sets.remove_entry().0.1 } else { sets.key().1.clone() };
-        exchange.router.remove(destination, &key, &arguments, last);
+        if exchange.routes_to(source, destination) {
+            exchange.router.remove(destination, &key, &arguments, last);
+        }
         let is_unused = exchange.bindings.is_empty();
         let end = (source, key);
         if last {

@@ -9,7 +9,6 @@ use posthouse_kafka::header::Header;
 use posthouse_kafka::{WireError, Writer};
 use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
 use posthouse_node::admin::queues::super_streams::partition_name;
-use posthouse_node::log::Log;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::reply::Reply;
 
@@ -120,7 +119,7 @@ fn may_describe(client: &mut Client, topic: &str) -> bool {
     if by_exchange.contains(&true) && !client.is_asked_about() {
         return true;
     }
-    let partitions = Log::partitions(&client.broker, &client.vhost, topic).unwrap_or_default();
-    let first = partitions.first().map_or_else(|| partition_name(topic, 0), |log| log.name().to_owned());
+    let partitions = client.vhost.places(topic).unwrap_or_default();
+    let first = partitions.first().map_or_else(|| partition_name(topic, 0), |place| place.name.to_string());
     client.check_access(Permission::Read, ResourceKind::Queue, &first).is_ok() || by_exchange.contains(&true)
 }

@@ -34,11 +34,11 @@ struct Topic {
     /// None for an id that no topic has.
     name: Option<String>,
     id: Uuid,
-    partitions: Result<Vec<Log>, ErrorCode>,
+    partitions: Result<Vec<Option<Log>>, ErrorCode>,
 }
 
 impl Topic {
-    fn new(name: &str, partitions: Result<Vec<Log>, ErrorCode>) -> Self {
+    fn new(name: &str, partitions: Result<Vec<Option<Log>>, ErrorCode>) -> Self {
         Self {
             name: Some(name.to_owned()),
             id: partitions.as_deref().map(topic_id).unwrap_or_default(),
@@ -163,11 +163,15 @@ fn write_topic(writer: &mut Writer, topic: &Topic, brokers: &Brokers, nodes: &[N
     writer.structs(
         topic.partitions.as_deref().unwrap_or_default().iter().enumerate(),
         |writer, (number, log)| {
-            let leader = brokers.leader_id(log).filter(is_up).ok_or(ErrorCode::LeaderNotAvailable);
-            let replicas: Vec<i32> = log.replicas().iter().filter_map(|name| brokers.id_of(name)).collect();
+            // Clients expect every number, so a partition without a stream is one without a leader.
+            let log = log.as_ref();
+            let leader =
+                log.and_then(|log| brokers.leader_id(log)).filter(is_up).ok_or(ErrorCode::LeaderNotAvailable);
+            let replicas: Vec<i32> =
+                log.into_iter().flat_map(Log::replicas).filter_map(|name| brokers.id_of(&name)).collect();
             let (up, down): (Vec<i32>, Vec<i32>) = replicas.iter().copied().partition(is_up);
             writer.error(ErrorCode::of(&leader)).i32(number as i32).i32(leader.unwrap_or(-1));
-            writer.since(7, |writer| writer.i32(log.epoch().map_or(-1, |epoch| epoch as i32)));
+            writer.since(7, |writer| writer.i32(log.and_then(Log::epoch).map_or(-1, |epoch| epoch as i32)));
             writer.numbers(&replicas).numbers(&up).since(5, |writer| writer.numbers(&down));
         },
     );

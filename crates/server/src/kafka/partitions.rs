@@ -28,7 +28,7 @@ pub(super) fn read_by_topic<'a, T>(
 #[derive(Debug, Default)]
 pub(super) struct Topics {
     epoch: u64,
-    known: HashMap<Box<str>, Vec<Log>>,
+    known: HashMap<Box<str>, Vec<Option<Log>>>,
 }
 
 impl Topics {
@@ -43,7 +43,7 @@ impl Topics {
         {
             self.known.insert(topic.into(), logs);
         }
-        let found = || self.known.get(topic)?.get(usize::try_from(partition).ok()?);
+        let found = || self.known.get(topic)?.get(usize::try_from(partition).ok()?)?.as_ref();
         found().ok_or(ErrorCode::UnknownTopicOrPartition)
     }
 
@@ -85,9 +85,9 @@ impl Topics {
 }
 
 /// Returns the id of a topic with these partitions. A topic that is created again has another.
-pub(super) fn topic_id(partitions: &[Log]) -> Uuid {
+pub(super) fn topic_id(partitions: &[Option<Log>]) -> Uuid {
     // Kafka reserves the ids whose first half is zero.
-    let first = partitions.first().map_or(0, |log| log.id().0);
+    let first = partitions.iter().flatten().next().map_or(0, |log| log.id().0);
     (u128::from(u64::from_be_bytes(*b"Posthous")) << 64 | u128::from(first)).to_be_bytes()
 }
 

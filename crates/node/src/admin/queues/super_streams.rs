@@ -239,7 +239,7 @@ fn check_free(
     if existing == 0 && inner.topology.exchange(name).is_some() {
         return Err(is_there(Resource::exchange(vhost.name(), name)));
     }
-    if existing > 0 && partitions_in(inner, name).is_none_or(|partitions| partitions.len() != existing) {
+    if existing > 0 && inner.places(name).is_none_or(|places| places.len() != existing) {
         return Err(changed_meanwhile(name));
     }
     let mut declarations = Vec::new();
@@ -287,7 +287,10 @@ fn make(
         ops.extend(wanted.partitions().map(|name| if_absent(MetaTable::Queues, vhost.name(), &name)));
     }
     let made = declarations.into_iter().zip(machines).zip(&wanted.keys);
-    for (order, ((declaration, machine), key)) in (existing as i64..).zip(made) {
+    // Orders need not be consecutive, and new partitions come last.
+    let last = inner.places(&source).and_then(|places| Some(places.last()?.order));
+    for (order, ((declaration, machine), key)) in (last.map_or(0, |last| last + 1)..).zip(made) {
+        let order = i64::try_from(order).unwrap_or(i64::MAX);
         let name = Name::truncated(&declaration.name);
         let definition = QueueDefinition {
             vhost: vhost.name().clone(),

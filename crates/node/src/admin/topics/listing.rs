@@ -79,7 +79,7 @@ impl MeasurePartitions {
         let logs = vhosts
             .flat_map(|vhost| topics_of(broker, &vhost, self.topic.as_deref()))
             .flat_map(|(_, logs)| logs);
-        let measure = |log: Log| {
+        let measure = |(_, log): (usize, Log)| {
             let (ends, bytes) = (log.ends().ok()?, log.queue().lock().machine.stream()?.bytes());
             Some((log.id().0, [ends.first, ends.end, bytes]))
         };
@@ -87,10 +87,17 @@ impl MeasurePartitions {
     }
 }
 
-fn topics_of(broker: &Arc<Broker>, vhost: &Arc<VirtualHost>, only: Option<&str>) -> Vec<(String, Vec<Log>)> {
+/// Returns topics with the number and the log of each partition that has a stream.
+fn topics_of(
+    broker: &Arc<Broker>,
+    vhost: &Arc<VirtualHost>,
+    only: Option<&str>,
+) -> Vec<(String, Vec<(usize, Log)>)> {
     let all = || super::names(vhost).iter().map(ToString::to_string).collect();
     let with_logs = |name: String| {
-        Log::partitions(broker, vhost, &name).filter(|logs| !logs.is_empty()).map(|logs| (name, logs))
+        let numbered = Log::partitions(broker, vhost, &name)?.into_iter().enumerate();
+        let logs: Vec<_> = numbered.filter_map(|(number, log)| Some((number, log?))).collect();
+        (!logs.is_empty()).then_some((name, logs))
     };
     only.map_or_else(all, |name| vec![name.to_owned()]).into_iter().filter_map(with_logs).collect()
 }
@@ -104,7 +111,7 @@ pub fn list(broker: &Arc<Broker>, vhosts: &[Arc<VirtualHost>], only: Option<&str
         .iter()
         .flat_map(|of| of.streams.iter().map(|(id, numbers)| (*id, (&of.node, *numbers))))
         .collect();
-    let partition = |(partition, log): (usize, &Log)| {
+    let partition = |(partition, log): (usize, Log)| {
         let (leader, numbers) = measures.get(&log.id().0).copied().unzip();
         let [first_offset, end_offset, bytes] = numbers.map_or([None; 3], |numbers| numbers.map(Some));
         let (stream, leader, replicas) = (log.name().to_owned(), leader.cloned(), log.replicas());
@@ -113,11 +120,11 @@ pub fn list(broker: &Arc<Broker>, vhosts: &[Arc<VirtualHost>], only: Option<&str
     let mut rows = Vec::new();
     for vhost in vhosts {
         for (name, logs) in topics_of(broker, vhost, only) {
-            let entries = config::of_partition(broker, vhost, logs[0].queue()).into_iter();
+            let entries = config::of_partition(broker, vhost, logs[0].1.queue()).into_iter();
             let config = entries
                 .map(|it| (it.setting.name, ConfigRow { value: it.value, origin: it.origin }))
                 .collect();
-            let partitions = logs.iter().enumerate().map(partition).collect();
+            let partitions = logs.into_iter().map(partition).collect();
             rows.push(TopicRow { vhost: vhost.name().to_string(), name, partitions, config });
         }
     }

@@ -138,7 +138,8 @@ impl Checked {
         let partitions = partitions(vhost, name)?;
         let mut arguments = FieldTable::clone(&partitions[0].lock().setup.arguments);
         arguments.0.retain(|(name, _)| name != QUEUE_TYPE);
-        Self::extension(vhost, name, (partitions.len(), count), arguments)
+        let existing = vhost.places(name).map_or(partitions.len(), |places| places.len());
+        Self::extension(vhost, name, (existing, count), arguments)
     }
 
     fn extension(

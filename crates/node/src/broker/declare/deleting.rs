@@ -90,6 +90,9 @@ impl Broker {
                 u64::from(is_led_here && !behind_reply_to),
             );
             let mut ops = Vec::new();
+            if queue.is_stream && !self.shared_definitions().is_some_and(|all| all.is_adopter()) {
+                ops = vhost.topology_ops(self.store(), &inner.vacate(queue));
+            }
             if self.stores(&queue.definition) {
                 ops.push(records::delete_queue(vhost.name(), &queue.definition.name));
             }

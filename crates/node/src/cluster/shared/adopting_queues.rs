@@ -190,6 +190,10 @@ fn evict(broker: &Broker, vhost: &VirtualHost, queue: &Arc<QueueHandle>) {
 /// Deletes a queue whose deletion is committed.
 pub(super) fn delete_queue(broker: &Broker, queue: &Arc<QueueHandle>) {
     if let Ok(vhost) = broker.vhost(&queue.definition.vhost) {
+        if queue.is_stream {
+            // Its vacancies are committed too, and the later partitions must not move up until they are adopted.
+            vhost.change(|inner| inner.queues.contains_key(&queue.id).then(|| inner.vacate(queue)));
+        }
         // An unconditional deletion cannot be refused.
         let _ = broker.remove_queue(&vhost, queue, DeleteIf::default());
     }

@@ -255,7 +255,8 @@ impl Definitions {
             .is_some_and(|broker| broker.membership().is_some_and(|all| all.all_speak(ONE_PATH)))
     }
 
-    fn is_adopter(&self) -> bool {
+    /// Whether the caller repeats a change that is already decided.
+    pub(crate) fn is_adopter(&self) -> bool {
         self.adopter.get() == Some(&thread::current().id())
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use posthouse_kafka::{ErrorCode, Writer};
 use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_node::admin::queues::super_streams::partition_name;
-use posthouse_node::admin::topics::{self as stored, Checked, TopicError};
+use posthouse_node::admin::topics::{Checked, TopicError};
 use posthouse_node::broker::Broker;
 use posthouse_node::monitoring::events;
 use posthouse_node::session::reply::Reply;
@@ -76,8 +76,8 @@ struct Permit {
 /// Returns the partitions of a topic that are not named after it and a number. Any stream can be bound as a partition,
 /// so the permission for the exchange does not cover these.
 fn foreign_streams(vhost: &VirtualHost, topic: &str) -> Vec<String> {
-    let partitions = stored::partitions(vhost, topic).unwrap_or_default();
-    let names = partitions.iter().map(|queue| queue.definition.name.to_string()).enumerate();
+    let places = vhost.places(topic).unwrap_or_default().into_iter().enumerate();
+    let names = places.filter_map(|(number, place)| place.queue.map(|_| (number, place.name.to_string())));
     names.filter(|(number, name)| *name != partition_name(topic, number)).map(|(_, name)| name).collect()
 }
 

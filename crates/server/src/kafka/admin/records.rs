@@ -59,7 +59,7 @@ fn permitted(client: &Client, topic: &str, permit: &Outcome<Permit>) -> Outcome<
     Ok(logs
         .into_iter()
         .enumerate()
-        .map(|(number, log)| is_covered(number, log.name()).then_some(log))
+        .map(|(number, log)| log.filter(|log| is_covered(number, log.name())))
         .collect())
 }
 

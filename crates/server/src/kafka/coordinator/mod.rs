@@ -142,7 +142,7 @@ async fn keep_time(all: Weak<Coordinators>) {
 pub(super) struct Streams {
     broker: Arc<Broker>,
     vhost: Arc<VirtualHost>,
-    by_topic: HashMap<String, Vec<Log>>,
+    by_topic: HashMap<String, Vec<Option<Log>>>,
 }
 
 impl Streams {
@@ -155,7 +155,7 @@ impl Streams {
             let logs = Log::partitions(&self.broker, &self.vhost, topic).unwrap_or_default();
             self.by_topic.insert(topic.clone(), logs);
         }
-        self.by_topic.get(topic)?.get(usize::try_from(*index).ok()?)
+        self.by_topic.get(topic)?.get(usize::try_from(*index).ok()?)?.as_ref()
     }
 
     /// The name by which permissions for reading a partition are checked, whether it exists or not.

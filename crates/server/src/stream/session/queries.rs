@@ -115,16 +115,20 @@ impl Session {
 
     pub(super) fn route(&self, key: &str, super_stream: &str) -> Result<Work, Refusal> {
         let vhost = &self.client.vhost;
-        let queues =
-            vhost.route(super_stream, key)?.queues.into_iter().filter_map(|id| vhost.queue_by_id(id));
+        let (mut ids, places) =
+            (vhost.route(super_stream, key)?.queues, vhost.places(super_stream).unwrap_or_default());
+        // Any reader may bind a stream of its own, to which producers must not be sent.
+        ids.retain(|id| places.is_empty() || places.iter().any(|place| place.queue == Some(*id)));
+        let queues = ids.into_iter().filter_map(|id| vhost.queue_by_id(id));
         let streams = queues.filter(|queue| queue.is_stream).map(|queue| queue.definition.name.to_string());
         Ok(Work::Done(Response::Names(streams.collect())))
     }
 
     pub(super) fn partitions(&self, super_stream: &str) -> Result<Work, Refusal> {
-        let (broker, vhost) = (&self.client.broker, &self.client.vhost);
+        let vhost = &self.client.vhost;
         vhost.with_topology(|topology| topology.check_exchange(super_stream))?;
-        let partitions = Log::partitions(broker, vhost, super_stream).unwrap_or_default();
-        Ok(Work::Done(Response::Names(partitions.iter().map(|log| log.name().to_owned()).collect())))
+        // With vacancies, because clients hash a key to an index of this list.
+        let places = vhost.places(super_stream).unwrap_or_default();
+        Ok(Work::Done(Response::Names(places.iter().map(|place| place.name.to_string()).collect())))
     }
 }

@@ -70,10 +70,9 @@ impl Session {
         let (watch, is_filtered) = (log.watch(client, WATCH_SLOT)?, filter.is_some());
         let reader = log.reader(client, id.into(), ReadOptions { start, filter, is_uncommitted: false })?;
         let join = |name: &str| {
-            let partitions =
-                super_stream.and_then(|name| client.vhost.with_topology(|it| it.partitions(name)));
+            let partitions = super_stream.and_then(|name| client.vhost.places(name));
             let partition =
-                (0..).zip(partitions.unwrap_or_default()).find(|(_, name)| name.as_str() == stream);
+                (0..).zip(partitions.unwrap_or_default()).find(|(_, place)| place.queue == Some(log.id()));
             let seat = (reader.id(), ConsumerWaker::new(client.waker().clone(), id.into(), 0, "".into()));
             let member =
                 self.agreed.shared.groups.join((log.id(), name.into()), partition.map(|it| it.0), seat);

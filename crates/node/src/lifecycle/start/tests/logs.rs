@@ -35,7 +35,7 @@ impl User {
                 SuperStream { name: "t".into(), keys: vec!["0".into()], arguments: FieldTable::default() };
             add_super_stream(&node.broker, "/", &topic).unwrap();
         }
-        let log = Log::partitions(&node.broker, &vhost, "t").unwrap().remove(0);
+        let log = Log::partitions(&node.broker, &vhost, "t").unwrap().remove(0).unwrap();
         let client = Client::operator(node.broker.clone(), vhost);
         Self { publishing: Publishing::new(&client), client, log, node }
     }

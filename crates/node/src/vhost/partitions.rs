@@ -1,0 +1,86 @@
+//! Keeps the numbers of a super stream's partitions while streams come and go, by
+//! [vacancies](posthouse_queue::topology::super_streams).
+//!
+//! Other nodes adopt a change record by record. So a vacancy is stored before its partition is removed, and removed
+//! after its successor is stored.
+
+use posthouse_model::errors::{BrokerError, Resource};
+use posthouse_queue::topology::super_streams::{PARTITION_ORDER, Place};
+use posthouse_queue::topology::{BindingRecord, DestinationName, TopologyChange};
+
+use crate::queue::handle::QueueHandle;
+use crate::store::Store;
+use crate::vhost::{Inner, VirtualHost};
+
+impl Inner {
+    /// See [`VirtualHost::places`].
+    pub(crate) fn places(&self, super_stream: &str) -> Option<Vec<Place>> {
+        let mut places = self.topology.places(super_stream)?;
+        places
+            .retain(|place| place.queue.is_none_or(|id| self.queues.get(&id).is_some_and(|it| it.is_stream)));
+        Some(places)
+    }
+
+    /// Leaves vacancies for a stream that is about to be deleted.
+    pub(crate) fn vacate(&mut self, stream: &QueueHandle) -> Vec<TopologyChange> {
+        let bindings = self.topology.bindings_to(&DestinationName::Queue(stream.definition.name.clone()));
+        bindings.iter().flat_map(|binding| self.topology.vacate(binding)).collect()
+    }
+
+    /// Makes a binding, and removes the vacancy that it fills.
+    pub(super) fn bind(&mut self, binding: BindingRecord) -> Result<Vec<TopologyChange>, BrokerError> {
+        let vacancy = self.order_of_stream(&binding).and_then(|_| self.topology.vacancy_for(&binding));
+        let mut changes = self.topology.bind(binding)?;
+        if let Some(vacancy) = vacancy {
+            changes.extend(self.topology.unbind(vacancy)?);
+        }
+        Ok(changes)
+    }
+
+    /// The order in a binding that leads to a stream. Other queues are no partitions.
+    fn order_of_stream(&self, binding: &BindingRecord) -> Option<u64> {
+        let (order, DestinationName::Queue(name)) = (binding.partition_order()?, &binding.destination) else {
+            return None;
+        };
+        self.queues.get(&self.topology.queue_id(name)?)?.is_stream.then_some(order)
+    }
+}
+
+impl VirtualHost {
+    /// Returns the partitions and vacancies of a super stream. The index of each is its number.
+    pub fn places(&self, super_stream: &str) -> Option<Vec<Place>> {
+        self.look(|inner| inner.places(super_stream))
+    }
+
+    /// Refuses a new partition whose order another stream has.
+    pub(crate) fn check_order_is_free(&self, binding: &BindingRecord) -> Result<(), BrokerError> {
+        let holder = self.look(|inner| {
+            let order = inner.order_of_stream(binding).filter(|_| !inner.topology.has_binding(binding))?;
+            let mut places = inner.places(&binding.source)?;
+            places.retain(|place| place.order == order);
+            let is_free =
+                places.iter().any(|it| it.queue.is_none() || it.name == *binding.destination.name());
+            places.pop().filter(|_| !is_free)
+        });
+        let Some(Place { order, name, .. }) = holder else { return Ok(()) };
+        let reason = format!("\"expected a free order, got {order}, which stream '{name}' has\"");
+        Err(BrokerError::invalid_argument(
+            PARTITION_ORDER,
+            Resource::exchange(self.name(), &binding.source),
+            reason,
+        ))
+    }
+
+    /// Like [`Self::unbind`], and a partition that others follow leaves a vacancy.
+    pub(crate) fn unbind_in_place(&self, store: &Store, binding: BindingRecord) -> Result<(), BrokerError> {
+        self.change_topology(store, |inner| {
+            let order = inner.order_of_stream(&binding).filter(|_| inner.topology.has_binding(&binding));
+            let places = order.and_then(|_| inner.places(&binding.source)).unwrap_or_default();
+            let is_last = places.last().is_none_or(|last| last.name == *binding.destination.name());
+            let is_alone = places.iter().filter(|place| place.queue.is_some()).count() == 1;
+            let mut changes = if is_alone || !is_last { inner.topology.vacate(&binding) } else { Vec::new() };
+            changes.extend(inner.topology.unbind(binding)?);
+            Ok(changes)
+        })
+    }
+}

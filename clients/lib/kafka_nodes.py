@@ -38,6 +38,11 @@ class Node:
         command = [os.environ["POSTHOUSE"], "ctl", "--data-dir", self.flags["--data-dir"], *words]
         return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
 
+    def peak_mib(self) -> int:
+        """The most memory that has been resident at a time."""
+        with open(f"/proc/{self._process.pid}/status", encoding="ascii") as status:
+            return next(int(line.split()[1]) >> 10 for line in status if line.startswith("VmHWM:"))
+
     def kill(self) -> None:
         ended = self._process.poll()
         self._process.kill()

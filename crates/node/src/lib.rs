@@ -16,6 +16,7 @@ pub mod fuzzing;
 pub mod lifecycle;
 pub mod links;
 pub mod log;
+pub mod memory;
 pub mod monitoring;
 pub mod publish;
 pub mod queue;

@@ -27,6 +27,7 @@ pub struct Publish<'a> {
     pub publisher: u8,
     count: u32,
     has_filter_values: bool,
+    unpacked_bytes: usize,
     entries: &'a [u8],
 }
 
@@ -68,9 +69,16 @@ impl<'a> Publish<'a> {
     pub(crate) fn read(frame: Frame<'a>) -> Result<Self, FrameError> {
         let mut fields = Reader(frame.content);
         let (publisher, count) = (fields.u8()?, fields.u32()?);
-        let publish = Self { publisher, count, has_filter_values: frame.version > 1, entries: fields.0 };
+        let mut publish = Self {
+            publisher,
+            count,
+            has_filter_values: frame.version > 1,
+            unpacked_bytes: 0,
+            entries: fields.0,
+        };
         for _ in 0..count {
-            Entry::read(&mut fields, publish.has_filter_values)?;
+            let entry = Entry::read(&mut fields, publish.has_filter_values)?;
+            publish.unpacked_bytes = publish.unpacked_bytes.saturating_add(entry.unpacked_bytes());
         }
         if fields.0.is_empty() { Ok(publish) } else { Err(FrameError::Invalid("the end of the frame")) }
     }
@@ -82,6 +90,11 @@ impl<'a> Publish<'a> {
         (0..self.count).map_while(move |_| Entry::read(&mut fields, has_filter_values).ok())
     }
 
+    /// Returns the most bytes that its sub-entries unpack to before they are refused.
+    pub fn unpacked_bytes(&self) -> usize {
+        self.unpacked_bytes.min(UNPACKED_BYTES_MAX)
+    }
+
     /// Returns how many entries it has.
     pub fn count(&self) -> usize {
         self.count as usize
@@ -89,6 +102,16 @@ impl<'a> Publish<'a> {
 }
 
 impl<'a> Entry<'a> {
+    /// Returns what it counts toward [`UNPACKED_BYTES_MAX`].
+    #[inline]
+    fn unpacked_bytes(&self) -> usize {
+        let Some(Packing { compression, messages, unpacked_bytes }) = self.packing else { return 0 };
+        // Each record has a copy of the filter value.
+        let records =
+            usize::from(messages).saturating_mul(RECORD_BYTES + self.filter_value.map_or(0, <[u8]>::len));
+        records.saturating_add(if compression == 0 { 0 } else { unpacked_bytes as usize })
+    }
+
     #[inline]
     fn read(fields: &mut Reader<'a>, has_filter_value: bool) -> Result<Self, FrameError> {
         let id = fields.u64()?;
@@ -135,12 +158,8 @@ impl Unpacker {
     }
 
     fn open<'a>(&'a mut self, entry: &Entry<'a>, packing: Packing) -> Result<&'a [u8], SubEntryError> {
-        let Packing { compression, messages, unpacked_bytes } = packing;
-        // Each record has a copy of the filter value.
-        let records =
-            usize::from(messages).saturating_mul(RECORD_BYTES + entry.filter_value.map_or(0, <[u8]>::len));
-        let stated = if compression == 0 { 0 } else { unpacked_bytes as usize };
-        self.unpacked_bytes = self.unpacked_bytes.saturating_add(records).saturating_add(stated);
+        let Packing { compression, unpacked_bytes, .. } = packing;
+        self.unpacked_bytes = self.unpacked_bytes.saturating_add(entry.unpacked_bytes());
         if self.unpacked_bytes > UNPACKED_BYTES_MAX {
             return Err(SubEntryError::TooLarge);
         }
@@ -149,7 +168,10 @@ impl Unpacker {
         }
         let known =
             Compression::from_code(compression).ok_or(SubEntryError::UnknownCompression(compression))?;
-        known.decompress(entry.data, stated, &mut self.buffer)?;
+        // Growing by steps would take twice the memory.
+        self.buffer.clear();
+        self.buffer.reserve(unpacked_bytes as usize);
+        known.decompress(entry.data, unpacked_bytes as usize, &mut self.buffer)?;
         Ok(&self.buffer)
     }
 }

@@ -68,6 +68,11 @@ impl<'a> Batch<'a> {
         }
     }
 
+    /// Whether the batch at the start of `bytes` says that it is compressed. Nothing is checked.
+    pub fn is_compressed(bytes: &[u8]) -> bool {
+        bytes.get(CRC_END + 1).is_some_and(|attributes| i16::from(*attributes) & COMPRESSION != 0)
+    }
+
     /// Reads the batch at the start of `bytes`, and returns what follows it too.
     ///
     /// # Errors

@@ -20,6 +20,7 @@ use posthouse_model::sync::Mutex;
 use posthouse_node::admin::all_nodes::{SilentNode, noting_silence};
 use posthouse_node::admin::messages::import_lines::Imported;
 use posthouse_node::broker::Broker;
+use posthouse_node::memory::Purpose;
 use posthouse_node::monitoring::tally::LogRateLimiter;
 use posthouse_node::session::logins::pending::PendingLogin;
 use posthouse_node::session::survey::LeaseHolder;
@@ -93,6 +94,7 @@ impl HttpServer {
         let shared = Arc::new(Shared {
             connections: Arc::new(Semaphore::new(facts.max_connections)),
             scrapes: Arc::new(Semaphore::new(SCRAPES_MAX)),
+            bodies: Capacity::new(broker.memory().clone()),
             broker,
             facts,
             leases,
@@ -100,7 +102,6 @@ impl HttpServer {
             started: Instant::now(),
             slots: Slots::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
-            bodies: Capacity::default(),
             pending_logins: Arc::default(),
             turned_away: LogRateLimiter::default(),
         });
@@ -329,6 +330,9 @@ async fn answer_call(
         }
         Err(refusal) => Err(refusal),
     });
+    if let ResponseBody::Whole(bytes) = response.body_mut() {
+        *bytes = shared.broker.memory().charged(Purpose::Http, std::mem::take(bytes));
+    }
     let names: Vec<&str> = silent.iter().map(|node| node.name.as_str()).collect();
     if let Some(names) = names.join(", ").parse().ok().filter(|_| !silent.is_empty()) {
         response.headers_mut().insert(SILENT_NODES, names);

@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use posthouse_node::memory::Purpose;
 use posthouse_node::monitoring::statistics::VhostStats;
 use posthouse_node::session::logins::LoginCounts;
 use posthouse_node::vhost::activity::Counted;
@@ -127,6 +128,13 @@ fn write_use(text: &mut Text, view: &View) {
     ] {
         text.single(Family { name, kind: Kind::Gauge, help }, &[], value);
     }
+    let prefix = text.set_prefix("posthouse_");
+    let (name, help) = ("client_memory_bytes", "Bytes that clients make the broker hold outside of queues");
+    text.family(Family { name, kind: Kind::Gauge, help });
+    for (purpose, label) in Purpose::ALL {
+        text.value(name, &[("purpose", label)], view.shared.broker.memory().held(purpose) as u64);
+    }
+    text.set_prefix(prefix);
 }
 
 /// Writes the limits of the process, and whether they block publishers.

@@ -35,11 +35,11 @@ use crate::commit::own::Commits;
 use crate::database::Databases;
 use crate::links::status::Links;
 use crate::log::shared::Logs;
+use crate::memory::MemoryUse;
 use crate::monitoring::events::Events;
 use crate::monitoring::spans::SpanSink;
 use crate::monitoring::statistics::Statistics;
 use crate::queue::dead_letter_requests::DeadLetterRequests;
-use crate::queue::handle::MemoryUse;
 use crate::queue::paging::pager::Pager;
 use crate::queue::services::Services;
 use crate::session::connections::{ConnectionInfo, Connections};
@@ -204,9 +204,11 @@ impl Broker {
     ) -> Self {
         let budget_bytes = settings.memory_budget_bytes;
         let messages = store.storage().map(|storage| &storage.messages);
+        let services = Services::new(messages, (groups, databases), pager, dead_letters, budget_bytes);
+        services.memory().set_watermark(settings.memory_watermark_bytes);
         Self {
             thresholds: Thresholds::new(settings.memory_watermark_bytes, settings.disk_free_limit_bytes),
-            services: Services::new(messages, (groups, databases), pager, dead_letters, budget_bytes),
+            services,
             settings,
             store,
             workers: Workers::default(),
@@ -404,7 +406,7 @@ impl Broker {
         &self.services
     }
 
-    /// Bytes of memory that messages take.
+    /// Bytes of memory that messages and clients take.
     pub fn memory(&self) -> &Arc<MemoryUse> {
         self.services.memory()
     }

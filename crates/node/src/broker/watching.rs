@@ -19,6 +19,7 @@ impl Broker {
     /// Changes the watermark. The budget stays below it, so that messages are paged out before publishers are blocked.
     pub fn set_watermark(&self, bytes: usize) {
         self.thresholds.watermark_bytes.store(bytes, Ordering::Relaxed);
+        self.memory().set_watermark(bytes);
         self.services()
             .set_memory_budget(self.settings.memory_budget_bytes.min(budget_below(bytes as u64) as usize));
         tracing::info!(bytes, "memory watermark changed");
@@ -42,6 +43,7 @@ impl Broker {
         if self.alarms.set(memory, disk, shortage == Some(Shortage::Files)) {
             self.notify_alarms(before, disk_free_bytes);
         }
+        self.memory().review(self.alarms.any());
         for (source, is_on) in self.alarms.take_changes() {
             self.events.emit(if is_on { "alarm.set" } else { "alarm.cleared" }, |fields| {
                 fields.text("source", source).text("node", &self.settings.node_name)

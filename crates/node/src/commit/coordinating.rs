@@ -18,6 +18,7 @@ use crate::cluster::remote::Shards;
 use crate::cluster::requests::Backoff;
 use crate::cluster::requests::format::{Request, decode};
 use crate::cluster::shared::replies;
+use crate::memory::Charge;
 use crate::publish::Collected;
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
@@ -38,6 +39,8 @@ const BULKY_BYTES: usize = 64 << 10;
 #[derive(Debug)]
 pub(crate) struct Pending {
     pub(crate) messages: Collected,
+    /// The memory of the messages.
+    pub(crate) charge: Charge,
     pub(crate) settling: Settling,
     /// The queues whose settlements are not a part of the commit, and must be waited for after it.
     pub(crate) queues: Vec<Arc<QueueHandle>>,
@@ -75,7 +78,7 @@ pub(crate) fn is_known_to_all(broker: &Broker) -> bool {
 impl Pending {
     /// Commits if that `is_possible`, and otherwise requeues the deliveries. Returns whether it has committed.
     pub(crate) async fn carry_out(self, client: &Client, is_possible: bool) -> bool {
-        let (Self { messages, mut settling, queues }, broker) = (self, &client.broker);
+        let (Self { messages, charge: _charge, mut settling, queues }, broker) = (self, &client.broker);
         let is_committed = match broker.shards.get().filter(|_| is_possible) {
             Some(shards) => {
                 let parts = divide(shards, messages, &settling);

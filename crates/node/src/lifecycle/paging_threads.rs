@@ -22,7 +22,7 @@ pub(crate) fn start(work: Work, broker: &Arc<Broker>, segments: Arc<SegmentStore
                 return;
             }
             let _turn = turns.read();
-            page_out::page_out(&queue, &store, || memory.bytes() > budget);
+            page_out::page_out(&queue, &store, || memory.total_bytes() > budget);
         }
     })?;
     let weak = Arc::downgrade(broker);

@@ -52,6 +52,8 @@ pub(super) struct Throttle {
     publishes: bool,
     /// Whether an alarm blocks it.
     is_blocked: bool,
+    /// Whether it is not read because clients hold too much memory.
+    awaits_memory: bool,
 }
 
 fn quota_of(client: &Client) -> Option<Quota> {
@@ -68,6 +70,7 @@ impl Throttle {
             shown: Default::default(),
             publishes: false,
             is_blocked: false,
+            awaits_memory: false,
         }
     }
 
@@ -102,6 +105,7 @@ impl Throttle {
         let state = match (self.is_blocked, self.paused) {
             (true, _) => ConnectionState::Blocked,
             (false, Some(reason)) => reason,
+            (false, None) if self.awaits_memory => ConnectionState::Flow,
             (false, None) => ConnectionState::Running,
         };
         let used_up = if state == ConnectionState::Throttled { self.used_up } else { UsedUp::default() };
@@ -184,6 +188,20 @@ impl Publishing {
         self.throttle.publishes = true;
         client.info.publishes.store(true, Ordering::Relaxed);
         self.check_alarms(client)
+    }
+
+    /// Notes that the client is sending something large. The memory alarm must block it before all of that has come.
+    pub fn note_large_input(&mut self, client: &Client) {
+        if !self.throttle.publishes && client.broker.alarms().memory() {
+            self.throttle.publishes = true;
+            client.info.publishes.store(true, Ordering::Relaxed);
+            client.waker().alarms_changed();
+        }
+    }
+
+    /// Notes for listings whether the client [waits for memory](crate::memory::Holding::may_read).
+    pub fn set_awaits_memory(&mut self, awaits_memory: bool) {
+        self.throttle.awaits_memory = awaits_memory;
     }
 
     /// Returns the alarm that begins or ceases to block the client.

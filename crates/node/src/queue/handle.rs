@@ -3,7 +3,7 @@
 //! Lock order: the log's staging lock first, then one queue's lock. No thread holds two queues' locks.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
@@ -15,6 +15,7 @@ use posthouse_queue::chunks::times::NEVER_MS;
 use posthouse_storage::segment::Location;
 
 use crate::cluster::replicated::GroupId;
+use crate::memory::MemoryUse;
 use crate::monitoring::tail::Tails;
 use crate::queue::capacity::{self, Waiter};
 use crate::queue::drain::Drain;
@@ -210,26 +211,6 @@ impl std::ops::AddAssign for DroppedLetters {
         self.unroutable += other.unroutable;
         self.cycle += other.cycle;
         self.full += other.full;
-    }
-}
-
-/// Bytes of memory that all queues' messages take.
-#[derive(Debug, Default)]
-pub struct MemoryUse(AtomicUsize);
-
-impl MemoryUse {
-    /// Bytes at present.
-    pub fn bytes(&self) -> usize {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    /// Replaces a queue's share of `before` bytes by `after`.
-    pub(crate) fn change(&self, before: usize, after: usize) {
-        if after > before {
-            self.0.fetch_add(after - before, Ordering::Relaxed);
-        } else if before > after {
-            self.0.fetch_sub(before - after, Ordering::Relaxed);
-        }
     }
 }
 

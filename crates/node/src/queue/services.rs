@@ -16,8 +16,8 @@ use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::groups::Groups;
 use crate::cluster::replicated::recorder::Recorder;
 use crate::database::{Databases, is_database};
+use crate::memory::MemoryUse;
 use crate::queue::dead_letter_requests::DeadLetterRequests;
-use crate::queue::handle::MemoryUse;
 use crate::queue::paging::pager::Pager;
 use crate::queue::timers::Timers;
 
@@ -184,6 +184,6 @@ impl Services {
     }
 
     pub(crate) fn is_over_budget(&self) -> bool {
-        self.memory.bytes() > self.memory_budget_bytes()
+        self.memory.total_bytes() > self.memory_budget_bytes()
     }
 }

@@ -9,6 +9,7 @@ use posthouse_model::message::props::HeaderView;
 
 use crate::cluster::remote::deliver;
 use crate::commit::coordinating::{Pending, is_known_to_all};
+use crate::memory::Purpose;
 use crate::publish::lazy::LazyPublishing;
 use crate::publish::publishing::{Destination, Message, Outcome, Publishing, RouteId, Source};
 use crate::publish::{Collected, Origin};
@@ -23,11 +24,22 @@ use crate::session::consuming::settling::{Settling, Verdict};
 use crate::session::consuming::unacked::Outstanding;
 use crate::session::positions::Positions;
 
-/// Bytes that the transactions of one connection may hold: more is refused rather than let a client fill the memory.
-pub const BYTES_MAX: usize = 256 << 20;
+/// The upper bound of [`bytes_max`]: a commit must fit into one record of the log.
+const BYTES_MAX: usize = 256 << 20;
+
+/// More than a message takes beside its body.
+const BESIDE_BODY_BYTES: usize = 1 << 20;
 
 /// Bytes that a commit gathers at a time: about the size of one read.
 const GATHERED_BYTES_MAX: usize = 1 << 20;
+
+/// Returns the bytes that the transactions of one connection may hold: half the watermark, or one largest message if
+/// that is more and fits below the watermark. More is refused, since waiting would free none of it.
+pub fn bytes_max(client: &Client) -> usize {
+    let half = 2 * client.broker.memory().pool_bytes();
+    let one = (client.broker.settings().max_message_bytes as usize).min(2 * half);
+    half.max(one + BESIDE_BODY_BYTES).min(BYTES_MAX)
+}
 
 /// The publishes and settlements since the last commit or rollback.
 #[derive(Debug, Default)]
@@ -108,7 +120,7 @@ impl Publish {
 
 impl Transaction {
     /// Buffers a message that has passed [`Publishing::check`]. Returns the bytes that it takes, which the session
-    /// counts against [`BYTES_MAX`].
+    /// counts against [`bytes_max`].
     pub fn publish(&mut self, sent: &[u8], to: Destination<'_>, message: Message<'_>) -> usize {
         let (header, body) = (message.header.payload(), message.body);
         let names = sent.len() + to.exchange.len() + to.routing_key.len();
@@ -148,6 +160,12 @@ impl Transaction {
     /// Bytes that its publishes take. A commit or a rollback frees them.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Forgets the publishes of a transaction that will not be committed. Returns their bytes.
+    pub fn drop_publishes(&mut self) -> usize {
+        self.publishes = Vec::new();
+        std::mem::take(&mut self.bytes)
     }
 
     /// Detaches deliveries from an ended consumer, whose slot may be reused, and restores their channel's credit.
@@ -216,7 +234,7 @@ impl Transaction {
         consuming: &mut Consuming<W>,
         deliveries: &mut Deliveries,
     ) {
-        (self.publishes, self.bytes) = (Vec::new(), 0);
+        self.drop_publishes();
         let mut runs = self.take_deliveries();
         runs.sort_unstable_by_key(|run| run.first_tag);
         // Some may have become due while the transaction held them.
@@ -251,7 +269,9 @@ impl<W> Committer<'_, W> {
         }
         let (mut settling, queues) = self.settle(verdicts, true);
         if !is_here {
-            let commit = Pending { messages, settling, queues };
+            let bytes = messages.portions().map(|portion| portion.records().len()).sum();
+            let charge = broker.memory().charge(Purpose::Transit, bytes);
+            let commit = Pending { messages, charge, settling, queues };
             self.publishing.get(self.client).commit_later(self.client, commit, origin);
             return Ok(Positions::default());
         }

@@ -228,6 +228,10 @@ impl protocol::Session for Connection {
         &mut self.out
     }
 
+    fn unfinished_bytes(&self) -> usize {
+        self.unfinished_bytes + self.transaction_bytes
+    }
+
     fn refuses_input(&self) -> bool {
         self.is_stopped()
             || self.publishing.is_holding()

@@ -12,7 +12,7 @@ use posthouse_model::message::props::HeaderView;
 use posthouse_node::publish::lazy::LazyPublishing;
 use posthouse_node::publish::publishing::{Message, Outcome, RouteId, Source};
 use posthouse_node::session::client::Client;
-use posthouse_node::session::transaction::BYTES_MAX;
+use posthouse_node::session::transaction::bytes_max;
 use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
 
 use super::answers::disposition;
@@ -125,6 +125,8 @@ impl Connection {
             link.unfinished = Some(message);
         } else {
             self.on_message(at, message.envelope, &message.payload);
+            // Its buffers may have grown to the size of the message.
+            self.reader.shrink();
         }
     }
 
@@ -171,13 +173,15 @@ impl Connection {
         if let Some(id) = envelope.transaction {
             let open = transactions.find(id).ok_or_else(|| Detour::Invalid(transactions::unknown()))?;
             publishing.check(client, route, message, None).map_err(|error| refusal(client, error))?;
-            if self.transaction_bytes + payload.len() > BYTES_MAX {
-                let why =
-                    format!("the transactions of the connection would hold more than {BYTES_MAX} bytes");
+            let max = bytes_max(client);
+            if self.transaction_bytes + payload.len() > max {
+                let why = format!("the transactions of the connection would hold more than {max} bytes");
                 return Err(Detour::Invalid(Fault::limit(why)));
             }
-            let (sent, to) = link.route.destination(is_answered);
-            self.transaction_bytes += open.transaction.publish(sent, to, message);
+            if !open.has_failed {
+                let (sent, to) = link.route.destination(is_answered);
+                self.transaction_bytes += open.transaction.publish(sent, to, message);
+            }
             return Err(Detour::Buffered(id));
         }
         let origin = (number_of(at.channel), if is_answered { answers.next_number() } else { 0 });
@@ -209,6 +213,7 @@ impl Connection {
                 envelope.transaction.and_then(|id| self.sessions.get(at.channel)?.transactions.find(id))
         {
             open.has_failed = true;
+            self.transaction_bytes -= open.transaction.drop_publishes();
         }
         match detour {
             Detour::Buffered(id) => {

@@ -28,6 +28,8 @@ pub(super) enum Halt {
     Malformed(WireError),
     /// A check of permissions waits for a server. The handler must have changed nothing.
     Held,
+    /// Its batches wait for memory to be decompressed into. The handler must have changed nothing.
+    AwaitsMemory,
 }
 
 impl From<WireError> for Halt {

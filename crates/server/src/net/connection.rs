@@ -29,6 +29,7 @@ use super::heartbeat::{Beat, Heartbeat, ReadState};
 use super::io::Io;
 use super::keepalive;
 use super::listen::Shared;
+use super::memory;
 use super::outbox::Outbox;
 use super::protocol::{FinalOutput, FindAnswer, Opened, Session};
 
@@ -108,6 +109,7 @@ async fn finish<S: Session>(
     outcome: Result<(), End<S::Failure>>,
     shared: &Shared,
 ) {
+    io.release();
     if !matches!(outcome, Err(End::Lost(_))) {
         // On timeout, discard replies that promise state which may not be persisted.
         if timeout(CLOSE_WAIT, pass_gate(&mut session)).await.is_err() {
@@ -218,10 +220,9 @@ async fn drive<S: Session>(
     let mut paused_until = None;
     loop {
         doorbell::note_worker();
-        session.out().wake();
-        if paused_until.is_none() && !session.refuses_input() {
-            take_in(io, session, &mut heartbeat)?;
-        }
+        memory::wake(session);
+        let awaits_memory =
+            paused_until.is_none() && !session.refuses_input() && !take_in(io, session, &mut heartbeat)?;
         session.end_batch();
         let (publishing, client) = session.publishing();
         if let Some(pause) = publishing.throttle(client) {
@@ -235,8 +236,9 @@ async fn drive<S: Session>(
             session.suspend_consumers();
         }
         session.publishing().0.end_batch();
-        let reads = paused_until.is_none() && !session.refuses_input();
+        let reads = paused_until.is_none() && !session.refuses_input() && !awaits_memory;
         if reads && io.may_have_more {
+            memory::count(io, session);
             give_way(io.transport.keeps_turn()).await;
             if session.client().waker().has_mail() {
                 session.on_inbox(&mut inbox).map_err(End::Failed)?;
@@ -248,8 +250,7 @@ async fn drive<S: Session>(
             }
             continue;
         }
-        io.rest();
-        session.out().rest();
+        memory::rest(io, session);
         let writes =
             !written && (io.transport.has_pending() || !session.out().is_empty() && session.may_write());
         tokio::select! {
@@ -258,7 +259,7 @@ async fn drive<S: Session>(
                 if session.takes_batches() && is_busy(&mut notified_at) {
                     tokio::task::yield_now().await;
                 }
-                session.out().wake();
+                memory::wake(session);
                 session.on_inbox(&mut inbox).map_err(End::Failed)?;
                 if inbox.resumed {
                     paused_until = resume(io, session, true);
@@ -340,16 +341,19 @@ async fn ready(socket: &Stream, reads: bool, writes: bool) -> io::Result<()> {
     }
 }
 
-/// Reads and processes the socket's input.
+/// Reads and processes the socket's input. Returns false if that must wait for memory.
 fn take_in<S: Session>(
     io: &mut Io,
     session: &mut S,
     heartbeat: &mut Heartbeat,
-) -> Result<(), End<S::Failure>> {
+) -> Result<bool, End<S::Failure>> {
     // Input that was held back comes first.
     step(io, session)?;
     if !io.may_have_more || session.refuses_input() {
-        return Ok(());
+        return Ok(true);
+    }
+    if !memory::may_read(io, session) {
+        return Ok(false);
     }
     match io.try_read()? {
         Some(0) => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
@@ -360,7 +364,7 @@ fn take_in<S: Session>(
         }
         None => {}
     }
-    Ok(())
+    Ok(true)
 }
 
 fn step<S: Session>(io: &mut Io, session: &mut S) -> Result<(), End<S::Failure>> {

@@ -5,6 +5,7 @@ use std::io;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
+use posthouse_node::memory::Holding;
 use posthouse_sockets::Stream;
 use posthouse_tls::handed_over::HandedOver;
 use tokio::io::Interest;
@@ -34,6 +35,8 @@ pub(super) struct Io {
     pub(super) is_write_blocked: bool,
     /// Wakes the task of an open connection through the [doorbell](super::doorbell). Here it keeps the task small.
     pub(super) waker: Waker,
+    /// The [memory](super::memory) of an open connection; none while it holds next to nothing.
+    pub(super) holding: Option<Box<Holding>>,
 }
 
 impl Io {
@@ -47,6 +50,7 @@ impl Io {
             may_have_more: true,
             is_write_blocked: false,
             waker: Waker::noop().clone(),
+            holding: None,
         }
     }
 
@@ -91,11 +95,21 @@ impl Io {
         }
     }
 
-    /// Gives up an idle connection's buffer before waiting.
-    pub(super) fn rest(&mut self) {
-        if self.input.is_empty() && self.read_bytes == READ_BYTES_MIN {
+    /// Gives up an idle connection's buffer before waiting, and any buffer that is mostly empty if memory `is_tight`.
+    pub(super) fn rest(&mut self, is_tight: bool) {
+        if self.input.is_empty() && (is_tight || self.read_bytes == READ_BYTES_MIN) {
             spare::take_back(&mut self.input);
             self.transport.shrink();
+        } else if is_tight && self.input.capacity() / 4 > self.input.len().max(READ_BYTES_MAX) {
+            self.input.shrink_to_fit();
+        }
+    }
+
+    /// Ends the count of its memory, and drops a large frame that will never be complete.
+    pub(super) fn release(&mut self) {
+        self.holding = None;
+        if self.input.len() > 4 * READ_BYTES_MAX {
+            self.input = Vec::new();
         }
     }
 

@@ -12,6 +12,7 @@ mod heartbeat;
 mod io;
 mod keepalive;
 pub mod listen;
+mod memory;
 pub(crate) mod outbox;
 pub(crate) mod protocol;
 mod spare;

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::support::rare::Rare;
@@ -17,7 +16,7 @@ const FULL_BYTES: usize = (256 << 10) - BY_REFERENCE_BYTES;
 /// The lower bound of that size, reached when slow clients have used up most of [`HELD_MAX`].
 const FULL_BYTES_MIN: usize = 8 << 10;
 
-/// Memory that all outboxes together may hold, beside [`FULL_BYTES_MIN`] each.
+/// Memory that all outboxes together may hold, beside [`FULL_BYTES_MIN`] each, unless their pool is smaller.
 const HELD_MAX: usize = 64 << 20;
 
 /// An outbox gets at most this fraction (1/n) of the remaining budget.
@@ -31,9 +30,6 @@ pub(crate) const BY_REFERENCE_BYTES: usize = 16 << 10;
 
 /// Memory kept while nothing is to be written.
 const KEEP_BYTES: usize = spare::BYTES;
-
-/// Memory that the outboxes of waiting connections hold, without those that have no more than [`KEEP_BYTES`].
-static HELD: AtomicUsize = AtomicUsize::new(0);
 
 /// Parts handed to one vectored write.
 const PARTS_MAX: usize = 64;
@@ -56,19 +52,19 @@ pub(crate) struct Outbox {
     /// Few connections get bodies that are large enough.
     pieces: Rare<VecDeque<Piece>>,
     piece_bytes: usize,
-    /// Its part of [`HELD`].
-    held: usize,
+    /// By how much less than [`FULL_BYTES`] it is full, because of all outboxes together.
+    cut_bytes: usize,
 }
 
 /// Returns the size at which deliveries stop being added, when all outboxes together hold `held` bytes.
-fn full_bytes(held: usize) -> usize {
-    (HELD_MAX.saturating_sub(held) / PART_OF_REST).clamp(FULL_BYTES_MIN, FULL_BYTES)
+fn full_bytes(held: usize, pool: usize) -> usize {
+    (HELD_MAX.min(pool).saturating_sub(held) / PART_OF_REST).clamp(FULL_BYTES_MIN, FULL_BYTES)
 }
 
 impl Outbox {
     /// Returns the remaining capacity for deliveries, in bytes.
     pub(crate) fn capacity(&self) -> usize {
-        full_bytes(HELD.load(Ordering::Relaxed)).saturating_sub(self.pending())
+        (FULL_BYTES - self.cut_bytes).saturating_sub(self.pending())
     }
 
     /// Bytes not yet written.
@@ -110,33 +106,34 @@ impl Outbox {
         transport.flush()
     }
 
-    /// Prepares for output after [`Self::rest`].
+    /// Prepares for output after [`Self::rest`]. All outboxes together have `held` bytes of their `pool`.
     #[inline]
-    pub(crate) fn wake(&mut self) {
+    pub(crate) fn wake(&mut self, held: usize, pool: usize) {
+        self.cut_bytes = FULL_BYTES - full_bytes(held, pool);
         spare::lend(&mut self.bytes);
     }
 
     /// Frees memory before waiting: the small buffer of an idle connection, and larger ones if the total is high.
-    pub(crate) fn rest(&mut self) {
-        if self.bytes.capacity() <= KEEP_BYTES || HELD.load(Ordering::Relaxed) > HELD_MAX / 2 {
+    pub(crate) fn rest(&mut self, held: usize, pool: usize) {
+        if self.bytes.capacity() <= KEEP_BYTES || held > HELD_MAX.min(pool) / 2 {
             self.shrink_to(0);
         }
-        self.note_held();
     }
 
     /// Shrinks the buffer after a burst. Called when the connection is quiet.
     pub(crate) fn shrink(&mut self) {
         self.shrink_to(KEEP_BYTES);
-        self.note_held();
     }
 
-    /// Updates its share of [`HELD`]. For most connections it is the same at every wait.
-    fn note_held(&mut self) {
-        let held = Some(self.bytes.capacity()).filter(|bytes| *bytes > KEEP_BYTES).unwrap_or_default();
-        if held != self.held {
-            HELD.fetch_add(held.wrapping_sub(self.held), Ordering::Relaxed);
-            self.held = held;
+    /// Returns the chunks that it refers to.
+    pub(crate) fn bodies(&self) -> Vec<Arc<Chunk>> {
+        let mut chunks = Vec::new();
+        for piece in self.pieces.iter() {
+            if chunks.last().is_none_or(|last| !Arc::ptr_eq(last, &piece.chunk)) {
+                chunks.push(piece.chunk.clone());
+            }
         }
+        chunks
     }
 
     /// Drops what was written from the front once it is the larger part: a client that is always a little behind never
@@ -204,12 +201,6 @@ impl Outbox {
     }
 }
 
-impl Drop for Outbox {
-    fn drop(&mut self) {
-        HELD.fetch_sub(self.held, Ordering::Relaxed);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use posthouse_model::message::chunk::ChunkBuilder;
@@ -257,12 +248,12 @@ mod tests {
 
     #[test]
     fn outbox_limit_shrinks_as_total_memory_grows() {
-        assert_eq!(full_bytes(0), FULL_BYTES);
+        assert_eq!(full_bytes(0, usize::MAX), FULL_BYTES);
         let mut held = 0;
         for _ in 0..1_000 {
-            held += full_bytes(held);
+            held += full_bytes(held, usize::MAX);
         }
         assert!(held <= HELD_MAX + 1_000 * FULL_BYTES_MIN);
-        assert_eq!(full_bytes(usize::MAX), FULL_BYTES_MIN);
+        assert_eq!(full_bytes(4 << 20, 4 << 20), FULL_BYTES_MIN);
     }
 }

@@ -145,6 +145,16 @@ pub(crate) trait Session: Sized + Send {
         true
     }
 
+    /// Bytes of its open transactions, and of messages that it has taken from the input in part.
+    fn unfinished_bytes(&self) -> usize {
+        0
+    }
+
+    /// Bytes of its own buffers, if they can be large.
+    fn buffer_bytes(&self) -> usize {
+        0
+    }
+
     /// Whether no input is to be processed now.
     fn refuses_input(&self) -> bool;
 

@@ -6,6 +6,7 @@ use std::io::{self, BufRead, ErrorKind, IoSlice, Write};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
+use posthouse_node::memory::SMALL_BYTES;
 use posthouse_node::session::connections::TlsTerms;
 use posthouse_sockets::Stream;
 use posthouse_tls::ServerConnection;
@@ -141,7 +142,7 @@ impl Transport {
         match &mut self.secured {
             Some(secured) => secured.read(&mut self.socket, input, wanted),
             None => {
-                let capacity = input.capacity() - input.len();
+                let capacity = read_room(input);
                 let bytes = poll_read(&mut self.socket, input)?;
                 Ok(Received { bytes, may_have_more: bytes == Some(capacity) })
             }
@@ -260,10 +261,17 @@ impl Write for NonBlocking<'_> {
 fn poll_read(socket: &mut Stream, into: &mut Vec<u8>) -> io::Result<Option<usize>> {
     // Polled rather than tried: a short read then clears readiness, which saves another system call.
     let mut context = Context::from_waker(Waker::noop());
+    let mut socket = socket.take(read_room(into) as u64);
     match pin!(socket.read_buf(into)).poll(&mut context) {
         Poll::Ready(bytes) => bytes.map(Some),
         Poll::Pending => Ok(None),
     }
+}
+
+/// Returns the most bytes of a read. The buffer of a large frame has room for far more than memory is checked for.
+fn read_room(buffer: &Vec<u8>) -> usize {
+    let room = buffer.capacity() - buffer.len();
+    if buffer.capacity() > 4 * SMALL_BYTES { room.min(SMALL_BYTES) } else { room }
 }
 
 impl Secured {

@@ -4,32 +4,36 @@
 //! Incomplete bodies could fill the pool and wait for each other. Beside the pool there is therefore a reserve for one
 //! body of the maximum size: its holder never waits, and frees capacity when it ends.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use posthouse_node::definitions::MAX_BYTES;
+use posthouse_node::memory::{Charge, MemoryUse, Purpose};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
 use crate::http::response::reply::Refusal;
 use crate::shared::PATIENCE;
 
-/// Capacity for all request bodies: twice [`MAX_BYTES`].
+/// Capacity for all request bodies: at most twice [`MAX_BYTES`].
 #[derive(Debug)]
 pub(crate) struct Capacity {
     /// One permit per KiB.
     pool: Semaphore,
     /// One permit.
     reserve: Semaphore,
-}
-
-impl Default for Capacity {
-    fn default() -> Self {
-        Self { pool: Semaphore::new(MAX_BYTES >> 10), reserve: Semaphore::new(1) }
-    }
+    memory: Arc<MemoryUse>,
 }
 
 impl Capacity {
+    /// Creates it with a pool that fits the present watermark.
+    pub(crate) fn new(memory: Arc<MemoryUse>) -> Self {
+        let pool = Semaphore::new(memory.pool_bytes().min(MAX_BYTES) >> 10);
+        Self { pool, reserve: Semaphore::new(1), memory }
+    }
+
     /// Reads a body of at most `most` bytes, and returns it with its share of the capacity.
     pub(crate) async fn read(&self, mut body: Incoming, most: usize) -> Result<(Bytes, Share<'_>), Refusal> {
         if body.size_hint().lower() > most as u64 {
@@ -50,7 +54,7 @@ impl Capacity {
 
     /// Returns an empty share.
     pub(crate) fn share(&self) -> Share<'_> {
-        Share { capacity: self, pooled: None, reserve: None }
+        Share { capacity: self, pooled: None, reserve: None, charge: self.memory.charge(Purpose::Http, 0) }
     }
 }
 
@@ -60,11 +64,13 @@ pub(crate) struct Share<'a> {
     capacity: &'a Capacity,
     pooled: Option<SemaphorePermit<'a>>,
     reserve: Option<SemaphorePermit<'a>>,
+    charge: Charge,
 }
 
 impl Share<'_> {
     /// Waits until the share covers `bytes`, which are at most [`MAX_BYTES`]. Less than 1 KiB never waits.
     pub(crate) async fn grow_to(&mut self, bytes: usize, deadline: Instant) -> Result<(), Refusal> {
+        self.charge.set(bytes);
         let held = self.pooled.as_ref().map_or(0, SemaphorePermit::num_permits);
         let more = (bytes >> 10).saturating_sub(held);
         if more == 0 || self.reserve.is_some() {
@@ -96,7 +102,7 @@ mod tests {
 
     #[tokio::test]
     async fn bodies_that_fill_the_pool_complete_one_after_the_other() {
-        let capacity = Capacity::default();
+        let capacity = Capacity { pool: Semaphore::new(MAX_BYTES >> 10), ..Capacity::new(Arc::default()) };
         let (now, later) = (Instant::now(), Instant::now() + PATIENCE);
         let [mut first, mut second, mut third] = [(); 3].map(|()| capacity.share());
         first.grow_to(MAX_BYTES / 2, later).await.unwrap();

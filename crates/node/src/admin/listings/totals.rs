@@ -41,6 +41,8 @@ pub struct Totals {
     pub node_messages: Option<u64>,
     /// Bytes of memory that messages take.
     pub message_memory_bytes: usize,
+    /// Bytes that clients make the broker hold outside of queues.
+    pub client_memory_bytes: usize,
     /// Memory in bytes above which queues are paged out almost entirely.
     pub memory_budget_bytes: usize,
     /// Memory in bytes above which publishers are blocked.
@@ -80,6 +82,7 @@ pub fn totals(broker: &Broker) -> Totals {
         node_connections: is_node.then_some(own.connections),
         node_messages: is_node.then_some(own.stored),
         message_memory_bytes: broker.memory().bytes(),
+        client_memory_bytes: broker.memory().client_bytes(),
         memory_budget_bytes: broker.services().memory_budget_bytes(),
         memory_watermark_bytes: broker.thresholds().watermark_bytes(),
         alarm: broker.alarms().reason(),

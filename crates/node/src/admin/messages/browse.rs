@@ -22,6 +22,7 @@ use crate::admin::listings::table_value;
 use crate::admin::messages::filter::MessageFilter;
 use crate::admin::relay::QueueCommand;
 use crate::broker::Broker;
+use crate::memory::{Purpose, SMALL_BYTES};
 use crate::queue::handle::QueueHandle;
 use crate::queue::paging::note_failed_read;
 use crate::queue::services::Services;
@@ -43,7 +44,12 @@ const STEP_BYTES: usize = 1 << 20;
 pub(crate) const TRIES_MAX: u32 = 10;
 
 /// Bytes of bodies in one answer.
-pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 20;
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// Returns the bytes of bodies after which an answer takes no further message. Encoding copies them several times.
+pub(crate) fn answer_bytes_max(services: &Services) -> usize {
+    (services.memory().room(Purpose::Http) / 4).clamp(SMALL_BYTES, ANSWER_BYTES_MAX)
+}
 
 /// Selects a queue's messages by state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -168,8 +174,15 @@ pub(crate) fn look(
     request: &Request,
 ) -> Result<Vec<MessageRow>, AdminError> {
     let first = queue.lock().machine.nth(which, request.skip);
-    let mut view =
-        View { request, rows: Vec::new(), position: request.skip, body_bytes: 0, next_number: None };
+    let bytes_max = answer_bytes_max(services);
+    let mut view = View {
+        request,
+        rows: Vec::new(),
+        position: request.skip,
+        body_bytes: 0,
+        bytes_max,
+        next_number: None,
+    };
     let (mut next, mut tries) = (first, 0);
     while let Some(from) = next {
         let walked = walk(services, queue, which, from, &mut |number, ready, record| {
@@ -282,6 +295,7 @@ struct View<'a> {
     rows: Vec<MessageRow>,
     position: u64,
     body_bytes: usize,
+    bytes_max: usize,
     /// The number after the last message examined.
     next_number: Option<Seq>,
 }
@@ -290,7 +304,7 @@ impl View<'_> {
     /// Examines one message. Returns false when enough were examined.
     fn examine(&mut self, number: Seq, ready: &MessageRun, record: &Record<'_>) -> bool {
         let request = self.request;
-        let full = self.rows.len() >= request.count.min(COUNT_MAX) || self.body_bytes >= ANSWER_BYTES_MAX;
+        let full = self.rows.len() >= request.count.min(COUNT_MAX) || self.body_bytes >= self.bytes_max;
         if full || self.position - request.skip >= LOOKED_AT_MAX {
             return false;
         }

@@ -9,7 +9,7 @@ use posthouse_queue::delivery::run::Run;
 use posthouse_queue::queue::browse::MessageRun;
 use serde::Serialize;
 
-use crate::admin::messages::browse::{self, ANSWER_BYTES_MAX, Browse, MessageRow, Request};
+use crate::admin::messages::browse::{self, Browse, MessageRow, Request};
 use crate::admin::relay::out_of_reach;
 use crate::admin::{AdminError, operator};
 use crate::broker::Broker;
@@ -121,7 +121,7 @@ impl Lease {
         client.broker.probe_home(&client.vhost, &queue)?;
         let mut publishing = LazyPublishing::default();
         let (mut rows, mut bytes) = (Vec::<(u64, GotRow)>::new(), 0);
-        while rows.len() < count && bytes < ANSWER_BYTES_MAX {
+        while rows.len() < count && bytes < browse::answer_bytes_max(client.broker.services()) {
             match consuming.get(client, &mut publishing, deliveries, &queue, false)? {
                 Got::Nothing => break,
                 Got::NotYet if wait_for_queue(client, &queue) => {

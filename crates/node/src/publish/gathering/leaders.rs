@@ -16,6 +16,7 @@ use super::{BATCH_BYTES_MAX, Publisher, Slot, SlotId};
 use crate::broker::Broker;
 use crate::cluster::remote::{Outgoing, Shard};
 use crate::cluster::replicated::GroupId;
+use crate::memory::Purpose;
 use crate::queue::handle::{Machine, QueueHandle};
 use crate::session::waker::SessionWaker;
 use crate::transfer::schedule::QUEUE_NAME;
@@ -79,6 +80,7 @@ impl Enqueuer {
             Some(chunk) => (Messages::records_of(chunk.clone()), chunk.count()),
             None => (Bytes::copy_from_slice(slot.builder.bytes()), slot.builder.count()),
         };
+        let records = self.broker.memory().charged(Purpose::Transit, records);
         let mut pressed = None;
         let shards = self.broker.shards.get()?;
         let mut led: SmallVec<[_; 2]> = SmallVec::new();

@@ -14,7 +14,8 @@ use posthouse_queue::schedule::wheel::Place;
 use posthouse_queue::schedule::{Fate, Waiting};
 use posthouse_storage::segment::Location;
 
-use crate::queue::handle::{MemoryUse, QueueHandle};
+use crate::memory::MemoryUse;
+use crate::queue::handle::QueueHandle;
 use crate::queue::paging::{self, READ_AGAIN_AFTER, Unread};
 use crate::queue::services::Services;
 use crate::transfer::schedule::{Schedule, id_of};
@@ -82,7 +83,7 @@ impl Cache {
             self.by_use.remove(&used);
             self.bytes -= former.memory_bytes();
         }
-        let is_tight = self.memory.bytes() > self.budget_bytes;
+        let is_tight = self.memory.total_bytes() > self.budget_bytes;
         let most = if is_tight { CACHE_BYTES_TIGHT } else { CACHE_BYTES };
         while self.bytes > most
             && self.chunks.len() > 1

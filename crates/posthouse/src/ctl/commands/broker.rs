@@ -133,6 +133,7 @@ pub(crate) const STATUS: &[&str] = &[
     "data_dir",
     "alarm",
     "message_memory_bytes",
+    "client_memory_bytes",
     "memory_budget_bytes",
     "memory_watermark_bytes",
     "disk_free_bytes",

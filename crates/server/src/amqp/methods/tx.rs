@@ -8,7 +8,7 @@ use posthouse_amqp::method::Method;
 use posthouse_amqp::reply::ReplyError;
 use posthouse_node::publish::publishing::Source;
 use posthouse_node::session::positions::Positions;
-use posthouse_node::session::transaction::{BYTES_MAX, CommitError, Committed, Committer, Transaction};
+use posthouse_node::session::transaction::{CommitError, Committed, Committer, Transaction, bytes_max};
 
 use crate::amqp::channel::{self, Channel};
 use crate::amqp::session::{Failure, Session};
@@ -38,10 +38,8 @@ impl Session {
     /// Counts more transaction bytes against the connection's limit.
     pub(crate) fn count_transaction(&mut self, bytes: usize) -> Result<(), ReplyError> {
         self.transaction_bytes += bytes;
-        match self.transaction_bytes {
-            0..=BYTES_MAX => Ok(()),
-            got => Err(errors::transactions_too_large(got, BYTES_MAX)),
-        }
+        let (got, max) = (self.transaction_bytes, bytes_max(&self.client));
+        if got <= max { Ok(()) } else { Err(errors::transactions_too_large(got, max)) }
     }
 
     /// `tx.select`

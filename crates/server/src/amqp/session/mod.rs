@@ -324,6 +324,10 @@ impl protocol::Session for Session {
         &mut self.out
     }
 
+    fn unfinished_bytes(&self) -> usize {
+        self.unfinished_bytes + self.transaction_bytes
+    }
+
     fn refuses_input(&self) -> bool {
         self.publishing.is_blocked()
             || self.publishing.is_holding()

@@ -12,6 +12,7 @@ use posthouse_kafka::convert::Outgoing;
 use posthouse_kafka::{ErrorCode, Reader, Writer, header};
 use posthouse_model::ids::Seq;
 use posthouse_node::log::{Ends, Log};
+use posthouse_node::memory::Purpose;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::reply::Reply;
 use posthouse_node::session::waker::SessionWaker;
@@ -23,6 +24,9 @@ use crate::kafka::partitions::{Topics, code_of, ends_of, read_by_topic};
 
 /// The most bytes of stored records in a response, whatever the client allows. The last record may exceed it.
 const MAX_BYTES: usize = 4 << 20;
+
+/// The same when the responses of other clients have used up the memory.
+const TIGHT_BYTES: usize = 64 << 10;
 
 /// The longest wait. The records of a Fetch stay in memory meanwhile.
 const MAX_WAIT_MS: u64 = 60_000;
@@ -40,7 +44,8 @@ pub(super) struct Fetch {
     ready: Vec<usize>,
     min_bytes: usize,
     max_bytes: usize,
-    bytes: usize,
+    /// The bytes of the records that it has taken.
+    pub(super) bytes: usize,
     /// Whether waiting is of no use: a partition has an error, or has all that it may have.
     is_complete: bool,
     deadline: Reply<()>,
@@ -83,6 +88,8 @@ impl Fetch {
             asked.clear();
         }
         let wait = Duration::from_millis((size(wait_ms) as u64).min(MAX_WAIT_MS));
+        let memory = context.client.broker.memory();
+        let room = memory.room(Purpose::Output).min(memory.room(Purpose::Buffers));
         let mut fetch = Self {
             version: request.version(),
             error: if is_incremental { ErrorCode::FetchSessionIdNotFound } else { ErrorCode::None },
@@ -91,7 +98,7 @@ impl Fetch {
             places: HashMap::new(),
             ready: Vec::new(),
             min_bytes: size(min_bytes),
-            max_bytes: size(max_bytes).clamp(1, MAX_BYTES),
+            max_bytes: size(max_bytes).clamp(1, (room / 4).clamp(TIGHT_BYTES, MAX_BYTES)),
             bytes: 0,
             is_complete: asked.is_empty(),
             deadline: Reply::new(tokio::time::sleep(wait)),

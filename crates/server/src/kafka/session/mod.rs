@@ -110,6 +110,7 @@ impl Session {
                     });
                 }
                 Err(Halt::Held) => break,
+                Err(Halt::AwaitsMemory) => self.is_waiting = true,
                 Err(Halt::Malformed(error)) => return Err(format!("malformed {:?}: {error}", request.key)),
             }
         }
@@ -266,6 +267,14 @@ impl protocol::Session for Session {
 
     fn out(&mut self) -> &mut Outbox {
         &mut self.out
+    }
+
+    fn buffer_bytes(&self) -> usize {
+        let fetched = match self.unanswered.front() {
+            Some(Unanswered { response: Response::Fetch(fetch), .. }) => fetch.bytes,
+            _ => 0,
+        };
+        self.producing.buffer_bytes() + fetched
     }
 
     fn refuses_input(&self) -> bool {

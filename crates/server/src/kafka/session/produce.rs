@@ -8,6 +8,7 @@ use posthouse_model::ids::Seq;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::queue_settings::topic::TopicSettings;
 use posthouse_node::log::{self, Log, LogError, LogResult};
+use posthouse_node::memory::{Charge, Purpose};
 use posthouse_node::publish::publishing::{Message, Publishing};
 use posthouse_node::session::client::Client;
 use posthouse_node::session::reply::Reply;
@@ -66,9 +67,15 @@ struct Produce<'a> {
     /// The bytes that it may still decompress and store. Compression must not let one request hold up its thread.
     bytes_left: usize,
     records: u64,
+    /// The bytes of these records.
+    bytes: usize,
 }
 
 impl Producing {
+    pub(super) fn buffer_bytes(&self) -> usize {
+        self.decompressed.capacity() + self.incoming.capacity()
+    }
+
     pub(super) fn produce(
         &mut self,
         context: &mut Context<'_>,
@@ -94,8 +101,16 @@ impl Producing {
         let names: Vec<_> = asked.iter().map(|(topic, _)| *topic).collect();
         let are_allowed = context.may_each(Permission::Write, ResourceKind::Exchange, &names)?;
         let client = &*context.client;
-        let (has_transaction, bytes_left) = (transaction.is_some(), 4 * max_request_bytes(&client.broker));
-        let mut produce = Produce { client, publishing, has_transaction, now_ms, bytes_left, records: 0 };
+        let (memory, max_bytes) = (client.broker.memory(), max_request_bytes(&client.broker));
+        // A batch does not state its decompressed size.
+        let is_compressed =
+            asked.iter().flat_map(|(_, batches)| batches).any(|(_, bytes)| Batch::is_compressed(bytes));
+        let unpacking =
+            client.begin_unpacking(if is_compressed { max_bytes } else { 0 }).ok_or(Halt::AwaitsMemory)?;
+        let (has_transaction, bytes_left) =
+            (transaction.is_some(), memory.pool_bytes().clamp(max_bytes, 4 * max_bytes));
+        let mut produce =
+            Produce { client, publishing, has_transaction, now_ms, bytes_left, records: 0, bytes: 0 };
         let mut appended: ByTopic<String, Result<Appended, Refusal>> = Vec::with_capacity(asked.len());
         for ((topic, partitions), is_allowed) in asked.into_iter().zip(are_allowed) {
             let mut append = |number, bytes| match &refusal {
@@ -112,13 +127,14 @@ impl Producing {
             let partitions = partitions.into_iter().map(|(number, bytes)| (number, append(number, bytes)));
             appended.push((topic.to_owned(), partitions.collect()));
         }
-        if self.decompressed.capacity().max(self.incoming.capacity()) > KEPT_BYTES {
+        if self.buffer_bytes() > KEPT_BYTES.min(memory.room(Purpose::Buffers)) {
             (self.decompressed, self.incoming) = Default::default();
         }
         let batches = appended.iter().map(|(_, partitions)| partitions.len().max(1)).sum::<usize>().max(1);
         let counts = Counts { records: produce.records, batches };
         client.count(Counted::ConfirmWanted, if acks == 0 { 0 } else { counts.records });
-        Ok((Reply::new(respond(context.writer(), appended, acks != 0)), counts))
+        let unpacked = unpacking.charge(produce.bytes);
+        Ok((Reply::new(respond(context.writer(), appended, acks != 0, unpacked)), counts))
     }
 
     fn note_refusal(&mut self, refusal: &Refusal, partition: (&str, i32), bytes: &[u8], now_ms: u64) {
@@ -172,6 +188,7 @@ impl Producing {
         let append_time_ms = settings.has_append_time.then_some(produce.now_ms as i64);
         convert(records, &mut self.incoming, (settings, append_time_ms), client, &mut stored)?;
         produce.records += u64::from(batch.count);
+        produce.bytes += stored.bytes();
         let first_offset = produce.publishing.append(client, stored, writer);
         Ok(Appended { first_offset, records: batch.count, start, append_time_ms })
     }
@@ -225,6 +242,7 @@ async fn respond(
     mut writer: Writer,
     topics: ByTopic<String, Result<Appended, Refusal>>,
     is_wanted: bool,
+    _unpacked: Option<Charge>,
 ) -> Produced {
     let (mut confirmed, mut failure) = (0, None);
     writer.length(Some(topics.len()));

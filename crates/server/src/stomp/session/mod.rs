@@ -259,6 +259,10 @@ impl protocol::Session for Session {
         &mut self.out
     }
 
+    fn unfinished_bytes(&self) -> usize {
+        self.transactions.bytes
+    }
+
     fn refuses_input(&self) -> bool {
         self.stops_input()
             || self.publishing.is_blocked()

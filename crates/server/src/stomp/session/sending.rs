@@ -4,6 +4,7 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::message::props::HeaderView;
 use posthouse_node::publish::publishing::{self, Message, RouteId, Source};
 use posthouse_node::session::defining::Request;
+use posthouse_node::session::transaction::bytes_max;
 use posthouse_stomp::destination::{Destination, is_temporary};
 use posthouse_stomp::error::StompError;
 use posthouse_stomp::frame::Frame;
@@ -65,6 +66,7 @@ impl Session {
                 send.destination.as_bytes(),
                 to(&destination)?,
                 message,
+                bytes_max(client),
             )?;
             // It says that the transaction has the message. That of the COMMIT says that it is safe.
             send.receipt.as_ref().inspect(|id| self.send_receipt(id));

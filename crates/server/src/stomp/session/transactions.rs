@@ -7,7 +7,7 @@ use posthouse_node::publish::publishing::{Destination, Message, Source};
 use posthouse_node::session::consuming::deliveries::Deliveries;
 use posthouse_node::session::consuming::unacked::Outstanding;
 use posthouse_node::session::positions::Positions;
-use posthouse_node::session::transaction::{BYTES_MAX, CommitError, Committed, Committer, Transaction};
+use posthouse_node::session::transaction::{CommitError, Committed, Committer, Transaction};
 use posthouse_stomp::error::{StompError, quoted};
 use posthouse_stomp::frame::Frame;
 
@@ -26,7 +26,7 @@ const OF_TRANSACTIONS: u16 = CHANNEL + 1;
 pub(super) struct Transactions {
     open: BTreeMap<String, Transaction>,
     /// Bytes that their messages take.
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 impl Transactions {
@@ -45,10 +45,11 @@ impl Transactions {
         sent: &[u8],
         to: Destination<'_>,
         message: Message<'_>,
+        bytes_max: usize,
     ) -> Result<(), StompError> {
         self.bytes += self.find(name)?.publish(sent, to, message);
-        if self.bytes > BYTES_MAX {
-            let detail = format!("expected at most {BYTES_MAX} bytes in transactions, got {}", self.bytes);
+        if self.bytes > bytes_max {
+            let detail = format!("expected at most {bytes_max} bytes in transactions, got {}", self.bytes);
             return Err(StompError::new("Transaction too large", detail));
         }
         Ok(())

@@ -244,6 +244,7 @@ impl protocol::Session for Session {
             return Err(Refusal::new(Code::StreamNotAvailable, why));
         }
         self.unstored.take().map_or(Ok(()), Err)?;
+        self.appends.awaits_memory = false;
         if inbox.alarms_changed {
             // The protocol has no way to notify the client.
             let _ = self.publishing.check_alarms(&self.client);

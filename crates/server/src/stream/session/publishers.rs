@@ -8,12 +8,14 @@ use std::sync::atomic::Ordering;
 use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_model::ids::Seq;
 use posthouse_node::log::{LogResult, Watch, Writer};
+use posthouse_node::memory::{Charge, SMALL_BYTES, Unpacking};
 use posthouse_node::publish::publishing::Message;
 use posthouse_node::session::positions::Positions;
 use posthouse_node::session::reply::Reply;
 use posthouse_node::session::stream_reports::PublisherCounts;
 use posthouse_node::vhost::activity::Counted;
 use posthouse_stream::arguments::check_name;
+use posthouse_stream::entry::Converter;
 use posthouse_stream::publish::{Publish, Unpacker};
 use posthouse_stream::request::Command;
 use posthouse_stream::wire::Frame;
@@ -23,7 +25,7 @@ use super::requests::Work;
 use super::{Session, WATCH_SLOT};
 use crate::stream::refusal::Refusal;
 
-/// Further frames join a batch up to so many bytes.
+/// Further frames join a batch up to so many bytes, with what they unpack to.
 const JOINED_BYTES_MAX: usize = 1 << 20;
 
 /// About what a record takes beyond its entry in a frame, without the name of its stream.
@@ -45,6 +47,8 @@ pub(super) struct Publisher {
 pub(super) struct Appends {
     open: VecDeque<Append>,
     bytes: usize,
+    /// Whether the next frame waits for memory to be unpacked into.
+    pub(super) awaits_memory: bool,
 }
 
 struct Append {
@@ -53,6 +57,7 @@ struct Append {
     messages: u32,
     bytes: usize,
     reply: Reply<LogResult<Seq>>,
+    _unpacked: Option<Charge>,
 }
 
 impl Appends {
@@ -62,7 +67,7 @@ impl Appends {
 
     #[inline]
     pub(super) fn are_too_many(&self) -> bool {
-        self.open.len() >= APPENDS_MAX || self.bytes >= APPENDED_BYTES_MAX
+        self.open.len() >= APPENDS_MAX || self.bytes >= APPENDED_BYTES_MAX || self.awaits_memory
     }
 }
 
@@ -96,7 +101,7 @@ impl Session {
     }
 
     /// Publishes the first frame of `input`, which has `bytes`, and the publisher's frames that follow it. Returns the
-    /// bytes consumed; none while an alarm blocks the client.
+    /// bytes consumed; none while an alarm blocks the client, or it waits for memory.
     pub(super) fn on_publish(
         &mut self,
         first: Publish<'_>,
@@ -109,31 +114,40 @@ impl Session {
         if publishing.is_blocked() {
             return 0;
         }
-        let mut frames = vec![(first, bytes)];
+        let (mut frames, mut unpacked_bytes) = (vec![(first, bytes)], first.unpacked_bytes());
         // A malformed frame ends the connection when its turn comes.
         while let Ok(Some(frame @ Frame { key: key::PUBLISH, .. })) =
             Frame::parse(&input[bytes..], self.agreed.frame_max)
-            && bytes + frame.bytes() <= JOINED_BYTES_MAX
             && let Ok(Command::Publish(next)) = Command::read(frame)
             && next.publisher == first.publisher
+            && bytes + frame.bytes() + unpacked_bytes + next.unpacked_bytes() <= JOINED_BYTES_MAX
         {
             frames.push((next, frame.bytes()));
             bytes += frame.bytes();
+            unpacked_bytes += next.unpacked_bytes();
         }
-        match self.append(&frames, now_ms) {
-            Ok(()) => return bytes,
+        let Some(unpacking) = self.client.begin_unpacking(unpacked_bytes) else {
+            self.appends.awaits_memory = true;
+            return 0;
+        };
+        match self.append(&frames, &unpacking, now_ms) {
+            Ok(()) => {}
             Err(refusal) if frames.len() == 1 => self.refuse(&first, &refusal),
-            Err(_) => return self.append_each(&frames, now_ms),
+            Err(_) => bytes = self.append_each(&frames, &unpacking, now_ms),
+        }
+        if bytes + unpacked_bytes > SMALL_BYTES {
+            // Its buffers may have grown to the size of a message.
+            self.converter = Converter::default();
         }
         bytes
     }
 
     /// Gives each frame a batch of its own. Returns the bytes consumed.
     #[cold]
-    fn append_each(&mut self, frames: &[(Publish<'_>, usize)], now_ms: u64) -> usize {
+    fn append_each(&mut self, frames: &[(Publish<'_>, usize)], unpacking: &Unpacking, now_ms: u64) -> usize {
         let mut bytes = 0;
         for frame in frames {
-            if let Err(refusal) = self.append(std::slice::from_ref(frame), now_ms) {
+            if let Err(refusal) = self.append(std::slice::from_ref(frame), unpacking, now_ms) {
                 self.refuse(&frame.0, &refusal);
             }
             bytes += frame.1;
@@ -145,7 +159,12 @@ impl Session {
     }
 
     /// Appends frames of one publisher, each with its size, as one batch.
-    fn append(&mut self, frames: &[(Publish<'_>, usize)], now_ms: u64) -> Result<(), Refusal> {
+    fn append(
+        &mut self,
+        frames: &[(Publish<'_>, usize)],
+        unpacking: &Unpacking,
+        now_ms: u64,
+    ) -> Result<(), Refusal> {
         let (id, client) = (frames[0].0.publisher, &mut self.client);
         let publisher = self.publishers.get_mut(&id).ok_or(Code::PublisherDoesNotExist)?;
         let log = publisher.watch.log();
@@ -154,8 +173,9 @@ impl Session {
         allowed.inspect_err(deny)?;
         // After an election earlier batches may be lost, and this one would make their repetitions duplicates.
         publisher.watch.check()?;
-        let (count, bytes) =
-            frames.iter().fold((0, 0), |sums, (it, bytes)| (sums.0 + it.count(), sums.1 + bytes));
+        let (count, bytes) = frames
+            .iter()
+            .fold((0, 0), |sums, (it, bytes)| (sums.0 + it.count(), sums.1 + bytes + it.unpacked_bytes()));
         let publishing = self.publishing.get(client);
         let expected_bytes = bytes + count * (RECORD_BYTES + log.name().len());
         let mut batch = publishing.begin_log_batch(client, log, "", log.name(), expected_bytes);
@@ -180,7 +200,14 @@ impl Session {
         client.count(Counted::ConfirmWanted, messages.into());
         client.info.unconfirmed.fetch_add(messages.into(), Ordering::Relaxed);
         self.appends.bytes += bytes;
-        self.appends.open.push_back(Append { publisher: id, ids, messages, bytes, reply });
+        self.appends.open.push_back(Append {
+            publisher: id,
+            ids,
+            messages,
+            bytes,
+            reply,
+            _unpacked: unpacking.charge(bytes),
+        });
         Ok(())
     }
 

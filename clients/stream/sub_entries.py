@@ -1,0 +1,32 @@
+"""Compressed sub-entries wait for memory before they are unpacked.
+
+stream/sub_entries.py     with posthouse's binary in POSTHOUSE
+"""
+
+import gzip
+
+import brokers
+import checks
+from frames import OK, Key, Peer, data, pairs, sized, sub_entry, text
+from kafka_nodes import started
+
+GZIP = 1
+
+
+def small_frames_that_unpack_to_much_stay_near_the_watermark() -> None:
+    address = f"127.0.0.1:{brokers.free_ports(1)[0]}"
+    with started(1, {"--stream": address}) as [node]:
+        node.ctl("set_vm_memory_high_watermark", "absolute", "128MB")
+        peers = [Peer(address).log_in().open() for _ in range(20)]
+        peers[0].call(Key.CREATE, text("packed"), pairs())
+        checks.equal({peer.declare("packed") for peer in peers}, {OK}, "the codes of the publishers")
+        plain = sized(data(bytes(100_000))) * 300
+        entry, before = sub_entry(1, GZIP, 300, len(plain), gzip.compress(plain)), node.peak_mib()
+        for peer in peers:
+            peer.publish(entry)
+        checks.equal([peer.outcomes(1) for peer in peers], [{1: OK}] * 20, "the outcomes")
+        grown = node.peak_mib() - before
+        checks.true(grown < 250, f"expected less than 250 MiB more to be resident, got {grown}")
+
+
+checks.run(small_frames_that_unpack_to_much_stay_near_the_watermark)

@@ -69,9 +69,7 @@ fn transactions_beyond_the_watermark_are_refused() {
             scope.spawn(move || {
                 let mut out = Vec::new();
                 Publish { body: &vec![b'x'; MIB], ..Publish::to("", "q") }.write(1, peer.frame_max, &mut out);
-                if (0..40).all(|_| peer.try_send_bytes(&out)) {
-                    peer.send(1, &Method::TxRollback {});
-                }
+                let _ = (0..40).all(|_| peer.try_send_bytes(&out));
                 let close = peer.connection_closed();
                 let expected = "RESOURCE_ERROR - transactions may hold 33554432 bytes together, got ";
                 assert!(close.reply_text.starts_with(expected), "{close:?}");

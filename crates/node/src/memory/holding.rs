@@ -13,6 +13,7 @@ use posthouse_model::message::chunk::Chunk;
 
 use super::line::Line;
 use super::{MemoryUse, Purpose, SMALL_BYTES};
+use crate::broker::Broker;
 use crate::session::client::Client;
 use crate::session::waker::SessionWaker;
 
@@ -155,7 +156,7 @@ impl Holding {
     }
 
     /// Whether more may be read from the socket, which has `arrived` bytes. If not, the session is woken to ask again.
-    pub fn may_read(&mut self, arrived: &dyn Fn() -> usize) -> bool {
+    pub fn may_read(&mut self, broker: &Broker, arrived: &dyn Fn() -> usize) -> bool {
         let bytes = self.sizes.unfinished;
         let is_short = bytes > SMALL_BYTES && self.memory.is_short();
         self.level = is_short.then(|| self.level.map_or(bytes, |level| level.min(bytes)));
@@ -166,7 +167,7 @@ impl Holding {
         {
             self.memory.holders.lock().for_transit.admits(&self.session, false)
         } else {
-            !self.level.is_some_and(is_beyond) || self.take_turn()
+            !self.level.is_some_and(is_beyond) || self.take_turn(broker.is_congested())
         };
         if std::mem::replace(&mut self.is_waiting, !may_read) && may_read {
             self.memory.holders.lock().for_turn.leave(&self.session);
@@ -174,14 +175,14 @@ impl Holding {
         may_read
     }
 
-    fn take_turn(&self) -> bool {
+    fn take_turn(&self, is_congested: bool) -> bool {
         let (mut holders, bytes) = (self.memory.holders.lock(), self.sizes.unfinished);
         if holders.turn.is_some_and(|(id, _)| id == self.id) {
             return true;
         }
         // Waiting is not its fault.
         self.list(&mut holders.senders, bytes, |_| true);
-        let is_free = holders.turn.is_none() && !self.memory.is_jammed();
+        let is_free = holders.turn.is_none() && !is_congested && !self.memory.is_jammed();
         let is_admitted = holders.for_turn.admits(&self.session, is_free);
         if is_admitted {
             holders.turn = Some((self.id, bytes));
@@ -206,9 +207,9 @@ impl MemoryUse {
         self.held(Purpose::Unfinished) > self.room(Purpose::Transit)
     }
 
-    /// Whether so much is in transit that nobody gets the turn, since finished messages would only add to it.
+    /// Whether so much waits for others or the disk that nobody gets the turn, which would add to it.
     fn is_jammed(&self) -> bool {
-        self.held(Purpose::Transit) > 2 * self.pool_bytes()
+        self.held(Purpose::Transit) > 2 * self.pool_bytes() || self.burst_bytes() > self.pool_bytes()
     }
 
     pub(super) fn review_holders(&self, has_alarm: bool, now: Instant) {
@@ -219,7 +220,9 @@ impl MemoryUse {
         if has_alarm {
             // Publishers are not read.
             holders.senders.values_mut().for_each(|holder| holder.moved.0 = now);
-        } else if !self.is_jammed() && holders.for_turn.since().is_some_and(|since| now >= since + PATIENCE) {
+        } else if holders.turn.is_some()
+            && holders.for_turn.since().is_some_and(|since| now >= since + PATIENCE)
+        {
             close_largest(&holders.senders, now, "open transactions and partial messages");
         }
         if (self.held(Purpose::Output) + self.held(Purpose::Bodies)) / 4 > self.pool_bytes() {

@@ -21,6 +21,9 @@ pub use unpacking::Unpacking;
 /// A connection that holds no more than this never waits for others, and is never closed for them.
 pub const SMALL_BYTES: usize = 256 << 10;
 
+/// A queue that is paged out has more than this only after large batches or commits, or if the disk is too slow.
+const USUAL_QUEUE_BYTES: usize = 8 << 20;
+
 /// The lowest watermark from which limits are derived, which is the lowest that the settings allow.
 const WATERMARK_BYTES_MIN: usize = 16 << 20;
 
@@ -60,6 +63,8 @@ impl Purpose {
 #[derive(Debug, Default)]
 pub struct MemoryUse {
     messages: AtomicUsize,
+    /// The part of `messages` that has come in a burst and is being paged out. The next burst waits for the disk.
+    bursts: AtomicUsize,
     held: [AtomicUsize; Purpose::ALL.len()],
     watermark_bytes: AtomicUsize,
     /// How many connections refer to each of [`Purpose::Bodies`], by its address.
@@ -116,8 +121,22 @@ impl MemoryUse {
     }
 
     /// Replaces a queue's share of `before` bytes by `after`.
+    #[inline]
     pub(crate) fn change(&self, before: usize, after: usize) {
         replace(&self.messages, before, after);
+    }
+
+    /// Replaces the bytes that a queue has while it is paged out, which are 0 at other times.
+    pub(crate) fn change_paging(&self, before: usize, after: usize) {
+        replace(
+            &self.bursts,
+            before.saturating_sub(USUAL_QUEUE_BYTES),
+            after.saturating_sub(USUAL_QUEUE_BYTES),
+        );
+    }
+
+    fn burst_bytes(&self) -> usize {
+        self.bursts.load(Ordering::Relaxed)
     }
 
     #[inline]

@@ -1,5 +1,5 @@
 //! Admits compressed batches. A few bytes of input can become many megabytes, so a batch waits before it is
-//! decompressed, while earlier ones that are not stored yet fill the pool.
+//! decompressed, while earlier ones that are not stored or paged out yet fill the pool.
 
 use std::sync::Arc;
 
@@ -33,7 +33,8 @@ impl Client {
         // The log may still have the batches of connections that have ended.
         let (memory, is_congested) = (self.broker.memory(), self.broker.is_congested());
         let mut unpackers = memory.unpackers.lock();
-        let has_room = !is_congested && unpackers.reserved_bytes < memory.room(Purpose::Unpacked);
+        let has_room =
+            !is_congested && unpackers.reserved_bytes + memory.burst_bytes() < memory.room(Purpose::Unpacked);
         unpackers.line.admits(self.waker(), has_room).then(|| {
             // The decompressed bytes, and the records that are made of them.
             let reserved_bytes = 2 * bytes;

@@ -130,6 +130,8 @@ pub struct QueueState {
     /// an MQTT session that has been absent since before the start.
     pub(crate) used_at_ms: i64,
     memory_counted: usize,
+    /// Whether it was being paged out when its memory was counted.
+    was_paging_out: bool,
 }
 
 /// How a queue treats publishers. That changes only when another queue replaces it (`cluster/converting`).
@@ -233,6 +235,19 @@ impl QueueState {
         cfg!(feature = "cluster") && self.intake == intake
     }
 
+    #[inline]
+    fn count_memory(&mut self, memory: &MemoryUse, bytes: usize) {
+        let before = std::mem::replace(&mut self.memory_counted, bytes);
+        memory.change(before, bytes);
+        let was_paging_out = std::mem::replace(&mut self.was_paging_out, self.paging_out);
+        if was_paging_out || self.paging_out {
+            memory.change_paging(
+                if was_paging_out { before } else { 0 },
+                if self.paging_out { bytes } else { 0 },
+            );
+        }
+    }
+
     /// State of a queue that nothing has happened to since the start.
     fn new(machine: Machine, setup: QueueSetup) -> Self {
         Self {
@@ -256,6 +271,7 @@ impl QueueState {
             tails: Tails::default(),
             used_at_ms: 0,
             memory_counted: 0,
+            was_paging_out: false,
         }
     }
 }
@@ -377,7 +393,7 @@ impl QueueHandle {
 
 impl Drop for QueueHandle {
     fn drop(&mut self) {
-        self.memory.change(self.state.get_mut().memory_counted, 0);
+        self.state.get_mut().count_memory(&self.memory, 0);
     }
 }
 
@@ -400,10 +416,7 @@ impl Drop for QueueGuard<'_> {
             capacity::notify_of_capacity(&mut self.state);
         }
         let bytes = self.state.machine.memory_bytes() + self.state.machine.descriptor_bytes();
-        if bytes != self.state.memory_counted {
-            self.memory.change(self.state.memory_counted, bytes);
-            self.state.memory_counted = bytes;
-        }
+        self.state.count_memory(self.memory, bytes);
     }
 }
 

@@ -1,5 +1,6 @@
 //! What happened: who did what to which object, and how it ended.
 
+use posthouse_model::uri::without_secrets;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -137,15 +138,7 @@ fn clean_value(value: &mut Value) {
 
 /// Removes the login and the query of a URI, and a signed token, and cuts the rest to size.
 fn clean(text: &mut String) {
-    if let Some(start) = text.find("://").map(|at| at + "://".len()) {
-        // The last one, because people do not escape their passwords.
-        if let Some(login) = text[start..].rfind('@') {
-            text.replace_range(start..start + login, "***");
-        }
-        if let Some(query) = text[start..].find('?') {
-            text.replace_range(start + query.., "?***");
-        }
-    }
+    *text = without_secrets(text);
     // The header and the claims of a token are JSON objects in Base64.
     if let Some(token) = text.find("eyJ").filter(|at| text[*at..].contains(".eyJ")) {
         // With the start of its hash, a name that only looks like a token can still be recognised.
@@ -170,7 +163,9 @@ mod tests {
     #[test]
     fn credentials_in_texts_are_removed() {
         for (given, expected) in [
-            ("amqp://ann:p@ss/w?rd@host/v", "amqp://***@host/v"),
+            ("amqp://ann:p@ss/word@host/v", "amqp://***@host/v"),
+            ("amqp://ann:p@ss/w?rd@host/v", "amqp://***"),
+            ("postgres://host/db?user=a@b&password=x", "postgres://host/db?***"),
             ("postgres://host/db?password=x", "postgres://host/db?***"),
             (
                 "Bearer eyJhbGciOiJ9.eyJzdWIiOiJ9.c2ln",

@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use posthouse_model::text::percent;
+use posthouse_model::uri::split_query;
 use posthouse_tls::client::ClientSettings;
 use posthouse_tls::outgoing::OutgoingTls;
 
@@ -58,6 +59,9 @@ impl Address {
 
 impl Server {
     fn parse(scheme: &str, rest: &str) -> Result<Self, String> {
+        // The driver takes everything before an `@` for the login, even if the `@` is in a parameter.
+        let rest = split_query(rest)
+            .map_or(rest.to_owned(), |(place, query)| format!("{place}?{}", query.replace('@', "%40")));
         if rest.matches('@').count() > 1 {
             return Err("a URL with one \"@\"; write others as %40".to_owned());
         }

@@ -2,7 +2,6 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use posthouse_model::text::percent;
 use posthouse_outbound::http::header::{AUTHORIZATION, CONTENT_TYPE};
 use posthouse_outbound::http::{Bytes, Request, Uri};
 
@@ -27,11 +26,9 @@ pub(crate) fn encode(text: impl AsRef<[u8]>) -> String {
     form_urlencoded::byte_serialize(text.as_ref()).collect()
 }
 
-/// Returns a GET, or with a form a POST. A login in the URL, or else `login`, is sent as a header.
+/// Returns a GET, or with a form a POST. `login` is sent as a header, unless the URL has one.
 pub(crate) fn request(url: &str, form: Option<&Form>, login: Option<&str>) -> Result<Request<Bytes>, String> {
     let uri: Uri = url.parse().map_err(|_| "expected a URL of at most 64 KiB")?;
-    let in_url = uri.authority().and_then(|all| all.as_str().rsplit_once('@'));
-    let login = in_url.map(|(login, _)| percent::decode(login).bytes).or(login.map(Vec::from));
     let mut request = match form {
         Some(_) => Request::post(uri).header(CONTENT_TYPE, "application/x-www-form-urlencoded"),
         None => Request::get(uri),

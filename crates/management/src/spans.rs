@@ -8,11 +8,10 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
+use hyper::header::{CONTENT_TYPE, RETRY_AFTER};
 use hyper::{Request, StatusCode, Uri};
+use posthouse_model::uri::without_secrets;
 use posthouse_node::broker::Broker;
 use posthouse_node::monitoring::spans::{Span, SpanSink};
 use posthouse_outbound::http::{HttpClient, Limits};
@@ -21,8 +20,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
-
-use crate::http::request::call::decode;
 
 /// How long spans are batched.
 const GATHERING: Duration = Duration::from_secs(1);
@@ -53,23 +50,9 @@ impl FromStr for Collector {
     }
 }
 
-impl Collector {
-    /// Returns `USER:PASSWORD` if the URL has it, and `HOST:PORT`.
-    fn authority(&self) -> (Option<&str>, &str) {
-        let all = self.0.authority().map_or("", |authority| authority.as_str());
-        all.rsplit_once('@').map_or((None, all), |(login, host)| (Some(login), host))
-    }
-}
-
 impl fmt::Display for Collector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ((login, host), path) = (self.authority(), self.0.path().trim_end_matches('/'));
-        write!(
-            f,
-            "{}://{}{host}{path}",
-            self.0.scheme_str().unwrap_or_default(),
-            login.map_or("", |_| "***@")
-        )
+        f.write_str(without_secrets(&self.0.to_string()).trim_end_matches('/'))
     }
 }
 
@@ -202,13 +185,9 @@ async fn post(
     collector: &Collector,
     body: Bytes,
 ) -> Result<Answer, Box<dyn Error + Send + Sync>> {
-    let (uri, (login, authority)) = (&collector.0, collector.authority());
-    let base = uri.path().trim_end_matches('/').trim_end_matches("/v1/traces");
-    let url = format!("{}://{authority}{base}/v1/traces", uri.scheme_str().unwrap_or_default());
-    let mut request = Request::post(url).header(CONTENT_TYPE, "application/json");
-    if let Some(login) = login {
-        request = request.header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(decode(login))));
-    }
+    let url = collector.0.to_string();
+    let base = url.trim_end_matches('/').trim_end_matches("/v1/traces");
+    let request = Request::post(format!("{base}/v1/traces")).header(CONTENT_TYPE, "application/json");
     let (head, body) = client.send_repeatable(request.body(body)?, LIMITS).await?.into_parts();
     let pause =
         head.headers.get(RETRY_AFTER).and_then(|given| retry_after(given.to_str().ok()?, SystemTime::now()));

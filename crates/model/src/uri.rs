@@ -118,6 +118,31 @@ fn read(text: &str, wanted: Option<Protocol>, expected: &str) -> Result<Uri, Str
     })
 }
 
+/// What [`without_secrets`] shows in place of a login or a query.
+pub const HIDDEN: &str = "***";
+
+/// Returns a text without the login and the query of the URL in it, for showing and logging. The URL may be of any
+/// scheme, and invalid: people do not escape their passwords.
+pub fn without_secrets(text: &str) -> String {
+    let Some((scheme, rest)) = text.split_once("://") else { return text.to_owned() };
+    let Some((place, query)) = split_query(rest) else { return format!("{scheme}://{HIDDEN}") };
+    let query = if query.is_empty() { String::new() } else { format!("?{HIDDEN}") };
+    let is_path = |before: &str| before.contains('/') && !before.contains([':', '@']);
+    match place.rsplit_once('@').filter(|(before, _)| !is_path(before)) {
+        Some((_, place)) => format!("{scheme}://{HIDDEN}@{place}{query}"),
+        None => format!("{scheme}://{place}{query}"),
+    }
+}
+
+/// Splits what follows `://` at the `?` of its query. Returns none if that `?` seems to be a part of a password.
+pub fn split_query(rest: &str) -> Option<(&str, &str)> {
+    let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let Some((before_at, _)) = query.split_once('@') else { return Some((place, query)) };
+    let end_of_host = place.split('/').next()?.rsplit(['@', ']', ',']).next()?;
+    let is_host = end_of_host.split_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_ok());
+    (is_host && before_at.contains('=')).then_some((place, query))
+}
+
 /// Decodes a part of an address.
 pub fn decode(text: &str) -> Result<String, String> {
     let percent::Decoded { bytes, is_well_formed } = percent::decode(text);
@@ -179,6 +204,22 @@ mod tests {
         }
         assert_eq!(mqtt("mqtt://h/a/b").unwrap_err(), "expected no path after the port, got \"a/b\"");
         assert!(mqtt("amqp://h").is_err() && any("https://h").is_err());
+    }
+
+    #[test]
+    fn logins_and_queries_are_hidden() {
+        for (text, expected) in [
+            ("ann@example.org?", "ann@example.org?"),
+            ("https://h/a@b", "https://h/a@b"),
+            ("https://token@h/a?key=s3", "https://***@h/a?***"),
+            ("amqp://ann:s3@s3/s3@h/v", "amqp://***@h/v"),
+            ("http://[::1]:80/a?user=a@b&password=s3", "http://[::1]:80/a?***"),
+            ("http://ann:s3@h?password=s3@s3", "http://***@h?***"),
+            ("amqp://ann:s3?s3=s3@h", "amqp://***"),
+            ("http://h?s3@s3", "http://***"),
+        ] {
+            assert_eq!([without_secrets(text), without_secrets(expected)], [expected; 2]);
+        }
     }
 
     #[test]

@@ -3,12 +3,15 @@
 use std::error::Error;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 pub use bytes::Bytes;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper::header::{HeaderValue, USER_AGENT};
+use hyper::header::{AUTHORIZATION, HeaderValue, USER_AGENT};
 pub use hyper::{Method, Request, Response, StatusCode, Uri, header};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use posthouse_model::text::percent;
 use posthouse_tls::outgoing::OutgoingTls;
 use posthouse_tls::server::TlsError;
 use tokio::time::timeout;
@@ -62,7 +65,8 @@ impl HttpClient {
         Ok(Self(builder.build(Dialer::new(config))))
     }
 
-    /// Sends a request with an absolute URL, and returns the answer whatever its status.
+    /// Sends a request with an absolute URL, and returns the answer whatever its status. A login in the URL is sent by
+    /// basic authentication.
     ///
     /// # Errors
     /// There is no complete answer within the limits.
@@ -72,6 +76,7 @@ impl HttpClient {
         limits: Limits,
     ) -> Result<Response<Bytes>, HttpError> {
         request.headers_mut().entry(USER_AGENT).or_insert(AGENT);
+        move_login(&mut request).map_err(|error| HttpError::Connect(error.to_string()))?;
         let exchange = async {
             let answer =
                 self.0.request(request.map(Full::new)).await.map_err(|error| match error.is_connect() {
@@ -103,6 +108,21 @@ impl HttpClient {
             answer => answer,
         }
     }
+}
+
+/// Moves the login of a URL into a header. The library would not send it, but would log it as a part of the host.
+fn move_login(request: &mut Request<Bytes>) -> hyper::http::Result<()> {
+    let Some((login, host)) = request.uri().authority().and_then(|all| all.as_str().rsplit_once('@')) else {
+        return Ok(());
+    };
+    let mut login =
+        HeaderValue::try_from(format!("Basic {}", STANDARD.encode(percent::decode(login).bytes)))?;
+    login.set_sensitive(true);
+    let mut parts = request.uri().clone().into_parts();
+    parts.authority = Some(host.parse()?);
+    *request.uri_mut() = Uri::from_parts(parts)?;
+    request.headers_mut().insert(AUTHORIZATION, login);
+    Ok(())
 }
 
 /// Returns the innermost error. The others only say in which layer it has happened.

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{Args, Parser, Subcommand};
+use posthouse_model::uri::without_secrets;
 
 #[cfg(feature = "backups")]
 use crate::backups;
@@ -282,12 +283,10 @@ fn one_line(error: &clap::Error) -> String {
         return format!("{command}: {absent}");
     }
     let mut text = error.to_string();
-    if let Some(ContextValue::String(value)) = error.get(ContextKind::InvalidValue)
-        && let Some((login, address)) = value.rsplit_once('@')
-        && login.contains("://")
-    {
-        // The part before the `@` may contain a password.
-        text = text.replace(value, &format!("...@{address}"));
+    for (_, context) in error.context() {
+        if let ContextValue::String(given) = context {
+            text = text.replace(given, &without_secrets(given));
+        }
     }
     let said = text.lines().map(str::trim).take_while(|line| !line.starts_with("Usage:"));
     let lines: Vec<&str> = said.filter(|line| !line.is_empty() && !line.starts_with("For more")).collect();

@@ -360,3 +360,21 @@ fn console_does_not_show_an_empty_broker_while_the_server_is_silent() {
     *setup.mood.lock() = Mood::Usual;
     eventually(|| (session.ask("GET", "queues").0 == 200).then_some(()));
 }
+
+#[test]
+fn secrets_in_a_url_reach_the_server_and_no_log() {
+    let logins = WebServer::start(|request| decide(request, Mood::Usual));
+    let url = format!("{}/user?key=s3cret", logins.url.replace("//", "//broker:s3cret@"));
+    let Setup { broker, .. } = start(|options| {
+        options
+            .set("POSTHOUSE__AUTH_HTTP__USER_PATH", url)
+            .set("POSTHOUSE__AUTH_HTTP__HTTP_METHOD", "get")
+            .set("POSTHOUSE__LOGGING__FILTER", "trace")
+    });
+    peer(&broker, ANN.0, ANN.1).close();
+    assert_eq!(logins.requests("/user")[0]["authorization"], "Basic YnJva2VyOnMzY3JldA==");
+    eventually(|| broker.log().contains("hyper_util").then_some(()));
+    for log in [broker.http().get("logs").to_string(), broker.log()] {
+        assert!(["s3cret", "YnJva2Vy", "a%26b"].iter().all(|secret| !log.contains(secret)));
+    }
+}

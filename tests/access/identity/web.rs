@@ -9,7 +9,7 @@ use std::thread;
 use posthouse_model::sync::Mutex;
 use posthouse_model::text::percent;
 
-/// The fields of a request's query or form, and its path under the name `path`.
+/// The fields of a request's query or form, with its `path` and, if it has one, its `authorization`.
 pub(super) type Fields = BTreeMap<String, String>;
 
 /// The status and the body; none to say nothing until the client gives up.
@@ -55,7 +55,9 @@ fn serve(socket: TcpStream, answer: &dyn Fn(&Fields) -> Answer, requests: &Mutex
         let (path, form) = target.split_once('?').unwrap_or((target, &body));
         let decode = |text: &str| String::from_utf8(percent::decode(&text.replace('+', " ")).bytes).unwrap();
         let pairs = form.split('&').filter_map(|pair| pair.split_once('=')).chain([("path", path)]);
-        let fields: Fields = pairs.map(|(name, value)| (decode(name), decode(value))).collect();
+        let login =
+            head.lines().filter_map(|line| line.split_once(": ")).find(|(name, _)| *name == "authorization");
+        let fields: Fields = pairs.chain(login).map(|(name, value)| (decode(name), decode(value))).collect();
         requests.lock().push(fields.clone());
         if let Some((status, body)) = answer(&fields) {
             let answer = format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len());

@@ -4,5 +4,6 @@ mod certificates;
 mod defaults;
 mod hardened;
 mod identity;
+mod printed_settings;
 mod small_devices;
 mod terminal;

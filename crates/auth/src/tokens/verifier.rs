@@ -5,6 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Validation, decode, decode_header};
 use posthouse_model::sync::RwLock;
+use posthouse_model::uri::without_secrets;
 use serde_json::Value;
 
 use super::keys::{self, Key};
@@ -107,7 +108,10 @@ impl Verifier {
         let (settings, fetched, prefix) = (&self.settings, self.fetched.read(), self.settings.prefix());
         let known: Vec<_> =
             self.keys.iter().chain(&*fetched).map(|key| key.id.as_deref().unwrap_or("any")).collect();
-        let issuer = settings.issuer.as_ref().map_or("any".to_owned(), |issuer| format!("{issuer:?}"));
+        let issuer = settings
+            .issuer
+            .as_ref()
+            .map_or("any".to_owned(), |issuer| format!("{:?}", without_secrets(issuer)));
         let mut ignored = settings.scopes_in(&claims);
         ignored.retain(|scope| !scope.strip_prefix(&prefix).is_some_and(Scopes::is_scope));
         let names: Vec<_> = claims.as_object().into_iter().flat_map(|claims| claims.keys()).collect();

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use posthouse_model::uri::without_secrets;
 use posthouse_outbound::http::{Bytes, HttpClient, Limits, StatusCode, Uri};
 use serde_json::Value;
 use tokio::sync::Mutex;
@@ -69,7 +70,8 @@ impl Endpoints {
         let document: Value = serde_json::from_slice(document).map_err(|_| "expected JSON")?;
         if document["issuer"] != issuer {
             return Err(format!(
-                "expected the issuer {issuer:?}, got {:.300}",
+                "expected the issuer {:?}, got {:.300}",
+                without_secrets(issuer),
                 document["issuer"].to_string()
             ));
         }

@@ -75,5 +75,5 @@ export function time(ms) {
 
 /** A text with stars for the password, if it is a URI with one. @param {string} text */
 export function withoutPassword(text) {
-  return text.replace(/(:\/\/[^:/]*:).*@/s, '$1***@').replace(/([?&]password=)[^&]*/g, '$1***');
+  return text.replace(/([?&]password=)[^&]*/g, '$1***').replace(/(:\/\/[^:/]*:).*@/s, '$1***@');
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use posthouse_auth::providers::Backend;
 use posthouse_auth::scopes::Scopes;
 use posthouse_identity::ldap::USERNAME;
+use posthouse_model::uri::without_secrets;
 use posthouse_outbound::http::Uri;
 
 use super::units::Given;
@@ -124,11 +125,7 @@ pub(super) fn url(given: &Given) -> Result<Option<String>, String> {
 
 /// Shows a URL without its login and its query, which may be secrets.
 pub(super) fn show_url(url: Option<&str>) -> String {
-    let Some(uri) = url.and_then(|url| url.parse::<Uri>().ok()) else { return quoted("none") };
-    let authority = uri.authority().map_or("", |authority| authority.as_str());
-    let (login, host) = authority.rsplit_once('@').map_or(("", authority), |(_, host)| ("***@", host));
-    let (scheme, query) = (uri.scheme_str().unwrap_or_default(), uri.query().map_or("", |_| "?***"));
-    quoted(&format!("{scheme}://{login}{host}{}{query}", uri.path()))
+    quoted(&without_secrets(url.unwrap_or("none")))
 }
 
 /// Reads a list whose items may also be separated by spaces.

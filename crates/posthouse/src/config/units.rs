@@ -4,6 +4,8 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use posthouse_model::uri::without_secrets;
+
 /// A value as it was given, before its type is known. TOML integers and booleans are kept as text, so that file,
 /// environment and flag are parsed alike.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -19,13 +21,10 @@ pub(super) enum Given {
 impl fmt::Display for Given {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::One(text) | Self::Unquoted(text) => match text.split_once("://").zip(text.rsplit_once('@'))
-            {
-                // A URL may have a password.
-                Some(((scheme, _), (_, host))) => write!(f, "{:?}", format!("{scheme}://***@{host}")),
-                None => write!(f, "{text:?}"),
-            },
-            Self::Many(texts) => write!(f, "{texts:?}"),
+            Self::One(text) | Self::Unquoted(text) => write!(f, "{:?}", without_secrets(text)),
+            Self::Many(texts) => {
+                f.debug_list().entries(texts.iter().map(|text| without_secrets(text))).finish()
+            }
         }
     }
 }

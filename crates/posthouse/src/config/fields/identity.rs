@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use posthouse_model::uri::without_secrets;
+
 use super::{Field, Secrecy};
 use crate::config::identity::{
     self, METHODS, optional_path, scope_table, show_path, show_table, show_url, url,
@@ -60,7 +62,7 @@ pub(super) const FIELDS: &[Field] = &[
         |v| show_table(v)
     ),
     field!(auth_ldap.servers, "hosts of the directory, or URLs like ldaps://HOST:PORT", |g| texts(g), |v| {
-        list(v.iter())
+        list(v.iter().map(|server| without_secrets(server)))
     }),
     field!(auth_ldap.port, "their port, 0 for 389, or 636 with use_ssl", |g| small(g, 0, 65_535), |v| v
         .to_string()),

@@ -3,6 +3,8 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use posthouse_model::uri::without_secrets;
+
 use super::settings::Settings;
 use super::units::{Given, Share};
 use super::values::{
@@ -531,7 +533,7 @@ const GENERAL: &[Field] = &[
         |v| list(v.iter())
     ),
     field!(auth_oauth2.issuer, "issuer of tokens, or \"any\"", |g| oauth2::text_or(g, "any"), |v| quoted(
-        v.as_deref().unwrap_or("any")
+        &without_secrets(v.as_deref().unwrap_or("any"))
     )),
     field!(
         auth_oauth2.scope_prefix,

@@ -1,7 +1,8 @@
 //! Sends spans of messages to an OpenTelemetry collector: OTLP by HTTP or HTTPS, in JSON.
 //!
 //! Spans are batched for a second, or until a request is full. If the collector is unreachable or busy, the request is
-//! retried twice, when the collector says; then the spans are dropped. Lost spans are logged once a minute.
+//! retried twice, when the collector says; then the spans are dropped. Lost spans are logged once a minute, and so
+//! is what a collector says with a partial success.
 
 use std::error::Error;
 use std::fmt;
@@ -81,7 +82,14 @@ impl Exporter {
             ("service.instance.id", json!(broker.settings().node_name)),
         ];
         let resource = json!({ "attributes": attributes.map(|(key, value)| attribute(key, value)) });
-        let sending = Sending { collector, client, resource, stop: stop.subscribe(), has_failed: false };
+        let sending = Sending {
+            collector,
+            client,
+            resource,
+            stop: stop.subscribe(),
+            has_failed: false,
+            objected: None,
+        };
         Self { task: tokio::spawn(send_all(sending, sink, spans)), stop }
     }
 
@@ -101,6 +109,8 @@ struct Sending {
     stop: watch::Receiver<bool>,
     /// Whether the last request failed.
     has_failed: bool,
+    /// When a partial success was last logged.
+    objected: Option<Instant>,
 }
 
 async fn send_all(mut sending: Sending, sink: SpanSink, mut spans: mpsc::Receiver<Span>) {
@@ -141,11 +151,12 @@ impl Sending {
         let problem = loop {
             let (problem, asked): (Box<dyn Error + Send + Sync>, _) =
                 match post(&self.client, &self.collector, body.clone()).await {
-                    Ok(Answer { status, rejected, .. }) if status.is_success() => {
+                    Ok(Answer { status, rejected, reason, .. }) if status.is_success() => {
                         if std::mem::take(&mut self.has_failed) {
                             info!(collector = %self.collector, "span export resumed");
                         }
-                        return rejected;
+                        self.note_objection(rejected, &reason);
+                        return rejected.min(spans.len() as u64);
                     }
                     Ok(Answer { status, .. }) if !is_transient(status) => {
                         break format!("HTTP status {status}").into();
@@ -164,6 +175,14 @@ impl Sending {
         }
         spans.len() as u64
     }
+
+    /// Logs a partial success. One that has a reason and rejects nothing is a warning of the collector.
+    fn note_objection(&mut self, rejected: u64, reason: &str) {
+        if (rejected > 0 || !reason.is_empty()) && self.objected.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
+            self.objected = Some(Instant::now());
+            warn!(collector = %self.collector, rejected, reason, "span export succeeded partially");
+        }
+    }
 }
 
 /// Returns whether a status is transient, so that a retry may succeed.
@@ -178,6 +197,8 @@ struct Answer {
     pause: Option<Duration>,
     /// Spans of a partial success that it has not accepted.
     rejected: u64,
+    /// The beginning of its explanation.
+    reason: String,
 }
 
 async fn post(
@@ -192,9 +213,16 @@ async fn post(
     let pause =
         head.headers.get(RETRY_AFTER).and_then(|given| retry_after(given.to_str().ok()?, SystemTime::now()));
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let rejected = &body["partialSuccess"]["rejectedSpans"];
+    // Protobuf's JSON has two spellings of each field.
+    let field = |of: &Value, names: [&str; 2]| {
+        names.iter().find_map(|name| of.get(name)).cloned().unwrap_or_default()
+    };
+    let partial = field(&body, ["partialSuccess", "partial_success"]);
+    let reason =
+        format!("{:.300}", field(&partial, ["errorMessage", "error_message"]).as_str().unwrap_or_default());
+    let rejected = field(&partial, ["rejectedSpans", "rejected_spans"]);
     let rejected = rejected.as_u64().or_else(|| rejected.as_str()?.parse().ok()).unwrap_or_default();
-    Ok(Answer { status: head.status, pause, rejected })
+    Ok(Answer { status: head.status, pause, rejected, reason })
 }
 
 /// Reads seconds, or a date.

@@ -160,7 +160,7 @@ fn collector_gets_its_login_and_its_pause_and_losses_are_logged() {
     let mut peer = broker.peer();
     let properties = Properties { headers: traced("01"), ..Properties::default() };
     peer.publish_with(1, &Publish { properties, ..Publish::to("", "q") });
-    let partly = r#"{"partialSuccess":{"rejectedSpans":"1"}}"#;
+    let partly = r#"{"partialSuccess":{"rejectedSpans":"1","errorMessage":"too old"}}"#;
     let times =
         [("429 Too Many Requests\r\nretry-after: 2", ""), ("200 OK", partly)].map(|(status, body)| {
             let (mut socket, _) = listener.accept().unwrap();
@@ -176,5 +176,6 @@ fn collector_gets_its_login_and_its_pause_and_losses_are_logged() {
         });
     assert!(times[1] - times[0] >= std::time::Duration::from_secs(2));
     crate::management::eventually(|| broker.log().contains("spans were lost").then_some(()));
+    assert!(broker.log().contains(r#"rejected=1 reason="too old""#));
     assert!(broker.log().contains("lost=1") && !broker.log().contains("s3cr"), "{}", broker.log());
 }

@@ -150,3 +150,18 @@ fn stored_users_cannot_log_in_without_their_backend() {
     assert_eq!(broker.http().ask("GET", "whoami").0, 401);
     assert!(device(&broker, "bob", "bob-secret").is_some());
 }
+
+#[test]
+fn expired_account_loses_its_connection() {
+    let server = Slapd::start();
+    server.set("ann", "accountExpires", &i64::MAX.to_string());
+    server.set("bob", "accountExpires", "0");
+    let broker =
+        Broker::start(by_lookup(&server.address).set("POSTHOUSE__AUTH_LDAP__REFRESH_INTERVAL", "1s"));
+    let (mut bob, mut ann) = (peer(&broker, "bob", "bob-secret"), peer(&broker, "ann", "ann-secret"));
+    // The beginning of 2020.
+    server.set("ann", "accountExpires", "132223104000000000");
+    assert_eq!(ann.connection_closed().reply_code, 320);
+    assert_explains(&broker, "ann", "ann-secret", &["the account has expired"]);
+    bob.open_channel(2);
+}

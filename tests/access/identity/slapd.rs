@@ -15,6 +15,7 @@ pub(super) const ADMIN: (&str, &str) = ("cn=admin,dc=example", "admin-secret");
 /// It takes a bind without a password for an anonymous one, as Active Directory does.
 const SETTINGS: &str = "include /etc/ldap/schema/core.schema
 include /etc/ldap/schema/cosine.schema
+attributetype ( 1.2.840.113556.1.4.159 NAME 'accountExpires' SYNTAX 1.3.6.1.4.1.1466.115.121.1.27 )
 modulepath /usr/lib/ldap
 moduleload back_mdb
 allow bind_anon_dn
@@ -58,7 +59,8 @@ impl Slapd {
         eventually(|| TcpStream::connect(&address).ok());
         let server = Self { address, tls_address, process, directory };
         let user = |(dn, name): (&str, &str)| {
-            let classes = "objectClass: account\nobjectClass: simpleSecurityObject";
+            let classes =
+                "objectClass: account\nobjectClass: simpleSecurityObject\nobjectClass: extensibleObject";
             format!("dn: uid={dn},dc=example\n{classes}\nuid: {name}\nuserPassword: {name}-secret\n\n")
         };
         let group = |(name, member): (&str, &str)| {
@@ -74,6 +76,13 @@ impl Slapd {
 
     pub(super) fn certificate(&self) -> PathBuf {
         self.directory.path().join("certificate.pem")
+    }
+
+    /// Sets an attribute of a user.
+    pub(super) fn set(&self, user: &str, name: &str, value: &str) {
+        self.change(&format!(
+            "dn: uid={user},dc=example\nchangetype: modify\nreplace: {name}\n{name}: {value}\n"
+        ));
     }
 
     /// Applies LDIF.

@@ -5,7 +5,9 @@ use posthouse_auth::grant::Grant;
 use posthouse_auth::providers::{Accepted, Backend, Denial};
 use posthouse_auth::scopes::Scopes;
 use posthouse_model::name::Name;
+use time::OffsetDateTime;
 
+use super::account::CLOSING;
 use super::names::{Naming, normal};
 use super::{EVERYBODY, LdapSettings, Searcher, USERNAME};
 
@@ -13,10 +15,6 @@ use super::{EVERYBODY, LdapSettings, Searcher, USERNAME};
 const NESTING_MAX: usize = 8;
 
 const MEMBER_OF: &str = "memberOf";
-
-/// The flags of an account in Active Directory, and the one that disables it.
-const ACCOUNT_CONTROL: &str = "userAccountControl";
-const DISABLED: u32 = 2;
 
 /// Asks for no attribute (RFC 4511, section 4.5.1.8).
 const NO_ATTRIBUTES: &str = "1.1";
@@ -78,7 +76,8 @@ impl Login<'_> {
     }
 
     async fn entry_of(&mut self, filled: &str) -> Result<SearchEntry, Denial> {
-        let attributes = [self.naming.attribute.as_str(), MEMBER_OF, ACCOUNT_CONTROL];
+        let mut attributes = vec![self.naming.attribute.as_str(), MEMBER_OF];
+        attributes.extend(CLOSING.map(|(name, ..)| name));
         let mut found = match &self.settings.dn_lookup {
             Some((attribute, base)) => {
                 let filter = format!("({attribute}={})", ldap_escape(filled));
@@ -90,12 +89,13 @@ impl Login<'_> {
         let entry = found.pop().filter(|_| count == 1);
         let entry = entry
             .ok_or_else(|| Denial::Refused(format!("expected one entry for {filled:?}, got {count}")))?;
-        // A bind would tell, but a renewal has none.
-        let flags = values(&entry, ACCOUNT_CONTROL).first().and_then(|flags| flags.parse::<u32>().ok());
-        match flags.is_some_and(|flags| flags & DISABLED != 0) {
-            true => Err(Denial::Refused("the account is disabled".to_owned())),
-            false => Ok(entry),
+        let now = OffsetDateTime::now_utc();
+        for (name, closes, reason) in CLOSING {
+            if values(&entry, name).iter().any(|value| closes(value, now)) {
+                return Err(Denial::Refused(reason.to_owned()));
+            }
         }
+        Ok(entry)
     }
 
     /// Returns the groups that the entry names, those that name it, and those that name any of these.

@@ -3,6 +3,8 @@
 //! Speaking to the server needs the cargo feature `ldap`.
 
 #[cfg(feature = "ldap")]
+mod account;
+#[cfg(feature = "ldap")]
 mod directory;
 #[cfg(feature = "ldap")]
 mod login;

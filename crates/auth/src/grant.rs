@@ -58,6 +58,12 @@ impl Standing {
         self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, if_due).is_ok()
     }
 
+    /// Notes that the last turn got an answer from an earlier time, so that the next is due sooner.
+    pub fn backdate(&self, asked_ms: u64) {
+        let unless_withdrawn = |last_ms: u64| (last_ms != WITHDRAWN).then_some(last_ms.min(asked_ms));
+        let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, unless_withdrawn);
+    }
+
     /// Ends the login for good.
     pub fn withdraw(&self) {
         self.0.store(WITHDRAWN, Ordering::Relaxed);

@@ -105,6 +105,20 @@ pub trait Provider: fmt::Debug + Send + Sync {
     fn refresh_interval(&self) -> Option<Duration> {
         None
     }
+
+    /// Asks whether an earlier login still holds.
+    fn renew<'a>(&'a self, attempt: &'a Attempt) -> Later<'a, Renewal> {
+        Box::pin(async { Renewal { answer: self.log_in(attempt).await, age: Duration::ZERO } })
+    }
+}
+
+/// What a [`Provider`] says about an earlier login.
+#[derive(Debug)]
+pub struct Renewal {
+    /// What a login would get.
+    pub answer: Result<Accepted, Denial>,
+    /// How long ago the server was asked: the logins of one user may share an answer.
+    pub age: Duration,
 }
 
 /// A login that a [`Provider`] is to verify.
@@ -147,7 +161,7 @@ pub struct Device {
 }
 
 /// A login that a [`Provider`] has accepted.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Accepted {
     /// The user and the permissions.
     pub grant: Grant,

@@ -10,3 +10,4 @@ pub mod http_backend;
 pub mod ldap;
 pub mod oidc;
 mod requests;
+mod rounds;

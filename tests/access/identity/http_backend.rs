@@ -378,3 +378,20 @@ fn secrets_in_a_url_reach_the_server_and_no_log() {
         assert!(["s3cret", "YnJva2Vy", "a%26b"].iter().all(|secret| !log.contains(secret)));
     }
 }
+
+#[test]
+fn simultaneous_logins_with_one_password_are_one_request() {
+    let slow = WebServer::start(|request| {
+        std::thread::sleep(std::time::Duration::from_millis(300));
+        decide(request, Mood::Usual)
+    });
+    let Setup { broker, .. } = start(|options| {
+        options
+            .set("POSTHOUSE__AUTH_HTTP__USER_PATH", format!("{}/user", slow.url))
+            .standalone("each node asks once")
+    });
+    let clients = [(); 12].map(|()| api(&broker, ANN.0, ANN.1));
+    let calls = clients.map(|client| std::thread::spawn(move || client.get("whoami")));
+    calls.into_iter().for_each(|call| assert_eq!(call.join().unwrap()["name"], "ann"));
+    assert_eq!(slow.requests("/user").len(), 1);
+}

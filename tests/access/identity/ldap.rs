@@ -165,3 +165,26 @@ fn expired_account_loses_its_connection() {
     assert_explains(&broker, "ann", "ann-secret", &["the account has expired"]);
     bob.open_channel(2);
 }
+
+#[test]
+fn old_password_is_tried_once_for_all_connections() {
+    let server = Slapd::start();
+    let options = by_pattern(&server.address)
+        .set("POSTHOUSE__AUTH__BACKENDS", "ldap")
+        .standalone("each node tries once");
+    let broker = Broker::start(options.set("POSTHOUSE__AUTH_LDAP__REFRESH_INTERVAL", "1s"));
+    let old = [(); 12].map(|()| peer(&broker, "ann", "ann-secret"));
+    let changed = std::time::Instant::now();
+    server.set("ann", "userPassword", "new-secret");
+    let mut new = peer(&broker, "ann", "new-secret");
+    old.into_iter().for_each(|mut old| assert_eq!(old.connection_closed().reply_code, 320));
+    assert_eq!(server.refused_binds(), 1);
+    // Clients that come back cost one more try in each interval.
+    let clients = [(); 6].map(|()| api(&broker, "ann", "ann-secret"));
+    let calls = clients.map(|client| std::thread::spawn(move || client.ask("GET", "whoami").0));
+    calls.into_iter().for_each(|call| assert_eq!(call.join().unwrap(), 401));
+    assert!(server.refused_binds() as u64 <= 2 + changed.elapsed().as_secs());
+    new.open_channel(2);
+    server.set("ann", "userPassword", "ann-secret");
+    eventually(|| device(&broker, "ann", "ann-secret"));
+}

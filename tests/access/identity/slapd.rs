@@ -49,7 +49,7 @@ impl Slapd {
         let mut command = Command::new("/usr/sbin/slapd");
         command.args([
             "-d",
-            "0",
+            "stats",
             "-f",
             "slapd.conf",
             "-h",
@@ -76,6 +76,16 @@ impl Slapd {
 
     pub(super) fn certificate(&self) -> PathBuf {
         self.directory.path().join("certificate.pem")
+    }
+
+    /// Returns how many binds it has refused so far.
+    pub(super) fn refused_binds(&self) -> usize {
+        // Its log is complete when it has this change.
+        let changes = || self.process.stderr().matches("MOD attr=description").count();
+        let before = changes();
+        self.set("bob", "description", "changed");
+        eventually(|| (changes() > before).then_some(()));
+        self.process.stderr().matches(" err=49 ").count()
     }
 
     /// Sets an attribute of a user.

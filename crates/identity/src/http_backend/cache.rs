@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 
 use posthouse_auth::providers::Answer;
 use posthouse_model::sync::Mutex;
-use sha2::{Digest, Sha256};
 
-use crate::requests::Form;
+use crate::rounds::Key;
 
 /// Verdicts in each of the two generations.
 const GENERATION_MAX: usize = 50_000;
@@ -29,24 +28,21 @@ impl Entry {
 
 pub(super) struct Cache {
     ttl: Duration,
-    salt: [u8; 16],
     generations: Mutex<Generations>,
 }
 
 /// The newer one replaces the older when it is full, or when all of the older has expired.
 struct Generations {
-    newer: HashMap<[u8; 32], Entry>,
-    older: HashMap<[u8; 32], Entry>,
+    newer: HashMap<Key, Entry>,
+    older: HashMap<Key, Entry>,
     older_expires: Instant,
 }
 
 impl Cache {
-    pub(super) fn new(ttl: Duration) -> Result<Self, String> {
-        let mut salt = [0; 16];
-        getrandom::fill(&mut salt).map_err(|problem| format!("cannot generate random numbers: {problem}"))?;
+    pub(super) fn new(ttl: Duration) -> Self {
         let generations =
             Generations { newer: HashMap::new(), older: HashMap::new(), older_expires: Instant::now() };
-        Ok(Self { ttl, salt, generations: Mutex::new(generations) })
+        Self { ttl, generations: Mutex::new(generations) }
     }
 
     /// Returns when a verdict expires that is given now.
@@ -54,8 +50,8 @@ impl Cache {
         Instant::now() + self.ttl
     }
 
-    pub(super) fn find(&self, url: &str, form: &Form) -> Option<Entry> {
-        let (key, all) = (self.key(url, form), self.generations.lock());
+    pub(super) fn find(&self, key: Key) -> Option<Entry> {
+        let all = self.generations.lock();
         all.newer
             .get(&key)
             .or_else(|| all.older.get(&key))
@@ -63,23 +59,13 @@ impl Cache {
             .cloned()
     }
 
-    pub(super) fn keep(&self, url: &str, form: &Form, verdict: Verdict) -> Entry {
-        let (key, entry) = (self.key(url, form), Entry { verdict, expires: self.next_expiry() });
+    pub(super) fn keep(&self, key: Key, verdict: Verdict) -> Entry {
+        let entry = Entry { verdict, expires: self.next_expiry() };
         let mut all = self.generations.lock();
         if all.newer.len() >= GENERATION_MAX || all.older_expires <= Instant::now() {
             (all.older, all.older_expires) = (std::mem::take(&mut all.newer), entry.expires);
         }
         all.newer.insert(key, entry.clone());
         entry
-    }
-
-    fn key(&self, url: &str, form: &Form) -> [u8; 32] {
-        Sha256::new()
-            .chain_update(self.salt)
-            .chain_update(url)
-            .chain_update(" ")
-            .chain_update(&form.0)
-            .finalize()
-            .into()
     }
 }

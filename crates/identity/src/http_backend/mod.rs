@@ -20,6 +20,7 @@ use tracing::debug;
 
 use crate::health::Health;
 use crate::requests::{Form, request};
+use crate::rounds::Rounds;
 use cache::{Cache, Entry, Verdict};
 
 /// Requests at a time. Further ones wait, within their time.
@@ -60,6 +61,7 @@ struct Inner {
     client: HttpClient,
     runtime: Handle,
     cache: Cache,
+    rounds: Rounds<Result<Entry, String>>,
     health: Health,
     requests: Semaphore,
     long_waits: Semaphore,
@@ -78,9 +80,10 @@ impl HttpBackend {
     /// # Errors
     /// The system has no random numbers.
     pub fn new(settings: HttpSettings, client: HttpClient, runtime: Handle) -> Result<Self, String> {
-        let (cache, health) = (Cache::new(settings.cache_ttl)?, Health::new("http"));
+        let (cache, health) = (Cache::new(settings.cache_ttl), Health::new("http"));
+        let rounds = Rounds::new(Duration::ZERO)?;
         let (requests, long_waits) = (Semaphore::new(REQUESTS_MAX), Semaphore::new(LONG_WAITS_MAX));
-        Ok(Self(Arc::new(Inner { settings, client, runtime, cache, health, requests, long_waits })))
+        Ok(Self(Arc::new(Inner { settings, client, runtime, cache, rounds, health, requests, long_waits })))
     }
 }
 
@@ -115,21 +118,26 @@ impl Inner {
 
     /// Returns an earlier verdict, or asks for one.
     async fn decide(&self, url: &str, form: &Form) -> Result<Entry, String> {
-        if let Some(known) = self.cache.find(url, form) {
+        let key = self.rounds.key(url, form.0.as_bytes());
+        if let Some(known) = self.cache.find(key) {
             return Ok(known);
         }
+        let ask = || async { Ok(self.cache.keep(key, self.fetch(url, form).await?)) };
+        self.rounds.join(key, |_, _| false).answer.get_or_init(ask).await.clone()
+    }
+
+    async fn fetch(&self, url: &str, form: &Form) -> Result<Verdict, String> {
         let time = self.settings.request_timeout;
         let answer = timeout(time, self.send(url, form)).await;
         let answer =
             answer.unwrap_or_else(|_| Ok(Err(HttpError::TimedOut(time))))?.map_err(|it| it.to_string());
         self.health.note(&answer);
         let answer = answer?;
-        let verdict = match answer.status().as_u16() {
+        Ok(match answer.status().as_u16() {
             200 => read_verdict(answer.body()),
             status @ (401 | 403) => Err(format!("the server has answered with the status {status}")),
             status => return Err(format!("expected the HTTP status 200, got {status}")),
-        };
-        Ok(self.cache.keep(url, form, verdict))
+        })
     }
 
     /// The outer error is that the question does not fit into a request, which says nothing about the server.
@@ -193,7 +201,7 @@ impl Provider for HttpBackend {
 impl Authorizer for HttpBackend {
     fn recall(&self, subject: &Subject, question: &Question) -> Option<Answer> {
         let Some((url, form)) = self.0.form_of(subject, question) else { return Some(self.0.allowance()) };
-        self.0.cache.find(url, &form).map(|entry| entry.answer())
+        self.0.cache.find(self.0.rounds.key(url, form.0.as_bytes())).map(|entry| entry.answer())
     }
 
     fn ask<'a>(&'a self, subject: &'a Subject, question: &'a Question) -> Later<'a, Option<Answer>> {

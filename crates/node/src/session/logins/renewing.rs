@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use posthouse_auth::authorities::Authorities;
 use posthouse_auth::grant::Grant;
-use posthouse_auth::providers::{Attempt, Denial};
+use posthouse_auth::providers::{Attempt, Denial, Renewal};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tracing::{debug, info};
@@ -53,7 +53,9 @@ fn begin_if_due(authorities: &Authorities, grant: &Arc<Grant>) -> Option<JoinHan
         let (user, backend) = (grant.user.as_str(), grant.backend.name());
         let attempt =
             Attempt { user: user.into(), password: grant.password.clone(), origin: grant.origin.clone() };
-        let reason = match server.log_in(&attempt).await {
+        let Renewal { answer, age } = server.renew(&attempt).await;
+        grant.standing.backdate(now_ms().saturating_sub(age.as_millis() as u64));
+        let reason = match answer {
             Ok(now) if now.grant.scopes.are_narrower_than(&grant.scopes) => "it has lost scopes".to_owned(),
             Ok(_) => return,
             Err(Denial::Refused(reason)) => reason,

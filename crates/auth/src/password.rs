@@ -234,7 +234,7 @@ impl PasswordHash {
     }
 
     /// Returns whether verifying takes microseconds.
-    pub(crate) fn is_fast(&self) -> bool {
+    pub fn is_fast(&self) -> bool {
         !matches!(self.0, Hash::Argon2id { .. } | Hash::Pbkdf2Sha256 { .. } | Hash::Mosquitto(_))
     }
 }

@@ -3,7 +3,13 @@
 use std::fs;
 use std::path::Path;
 
-use posthouse_testkit::program;
+use posthouse_testkit::{Broker, Handshake, Options, Process, TIMEOUT, program};
+use tempfile::NamedTempFile;
+
+use crate::management::eventually;
+
+const USER: (&str, &str) = ("POSTHOUSE__AUTH__DEFAULT_USER", "admin");
+const PASSWORD: (&str, &str) = ("POSTHOUSE__AUTH__DEFAULT_PASS", "s3cret");
 
 /// Returns all that the command prints, complaints too.
 fn config(file: &Path, env: &[(&str, &str)]) -> String {
@@ -13,7 +19,7 @@ fn config(file: &Path, env: &[(&str, &str)]) -> String {
 
 #[test]
 fn no_url_is_printed_with_its_secrets() {
-    let file = tempfile::NamedTempFile::new().unwrap();
+    let file = NamedTempFile::new().unwrap();
     for (setting, shown) in [
         ("database.a.url = 'postgres://h/d?user=a@b&password=s3cret'", "postgres://h/d?user=a%40b\""),
         ("database.a.url = 'postgres://h:1/d?password=s3cret@s3cret'", "postgres://h:1/d\""),
@@ -31,4 +37,53 @@ fn no_url_is_printed_with_its_secrets() {
     }
     let misplaced = program().args(["config", "amqp://a:s3cret@h"]).output().unwrap();
     assert!(String::from_utf8(misplaced.stderr).unwrap().contains("'amqp://***@h'"));
+}
+
+/// Saves the output with these variables, and then the output for that file.
+fn saved(env: &[(&str, &str)]) -> NamedTempFile {
+    let file = NamedTempFile::new().unwrap();
+    for env in [env, &[]] {
+        fs::write(&file, config(file.path(), env)).unwrap();
+    }
+    file
+}
+
+#[test]
+fn saved_output_makes_no_new_broker_without_its_secrets() {
+    let without_comments = NamedTempFile::new().unwrap();
+    fs::write(&without_comments, "auth.default_user = 'admin'").unwrap();
+    for (file, missing) in [
+        (saved(&[USER, PASSWORD]), "auth.default_pass"),
+        (saved(&[PASSWORD]), "auth.default_pass"),
+        (without_comments, "auth.default_pass"),
+        (saved(&[("POSTHOUSE__ENCRYPTION__KEY_COMMAND", "cat keys")]), "encryption.key_command"),
+    ] {
+        let (dir, mut command) = (tempfile::tempdir().unwrap(), program());
+        command.args(["--amqp=127.0.0.1:0", "--mqtt=off", "--web-mqtt=off", "--http=off", "--metrics=off"]);
+        let mut broker =
+            Process::spawn(command.arg("--config").arg(file.path()).arg("--data-dir").arg(dir.path()));
+        assert_eq!(broker.line(TIMEOUT), None);
+        assert!(!broker.wait(TIMEOUT).success());
+        eventually(|| broker.stderr().contains(&format!("{missing}: expected")).then_some(()));
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
+    }
+}
+
+#[test]
+fn saved_output_starts_an_existing_broker_with_warnings() {
+    let file = saved(&[USER, PASSWORD, ("POSTHOUSE__AUTH__ANONYMOUS_PASS", "s3cret")]);
+    let options =
+        Options::log().standalone("the file is that of one broker").flag("--config", file.path().display());
+    let mut broker = Broker::start(options.clone().set(PASSWORD.0, "guest"));
+    assert!(!broker.stop_for_log().contains("is missing"));
+    broker.start_again_with(options);
+    broker.peer_with(&Handshake::plain("admin", "guest")).close();
+    eventually(|| broker.log().contains("admin has the password guest").then_some(()));
+    broker.ctl(&["delete_user", "admin"]);
+    let log = broker.stop_for_log();
+    for warning in ["default_pass is missing", "anonymous_pass lacks the secret"] {
+        assert!(log.contains(warning), "{log}");
+    }
+    broker.start_again();
+    while !broker.process().line(TIMEOUT).unwrap().contains("made the user admin with the password") {}
 }

@@ -3,7 +3,6 @@
 use std::hint::black_box;
 use std::path::Path;
 
-use super::error::Origin;
 use super::fields::{FIELDS, Secrecy};
 use super::layers::{self, One};
 use super::units::Given;
@@ -50,8 +49,7 @@ pub fn setting(input: &[u8]) {
 }
 
 fn apply(given: Result<Vec<One>, ConfigError>) {
-    let origins = vec![Origin::Default; FIELDS.len()];
-    let mut loaded = Loaded { settings: Settings::new(MACHINE), warnings: Vec::new(), origins };
+    let mut loaded = Loaded::new(MACHINE);
     let set = given.and_then(|given| given.into_iter().try_for_each(|one| loaded.set(one)));
     drop(set.and_then(|()| profile::apply(&mut loaded)).map_err(|error| error.to_string()));
     black_box((loaded.settings.memory.budget_bytes(), loaded.settings.memory.watermark_bytes()));

@@ -19,6 +19,7 @@ pub(crate) mod fuzzing;
 pub(crate) mod identity;
 mod kafka;
 mod layers;
+mod left_out;
 mod named;
 mod oauth2;
 mod profile;
@@ -57,6 +58,8 @@ pub(crate) struct Loaded {
     /// Variables that probably were meant to be settings, one line each.
     pub(crate) warnings: Vec<String>,
     origins: Vec<Origin>,
+    /// The names of the secrets that the file [lacks](left_out).
+    left_out: Vec<String>,
 }
 
 /// Reads every layer. The error is the first one in the lowest layer that has any.
@@ -67,39 +70,42 @@ pub(crate) fn load(
     machine: Machine,
 ) -> Result<Loaded, ConfigError> {
     let env: Vec<_> = env.collect();
-    let mut loaded = Loaded {
-        settings: Settings::new(machine),
-        warnings: layers::near_misses(env.iter().filter_map(|(name, _)| name.to_str())),
-        origins: vec![Origin::Default; FIELDS.len()],
-    };
+    let mut loaded = Loaded::new(machine);
+    loaded.warnings = layers::near_misses(env.iter().filter_map(|(name, _)| name.to_str()));
     let variables = rabbitmq::Variables::new(&env);
-    let mut given =
+    let (mut given, toml) =
         file.map(|path| from_file(path, &variables, &mut loaded)).transpose()?.unwrap_or_default();
     given.extend(layers::from_env(env.into_iter())?);
     given.extend(layers::from_flags(flags)?);
+    loaded.warnings.extend(left_out::placeholders(&given));
     given.into_iter().try_for_each(|one| loaded.set(one))?;
     refuse_absent(&loaded, &Settings::new(machine))?;
     variables.apply_to_user(&mut loaded)?;
     profile::apply(&mut loaded)?;
     variables.apply_to_port(&mut loaded)?;
+    if let Some(text) = toml {
+        loaded.note_left_out(&text);
+    }
     Ok(loaded)
 }
 
-/// Returns the settings of a file. Its bridges, databases and warnings go to `loaded`.
+/// Returns the settings of a file, and its text if it is TOML. Its bridges, databases and warnings go to `loaded`.
 fn from_file(
     path: &Path,
     variables: &rabbitmq::Variables,
     loaded: &mut Loaded,
-) -> Result<Vec<One>, ConfigError> {
+) -> Result<(Vec<One>, Option<String>), ConfigError> {
     let text = if path.is_dir() { None } else { Some(layers::read_text(path)?) };
     match text.filter(|text| !rabbitmq::is_its_file(path, text)) {
         Some(text) => {
             let given = layers::from_text(path, &text)?;
             loaded.settings.bridges = bridges::SECTION.read_all(path, &text)?;
             loaded.settings.databases = databases::SECTION.read_all(path, &text)?;
-            Ok(given)
+            Ok((given, Some(text)))
         }
-        None => rabbitmq::read(path, variables, loaded.settings.memory.total, &mut loaded.warnings),
+        None => {
+            Ok((rabbitmq::read(path, variables, loaded.settings.memory.total, &mut loaded.warnings)?, None))
+        }
     }
 }
 
@@ -124,6 +130,15 @@ fn refuse_absent(loaded: &Loaded, defaults: &Settings) -> Result<(), ConfigError
 }
 
 impl Loaded {
+    fn new(machine: Machine) -> Self {
+        Self {
+            settings: Settings::new(machine),
+            warnings: Vec::new(),
+            origins: vec![Origin::Default; FIELDS.len()],
+            left_out: Vec::new(),
+        }
+    }
+
     fn set(&mut self, One { field: index, value, origin }: One) -> Result<(), ConfigError> {
         let field = &FIELDS[index];
         (field.set)(&mut self.settings, &value).map_err(|expected| ConfigError::Value {
@@ -152,17 +167,19 @@ impl Loaded {
     pub(crate) fn to_toml(&self) -> String {
         let mut text = String::new();
         let mut section = "";
+        let defaults = Settings::new(Machine { memory: self.settings.memory.total });
         for (field, origin) in FIELDS.iter().zip(&self.origins) {
             if field.section != section {
                 let gap = if section.is_empty() { "" } else { "\n" };
                 text += &format!("{gap}[{}]\n", field.section);
                 section = field.section;
             }
-            let key = field.key;
-            let line = if field.secrecy == Secrecy::LeftOut && *origin != Origin::Default {
-                format!("# {key} is set and not shown")
-            } else {
-                format!("{key} = {}", (field.show)(&self.settings))
+            let value = (field.show)(&self.settings);
+            let is_secret =
+                field.secrecy == Secrecy::LeftOut && value != (field.show)(&defaults) && value != "\"\"";
+            let line = match is_secret || self.lacks(&field.name()) {
+                true => left_out::comment(field),
+                false => format!("{} = {value}", field.key),
             };
             text += &format!("{line:<44} # {origin}; {}\n", field.doc);
         }

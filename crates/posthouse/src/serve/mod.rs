@@ -83,6 +83,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
     let hangup = runtime.block_on(async { signal(SignalKind::hangup()) });
     let hangup = hangup.map_err(|e| format!("cannot watch for signals: {e}"))?;
     let settings = &loaded.settings;
+    loaded.check_left_out()?;
     let mut options = start_options(settings)?;
     options.auth.providers = identity::providers(loaded, &options.auth, runtime.handle())?;
     let places = places(loaded, &options.storage_mode, files);
@@ -168,10 +169,23 @@ fn places(loaded: &Loaded, storage_mode: &StorageMode, files: Option<u64>) -> Pl
     Places { sockets: max_sockets, http }
 }
 
-/// Prints a generated password, once. With the hardened profile, warns if the user `guest` exists.
+/// Prints a generated password, once. Warns if other machines can log in as the first user with the password `guest`,
+/// and with the hardened profile if the user `guest` exists.
 fn report_users(broker: &Broker, settings: &Settings, (user, password): &(String, String)) {
     if broker.has_new_user() && settings.auth.default_pass.is_empty() {
         cli::print(&format!("made the user {user} with the password {password}, which is not shown again\n"));
+    }
+    let stored = broker.authorities().user(user).and_then(|user| user.password);
+    // Without SCRAM that password has got a fast hash, so a slow one need not delay the start.
+    let stored = stored.filter(|hash| hash.is_fast() || settings.auth.scram);
+    let is_meant = user == "guest" && password == "guest";
+    if !is_meant
+        && !settings.auth.loopback_users.contains(user)
+        && stored.is_some_and(|hash| hash.verify(b"guest"))
+    {
+        tracing::warn!(
+            "user {user} has the password guest, from any address; use posthouse ctl change_password"
+        );
     }
     if settings.server.profile == Profile::Hardened
         && broker.authorities().users().iter().any(|user| &*user.name == "guest")

@@ -14,7 +14,7 @@ use super::values::{
     or_none, origins, path_or_none, path_prefix, paths, quoted, show_path_or_none, size, small, storage,
     storage_name, undefined_queues, undefined_queues_name, versions, vhost, whole_seconds, word,
 };
-use super::{audit, cluster, oauth2, protection};
+use super::{audit, cluster, left_out, oauth2, protection};
 
 /// One setting.
 pub(super) struct Field {
@@ -498,7 +498,7 @@ const GENERAL: &[Field] = &[
         |v| quoted(v.as_deref().map_or("any", |password| if password == "guest" {
             password
         } else {
-            "not shown"
+            left_out::NOT_SHOWN
         }))
     ),
     field!(auth.default_user, "created in an empty user database", |g| filled(g, "a user name"), |v| quoted(

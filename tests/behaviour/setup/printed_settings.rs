@@ -87,3 +87,23 @@ fn saved_output_starts_an_existing_broker_with_warnings() {
     broker.start_again();
     while !broker.process().line(TIMEOUT).unwrap().contains("made the user admin with the password") {}
 }
+
+#[test]
+fn image_opens_only_what_rabbitmqs_files_enable() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("rabbitmq.conf"), "heartbeat = 30").unwrap();
+    let open_ports = || {
+        let printed = config(dir.path(), &[("POSTHOUSE__SERVER__LISTEN_EVERYWHERE", "true")]);
+        let ports = printed
+            .split('"')
+            .filter_map(|text| text.strip_prefix("0.0.0.0:").or(text.strip_prefix("[::]:")));
+        ports.collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(open_ports(), "5672 15672 15692");
+    for (plugins, ports) in
+        [("", "5672"), ("rabbitmq_management", "5672 15672"), ("rabbitmq_mqtt", "5672 1883")]
+    {
+        fs::write(dir.path().join("enabled_plugins"), format!("[{plugins}].")).unwrap();
+        assert_eq!(open_ports(), ports);
+    }
+}

@@ -60,6 +60,8 @@ pub(crate) struct Loaded {
     origins: Vec<Origin>,
     /// The names of the secrets that the file [lacks](left_out).
     left_out: Vec<String>,
+    /// The sections whose listeners RabbitMQ's files decide on, each with its plugin.
+    by_plugins: &'static [(&'static str, &'static str)],
 }
 
 /// Reads every layer. The error is the first one in the lowest layer that has any.
@@ -103,9 +105,7 @@ fn from_file(
             loaded.settings.databases = databases::SECTION.read_all(path, &text)?;
             Ok((given, Some(text)))
         }
-        None => {
-            Ok((rabbitmq::read(path, variables, loaded.settings.memory.total, &mut loaded.warnings)?, None))
-        }
+        None => Ok((rabbitmq::read(path, variables, loaded)?, None)),
     }
 }
 
@@ -136,6 +136,7 @@ impl Loaded {
             warnings: Vec::new(),
             origins: vec![Origin::Default; FIELDS.len()],
             left_out: Vec::new(),
+            by_plugins: &[],
         }
     }
 

@@ -25,11 +25,21 @@ pub(super) fn apply(loaded: &mut Loaded) -> Result<(), ConfigError> {
 }
 
 fn listen_everywhere(loaded: &mut Loaded) {
-    let are_set = ["amqp", "mqtt", "http", "metrics"].map(|section| loaded.is_set(section, "listeners"));
+    let are_decided = ["amqp", "mqtt", "http", "metrics"].map(|section| {
+        let is_set = loaded.is_set(section, "listeners");
+        let disabled = loaded.by_plugins.iter().find(|(of, _)| *of == section && !is_set);
+        loaded.warnings.extend(disabled.map(|(_, plugin)| {
+            format!("only this machine can reach {section}.listeners, because {plugin} is not enabled")
+        }));
+        is_set || disabled.is_some()
+    });
     let Settings { amqp, mqtt, http, metrics, .. } = &mut loaded.settings;
     let all = [&mut amqp.listeners, &mut mqtt.listeners, &mut http.listeners, &mut metrics.listeners];
-    for address in
-        all.into_iter().zip(are_set).filter(|(_, is_set)| !is_set).flat_map(|(listeners, _)| listeners)
+    for address in all
+        .into_iter()
+        .zip(are_decided)
+        .filter(|(_, is_decided)| !is_decided)
+        .flat_map(|(listeners, _)| listeners)
     {
         *address = Address::Tcp((Ipv4Addr::UNSPECIFIED, address.port()).into());
     }

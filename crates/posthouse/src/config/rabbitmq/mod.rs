@@ -19,10 +19,10 @@ mod variables;
 
 use std::path::{Path, PathBuf};
 
-use super::conf_files;
 use super::error::{ConfigError, Origin};
 use super::layers::{self, One};
 use super::units::Given;
+use super::{Loaded, conf_files};
 use crate::output::one_line::escaped;
 use keys::Meaning;
 use lines::{Entries, Entry};
@@ -43,13 +43,8 @@ pub(super) fn is_its_file(path: &Path, text: &str) -> bool {
     is_conf && !has_sections && (is_named || layers::from_text(path, text).is_err())
 }
 
-/// Reads a file, or that of a directory, with the files beside it. `memory_bytes` is the memory of the machine.
-pub(super) fn read(
-    path: &Path,
-    variables: &Variables,
-    memory_bytes: u64,
-    warnings: &mut Vec<String>,
-) -> Result<Vec<One>, ConfigError> {
+/// Reads a file, or that of a directory, with the files beside it. Its warnings go to `loaded`.
+pub(super) fn read(path: &Path, variables: &Variables, loaded: &mut Loaded) -> Result<Vec<One>, ConfigError> {
     let (directory, main) = match path.is_dir() {
         true => (path, Some(path.join(FILE_NAME)).filter(|main| main.exists())),
         false => (path.parent().unwrap_or(Path::new("")), Some(path.to_owned())),
@@ -59,10 +54,11 @@ pub(super) fn read(
         entries.read(&file, &layers::read_text(&file)?, variables)?;
     }
     let whole = Origin::File { path: path.to_owned(), line: 1 };
-    let mut to = Translation { entries: &entries, whole, given: Vec::new(), warnings };
+    let mut to = Translation { entries: &entries, whole, given: Vec::new(), warnings: &mut loaded.warnings };
     let plugins = plugins::read(&plugins::path(directory, variables.get(plugins::VARIABLE)))?;
     let of_file = Variables::of_file(&directory.join("rabbitmq-env.conf"))?;
-    to.translate_all(plugins.as_deref(), &of_file, memory_bytes)?;
+    to.translate_all(plugins.as_deref(), &of_file, loaded.settings.memory.total)?;
+    loaded.by_plugins = plugins::deciding(plugins.is_some());
     let advanced = variables.get("RABBITMQ_ADVANCED_CONFIG_FILE").map(PathBuf::from);
     to.check_erlang_terms(&advanced.unwrap_or_else(|| directory.join("advanced.config")))?;
     to.check_erlang_terms(&directory.join("rabbitmq.config"))?;

@@ -34,6 +34,16 @@ pub(crate) const BUILT_IN: &[(&str, Option<&str>)] = &[
     ("rabbitmq_web_stomp", Some("stomp.web_listeners")),
 ];
 
+/// The sections that `server.listen_everywhere` must leave to their plugins. Without the file, RabbitMQ's management
+/// image has the console and the metrics enabled.
+pub(super) fn deciding(has_file: bool) -> &'static [(&'static str, &'static str)] {
+    const MQTT: (&str, &str) = ("mqtt", "rabbitmq_mqtt");
+    match has_file {
+        true => &[MQTT, ("http", "rabbitmq_management"), ("metrics", "rabbitmq_prometheus")],
+        false => &[MQTT],
+    }
+}
+
 /// The path of the file, given the directory of the configuration and the value of [`VARIABLE`].
 pub(crate) fn path(directory: &Path, named: Option<&str>) -> PathBuf {
     named.map_or_else(|| directory.join("enabled_plugins"), PathBuf::from)

@@ -291,3 +291,19 @@ fn default_database_is_in_the_backup_and_others_are_left_alone() {
     eventually(|| (copy.ctl(&["list_databases", "state"]) == "running\nrunning\n").then_some(()));
     assert_eq!(copy.peer().drain(1, "own"), ["before", "after"]);
 }
+
+#[test]
+fn restore_counts_the_messages_of_every_store() {
+    let (vault, original) = (Vault::new(), Broker::start(alone()));
+    let in_database =
+        Queue { arguments: table([("x-database", text("default"))]), ..Queue::durable("database") };
+    original.peer().declare(1, &in_database);
+    send(&original, "database", ["body"; 100]);
+    for kind in ["classic", "quorum", "stream"] {
+        original.peer().declare(1, &contents::typed(kind, kind));
+        send(&original, kind, ["body"; 100]);
+    }
+    original.ctl(&["backup", &vault.target()]);
+    let said = run(&["restore", &vault.target(), "--data-dir", &vault.path("restored")]).unwrap();
+    assert!(said.contains(": 4 queues, 400 messages."), "{said}");
+}

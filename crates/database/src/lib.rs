@@ -36,3 +36,15 @@ pub fn copy_sqlite(from: &std::path::Path, to: &std::path::Path) -> error::Resul
     #[cfg(not(feature = "drivers"))]
     Err(error::Error::unavailable(NOT_BUILT))
 }
+
+/// Counts the messages in the queues of an SQLite file, without changing it.
+///
+/// # Errors
+/// It is missing, cannot be read, or lacks the tables.
+#[cfg_attr(not(feature = "drivers"), expect(unused_variables, reason = "nothing is read"))]
+pub fn count_in_sqlite(path: &std::path::Path) -> error::Result<u64> {
+    #[cfg(feature = "drivers")]
+    return drivers::sqlite::count_messages(path);
+    #[cfg(not(feature = "drivers"))]
+    Err(error::Error::unavailable(NOT_BUILT))
+}

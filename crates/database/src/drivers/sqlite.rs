@@ -80,6 +80,14 @@ impl Connection for Sqlite {
     }
 }
 
+/// Counts the messages of all queues in a file.
+pub(crate) fn count_messages(path: &Path) -> Result<u64> {
+    let path = std::path::absolute(path).map_err(Error::unavailable)?;
+    let connection = rusqlite::Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
+    let count: i64 = connection.query_row("SELECT count(*) FROM posthouse_messages", (), |row| row.get(0))?;
+    Ok(count.unsigned_abs())
+}
+
 /// The length of a list.
 fn length(value: &Value<'_>) -> Option<usize> {
     match value {

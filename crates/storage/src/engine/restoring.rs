@@ -90,11 +90,15 @@ impl Restoring {
         Ok(restoring)
     }
 
-    /// Writes the messages, and returns how many there are.
+    /// Writes the messages, and returns how many each queue has.
     ///
     /// # Errors
     /// An image cannot be read, or the directory not written.
-    pub fn add_messages(&self, images: &[&dyn StoredImage], appended: &[Appended]) -> Result<u64> {
+    pub fn add_messages(
+        &self,
+        images: &[&dyn StoredImage],
+        appended: &[Appended],
+    ) -> Result<BTreeMap<QueueId, u64>> {
         restore_messages(&self.disk, self.dir.path(), images, appended)
     }
 
@@ -163,7 +167,7 @@ pub(super) fn restore_messages(
     dir: &Path,
     images: &[&dyn StoredImage],
     appended: &[Appended],
-) -> Result<u64> {
+) -> Result<BTreeMap<QueueId, u64>> {
     let segments = Arc::new(SegmentStore::open(disk.clone(), dir, 0, SEGMENT_BYTES)?);
     let mut states = Vec::new();
     for image in images {
@@ -182,9 +186,9 @@ pub(super) fn restore_messages(
     // A checkpoint without a log counts as an incomplete directory.
     let options = WalOptions { has_threads: false, ..WalOptions::default() };
     Wal::open(disk.clone(), &dir.join("wal"), options, 0, Arc::new(Unheard), &mut |_, _| Ok(()))?;
-    let (mut writer, mut messages) = (CheckpointWriter::begin(&**disk, dir, 0, 0, None)?, 0);
+    let (mut writer, mut messages) = (CheckpointWriter::begin(&**disk, dir, 0, 0, None)?, BTreeMap::new());
     for queue in replay.finish(false) {
-        messages += queue.state.live();
+        *messages.entry(queue.id.without_backlog()).or_default() += queue.state.live();
         writer.add(&state_of(&queue))?;
     }
     let bytes = writer.finish(|| segments.sync())?;

@@ -7,7 +7,7 @@ mod plan;
 mod promoting;
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
 use posthouse_backup::Repository;
@@ -31,7 +31,7 @@ type Result<T> = std::result::Result<T, RestoreError>;
 pub struct Restored {
     /// Durable queues.
     pub queues: u64,
-    /// Messages, without those in databases.
+    /// Messages in those queues and scheduled ones, without those in databases outside the directory.
     pub messages: u64,
 }
 
@@ -64,16 +64,24 @@ pub fn restore(
     let dumps = images.iter().map(|image| image.whole(Kind::Definitions)).collect::<Result<Vec<_>>>()?;
     let entries = dumps.iter().map(|dump| read_dump(dump)).collect::<Option<Vec<_>>>();
     let entries = entries.ok_or("the backup has definitions in a form that this version cannot read")?;
-    let Plan { mut definitions, ids, appended, queues } = Plan::of(&manifest.images, &entries, None)?;
+    let Plan { mut definitions, ids, appended, queues, counted } =
+        Plan::of(&manifest.images, &entries, None)?;
     definitions.push(restored::mark(&manifest.id));
     images.iter_mut().zip(ids).for_each(|(image, ids)| image.ids = ids);
     let all: Vec<&dyn StoredImage> = images.iter().map(|image| image as _).collect();
-    let messages = restoring.add_messages(&all, &appended)?;
+    let written = restoring.add_messages(&all, &appended)?;
     if let Some(image) = database.map(|at| &images[at]) {
         restoring.add_file(DEFAULT_FILE, |sink| image.each_piece(Kind::Database, sink))?;
     }
     restoring.finish(definitions)?;
-    Ok(Restored { queues, messages })
+    Ok(Restored { queues, messages: count_messages(dir, &written, &counted) })
+}
+
+/// Counts the messages of a finished directory: those `written` for the `counted` queues, and those of its database.
+fn count_messages(dir: &Path, written: &BTreeMap<QueueId, u64>, counted: &[QueueId]) -> u64 {
+    // A database that cannot be read gives the broker no message either, and the broker says why.
+    let in_database = posthouse_database::count_in_sqlite(&dir.join(DEFAULT_FILE)).unwrap_or(0);
+    in_database + counted.iter().filter_map(|id| written.get(id)).sum::<u64>()
 }
 
 struct Reader<'a> {

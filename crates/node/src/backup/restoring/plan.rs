@@ -38,7 +38,10 @@ pub(super) struct Plan {
     /// For each image, the new ids of the queues that are read from it.
     pub(super) ids: Vec<HashMap<QueueId, QueueId>>,
     pub(super) appended: Vec<Appended>,
+    /// The number of queues that listings show.
     pub(super) queues: u64,
+    /// Those queues and the schedules. The records of others are state of the broker, and no messages.
+    pub(super) counted: Vec<QueueId>,
 }
 
 /// A queue of an image, by the image's place.
@@ -271,9 +274,13 @@ impl Planner<'_> {
                 .and_then(|id| self.reserve(id))
                 .filter(|id| self.given.is_none() && kept.insert(*id));
         }
-        let queues = all.values().filter(|queue| queue.defined.is_some()).count() as u64;
+        let (mut queues, mut counted) = (0, Vec::new());
         for ((vhost, _), Gathered { defined, id, base, behind }) in all {
             let id = id.unwrap_or_else(|| self.new_id(base));
+            if defined.as_ref().is_none_or(|(queue, _)| !QueueRole::of(&queue.name).is_coordinator()) {
+                queues += u64::from(defined.is_some());
+                counted.push(id);
+            }
             base.into_iter().for_each(|(image, old)| _ = ids[image].insert(old, id));
             for (image, old) in behind {
                 let from = self.new_id(Some((image, old)));
@@ -296,7 +303,7 @@ impl Planner<'_> {
             self.definitions.push(records::put_window(&vhost, &exchange, id));
         }
         self.definitions.push(records::put_next_queue_id(self.next_id));
-        Plan { definitions: self.definitions, ids, appended, queues }
+        Plan { definitions: self.definitions, ids, appended, queues, counted }
     }
 }
 

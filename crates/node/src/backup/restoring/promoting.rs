@@ -9,7 +9,7 @@ use posthouse_storage::engine::{Appended, Mirror, Promotion, Slot, SourceDefinit
 use posthouse_storage::meta::MetaTable;
 
 use super::plan::Plan;
-use super::{Restored, Result};
+use super::{Restored, Result, count_messages};
 use crate::broker::restored;
 use crate::definitions::records;
 use crate::queue::role::QueueRole;
@@ -32,7 +32,7 @@ pub fn promote(
     let found = sources.iter().map(|(slot, _)| mirror.definitions(*slot).map(|it| (it.entries, it.ids)));
     let (entries, given): (Vec<_>, Vec<_>) = found.collect::<Result<_>>()?;
     let images: Vec<_> = sources.iter().map(|(_, image)| (*image).clone()).collect();
-    let Plan { mut definitions, ids, appended, queues } =
+    let Plan { mut definitions, ids, appended, queues, counted } =
         Plan::of(&images, &entries, Some((&given, mirror.next_queue_id())))?;
     definitions.extend(may_still_run.then(|| restored::mark("standby")));
     let kept =
@@ -42,7 +42,9 @@ pub fn promote(
         all.extend(returning(image, mirror.definitions(*slot)?, (&images, &given))?);
     }
     all.extend(appended);
-    Ok(Restored { queues, messages: mirror.promote(Promotion { definitions, kept, appended: all })? })
+    let dir = mirror.path().to_owned();
+    let written = mirror.promote(Promotion { definitions, kept, appended: all })?;
+    Ok(Restored { queues, messages: count_messages(&dir, &written, &counted) })
 }
 
 /// Pairs the queues of an earlier source with the same queues now. Nothing moves out of streams and of the broker's own

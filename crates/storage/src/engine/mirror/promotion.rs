@@ -2,7 +2,8 @@
 //! checkpoint without the book, and then the format. The checkpoint decides: after a crash, a directory with
 //! definitions is a standby's if it has the book, and otherwise only lacks its format.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::path::Path;
 
 use posthouse_model::ids::QueueId;
 
@@ -53,25 +54,33 @@ impl Mirror {
         self.queues.next_id
     }
 
-    /// Lets brokers start on the directory. Returns the number of its messages, which all count as redelivered.
+    /// Returns the directory.
+    pub fn path(&self) -> &Path {
+        &self.store.dir
+    }
+
+    /// Lets brokers start on the directory. Returns how many messages each queue has. All count as redelivered.
     ///
     /// # Errors
     /// The disk is full or has failed. The next [`Self::open`] finds a standby, or finishes the promotion.
-    pub fn promote(mut self, Promotion { definitions, kept, appended }: Promotion) -> Result<u64> {
+    pub fn promote(
+        mut self,
+        Promotion { definitions, kept, appended }: Promotion,
+    ) -> Result<BTreeMap<QueueId, u64>> {
         let (store, replay) = (&self.store, &mut self.queues.replay);
         self.dir.as_ref().map(|dir| write_definitions(dir, store.disk.keys(), definitions)).transpose()?;
         replay.write_all()?;
         appended.iter().try_for_each(|appended| append(replay, &store.segments, appended))?;
         replay.write_all()?;
         store.wal.sync()?;
-        let (number, mut messages) = (store.between_cycles()?.next_number, 0);
+        let (number, mut messages) = (store.between_cycles()?.next_number, BTreeMap::new());
         let mut writer =
             CheckpointWriter::begin(&*store.disk, &store.dir, number, store.wal.appended(), None)?;
         for queue in replay.finish(false).iter().filter(|queue| kept.contains(&queue.id.without_backlog())) {
             let mut state = state_of(queue);
             state.notes.retain(|note| note.key != SUMMARY);
             state.take_publishers(queue.state.note(SUMMARY).and_then(decode_state));
-            messages += queue.state.live();
+            *messages.entry(queue.id.without_backlog()).or_default() += queue.state.live();
             writer.add(&state)?;
         }
         writer.finish(|| store.segments.sync())?;

@@ -11,7 +11,8 @@
 //! mosquitto              a hash of Mosquitto's password files: `mosquitto.rs`
 //! ```
 //!
-//! In version 2 the [key](crate::scram) for SCRAM-SHA-256 may follow Argon2id's, after a space.
+//! In version 2 the [key](crate::scram) for SCRAM-SHA-256 may follow Argon2id's, after a space. The metadata
+//! store has its part for the prepared password in the field `prepared`, which brokers without SASLprep ignore.
 
 use std::fmt;
 
@@ -73,11 +74,13 @@ enum Hash {
     Mosquitto(MosquittoHash),
 }
 
-/// How a hash is stored and exported: RabbitMQ's two fields.
+/// How a hash is stored: RabbitMQ's two fields, and the end of the text that older brokers would refuse.
 #[derive(Serialize, Deserialize)]
 struct StoredHash {
     algorithm: String,
     hash: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    prepared: String,
 }
 
 /// Why a password or a stored hash cannot be used.
@@ -253,13 +256,16 @@ impl fmt::Debug for PasswordHash {
 impl TryFrom<StoredHash> for PasswordHash {
     type Error = PasswordError;
     fn try_from(stored: StoredHash) -> Result<Self, PasswordError> {
-        Self::from_text(&stored.algorithm, &stored.hash)
+        Self::from_text(&stored.algorithm, &(stored.hash + &stored.prepared))
     }
 }
 
 impl From<PasswordHash> for StoredHash {
     fn from(hash: PasswordHash) -> Self {
-        Self { algorithm: hash.algorithm().to_owned(), hash: hash.to_text() }
+        let mut text = hash.to_text();
+        let second_space = text.match_indices(' ').nth(1).map(|(at, _)| at);
+        let prepared = second_space.map(|at| text.split_off(at)).unwrap_or_default();
+        Self { algorithm: hash.algorithm().to_owned(), hash: text, prepared }
     }
 }
 
@@ -332,6 +338,15 @@ mod tests {
     use super::*;
 
     const CHEAP: HashCost = HashCost { memory_kib: 8, passes: 1 };
+
+    #[test]
+    fn key_of_the_prepared_password_is_stored_beside_the_older_form() {
+        let hash = PasswordHash::with_scram_key("a\u{a0}b".as_bytes(), HashCost { memory_kib: 8, passes: 1 })
+            .unwrap();
+        let stored = StoredHash::from(hash.clone());
+        assert_eq!([&stored.hash, &stored.prepared].map(|text| text.matches(' ').count()), [1, 1]);
+        assert_eq!(PasswordHash::try_from(stored), Ok(hash));
+    }
 
     #[test]
     fn verifies_what_it_hashed() {

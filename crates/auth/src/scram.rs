@@ -9,8 +9,10 @@
 //! ```
 //!
 //! It needs a key that is made of the password when that is set. As text, the same as PostgreSQL's:
-//! `SCRAM-SHA-256$<rounds>:<base64 salt>$<base64 stored key>:<base64 server key>`. Passwords are used as their bytes
-//! are; clients may change those outside ASCII.
+//! `SCRAM-SHA-256$<rounds>:<base64 salt>$<base64 stored key>:<base64 server key>`.
+//!
+//! The RFC has clients normalise a password with SASLprep, but those of Kafka take its bytes as they are. Where the two
+//! differ, ` <base64 stored key>:<base64 server key>` of the prepared password follows, and either proof is accepted.
 
 use std::fmt;
 use std::sync::OnceLock;
@@ -48,12 +50,19 @@ pub(crate) struct ScramKey {
     rounds: u32,
     stored: Digest32,
     server: Digest32,
+    /// The same two for the prepared password, if that is another.
+    prepared: Option<[Digest32; 2]>,
 }
 
 impl fmt::Debug for ScramKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("ScramKey")
     }
+}
+
+/// Returns a name or a password after SASLprep (RFC 4013); none if that refuses it, or changes nothing.
+pub fn prepared(text: &str) -> Option<String> {
+    stringprep::saslprep(text).ok().filter(|it| it != text && !it.is_empty()).map(Into::into)
 }
 
 fn sign(key: &[u8], text: &str) -> Digest32 {
@@ -82,8 +91,13 @@ impl ScramKey {
     }
 
     fn with(password: &[u8], salt: [u8; SALT_BYTES], rounds: u32) -> Self {
-        let [client, server] = keys(password, &salt, rounds);
-        Self { salt, rounds, stored: Sha256::digest(client).into(), server }
+        let pair = |password: &[u8]| -> [Digest32; 2] {
+            let [client, server] = keys(password, &salt, rounds);
+            [Sha256::digest(client).into(), server]
+        };
+        let [stored, server] = pair(password);
+        let prepared = str::from_utf8(password).ok().and_then(prepared).map(|it| pair(it.as_bytes()));
+        Self { salt, rounds, stored, server, prepared }
     }
 
     /// Returns a dummy key for a user who has none, with the same salt each time, so that it looks real.
@@ -94,28 +108,31 @@ impl ScramKey {
             ["salt", "stored", "server"].map(|part| sign(secret, &format!("{part} {user}")));
         let mut short = [0; SALT_BYTES];
         short.copy_from_slice(&salt[..SALT_BYTES]);
-        Self { salt: short, rounds: ROUNDS, stored, server }
+        Self { salt: short, rounds: ROUNDS, stored, server, prepared: None }
     }
 
     /// As text. For storing and exporting, never for logs.
     pub(crate) fn to_text(&self) -> String {
         let [salt, stored, server] =
             [&self.salt[..], &self.stored, &self.server].map(|bytes| STANDARD.encode(bytes));
-        format!("{SCRAM}${}:{salt}${stored}:{server}", self.rounds)
+        let prepared =
+            self.prepared.map(|pair| format!(" {}", pair.map(|key| STANDARD.encode(key)).join(":")));
+        format!("{SCRAM}${}:{salt}${stored}:{server}{}", self.rounds, prepared.unwrap_or_default())
     }
 
     /// Reads the text.
     pub(crate) fn from_text(text: &str) -> Option<Self> {
         let (head, keys) = text.strip_prefix(SCRAM)?.strip_prefix('$')?.split_once('$')?;
-        let ((rounds, salt), (stored, server)) = (head.split_once(':')?, keys.split_once(':')?);
+        let (rounds, salt) = head.split_once(':')?;
         let rounds = rounds.parse().ok().filter(|rounds| (ROUNDS..=ROUNDS_MAX).contains(rounds))?;
-        let key = |text| STANDARD.decode(text).ok()?.try_into().ok();
-        Some(Self {
-            salt: STANDARD.decode(salt).ok()?.try_into().ok()?,
-            rounds,
-            stored: key(stored)?,
-            server: key(server)?,
-        })
+        let key = |text: &str| Digest32::try_from(STANDARD.decode(text).ok()?).ok();
+        let pair =
+            |text: &str| text.split_once(':').and_then(|(stored, server)| Some([key(stored)?, key(server)?]));
+        let ([stored, server], prepared) = match keys.split_once(' ') {
+            Some((plain, prepared)) => (pair(plain)?, Some(pair(prepared)?)),
+            None => (pair(keys)?, None),
+        };
+        Some(Self { salt: STANDARD.decode(salt).ok()?.try_into().ok()?, rounds, stored, server, prepared })
     }
 }
 
@@ -142,16 +159,20 @@ pub struct Outcome {
 }
 
 impl Exchange {
-    /// Reads the client's first message. `find` returns the key of a user.
+    /// Reads the client's first message. `find` returns the key of a user, and may correct the name.
     ///
     /// # Errors
     /// The message is malformed, or the system has no random numbers.
-    pub(crate) fn begin(message: &[u8], find: impl FnOnce(&str) -> Option<ScramKey>) -> Option<Self> {
+    pub(crate) fn begin(message: &[u8], find: impl FnOnce(&mut String) -> Option<ScramKey>) -> Option<Self> {
         let nonce = random::<NONCE_BYTES>().ok()?;
         Self::begin_with(message, &STANDARD.encode(nonce), find)
     }
 
-    fn begin_with(message: &[u8], nonce: &str, find: impl FnOnce(&str) -> Option<ScramKey>) -> Option<Self> {
+    fn begin_with(
+        message: &[u8],
+        nonce: &str,
+        find: impl FnOnce(&mut String) -> Option<ScramKey>,
+    ) -> Option<Self> {
         let message = str::from_utf8(message).ok()?;
         let (binding, rest) = message.split_once(',')?;
         let (acts_as, first) = rest.split_once(',')?;
@@ -165,9 +186,9 @@ impl Exchange {
         if name.split('=').skip(1).any(|escaped| !escaped.starts_with("2C") && !escaped.starts_with("3D")) {
             return None;
         }
-        let user = name.replace("=2C", ",").replace("=3D", "=");
+        let mut user = name.replace("=2C", ",").replace("=3D", "=");
         let client_nonce = fields.next()?.strip_prefix("r=").filter(|nonce| !nonce.is_empty())?;
-        let key = find(&user).unwrap_or_else(|| ScramKey::dummy_for(&user));
+        let key = find(&mut user).unwrap_or_else(|| ScramKey::dummy_for(&user));
         let nonce = format!("{client_nonce}{nonce}");
         let challenge = format!("r={nonce},s={},i={}", STANDARD.encode(key.salt), key.rounds);
         Some(Self { signed: format!("{first},{challenge}"), user, key, header, nonce, challenge })
@@ -189,18 +210,19 @@ impl Exchange {
         let mut fields = last.split(',');
         let bound = STANDARD.decode(fields.next()?.strip_prefix("c=")?).ok()?;
         let nonce = fields.next()?.strip_prefix("r=")?;
-        let mut client_key: Digest32 = STANDARD.decode(proof).ok()?.try_into().ok()?;
+        let proof: Digest32 = STANDARD.decode(proof).ok()?.try_into().ok()?;
         let signed = format!("{},{last}", self.signed);
-        let signature = sign(&self.key.stored, &signed);
-        client_key.iter_mut().zip(signature).for_each(|(byte, mask)| *byte ^= mask);
-        let is_known: bool = Sha256::digest(client_key)[..].ct_eq(&self.key.stored[..]).into();
+        let proves = |[stored, _]: &[Digest32; 2]| -> bool {
+            let mut client_key = sign(stored, &signed);
+            client_key.iter_mut().zip(proof).for_each(|(byte, mask)| *byte ^= mask);
+            Sha256::digest(client_key)[..].ct_eq(&stored[..]).into()
+        };
+        let pair = self.key.prepared.filter(proves).unwrap_or([self.key.stored, self.key.server]);
+        let (is_known, [_, server]) = (proves(&pair), pair);
         // Older releases of librdkafka put their own nonce in front once more. The proof covers the server's.
         let is_fresh = nonce.strip_suffix(&self.nonce).is_some_and(|before| self.nonce.starts_with(before));
         let is_right = is_known && bound == self.header.as_bytes() && is_fresh;
-        Some(Outcome {
-            is_right,
-            signature: format!("v={}", STANDARD.encode(sign(&self.key.server, &signed))),
-        })
+        Some(Outcome { is_right, signature: format!("v={}", STANDARD.encode(sign(&server, &signed))) })
     }
 }
 

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use posthouse_auth::scram::{SCRAM, ScramClient};
+use posthouse_auth::scram::{SCRAM, ScramClient, prepared};
 use posthouse_mqtt::client::{Client, Event, Terms};
 use posthouse_mqtt::packet::{
     Connect, Kind, Login, PACKET_BYTES_MAX, Packet, Qos, SubscribeOptions, Version, next_frame, write_auth,
@@ -80,7 +80,12 @@ pub fn refuse_end(packet: &Packet<'_>) -> Result<()> {
 impl MqttClient {
     /// Connects and logs in. Returns the negotiated terms too.
     pub fn connect(uri: &Uri, tls: &ClientSettings, wanted: &Wanted<'_>) -> Result<(Self, Terms)> {
-        Self::open(uri, tls, wanted).with_context(|| uri.address())
+        // Some brokers know a password only as it was typed, and others only after SASLprep.
+        let again = |problem| match prepared(&uri.password).filter(|_| wanted.scram) {
+            Some(password) => Self::open(&Uri { password, ..uri.clone() }, tls, wanted),
+            None => Err(problem),
+        };
+        Self::open(uri, tls, wanted).or_else(again).with_context(|| uri.address())
     }
 
     fn open(uri: &Uri, tls: &ClientSettings, wanted: &Wanted<'_>) -> Result<(Self, Terms)> {

@@ -127,3 +127,18 @@ fn re_authentication_that_breaks_the_rules_ends_the_connection() {
         assert_eq!(peer.rest(), b"");
     }
 }
+
+#[test]
+fn clients_log_in_with_and_without_saslprep() {
+    let mut broker = Broker::start(Options::log().set("POSTHOUSE__AUTH__SCRAM", "true"));
+    let (typed, prepared) = (("rene\u{301}", "a\u{a0}\u{2168}\u{ad}"), ("ren\u{e9}", "a IX"));
+    broker.ctl(&["add_user", typed.0, typed.1]);
+    broker.ctl(&["set_permissions", typed.0, ".*", ".*", ".*"]);
+    broker.restart();
+    for (user, password) in [typed, (typed.0, prepared.1), prepared] {
+        let client = ScramClient::new(&format!("/:{user}")).unwrap();
+        let mut peer = begin(&broker, SCRAM, &client.first());
+        let expected = prove(&mut peer, &client, password.as_bytes());
+        assert_eq!(answered(&mut peer), (0, Some(expected)), "{user} {password}");
+    }
+}

@@ -1,11 +1,14 @@
 //! Logins: which are accepted, and why others are refused.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use posthouse_model::name::Name;
 
 use super::{Authorities, Identity};
 use crate::mechanism::{Credentials, Mechanism};
 use crate::password::{self, PasswordHash};
-use crate::scram::{Exchange, SCRAM};
+use crate::scram::{Exchange, SCRAM, prepared};
 use crate::tokens::is_token;
 
 /// Why a login was refused. The text is for the broker's log; it shows no secret.
@@ -63,6 +66,13 @@ enum Login<'a> {
     With(Credentials<'a>),
 }
 
+/// The users whose names SASLprep changes, by what it makes of them.
+#[derive(Default)]
+pub(super) struct PreparedNames {
+    generation: Option<u64>,
+    users: BTreeMap<String, Name>,
+}
+
 impl Authorities {
     /// Answers a login at once where that is possible: the password was verified recently, none is needed, or the
     /// response is malformed. `None` means that [`Self::authenticate`] must be called.
@@ -116,8 +126,8 @@ impl Authorities {
         self.admit(user, peer_is_loopback)
     }
 
-    /// Begins a login by SCRAM-SHA-256. It continues whether or not the user exists. `name_of` finds the user in the
-    /// name that the client gives.
+    /// Begins a login by SCRAM-SHA-256. It continues whether or not the user exists. `name_of` finds the user at the
+    /// end of the name that the client gives.
     ///
     /// # Errors
     /// The mechanism is turned off, or the message is malformed.
@@ -125,9 +135,27 @@ impl Authorities {
         if !self.settings.scram {
             return Err(Refusal::UnknownMechanism(SCRAM.to_owned()));
         }
-        let find =
-            |name: &str| self.users.read().get(name_of(name))?.user.password.as_ref()?.scram_key().cloned();
+        let find = |name: &mut String| {
+            let given = name_of(name);
+            let (start, user) = (name.len() - given.len(), self.user_of_prepared(given)?);
+            name.replace_range(start.., &user);
+            self.users.read().get(user.as_str())?.user.password.as_ref()?.scram_key().cloned()
+        };
         Exchange::begin(message, find).ok_or(Refusal::MalformedResponse(SCRAM))
+    }
+
+    /// Returns the user with this name, or else one whose name a client may have prepared to this.
+    fn user_of_prepared(&self, name: &str) -> Option<Name> {
+        let (generation, users) = (Some(self.generation()), self.users.read());
+        if let Some(entry) = users.get(name) {
+            return Some(entry.user.name.clone());
+        }
+        let mut known = self.prepared_names.lock();
+        if known.generation != generation {
+            let users = users.keys().filter_map(|user| Some((prepared(user)?, user.clone()))).collect();
+            *known = PreparedNames { generation, users };
+        }
+        known.users.get(name).cloned()
     }
 
     /// Accepts a user who has proved to know the password, or refuses one who has not.

@@ -157,6 +157,7 @@ pub struct Authorities {
     users: RwLock<BTreeMap<Name, Entry>>,
     numbers: Numbers,
     verified: Mutex<VerifiedLogins>,
+    prepared_names: Mutex<logins::PreparedNames>,
 }
 
 struct Entry {
@@ -194,6 +195,7 @@ impl Authorities {
             users: RwLock::default(),
             numbers: Numbers::default(),
             verified: Mutex::new(VerifiedLogins::new()),
+            prepared_names: Mutex::default(),
         }
     }
 

@@ -498,6 +498,26 @@ const scenarios = {
     assert.equal((await broker.call('GET', 'queues/%2F/orders')).messages, 6);
   },
 
+  async 'numbers of 64 bits are shown and published again as they are'({ page, broker }) {
+    const call = async (path, body) => (await fetch(`${broker.url}api/${path}`, {
+      method: 'POST', body, headers: { authorization: `Basic ${btoa('guest:guest')}`, 'content-type': 'application/json' } })).text();
+    const headers = '"headers":{"id":1234567890123456789,"list":[-9223372036854775807,"1234567890123456780"],"real":2.0}';
+    const timestamp = '"timestamp":1700000000123456789';
+    await broker.call('PUT', 'queues/%2F/long', { durable: true });
+    await call('exchanges/%2F/amq.default/publish', `{"routing_key":"long","payload":"x","payload_encoding":"string","properties":{${headers},${timestamp}}}`);
+    await page.goto(`${broker.url}#/queues/%2F/long/messages?at=0`);
+    for (const number of ['1234567890123456789', '1700000000123456789']) await page.getByText(number, { exact: true }).waitFor();
+    await page.getByRole('button', { name: 'Publish again' }).click();
+    await page.getByRole('dialog').getByRole('button', { name: 'Publish', exact: true }).click();
+    await page.getByRole('dialog').waitFor({ state: 'detached' });
+    const both = await call('queues/%2F/long/get', '{"count":2,"ackmode":"ack_requeue_false","encoding":"auto"}');
+    assert.deepEqual([headers, timestamp].map((text) => both.split(text).length - 1), [2, 2], both);
+    await call('definitions', '{"policies":[{"vhost":"/","name":"long","pattern":"^long$","priority":9007199254740993,"definition":{"max-length":9007199254740995}}]}');
+    await page.goto(`${broker.url}#/policies`);
+    await page.getByRole('row').filter({ hasText: '9,007,199,254,740,993' }).getByText('9007199254740995').waitFor();
+    for (const kind of ['policies', 'queues']) await broker.call('DELETE', `${kind}/%2F/long`);
+  },
+
   async 'read-only mode changes nothing'({ page, broker }) {
     const change = page.getByLabel('Read-only: nothing can be changed by accident');
     await page.goto(`${broker.url}#/settings`);

@@ -1,6 +1,7 @@
 /** Calls of the broker's HTTP API. */
 
 import { answered, request } from './connection.js';
+import { readJson, writeJson } from './exact.js';
 import { explained } from './refusals.js';
 import { endSession, ended, session } from './store.js';
 import { t } from './text.js';
@@ -64,7 +65,7 @@ async function reasonOf(response) {
   if (response.status === 404 && (!reason || reason === 'Not Found')) {
     return t('This does not exist, or you may not see it.');
   }
-  return typeof reason === 'string' ? explained(reason) : reason ? JSON.stringify(reason) : response.statusText;
+  return typeof reason === 'string' ? explained(reason) : reason ? writeJson(reason) : response.statusText;
 }
 
 /**
@@ -80,7 +81,7 @@ export async function send(method, to, { body, headers = {}, signal } = {}) {
   if (body instanceof Blob) {
     options.body = body;
   } else if (body !== undefined) {
-    options.body = typeof body === 'string' ? body : JSON.stringify(body);
+    options.body = typeof body === 'string' ? body : writeJson(body);
     options.headers = { 'content-type': 'application/json', ...options.headers };
   }
   let response;
@@ -111,7 +112,7 @@ export async function send(method, to, { body, headers = {}, signal } = {}) {
 export async function call(method, to, body) {
   const response = await send(method, to, { body });
   const text = await response.text();
-  return text ? JSON.parse(text) : null;
+  return text ? readJson(text) : null;
 }
 
 /**
@@ -122,7 +123,7 @@ export async function call(method, to, body) {
  * @returns {Promise<any>}
  */
 export async function get(to, query, signal) {
-  return (await send('GET', to + search(query), { signal })).json();
+  return readJson(await (await send('GET', to + search(query), { signal })).text());
 }
 
 /**
@@ -158,7 +159,7 @@ async function read(to, take, signal) {
     rest = parts.pop() ?? '';
     for (const part of parts) {
       const field = (/** @type {string} */ name) => part.split('\n').find((line) => line.startsWith(`${name}:`))?.slice(name.length + 1).trim();
-      const data = JSON.parse(field('data') ?? 'null');
+      const data = readJson(field('data') ?? 'null');
       const event = field('event');
       if (event === 'end') throw new ApiError(410, data.reason);
       // Others count what was too much to be shown.

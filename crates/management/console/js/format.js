@@ -4,7 +4,7 @@ import { numberText, timeText } from './text.js';
 
 /** @param {number | null | undefined} number */
 export function count(number) {
-  return number === null || number === undefined ? '' : numberText(Math.round(number));
+  return number === null || number === undefined ? '' : numberText(number % 1 ? Math.round(number) : number);
 }
 
 /** A number in few characters: 1.2M. @param {number} number */
@@ -66,9 +66,9 @@ export function moment(ms) {
   return timeText(ms, { month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' });
 }
 
-/** A time with its date, to the second. @param {number | null | undefined} ms */
+/** A time with its date, to the second; empty beyond the calendar. @param {number | null | undefined} ms */
 export function time(ms) {
-  if (!ms) return '';
+  if (!ms || Number.isNaN(new Date(ms).getTime())) return '';
   const options = /** @type {const} */ ({ dateStyle: 'medium', timeStyle: 'medium', hourCycle: 'h23' });
   return timeText(ms, options);
 }

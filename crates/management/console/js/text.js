@@ -1,6 +1,7 @@
 /** Texts in the user's language. The English text is its own name; `chinese.js` has the other language. */
 
 import { chinese } from './chinese.js';
+import { Exact, isLongInteger } from './exact.js';
 import { choices } from './store.js';
 import { words } from './words.js';
 
@@ -33,7 +34,7 @@ function format(Format, options) {
 export function numberText(number, options) {
   // These look the same everywhere, and the first page has no others: the first format of all takes longest.
   if (!options && Number.isInteger(number) && Math.abs(number) < 1000) return String(number);
-  return format(Intl.NumberFormat, options).format(number);
+  return format(Intl.NumberFormat, options).format(isLongInteger(String(number)) ? BigInt(String(number)) : number);
 }
 
 /**
@@ -81,6 +82,6 @@ export function rich(english, values) {
   const parts = form(english, values.n).split(/\{(\w+)\}/);
   return parts.map((part, place) => {
     const value = place % 2 ? values[part] : part;
-    return typeof value === 'number' ? numberText(value) : value;
+    return typeof value === 'number' || value instanceof Exact ? numberText(/** @type {number} */ (value)) : value;
   });
 }

@@ -1,6 +1,7 @@
 /** Limits of virtual hosts and users. */
 
 import { call, path } from '../api.js';
+import { typedNumber } from '../exact.js';
 import { html, useState } from '../html.js';
 import { numberText, t } from '../text.js';
 import { Dialog, Field } from './widgets/dialog.js';
@@ -29,7 +30,7 @@ export function Limits({ at, name, known, limits, onClose }) {
       const value = values[limit] ?? '';
       const before = limits[limit];
       if (value === '' && before !== undefined) await call('DELETE', `${at}/${path(limit)}`);
-      else if (value !== '' && Number(value) !== before) await call('PUT', `${at}/${path(limit)}`, { value: Number(value) });
+      else if (value !== '' && value !== String(before)) await call('PUT', `${at}/${path(limit)}`, { value: typedNumber(value) });
     }
   };
   return html`

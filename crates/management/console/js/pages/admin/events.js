@@ -2,6 +2,7 @@
 
 import { refine } from '../../address.js';
 import { follow, get } from '../../api.js';
+import { writeJson } from '../../exact.js';
 import { moment, time } from '../../format.js';
 import { html, onValue, useEffect, useRef, useState } from '../../html.js';
 import { useLive } from '../../live.js';
@@ -73,7 +74,7 @@ function useEvents() {
     const clients = new Clients();
     const take = (/** @type {any} */ event, /** @type {string} */ id) => {
       const client = clients.nameOf(event);
-      events.current.push({ ...event, id, client, text: JSON.stringify({ client, ...event }).toLowerCase() });
+      events.current.push({ ...event, id, client, text: writeJson({ client, ...event }).toLowerCase() });
       if (events.current.length > KEPT_MAX) events.current.splice(0, KEPT_MAX / 10);
       drawing ||= setTimeout(() => {
         drawing = 0;
@@ -127,7 +128,7 @@ const actor = ({ event, client, fields: { user_who_performed_action: actor, user
 function Happening({ wanted, only }) {
   const { events, error } = useEvents();
   // As it is written within JSON.
-  const text = JSON.stringify(wanted.toLowerCase()).slice(1, -1);
+  const text = writeJson(wanted.toLowerCase()).slice(1, -1);
   const isWanted = (/** @type {BrokerEvent} */ event) => (!only || (only === 'clients') === isOfClients(event)) && event.text.includes(text);
   const found = events.filter(isWanted);
   const shown = found.slice(-SHOWN_MAX).reverse();

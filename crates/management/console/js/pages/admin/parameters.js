@@ -1,6 +1,7 @@
 /** Parameters: values that the broker keeps for tools, for everyone or for one virtual host. */
 
 import { call, get, path } from '../../api.js';
+import { readJson, writeJson } from '../../exact.js';
 import { withoutPassword } from '../../format.js';
 import { html, useState } from '../../html.js';
 import { useLive } from '../../live.js';
@@ -14,16 +15,16 @@ import { Table, columns } from '../../ui/widgets/table.js';
 const pathOf = ({ component, vhost, name }) => (component ? path('parameters', component, vhost, name) : path('global-parameters', name));
 
 /** A value as JSON, without the passwords of links. @param {unknown} value */
-const listed = (value) => JSON.stringify(value, (_, part) => (typeof part === 'string' ? withoutPassword(part) : part));
+const listed = (value) => writeJson(value, 0, withoutPassword);
 
 /** Sets a parameter for everyone, or changes any. @param {{parameter: any, onClose: () => void}} props */
 function Edit({ parameter, onClose }) {
   const [name, setName] = useState(parameter?.name ?? '');
-  const [text, setText] = useState(parameter ? JSON.stringify(parameter.value, null, 2) : '');
+  const [text, setText] = useState(parameter ? writeJson(parameter.value, 2) : '');
   const submit = async () => {
     let value;
     try {
-      value = JSON.parse(text);
+      value = readJson(text);
     } catch {
       throw new Error(t('The value is no JSON. A text needs quotes: {example}', { example: '"text"' }));
     }

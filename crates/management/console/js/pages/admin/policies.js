@@ -1,6 +1,7 @@
 /** Policies: settings for many queues by their names. Which queues one matches is shown before it is saved. */
 
 import { call, get, path } from '../../api.js';
+import { typedNumber, writeJson } from '../../exact.js';
 import { count } from '../../format.js';
 import { html, useEffect, useState } from '../../html.js';
 import { useLive } from '../../live.js';
@@ -35,7 +36,7 @@ const ANY = { 'max-length-bytes': 1 };
 /** Which queues a policy would match. @param {{vhost: string, policy: any}} props */
 function Preview({ vhost, policy }) {
   const [state, setState] = useState(/** @type {{rows?: any[], problem?: string}} */ ({}));
-  const asked = JSON.stringify([vhost, policy]);
+  const asked = writeJson([vhost, policy]);
   useEffect(() => {
     let isOld = false;
     const timer = setTimeout(async () => {
@@ -71,9 +72,9 @@ function Edit({ policy, isOperator, first, onClose }) {
   const [pattern, setPattern] = useState(policy?.pattern ?? '');
   const [applyTo, setApplyTo] = useState(policy?.['apply-to'] ?? 'queues');
   const [priority, setPriority] = useState(String(policy?.priority ?? 0));
-  const [definition, setDefinition] = useState(policy ? JSON.stringify(policy.definition, null, 2) : '');
+  const [definition, setDefinition] = useState(policy ? writeJson(policy.definition, 2) : '');
   const host = vhost || vhosts[0] || '/';
-  const given = { pattern, 'apply-to': applyTo, priority: Number(priority) };
+  const given = { pattern, 'apply-to': applyTo, priority: typedNumber(priority) };
   const submit = () => call('PUT', path(isOperator ? 'operator-policies' : 'policies', host, name), { ...given, definition: parseObject(definition, t('Definition')) });
   return html`
     <${Dialog} title=${policy ? t('Change {name}', { name }) : isOperator ? t('Create an operator policy') : t('Create a policy')} action=${t('Save')} onSubmit=${submit} onClose=${onClose}>
@@ -85,7 +86,7 @@ function Edit({ policy, isOperator, first, onClose }) {
       </div>
       <${Field} label=${t('Names that match')} value=${pattern} onInput=${setPattern} required placeholder="^orders\\." hint=${t('A regular expression. ^ is the beginning and $ the end.')} />
       <${Field} label=${t('Definition')} value=${definition} onInput=${setDefinition} rows=${5} required placeholder='{"max-length": 100000}' />
-      <p class="row small">${[...EXAMPLES(), ...(isOperator ? [] : FEDERATION())].map(([text, example]) => html`<button type="button" class="plain" onClick=${() => setDefinition(JSON.stringify(example, null, 2))}>${text}</button>`)}</p>
+      <p class="row small">${[...EXAMPLES(), ...(isOperator ? [] : FEDERATION())].map(([text, example]) => html`<button type="button" class="plain" onClick=${() => setDefinition(writeJson(example, 2))}>${text}</button>`)}</p>
       <${Preview} vhost=${host} policy=${{ ...given, name, operator: isOperator, definition }} />
     <//>`;
 }

@@ -1,6 +1,7 @@
 /** The form of a shovel or an upstream. Common keys of its parameter have fields, and all others are kept as JSON. */
 
 import { call, getIfAllowed, path } from '../../api.js';
+import { typedNumber, writeJson } from '../../exact.js';
 import { html, useState } from '../../html.js';
 import { t } from '../../text.js';
 import { useVhosts } from '../../ui/vhosts.js';
@@ -55,7 +56,7 @@ function textOf({ kind, options }, value) {
 
 /** @param {Key} field @param {string} text */
 function valueOf({ kind }, text) {
-  if (kind !== 'uris') return kind === 'number' ? Number(text) : text;
+  if (kind !== 'uris') return kind === 'number' ? typedNumber(text) : text;
   const uris = text.trim().split(/\s+/);
   return uris.length > 1 ? uris : uris[0];
 }
@@ -75,7 +76,7 @@ export function Edit({ parameter, onClose }) {
   const [chosen, setVhost] = useState(parameter.vhost);
   const [name, setName] = useState(parameter.name ?? '');
   const [texts, setTexts] = useState(first);
-  const [others, setOthers] = useState(rest.length ? JSON.stringify(Object.fromEntries(rest), null, 2) : '');
+  const [others, setOthers] = useState(rest.length ? writeJson(Object.fromEntries(rest), 2) : '');
   const vhost = chosen || vhosts[0] || '/';
   const submit = async () => {
     // Tools compare the parameter with their own, so a default that was written out stays.

@@ -1,5 +1,6 @@
 /** A field for a JSON object, with buttons that add known names to it. */
 
+import { writeJson } from '../../exact.js';
 import { html } from '../../html.js';
 import { t } from '../../text.js';
 import { Field, parseObject } from '../widgets/dialog.js';
@@ -33,7 +34,7 @@ export const HEADERS = [['x-delay', 60_000]];
 export function JsonField({ label, value, onInput, known, ...field }) {
   const add = (/** @type {Known} */ [name, example]) => {
     try {
-      onInput(JSON.stringify({ ...parseObject(value, label), [name]: example }, null, 2));
+      onInput(writeJson({ ...parseObject(value, label), [name]: example }, 2));
     } catch {
       // The text is not JSON yet; the form reports that when it is sent.
     }

@@ -162,7 +162,7 @@ export function Message({ vhost, message, onClose, children }) {
         [t('Redelivered'), message.redelivered ? t('yes') : ''],
         [t('Failed tries'), message.attempts || ''],
         [t('Persistent'), mode === undefined ? '' : mode === 2 ? t('yes') : t('no')],
-        [t('Timestamp'), timestamp && time(timestamp * 1000)],
+        [t('Timestamp'), timestamp && (time(timestamp * 1000) || String(timestamp))],
         ...Object.entries(properties).map(([name, value]) => [name, valueText(value)]),
       ]} />
       ${own.length > 0 && html`<h3>${t('Headers')}</h3><${Facts} of=${own.map(([name, value]) => [name, valueText(value)])} />`}

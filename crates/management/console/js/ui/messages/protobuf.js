@@ -3,6 +3,8 @@
  * fields; without one they have their numbers. Knows the wire format only as far as it takes to show a message.
  */
 
+import { writeJson } from '../../exact.js';
+
 /** @typedef {{number: number, name: string, kind: number, isRepeated: boolean, type: string}} FieldType */
 /** @typedef {{messages: Map<string, FieldType[]>, enums: Map<string, Map<number, string>>}} Schema */
 /** @typedef {{number: number, wire: number, value: bigint | Uint8Array}} Part */
@@ -200,6 +202,5 @@ function named(bytes, schema, type, depth) {
  */
 export function decodeMessage(bytes, schema, type) {
   const object = bytes.length ? named(bytes, schema, type, 0) : null;
-  // Whole numbers have up to 64 bits, which JSON's own writer refuses.
-  return object && JSON.stringify(object, (_, value) => (typeof value === 'bigint' ? `\u0000${value}\u0000` : value), 2).replace(/"\\u0000(-?\d+)\\u0000"/g, '$1');
+  return object && writeJson(object, 2);
 }

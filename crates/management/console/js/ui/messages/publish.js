@@ -1,6 +1,7 @@
 /** A form to publish a message, empty or prefilled from another one. */
 
 import { call, exchangeInPath, path } from '../../api.js';
+import { writeJson } from '../../exact.js';
 import { html, useState } from '../../html.js';
 import { notify } from '../../store.js';
 import { t } from '../../text.js';
@@ -17,7 +18,7 @@ function ownHeaders({ headers = {} }) {
 }
 
 /** @param {unknown} object */
-const asJson = (object) => (object && Object.keys(object).length ? JSON.stringify(object, null, 2) : '');
+const asJson = (object) => (object && Object.keys(object).length ? writeJson(object, 2) : '');
 
 /**
  * @param {object} props

@@ -1,5 +1,6 @@
 /** Dialogs, forms and buttons that change something. */
 
+import { readJson } from '../../exact.js';
 import { html, onValue, useEffect, useRef, useState } from '../../html.js';
 import { choices, isReadOnly, notify, session, useStore } from '../../store.js';
 import { rich, t } from '../../text.js';
@@ -180,10 +181,10 @@ export function parseObject(text, what) {
   if (!text.trim()) return {};
   let value;
   try {
-    value = JSON.parse(text);
+    value = readJson(text, true);
   } catch {
     value = null;
   }
-  if (value && typeof value === 'object' && !Array.isArray(value)) return value;
+  if (value && Object.getPrototypeOf(value) === Object.prototype) return value;
   throw new Error(t('{what}: expected a JSON object such as {example}', { what, example: '{"key": "value"}' }));
 }

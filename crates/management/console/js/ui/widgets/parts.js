@@ -2,6 +2,7 @@
 
 import { link } from '../../address.js';
 import { silence, silentNodes } from '../../connection.js';
+import { writeJson } from '../../exact.js';
 import { clock } from '../../format.js';
 import { html, useEffect, useRef } from '../../html.js';
 import { has, session, useStore } from '../../store.js';
@@ -142,7 +143,7 @@ export function Tabs({ label, of }) {
 
 /** A value of an argument or header as text. @param {unknown} value */
 export function valueText(value) {
-  return typeof value === 'string' && value ? value : JSON.stringify(value);
+  return typeof value === 'string' && value ? value : writeJson(value);
 }
 
 /** Arguments or headers as one line of text. @param {Record<string, unknown> | undefined} table */

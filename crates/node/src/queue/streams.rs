@@ -7,11 +7,11 @@ use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use posthouse_queue::stream::directory::{ToStore, join};
 use posthouse_queue::stream::filter::summarize;
-use posthouse_queue::stream::{Read, Stream};
+use posthouse_queue::stream::{Read, Stream, retention};
 use posthouse_storage::StorageError;
 use posthouse_storage::engine::{ChunkSink, LiveChunk};
 use posthouse_storage::segment::{BlockIn, Class, Location, SegmentStore};
-use tracing::error;
+use tracing::{error, warn};
 
 use crate::queue::handle::{Machine, QueueHandle};
 use crate::queue::paging::{self, FailedRead, WRITE_BYTES};
@@ -240,6 +240,16 @@ pub(super) fn discard_unreadable(
 ) {
     let messages = stream.lost(first_seq, wakes);
     error!(queue = %queue.definition.name, messages, %problem, "messages lost to a damaged segment");
+}
+
+/// Warns of a stream that keeps much more than its limit of bytes.
+pub(crate) fn warn_of_large_segments(queue: &QueueHandle, machine: &mut Machine) {
+    let Some(stream) = machine.stream() else { return };
+    let retention::Limits { max_bytes, segment_bytes, .. } = retention::Limits::of(stream.settings());
+    if let Some(limit) = max_bytes.filter(|limit| segment_bytes > limit / 2) {
+        let (vhost, queue) = (&queue.definition.vhost, &queue.definition.name);
+        warn!(%vhost, %queue, limit, segment_bytes, "stream keeps its limit of bytes and up to a segment more");
+    }
 }
 
 /// Removes messages beyond the limits on size and age from all streams.

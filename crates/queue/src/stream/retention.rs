@@ -1,7 +1,7 @@
 //! Retention of streams.
 //!
 //! A stream is divided into segments of a declared size. Only whole segments are removed, oldest first, and never the
-//! newest. One is removed by size when the later ones alone reach the limit, and by age when all of its messages are too
+//! newest. One is removed by size when the later ones alone reach the limit, and by age when all its messages are too
 //! old. (These segments are unrelated to segment files.) A segment may also be closed by time. An empty one follows it
 //! then, so that all messages can expire or be compacted.
 

@@ -40,7 +40,7 @@ use crate::queue::role::QueueRole;
 use crate::queue::services::Services;
 use crate::queue::setup::QueueSetup;
 use crate::queue::update::{Effects, update_current};
-use crate::queue::{expiry, paging};
+use crate::queue::{expiry, paging, streams};
 use crate::random::Random;
 use crate::store::Store;
 use crate::transfer::schedule;
@@ -103,6 +103,7 @@ pub(super) fn begin(services: &Services, queues: &[Arc<QueueHandle>]) {
     for queue in queues {
         update_current(services, queue, |state, effects| {
             paging::survey(services, queue, state);
+            streams::warn_of_large_segments(queue, &mut state.machine);
             expiry::begin_lease(effects, queue, state);
         });
     }

@@ -43,7 +43,7 @@ fn offer(
         Batch { records: chunk.bytes(), logged, may_refuse: true, may_refuse_publishers: true, now_ms },
         &mut admission,
     );
-    let Admission { entered_before, refused, notes } = admission;
+    let Admission { entered_before, refused, notes, .. } = admission;
     let is_new = |(position, _): &(u32, _)| !entered_before.contains(position) && !refused.contains(position);
     let new: Vec<i64> = (0..).zip(values.iter().copied()).filter(is_new).map(|(_, value)| value).collect();
     let part = records(&new);

@@ -252,7 +252,7 @@ impl World {
                 Some(_) => publisher.append_timed(slot, persistent, b"\0\0", &header, &body),
                 None => publisher.append(slot, persistent, b"\0\0", &header, &body),
             }
-            publisher.note_numbered(slot);
+            publisher.note_numbered(slot, (0, 0));
             if publisher.may_refuse(slot) {
                 publisher.note_origin(slot, (1, self.published));
             }

@@ -64,6 +64,11 @@ pub trait DiskFile: Send + Sync {
     /// Tells the system that it need not keep the file's synced bytes in memory.
     fn drop_cache(&self) {}
 
+    /// Whether it is known that `path` no longer leads to this file.
+    fn has_left(&self, _path: &Path) -> bool {
+        false
+    }
+
     /// Writes all bytes of `slices`, in order, starting at `offset`. The slices are consumed. After an error any part
     /// of them may have been written.
     fn write_at(&self, slices: &mut [IoSlice<'_>], offset: u64) -> io::Result<()>;

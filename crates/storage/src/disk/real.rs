@@ -111,6 +111,15 @@ impl DiskFile for RealFile {
         let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
     }
 
+    fn has_left(&self, path: &Path) -> bool {
+        match fs::metadata(path) {
+            Ok(found) => {
+                self.file.metadata().is_ok_and(|own| (own.dev(), own.ino()) != (found.dev(), found.ino()))
+            }
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        }
+    }
+
     fn write_at(&self, mut slices: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<()> {
         IoSlice::advance_slices(&mut slices, 0); // drops empty ones: a write of nothing returns 0
         while !slices.is_empty() {

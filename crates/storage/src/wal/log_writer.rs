@@ -263,6 +263,11 @@ impl LogWriter {
 
     fn sync(&mut self) -> Result<(), StorageError> {
         self.inner.counter.time_sync(|| self.file.sync())?;
+        // A sync succeeds even if no start will ever find the file.
+        if self.file.file.has_left(&self.file.path) {
+            let gone = std::io::Error::other("the file was deleted, moved or replaced while in use");
+            return Err(StorageError::io("sync", &self.file.path, gone));
+        }
         self.sync_at = None;
         self.inner.advance_durable(self.written, &mut self.due);
         Ok(())

@@ -1,10 +1,13 @@
 //! Queues in SQLite and PostgreSQL, and outboxes. `./test` also runs the tests of `behaviour` with their queues there.
 
 mod connecting;
+mod customised;
 mod failures;
+mod files;
 mod kills;
 mod outbox;
 mod queues;
+mod standbys;
 mod transactions;
 
 use posthouse_testkit::calls::persistent;
@@ -127,6 +130,12 @@ pub(crate) fn publish_confirmed(broker: &Broker, queue: &str, bodies: &[&str]) {
     peer.select_confirms(1);
     publish(&mut peer, queue, bodies);
     peer.confirmed(1, bodies.len() as u64);
+}
+
+/// Checks that channel 1 has got no confirm, which would precede the reply to a method.
+#[track_caller]
+fn assert_unconfirmed(peer: &mut Peer) {
+    peer.prefetch(1, 0, false);
 }
 
 /// The statement that adds a row to the outbox.

@@ -11,6 +11,7 @@ use posthouse_model::queue_record::QueueRecord;
 
 use crate::outbox::Handled;
 use crate::schema::Dialect;
+use crate::script::Script;
 use crate::sql::{Statement, Value, readable};
 
 /// The messages of shorter ranges are deleted by one statement, which lists them.
@@ -21,6 +22,8 @@ const PART_SEQS: Seq = 50_000;
 
 /// A range with more parts than this is mostly gaps.
 const PARTS_MAX: Seq = 4096;
+
+const MESSAGES: &str = "posthouse_messages";
 
 const OF_QUEUE: &str = "vhost = $1 AND queue = $2";
 
@@ -115,23 +118,27 @@ impl Changes<'_> {
     }
 
     /// Appends the statements. Records that add no messages commute, so each kind is made in one go.
-    pub(crate) fn add_statements<'s>(&'s self, dialect: Dialect, all: &mut Vec<Statement<'s>>) {
+    pub(crate) fn add_statements<'s>(&'s self, all: &mut Script<'s>) {
+        let dialect = all.dialect;
         for (table, names) in [
             ("messages", &self.deleted),
             ("notes", &self.deleted),
             ("queues", &self.deleted),
             ("notes", &self.cleared),
         ] {
-            let sql = format!("DELETE FROM posthouse_{table} WHERE {OF_QUEUE}");
-            all.extend(names.iter().map(|name| Statement::new(sql.clone(), name.and([]))));
+            names.iter().for_each(|name| all.delete(&format!("posthouse_{table}"), OF_QUEUE, name.and([])));
         }
-        all.extend((!self.declared.is_empty()).then(|| self.declare(dialect)));
+        if !self.declared.is_empty() {
+            all.insert("posthouse_queues", &["vhost", "queue", "id"], self.declare(dialect));
+        }
         self.reject_malformed(all);
-        all.extend(self.insert_messages(dialect));
+        if let Some(insert) = self.insert_messages(dialect) {
+            all.insert(MESSAGES, &["vhost", "queue", "priority", "seq"], insert);
+        }
         self.update_messages(all);
         self.records.iter().for_each(|(name, records)| delete_messages(dialect, name, records, all));
-        self.write_notes(dialect, all);
-        self.outbox.add_statements(dialect, all);
+        self.write_notes(all);
+        self.outbox.add_statements(all);
     }
 
     fn declare(&self, dialect: Dialect) -> Statement<'_> {
@@ -151,18 +158,17 @@ impl Changes<'_> {
         Statement::new(sql, values)
     }
 
-    fn reject_malformed<'s>(&'s self, all: &mut Vec<Statement<'s>>) {
-        let from = format!("FROM posthouse_messages WHERE {OF_QUEUE} AND priority = $3 AND seq = $4");
+    fn reject_malformed<'s>(&'s self, all: &mut Script<'s>) {
+        let condition = format!("{OF_QUEUE} AND priority = $3 AND seq = $4");
         let copy = format!(
             "INSERT INTO posthouse_rejected (id, exchange, routing_key, body, reason) \
-             SELECT seq, exchange, routing_key, body, 'malformed row of queue ' || queue {from}"
+             SELECT seq, exchange, routing_key, body, 'malformed row of queue ' || queue \
+             FROM {MESSAGES} WHERE {condition}"
         );
         for (name, priority, seq) in &self.malformed {
             let values = name.and([Value::Int(*priority), Value::Int(*seq)]);
-            all.extend([
-                Statement::new(copy.clone(), values.clone()),
-                Statement::new(format!("DELETE {from}"), values),
-            ]);
+            all.push(Statement::new(copy.clone(), values.clone()));
+            all.delete(MESSAGES, &condition, values);
         }
     }
 
@@ -201,37 +207,36 @@ impl Changes<'_> {
     }
 
     /// Attempts only grow and delays only end later, in whatever order their records come.
-    fn update_messages<'s>(&'s self, all: &mut Vec<Statement<'s>>) {
+    fn update_messages<'s>(&'s self, all: &mut Script<'s>) {
         let raise = |column: &str, to: &str| {
             format!("{column} = CASE WHEN {column} > {to} THEN {column} ELSE {to} END")
         };
-        let update = |changes: String| {
-            format!(
-                "UPDATE posthouse_messages SET {changes} WHERE {OF_QUEUE} AND priority = $3 AND seq BETWEEN $4 AND $5"
-            )
+        let among = |outdated: &str| {
+            format!("{OF_QUEUE} AND priority = $3 AND seq BETWEEN $4 AND $5 AND ({outdated})")
         };
         for (name, record) in self.all_records() {
             match record {
-                QueueRecord::Attempts(ranges) => all.extend(ranges.iter().map(|of| {
+                QueueRecord::Attempts(ranges) => ranges.iter().for_each(|of| {
                     let counts =
                         [of.attempts.failed, of.attempts.acquired].map(|count| Value::Int(count.into()));
-                    let sql = update(format!("{}, {}", raise("failures", "$6"), raise("deliveries", "$7")));
-                    Statement::new(sql, name.and(range(of.first, of.last).into_iter().chain(counts)))
-                })),
-                QueueRecord::Delays(ranges) => all.extend(ranges.iter().map(|of| {
+                    let changes = format!("{}, {}", raise("failures", "$6"), raise("deliveries", "$7"));
+                    let condition = among("coalesce(failures, -1) < $6 OR coalesce(deliveries, -1) < $7");
+                    let values = name.and(range(of.first, of.last).into_iter().chain(counts));
+                    all.update(MESSAGES, &changes, &condition, values);
+                }),
+                QueueRecord::Delays(ranges) => ranges.iter().for_each(|of| {
                     let due = Value::Int(of.due_ms.try_into().unwrap_or(i64::MAX));
-                    Statement::new(
-                        update(raise("due_ms", "$6")),
-                        name.and(range(of.first, of.last).into_iter().chain([due])),
-                    )
-                })),
+                    let values = name.and(range(of.first, of.last).into_iter().chain([due]));
+                    all.update(MESSAGES, "due_ms = $6", &among("coalesce(due_ms, -1) < $6"), values);
+                }),
                 _ => {}
             }
         }
     }
 
     /// Of several notes with one key the last counts, and an empty one deletes it.
-    fn write_notes<'s>(&'s self, dialect: Dialect, all: &mut Vec<Statement<'s>>) {
+    fn write_notes<'s>(&'s self, all: &mut Script<'s>) {
+        let dialect = all.dialect;
         let mut notes: BTreeMap<(&QueueName, &[u8]), &[u8]> = BTreeMap::new();
         for (name, record) in self.all_records() {
             if let QueueRecord::Note { key, value } = record {
@@ -239,9 +244,8 @@ impl Changes<'_> {
             }
         }
         for ((name, key), _) in notes.extract_if(.., |_, value| value.is_empty()) {
-            let sql =
-                format!("DELETE FROM posthouse_notes WHERE {OF_QUEUE} AND key {}", dialect.is_among("$3"));
-            all.push(Statement::new(sql, name.and([Value::Blobs(vec![Some(key)])])));
+            let condition = format!("{OF_QUEUE} AND key {}", dialect.is_among("$3"));
+            all.delete("posthouse_notes", &condition, name.and([Value::Blobs(vec![Some(key)])]));
         }
         if notes.is_empty() {
             return;
@@ -257,7 +261,7 @@ impl Changes<'_> {
             Value::Blobs(notes.keys().map(|(_, key)| Some(*key)).collect()),
             Value::Blobs(notes.values().map(|value| Some(*value)).collect()),
         ];
-        all.push(Statement::new(sql, values));
+        all.insert("posthouse_notes", &["vhost", "queue", "key", "value"], Statement::new(sql, values));
     }
 }
 
@@ -273,7 +277,7 @@ fn delete_messages<'s>(
     dialect: Dialect,
     name: &'s QueueName,
     records: &[QueueRecord<'_>],
-    all: &mut Vec<Statement<'s>>,
+    all: &mut Script<'s>,
 ) {
     let removed = records.iter().flat_map(|record| match record {
         QueueRecord::Removed(ranges) => &ranges[..],
@@ -286,9 +290,7 @@ fn delete_messages<'s>(
         before.1 = if joins { before.1.max(next.1) } else { before.1 };
         joins
     });
-    let delete = |condition: &str| {
-        format!("DELETE FROM posthouse_messages WHERE {OF_QUEUE} AND priority = $3 AND seq {condition}")
-    };
+    let with_seq = |condition: &str| format!("{OF_QUEUE} AND priority = $3 AND seq {condition}");
     let mut listed: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
     for (first, last) in ranges {
         if last - first < LISTED_MAX {
@@ -298,13 +300,11 @@ fn delete_messages<'s>(
         let step = PART_SEQS.max((last - first) / PARTS_MAX);
         for from in (first..=last).step_by(step as usize) {
             let part = range(from, last.min(from.saturating_add(step - 1)));
-            all.push(Statement::new(delete("BETWEEN $4 AND $5"), name.and(part)));
+            all.delete(MESSAGES, &with_seq("BETWEEN $4 AND $5"), name.and(part));
         }
     }
     for (priority, seqs) in listed {
-        all.push(Statement::new(
-            delete(&dialect.is_among("$4")),
-            name.and([Value::Int(priority), Value::Ints(seqs)]),
-        ));
+        let values = name.and([Value::Int(priority), Value::Ints(seqs)]);
+        all.delete(MESSAGES, &with_seq(&dialect.is_among("$4")), values);
     }
 }

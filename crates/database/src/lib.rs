@@ -13,6 +13,7 @@ pub mod error;
 pub mod outbox;
 pub mod reading;
 pub mod schema;
+mod script;
 mod sql;
 pub mod tables;
 #[cfg(test)]

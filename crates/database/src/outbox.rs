@@ -7,9 +7,17 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use crate::error::Result;
-use crate::schema::Dialect;
+use crate::schema::{self, Dialect};
+use crate::script::Script;
 use crate::sql::{Access, Row, Statement, Value, readable};
 use crate::tables::Tables;
+
+const OUTBOX: &str = "posthouse_outbox";
+
+/// A row can be visible although no standby has it, and would then vanish with its transaction in a failover. A
+/// transaction that writes waits until the synchronous standbys have all that it has seen.
+const AWAIT_STANDBYS: &str =
+    "UPDATE posthouse_owner SET commits = commits WHERE current_setting('synchronous_standby_names') <> ''";
 
 /// Rows of one poll.
 const BATCH_ROWS: i64 = 1000;
@@ -69,23 +77,27 @@ impl Handled {
         self.entered.is_empty() && self.published.is_empty() && self.rejected.is_empty()
     }
 
-    pub(crate) fn add_statements<'s>(&'s self, dialect: Dialect, all: &mut Vec<Statement<'s>>) {
+    pub(crate) fn add_statements<'s>(&'s self, all: &mut Script<'s>) {
         let reject = "INSERT INTO posthouse_rejected (id, exchange, routing_key, properties, body, reason) \
                       SELECT id, exchange, routing_key, properties, body, $2 FROM posthouse_outbox WHERE id = $1";
         for (id, reason) in &self.rejected {
             all.push(Statement::new(reject, [Value::Int(*id), Value::Text(readable(reason.as_bytes()))]));
         }
-        let gone = self.published.iter().copied().chain(self.rejected.iter().map(|(id, _)| *id)).collect();
-        for (change, ids) in [
-            ("UPDATE posthouse_outbox SET entered = true", self.entered.clone()),
-            ("DELETE FROM posthouse_outbox", gone),
-        ] {
-            if !ids.is_empty() {
-                all.push(Statement::new(
-                    format!("{change} WHERE id {}", dialect.is_among("$1")),
-                    [Value::Ints(ids)],
-                ));
-            }
+        let rejected: Vec<i64> = self.rejected.iter().map(|(id, _)| *id).collect();
+        let listed = format!("id {}", all.dialect.is_among("$1"));
+        if !rejected.is_empty() {
+            let query = format!(
+                "SELECT id FROM {OUTBOX} WHERE {listed} EXCEPT SELECT id FROM posthouse_rejected WHERE {listed}"
+            );
+            all.expect_none(("INSERT", "posthouse_rejected"), &query, vec![Value::Ints(rejected.clone())]);
+        }
+        if !self.entered.is_empty() {
+            let ids = vec![Value::Ints(self.entered.clone())];
+            all.update(OUTBOX, "entered = true", &format!("{listed} AND NOT entered"), ids);
+        }
+        let gone = [&self.published[..], &rejected].concat();
+        if !gone.is_empty() {
+            all.delete(OUTBOX, &listed, vec![Value::Ints(gone)]);
         }
     }
 }
@@ -94,7 +106,7 @@ impl Tables {
     /// Reads the first rows of the outbox, without those whose [lines](OutboxRow::line) are in the JSON array `held`.
     ///
     /// # Errors
-    /// The database is unavailable.
+    /// The database is unavailable, hides the rows, or would not delete them.
     pub fn outbox(&mut self, held: &str, body_bytes_max: u64) -> Result<Vec<OutboxRow>> {
         let dialect = self.dialect();
         let size = |column: &str| format!("CAST(coalesce(octet_length({column}), 0) AS bigint)");
@@ -111,7 +123,8 @@ impl Tables {
             dialect.choose("body", "CAST(body AS BLOB)"),
             dialect.is_among("$1"),
         );
-        self.transact(Access::Read, |connection| {
+        let mut is_customised = self.is_customised;
+        let rows = self.transact(Access::Read, |connection| {
             let list = Statement::new(list, [Value::Text(Cow::Borrowed(held)), Value::Int(BATCH_ROWS)]);
             let (mut rows, mut wanted, mut bytes) = (Vec::new(), Vec::new(), 0);
             for (row, other_bytes) in connection.collect(list, listed)? {
@@ -124,7 +137,10 @@ impl Tables {
                 }
                 rows.push(row);
             }
-            if wanted.is_empty() {
+            if rows.is_empty() {
+                if is_customised {
+                    schema::check_visible(connection, dialect, &[OUTBOX])?;
+                }
                 return Ok(rows);
             }
             connection.run(&[Statement::new(fetch, [Value::Ints(wanted.clone())])], &mut |row| {
@@ -137,8 +153,29 @@ impl Tables {
             })?;
             // An application may have taken a row back in between.
             rows.retain(|row| row.contents.is_some() || wanted.binary_search(&row.id).is_err());
+            let mut last = vec![schema::customised(dialect)];
+            last.extend((dialect == Dialect::Postgres).then(|| Statement::new(AWAIT_STANDBYS, [])));
+            is_customised = false;
+            connection.run(&last, &mut |_| {
+                is_customised = true;
+                Ok(())
+            })?;
             Ok(rows)
-        })
+        })?;
+        if is_customised && !rows.is_empty() {
+            self.try_deleting(&rows)?;
+        }
+        Ok(rows)
+    }
+
+    /// Deletes rows and takes that back. A row that cannot be deleted would be published again and again.
+    fn try_deleting(&mut self, rows: &[OutboxRow]) -> Result<()> {
+        let handled = Handled { published: rows.iter().map(|row| row.id).collect(), ..Handled::default() };
+        let mut script = Script::new(self.dialect(), true);
+        script.push(Statement::new("SAVEPOINT trial", []));
+        handled.add_statements(&mut script);
+        script.push(Statement::new("ROLLBACK TO trial", []));
+        self.transact(Access::Write, |connection| connection.execute(&script.statements))
     }
 
     /// The age of the first row of the outbox, by the database's clock; none if there is no row.

@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// A parameter. PostgreSQL gets a list as an array, and SQLite runs the statement once for each place in the lists.
 #[derive(Clone, Debug)]
@@ -21,11 +21,18 @@ pub(crate) enum Value<'a> {
 pub(crate) struct Statement<'a> {
     pub(crate) sql: Cow<'static, str>,
     pub(crate) values: Vec<Value<'a>>,
+    /// Set for a query that must find nothing: the error if it does.
+    pub(crate) objection: Option<Error>,
 }
 
 impl<'a> Statement<'a> {
     pub(crate) fn new(sql: impl Into<Cow<'static, str>>, values: impl Into<Vec<Value<'a>>>) -> Self {
-        Self { sql: sql.into(), values: values.into() }
+        Self { sql: sql.into(), values: values.into(), objection: None }
+    }
+
+    /// Hands a row of its result on, unless it must have none.
+    pub(crate) fn found(&self, row: &dyn Row, each: EachRow<'_>) -> Result<()> {
+        self.objection.clone().map_or_else(|| each(row), Err)
     }
 }
 
@@ -58,7 +65,8 @@ pub(crate) trait Connection: Send {
     /// Runs statements in their order.
     fn run(&mut self, statements: &[Statement<'_>], each: EachRow<'_>) -> Result<()>;
 
-    /// Returns when the transaction is on the database's disk.
+    /// Returns when the transaction is on the database's disk, and its synchronous standbys have it. After an error it
+    /// may be visible all the same.
     fn commit(&mut self) -> Result<()>;
 }
 

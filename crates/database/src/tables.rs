@@ -3,6 +3,8 @@
 //! Each transaction that writes begins with the row in `posthouse_owner`, and so holds its lock. The row's epoch rises
 //! with each claim, which fences the former owner. Its count of commits settles whether a transaction has happened
 //! whose `COMMIT` got no answer, and shows whether the database has gone back in time.
+//!
+//! Such a transaction may be visible although no standby has it. It counts as committed only with a later one.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,6 +17,7 @@ use crate::address::Address;
 use crate::changes::Changes;
 use crate::error::{Error, Kind, Result};
 use crate::schema::{self, Dialect};
+use crate::script::Script;
 use crate::sql::{Access, Connection, Statement, Value, readable};
 
 /// How long the claim of an owner lasts that does not [commit](Tables::commit).
@@ -109,6 +112,10 @@ pub struct Tables {
     patience: Patience,
     connection: Option<Box<dyn Connection>>,
     owned: Option<Owned>,
+    /// Whether the last commit has found the tables [customised](schema::customised).
+    pub(crate) is_customised: bool,
+    #[cfg(feature = "drivers")]
+    losses: Arc<crate::drivers::sqlite_files::Losses>,
 }
 
 impl std::fmt::Debug for Tables {
@@ -121,7 +128,15 @@ impl Tables {
     /// Prepares to use a database. A wait for its server fails soon after `gives_up` returns true.
     pub fn new(login: Login, gives_up: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         let patience = Patience { gives_up: Arc::new(gives_up), timeouts: Arc::default() };
-        Self { login, patience, connection: None, owned: None }
+        Self {
+            login,
+            patience,
+            connection: None,
+            owned: None,
+            is_customised: false,
+            #[cfg(feature = "drivers")]
+            losses: Arc::default(),
+        }
     }
 
     pub(crate) fn dialect(&self) -> Dialect {
@@ -132,7 +147,7 @@ impl Tables {
     fn connect(&self) -> Result<Box<dyn Connection>> {
         use crate::drivers::{postgres::Postgres, sqlite::Sqlite};
         let server = match &self.login.address {
-            Address::Sqlite(path) => return Ok(Box::new(Sqlite::open(path)?)),
+            Address::Sqlite(path) => return Ok(Box::new(Sqlite::open(path, self.losses.clone())?)),
             Address::Postgres(server) => server,
         };
         let password = self.login.password_file.as_deref().map(posthouse_tls::outgoing::read_password);
@@ -203,34 +218,26 @@ impl Tables {
             self.owned.take().ok_or_else(|| Error::new(Kind::Taken, "the tables are not claimed"))?;
         let next_seq = before.next_seq.max(changes.next_seq());
         let after = Owned { commits: before.commits + 1, next_seq, ..before };
-        let renew = format!(
-            "UPDATE posthouse_owner SET commits = commits + 1, next_seq = $1, renewed_ms = {} \
-             RETURNING epoch, commits, node",
-            self.dialect().now_ms()
-        );
-        let mut statements = vec![Statement::new(renew, [Value::Int(next_seq as i64)])];
-        changes.add_statements(self.dialect(), &mut statements);
-        let mut is_in_doubt = false;
+        let (dialect, mut is_in_doubt) = (self.dialect(), false);
         loop {
-            let mut has_happened = false;
+            let (is_checked, mut is_customised) = (self.is_customised, self.is_customised);
             let attempt = self.transact(Access::Write, |connection| {
-                let mut is_locked = false;
-                connection.run(&statements, &mut |row| {
-                    (is_locked, has_happened) =
-                        (true, is_in_doubt && (row.int(0), row.int(1)) == (after.epoch, after.commits + 1));
-                    check_owner(after, (row.int(0), row.int(1)), &row.text(2))
-                })?;
-                is_in_doubt |= is_locked;
-                is_locked
-                    .then_some(())
-                    .ok_or_else(|| Error::new(Kind::Diverged, "posthouse_owner has no row"))
-            });
-            match attempt {
-                Err(error) if !has_happened && (error.kind != Kind::Unavailable || !retries(&error)) => {
-                    return Err(error);
+                if is_in_doubt && has_happened(connection, dialect, after)? {
+                    return Ok(());
                 }
-                Err(_) if !has_happened => {}
-                _ => break,
+                is_customised = write(connection, Script::new(dialect, is_checked), changes, after)?;
+                if is_customised && !is_checked {
+                    return Err(Error::unavailable("the changes must be made again, with checks"));
+                }
+                is_in_doubt = true;
+                Ok(())
+            });
+            self.is_customised = is_customised;
+            match attempt {
+                Ok(()) => break,
+                Err(_) if is_customised && !is_checked => {}
+                Err(error) if error.kind == Kind::Unavailable && retries(&error) => {}
+                Err(error) => return Err(error),
             }
         }
         self.patience.timeouts.store(0, Ordering::Relaxed);
@@ -253,6 +260,45 @@ impl Tables {
     pub fn close(&mut self) {
         (self.connection, self.owned) = (None, None);
     }
+}
+
+/// Counts a commit of the owner, and makes its changes. Returns whether the tables are customised.
+fn write<'a>(
+    connection: &mut dyn Connection,
+    mut script: Script<'a>,
+    changes: &'a Changes<'_>,
+    after: Owned,
+) -> Result<bool> {
+    let renew = format!(
+        "UPDATE posthouse_owner SET commits = commits + 1, next_seq = $1, renewed_ms = {} \
+         RETURNING 0, epoch, commits, node",
+        script.dialect.now_ms()
+    );
+    script.push(Statement::new(renew, [Value::Int(after.next_seq as i64)]));
+    changes.add_statements(&mut script);
+    // At the end, when the locks of the changes keep the tables as they are.
+    script.push(schema::customised(script.dialect));
+    let (mut is_locked, mut is_customised) = (false, false);
+    connection.run(&script.statements, &mut |row| {
+        // The first column tells the rows of the two statements apart.
+        if row.int(0) != 0 {
+            is_customised = true;
+            return Ok(());
+        }
+        is_locked = true;
+        check_owner(after, (row.int(1), row.int(2)), &row.text(3))
+    })?;
+    let unchanged = || Error::new(Kind::Diverged, "posthouse_owner has no row that the broker can update");
+    is_locked.then_some(is_customised).ok_or_else(unchanged)
+}
+
+/// Whether a transaction is visible whose `COMMIT` has failed. This writes, so that its own commit waits until the
+/// synchronous standbys have both.
+fn has_happened(connection: &mut dyn Connection, dialect: Dialect, after: Owned) -> Result<bool> {
+    let renew =
+        format!("UPDATE posthouse_owner SET renewed_ms = {} RETURNING epoch, commits", dialect.now_ms());
+    let found = connection.collect(Statement::new(renew, []), |row| (row.int(0), row.int(1)))?;
+    Ok(found == [(after.epoch, after.commits)])
 }
 
 /// Locks the row of the owner, if the claimant may displace that. Returns its epoch and next sequence number, and

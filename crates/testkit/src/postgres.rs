@@ -97,7 +97,8 @@ impl Postgres {
         initdb.args(["-N", "-U", "admin", "-E", "UTF8", "--locale", "C", "--wal-segsize", "1", "-D", "data"]);
         let made = initdb.output().expect("PostgreSQL is installed, as ./test does");
         assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-        let logins = "host all admin 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n";
+        let logins =
+            "host all,replication admin 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n";
         write_own(&directory.path().join("data/pg_hba.conf"), logins.as_bytes());
         let mut postgres =
             Self { server: None, pooler: None, directory, port: free_port(), databases: 0.into() };
@@ -165,6 +166,39 @@ impl Postgres {
         let settings = ["-D", "data", "-h", "127.0.0.1", "-p", &port, "-k", "", "-B", "16MB", "-F"];
         self.server = Some(Server::start(self.directory.path(), &program("postgres"), &settings));
         self.admin("postgres");
+    }
+
+    /// Restarts it with a synchronous standby, and returns that.
+    pub fn start_standby(&mut self) -> Self {
+        self.admin("postgres").run("CHECKPOINT");
+        self.kill();
+        let (directory, data) =
+            (TempDir::new().expect("a temporary directory"), self.directory.path().join("data"));
+        give_away(directory.path());
+        let copied = unprivileged("cp", directory.path()).arg("-a").arg(&data).arg(".").status();
+        assert!(copied.is_ok_and(|status| status.success()));
+        let primary = format!("primary_conninfo = 'host=127.0.0.1 port={} user=admin'", self.port);
+        for (file, text) in
+            [("kept", ""), ("data/standby.signal", ""), ("data/postgresql.auto.conf", &primary)]
+        {
+            write_own(&directory.path().join(file), text.as_bytes());
+        }
+        write_own(&data.join("postgresql.auto.conf"), b"synchronous_standby_names = '*'\nwal_keep_size = 64");
+        self.start_again();
+        let mut standby =
+            Self { server: None, pooler: None, directory, port: free_port(), databases: 0.into() };
+        standby.start_again();
+        standby
+    }
+
+    /// Ends it, and promotes a standby at its address.
+    pub fn fail_over_to(&mut self, mut standby: Self) {
+        standby.kill();
+        standby.port = self.port;
+        *self = standby;
+        write_own(&self.directory.path().join("data/postgresql.auto.conf"), b"");
+        self.start_again();
+        self.admin("postgres").run("SELECT pg_promote()");
     }
 
     /// Accepts the user `broker` only with TLS from now on.

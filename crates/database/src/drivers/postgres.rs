@@ -4,7 +4,10 @@
 //! transaction, and there are neither session locks nor notifications.
 
 use std::error::Error as _;
+use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -13,7 +16,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{FromSql, ToSql, Type};
-use tokio_postgres::{Client, Config};
+use tokio_postgres::{AsyncMessage, Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
 use tracing::warn;
 
@@ -32,11 +35,19 @@ const PIPELINED: usize = 64;
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 
 /// Queues grow and shrink faster than their statistics follow, so the planner is left no choice but the primary keys.
-/// Its penalties would then start the compiler. An owner that hangs must not keep its lock.
+/// Its penalties would then start the compiler. An owner that hangs must not keep its lock, and sessions that the
+/// broker has given up must not pile up behind a lock. Only a warning tells of a commit that no standby has.
 const SETTINGS: &str = "SELECT set_config('enable_seqscan', 'off', true), \
     set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true), \
     set_config('idle_in_transaction_session_timeout', '5s', true), \
-    CASE current_setting('synchronous_commit') WHEN 'off' THEN set_config('synchronous_commit', 'on', true) END";
+    CASE current_setting('lock_timeout') WHEN '0' THEN set_config('lock_timeout', '150s', true) END, \
+    set_config('client_min_messages', 'warning', true), \
+    CASE WHEN current_setting('synchronous_commit') IN ('off', 'local') \
+    THEN set_config('synchronous_commit', 'on', true) END";
+
+/// The server's function that warns when its wait for a standby is cancelled. The warning has no code of its own, and
+/// its text is translated.
+const STANDBY_WAIT: &str = "SyncRepWaitForLSN";
 
 pub(crate) struct Postgres {
     client: Client,
@@ -45,6 +56,8 @@ pub(crate) struct Postgres {
     patience: Patience,
     /// Whether the next statements begin a transaction.
     begins: bool,
+    /// Set when the server has stopped waiting for a standby. It then reports a success.
+    is_unreplicated: Arc<AtomicBool>,
 }
 
 impl From<tokio_postgres::Error> for Error {
@@ -55,7 +68,12 @@ impl From<tokio_postgres::Error> for Error {
                 causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}")),
             );
         };
-        let is_diverged = [SqlState::UNIQUE_VIOLATION, SqlState::UNDEFINED_TABLE].contains(refusal.code());
+        // Reading the tables again mends nothing else, and would repeat the rows of the outbox each time.
+        let is_diverged = match *refusal.code() {
+            SqlState::UNIQUE_VIOLATION => refusal.table() == Some("posthouse_messages"),
+            SqlState::UNDEFINED_TABLE => refusal.message().contains("posthouse_owner"),
+            _ => false,
+        };
         Self::new(if is_diverged { Kind::Diverged } else { Kind::Unavailable }, refusal.message())
     }
 }
@@ -82,23 +100,41 @@ impl Postgres {
         let tls =
             MakeRustlsConnect::new(ClientConfig::clone(&*server.tls.load().map_err(Error::unavailable)?));
         let runtime = Builder::new_current_thread().enable_all().build().map_err(Error::unavailable)?;
-        let (client, connection) = match runtime.block_on(wait(&patience, config.connect(tls))) {
+        let (client, mut connection) = match runtime.block_on(wait(&patience, config.connect(tls))) {
             Ok(connected) => connected,
             Err(error) => {
                 runtime.shutdown_background();
                 return Err(error);
             }
         };
-        runtime.spawn(connection);
-        let mut postgres = Self { client, runtime: Some(runtime), patience, begins: false };
+        let is_unreplicated = Arc::<AtomicBool>::default();
+        let was_warned = is_unreplicated.clone();
+        runtime.spawn(async move {
+            while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
+                if matches!(message, AsyncMessage::Notice(notice) if notice.routine() == Some(STANDBY_WAIT)) {
+                    was_warned.store(true, Ordering::Relaxed);
+                }
+            }
+        });
+        let mut postgres = Self { client, runtime: Some(runtime), patience, begins: false, is_unreplicated };
         postgres.check_server()?;
         Ok(postgres)
     }
 
     fn check_server(&mut self) -> Result<()> {
+        static OVERRIDE: std::sync::Once = std::sync::Once::new();
         static WARNING: std::sync::Once = std::sync::Once::new();
-        let query = Statement::new("SELECT current_setting('server_encoding'), current_setting('fsync')", []);
+        let query = Statement::new(
+            "SELECT current_setting('server_encoding'), current_setting('fsync'), \
+             current_setting('synchronous_commit') = 'local' AND current_setting('synchronous_standby_names') <> ''",
+            [],
+        );
         self.run(&[query], &mut |row| {
+            if row.int(2) != 0 {
+                OVERRIDE.call_once(|| {
+                    warn!("commits wait for PostgreSQL's standbys despite synchronous_commit = local")
+                });
+            }
             if row.text(1) == "off" {
                 WARNING.call_once(|| {
                     warn!("PostgreSQL runs with fsync off: a power cut may lose confirmed messages")
@@ -115,16 +151,16 @@ impl Postgres {
 
     async fn pipeline(&self, statements: &[&Statement<'_>], skipped: usize, each: EachRow<'_>) -> Result<()> {
         // Each is sent when it is first polled, which is in their order.
-        let sent = statements
-            .iter()
-            .map(|Statement { sql, values }| self.client.query_typed_raw(sql, values.iter().map(parameter)));
+        let sent = statements.iter().map(|Statement { sql, values, .. }| {
+            self.client.query_typed_raw(sql, values.iter().map(parameter))
+        });
         let mut results = stream::iter(sent).buffered(PIPELINED);
-        for place in 0..statements.len() {
+        for (place, statement) in statements.iter().enumerate() {
             let Some(rows) = wait(&self.patience, results.try_next()).await? else { break };
             let mut rows = pin!(rows);
             while let Some(row) = wait(&self.patience, rows.try_next()).await? {
                 if place >= skipped {
-                    each(&row)?;
+                    statement.found(&row, each)?;
                 }
             }
         }
@@ -147,7 +183,11 @@ impl Connection for Postgres {
     }
 
     fn commit(&mut self) -> Result<()> {
-        self.run(&[Statement::new("COMMIT", [])], &mut |_| Ok(()))
+        self.run(&[Statement::new("COMMIT", [])], &mut |_| Ok(()))?;
+        match self.is_unreplicated.load(Ordering::Relaxed) {
+            true => Err(Error::unavailable("the wait for its synchronous standby was cancelled")),
+            false => Ok(()),
+        }
     }
 }
 

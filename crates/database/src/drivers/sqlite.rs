@@ -1,11 +1,13 @@
 //! An SQLite file, which applications may have open at the same time.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use rusqlite::OpenFlags;
 use rusqlite::types::ValueRef;
-use rusqlite::{ErrorCode, OpenFlags};
 
+use super::sqlite_files::{File, Files, Losses};
 use crate::error::{Error, Kind, Result};
 use crate::sql::{Access, Connection, EachRow, Row, Statement, Value};
 
@@ -15,22 +17,28 @@ const BUSY_TIME: Duration = Duration::from_secs(2);
 /// The log is cut back to this size after a large transaction.
 const LOG_BYTES: i64 = 16 << 20;
 
-pub(crate) struct Sqlite(rusqlite::Connection);
+pub(crate) struct Sqlite {
+    connection: rusqlite::Connection,
+    files: Files,
+}
 
 impl From<rusqlite::Error> for Error {
     fn from(error: rusqlite::Error) -> Self {
-        let is_diverged = error.sqlite_error_code() == Some(ErrorCode::ConstraintViolation)
-            || error.to_string().starts_with("no such table");
+        // Reading the tables again mends nothing else, and would repeat the rows of the outbox each time.
+        let signs = ["UNIQUE constraint failed: posthouse_messages.", "no such table: posthouse_owner"];
+        let is_diverged = signs.iter().any(|sign| error.to_string().starts_with(sign));
         Self::new(if is_diverged { Kind::Diverged } else { Kind::Unavailable }, error)
     }
 }
 
 impl Sqlite {
-    /// Opens a file, and creates it if it is missing.
-    pub(crate) fn open(path: &Path) -> Result<Self> {
+    /// Opens a file, and creates it if it is missing, unless the last connection has lost it.
+    pub(crate) fn open(path: &Path, losses: Arc<Losses>) -> Result<Self> {
         let flags = OpenFlags::default().difference(OpenFlags::SQLITE_OPEN_URI);
         // An absolute path is never read as a URI, however SQLite was built.
         let path = std::path::absolute(path).map_err(Error::unavailable)?;
+        losses.check_over(&path)?;
+        let named = File::at(path.clone());
         let connection = rusqlite::Connection::open_with_flags(path, flags)?;
         connection.busy_timeout(BUSY_TIME)?;
         connection.set_prepared_statement_cache_capacity(32);
@@ -41,7 +49,15 @@ impl Sqlite {
         }
         connection.pragma_update(None, "synchronous", "FULL")?;
         connection.pragma_update(None, "journal_size_limit", LOG_BYTES)?;
-        Ok(Self(connection))
+        // The first read creates the log of a new database.
+        connection.query_row("PRAGMA schema_version", [], |_| Ok(()))?;
+        Ok(Self { connection, files: Files::of(named, losses)? })
+    }
+}
+
+impl Drop for Sqlite {
+    fn drop(&mut self) {
+        self.files.close(&self.connection);
     }
 }
 
@@ -49,26 +65,34 @@ impl Sqlite {
 pub(crate) fn copy(from: &Path, to: &Path) -> Result<()> {
     let to = std::path::absolute(to).map_err(Error::unavailable)?;
     let to = to.to_str().ok_or_else(|| Error::unavailable("expected a path in UTF-8"))?;
-    Sqlite::open(from)?.0.execute("VACUUM INTO ?1", [to])?;
+    Sqlite::open(from, Arc::default())?.connection.execute("VACUUM INTO ?1", [to])?;
     Ok(())
 }
 
 impl Connection for Sqlite {
     fn begin(&mut self, access: Access) -> Result<()> {
+        if self.files.check()? {
+            // That is another program's checkpoint, or a copy over the file, which cached pages would conceal.
+            self.connection.execute_batch("PRAGMA shrink_memory")?;
+        }
         // A transaction that takes its write lock later would fail instead of waiting.
-        Ok(self.0.execute_batch(if access == Access::Write { "BEGIN IMMEDIATE" } else { "BEGIN" })?)
+        Ok(self.connection.execute_batch(if access == Access::Write {
+            "BEGIN IMMEDIATE"
+        } else {
+            "BEGIN"
+        })?)
     }
 
     fn run(&mut self, statements: &[Statement<'_>], each: EachRow<'_>) -> Result<()> {
-        for Statement { sql, values } in statements {
-            let mut prepared = self.0.prepare_cached(&sql.replace('$', "?"))?;
+        for statement @ Statement { sql, values, .. } in statements {
+            let mut prepared = self.connection.prepare_cached(&sql.replace('$', "?"))?;
             for place in 0..values.iter().find_map(length).unwrap_or(1) {
                 for (number, value) in (1_usize..).zip(values) {
                     prepared.raw_bind_parameter(number, at(value, place))?;
                 }
                 let mut rows = prepared.raw_query();
                 while let Some(row) = rows.next()? {
-                    each(row)?;
+                    statement.found(row, each)?;
                 }
             }
         }
@@ -76,7 +100,8 @@ impl Connection for Sqlite {
     }
 
     fn commit(&mut self) -> Result<()> {
-        Ok(self.0.execute_batch("COMMIT")?)
+        self.connection.execute_batch("COMMIT")?;
+        self.files.check().map(drop)
     }
 }
 

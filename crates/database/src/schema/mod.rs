@@ -1,7 +1,7 @@
 //! The tables, and where the two kinds of SQL differ.
 
 use crate::error::{Error, Result};
-use crate::sql::{Connection, Statement};
+use crate::sql::{Connection, Statement, Value};
 
 /// The version of the tables, which `posthouse_owner` has.
 pub const VERSION: i64 = 1;
@@ -61,6 +61,41 @@ impl Dialect {
     }
 }
 
+/// A query that finds a row if an administrator has added anything that may keep a change of the tables from working.
+pub(crate) fn customised(dialect: Dialect) -> Statement<'static> {
+    let sql = dialect.choose(
+        "SELECT 1 FROM pg_class WHERE oid = ANY(ARRAY[to_regclass('posthouse_outbox'), \
+         to_regclass('posthouse_rejected'), to_regclass('posthouse_queues'), to_regclass('posthouse_messages'), \
+         to_regclass('posthouse_notes')]::oid[]) AND (relhastriggers OR relhasrules OR relhassubclass \
+         OR row_security_active(oid) OR NOT has_table_privilege(oid, 'DELETE')) LIMIT 1",
+        "SELECT 1 FROM sqlite_master WHERE type = 'trigger' AND tbl_name LIKE 'posthouse%' \
+         OR type = 'table' AND sql LIKE '%REFERENCES%posthouse%' LIMIT 1",
+    );
+    Statement::new(sql, [])
+}
+
+/// Refuses tables that would look empty, because no policy of their row security lets the broker read.
+pub(crate) fn check_visible(
+    connection: &mut dyn Connection,
+    dialect: Dialect,
+    tables: &[&str],
+) -> Result<()> {
+    if dialect == Dialect::Sqlite {
+        return Ok(());
+    }
+    let sql = "SELECT name FROM unnest($1) AS name WHERE row_security_active(to_regclass(name)) AND NOT EXISTS \
+               (SELECT 1 FROM pg_policy, unnest(polroles) AS grantee WHERE polrelid = to_regclass(name) \
+               AND polpermissive AND polcmd IN ('r', '*') \
+               AND CASE grantee WHEN 0 THEN true ELSE pg_has_role(grantee, 'USAGE') END)";
+    let names = Value::Texts(tables.iter().map(|name| (*name).into()).collect());
+    connection.run(&[Statement::new(sql, [names])], &mut |row| {
+        let table = row.text(0);
+        Err(Error::unavailable(format!(
+            "row security hides all rows of {table}: add a policy for the broker's user"
+        )))
+    })
+}
+
 /// Creates the tables unless they exist, and returns whether it has. Refuses those of another version.
 pub(crate) fn prepare(connection: &mut dyn Connection, dialect: Dialect) -> Result<bool> {
     let find = dialect.choose(
@@ -74,6 +109,11 @@ pub(crate) fn prepare(connection: &mut dyn Connection, dialect: Dialect) -> Resu
             |error| Error::unavailable(format!("cannot create the tables of ctl database_schema: {error}"));
         return connection.execute(&all).map(|()| true).map_err(advice);
     }
+    check_visible(
+        connection,
+        dialect,
+        &["posthouse_owner", "posthouse_queues", "posthouse_messages", "posthouse_notes"],
+    )?;
     match connection.collect(Statement::new("SELECT version FROM posthouse_owner", []), |row| row.int(0))?[..]
     {
         [VERSION] => Ok(false),

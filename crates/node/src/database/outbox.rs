@@ -36,6 +36,12 @@ const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// A poll that finds nothing takes at most this part of the thread's time, however many rows it has to pass over.
 const IDLE_SHARE: u32 = 4;
 
+/// More failed polls in a row are shown as a problem.
+const FAILURES_TOLERATED: u32 = 2;
+
+/// The pause after each of those, which takes a new connection.
+const FAILURE_PAUSE: Duration = Duration::from_millis(500);
+
 /// How often held rows are reconsidered.
 const HOLD_TIME: Duration = Duration::from_millis(100);
 
@@ -114,6 +120,8 @@ impl Outbox {
             self.poll_at = Instant::now() + self.pause.max(usual * IDLE_SHARE).min(Duration::from_secs(1));
             if self.batch.is_some() {
                 (self.poll_at, self.pause) = (begun, PAUSE_MIN / 2);
+            } else if self.failures.0 > FAILURES_TOLERATED {
+                self.poll_at = Instant::now() + FAILURE_PAUSE;
             }
             self.database.warn(Subject::Outbox, polled.err().map(|why| format!("the outbox waits: {why}")));
         }
@@ -194,7 +202,7 @@ impl Outbox {
             Ok(rows) => rows,
             Err(error) => {
                 self.failures = (self.failures.0 + 1, true);
-                return if self.failures.0 > 2 { Err(error.to_string()) } else { Ok(()) };
+                return if self.failures.0 > FAILURES_TOLERATED { Err(error.to_string()) } else { Ok(()) };
             }
         };
         self.failures.0 = 0;

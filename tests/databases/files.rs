@@ -1,0 +1,72 @@
+//! SQLite files that are deleted or replaced under the broker.
+
+use std::fs;
+use std::path::PathBuf;
+
+use posthouse_testkit::{Broker, table};
+
+use super::{Shop, assert_unconfirmed, await_problem, publish, publish_confirmed, stored};
+
+fn file(shop: &Shop, name: &str) -> PathBuf {
+    shop.directory.path().join(name)
+}
+
+fn with_a_message() -> (Shop, Broker) {
+    let shop = Shop::sqlite();
+    let broker = shop.broker();
+    broker.peer().declare(1, &stored("orders", table([])));
+    publish_confirmed(&broker, "orders", &["before"]);
+    (shop, broker)
+}
+
+#[track_caller]
+fn assert_both_survive(shop: &Shop, mut broker: Broker) {
+    broker.kill();
+    let sql = shop.sql();
+    assert_eq!(sql.column("PRAGMA integrity_check"), ["ok"]);
+    assert_eq!(sql.column("SELECT body FROM posthouse_messages ORDER BY seq"), ["before", "after"]);
+}
+
+#[test]
+fn confirms_go_into_the_file_that_has_replaced_the_database() {
+    for deleted in [&[][..], &["shop.db-wal", "shop.db-shm"]] {
+        let (shop, broker) = with_a_message();
+        shop.sql().run(&format!("VACUUM INTO '{}'", file(&shop, "backup").display()));
+        publish_confirmed(&broker, "orders", &["not in the backup"]);
+        deleted.iter().for_each(|name| _ = fs::remove_file(file(&shop, name)));
+        fs::rename(file(&shop, "backup"), file(&shop, "shop.db")).unwrap();
+        publish_confirmed(&broker, "orders", &["after"]);
+        assert_both_survive(&shop, broker);
+    }
+}
+
+#[test]
+fn nothing_is_confirmed_until_a_missing_file_is_back() {
+    let (shop, broker) = with_a_message();
+    let mut peer = broker.peer();
+    peer.select_confirms(1);
+    fs::rename(file(&shop, "shop.db"), file(&shop, "away")).unwrap();
+    publish(&mut peer, "orders", &["after"]);
+    await_problem(&broker, "shop.db was deleted or moved");
+    assert_unconfirmed(&mut peer);
+    fs::rename(file(&shop, "away"), file(&shop, "shop.db")).unwrap();
+    peer.confirmed(1, 1);
+    assert_both_survive(&shop, broker);
+}
+
+#[test]
+fn deleted_log_loses_nothing_and_is_not_begun_anew_under_an_application() {
+    for name in ["shop.db-wal", "shop.db-shm"] {
+        let (shop, broker) = with_a_message();
+        let (mut peer, application) = (broker.peer(), shop.sql());
+        assert_eq!(application.count("posthouse_messages"), 1);
+        peer.select_confirms(1);
+        fs::remove_file(file(&shop, name)).unwrap();
+        publish(&mut peer, "orders", &["after"]);
+        await_problem(&broker, "close the database in all other programs");
+        assert_unconfirmed(&mut peer);
+        drop(application);
+        peer.confirmed(1, 1);
+        assert_both_survive(&shop, broker);
+    }
+}

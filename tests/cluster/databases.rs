@@ -125,3 +125,10 @@ fn outbox_reaches_replicated_queues_and_those_of_other_nodes() {
     await_rows(&sql, "posthouse_outbox", 0);
     assert_eq!((peer.drain(1, "orders"), peer.drain(1, "replicated")), (bodies.clone(), bodies));
 }
+
+#[test]
+fn other_channels_get_their_confirms_through_another_node() {
+    let shop = Shop::postgres();
+    let (cluster, [_, other, _]) = Cluster::with_shop(&shop);
+    crate::databases::channels::only_the_channels_of_a_database_wait(&shop, &cluster.nodes[other]);
+}

@@ -74,6 +74,7 @@ fn minority_tells_publishers_operators_and_load_balancers() {
     expect_method!(waiting, 0, Method::ConnectionBlocked { reason: REASON });
     super::publish(&mut local, "", "classic", "needs no majority");
     await_confirm(&mut local, 1);
+    crate::databases::channels::other_channels_go_on(&mut waiting, "classic", [2, 3]);
 
     cluster.nodes[1].start_again();
     await_status(&cluster.nodes[0], "ready-to-serve-clients", 200);

@@ -1,5 +1,6 @@
 //! Queues in SQLite and PostgreSQL, and outboxes. `./test` also runs the tests of `behaviour` with their queues there.
 
+pub(crate) mod channels;
 mod connecting;
 mod customised;
 mod failures;

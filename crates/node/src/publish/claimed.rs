@@ -65,7 +65,7 @@ impl Publishing {
         let batch = open.get_or_insert_with(|| HeldBatch::new(client, self.publisher.received_ms));
         batch.messages.push(message);
         batch.uses.add(uses);
-        batch.ticket.unconfirmed.push(origin);
+        batch.ticket.add(origin);
         self.last_held = batch.ticket.number;
     }
 
@@ -155,8 +155,10 @@ async fn publish_batch(
         let _ = earlier.await;
     }
     let Some(claims) = broker.exchange_claims.get() else { return };
-    if commit.is_some() || messages.iter().any(|held| held.follows_earlier) {
+    if messages.iter().any(|held| held.follows_earlier) {
         ticket.until_first(broker).await;
+    } else if commit.is_some() {
+        ticket.until_first_of_channel(broker).await;
     }
     let is_current = !messages.iter().any(|held| held.is_doubted) || broker.until_current().await;
     let claim = claims.claim(vhost.name(), uses).await;

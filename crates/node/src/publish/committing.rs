@@ -6,6 +6,7 @@ use tokio::runtime::Handle;
 use crate::commit::coordinating::Pending;
 use crate::publish::held::HeldBatch;
 use crate::publish::publishing::Publishing;
+use crate::publish::sender::Sender;
 use crate::publish::{Collected, Origin, Publisher};
 use crate::session::client::Client;
 
@@ -14,6 +15,11 @@ impl Publishing {
     #[inline]
     pub fn is_committing(&self, client: &Client) -> bool {
         crate::cluster::IS_BUILT && self.last_commit > 0 && client.waker().answered() < self.last_commit
+    }
+
+    /// Like [`Self::is_committing`], for the next commit of one channel.
+    pub(crate) fn is_committing_on(&self, client: &Client, channel: u16) -> bool {
+        self.is_committing(client) && client.waker().handed().precedes_commit(channel, self.last_commit)
     }
 
     /// The publisher, which collects the messages of a commit.
@@ -29,14 +35,14 @@ impl Publishing {
     /// Drops the messages of a commit, also those that are held.
     pub(crate) fn discard(&mut self, messages: Collected, origin: Origin) {
         self.publisher.discard(messages);
-        self.forget_channel(origin.0);
+        self.duplicates.forget(Sender::of(origin));
         if let Some(mut batch) = self.held.as_mut().and_then(|held| held.open.take()) {
             batch.ticket.unconfirmed.clear();
         }
         self.flush();
     }
 
-    /// Carries out a commit when the session's earlier messages are answered. It counts as a batch in flight, whose
+    /// Carries out a commit when its channel's earlier messages are answered. It counts as a batch in flight, whose
     /// `origin` is refused if it is rolled back.
     pub(crate) fn commit_later(&mut self, client: &Client, commit: Pending, origin: Origin) {
         if let Some(batch) = self.held.as_mut().and_then(|held| held.open.as_mut()) {
@@ -46,9 +52,9 @@ impl Publishing {
         let Some(requests) = client.broker.requests.get() else { return };
         let HeldBatch { client, mut ticket, .. } = HeldBatch::new(client, self.publisher.received_ms);
         self.last_commit = ticket.number;
-        ticket.unconfirmed.push(origin);
+        ticket.add(origin);
         let task = async move {
-            ticket.until_first(&client.broker).await;
+            ticket.until_first_of_channel(&client.broker).await;
             if commit.carry_out(&client, true).await {
                 ticket.unconfirmed.clear();
             }

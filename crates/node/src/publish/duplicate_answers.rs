@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use crate::publish::Origin;
 use crate::publish::publishing::Publishing;
+use crate::publish::sender::Sender;
 use crate::session::client::Client;
 use crate::session::waker::SessionWaker;
 use crate::vhost::VirtualHost;
@@ -28,6 +29,11 @@ impl Duplicates {
     pub(super) fn note(&mut self, origin: Origin, awaited: Awaited) {
         self.open.push((origin, awaited));
         self.any = true;
+    }
+
+    /// Forgets those of a sender.
+    pub(super) fn forget(&mut self, sender: Sender) {
+        self.open.retain(|(origin, _)| Sender::of(*origin) != sender);
     }
 
     /// Whether the originals of a channel's duplicates have all entered queues, apart from those with the `own`
@@ -106,8 +112,9 @@ impl Publishing {
         self.duplicates.any = any;
     }
 
-    /// Forgets the publishes of a closed channel.
-    pub fn forget_channel(&mut self, channel: u16) {
-        self.duplicates.open.retain(|((of, _), _)| *of != channel);
+    /// Forgets the publishes of a closed channel or link, which must get no confirm after this.
+    pub fn forget_sender(&mut self, client: &Client, sender: Sender) {
+        self.duplicates.forget(sender);
+        client.waker().forget_sender(sender);
     }
 }

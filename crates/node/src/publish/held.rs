@@ -11,6 +11,7 @@ use crate::commit::coordinating::Pending;
 use crate::publish::Origin;
 use crate::publish::routing::routes::Route;
 use crate::publish::routing::special::Special;
+use crate::publish::sender::Sender;
 use crate::session::client::Client;
 use crate::session::waker::SessionWaker;
 use crate::vhost::claims::Uses;
@@ -54,7 +55,7 @@ pub(super) struct HeldMessage {
     pub(super) body: Vec<u8>,
 }
 
-/// Holds back a session's confirms until it is dropped.
+/// Holds back the confirms of its publishes' senders until it is dropped.
 #[derive(Debug)]
 pub(super) struct Ticket {
     session: Arc<SessionWaker>,
@@ -72,17 +73,33 @@ impl HeldBatch {
             received_ms,
             messages: Vec::new(),
             uses: Uses::default(),
-            ticket: Ticket { number: session.handed().begin(), session, unconfirmed: Vec::new() },
+            ticket: Ticket { number: session.handed().begin_of([], None), session, unconfirmed: Vec::new() },
             commit: None,
         }
     }
 }
 
 impl Ticket {
+    /// Adds a publish.
+    pub(super) fn add(&mut self, origin: Origin) {
+        self.session.handed().add_sender(self.number, Sender::of(origin));
+        self.unconfirmed.push(origin);
+    }
+
     /// Waits until the session's earlier batches are answered, or the broker stops.
     pub(super) async fn until_first(&self, broker: &Broker) {
+        Self::pause_while(broker, || self.session.handed().answered() + 1 < self.number).await;
+    }
+
+    /// Like [`Self::until_first`], for a commit, which follows only the batches of its own channel.
+    pub(super) async fn until_first_of_channel(&self, broker: &Broker) {
+        let channel = self.unconfirmed.first().map_or(0, |(channel, _)| *channel);
+        Self::pause_while(broker, || self.session.handed().precedes_commit(channel, self.number - 1)).await;
+    }
+
+    async fn pause_while(broker: &Broker, must_wait: impl Fn() -> bool) {
         let mut backoff = Backoff::default();
-        while self.session.handed().answered() + 1 < self.number && !broker.workers().are_stopping() {
+        while must_wait() && !broker.workers().are_stopping() {
             backoff.pause().await;
         }
     }

@@ -4,6 +4,7 @@ use posthouse_queue::delivery::run::Run;
 
 use crate::clock::now_ms;
 use crate::publish::publishing::{Answers, Publishing};
+use crate::publish::sender::Sender;
 use crate::publish::throttling::{Alarm, Pause};
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
@@ -51,10 +52,10 @@ impl LazyPublishing {
         }
     }
 
-    /// See [`Publishing::forget_channel`].
-    pub fn forget_channel(&mut self, channel: u16) {
+    /// See [`Publishing::forget_sender`].
+    pub fn forget_sender(&mut self, client: &Client, sender: Sender) {
         if let Some(publishing) = &mut self.0 {
-            publishing.forget_channel(channel);
+            publishing.forget_sender(client, sender);
         }
     }
 

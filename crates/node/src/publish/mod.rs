@@ -20,6 +20,7 @@ pub mod quotas;
 pub(crate) mod refusing;
 mod rehearsing;
 mod routing;
+pub mod sender;
 pub mod throttling;
 
 pub(crate) use gathering::by_priority::priority;

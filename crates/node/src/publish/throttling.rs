@@ -11,6 +11,7 @@ use crate::publish::quotas::Quota;
 use crate::publish::quotas::account::{Published, UsedUp};
 use crate::session::client::Client;
 use crate::session::connections::ConnectionState;
+use crate::session::protocol::Protocol;
 use crate::vhost::activity::{Counted, Sizes};
 
 /// Interval at which a throttled publisher polls. It is notified earlier when there is capacity.
@@ -207,7 +208,9 @@ impl Publishing {
     /// Returns the alarm that begins or ceases to block the client.
     pub fn check_alarms(&mut self, client: &Client) -> Option<Alarm> {
         let throttle = &mut self.throttle;
-        let stalled = || client.waker().is_stalled().then(|| client.broker.minority())?.map(Minority::reason);
+        // The other channels and links of these protocols go on, until the lane is full.
+        let has_channels = matches!(client.info.protocol, Protocol::Amqp091 | Protocol::Amqp10);
+        let stalled = || client.stalled_by().filter(|_| !has_channels).map(Minority::reason);
         match client.broker.alarms().reason().or_else(stalled) {
             Some(reason) if throttle.publishes && !throttle.is_blocked => {
                 throttle.is_blocked = true;

@@ -12,8 +12,10 @@ use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
 
 use crate::broker::Broker;
+use crate::broker::condition::Minority;
 use crate::monitoring::events::{self, Fields, OPERATOR};
 use crate::publish::Origin;
+use crate::publish::sender::Sender;
 use crate::queue::handle::QueueHandle;
 use crate::queue::mqtt_names;
 use crate::queue::role::QueueRole;
@@ -250,6 +252,16 @@ impl Client {
         // In this order, or a publish could count as passed that is refused meanwhile.
         let passed = self.passed();
         (passed, self.waker().take_refused())
+    }
+
+    /// Advances the positions from [`Self::passed_and_refused`] over the batches that only other senders wait for.
+    pub fn passed_for(&self, sender: Sender, passed: Positions) -> Positions {
+        Positions { handed: self.waker().answered_for(sender).unwrap_or(passed.handed), ..passed }
+    }
+
+    /// The majority that this node lacks, if messages of the client have gone unanswered for a while.
+    pub fn stalled_by(&self) -> Option<Minority> {
+        self.waker().is_stalled().then(|| self.broker.minority())?
     }
 
     /// Whether these positions are passed. If not, the session is woken when they are.

@@ -1,12 +1,16 @@
 //! Tracks a session's batches in flight to the leaders of replication groups, and their results.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 
 use posthouse_model::sync::Mutex;
+use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
+use crate::cluster::replicated::GroupId;
 use crate::publish::Origin;
+use crate::publish::sender::{COMMITS, Sender};
 
 /// Batches are numbered from 1.
 #[derive(Debug, Default)]
@@ -19,43 +23,116 @@ pub(crate) struct InFlightBatches {
 #[derive(Debug, Default)]
 struct State {
     last: u64,
-    open: BTreeSet<u64>,
+    open: BTreeMap<u64, Batch>,
+    /// The open batches that each sender waits for.
+    by_sender: BTreeSet<(Sender, u64)>,
     refused: Vec<Origin>,
     oldest_at_check: Option<u64>,
     is_stalled: bool,
-    /// Dropped when no batch is open.
-    waiter: Option<oneshot::Sender<()>>,
+    /// Dropped when these batches are answered.
+    waiter: Option<(BTreeSet<u64>, oneshot::Sender<()>)>,
+}
+
+/// A batch without an answer.
+#[derive(Debug)]
+pub(crate) struct Batch {
+    /// The replication group or database that it waits for, if it is known to be one.
+    pub(crate) group: Option<GroupId>,
+    pub(crate) begun: Instant,
+    senders: SmallVec<[Sender; 4]>,
+}
+
+impl State {
+    fn add_senders(&mut self, number: u64, senders: impl IntoIterator<Item = Sender>) {
+        let Some(batch) = self.open.get_mut(&number) else { return };
+        for sender in senders {
+            if batch.senders.last() != Some(&sender) && self.by_sender.insert((sender, number)) {
+                batch.senders.push(sender);
+            }
+        }
+    }
+
+    fn answered_of(&self, sender: Sender) -> u64 {
+        self.by_sender
+            .range((sender, 0)..=(sender, u64::MAX))
+            .next()
+            .map_or(self.last, |(_, first)| first - 1)
+    }
 }
 
 impl InFlightBatches {
-    /// Begins another batch, and returns its number.
+    /// Begins another batch that the whole connection waits for, and returns its number.
     pub(crate) fn begin(&self) -> u64 {
+        self.begin_of([Sender::CONNECTION], None)
+    }
+
+    /// Like [`Self::begin`], for a batch that only these senders wait for.
+    pub(crate) fn begin_of(&self, senders: impl IntoIterator<Item = Sender>, group: Option<GroupId>) -> u64 {
         let mut state = self.state.lock();
         state.last += 1;
         let number = state.last;
-        state.open.insert(number);
+        state.open.insert(number, Batch { group, begun: Instant::now(), senders: SmallVec::new() });
+        state.add_senders(number, senders);
         number
+    }
+
+    /// Lets one more sender wait for a batch.
+    pub(crate) fn add_sender(&self, number: u64, sender: Sender) {
+        self.state.lock().add_senders(number, [sender]);
     }
 
     /// Records the response to a batch, with the publishes that were refused.
     pub(crate) fn end(&self, number: u64, refused: impl IntoIterator<Item = Origin>) {
-        let mut state = self.state.lock();
-        state.refused.extend(refused);
-        state.open.remove(&number);
-        let answered = state.open.first().map_or(state.last, |first| first - 1);
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        let is_awaited = |origin: &Origin| state.by_sender.contains(&(Sender::of(*origin), number));
+        state.refused.extend(refused.into_iter().filter(is_awaited));
+        for sender in state.open.remove(&number).into_iter().flat_map(|batch| batch.senders) {
+            state.by_sender.remove(&(sender, number));
+        }
+        let answered = state.open.first_key_value().map_or(state.last, |(first, _)| first - 1);
         self.answered.store(answered, Ordering::Release);
-        let waiter = if state.open.is_empty() { state.waiter.take() } else { None };
-        drop(state);
+        let waiter = state.waiter.take_if(|(awaited, _)| awaited.remove(&number) && awaited.is_empty());
+        drop(guard);
         drop(waiter);
     }
 
-    /// Waits until no batch is open. Only one caller may wait at a time.
-    pub(crate) async fn until_answered(&self) {
-        let (waiter, answered) = oneshot::channel();
-        self.state.lock().waiter = Some(waiter);
-        if self.has_open() {
-            let _ = answered.await;
+    /// Forgets a sender that has ended. The next one in its place gets neither its waits nor its refusals.
+    pub(crate) fn forget(&self, sender: Sender) {
+        let mut state = self.state.lock();
+        let State { open, by_sender, refused, .. } = &mut *state;
+        for (_, number) in by_sender.extract_if((sender, 0)..=(sender, u64::MAX), |_| true) {
+            open.entry(number).and_modify(|batch| batch.senders.retain(|other| *other != sender));
         }
+        refused.retain(|origin| Sender::of(*origin) != sender);
+    }
+
+    /// Waits for the answers to those of the open batches that matter. Only one caller may wait at a time.
+    pub(crate) async fn until_answered(&self, matters: impl Fn(&Batch) -> bool) {
+        let (waiter, answered) = oneshot::channel();
+        {
+            let mut state = self.state.lock();
+            let awaited = state.open.iter().filter(|(_, batch)| matters(batch));
+            let awaited: BTreeSet<u64> = awaited.map(|(number, _)| *number).collect();
+            state.waiter = (!awaited.is_empty()).then_some((awaited, waiter));
+        }
+        let _ = answered.await;
+    }
+
+    /// All batches up to this one that a sender waits for are answered. None while refusals have yet to be
+    /// [taken](Self::take_refused), which may be of those batches.
+    pub(crate) fn answered_for(&self, sender: Sender) -> Option<u64> {
+        let state = self.state.lock();
+        state.refused.is_empty().then(|| state.answered_of(sender).min(state.answered_of(Sender::CONNECTION)))
+    }
+
+    /// Whether a batch up to this one is open that a commit of this channel must not overtake.
+    pub(crate) fn precedes_commit(&self, channel: u16, through: u64) -> bool {
+        let state = self.state.lock();
+        [channel, channel & !COMMITS, Sender::CONNECTION.channel].into_iter().any(|channel| {
+            let (first, last) = Sender::all_of(channel).into_inner();
+            state.by_sender.range((first, 0)..=(last, through)).any(|(_, number)| *number <= through)
+        })
     }
 
     /// All batches up to this one are answered.
@@ -71,7 +148,7 @@ impl InFlightBatches {
     /// Checks whether the oldest open batch was open at the previous check already. Returns whether that has changed.
     pub(crate) fn check_stall(&self) -> bool {
         let mut state = self.state.lock();
-        let oldest = state.open.first().copied();
+        let oldest = state.open.keys().next().copied();
         let is_stalled = std::mem::replace(&mut state.oldest_at_check, oldest) == oldest && oldest.is_some();
         std::mem::replace(&mut state.is_stalled, is_stalled) != is_stalled
     }
@@ -105,7 +182,7 @@ mod tests {
     #[test]
     fn batches_count_as_answered_in_their_order() {
         let handed = InFlightBatches::default();
-        assert_eq!([(); 3].map(|()| handed.begin()), [1, 2, 3]);
+        assert_eq!([(); 3].map(|()| handed.begin_of([Sender::of_channel(1)], None)), [1, 2, 3]);
         handed.end(2, [(1, 7)]);
         assert_eq!((handed.answered(), handed.take_refused()), (0, vec![(1, 7)]));
         handed.end(1, []);

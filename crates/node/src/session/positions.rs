@@ -32,6 +32,11 @@ impl Positions {
             && self.handed <= passed.handed
     }
 
+    /// What is left to wait for once leaders have answered. None before that: their answers wake the session anyway.
+    pub fn after_answers(self, passed: Self) -> Option<Self> {
+        (self.handed <= passed.handed).then_some(Self { handed: 0, ..self })
+    }
+
     /// The later of each.
     pub fn max(self, other: Self) -> Self {
         Self {

@@ -259,7 +259,7 @@ impl<W> Committer<'_, W> {
         let messages = publishing.publisher().take_collected();
         let is_here = messages.is_here()
             && !publishing.is_holding()
-            && !publishing.is_committing(self.client)
+            && !publishing.is_committing_on(self.client, origin.0)
             && verdicts.iter().all(|(run, _)| deliver::remote(&broker.shards, &run.queue).is_none());
         let is_possible = are_routed && publishing.has_originals(self.client, &messages, origin);
         let capacity = if is_here && is_possible { messages.reserve(broker.services()) } else { None };

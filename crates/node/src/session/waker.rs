@@ -14,6 +14,7 @@ use posthouse_model::support::rare::Rare;
 use posthouse_model::sync::Mutex;
 
 use crate::publish::Origin;
+use crate::publish::sender::Sender;
 use crate::session::in_flight_batches::InFlightBatches;
 use crate::session::positions::Positions;
 use crate::session::survey::ReportRequest;
@@ -136,6 +137,16 @@ impl SessionWaker {
     /// How many batches of these messages are answered.
     pub(crate) fn answered(&self) -> u64 {
         self.handed.get().map_or(0, |handed| handed.answered())
+    }
+
+    /// See [`InFlightBatches::answered_for`].
+    pub(crate) fn answered_for(&self, sender: Sender) -> Option<u64> {
+        self.handed.get()?.answered_for(sender)
+    }
+
+    /// See [`InFlightBatches::forget`].
+    pub(crate) fn forget_sender(&self, sender: Sender) {
+        self.handed.get().inspect(|handed| handed.forget(sender));
     }
 
     /// The publishes that leaders have refused since the last call. It has those of all batches that were answered

@@ -7,6 +7,7 @@ use posthouse_amqp::method::Method;
 use posthouse_node::publish::Origin;
 use posthouse_node::publish::confirms::Answer;
 use posthouse_node::publish::publishing::Answers;
+use posthouse_node::publish::sender::Sender;
 use posthouse_node::session::positions::Positions;
 use posthouse_node::vhost::activity::Counted;
 
@@ -61,6 +62,7 @@ impl Session {
         let mut next: Option<Positions> = None;
         let (mut index, mut confirmed, mut unconfirmed) = (0, 0, 0);
         while let Some(&number) = self.confirming.get(index) {
+            let passed = self.client.passed_for(Sender::of_channel(number), passed);
             let channel = channel::find(&mut self.channels, number);
             let waits_for = channel.and_then(|channel| {
                 let confirms = channel.confirms.as_mut()?;
@@ -76,8 +78,9 @@ impl Session {
             });
             match waits_for {
                 Some(needs) => {
-                    next =
-                        Some(next.map_or(needs, |other| if other.passed_by(needs) { other } else { needs }));
+                    if let Some(needs) = needs.after_answers(passed) {
+                        next = Some(next.filter(|other| other.passed_by(needs)).unwrap_or(needs));
+                    }
                     index += 1;
                 }
                 None => {

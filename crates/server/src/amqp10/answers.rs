@@ -10,21 +10,20 @@ use posthouse_amqp10::frame::{self, Kind};
 use posthouse_node::publish::Origin;
 use posthouse_node::publish::confirms::Confirms;
 use posthouse_node::publish::publishing;
+use posthouse_node::publish::sender::{COMMITS, Sender};
+use posthouse_node::session::client::Client;
 use posthouse_node::session::positions::Positions;
 use posthouse_node::vhost::activity::Counted;
 
 use super::connection::Connection;
-use super::links::{Link, Links};
-use super::session::Session;
+use super::links::{At, Inbound, Link, Target};
+use super::session::{Session, number_of};
 use super::transactions;
 
 /// The messages that a link may have on their way or without an outcome.
 const CREDIT: u32 = 4096;
 
-/// Set in the channel of an [`Origin`] that is a commit of that session.
-pub(super) const COMMITS: u16 = 1 << 15;
-
-/// The credit of a link on which the client sends.
+/// The credit of a link on which the client sends, and its deliveries that wait for their outcomes.
 #[derive(Default)]
 pub(super) struct Credit {
     delivery_count: u32,
@@ -33,6 +32,10 @@ pub(super) struct Credit {
     /// What it may still use of credit that was taken back: it may not have heard of that yet.
     tolerated: u32,
     unanswered: u32,
+    confirms: Confirms,
+    spans: VecDeque<Span>,
+    /// The positions at which all of its commits are durable.
+    committed: Positions,
     /// Whether its session lists it as running short.
     is_listed: bool,
 }
@@ -40,24 +43,45 @@ pub(super) struct Credit {
 /// Consecutive deliveries of one link that wait for their outcome.
 #[derive(Clone, Copy)]
 struct Span {
-    /// The number of the first among the session's publishes.
+    /// The number of the first among the link's publishes.
     number: u64,
     id: u32,
     count: u32,
-    handle: u32,
 }
 
 /// What a session owes its publishers.
 #[derive(Default)]
 pub(super) struct Answers {
-    confirms: Confirms,
-    spans: VecDeque<Span>,
-    /// The positions at which all of its commits are durable.
-    committed: Positions,
+    /// The handles of links with deliveries that wait for their outcomes, and how many those are.
+    waiting: Vec<u32>,
+    unanswered: u64,
+    /// A reused buffer for the first ids and the counts of accepted deliveries.
+    accepted: Vec<(u32, u32)>,
     /// The handles of links that run short of credit.
     short: Vec<u32>,
     /// Whether its connection lists it.
     is_listed: bool,
+}
+
+/// What the sessions of a connection add up while they are answered.
+#[derive(Default)]
+struct Round {
+    /// What the deliveries since the last round wait for, once that is known.
+    needs: Option<Positions>,
+    passed: Positions,
+    wanted: u64,
+    confirmed: u64,
+    /// When the connection must be woken.
+    next: Option<Positions>,
+}
+
+impl Inbound {
+    /// Identifies its deliveries among those of the connection.
+    #[inline]
+    pub(super) fn sender(&self, at: At) -> Sender {
+        let commits = if self.target == Target::Coordinator { COMMITS } else { 0 };
+        Sender { channel: number_of(at.channel) | commits, link: at.handle as u16 }
+    }
 }
 
 impl Credit {
@@ -78,31 +102,11 @@ impl Credit {
         self.delivery_count = self.delivery_count.wrapping_add(1);
         true
     }
-}
 
-impl Answers {
     /// The number of the next publish that gets an outcome.
     #[inline]
     pub(super) fn next_number(&self) -> u64 {
         self.confirms.last_published() + 1
-    }
-
-    pub(super) fn unanswered(&self) -> u64 {
-        self.confirms.unconfirmed()
-    }
-
-    /// Records that the delivery with the next number waits for its outcome.
-    #[inline]
-    pub(super) fn add(&mut self, handle: u32, id: u32, credit: &mut Credit) {
-        let number = self.next_number();
-        self.confirms.published();
-        credit.unanswered += 1;
-        match self.spans.back_mut() {
-            Some(last) if last.handle == handle && last.after(last.count).key() == (number, id) => {
-                last.count += 1
-            }
-            _ => self.spans.push_back(Span { number, id, count: 1, handle }),
-        }
     }
 
     /// Lets the deliveries since the last batch wait for these positions. Returns their number.
@@ -116,29 +120,13 @@ impl Answers {
         self.committed = self.committed.max(needs);
     }
 
-    /// Has the session looked at when the batch ends, and the link too if it runs short of credit.
-    #[inline]
-    pub(super) fn list(&mut self, answering: &mut Vec<u16>, channel: u16, handle: u32, credit: &mut Credit) {
-        if credit.left <= CREDIT / 2 && !std::mem::replace(&mut credit.is_listed, true) {
-            self.short.push(handle);
-        }
-        if !std::mem::replace(&mut self.is_listed, true) {
-            answering.push(channel);
-        }
-    }
-
-    /// Forgets a link, whose handle may be used again.
-    pub(super) fn forget_link(&mut self, handle: u32) {
-        self.spans.retain(|span| span.handle != handle);
-        self.short.retain(|other| *other != handle);
-    }
-
     /// Takes out the delivery with a number, unless it has had its outcome.
     fn refuse(&mut self, number: u64) -> Option<Span> {
         self.confirms.refuse(number)?;
         let index = self.spans.partition_point(|span| span.number + u64::from(span.count) <= number);
         let span = *self.spans.get(index).filter(|span| span.number <= number)?;
         let before = (number - span.number) as u32;
+        self.unanswered -= 1;
         self.spans.remove(index);
         for part in [span.after(before + 1), Span { count: before, ..span }] {
             if part.count > 0 {
@@ -155,7 +143,47 @@ impl Answers {
         let taken = Span { count, ..*first };
         *first = first.after(count);
         self.spans.pop_front_if(|span| span.count == 0);
+        self.unanswered -= count;
         Some(taken)
+    }
+}
+
+impl Answers {
+    pub(super) fn unanswered(&self) -> u64 {
+        self.unanswered
+    }
+
+    /// Records that the delivery with a link's next number waits for its outcome.
+    #[inline]
+    pub(super) fn add(&mut self, handle: u32, id: u32, credit: &mut Credit) {
+        if credit.confirms.unconfirmed() == 0 {
+            self.waiting.push(handle);
+        }
+        let number = credit.next_number();
+        credit.confirms.published();
+        credit.unanswered += 1;
+        self.unanswered += 1;
+        match credit.spans.back_mut() {
+            Some(last) if last.after(last.count).key() == (number, id) => last.count += 1,
+            _ => credit.spans.push_back(Span { number, id, count: 1 }),
+        }
+    }
+
+    /// Has the session looked at when the batch ends, and the link too if it runs short of credit.
+    #[inline]
+    pub(super) fn list(&mut self, answering: &mut Vec<u16>, channel: u16, handle: u32, credit: &mut Credit) {
+        if credit.left <= CREDIT / 2 && !std::mem::replace(&mut credit.is_listed, true) {
+            self.short.push(handle);
+        }
+        if !std::mem::replace(&mut self.is_listed, true) {
+            answering.push(channel);
+        }
+    }
+
+    /// Forgets a link, whose handle may be used again.
+    pub(super) fn forget_link(&mut self, handle: u32) {
+        self.waiting.retain(|other| *other != handle);
+        self.short.retain(|other| *other != handle);
     }
 }
 
@@ -163,18 +191,11 @@ impl Span {
     /// What remains without its first deliveries.
     fn after(self, count: u32) -> Self {
         let (number, id) = (self.number + u64::from(count), self.id.wrapping_add(count));
-        Self { number, id, count: self.count - count, ..self }
+        Self { number, id, count: self.count - count }
     }
 
     fn key(self) -> (u64, u32) {
         (self.number, self.id)
-    }
-
-    /// Gives its link room for as many new deliveries.
-    fn release(self, links: &mut Links) {
-        if let Some(Link::Inbound(link)) = links.get(self.handle) {
-            link.credit.unanswered -= self.count;
-        }
     }
 }
 
@@ -185,24 +206,36 @@ pub(super) fn disposition(first: u32, count: u32, state: State<'_>) -> Dispositi
 }
 
 impl Session {
-    /// Accepts the deliveries that are safe. Returns their number.
-    fn accept(&mut self, out: &mut Vec<u8>, channel: u16, passed: Positions) -> u64 {
-        let Some(answer) = self.answers.confirms.confirm(passed) else { return 0 };
-        let mut write = |(first, count)| {
-            frame::write(out, Kind::Amqp, channel, &disposition(first, count, State::Accepted(Accepted {})));
-        };
-        let mut range: Option<(u32, u32)> = None;
-        while let Some(span) = self.answers.take_front(answer.number) {
-            span.release(&mut self.links);
-            match &mut range {
-                Some((first, count)) if first.wrapping_add(*count) == span.id => *count += span.count,
-                _ => range.replace((span.id, span.count)).into_iter().for_each(&mut write),
+    /// Accepts the deliveries that are safe, in the order of each link.
+    fn accept(&mut self, client: &Client, out: &mut Vec<u8>, channel: u16, round: &mut Round) {
+        let Answers { waiting, unanswered, accepted, .. } = &mut self.answers;
+        *unanswered = 0;
+        waiting.retain(|&handle| {
+            let Some(Link::Inbound(link)) = self.links.get(handle) else { return false };
+            let passed = client.passed_for(link.sender(At { channel, handle }), round.passed);
+            let credit = &mut link.credit;
+            round.wanted += round.needs.map_or(0, |needs| credit.note_batch(needs));
+            let through = credit.confirms.confirm(passed).map_or(0, |answer| answer.number);
+            accepted
+                .extend(std::iter::from_fn(|| credit.take_front(through)).map(|span| (span.id, span.count)));
+            if let Some(needs) = credit.confirms.waits_for().and_then(|needs| needs.after_answers(passed)) {
+                round.next = Some(round.next.filter(|other| other.passed_by(needs)).unwrap_or(needs));
             }
+            *unanswered += credit.confirms.unconfirmed();
+            credit.confirms.unconfirmed() > 0
+        });
+        // Links that take turns still share one frame.
+        accepted.sort_unstable();
+        accepted.dedup_by(|(id, more), (first, count)| {
+            let follows = first.wrapping_add(*count) == *id;
+            *count += if follows { *more } else { 0 };
+            follows
+        });
+        for (first, count) in accepted.drain(..) {
+            frame::write(out, Kind::Amqp, channel, &disposition(first, count, State::Accepted(Accepted {})));
+            self.published.confirm += u64::from(count);
+            round.confirmed += u64::from(count);
         }
-        range.into_iter().for_each(write);
-        let count = self.answers.confirms.take_count();
-        self.published.confirm += count;
-        count
     }
 
     /// Renews the credit of the links that run short and have room. In an alarm only those that do not publish get any.
@@ -235,41 +268,38 @@ impl Connection {
         if self.answering.is_empty() {
             return;
         }
-        let (mut wanted, mut confirmed, mut unconfirmed, mut next) = (0, 0, 0, None::<Positions>);
+        let (mut round, mut unconfirmed) = (Round { needs, passed, ..Round::default() }, 0);
         self.answering.retain(|&channel| {
             let Some(session) = self.sessions.get(channel) else { return false };
-            wanted += needs.map_or(0, |needs| session.answers.note_batch(needs));
-            confirmed += session.accept(&mut self.out.bytes, channel, passed);
+            session.accept(&self.client, &mut self.out.bytes, channel, &mut round);
             session.renew_credit(&mut self.out.bytes, channel, self.bytes_in_alarm.is_some());
             let answers = &mut session.answers;
-            if let Some(needs) = answers.confirms.waits_for() {
-                next = Some(next.filter(|other| other.passed_by(needs)).unwrap_or(needs));
-            }
             unconfirmed += answers.unanswered();
             answers.is_listed = answers.unanswered() > 0 || !answers.short.is_empty();
             answers.is_listed
         });
-        self.client.count(Counted::ConfirmWanted, wanted);
-        self.client.count(Counted::Confirmed, confirmed);
+        self.client.count(Counted::ConfirmWanted, round.wanted);
+        self.client.count(Counted::Confirmed, round.confirmed);
         self.client.info.unconfirmed.store(unconfirmed, Relaxed);
         // They may have passed since they were read.
-        if next.is_some_and(|needs| self.client.has_passed(needs)) {
+        if round.next.is_some_and(|needs| self.client.has_passed(needs)) {
             self.client.waker().position_passed();
         }
     }
 
     /// Rejects the publishes and commits that a queue has refused.
     pub(super) fn reject_refused(&mut self, refused: Vec<Origin>) {
-        for (origin, number) in refused {
-            let channel = (origin & !COMMITS).wrapping_sub(1);
+        for origin in refused {
+            let sender = Sender::of(origin);
+            let channel = (sender.channel & !COMMITS).wrapping_sub(1);
             let Some(session) = self.sessions.get(channel) else { continue };
-            let Some(span) = session.answers.refuse(number) else { continue };
-            span.release(&mut session.links);
+            let Some(Link::Inbound(link)) = session.links.get(sender.link.into()) else { continue };
+            let Some(span) = link.credit.refuse(Sender::number_of(origin)) else { continue };
             let full = || Fault::limit("a queue is full or unavailable, and has refused the message");
             self.reject(
                 channel,
                 span.id,
-                &if origin & COMMITS == 0 { full() } else { transactions::rolled_back() },
+                &if sender.channel & COMMITS == 0 { full() } else { transactions::rolled_back() },
             );
         }
     }
@@ -316,11 +346,11 @@ mod tests {
         let (mut answers, mut credit) = (Answers::default(), Credit::default());
         let at = |lsn| Positions { lsn, ..Positions::default() };
         // A duplicate, for which no batch is noted while its first copy is undecided, and then a commit.
-        (0..2).for_each(|id| answers.add(id, id, &mut credit));
-        answers.note_commit(at(20));
-        assert_eq!(answers.confirms.confirm(at(30)), None);
-        assert_eq!(answers.note_batch(at(10)), 2);
-        assert_eq!(answers.confirms.confirm(at(19)), None);
-        assert_eq!(answers.confirms.confirm(at(20)).map(|answer| answer.number), Some(2));
+        (0..2).for_each(|id| answers.add(0, id, &mut credit));
+        credit.note_commit(at(20));
+        assert_eq!(credit.confirms.confirm(at(30)), None);
+        assert_eq!(credit.note_batch(at(10)), 2);
+        assert_eq!(credit.confirms.confirm(at(19)), None);
+        assert_eq!(credit.confirms.confirm(at(20)).map(|answer| answer.number), Some(2));
     }
 }

@@ -19,7 +19,7 @@ use super::answers::disposition;
 use super::connection::Connection;
 use super::links::{At, Link, Target};
 use super::route::{Node, Route, lazy_queue};
-use super::session::{Session, number_of};
+use super::session::Session;
 use super::transactions::{self, TransactionId};
 
 /// The header of a message to a topic that names its publisher's container.
@@ -184,7 +184,7 @@ impl Connection {
             }
             return Err(Detour::Buffered(id));
         }
-        let origin = (number_of(at.channel), if is_answered { answers.next_number() } else { 0 });
+        let origin = link.sender(at).origin(if is_answered { link.credit.next_number() } else { 0 });
         let source = Source { origin, is_answered, reply_queue: None };
         let outcome =
             published.count(publishing, |publishing| publishing.publish(client, route, message, source));

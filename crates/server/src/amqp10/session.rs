@@ -6,11 +6,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use posthouse_amqp10::composites::performatives::{Begin, End, Flow};
 use posthouse_amqp10::fault::{Fault, condition};
 use posthouse_model::limits;
+use posthouse_node::publish::sender::COMMITS;
 use posthouse_node::session::channel_counts::{ChannelCounts, PublishCounts};
 use posthouse_node::session::consuming::deliveries::Deliveries;
 use posthouse_node::session::survey::{ChannelReport, SessionReport, Wanted};
 
-use super::answers::{Answers, COMMITS};
+use super::answers::Answers;
 use super::connection::Connection;
 use super::links::{At, HANDLE_MAX, Link, Links};
 use super::outgoing::Outgoing;
@@ -200,7 +201,6 @@ impl Connection {
         (session.is_ending, session.answers) = (true, Answers::default());
         session.outgoing.discard();
         self.answering.retain(|other| *other != channel);
-        self.publishing.forget_channel(number_of(channel));
         events::channel_closed(&self.client, number_of(channel));
     }
 

@@ -14,11 +14,11 @@ use posthouse_node::session::consuming::unacked::Outstanding;
 use posthouse_node::session::transaction::{CommitError, Committed, Committer, Transaction};
 use posthouse_queue::chunks::ranges::SeqRanges;
 
-use super::answers::{COMMITS, disposition};
+use super::answers::disposition;
 use super::connection::Connection;
 use super::links::{At, Link};
 use super::publish::Envelope;
-use super::session::{Session, number_of};
+use super::session::Session;
 
 /// The most open transactions of a session.
 const OPEN_MAX: usize = 64;
@@ -177,7 +177,8 @@ impl Connection {
         else {
             return Ok(());
         };
-        let origin = (number_of(at.channel) | COMMITS, answers.next_number());
+        let Some(Link::Inbound(link)) = links.get(at.handle) else { return Ok(()) };
+        let origin = link.sender(at).origin(link.credit.next_number());
         let source = Source { origin, is_answered: true, reply_queue: None };
         let (client, publishing, consuming) = (&mut self.client, &mut self.publishing, &mut self.consuming);
         let committer = Committer { client, publishing, consuming, deliveries, published, source };
@@ -186,11 +187,9 @@ impl Connection {
                 CommitError::Invalid(error) => Fault::new(condition::TRANSACTION_ROLLBACK, error.to_string()),
                 CommitError::Refused => rolled_back(),
             })?;
-        if let Some(Link::Inbound(link)) = links.get(at.handle) {
-            answers.add(at.handle, delivery, &mut link.credit);
-            answers.list(&mut self.answering, at.channel, at.handle, &mut link.credit);
-            answers.note_commit(needs);
-        }
+        answers.add(at.handle, delivery, &mut link.credit);
+        answers.list(&mut self.answering, at.channel, at.handle, &mut link.credit);
+        link.credit.note_commit(needs);
         refused.extend((!is_complete).then_some(origin));
         self.reject_refused(refused);
         Ok(())

@@ -152,7 +152,8 @@ impl Client {
                 backoff.pause().await;
             }
             if session.has_open_batches() {
-                session.handed().until_answered().await;
+                let group = queue.definition.group;
+                session.handed().until_answered(|batch| batch.group.is_none() || batch.group == group).await;
             }
             shard.until_handled().await;
         }

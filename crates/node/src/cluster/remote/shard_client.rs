@@ -19,7 +19,9 @@ use super::remote_consumers::Arguments;
 use super::sending::{PendingPublish, Sent};
 use super::{PeerMessage, Shard};
 use crate::broker::Broker;
+use crate::cluster::replicated::GroupId;
 use crate::publish::Origin;
+use crate::publish::sender;
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations::Taken;
 use crate::session::consuming::others::Others;
@@ -350,7 +352,10 @@ impl Shard {
     /// are in their queues. Returns the number to wait for. The thread must be [woken](Self::waker) when no lock is
     /// held.
     pub(crate) fn publish(&self, mut messages: Outgoing, session: &Arc<SessionWaker>) -> u64 {
-        let (number, origins) = (session.handed().begin(), std::mem::take(&mut messages.origins));
+        let origins = std::mem::take(&mut messages.origins);
+        let unknown = (origins.len() != messages.count as usize).then_some(sender::Sender::CONNECTION);
+        let senders = origins.iter().copied().map(sender::Sender::of).chain(unknown);
+        let number = session.handed().begin_of(senders, GroupId::new(self.group));
         let ticket = Ticket { session: session.clone(), number, origins };
         let wants = &mut self.lock().wants;
         wants.is_used = true;

@@ -34,7 +34,8 @@ impl<W> Consuming<W> {
         let handled = async move {
             join_all(shards.iter().map(|shard| shard.until_handled())).await;
             if session.has_open_batches() && !session.is_stalled() {
-                session.handed().until_answered().await;
+                // Otherwise one message for a database that is down would delay every reply.
+                session.handed().until_answered(|batch| batch.begun.elapsed() < HANDLING_TIME).await;
             }
         };
         requests.begin(async move { _ = timeout(HANDLING_TIME, handled).await })

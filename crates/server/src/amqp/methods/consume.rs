@@ -11,6 +11,7 @@ use posthouse_model::errors::Resource;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_node::broker::declare::unique_name;
+use posthouse_node::publish::sender::Sender;
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_node::session::consuming::unacked::Outstanding;
@@ -299,8 +300,9 @@ impl Session {
     /// Ends a channel's consumers and requeues its outstanding deliveries.
     pub(crate) fn release_channel(&mut self, number: u16) {
         self.deferred.take_if(|deferred| deferred.channel() == number);
-        self.publishing.forget_channel(number);
         let Some(channel) = channel::find(&mut self.channels, number) else { return };
+        channel.confirms = None;
+        self.publishing.forget_sender(&self.client, Sender::of_channel(number));
         self.unfinished_bytes -= channel.incoming.take().map_or(0, |incoming| incoming.bytes());
         let mut held = Vec::new();
         if let Some(mut transaction) = channel.transaction.take() {

@@ -7,6 +7,7 @@ use posthouse_amqp::messages::deliver::Return;
 use posthouse_amqp::method::Method;
 use posthouse_amqp::reply::ReplyError;
 use posthouse_node::publish::publishing::Source;
+use posthouse_node::publish::sender::Sender;
 use posthouse_node::session::positions::Positions;
 use posthouse_node::session::transaction::{CommitError, Committed, Committer, Transaction, bytes_max};
 
@@ -107,6 +108,7 @@ impl Session {
         self.send_nacks(refused);
         let waiting = std::mem::take(&mut self.committing);
         for number in waiting {
+            let passed = self.client.passed_for(Sender::of_channel(number), passed);
             let transaction = self.channel(number).and_then(|c| c.transaction.as_mut());
             let Some(transaction) = transaction else { continue };
             let mut due = 0;
@@ -127,7 +129,9 @@ impl Session {
                 if !self.committing.contains(&number) {
                     self.committing.push(number);
                 }
-                self.client.wake_after(needs);
+                if let Some(needs) = needs.after_answers(passed) {
+                    self.client.wake_after(needs);
+                }
             }
         }
     }

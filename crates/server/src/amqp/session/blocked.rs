@@ -1,5 +1,5 @@
-//! `connection.blocked` and `.unblocked`. Alarms block publishers. A client that waits for messages of a queue without
-//! a majority is told in the same way, as AMQP has no other, but is not blocked.
+//! `connection.blocked` and `.unblocked`. Alarms block publishers. A client that waits for messages or confirms of a
+//! queue without a majority is told in the same way, as AMQP has no other, but is not blocked.
 
 use posthouse_amqp::method::Method;
 use posthouse_node::publish::throttling::Alarm;
@@ -46,7 +46,9 @@ impl Session {
             _ => None,
         };
         let mut queues = self.consuming.consumers().map(|consumer| &consumer.queue).chain(&of_get);
-        Some(queues.find_map(|queue| broker.minority_of(queue))?.reason())
+        Some(
+            queues.find_map(|queue| broker.minority_of(queue)).or_else(|| self.client.stalled_by())?.reason(),
+        )
     }
 
     fn write_alarm(&mut self, alarm: Alarm) {

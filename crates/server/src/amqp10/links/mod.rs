@@ -258,6 +258,7 @@ impl Connection {
         let lifetime = match std::mem::replace(links.get(at.handle)?, Link::Detached) {
             Link::Detached | Link::Replies(_) => return None,
             Link::Inbound(link) => {
+                self.publishing.forget_sender(&self.client, link.sender(at));
                 self.unfinished_bytes -= link.unfinished.map_or(0, |message| message.payload.len());
                 answers.forget_link(at.handle);
                 self.abandon_transactions(at);

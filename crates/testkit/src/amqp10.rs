@@ -273,6 +273,21 @@ impl Amqp10Peer {
         })
     }
 
+    /// Sends a delivery. The error is that of its rejection, or of the end of its link or session.
+    #[track_caller]
+    pub fn try_publish(&mut self, handle: u32, payload: &[u8]) -> Result<(), String> {
+        let id = self.transfer(handle, payload, None);
+        self.expect(|frame, _| match frame {
+            Performative::Disposition(it) if it.first == id => match it.state? {
+                State::Rejected(rejected) => Some(Err(condition(rejected.error))),
+                _ => Some(Ok(())),
+            },
+            Performative::Detach(detach) if detach.handle == handle => Some(Err(condition(detach.error))),
+            Performative::End(end) => Some(Err(condition(end.error))),
+            _ => None,
+        })
+    }
+
     /// Sends a [`message`] for each text, which must be accepted.
     #[track_caller]
     pub fn publish(&mut self, handle: u32, texts: &[&str]) {

@@ -30,6 +30,7 @@ const LISTENING: &str = "listening for AMQP 0-9-1 on ";
 const LISTENING_FOR_MQTT: &str = "listening for MQTT on ";
 const LISTENING_FOR_STOMP: &str = "listening for STOMP on ";
 const LISTENING_FOR_STREAMS: &str = "listening for the stream protocol on ";
+const LISTENING_FOR_KAFKA: &str = "listening for Kafka on ";
 const LISTENING_FOR_HTTP: &str = "listening for HTTP on ";
 const LISTENING_FOR_METRICS: &str = "listening for metrics on ";
 
@@ -59,6 +60,8 @@ pub struct Options {
     pub stomp: bool,
     /// Whether it listens for the stream protocol.
     pub streams: bool,
+    /// Whether it listens for Kafka's protocol.
+    pub kafka: bool,
     /// Whether it stays a single broker where tests run against clusters.
     pub standalone: bool,
     /// Whether it starts as a standby, and so has no addresses.
@@ -76,6 +79,7 @@ impl Options {
             http: false,
             stomp: false,
             streams: false,
+            kafka: false,
             standalone: false,
             is_standby: false,
         }
@@ -113,6 +117,12 @@ impl Options {
     #[must_use]
     pub fn streams(self) -> Self {
         Self { streams: true, ..self.standalone("its stream client does not look for leaders") }
+    }
+
+    /// Turns Kafka's protocol on.
+    #[must_use]
+    pub fn kafka(self) -> Self {
+        Self { kafka: true, ..self.standalone("its Kafka client does not look for leaders") }
     }
 
     /// Keeps it a single broker where tests run against clusters. The reason tells the reader why the test is
@@ -158,6 +168,7 @@ struct Addresses {
     mqtt: Option<SocketAddr>,
     stomp: Option<SocketAddr>,
     streams: Option<SocketAddr>,
+    kafka: Option<SocketAddr>,
     http: Option<HttpAddresses>,
 }
 
@@ -197,6 +208,7 @@ impl Broker {
                     mqtt: None,
                     stomp: None,
                     streams: None,
+                    kafka: None,
                     http: None,
                 }],
                 external: true,
@@ -271,6 +283,11 @@ impl Broker {
     /// Returns the address where it speaks the stream protocol.
     pub fn stream_address(&self) -> SocketAddr {
         self.addresses[0].streams.expect("started with the stream protocol")
+    }
+
+    /// Returns the address where it speaks Kafka's protocol.
+    pub fn kafka_address(&self) -> SocketAddr {
+        self.addresses[0].kafka.expect("started with Kafka's protocol")
     }
 
     /// Returns the address of its HTTP API.
@@ -520,6 +537,7 @@ fn launch(options: &Options, data_dir: &TempDir) -> Process {
     command.args(["--http", or_off, "--metrics", or_off, "--mqtt", "127.0.0.1:0", "--web-mqtt", "off"]);
     command.args(options.stomp.then_some("--stomp=127.0.0.1:0"));
     command.args(options.streams.then_some("--stream=127.0.0.1:0"));
+    command.args(options.kafka.then_some("--kafka=127.0.0.1:0"));
     command.args(options.listeners.iter().flat_map(|(flag, address)| [flag, address.as_str()]));
     command.envs(options.settings.iter().map(|(variable, value)| (variable, value)));
     Process::spawn(&mut command)
@@ -530,11 +548,12 @@ fn addresses(process: &Process, options: &Options) -> Addresses {
     let (amqp, mqtt) = (listening(process, LISTENING), listening(process, LISTENING_FOR_MQTT));
     let streams = options.streams.then(|| listening(process, LISTENING_FOR_STREAMS));
     let stomp = options.stomp.then(|| listening(process, LISTENING_FOR_STOMP));
+    let kafka = options.kafka.then(|| listening(process, LISTENING_FOR_KAFKA));
     let http = options.http.then(|| HttpAddresses {
         api: listening(process, LISTENING_FOR_HTTP),
         metrics: listening(process, LISTENING_FOR_METRICS),
     });
-    Addresses { amqp, mqtt: Some(mqtt), stomp, streams, http }
+    Addresses { amqp, mqtt: Some(mqtt), stomp, streams, kafka, http }
 }
 
 /// Waits until the broker prints its listening address.

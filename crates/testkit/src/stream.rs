@@ -3,10 +3,12 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use posthouse_stream::wire::{Reader, Writer};
+use posthouse_stream::chunk::Delivered;
+pub use posthouse_stream::wire::Writer;
+use posthouse_stream::wire::{Frame, Reader};
 pub use posthouse_stream::{Code, key};
 
-use crate::TIMEOUT;
+use crate::tcp;
 
 /// A connection to the virtual host `/`.
 #[derive(Debug)]
@@ -16,8 +18,7 @@ impl StreamPeer {
     /// Opens a connection.
     #[track_caller]
     pub fn log_in(address: SocketAddr, user: &str, password: &str) -> Self {
-        let mut peer = Self(TcpStream::connect(address).expect("a connection"));
-        peer.0.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        let mut peer = Self(tcp(address));
         assert_eq!(peer.authenticate(user, password), Code::Ok as u16);
         peer.expect(key::TUNE);
         peer.send(key::TUNE, |fields| _ = fields.u32(0).u32(0));
@@ -39,9 +40,36 @@ impl StreamPeer {
     /// Declares the publisher 0 and the subscription 0, which has no credit.
     #[track_caller]
     pub fn attach(&mut self, stream: &str) {
-        let declared = self.call(key::DECLARE_PUBLISHER, |fields| _ = fields.u8(0).string("").string(stream));
-        let subscribed = self.call(key::SUBSCRIBE, |fields| _ = fields.u8(0).string(stream).u16(1).u16(0));
-        assert_eq!([declared, subscribed], [Code::Ok as u16; 2]);
+        assert_eq!([self.declare_publisher(stream), self.subscribe(stream, 0)], [Code::Ok as u16; 2]);
+    }
+
+    /// Declares the publisher 0, and returns the code of the response.
+    pub fn declare_publisher(&mut self, stream: &str) -> u16 {
+        self.call(key::DECLARE_PUBLISHER, |fields| _ = fields.u8(0).string("").string(stream))
+    }
+
+    /// Begins the subscription 0 at the first message, and returns the code of the response.
+    pub fn subscribe(&mut self, stream: &str, credit: u16) -> u16 {
+        self.call(key::SUBSCRIBE, |fields| _ = fields.u8(0).string(stream).u16(1).u16(credit))
+    }
+
+    /// Returns the messages of the next frame, which must be a delivery.
+    #[track_caller]
+    pub fn chunk(&mut self) -> Vec<Vec<u8>> {
+        let content = &self.expect(key::DELIVER);
+        let mut chunk = Delivered::read(Frame { key: key::DELIVER, version: 1, content }).expect("a chunk");
+        (0..chunk.count).map(|_| chunk.messages.bytes().expect("a message").to_vec()).collect()
+    }
+
+    /// Like [`Self::publish`], and returns the code of the outcome, which must be the next frame.
+    #[track_caller]
+    pub fn try_publish(&mut self, message: &[u8]) -> u16 {
+        self.publish(message);
+        match self.frame() {
+            (key::PUBLISH_CONFIRM, _) => Code::Ok as u16,
+            (key::PUBLISH_ERROR, content) => u16::from_be_bytes(*content.last_chunk().expect("a code")),
+            (other, _) => panic!("expected the outcome of a publish, got the key {other}"),
+        }
     }
 
     /// Publishes a message by the publisher 0.
@@ -66,13 +94,20 @@ impl StreamPeer {
     /// Returns the content of the next frame, which must have this key.
     #[track_caller]
     pub fn expect(&mut self, key: u16) -> Vec<u8> {
+        let (found, content) = self.frame();
+        assert_eq!(found, key, "the key of {}", content.escape_ascii());
+        content
+    }
+
+    /// Returns the key and the content of the next frame.
+    #[track_caller]
+    pub fn frame(&mut self) -> (u16, Vec<u8>) {
         let mut head = [0; 8];
         self.0.read_exact(&mut head).expect("a frame");
         let mut fields = Reader(&head);
         let mut content = vec![0; fields.u32().expect("a size") as usize - 4];
         self.0.read_exact(&mut content).expect("a whole frame");
-        assert_eq!(fields.u16(), Ok(key), "the key of {}", content.escape_ascii());
-        content
+        (fields.u16().expect("a key"), content)
     }
 
     /// Waits until the broker ends the connection without another frame.

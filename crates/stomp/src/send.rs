@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use posthouse_model::message::props::{CLASS_BASIC, Property};
 use posthouse_model::queue_settings::MAX_TTL_MS;
+use posthouse_model::queue_settings::topic::TOMBSTONE_HEADER;
 
 use crate::destination::with_routing_type;
 use crate::error::{StompError, flag, number, quoted};
@@ -275,6 +276,11 @@ impl<'a> HeaderWriter<'a> {
     fn entry(&mut self, name: &str, value: &[u8]) -> Result<(), StompError> {
         self.out.push(u8::try_from(name.len()).map_err(|_| too_long("name", name, name.len()))?);
         self.out.extend_from_slice(name.as_bytes());
+        if name == TOMBSTONE_HEADER && value == b"true" {
+            // Only a boolean marks a tombstone, and STOMP has no types.
+            self.out.extend_from_slice(b"t\x01");
+            return Ok(());
+        }
         self.out.push(b'S');
         self.out.extend_from_slice(&(value.len() as u32).to_be_bytes());
         self.out.extend_from_slice(value);

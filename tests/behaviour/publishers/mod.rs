@@ -12,3 +12,4 @@ mod scheduled_for_full_queues;
 mod scheduled_limit;
 mod transactions;
 mod validation;
+mod validation_of_topics;

@@ -14,19 +14,23 @@ use serde_json::{Value, json};
 
 use crate::amqp10::annotated;
 
-const ORDER: &str = r#"{"required": ["id"], "properties": {"id": {"type": "integer"}}}"#;
-const VALID: &str = r#"{"id":1}"#;
-const INVALID: &str = r#"{"id":"secret"}"#;
+pub(super) const ORDER: &str = r#"{"required": ["id"], "properties": {"id": {"type": "integer"}}}"#;
+pub(super) const VALID: &str = r#"{"id":1}"#;
+pub(super) const INVALID: &str = r#"{"id":"secret"}"#;
 const ERROR: &str = "invalid message for rule 'orders': /id: value is not of type \"integer\"";
 
 /// Runs `ctl` with a file that has these bytes as its last argument.
-fn with_file(run: impl FnOnce(&[&str]) -> String, words: &[&str], bytes: impl AsRef<[u8]>) -> String {
+pub(super) fn with_file(
+    run: impl FnOnce(&[&str]) -> String,
+    words: &[&str],
+    bytes: impl AsRef<[u8]>,
+) -> String {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, bytes).unwrap();
     run(&[words, &[file.path().to_str().unwrap()]].concat())
 }
 
-fn set_rule(broker: &Broker, exchange: &str, key: &str, on_failure: &str) {
+pub(super) fn set_rule(broker: &Broker, exchange: &str, key: &str, on_failure: &str) {
     let rule = ["--exchange", exchange, "--key", key, "--schema", "order", "--on-failure", on_failure];
     broker.ctl(&[&["set_validation", "orders"], &rule[..]].concat());
 }

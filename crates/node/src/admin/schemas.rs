@@ -162,7 +162,7 @@ pub fn check(vhost: &VirtualHost, schema: &str, body: &[u8]) -> Result<Option<Vi
 
 /// The Protobuf schemas of the rules for an exchange and a key.
 pub fn decoders(vhost: &VirtualHost, exchange: &str, key: &str) -> Vec<Decoder> {
-    let checks = vhost.validation().checks(exchange, [key]);
+    let checks = vhost.checks(exchange, &[key]);
     let named = checks.iter().flat_map(|check| check.active.rule.schemas.iter().zip(&check.schemas));
     let decoders = named.filter_map(|(name, schema)| {
         let (message, descriptor) = schema.as_ref()?.descriptor()?;

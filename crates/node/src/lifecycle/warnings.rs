@@ -26,6 +26,7 @@ pub fn warn_of_stored_settings(broker: &Broker) -> Result<(), MetaError> {
         tracing::warn!("bridges, links, databases and backups are {pause}");
     }
     warn_once(broker, b"databases_checked", || vec![broker.queues_outside_their_databases()])?;
+    warn_once(broker, b"validations_checked", || vec![wider_rules(broker)])?;
     warn_once(broker, b"permissions_checked", || stricter_permissions(broker))
 }
 
@@ -84,6 +85,16 @@ fn stricter_permissions(broker: &Broker) -> Vec<Change> {
             topics.iter().map(|record| named(&record.user, &record.vhost)).collect(),
         ),
     ]
+}
+
+fn wider_rules(broker: &Broker) -> Change {
+    let mut rules = Vec::new();
+    for vhost in broker.vhosts().list() {
+        rules.extend(
+            vhost.rules_of_super_streams().iter().map(|rule| format!("'{rule}' in '{}'", vhost.name())),
+        );
+    }
+    ("validation rules of a super stream also apply to publishers that name a partition", rules)
 }
 
 fn describe((change, mut names): Change) -> Option<String> {

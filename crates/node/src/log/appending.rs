@@ -218,7 +218,7 @@ impl Publishing {
             exchange: exchange.to_owned(),
             key: key.to_owned(),
             route: route_bytes(exchange, key).to_vec(),
-            checks: client.vhost.validation().checks(exchange, [key]),
+            checks: client.vhost.checks_with_queues(exchange, &[key], &[log.name()]),
             received_ms,
             stamp: stamp(received_ms, client.identity.number),
             records: Pieces::expecting(bytes),

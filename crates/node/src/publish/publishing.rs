@@ -265,7 +265,7 @@ impl Publishing {
         let key = long_keys::shorten(&key);
         let (is_long, validation) = (long_keys::is_shortened(key.as_bytes()), client.vhost.validation());
         found.is_per_message |= is_long;
-        let checks = validation.checks(&exchange, [&*key]);
+        let checks = client.vhost.checks(&exchange, &[&*key]);
         let is_validated = !checks.is_empty() || is_long && validation.has_rules_for(&exchange);
         if self.routes.is_full() {
             self.routes.forget();

@@ -49,7 +49,7 @@ fn checks_of<'a>(
         .iter()
         .map(String::as_str)
         .chain([long_keys::of_message(route.key(), Some(header))]);
-    client.vhost.validation().checks(route.exchange(), keys).into()
+    client.vhost.checks(route.exchange(), &Vec::from_iter(keys)).into()
 }
 
 impl Publishing {
@@ -95,7 +95,8 @@ impl Publishing {
         special: &Special,
     ) -> Result<(), BrokerError> {
         let checks = checks_of(client, route, special, message.header);
-        for check in checks.iter().filter(|check| check.active.rule.on_failure == OnFailure::Reject) {
+        let applying = checks.iter().filter(|check| check.applies_to(message.header, message.body));
+        for check in applying.filter(|check| check.active.rule.on_failure == OnFailure::Reject) {
             if let Err(violation) = check.run(message.header.content_encoding(), message.body) {
                 Self::count_invalid(client, check, route.key(), &violation, self.received_ms());
                 return Err(refusal(&(check, violation)));
@@ -112,7 +113,7 @@ impl Publishing {
         queue: &str,
         message: Message<'_>,
     ) -> Result<(), BrokerError> {
-        let checks = client.vhost.validation().checks("", [queue]);
+        let checks = client.vhost.checks("", &[queue]);
         Self::refuse_invalid(client, &checks, queue, message, self.received_ms())
     }
 
@@ -136,7 +137,7 @@ impl Publishing {
         at: u64,
     ) -> Option<Verdict<'a>> {
         let (mut rejected, mut diverted) = (None, None);
-        for check in checks {
+        for check in checks.iter().filter(|check| check.applies_to(message.header, message.body)) {
             let Err(violation) = check.run(message.header.content_encoding(), message.body) else {
                 check.active.count_valid();
                 continue;

@@ -1,6 +1,7 @@
 //! The schemas and validation rules of a virtual host. They are runtime parameters, so they are stored, replicated and
 //! exported as those are. This is their compiled form.
 
+mod choosing;
 pub mod rules;
 
 use std::collections::BTreeMap;
@@ -53,13 +54,17 @@ impl Validation {
         state.ids.values().filter_map(|id| state.rules.get(id).cloned()).collect()
     }
 
+    fn is_empty(&self) -> bool {
+        self.0.read().rules.is_empty()
+    }
+
     /// Whether any rule is about this exchange.
     pub(crate) fn has_rules_for(&self, exchange: &str) -> bool {
         self.0.read().by_exchange.contains_key(exchange)
     }
 
     /// The rules for messages to an exchange with any of these keys, by name.
-    pub(crate) fn checks<'a>(&self, exchange: &str, keys: impl IntoIterator<Item = &'a str>) -> Vec<Check> {
+    fn checks<'a>(&self, exchange: &str, keys: impl IntoIterator<Item = &'a str>) -> Vec<Check> {
         let state = self.0.read();
         let Some(trie) = state.by_exchange.get(exchange) else { return Vec::new() };
         let (mut found, mut scratch) = (BTreeMap::new(), MatchScratch::default());

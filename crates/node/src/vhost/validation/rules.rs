@@ -4,6 +4,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use posthouse_model::field::raw_table::RawValue;
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::queue_settings::topic::TOMBSTONE_HEADER;
 use posthouse_model::sync::Mutex;
 use posthouse_schema::catalog::{Catalog, Schema};
 use posthouse_schema::rule::Rule;
@@ -99,11 +102,19 @@ pub(crate) struct Check {
     pub(crate) active: Arc<ActiveRule>,
     /// In the rule's order. Two nodes may have removed a schema and set a rule for it at the same time.
     pub(crate) schemas: Vec<Option<Arc<Schema>>>,
+    pub(super) spares_tombstones: bool,
 }
 
 impl Check {
     pub(super) fn new(active: Arc<ActiveRule>, catalog: &Catalog) -> Self {
-        Self { schemas: active.rule.schemas.iter().map(|name| catalog.get(name).cloned()).collect(), active }
+        let schemas = active.rule.schemas.iter().map(|name| catalog.get(name).cloned()).collect();
+        Self { active, schemas, spares_tombstones: false }
+    }
+
+    /// Whether a message is to be checked. A tombstone for a stream has no value that could match.
+    pub(crate) fn applies_to(&self, header: HeaderView<'_>, body: &[u8]) -> bool {
+        let mark = || header.headers()?.get(TOMBSTONE_HEADER.as_bytes());
+        !(self.spares_tombstones && body.is_empty() && matches!(mark(), Some(RawValue::Bool(true))))
     }
 
     /// Checks a body, and counts nothing.

@@ -2,6 +2,7 @@
 
 mod files;
 mod interfaces;
+mod reads;
 
 use std::path::{Path, PathBuf};
 

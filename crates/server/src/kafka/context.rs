@@ -52,8 +52,8 @@ pub(super) struct Context<'a> {
     pub(super) is_flexible: bool,
     /// What the audit log calls the request.
     pub(super) action: &'static str,
-    /// The objects that were refused. They are audited when the handler is not called again.
-    pub(super) denials: Vec<(String, BrokerError)>,
+    /// The actions and objects that were refused. They are audited when the handler is not called again.
+    pub(super) denials: Vec<(&'static str, String, BrokerError)>,
 }
 
 impl Context<'_> {
@@ -82,16 +82,33 @@ impl Context<'_> {
         let checked = self.check(|client| {
             names.iter().map(|name| client.check_access(permission, kind, name.as_ref())).collect::<Vec<_>>()
         })?;
-        let note = |(name, checked): (&str, Result<(), BrokerError>)| {
-            checked.map_err(|error| self.denials.push((name.to_owned(), error))).is_ok()
-        };
-        Ok(names.iter().map(AsRef::as_ref).zip(checked).map(note).collect())
+        Ok(self.note_denials(self.action, names, checked))
     }
 
-    /// Whether the user may know of each of these topics: any permission for it allows that. Nothing is audited,
-    /// because clients ask for all topics without meaning any.
+    /// Returns whether each check has passed. The others enter the audit log, each with its name.
+    pub(super) fn note_denials(
+        &mut self,
+        action: &'static str,
+        names: &[impl AsRef<str>],
+        checked: Vec<Result<(), BrokerError>>,
+    ) -> Vec<bool> {
+        let note = |(name, checked): (&str, Result<(), BrokerError>)| {
+            checked.map_err(|error| self.denials.push((action, name.to_owned(), error))).is_ok()
+        };
+        names.iter().map(AsRef::as_ref).zip(checked).map(note).collect()
+    }
+
+    /// Whether the user may know of each of the topics that a request names: any permission for it allows that. A
+    /// refusal is audited, because clients give up here and never try to fetch or produce.
     pub(super) fn may_describe(&mut self, topics: &[impl AsRef<str>]) -> Result<Vec<bool>, Halt> {
-        self.check(|client| topics.iter().map(|topic| may_describe(client, topic.as_ref())).collect())
+        let checked =
+            self.check(|client| topics.iter().map(|it| check_describe(client, it.as_ref())).collect())?;
+        Ok(self.note_denials("describe_topic", topics, checked))
+    }
+
+    /// Like [`Self::may_describe`], for a client that asks for all topics without meaning any. Nothing is audited.
+    pub(super) fn may_list(&mut self, topics: &[impl AsRef<str>]) -> Result<Vec<bool>, Halt> {
+        self.check(|client| topics.iter().map(|it| check_describe(client, it.as_ref()).is_ok()).collect())
     }
 
     /// Runs any checks of permissions, and audits none. They run twice if a server decides, and all pass the first
@@ -106,22 +123,23 @@ impl Context<'_> {
     /// Audits the refusals, unless the handler is called again.
     pub(super) fn end<T>(self, handled: Result<T, Halt>) -> Result<T, Halt> {
         if handled.is_ok() {
-            for (object, error) in &self.denials {
-                self.client.audit_denial(self.action, object, error);
+            for (action, object, error) in &self.denials {
+                self.client.audit_denial(action, object, error);
             }
         }
         handled
     }
 }
 
-fn may_describe(client: &mut Client, topic: &str) -> bool {
+fn check_describe(client: &mut Client, topic: &str) -> Result<(), BrokerError> {
     let by_exchange = [Permission::Write, Permission::Configure]
         .map(|permission| client.check_access(permission, ResourceKind::Exchange, topic).is_ok());
     // A rehearsal must make every check.
     if by_exchange.contains(&true) && !client.is_asked_about() {
-        return true;
+        return Ok(());
     }
     let partitions = client.vhost.places(topic).unwrap_or_default();
     let first = partitions.first().map_or_else(|| partition_name(topic, 0), |place| place.name.to_string());
-    client.check_access(Permission::Read, ResourceKind::Queue, &first).is_ok() || by_exchange.contains(&true)
+    let by_stream = client.check_access(Permission::Read, ResourceKind::Queue, &first);
+    if by_exchange.contains(&true) { Ok(()) } else { by_stream }
 }

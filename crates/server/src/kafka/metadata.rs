@@ -96,7 +96,7 @@ fn read_topic<'a>(topic: &mut Reader<'a>) -> Result<Named<'a>, WireError> {
 fn all_topics(context: &mut Context<'_>) -> Result<Vec<Topic>, Halt> {
     let names = topics::names(&context.client.vhost);
     let names: Vec<&str> = names.iter().map(|name| name.as_str()).collect();
-    let described = names.iter().zip(context.may_describe(&names)?).filter(|(_, is_allowed)| *is_allowed);
+    let described = names.iter().zip(context.may_list(&names)?).filter(|(_, is_allowed)| *is_allowed);
     let topics = described.map(|(name, _)| Topic::find(context.client, name));
     Ok(topics.filter(|topic| topic.partitions.is_ok()).collect())
 }

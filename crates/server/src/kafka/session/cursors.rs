@@ -68,6 +68,7 @@ impl Cursors {
         self.last_slot = self.last_slot.wrapping_add(1);
         let slot = self.last_slot;
         let reader = log.reader(client, slot, ReadOptions { start, filter: None, is_uncommitted })?;
+        client.audit("consume", log.name());
         self.all
             .insert(log.id(), Cursor { reader, slot, is_uncommitted, next: offset, fetch, idle_sweeps: 0 });
         Ok(slot)

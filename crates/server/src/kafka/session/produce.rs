@@ -1,9 +1,12 @@
 //! Produce: each batch is converted record by record, and enters its partition whole or not at all.
 
+use std::borrow::Cow;
+
 use posthouse_kafka::batch::{Batch, Producer, Records, Refusal};
 use posthouse_kafka::convert::Incoming;
 use posthouse_kafka::{ErrorCode, Reader, Writer};
-use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
+use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::ids::Seq;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::queue_settings::topic::TopicSettings;
@@ -99,7 +102,9 @@ impl Producing {
             _ => None,
         };
         let names: Vec<_> = asked.iter().map(|(topic, _)| *topic).collect();
-        let are_allowed = context.may_each(Permission::Write, ResourceKind::Exchange, &names)?;
+        let checked = context
+            .check(|client| asked.iter().map(|(topic, it)| check_writing(client, topic, it)).collect())?;
+        let are_allowed = context.note_denials(context.action, &names, checked);
         let client = &*context.client;
         let (memory, max_bytes) = (client.broker.memory(), max_request_bytes(&client.broker));
         // A batch does not state its decompressed size.
@@ -181,9 +186,7 @@ impl Producing {
         let expected_bytes = records.as_ref().map_or(max_bytes, |records| records.bytes() + overhead);
         produce.bytes_left = produce.bytes_left.saturating_sub(expected_bytes);
         let records = records?;
-        // The key of a partition's binding ends its name, unless somebody has declared the super stream by hand.
-        let key = log.name().strip_prefix(topic).and_then(|rest| rest.strip_prefix('-'));
-        let key = key.map_or_else(|| number.to_string().into(), std::borrow::Cow::Borrowed);
+        let key = key_of(log, (topic, number));
         let mut stored = produce.publishing.begin_log_batch(client, log, topic, &key, expected_bytes);
         let append_time_ms = settings.has_append_time.then_some(produce.now_ms as i64);
         convert(records, &mut self.incoming, (settings, append_time_ms), client, &mut stored)?;
@@ -192,6 +195,31 @@ impl Producing {
         let first_offset = produce.publishing.append(client, stored, writer);
         Ok(Appended { first_offset, records: batch.count, start, append_time_ms })
     }
+}
+
+/// Refuses what a publisher of another protocol could not send to the topic's exchange. One that was declared by hand
+/// may be internal, or have topic permissions.
+fn check_writing(client: &mut Client, topic: &str, partitions: &[(i32, &[u8])]) -> Result<(), BrokerError> {
+    client.check_access(Permission::Write, ResourceKind::Exchange, topic)?;
+    match client.vhost.with_topology(|all| Some((all.exchange(topic)?.internal, all.routes_as(topic)?))) {
+        Some((true, _)) => {
+            Err(BrokerError::InternalExchange(Resource::exchange(client.vhost.name(), topic).into()))
+        }
+        Some((_, ExchangeKind::Topic | ExchangeKind::MqttTopic)) => {
+            let mut topics = Topics::default();
+            partitions.iter().try_for_each(|&(number, _)| match topics.find(client, topic, number) {
+                Ok(log) => client.check_route(Permission::Write, topic, &key_of(log, (topic, number))),
+                Err(_) => Ok(()),
+            })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The key of a partition's binding ends its name, unless somebody has declared the super stream by hand.
+fn key_of<'a>(log: &'a Log, (topic, number): (&str, i32)) -> Cow<'a, str> {
+    let key = log.name().strip_prefix(topic).and_then(|rest| rest.strip_prefix('-'));
+    key.map_or_else(|| number.to_string().into(), Cow::Borrowed)
 }
 
 fn writer_of(producer: Option<Producer>, has_transaction: bool) -> Result<log::Writer<'static>, Refusal> {

@@ -1,10 +1,12 @@
 //! Who may do what, by every protocol.
 
+mod attempts;
 mod certificates;
 mod identity;
 mod internal;
 mod logins;
 mod table;
+mod table_of_logs;
 
 use posthouse_mqtt::packet::{Connect, Login, Packet, Qos, SubscribeOptions, Version, write_subscribe};
 use posthouse_testkit::mqtt::connect;

@@ -1,6 +1,10 @@
-//! Every way to read, write or declare, for every kind of user. A new protocol adds its rows.
+//! Every way to read, write or declare, for every kind of user. A new protocol adds its rows. Those of the stream
+//! protocol and of Kafka's are in `table_of_logs.rs`.
 
+use posthouse_amqp10::composites::Symbol;
+use posthouse_amqp10::composites::termini::Source;
 use posthouse_mqtt::packet::{Kind, PublishHead, Qos, Version};
+use posthouse_testkit::amqp10::source;
 use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{
     Broker, Consume, Exchange, FieldTable, FieldValue, Method, MqttPeer, Options, Properties, Publish, Queue,
@@ -18,7 +22,7 @@ use crate::behaviour::unique;
 /// 3. a user who may do everything, but only with topics that begin with `ann.`,
 /// 4. a user who may do everything,
 /// 5. an administrator who may do everything.
-type Way = (&'static str, &'static str, fn(User<'_>) -> bool);
+pub(super) type Way = (&'static str, &'static str, fn(User<'_>) -> bool);
 
 const NONE: &Value = &Value::Null;
 
@@ -34,11 +38,11 @@ fn away(user: User<'_>) -> &'static str {
     }
 }
 
-fn retained(user: User<'_>) -> &'static str {
+pub(super) fn retained(user: User<'_>) -> &'static str {
     if user.broker.is_balanced() { "mqtt-retained.cluster" } else { "mqtt-retained" }
 }
 
-fn bind<'a>(queue: &'a str, exchange: &'a str, routing_key: &'a str) -> Method<'a> {
+pub(super) fn bind<'a>(queue: &'a str, exchange: &'a str, routing_key: &'a str) -> Method<'a> {
     Method::QueueBind { queue, exchange, routing_key, nowait: false, arguments: FieldTable::default() }
 }
 
@@ -141,6 +145,107 @@ const BY_AMQP: &[Way] = &[
     }),
 ];
 
+fn binds(user: User<'_>, queue: &str, key: &str) -> bool {
+    user.manages(
+        "POST /bindings",
+        &[("source", "amq.topic"), ("destination_queue", queue), ("binding_key", key)],
+        &[],
+    )
+}
+
+fn browses(user: User<'_>, queue: &str) -> bool {
+    user.receives(Source { distribution_mode: Some(Symbol("copy")), ..source(queue) })
+}
+
+const BY_AMQP10: &[Way] = &[
+    ("declare", "--+++", |user| user.manages(&format!("PUT /queues/{}", unique("q")), &[], &[])),
+    ("declare by sending", "--+++", |user| user.sends(&unique("q"))),
+    ("declare by receiving", "--+++", |user| user.receives(source(&unique("q")))),
+    ("declare a temporary queue", "--+++", |user| {
+        user.receives(Source { dynamic: true, ..Source::default() })
+    }),
+    ("dead-letter to another's topic", "---++", |user| {
+        let arguments = [("x-dead-letter-exchange", "amq.topic"), ("x-dead-letter-routing-key", "bob.x")];
+        user.manages(&format!("PUT /queues/{}", unique("q")), &[], &arguments)
+    }),
+    ("pass on to any topic", "---++", |user| {
+        let request = format!("PUT /exchanges/{}", unique("x"));
+        user.manages(&request, &[("type", "direct")], &[("alternate-exchange", "amq.topic")])
+    }),
+    ("see a queue", "--+++", |user| user.manages("GET /queues/work", &[], &[])),
+    ("purge", "--+++", |user| user.manages("DELETE /queues/work/messages", &[], &[])),
+    ("bind an own topic", "--+++", |user| binds(user, "work", "ann.y")),
+    ("bind another's topic", "---++", |user| binds(user, "work", "bob.y")),
+    ("bind another's topic by an address", "---++", |user| user.receives(source("bob.y::work"))),
+    ("send", "--+++", |user| user.sends("/queues/work")),
+    ("send to an own topic", "--+++", |user| user.sends("topic://ann.x")),
+    ("send to another's topic", "---++", |user| user.sends("topic://bob.x")),
+    ("send to x-mqtt-topic", "---++", |user| user.sends("/exchanges/devices/bob.x")),
+    ("send to a session", "---++", |user| user.sends(away(user))),
+    ("relay to an own topic", "--+++", |user| user.relays("topic://ann.x", &[])),
+    ("relay to another's topic", "---++", |user| user.relays("topic://bob.x", &[])),
+    ("CC to another's topic", "---++", |user| user.relays("topic://ann.x", &["bob.x"])),
+    ("CC to a session", "---++", |user| user.relays("/queues/work", &[SESSION])),
+    ("receive", "--+++", |user| user.receives(source("/queues/work"))),
+    ("browse", "--+++", |user| browses(user, "work")),
+    ("subscribe to an own topic", "--+++", |user| user.receives(source("topic://ann.>"))),
+    ("subscribe to another's topic", "---++", |user| user.receives(source("topic://bob.>"))),
+    ("subscribe to all topics", "---++", |user| user.receives(source("topic://>"))),
+    ("subscribe durably to another's topic", "---++", |user| {
+        user.receives(Source {
+            durable: Some(2),
+            expiry_policy: Some(Symbol("never")),
+            ..source("topic://bob.x")
+        })
+    }),
+    ("receive from an exclusive queue", "-----", |user| user.receives(source("private"))),
+    ("browse an exclusive queue", "-----", |user| browses(user, "private")),
+    ("bind an exclusive queue", "-----", |user| binds(user, "private", "ann.y")),
+    ("purge an exclusive queue", "-----", |user| user.manages("DELETE /queues/private/messages", &[], &[])),
+    ("delete an exclusive queue", "-----", |user| user.manages("DELETE /queues/private", &[], &[])),
+    ("browse a session", "---++", |user| browses(user, away(user))),
+    ("delete a session", "---++", |user| user.manages("DELETE /queues/mqtt-subscription-goneqos1", &[], &[])),
+    ("browse retained messages", "-----", |user| browses(user, retained(user))),
+    ("bind retained messages", "-----", |user| binds(user, retained(user), "ann.y")),
+];
+
+fn send(user: User<'_>, destination: &str) -> bool {
+    user.stomp(&format!("SEND destination:{destination}"))
+}
+
+fn subscribe(user: User<'_>, destination: &str, headers: &str) -> bool {
+    user.stomp(format!("SUBSCRIBE id:s ack:client destination:{destination} {headers}").trim_end())
+}
+
+const BY_STOMP: &[Way] = &[
+    ("declare by sending", "--+++", |user| send(user, &unique("q"))),
+    ("declare by subscribing", "--+++", |user| subscribe(user, &unique("q"), "")),
+    ("declare a temporary queue", "--+++", |user| subscribe(user, "/temp-queue/t", "")),
+    ("dead-letter to another's topic", "---++", |user| {
+        subscribe(user, &unique("q"), "x-dead-letter-exchange:amq.topic x-dead-letter-routing-key:bob.x")
+    }),
+    ("send", "--+++", |user| send(user, "/amq/queue/work")),
+    ("send a reply", "--+++", |user| send(user, "/reply-queue/work")),
+    ("send to an own topic", "--+++", |user| send(user, "/topic/ann.x")),
+    ("send to another's topic", "---++", |user| send(user, "/topic/bob.x")),
+    ("send later to another's topic", "---++", |user| send(user, "/topic/bob.x x-delay:100000")),
+    ("commit to another's topic", "---++", |user| {
+        user.stomp("BEGIN transaction:t; SEND destination:/topic/bob.x transaction:t; COMMIT transaction:t")
+    }),
+    ("send to x-mqtt-topic", "---++", |user| send(user, "/exchange/devices/bob.x")),
+    ("send to a session", "---++", |user| send(user, away(user))),
+    ("subscribe", "--+++", |user| subscribe(user, "/amq/queue/work", "")),
+    ("browse", "--+++", |user| subscribe(user, "work", "browser:true")),
+    ("subscribe to an own topic", "--+++", |user| subscribe(user, "/topic/ann.>", "")),
+    ("subscribe to another's topic", "---++", |user| subscribe(user, "/topic/bob.>", "")),
+    ("subscribe at x-mqtt-topic", "---++", |user| subscribe(user, "/exchange/devices/bob.y", "")),
+    ("subscribe to an exclusive queue", "-----", |user| subscribe(user, "/reply-queue/private", "")),
+    ("browse an exclusive queue", "-----", |user| subscribe(user, "private", "browser:true")),
+    ("bind an exclusive queue", "-----", |user| subscribe(user, "/topic/ann.x", "x-queue-name:private")),
+    ("browse a session", "---++", |user| subscribe(user, away(user), "browser:true")),
+    ("browse retained messages", "-----", |user| subscribe(user, retained(user), "browser:true")),
+];
+
 const BY_MQTT: &[Way] = &[
     ("publish to an own topic", "--+++", |user| user.publishes("ann/x")),
     ("publish to another's topic", "---++", |user| user.publishes("bob/x")),
@@ -240,20 +345,25 @@ const BY_HTTP: &[Way] = &[
 
 #[track_caller]
 fn check(ways: &[Way]) {
-    let broker = Broker::start(Options::log().http());
+    check_on(&Broker::start(Options::log().http().stomp()), ways);
+}
+
+#[track_caller]
+pub(super) fn check_on(broker: &Broker, ways: &[Way]) {
     let mut owner = broker.peer();
     owner.declare_exchange(1, &Exchange::named("devices", "x-mqtt-topic"));
     owner.declare_exchange(1, &Exchange::named("open", "topic"));
     let users = [
-        User::add(&broker, "nobody", "management", "^$"),
-        User::add(&broker, "watcher", "monitoring", "^$"),
-        User::add(&broker, "ann", "management", ".*")
+        User::add(broker, "nobody", "management", "^$"),
+        User::add(broker, "watcher", "monitoring", "^$"),
+        User::add(broker, "ann", "management", ".*")
             .limit_topics("amq.topic", r"^ann\.")
             .limit_topics("devices", r"^ann\.")
+            .limit_topics("keyed", r"^ann\.")
             .limit_topics("future", r"^ann\.")
             .limit_topics("open", r"^(?!bob\.)"),
-        User::add(&broker, "bob", "management", ".*"),
-        User::add(&broker, "root", "administrator", ".*"),
+        User::add(broker, "bob", "management", ".*"),
+        User::add(broker, "root", "administrator", ".*"),
     ];
     for queue in ["work", "empty"] {
         owner.declare(1, &Queue::durable(queue));
@@ -288,6 +398,16 @@ fn check(ways: &[Way]) {
 #[test]
 fn by_amqp() {
     check(BY_AMQP);
+}
+
+#[test]
+fn by_amqp10() {
+    check(BY_AMQP10);
+}
+
+#[test]
+fn by_stomp() {
+    check(BY_STOMP);
 }
 
 #[test]

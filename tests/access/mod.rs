@@ -5,6 +5,7 @@ mod certificates;
 mod identity;
 mod internal;
 mod logins;
+mod renewals;
 mod table;
 mod table_of_logs;
 

@@ -199,7 +199,25 @@ fn stream_session_asks_about_each_use_without_blocking() {
     let added = ann
         .call(key::CREATE_SUPER_STREAM, |it| _ = it.string("s").strings(&["s-0"]).strings(&["0"]).pairs(&[]));
     assert_eq!(added, Code::Ok as u16);
+    assert_eq!([ann.authenticate(ANN.0, ANN.1), ann.try_publish(b"two")], [Code::Ok as u16; 2]);
     assert_no_thread_has_waited(&broker);
+}
+
+#[test]
+fn stream_session_asks_anew_about_its_streams_at_a_second_login() {
+    use posthouse_testkit::stream::{StreamPeer, key};
+
+    let Setup { broker, mood, .. } =
+        start(|options| options.streams().set("POSTHOUSE__AUTH_HTTP__CACHE_TTL", "1s"));
+    let mut ann = StreamPeer::log_in(broker.stream_address(), ANN.0, ANN.1);
+    ann.create("log");
+    ann.attach("log");
+    *mood.lock() = Mood::DeniesWrites;
+    let response = format!("\0{}\0{}", ANN.0, ANN.1);
+    eventually(|| {
+        ann.send(key::SASL_AUTHENTICATE, |it| _ = it.u32(1).string("PLAIN").bytes(response.as_bytes()));
+        (ann.frame().0 == key::METADATA_UPDATE).then_some(())
+    });
 }
 
 #[test]

@@ -142,3 +142,32 @@ fn clients_log_in_with_and_without_saslprep() {
         assert_eq!(answered(&mut peer), (0, Some(expected)), "{user} {password}");
     }
 }
+
+#[test]
+fn second_login_ends_a_connection_whose_subscription_is_no_longer_allowed() {
+    let broker = Broker::start(Options::memory().set("POSTHOUSE__AUTH__SCRAM", "true"));
+    let log_in_again = |peer: &mut MqttPeer| {
+        let again = ScramClient::new("guest").unwrap();
+        peer.send(|out| write_auth(out, Reason::RE_AUTHENTICATE, SCRAM, again.first().as_bytes()));
+        prove(peer, &again, b"guest");
+        peer.packet(|packet| match packet {
+            Packet::Disconnect(answer) => answer.reason,
+            other => panic!("{other:?}"),
+        })
+    };
+    for (filter, change) in [
+        ("device/t", &["set_topic_permissions", "guest", "amq.topic", "^$", "^$"][..]),
+        ("$share/g/device/t", &["set_permissions", "guest", ".*", ".*", "^(?!.*share)"]),
+        ("device/t", &["clear_permissions", "guest"]),
+    ] {
+        broker.ctl(&["set_topic_permissions", "guest", "amq.topic", "^$", "^{client_id}"]);
+        let client = ScramClient::new("guest").unwrap();
+        let mut peer = begin(&broker, SCRAM, &client.first());
+        prove(&mut peer, &client, b"guest");
+        assert_eq!(answered(&mut peer).0, 0);
+        assert_eq!([peer.subscribe(filter, Qos::AtMostOnce), log_in_again(&mut peer)], [Reason::SUCCESS; 2]);
+        broker.ctl(change);
+        assert_eq!(log_in_again(&mut peer), Reason::NOT_AUTHORIZED, "{change:?}");
+        assert_eq!(peer.rest(), b"");
+    }
+}

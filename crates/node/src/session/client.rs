@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use posthouse_audit::event::Outcome;
 use posthouse_auth::asking::Answers;
 use posthouse_auth::authorities::{Identity, Refusal};
 use posthouse_auth::permissions::Access;
@@ -10,6 +11,7 @@ use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
+use posthouse_model::text::topic_keys;
 
 use crate::broker::Broker;
 use crate::broker::condition::Minority;
@@ -187,7 +189,11 @@ impl Client {
     /// # Errors
     /// When the user has no access to the virtual host any more.
     pub fn renew_access(&mut self) -> Result<(), BrokerError> {
-        self.access = Some(self.broker.authorities().access_of(&self.identity, self.vhost.name())?);
+        let mut access = self.broker.authorities().access_of(&self.identity, self.vhost.name())?;
+        if let Some(id) = self.info.client_id().filter(|_| self.info.protocol.is_mqtt()) {
+            access.set_client_id(id.into(), topic_keys::translate);
+        }
+        self.access = Some(access);
         self.watch_expiry();
         Ok(())
     }
@@ -220,6 +226,31 @@ impl Client {
         }
         self.identity = identity;
         self.renew_access().map_err(|_| Refusal::InvalidToken("expected a scope for the virtual host"))
+    }
+
+    /// Takes the new secret of an AMQP client, and notes the outcome in the audit log. As in RabbitMQ only a token is
+    /// verified: a password that was valid at the login does not expire. The session must then forget its routes and
+    /// check its consumers.
+    ///
+    /// # Errors
+    /// The user has no access to the virtual host any more, or the token is refused, for a reason that only the log
+    /// has. The connection must be closed.
+    pub fn update_secret(&mut self, secret: &[u8]) -> Result<(), BrokerError> {
+        let renewed = match self.has_token() {
+            true => self.renew_token(secret).map_err(|refusal| {
+                tracing::warn!(connection = self.info.name, %refusal, "new secret refused");
+                BrokerError::VhostAccessRefused {
+                    vhost: self.vhost.name().to_string(),
+                    user: self.info.user.clone(),
+                }
+            }),
+            false => self.renew_access(),
+        };
+        self.audit_with("renew_login", "", |event| match &renewed {
+            Ok(()) => event,
+            Err(error) => event.ended(Outcome::Denied, &error.to_string()),
+        });
+        renewed
     }
 
     /// Adds events of this client to its virtual host's counts.

@@ -181,11 +181,7 @@ impl Connection {
             }
             Request::GetBindings(wanted) => self.get_bindings(&caller, &wanted),
             Request::PutToken(token) => {
-                let new = token.clone();
-                let has_key = move |this: &mut Self| {
-                    (!this.client.has_token() || this.client.has_key_for(&new)).then_some(())
-                };
-                self.when(has_key, move |this, ()| this.renew_login(&caller, &token));
+                self.renew_login(token, move |this| this.respond(&caller, 204, |body| _ = body.null()));
             }
         }
     }
@@ -256,35 +252,6 @@ impl Connection {
         let found =
             found.into_iter().map(|binding| Binding { arguments: binding.arguments, ..wanted.clone() });
         self.respond(caller, 200, |body| _ = body.list(|list| found.for_each(|binding| binding.write(list))));
-    }
-
-    /// Replaces a token, and closes the links whose queues the user may no longer read. As in RabbitMQ, a password that
-    /// was valid at the login is not verified again.
-    fn renew_login(&mut self, caller: &Caller, token: &[u8]) {
-        if self.client.has_token() {
-            let renewed = self.client.renew_token(token).map_err(|refusal| {
-                tracing::warn!(connection = self.client.info.name, %refusal, "new secret refused");
-                let (vhost, user) = (self.client.vhost.name().to_string(), self.client.info.user.clone());
-                BrokerError::VhostAccessRefused { vhost, user }
-            });
-            if let Err(error) = renewed {
-                self.client.audit_denial("renew_login", "", &error);
-                return self.fail(error.into());
-            }
-            self.client.audit("renew_login", "");
-            self.publishing.forget_routes();
-            for slot in self.consuming.slots() {
-                let name =
-                    self.consuming.consumer(slot).map(|consumer| consumer.queue.definition.name.clone());
-                if let Some(name) = name.filter(|name| !name.starts_with(REPLY_QUEUE_PREFIX))
-                    && let Err(error) = self.client.check_access(Read, ResourceKind::Queue, &name)
-                    && let Some(at) = self.link_of(slot)
-                {
-                    self.fail_link(at, &error.into());
-                }
-            }
-        }
-        self.respond(caller, 204, |body| _ = body.null());
     }
 
     fn respond_queue(&mut self, caller: &Caller, status: u16, declared: &Declared) {
@@ -378,7 +345,8 @@ fn rehearse(client: &mut Client, request: &Request) {
         Request::DeleteExchange(name) => client.rehearse(&[Configure], ResourceKind::Exchange, name),
         Request::Unbind(binding) => client.rehearse_binding(&record(binding)),
         Request::GetBindings(binding) => client.rehearse(&[Read], ResourceKind::Exchange, &binding.source),
-        Request::PutQueue(_) | Request::PutExchange(..) | Request::Bind(_) | Request::PutToken(_) => {}
+        Request::PutToken(_) => client.rehearse_vhost(),
+        Request::PutQueue(_) | Request::PutExchange(..) | Request::Bind(_) => {}
     }
 }
 

@@ -1,29 +1,19 @@
 //! `connection.update-secret`: renews a token, and re-evaluates the user's permissions.
 
 use posthouse_amqp::method::Method;
-use posthouse_audit::event::Outcome;
-use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
+use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
 use tracing::warn;
 
 use crate::amqp::session::{Failure, Session};
 
 impl Session {
-    /// Handles a new secret. As in RabbitMQ only a token is verified: a password that was valid at login does not
-    /// expire. Consumers of queues that the user may no longer read are cancelled.
+    /// Handles a new secret. Consumers of queues that the user may no longer read are cancelled.
     ///
     /// # Errors
     /// When the user has no access to the virtual host any more, or the new token is refused.
     pub(crate) fn update_secret(&mut self, secret: &[u8]) -> Result<(), Failure> {
-        let renewed = match self.client.has_token() {
-            true => self.renew_token(secret),
-            false => self.client.renew_access(),
-        };
-        self.client.audit_with("renew_login", "", |event| match &renewed {
-            Ok(()) => event,
-            Err(error) => event.ended(Outcome::Denied, &error.to_string()),
-        });
-        renewed.map_err(|error| Failure::general(error.into()))?;
+        self.client.update_secret(secret).map_err(|error| Failure::general(error.into()))?;
         self.publishing.forget_routes();
         for slot in self.consuming.slots() {
             let Some(queue) = self.consuming.consumer(slot).map(|consumer| consumer.queue.clone()) else {
@@ -44,6 +34,7 @@ impl Session {
                 }
                 continue;
             }
+            self.client.audit_denial("consume", name, &refusal);
             let Some(consumer) = self.cancel_consumer(slot) else { continue };
             let (connection, channel, tag) = (&self.client.info.name, consumer.channel, &*consumer.tag);
             warn!(
@@ -53,17 +44,5 @@ impl Session {
         }
         self.send(0, &Method::ConnectionUpdateSecretOk {});
         Ok(())
-    }
-
-    /// Replaces the token. As at a login, the reason of a refusal is in the log only.
-    fn renew_token(&mut self, token: &[u8]) -> Result<(), BrokerError> {
-        self.client.renew_token(token).map_err(|refusal| {
-            let info = &self.client.info;
-            warn!(connection = info.name, %refusal, "new secret refused");
-            BrokerError::VhostAccessRefused {
-                vhost: self.client.vhost.name().to_string(),
-                user: info.user.clone(),
-            }
-        })
     }
 }

@@ -1,5 +1,6 @@
 //! Links: their state, the answer to an `attach`, and how they end.
 
+mod renewing;
 mod sources;
 mod subscriptions;
 mod targets;
@@ -11,6 +12,7 @@ use posthouse_amqp10::composites::Field;
 use posthouse_amqp10::composites::performatives::{Attach, Detach};
 use posthouse_amqp10::fault::{Fault, condition};
 use posthouse_model::errors::BrokerError;
+use posthouse_model::name::Name;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_node::broker::declare::DeleteIf;
 use posthouse_node::queue::handle::QueueHandle;
@@ -71,6 +73,8 @@ pub(super) enum Target {
 
 /// A link with a consumer.
 pub(super) struct Outbound {
+    /// The binding key of the topic that its source names.
+    topic_key: Option<Name>,
     pub(super) slot: u32,
     pub(super) credit: outgoing::Credit,
     /// Whether its deliveries are settled when they are sent.

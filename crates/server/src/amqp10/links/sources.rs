@@ -279,7 +279,10 @@ impl Connection {
             Ok(subscribed) => subscribed,
             Err(error) => return self.give_up(&attaching, plan, "consume", error),
         };
+        // A link that resumes a subscription names no topic, and is told it.
+        let topic = plan.topic.as_ref().or(plan.address.as_ref().filter(|_| plan.kind == Kind::Subscription));
         let link = Outbound {
+            topic_key: topic.map(|topic| binding(&plan.queue, topic).routing_key),
             slot,
             credit: Credit::default(),
             is_settled,

@@ -44,6 +44,9 @@ impl Session {
                     // MQTT-4.12.1-2
                     return Err(Failure::new(Reason::NOT_AUTHORIZED, "the login was refused"));
                 }
+                let renewed = self.client.renew_access();
+                renewed.map_err(|error| Failure::new(Reason::NOT_AUTHORIZED, error.to_string()))?;
+                self.apply_permissions()?;
                 self.send_auth(Reason::SUCCESS, SCRAM, &outcome.signature);
                 Ok(())
             }
@@ -61,15 +64,21 @@ impl Session {
             aside: format!(" ({refusal})"),
             ..Failure::new(Reason::NOT_AUTHORIZED, "the login was refused")
         })?;
+        self.apply_permissions()?;
+        self.send_auth(Reason::SUCCESS, TOKEN_METHOD, "");
+        Ok(())
+    }
+
+    /// Lets the permissions of a renewed login apply to what the session has begun.
+    fn apply_permissions(&mut self) -> Result<(), Failure> {
         self.publishing.forget_routes();
         if !self.may_keep_subscriptions() {
             // MQTT has no way to end a single subscription.
             return Err(Failure::new(
                 Reason::NOT_AUTHORIZED,
-                "expected a token that allows all subscriptions",
+                "expected a login that allows all subscriptions",
             ));
         }
-        self.send_auth(Reason::SUCCESS, TOKEN_METHOD, "");
         Ok(())
     }
 

@@ -205,7 +205,10 @@ impl Session {
 
     /// Whether the client's permissions still cover all of its subscriptions.
     pub(in crate::mqtt) fn may_keep_subscriptions(&mut self) -> bool {
-        let mut named = self.consuming.consumers().filter(|of| matches!(of.writer.source, Source::Named(_)));
+        let mut named = self
+            .consuming
+            .consumers()
+            .filter(|of| matches!(of.writer.source, Source::Named(_) | Source::Shared(_)));
         let may_read_named = named.all(|of| {
             self.client.check_access(Permission::Read, ResourceKind::Queue, &of.queue.definition.name).is_ok()
         });

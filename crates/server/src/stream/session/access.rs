@@ -1,5 +1,6 @@
 //! The permissions that commands need, which are RabbitMQ's, and new credentials for an open connection.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -119,32 +120,53 @@ impl Session {
         let address = host.trim_matches(['[', ']']).parse().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
         let peer = Peer { protocol: info.protocol.label(), address, is_unlisted_page: false };
         let proof = Proof::Response(mechanism.to_owned(), response.to_vec()).or_token(broker.authorities());
-        let verified =
-            async move { log_in(&broker, peer, proof, None).await.map_err(|refusal| (&refusal).into()) };
-        Ok(Work::LogIn(Reply::new(verified)))
+        let vhost = self.client.vhost.clone();
+        Ok(Work::LogIn(Reply::new(async move {
+            let identity =
+                log_in(&broker, peer, proof, None).await.map_err(|refusal| Refusal::from(&refusal))?;
+            broker.authorities().ask_about_vhost(&identity, vhost.name()).await.map_err(refuse_vhost)?;
+            Ok(identity)
+        })))
     }
 
-    /// Lets a new token's scopes and expiry apply, and ends what they do not allow.
-    pub(super) fn renew_login(&mut self, identity: Arc<Identity>) -> Outcome {
+    /// Lets the permissions and the expiry of a new login apply.
+    pub(super) fn renew_login(&mut self, identity: Arc<Identity>) -> Result<(), Refusal> {
         let client = &mut self.client;
         if !client.info.is_of(&identity.user, identity.backend()) {
             return Err(Code::SaslCannotChangeUsername.into());
         }
-        if client.has_token() {
-            client.identity = identity;
-            let renewed =
-                client.renew_access().inspect_err(|error| client.audit_denial("renew_login", "", error));
-            renewed.map_err(|error| Refusal::new(Code::VirtualHostAccessFailure, error))?;
-            let written = self.publishers.values().map(|publisher| (Write, publisher.watch.log().name()));
-            let read =
-                self.subscriptions.values().map(|subscription| (Read, subscription.watch.log().name()));
-            let lost = written
-                .chain(read)
-                .filter(|(needed, name)| client.check_access(*needed, Queue, name).is_err());
-            let lost = lost.map(|(_, name)| name.to_owned()).collect();
-            self.end_streams(lost);
-        }
-        self.client.audit("renew_login", "");
-        Ok(Response::Done)
+        client.identity = identity;
+        let renewed = client.renew_access();
+        renewed.inspect_err(|error| client.audit_denial("renew_login", "", error)).map_err(refuse_vhost)?;
+        client.audit("renew_login", "");
+        Ok(())
     }
+
+    /// Ends the streams that the user may no longer publish to or read. After `None` the session is woken.
+    pub(super) fn end_forbidden_streams(&mut self) -> Option<Outcome> {
+        let written = self.publishers.values().map(|it| ("publish", Write, it.watch.log().name()));
+        let uses =
+            written.chain(self.subscriptions.values().map(|it| ("consume", Read, it.watch.log().name())));
+        let rehearsed = self.client.rehearse_frame(&mut self.publishing, |client, _| {
+            uses.clone().for_each(|(_, needed, stream)| client.rehearse(&[needed], Queue, stream));
+        });
+        match rehearsed {
+            Ok(true) => {}
+            Ok(false) => return None,
+            Err(error) => return Some(Err(error.into())),
+        }
+        let mut lost = BTreeSet::new();
+        for (action, needed, stream) in uses {
+            if let Err(error) = self.client.check_access(needed, Queue, stream) {
+                self.client.audit_denial(action, stream, &error);
+                lost.insert(stream.to_owned());
+            }
+        }
+        self.end_streams(lost);
+        Some(Ok(Response::Done))
+    }
+}
+
+fn refuse_vhost(error: BrokerError) -> Refusal {
+    Refusal::new(Code::VirtualHostAccessFailure, error)
 }

@@ -27,6 +27,8 @@ pub(super) enum Work {
     Define(Box<Defining>, bool),
     /// The verification of new credentials.
     LogIn(Reply<Result<Arc<Identity>, Refusal>>),
+    /// The checks of the publishers and subscriptions after that.
+    Review,
     /// These positions, and the connection's earlier publishes and offsets.
     Settle(Positions),
 }
@@ -105,8 +107,13 @@ impl Session {
             }
             Work::LogIn(reply) => {
                 let identity = reply.check(self.client.waker())?;
-                Some(identity.and_then(|identity| self.renew_login(identity)))
+                if let Err(refusal) = identity.and_then(|identity| self.renew_login(identity)) {
+                    return Some(Err(refusal));
+                }
+                *work = Work::Review;
+                self.end_forbidden_streams()
             }
+            Work::Review => self.end_forbidden_streams(),
             Work::Settle(positions) => {
                 let is_settled =
                     self.client.has_passed(*positions) && self.appends.is_empty() && self.stores.is_empty();
@@ -117,7 +124,12 @@ impl Session {
 
     fn answer(&mut self, call: Call, outcome: Outcome) {
         match (call.key, &outcome) {
-            (key::CLOSE, _) | (key::SASL_AUTHENTICATE, Err(_)) => self.is_closed = true,
+            (key::CLOSE, _) | (key::SASL_AUTHENTICATE, Err(_)) => {
+                self.is_closed = true;
+                // No delivery may follow the response.
+                self.subscriptions.clear();
+                self.note_subscriptions();
+            }
             (key::DELETE, Ok(_)) => self.gate.meta = self.gate.meta.max(self.client.broker.store().applied()),
             _ => {}
         }

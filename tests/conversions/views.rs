@@ -7,9 +7,11 @@ use posthouse_amqp10::types::{Descriptor, Value, Writer};
 use posthouse_mqtt::packet::{Kind, Packet, PublishHead, Qos, Version};
 use posthouse_mqtt::property::{self, Property};
 use posthouse_testkit::amqp10::source;
+use posthouse_testkit::kafka::Record;
+use posthouse_testkit::stream::Code;
 use posthouse_testkit::{
-    Amqp10Peer, Broker, Consume, FieldTable, FieldValue, HttpClient, MqttPeer, Peer, Properties, Publish,
-    Queue, StompPeer, text,
+    Amqp10Peer, Broker, Consume, FieldTable, FieldValue, HttpClient, KafkaPeer, MqttPeer, Peer, Properties,
+    Publish, Queue, StompPeer, StreamPeer, table, text,
 };
 use serde_json::json;
 
@@ -23,6 +25,8 @@ pub(super) enum Protocol {
     Mqtt,
     Stomp,
     Http,
+    Stream,
+    Kafka,
 }
 
 const MQTT_NAMES: [(&str, Property); 5] = [
@@ -33,7 +37,7 @@ const MQTT_NAMES: [(&str, Property); 5] = [
     ("correlation", Property::CorrelationData),
 ];
 
-/// Each publishes to the topic `a.b`, and has a queue with the messages of all.
+/// Each publishes to the topic `a.b`, and has a queue with the messages of all, unless all read one stream.
 pub(super) struct Clients {
     amqp091: Peer,
     /// With its links to the topic and from its queue.
@@ -42,25 +46,72 @@ pub(super) struct Clients {
     mqtt: [MqttPeer; 2],
     stomp: StompPeer,
     http: HttpClient,
+    logs: Option<Logs>,
+}
+
+/// The clients that know only streams. They publish to `t-0`, the partition of the topic `t`.
+struct Logs {
+    /// The publisher and the subscriber.
+    stream: [StreamPeer; 2],
+    kafka: KafkaPeer,
+    /// The offset of the last message.
+    offset: i64,
 }
 
 impl Clients {
-    pub(super) fn new(broker: &Broker) -> Self {
-        let mut amqp091 = broker.peer();
+    pub(super) fn of_queues(broker: &Broker) -> Self {
+        let mut peer = broker.peer();
         for queue in ["amqp091", "amqp10", "stomp", "http"] {
-            amqp091.declare(1, &Queue::durable(queue));
-            amqp091.bind(1, queue, "amq.topic", "a.b");
+            peer.declare(1, &Queue::durable(queue));
+            peer.bind(1, queue, "amq.topic", "a.b");
         }
-        amqp091.consume(1, &Consume::no_ack("amqp091"));
+        peer.consume(1, &Consume::no_ack("amqp091"));
+        Self::new(broker, peer, ["amqp10", "a/b", "stomp"])
+    }
+
+    pub(super) fn of_stream(broker: &Broker) -> Self {
+        let mut kafka = KafkaPeer::log_in(broker.kafka_address(), "guest", "guest");
+        kafka.describe("t").unwrap();
+        let mut stream = [(); 2].map(|()| StreamPeer::log_in(broker.stream_address(), "guest", "guest"));
+        assert_eq!(
+            [stream[0].declare_publisher("t-0"), stream[1].subscribe("t-0", 10_000)],
+            [Code::Ok as u16; 2]
+        );
+        let mut peer = broker.peer();
+        peer.bind(1, "t-0", "amq.topic", "a.b");
+        peer.prefetch(1, 10_000, false);
+        peer.consume(
+            1,
+            &Consume { arguments: table([("x-stream-offset", text("first"))]), ..Consume::from("t-0") },
+        );
+        let sources = ["t-0", "$stream/t-0", "t-0 ack:client prefetch-count:10000"];
+        Self { logs: Some(Logs { stream, kafka, offset: -1 }), ..Self::new(broker, peer, sources) }
+    }
+
+    fn new(broker: &Broker, amqp091: Peer, [address, filter, destination]: [&str; 3]) -> Self {
         let mut peer = Amqp10Peer::guest(broker.address());
         let (out, back) =
-            (peer.sender("topic://a.b").unwrap(), peer.receiver("in", source("amqp10")).unwrap());
+            (peer.sender("topic://a.b").unwrap(), peer.receiver("in", source(address)).unwrap());
         peer.grant(back, 10_000, false);
         let mut mqtt = [(); 2].map(|()| client(broker, Version::V5));
-        mqtt[1].subscribe("a/b", Qos::AtLeastOnce);
+        mqtt[1].subscribe(filter, Qos::AtLeastOnce);
         let mut stomp = StompPeer::guest(broker.stomp_address());
-        stomp.call("SUBSCRIBE id:s destination:stomp", "");
-        Self { amqp091, amqp10: (peer, out, back), mqtt, stomp, http: broker.http() }
+        stomp.call(&format!("SUBSCRIBE id:s destination:{destination}"), "");
+        Self { amqp091, amqp10: (peer, out, back), mqtt, stomp, http: broker.http(), logs: None }
+    }
+
+    fn logs(&mut self) -> &mut Logs {
+        self.logs.as_mut().unwrap()
+    }
+
+    /// Returns the next message as the HTTP API has it. A stream can only be browsed.
+    fn next_by_http(&self) -> Option<serde_json::Value> {
+        let get = json!({"count": 1, "ackmode": "ack_requeue_false", "encoding": "base64"});
+        let messages = match &self.logs {
+            Some(logs) => self.http.get(&format!("queues/%2F/t-0/messages?skip={}", logs.offset)),
+            None => self.http.send("POST", "queues/%2F/http/get", &get).1,
+        };
+        messages.get(0).cloned()
     }
 
     /// Publishes fields that have spaces between them.
@@ -90,7 +141,12 @@ impl Clients {
                 let answer = self.http.send("POST", "exchanges/%2F/amq.topic/publish", &message);
                 assert_eq!(answer, (200, json!({"routed": true})));
             }
+            Protocol::Stream => {
+                assert_eq!(self.logs().stream[0].try_publish(&fields.sections(&body)), Code::Ok as u16)
+            }
+            Protocol::Kafka => self.logs().kafka.produce("t", &fields.record(body)).unwrap(),
         }
+        self.logs.iter_mut().for_each(|logs| logs.offset += 1);
         assert_eq!(fields.0, [], "{protocol:?} has no such fields");
     }
 
@@ -106,21 +162,28 @@ impl Clients {
             Protocol::Mqtt => of_mqtt(&mut self.mqtt[1]),
             Protocol::Stomp => {
                 let mut frame = self.stomp.message();
-                let of_delivery = ["subscription", "message-id", "redelivered", "content-length"];
+                let of_delivery = ["subscription", "message-id", "ack", "redelivered", "content-length"];
                 frame.headers.retain(|(name, _)| !of_delivery.contains(&name.as_str()));
                 let headers =
                     frame.headers.into_iter().map(|(name, value)| (name, value.replace("\\c", ":")));
                 headers.chain([("body".to_owned(), shown(&frame.body))]).collect()
             }
             Protocol::Http => {
-                let get = json!({"count": 1, "ackmode": "ack_requeue_false", "encoding": "base64"});
-                let got =
-                    eventually(|| self.http.send("POST", "queues/%2F/http/get", &get).1.get(0).cloned());
+                let got = eventually(|| self.next_by_http());
                 let [exchange, key, payload] =
                     ["exchange", "routing_key", "payload"].map(|it| got[it].as_str().unwrap());
-                of_content([exchange, key], &got["properties"], &STANDARD.decode(payload).unwrap())
+                let is_text = got["payload_encoding"] == "string";
+                let body = if is_text { payload.into() } else { STANDARD.decode(payload).unwrap() };
+                of_content([exchange, key], &got["properties"], &body)
+            }
+            Protocol::Stream => of_sections(&self.logs().stream[1].chunk()[0]),
+            Protocol::Kafka => {
+                let Logs { kafka, offset, .. } = self.logs();
+                of_record(kafka.fetch("t", *offset).unwrap())
             }
         };
+        let offset = self.logs.as_ref().map(|logs| logs.offset.to_string());
+        fields.retain(|(name, value)| !name.ends_with("x-stream-offset") || Some(value) != offset.as_ref());
         fields.retain(|(name, value)| {
             let is_default = matches!((name.as_str(), value.as_str()), (_, "") | ("delivery_mode", "1"));
             !is_default && !name.contains("x-mqtt-")
@@ -152,6 +215,7 @@ impl<'a> Sent<'a> {
         let typed = |value: &str| match (value.parse(), value.strip_prefix('[')) {
             (Ok(number), _) => FieldValue::I64(number),
             (_, Some(item)) => FieldValue::Array(vec![text(item.trim_end_matches(']'))]),
+            _ if value == "true" => FieldValue::Bool(true),
             _ => text(value),
         };
         let headers = self.take_all("h.").into_iter().map(|(name, value)| (name.to_owned(), typed(value)));
@@ -213,6 +277,17 @@ impl<'a> Sent<'a> {
         payload
     }
 
+    fn record(&mut self, body: Vec<u8>) -> Record {
+        let headers =
+            self.take_all("k.").into_iter().map(|(name, value)| (name.to_owned(), Some(bytes_of(value))));
+        Record {
+            headers: headers.collect(),
+            time_ms: self.number("time").unwrap_or(-1),
+            key: self.take("key").map(bytes_of),
+            value: self.take("null").is_none().then_some(body),
+        }
+    }
+
     fn publish_by_mqtt(&mut self, peer: &mut MqttPeer, body: &[u8]) {
         let (qos, id) = self.take("qos").map_or((Qos::AtMostOnce, 0), |_| (Qos::AtLeastOnce, 1));
         peer.publish_with(PublishHead { topic: "a/b", qos, id, retain: false, dup: false }, body, |writer| {
@@ -250,6 +325,7 @@ fn shown(bytes: &[u8]) -> String {
 fn json_of(it: &Properties) -> serde_json::Value {
     fn value_of(value: &FieldValue) -> serde_json::Value {
         match value {
+            FieldValue::Bool(flag) => json!(flag),
             FieldValue::I8(number) => json!(number),
             FieldValue::I32(number) => json!(number),
             FieldValue::I64(number) => json!(number),
@@ -324,6 +400,20 @@ fn of_sections(payload: &[u8]) -> Fields {
             |(name, value): (Value<'_>, _)| (format!("{prefix}{}", name.as_text().unwrap()), text_of(value));
         fields.extend(pairs.map(Result::unwrap).map(named));
     }
+    fields
+}
+
+fn of_record(Record { time_ms, key, value, headers }: Record) -> Fields {
+    let mut fields = vec![
+        ("key".to_owned(), shown(&key.unwrap_or_default())),
+        value.map_or(("null".to_owned(), "true".to_owned()), |value| ("body".to_owned(), shown(&value))),
+    ];
+    // A later one is the time of its arrival.
+    fields
+        .extend((0..1_710_000_000_000).contains(&time_ms).then(|| ("time".to_owned(), time_ms.to_string())));
+    fields.extend(
+        headers.into_iter().map(|(name, value)| (format!("k.{name}"), shown(&value.unwrap_or_default()))),
+    );
     fields
 }
 

@@ -3,6 +3,7 @@
 use posthouse_model::field::raw_table::{RawTable, RawValue};
 use posthouse_model::message::props::Property;
 use posthouse_model::message::reply_to::{ReplyTo, TOPIC_EXCHANGE};
+use posthouse_model::message::section;
 
 use super::fields::{Names, milliseconds, text_or_binary, uuid_of, write_value};
 use super::outgoing::{Outgoing, Rest};
@@ -149,7 +150,10 @@ fn write_reply_to(fields: &mut Writer<'_>, message: &Outgoing<'_, '_>, known: &K
         (_, Some(key)) => {
             // An MQTT client has published to the exchange of its topics, whose name is a setting.
             let exchange = message.record.exchange_and_key().0;
-            let is_of_topics = !exchange.is_empty() && !message.record.has_deaths();
+            // The exchange of a record of Kafka is its super stream.
+            let is_of_kafka =
+                section::fields(message.header).any(|it| matches!(it, (section::PROTOCOL, b"kafka")));
+            let is_of_topics = !exchange.is_empty() && !is_of_kafka && !message.record.has_deaths();
             write_address(
                 fields,
                 b"/exchanges",

@@ -1,10 +1,9 @@
 //! Which rules apply to a message. Those of a super stream also apply where a publisher names a partition's stream,
 //! because the clients of the stream protocol never name the exchange.
 
-use posthouse_model::field::FieldValue;
 use posthouse_model::name::Name;
 use posthouse_queue::topology::DestinationName;
-use posthouse_queue::topology::super_streams::{PARTITION_ORDER, SUPER_STREAM};
+use posthouse_queue::topology::super_streams::is_super_stream;
 
 use super::rules::Check;
 use crate::vhost::VirtualHost;
@@ -26,7 +25,7 @@ impl VirtualHost {
         for stream in queues.iter().copied().filter(is_stream) {
             let to = DestinationName::Queue(Name::truncated(stream));
             for binding in self.with_topology(|topology| topology.bindings_to(&to)) {
-                if binding.arguments.get(PARTITION_ORDER).is_some() && self.is_super_stream(&binding.source) {
+                if binding.partition_order().is_some() && self.is_super_stream(&binding.source) {
                     checks.extend(validation.checks(&binding.source, [binding.routing_key.as_str()]));
                 }
             }
@@ -50,9 +49,6 @@ impl VirtualHost {
     }
 
     fn is_super_stream(&self, exchange: &str) -> bool {
-        self.with_topology(|topology| {
-            topology.exchange(exchange).and_then(|it| it.arguments.get(SUPER_STREAM))
-                == Some(&FieldValue::Bool(true))
-        })
+        self.with_topology(|topology| topology.exchange(exchange).is_some_and(is_super_stream))
     }
 }

@@ -3,6 +3,8 @@
 kafka/unpacking.py     with posthouse's binary in POSTHOUSE
 """
 
+import os
+
 import checks
 from by_hand import Peer, batch, production
 from kafka.protocol.producer import ProduceResponse
@@ -10,6 +12,9 @@ from kafka_nodes import started
 from topics import topic
 
 GZIP = 1
+
+# Otherwise the allocator keeps freed memory for a second, and the peak depends on the speed of the machine.
+os.environ["MIMALLOC_PURGE_DELAY"] = "0"
 
 
 def small_requests_that_unpack_to_much_stay_near_the_watermark() -> None:
@@ -22,7 +27,7 @@ def small_requests_that_unpack_to_much_stay_near_the_watermark() -> None:
         offsets = sorted(answer.partition_responses[0].base_offset for answer in answers)
         checks.equal(offsets, list(range(0, 6_000, 300)), "the offsets of the batches")
         grown = node.peak_mib() - before
-        checks.true(grown < 250, f"expected less than 250 MiB more to be resident, got {grown}")
+        checks.true(grown < 210, f"expected less than 210 MiB more to be resident, got {grown}")
 
 
 checks.run(small_requests_that_unpack_to_much_stay_near_the_watermark)

@@ -4,6 +4,7 @@ stream/sub_entries.py     with posthouse's binary in POSTHOUSE
 """
 
 import gzip
+import os
 
 import brokers
 import checks
@@ -11,6 +12,9 @@ from frames import OK, Key, Peer, data, pairs, sized, sub_entry, text
 from kafka_nodes import started
 
 GZIP = 1
+
+# Otherwise the allocator keeps freed memory for a second, and the peak depends on the speed of the machine.
+os.environ["MIMALLOC_PURGE_DELAY"] = "0"
 
 
 def small_frames_that_unpack_to_much_stay_near_the_watermark() -> None:
@@ -26,7 +30,7 @@ def small_frames_that_unpack_to_much_stay_near_the_watermark() -> None:
             peer.publish(entry)
         checks.equal([peer.outcomes(1) for peer in peers], [{1: OK}] * 20, "the outcomes")
         grown = node.peak_mib() - before
-        checks.true(grown < 250, f"expected less than 250 MiB more to be resident, got {grown}")
+        checks.true(grown < 210, f"expected less than 210 MiB more to be resident, got {grown}")
 
 
 checks.run(small_frames_that_unpack_to_much_stay_near_the_watermark)

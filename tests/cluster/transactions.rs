@@ -11,6 +11,7 @@ use super::replicated::quorum;
 use super::{Cluster, name};
 use crate::durability::transactions::{QUEUES, Relay, commit, kills, publish, transactional};
 use crate::management::eventually;
+use crate::misbehaviour::memory::await_held;
 
 const REFUSAL: &str = "PRECONDITION_FAILED - partial tx completion";
 
@@ -243,4 +244,21 @@ fn commit_takes_scheduled_and_large_messages_and_buffers_for_a_node_that_is_down
         assert!(bodies[0] == large);
         assert_eq!(bodies[1..], ["later", "meanwhile", "after"], "{queue}");
     }
+}
+
+#[test]
+fn commits_and_messages_count_as_memory_while_they_wait_for_other_nodes() {
+    let mut cluster = Cluster::start();
+    let (mut plain, mut committer) = (cluster.nodes[0].peer(), cluster.nodes[0].peer());
+    plain.declare(1, &quorum("orders"));
+    committer.call(1, &Method::TxSelect {});
+    (1..3).for_each(|node| cluster.nodes[node].process().signal(Signal::STOP));
+    let body = vec![b'x'; 1 << 20];
+    for peer in [&mut plain, &mut committer] {
+        peer.publish_with(1, &Publish { body: &body, ..Publish::to("", "orders") });
+    }
+    committer.send(1, &Method::TxCommit {});
+    await_held(&cluster.nodes[0], "transit", 2);
+    (1..3).for_each(|node| cluster.nodes[node].process().signal(Signal::CONT));
+    await_held(&cluster.nodes[0], "transit", 0);
 }

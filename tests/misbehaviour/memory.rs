@@ -38,7 +38,7 @@ fn held_mib(broker: &Broker, purpose: &str) -> usize {
     bytes.parse::<usize>().unwrap() / MIB
 }
 
-fn await_held(broker: &Broker, purpose: &str, mib: usize) {
+pub(crate) fn await_held(broker: &Broker, purpose: &str, mib: usize) {
     eventually(|| (held_mib(broker, purpose) == mib).then_some(()));
 }
 

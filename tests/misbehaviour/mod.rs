@@ -5,7 +5,7 @@ mod frames;
 mod garbage;
 mod hoarding;
 mod log_lines;
-mod memory;
+pub(crate) mod memory;
 mod mqtt_floods;
 mod silence;
 

@@ -3,8 +3,10 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use posthouse_amqp10::composites::OwnedMap;
+use posthouse_amqp10::composites::performatives::{Close, End};
 use posthouse_amqp10::composites::states::{Modified, Outcome, Rejected, Released, State};
 use posthouse_amqp10::composites::termini::Source;
+use posthouse_amqp10::fault::Fault;
 use posthouse_amqp10::types::{Descriptor, Writer};
 use posthouse_testkit::amqp10::{Delivery, source};
 use posthouse_testkit::{Amqp10Peer, Broker, Options, Queue, table, text};
@@ -68,19 +70,58 @@ fn only_failures_raise_the_delivery_count_and_a_dead_letter_keeps_it() {
     }
 }
 
-#[test]
-fn detach_from_a_quorum_queue_is_a_failure_only_if_the_source_says_so() {
-    let (_broker, mut peer) = start("quorum");
-    let out = peer.sender("q").unwrap();
-    peer.publish(out, &["m"]);
+/// The source by which Qpid JMS reads the queue `q`.
+fn of_jms() -> Source<'static> {
     let failed = Outcome::Modified(Modified { delivery_failed: true, ..Modified::default() });
-    let counts = [None, Some(failed), None].map(|default_outcome| {
-        let link = peer.receiver("in", Source { default_outcome, ..source("q") }).unwrap();
-        let count = next(&mut peer, link).count();
-        peer.detach(link, true);
-        count
-    });
-    assert_eq!(counts, [0, 0, 1]);
+    Source { default_outcome: Some(failed), ..source("q") }
+}
+
+#[test]
+fn consumers_that_each_accept_one_of_their_prefetched_messages_get_all() {
+    for (kind, source) in [("quorum", of_jms()), ("classic", source("q"))] {
+        let (broker, mut peer) = start(kind);
+        broker.ctl(&[
+            "set_policy",
+            "limit",
+            "^q$",
+            r#"{"delivery-limit":2}"#,
+            "--apply-to",
+            "classic_queues",
+        ]);
+        let out = peer.sender("q").unwrap();
+        peer.publish(out, &["m"; 25]);
+        for left in (1..=25).rev() {
+            let link = peer.receiver("in", source.clone()).unwrap();
+            let prefetched = peer.drain(link, 1000);
+            assert_eq!(prefetched.len(), left, "{kind}");
+            peer.settle(prefetched[0].id, prefetched[0].id, ACCEPTED);
+            peer.detach(link, true);
+        }
+    }
+}
+
+#[test]
+fn prefetched_message_of_a_jms_client_fails_only_if_the_client_does() {
+    for kind in ["classic", "quorum"] {
+        let (broker, mut publisher) = start(kind);
+        let (out, fault) = (publisher.sender("q").unwrap(), Fault::invalid("the client has failed"));
+        publisher.publish(out, &["m"]);
+        let counts = ["detach", "end", "close", "error", "crash", "close"].map(|ending| {
+            let mut peer = Amqp10Peer::guest(broker.address());
+            let link = peer.receiver("in", of_jms()).unwrap();
+            let count = next(&mut peer, link).count();
+            match ending {
+                "detach" => drop(peer.detach(link, true)),
+                "end" => peer.send(&End::default(), &[]),
+                "close" => peer.send(&Close::default(), &[]),
+                "error" => peer.send(&Close { error: Some(fault.error()) }, &[]),
+                _ => drop(peer),
+            }
+            broker.peer().await_counts(1, "q", (1, 0));
+            count
+        });
+        assert_eq!(counts, [0, 0, 0, 0, 1, 2], "{kind}");
+    }
 }
 
 #[test]

@@ -389,6 +389,15 @@ impl QueueHandle {
     pub fn consumer_timeout_ms(&self) -> Option<u64> {
         self.lock().machine.consumer_timeout_ms()
     }
+
+    /// How often a message may fail, by the queue's arguments and policies. Any node knows that, not only the leader.
+    pub fn delivery_limit(&self) -> Option<u64> {
+        let state = self.lock();
+        match &state.policy {
+            Some(policy) => state.setup.settings_under(&policy.settings).delivery_limit(),
+            None => state.setup.settings().delivery_limit(),
+        }
+    }
 }
 
 impl Drop for QueueHandle {

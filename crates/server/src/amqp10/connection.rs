@@ -145,8 +145,11 @@ impl Connection {
             Performative::Begin(begin) => self.on_begin(channel, begin),
             Performative::Attach(attach) => self.on_attach(channel, attach, body),
             Performative::Detach(detach) => self.on_detach(channel, detach),
-            Performative::End(_) => self.on_end(channel),
-            Performative::Close(_) => {
+            Performative::End(end) => self.on_end(channel, end),
+            Performative::Close(close) => {
+                if close.error.is_none() {
+                    self.sessions.channels().for_each(|channel| self.note_orderly_end(channel));
+                }
                 self.is_closed = true;
                 // A client that has the answer may rely on its exclusive queues being deleted.
                 self.freeing_names(Self::release);

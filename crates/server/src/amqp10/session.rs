@@ -159,9 +159,12 @@ impl Connection {
         );
     }
 
-    pub(super) fn on_end(&mut self, channel: u16) {
+    pub(super) fn on_end(&mut self, channel: u16, end: &End<'_>) {
         if !self.sessions.is_taken(channel) {
             return self.on_stray_frame(channel);
+        }
+        if end.error.is_none() {
+            self.note_orderly_end(channel);
         }
         let is_answer = self.sessions.get(channel).is_none();
         self.freeing_names(|this| this.release_session(channel));

@@ -21,6 +21,7 @@ use super::connection::Connection;
 use super::publish::Unfinished;
 use super::route::Route;
 use super::session::Session;
+use super::settle::Returns;
 use super::{answers, outgoing};
 use crate::net::events;
 
@@ -84,8 +85,8 @@ pub(super) struct Outbound {
     pub(super) is_watching: bool,
     /// Whether it is that one, as the client was told last.
     pub(super) told_active: Option<bool>,
-    /// How its unsettled deliveries go back when the client detaches it.
-    at_detach: Return,
+    /// How its unsettled deliveries go back when the client ends it.
+    returns: Returns,
     /// How they go back if it ends now.
     at_end: Return,
     lifetime: Lifetime,
@@ -219,7 +220,7 @@ impl Connection {
         let is_answer = match session.links.get(handle) {
             None => return self.on_stray_handle(at),
             Some(Link::Outbound(link)) => {
-                link.at_end = link.at_detach;
+                link.at_end = link.returns.at_detach;
                 false
             }
             Some(link) => matches!(link, Link::Detached),
@@ -236,6 +237,16 @@ impl Connection {
                 }),
                 None => this.send_detach(at, closed, None),
             });
+        }
+    }
+
+    /// Notes that the client ends a session without an error, before its links are released.
+    pub(super) fn note_orderly_end(&mut self, channel: u16) {
+        let Some(session) = self.sessions.get(channel) else { return };
+        for link in session.links.0.iter_mut().flatten() {
+            if let Link::Outbound(link) = link {
+                link.at_end = link.returns.at_close;
+            }
         }
     }
 

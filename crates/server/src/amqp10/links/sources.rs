@@ -27,7 +27,7 @@ use crate::amqp10::connection::Connection;
 use crate::amqp10::outgoing::Credit;
 use crate::amqp10::publish::CONTAINER_HEADER;
 use crate::amqp10::route::{TOPIC_EXCHANGE, lazy_queue};
-use crate::amqp10::settle::return_at_detach;
+use crate::amqp10::settle::Returns;
 
 const OUTCOMES: [&str; 4] =
     ["amqp:accepted:list", "amqp:rejected:list", "amqp:released:list", "amqp:modified:list"];
@@ -265,8 +265,7 @@ impl Connection {
         // Otherwise the link settles what it has sent: streams need that, and a message that is too large must stay.
         let no_ack = is_settled && !queue.is_stream && max_message_bytes > largest + OVERHEAD_BYTES;
         let others = if plan.is_exclusive { Others::Refused } else { Others::Allowed };
-        let at_detach =
-            return_at_detach(request.source.and_then(|it| it.default_outcome).as_ref(), queue.kind());
+        let returns = Returns::of(request.source.and_then(|it| it.default_outcome).as_ref(), &queue);
         let is_single = !queue.is_stream && queue.lock().setup.settings().single_active_consumer;
         let (tag, arguments) = (tag.into(), std::mem::take(&mut plan.arguments));
         let new = Subscription { queue, tag, is_tag_chosen: false, no_ack, others, prefetch: 0, arguments };
@@ -289,7 +288,7 @@ impl Connection {
             max_message_bytes,
             is_watching: is_single && self.consuming.consumer(slot).is_some_and(|consumer| !consumer.browses),
             told_active: None,
-            at_detach,
+            returns,
             at_end: Return::Failed,
             lifetime: plan.lifetime.clone(),
         };

@@ -17,11 +17,11 @@ pub(crate) fn sole(container: &str) -> Open<'_> {
     Open { container_id: Text(container), desired_capabilities, ..Open::default() }
 }
 
-fn topic<'a>(name: &'a str, capabilities: &[&'a str]) -> Source<'a> {
+pub(crate) fn topic<'a>(name: &'a str, capabilities: &[&'a str]) -> Source<'a> {
     Source { capabilities: Symbols([&["topic"], capabilities].concat()), ..source(name) }
 }
 
-fn durable(name: &str) -> Source<'_> {
+pub(crate) fn durable(name: &str) -> Source<'_> {
     Source { durable: Some(2), expiry_policy: Some(Symbol("never")), ..topic(name, &[]) }
 }
 
@@ -81,6 +81,71 @@ fn shared_subscription_has_each_message_once_and_no_local_leaves_out_its_own() {
     }
     assert_eq!(peer.texts(foreign), ["other"]);
     assert_eq!(shared.map(|link| peer.texts(link)).concat(), ["own", "other"]);
+}
+
+/// Joins the global shared subscription `s`.
+fn join(peer: &mut Amqp10Peer, to: &str, selector: &str) -> Result<u32, String> {
+    let filter = filter(0x468c_0000_0004, selector);
+    peer.receiver(
+        "s|global",
+        Source {
+            filter: filter.pairs(),
+            durable: Some(2),
+            expiry_policy: Some(Symbol("never")),
+            ..topic(to, &["shared", "global"])
+        },
+    )
+}
+
+#[test]
+fn shared_subscription_in_use_refuses_another_selector_or_topic() {
+    let (broker, mut first) = start();
+    let (narrow, wide, out) = ("text = 'a'", "text <> 'c'", first.sender("topic://t").unwrap());
+    let mut others = [(); 2].map(|()| Amqp10Peer::guest(broker.address()));
+    for (own, refused, expected) in [(narrow, [wide, ""], &["a"][..]), ("", [wide, narrow], &["a", "b"])] {
+        let link = join(&mut first, "t", own).unwrap();
+        for other in &mut others {
+            for (to, selector) in [("t", refused[0]), ("t", refused[1]), ("u", own)] {
+                assert_eq!(join(other, to, selector), Err("amqp:resource-locked".into()), "{to} {selector}");
+            }
+            let copying = Source { distribution_mode: Some(Symbol("copy")), ..source("jms.durable..s") };
+            let by_name = other.receiver("by name", source("jms.durable..s"));
+            assert_eq!(by_name.is_ok(), own.is_empty());
+            let joined = [join(other, "t", own).unwrap(), other.receiver("browser", copying).unwrap()];
+            joined.into_iter().chain(by_name).for_each(|link| drop(other.detach(link, false)));
+        }
+        first.publish(out, &["a", "b"]);
+        assert_eq!(first.texts(link), expected);
+        first.settle(0, 9, ACCEPTED);
+        first.detach(link, false);
+    }
+}
+
+#[test]
+fn shared_subscription_that_clients_begin_at_once_has_one_topic() {
+    let (broker, mut publisher) = start();
+    let topics = ["t", "u", "v"];
+    let peers = topics.map(|to| (to, Amqp10Peer::guest(broker.address())));
+    let joining = peers.map(|(to, mut peer)| std::thread::spawn(move || (join(&mut peer, to, ""), to, peer)));
+    let joined = joining.map(|thread| thread.join().unwrap());
+    for to in topics {
+        let out = publisher.sender(&format!("topic://{to}")).unwrap();
+        publisher.publish(out, &[to]);
+    }
+    for (link, to, mut peer) in joined {
+        link.into_iter().for_each(|link| assert_eq!(peer.texts(link), [to]));
+    }
+}
+
+#[test]
+fn durable_subscription_keeps_its_messages_when_an_operator_adds_a_binding() {
+    let (broker, mut peer) = start();
+    let (out, link) = (peer.sender("topic://t").unwrap(), join(&mut peer, "t", "").unwrap());
+    peer.detach(link, false);
+    peer.publish(out, &["kept"]);
+    broker.peer().bind(1, "jms.durable..s", "amq.topic", "another");
+    let link = join(&mut peer, "t", "").unwrap();
+    assert_eq!(peer.texts(link), ["kept"]);
 }
 
 #[test]

@@ -63,6 +63,19 @@ fn durable_subscriptions_of_both_dialects_outlast_a_crash_until_they_are_deleted
 }
 
 #[test]
+fn selectors_of_those_who_share_a_durable_subscription_must_agree() {
+    let broker = start();
+    let subscribe =
+        |more: &str| format!("SUBSCRIBE id:s destination:/topic/t durable:true auto-delete:false{more}");
+    let mut members = [guest(&broker), guest(&broker)];
+    members.iter_mut().for_each(|member| member.call(&subscribe(" selector:n=1"), ""));
+    for other in [" selector:n>0", ""] {
+        let (_, why) = guest(&broker).refused(&subscribe(other), "");
+        assert!(why.contains("another topic or selector"), "{why}");
+    }
+}
+
+#[test]
 fn named_subscription_has_only_its_last_topic() {
     let broker = start();
     let mut peer = guest(&broker);

@@ -97,9 +97,13 @@ impl From<FrameError> for Fault {
 impl From<BrokerError> for Fault {
     fn from(error: BrokerError) -> Self {
         let condition = match (&error, error.kind()) {
-            (BrokerError::Locked(_) | BrokerError::InExclusiveUse(_) | BrokerError::InUse(_), _) => {
-                condition::RESOURCE_LOCKED
-            }
+            (
+                BrokerError::Locked(_)
+                | BrokerError::InExclusiveUse(_)
+                | BrokerError::SubscriptionInUse(_)
+                | BrokerError::InUse(_),
+                _,
+            ) => condition::RESOURCE_LOCKED,
             (BrokerError::MessageTooLarge { .. } | BrokerError::HeadersTooLarge { .. }, _) => {
                 condition::MESSAGE_SIZE_EXCEEDED
             }

@@ -156,6 +156,8 @@ fn broker_errors_about_permissions_and_what_exists() {
             "cannot obtain exclusive access to locked queue 'x' in vhost '/'. It could be originally declared on \
             another connection or the exclusive property value does not match that of the original declaration."),
         (BrokerError::InExclusiveUse(queue("x")), Conflict, 403, "queue 'x' in vhost '/' in exclusive use"),
+        (BrokerError::SubscriptionInUse(queue("x")), Conflict, 406,
+            "queue 'x' in vhost '/' is a subscription that is in use with another topic or selector"),
         (BrokerError::InUse(exchange("x")), Conflict, 406, "exchange 'x' in vhost '/' in use"),
         (BrokerError::NotEmpty(queue("x")), Conflict, 406, "queue 'x' in vhost '/' not empty"),
         (BrokerError::QueueLimit { queue: own("newq"), vhost: own("/"), limit: 1 }, Limit, 406,

@@ -78,6 +78,9 @@ pub enum BrokerError {
     /// The queue has an exclusive consumer, or has consumers and one asks to be exclusive.
     #[error("{0} in exclusive use")]
     InExclusiveUse(OwnedResource),
+    /// A consumer would join a subscription to a topic on other terms than those who use it.
+    #[error("{0} is a subscription that is in use with another topic or selector")]
+    SubscriptionInUse(OwnedResource),
     /// A deletion `if-unused` of something that is used.
     #[error("{0} in use")]
     InUse(OwnedResource),
@@ -356,6 +359,7 @@ impl BrokerError {
             | Self::InternalExchange(_) => ErrorKind::Refused,
             Self::Locked(_)
             | Self::InExclusiveUse(_)
+            | Self::SubscriptionInUse(_)
             | Self::InUse(_)
             | Self::NotEmpty(_)
             | Self::Inequivalent { .. } => ErrorKind::Conflict,

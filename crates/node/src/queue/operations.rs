@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use posthouse_model::args::selection::Selection;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::ids::Seq;
 use posthouse_model::message::headers::amendment::Amendment;
@@ -43,16 +44,16 @@ pub fn add_consumer(
     exclusive: bool,
 ) -> Result<(), BrokerError> {
     let mut state = queue.lock();
-    admit_consumer(queue, &mut state, Some(exclusive))?.consumers.add(consumer, waker, priority, exclusive);
+    admit_consumer(queue, &mut state, exclusive, None)?.consumers.add(consumer, waker, priority, exclusive);
     Ok(())
 }
 
-/// Returns the machine of a locked queue, unless it refuses a new consumer. `exclusive` is none for a browser, which no
-/// other consumer keeps out.
+/// Returns the machine of a locked queue, unless it refuses a new consumer. No other consumer keeps a browser out.
 pub(super) fn admit_consumer<'a>(
     queue: &QueueHandle,
     state: &'a mut QueueState,
-    exclusive: Option<bool>,
+    exclusive: bool,
+    selection: Option<&Selection>,
 ) -> Result<&'a mut Queue<Location, ConsumerWaker>, BrokerError> {
     let definition = &queue.definition;
     let Some(machine) = state.machine.queue().filter(|_| !state.deleted) else {
@@ -60,8 +61,12 @@ pub(super) fn admit_consumer<'a>(
     };
     let consumers = &machine.consumers;
     let alone = consumers.is_empty() && !consumers.is_single_active();
-    if exclusive.is_some_and(|exclusive| consumers.has_exclusive() || (exclusive && !alone)) {
-        return Err(BrokerError::InExclusiveUse(Resource::queue(&definition.vhost, &definition.name).into()));
+    let resource = || Resource::queue(&definition.vhost, &definition.name).into();
+    if !selection.is_some_and(Selection::browses) && (consumers.has_exclusive() || (exclusive && !alone)) {
+        return Err(BrokerError::InExclusiveUse(resource()));
+    }
+    if queue.role.is_subscription() && machine.conflicts_with(selection) {
+        return Err(BrokerError::SubscriptionInUse(resource()));
     }
     Ok(machine)
 }

@@ -10,6 +10,10 @@ const MARKS: u8 = 8;
 const OF_SESSION: u8 = 16;
 const LISTENING: u8 = 32;
 const COORDINATOR: u8 = 64;
+const SUBSCRIPTION: u8 = 128;
+
+/// Begin the names of the queues behind subscriptions of JMS and STOMP.
+const SUBSCRIPTION_PREFIXES: [&str; 3] = ["jms.durable.", "jms.shared.", "stomp-subscription-"];
 
 /// Begins the names of the streams in which Kafka's coordinators store their state.
 pub(crate) const COORDINATOR_PREFIX: &str = "amq.posthouse.coordinator.";
@@ -29,6 +33,7 @@ impl QueueRole {
             (MARKS, mqtt_names::is_of_marks(name)),
             (OF_SESSION, mqtt_names::client_id_in(name).is_some()),
             (LISTENING, name.starts_with(mqtt_names::LISTENING_PREFIX)),
+            (SUBSCRIPTION, SUBSCRIPTION_PREFIXES.iter().any(|prefix| name.starts_with(prefix))),
         ];
         Self(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).sum())
     }
@@ -70,6 +75,11 @@ impl QueueRole {
         self.0 & (OF_SESSION | COMMON) != 0
     }
 
+    /// Whether it is a subscription of JMS or STOMP, which stands for the topics that it is bound to.
+    pub fn is_subscription(self) -> bool {
+        self.0 & SUBSCRIPTION != 0
+    }
+
     /// Whether the local queues of a node get messages from other nodes through it.
     pub fn is_listening(self) -> bool {
         self.0 & LISTENING != 0
@@ -89,6 +99,7 @@ mod tests {
     fn names_give_roles() {
         let roles = [
             ("orders", 0),
+            ("jms.durable.client.news", SUBSCRIPTION),
             ("mqtt-subscription-orders", 0),
             ("mqtt-subscription-lampqos1", LOCAL | OF_SESSION),
             ("mqtt-subscription-lampqos2.cluster", CLUSTER_WIDE | OF_SESSION | MARKS),

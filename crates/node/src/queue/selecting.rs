@@ -43,7 +43,7 @@ pub(crate) fn add_consumer(
     let mut state = queue.lock();
     // A browser is no consumer that would keep the queue from expiring, so it counts like a `basic.get`.
     state.renew_lease();
-    let machine = admit_consumer(queue, &mut state, (!selection.browses()).then_some(exclusive))?;
+    let machine = admit_consumer(queue, &mut state, exclusive, Some(&selection))?;
     machine.add_selecting(consumer, waker, exclusive, selection, seen);
     Ok(())
 }

@@ -100,6 +100,7 @@ fn refusal(queue: &QueueHandle, reason: &[u8]) -> BrokerError {
     }
     let resource = || Resource::queue(vhost, name).into();
     [
+        BrokerError::SubscriptionInUse(resource()),
         BrokerError::InExclusiveUse(resource()),
         BrokerError::TooManyStoredOffsets { stream: resource(), limit: NAMES_MAX },
         // The limit of a leader that is not upgraded yet.

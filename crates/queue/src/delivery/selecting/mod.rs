@@ -14,7 +14,7 @@ pub(crate) mod search;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use posthouse_model::args::selection::Selection;
+use posthouse_model::args::selection::{Mode, Selection};
 use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Chunk;
 
@@ -52,6 +52,23 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         let key = shared.map_or(id, |(&key, _)| key);
         searches.all.entry(key).or_insert(search).members += 1;
         searches.members.insert(id, Member { search: key, standing: Standing::Blocked });
+    }
+
+    /// Returns whether a new consumer would discard messages that a present one wants, or the other way round.
+    pub fn conflicts_with(&self, new: Option<&Selection>) -> bool {
+        let all = self.common.searches.iter().flat_map(|searches| searches.all.values());
+        let mut taking = all.filter(|search| !search.browses());
+        let selector = new.and_then(|new| new.selector.as_ref());
+        match new.map_or(Mode::Take, |new| new.mode) {
+            Mode::Browse => false,
+            Mode::Take => {
+                taking.any(|search| search.mode == Mode::Discard && search.selector.as_ref() != selector)
+            }
+            Mode::Discard => {
+                let alike = taking.filter(|search| search.selector.as_ref() == selector);
+                alike.map(|search| search.members).sum::<usize>() < self.consumers.len()
+            }
+        }
     }
 
     /// Returns whether this is a consumer with a selector, or a browser.

@@ -14,14 +14,13 @@ use posthouse_model::args::selection::{BROWSE, DISCARDS, SELECTOR, Selection};
 use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::queue_record::attempts::Return;
-use posthouse_node::broker::declare::QueueDeclaration;
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::consuming::{Others, Subscription};
 use posthouse_node::session::defining::Request;
 use posthouse_node::session::reply::Reply;
 
-use super::subscriptions::{binding, private_queue, queue_name, stored_key, temporary_topic};
+use super::subscriptions::{binding, named_queue, private_queue, queue_name, stored_keys, temporary_topic};
 use super::{Attaching, Lifetime, Link, Outbound, Replies};
 use crate::amqp10::connection::Connection;
 use crate::amqp10::outgoing::Credit;
@@ -107,14 +106,8 @@ impl Plan {
         let queue =
             queue_name(is_durable, Some(container).filter(|_| !source.capabilities.has("global")), name);
         address::check_name(&queue)?;
-        let declaration = QueueDeclaration {
-            name: queue.clone(),
-            durable: true,
-            auto_delete: !is_durable,
-            ..Default::default()
-        };
         let lifetime = if is_durable { Lifetime::UntilClosed(queue.clone()) } else { Lifetime::Independent };
-        let declaration = Some(Request::QueueIfMissing(declaration));
+        let declaration = Some(named_queue(queue.clone(), is_durable, topic));
         Ok(Self { queue, declaration, is_exclusive: !is_shared, lifetime, ..plan })
     }
 
@@ -124,9 +117,18 @@ impl Plan {
         let is_global = suffix.starts_with("global") || attach.desired_capabilities.has("global");
         let queue = queue_name(true, Some(container).filter(|_| !is_global), name);
         address::check_name(&queue)?;
-        let address = stored_key(client, &queue).map(|key| key.to_string());
+        let address = stored_keys(client, &queue).first().map(|key| key.to_string());
         let lifetime = Lifetime::UntilClosed(queue.clone());
         Ok(Self { kind: Kind::Subscription, queue, address, lifetime, ..Self::default() })
+    }
+
+    /// Whether it is for a subscription that exists with another topic.
+    fn changes_topic(&self, client: &Client) -> bool {
+        let Some(topic) = self.topic.as_ref().filter(|_| self.kind == Kind::Subscription) else {
+            return false;
+        };
+        let (key, stored) = (address::binding_key(topic), stored_keys(client, &self.queue));
+        !stored.is_empty() && stored.iter().all(|stored| **stored != *key)
     }
 
     fn with_arguments(
@@ -194,11 +196,9 @@ impl Connection {
         }
     }
 
-    /// A named subscription whose topic has changed begins afresh.
+    /// A named subscription whose topic has changed begins afresh, unless it has consumers.
     fn renew_subscription(&mut self, attaching: Attaching, plan: Plan) {
-        let key = plan.topic.as_deref().map(address::binding_key).unwrap_or_default();
-        let has_changed = stored_key(&self.client, &plan.queue).is_some_and(|stored| *stored != *key);
-        if plan.kind != Kind::Subscription || !has_changed {
+        if !plan.changes_topic(&self.client) {
             return self.declare_source(attaching, plan);
         }
         self.unsubscribe(plan.queue.clone(), |this, outcome| match outcome {
@@ -226,6 +226,9 @@ impl Connection {
 
     fn bind_source(&mut self, attaching: Attaching, plan: Plan) {
         let Some(topic) = &plan.topic else { return self.find_source(attaching, plan) };
+        if plan.changes_topic(&self.client) {
+            return self.refuse_topic(&attaching, &plan);
+        }
         let request = Request::Binding { binding: binding(&plan.queue, topic), nowait: false };
         self.define(request, |this, defined| match defined {
             Ok(_) => this.find_source(attaching, plan),
@@ -241,6 +244,11 @@ impl Connection {
             Ok(queue) => this.consume(attaching, plan, queue),
             Err(error) => this.give_up(&attaching, plan, "consume", error),
         });
+    }
+
+    fn refuse_topic(&mut self, attaching: &Attaching, plan: &Plan) {
+        let queue = Resource::queue(self.client.vhost.name(), &plan.queue).into();
+        self.refuse(attaching, &BrokerError::SubscriptionInUse(queue).into());
     }
 
     fn give_up(&mut self, attaching: &Attaching, plan: Plan, action: &str, error: BrokerError) {
@@ -314,6 +322,8 @@ impl Connection {
                     );
                 }
                 Err(error) if has_ended => this.deny(&attaching, "consume", &plan.queue, error),
+                // Until it had this consumer, another client could begin it afresh.
+                _ if plan.changes_topic(&this.client) => this.refuse_topic(&attaching, &plan),
                 _ => this.accept_source(&attaching, &plan, slot),
             }
         });

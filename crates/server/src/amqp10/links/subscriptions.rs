@@ -2,7 +2,7 @@
 
 use posthouse_amqp10::address;
 use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
-use posthouse_model::field::FieldTable;
+use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
 use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration, unique_name};
 use posthouse_node::session::client::Client;
@@ -11,6 +11,10 @@ use posthouse_queue::topology::{BindingRecord, DestinationName};
 
 use crate::amqp10::connection::Connection;
 use crate::amqp10::route::TOPIC_EXCHANGE;
+
+/// The argument with the key that a subscription's queue is made for. Only one declaration of a name succeeds, so it
+/// decides between clients that begin the same subscription at once with different topics.
+const FIRST_KEY: &str = "x-subscription-key";
 
 /// The request for an exclusive queue whose name the broker chooses.
 pub(super) fn private_queue() -> Request {
@@ -40,11 +44,29 @@ pub(super) fn binding(queue: &str, topic: &str) -> BindingRecord {
     }
 }
 
-/// The binding key of the subscription that has this queue.
-pub(super) fn stored_key(client: &Client, queue: &str) -> Option<Name> {
+/// The request for the queue of a named subscription.
+pub(super) fn named_queue(name: String, is_durable: bool, topic: &str) -> Request {
+    let arguments =
+        FieldTable(vec![(FIRST_KEY.to_owned(), FieldValue::string(&address::binding_key(topic)))]);
+    Request::QueueIfMissing(QueueDeclaration {
+        name,
+        durable: true,
+        exclusive: false,
+        auto_delete: !is_durable,
+        arguments,
+    })
+}
+
+/// The binding keys of the subscription that has this queue. It has one, unless an operator has added more.
+pub(super) fn stored_keys(client: &Client, queue: &str) -> Vec<Name> {
     let to = DestinationName::Queue(Name::truncated(queue));
-    let bindings = client.vhost.with_topology(|topology| topology.bindings_to(&to));
-    bindings.into_iter().find(|binding| &*binding.source == TOPIC_EXCHANGE).map(|binding| binding.routing_key)
+    let mut bindings = client.vhost.with_topology(|topology| topology.bindings_to(&to));
+    bindings.retain(|binding| &*binding.source == TOPIC_EXCHANGE);
+    if bindings.is_empty() {
+        let arguments = client.vhost.find_queue(queue).map(|queue| queue.lock().setup.arguments.clone());
+        return Vec::from_iter(arguments.and_then(|all| all.get(FIRST_KEY)?.as_str().map(Name::truncated)));
+    }
+    bindings.into_iter().map(|binding| binding.routing_key).collect()
 }
 
 impl Connection {

@@ -8,6 +8,7 @@ mod logins;
 mod renewals;
 mod table;
 mod table_of_logs;
+mod temporary_topics;
 
 use posthouse_mqtt::packet::{Connect, Login, Packet, Qos, SubscribeOptions, Version, write_subscribe};
 use posthouse_testkit::mqtt::connect;

@@ -7,4 +7,5 @@ pub mod nearest;
 pub mod pattern;
 pub mod percent;
 pub mod selector;
+pub mod temporary_topics;
 pub mod topic_keys;

@@ -168,6 +168,9 @@ impl Client {
         if exchange.is_empty() && permission == Permission::Write && !QueueRole::of(key).is_internal() {
             return self.check_role_of_queue(permission, key);
         }
+        if permission == Permission::Read {
+            self.check_temporary_topic(exchange, key)?;
+        }
         let Some(access) = self.access.as_ref().filter(|access| access.has_topics()) else { return Ok(()) };
         check_key(access, &self.vhost, permission, (exchange, key))
     }

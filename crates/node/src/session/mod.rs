@@ -24,5 +24,6 @@ pub mod reply;
 mod sections;
 pub mod stream_reports;
 pub mod survey;
+mod temporary_topics;
 pub mod transaction;
 pub mod waker;

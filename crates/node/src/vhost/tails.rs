@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use posthouse_model::name::Name;
 use posthouse_model::text::long_keys;
+use posthouse_model::text::temporary_topics::is_temporary;
 use posthouse_queue::topology::trie::{MatchScratch, Trie};
 use posthouse_queue::topology::{RouteResult, Routed, Topology};
 
@@ -40,7 +41,8 @@ impl ExchangeTails {
         for ExchangeTail { exchange, keys, tail } in &self.0 {
             let (mut is_meant, mut scratch) = (false, MatchScratch::default());
             let whole = long_keys::of_message(routed.key, routed.header);
-            for key in std::iter::once(whole).chain(routed.extra_keys.iter().copied()) {
+            let all = std::iter::once(whole).chain(routed.extra_keys.iter().copied());
+            for key in all.filter(|key| !is_temporary(exchange, key)) {
                 keys.matches(key, &mut scratch, |found| is_meant |= !found.is_empty());
             }
             if is_meant && topology.has_passed(exchange, result) {

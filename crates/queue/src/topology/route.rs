@@ -7,6 +7,7 @@ use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_model::text::long_keys;
 use posthouse_model::text::selector::Steps;
+use posthouse_model::text::temporary_topics::is_temporary;
 
 use super::routed::Routed;
 use super::router::Router;
@@ -92,21 +93,27 @@ impl RouteResult {
         self.is_per_message = false;
     }
 
-    /// Takes the destinations whose patterns match one of the keys; `is_one` when there is one key only.
+    /// Takes the destinations whose patterns match one of the keys; `is_one` when there is one key only. No
+    /// wildcard matches a temporary topic.
     fn extend_matching<'k>(
         &mut self,
+        exchange: &Exchange,
         trie: &Trie<Destination>,
         keys: impl Iterator<Item = &'k str>,
         is_one: bool,
     ) {
         let Self { targets, lists, scratch, .. } = self;
         for key in keys {
-            trie.matches(key, scratch, |destinations| {
+            let mut found = |destinations: &[Destination]| {
                 // Bindings with one pattern are one list, whichever keys lead to it.
                 if is_one || lists.insert(destinations.as_ptr().addr()) {
                     targets.extend(destinations);
                 }
-            });
+            };
+            match is_temporary(&exchange.record.name, key) {
+                true => found(trie.get(key)),
+                false => trie.matches(key, scratch, found),
+            }
         }
         lists.clear();
     }
@@ -294,13 +301,18 @@ impl Topology {
                 result.targets.extend(everything.as_slice())
             }
             Router::Topic(trie) => {
-                let keys = whole_keys(result);
-                result.extend_matching(trie, keys, message.extra_keys.is_empty());
+                let (keys, is_one) = (whole_keys(result), message.extra_keys.is_empty());
+                result.extend_matching(exchange, trie, keys, is_one);
             }
             Router::MqttTopic(filters) => {
                 let (keys, is_one) = (whole_keys(result), message.extra_keys.is_empty());
-                result.extend_matching(&filters.others, keys.clone(), is_one);
-                result.extend_matching(&filters.open, keys.filter(|key| !key.starts_with('$')), is_one);
+                result.extend_matching(exchange, &filters.others, keys.clone(), is_one);
+                result.extend_matching(
+                    exchange,
+                    &filters.open,
+                    keys.filter(|key| !key.starts_with('$')),
+                    is_one,
+                );
             }
             Router::Headers(table) => {
                 result.is_per_message = true;

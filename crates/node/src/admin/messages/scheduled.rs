@@ -11,6 +11,7 @@ use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::headers::delay;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::Record;
+use posthouse_model::text::temporary_topics::is_temporary;
 use posthouse_queue::queue::browse::ChunkView;
 use posthouse_queue::schedule::Waiting;
 use posthouse_queue::topology::Routed;
@@ -227,6 +228,7 @@ fn may_read(access: &mut Access, vhost: &VirtualHost, record: &Record<'_>) -> bo
         return access.check(Permission::Read, ResourceKind::Queue, &key).is_ok();
     }
     if !exchange.is_empty()
+        && !is_temporary(&exchange, &key)
         && access.check(Permission::Read, ResourceKind::Exchange, &exchange).is_ok()
         && check_key(access, vhost, Permission::Read, (&exchange, &key)).is_ok()
     {

@@ -71,7 +71,7 @@ impl Plan {
     fn read(attach: &Attach<'_>, client: &Client, container: &str) -> Result<Self, Fault> {
         let Some(source) = &attach.source else { return Self::resume(attach, client, container) };
         let hint = Hint::of_capabilities(&source.capabilities);
-        let made = (source.dynamic && hint == Hint::Topic).then(temporary_topic);
+        let made = (source.dynamic && hint == Hint::Topic).then(|| temporary_topic(client));
         let address = made.as_deref().or(source.address.filter(|_| !source.dynamic).map(|it| it.0));
         let queue = |name: &str, declaration| Self { queue: name.to_owned(), declaration, ..Self::default() };
         let plan = match address.map(|address| Address::parse(address, hint)).transpose()? {

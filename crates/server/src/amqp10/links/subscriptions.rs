@@ -4,7 +4,7 @@ use posthouse_amqp10::address;
 use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
-use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration, unique_name};
+use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::session::client::Client;
 use posthouse_node::session::defining::Request;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
@@ -22,8 +22,8 @@ pub(super) fn private_queue() -> Request {
 }
 
 /// A new address for a temporary topic. Like any topic, it is nothing but a key.
-pub(super) fn temporary_topic() -> String {
-    unique_name("topic://temporary.")
+pub(super) fn temporary_topic(client: &Client) -> String {
+    format!("topic://{}", client.new_temporary_topic())
 }
 
 /// The queue of a named subscription. A global one has no container.

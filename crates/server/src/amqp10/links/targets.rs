@@ -31,7 +31,7 @@ struct Plan {
 
 impl Plan {
     /// Reads the client's target. A temporary queue gets its route later.
-    fn read(&mut self) -> Result<(), Fault> {
+    fn read(&mut self, client: &Client) -> Result<(), Fault> {
         let target = match self.attaching.request().target {
             Some(Terminus::Coordinator(_)) => {
                 self.target = Target::Coordinator;
@@ -41,7 +41,7 @@ impl Plan {
             None => termini::Target::default(),
         };
         let hint = Hint::of_capabilities(&target.capabilities);
-        self.address = (target.dynamic && hint == Hint::Topic).then(temporary_topic);
+        self.address = (target.dynamic && hint == Hint::Topic).then(|| temporary_topic(client));
         let address = self.address.as_deref().or(target.address.filter(|_| !target.dynamic).map(|it| it.0));
         self.target =
             match address.filter(|it| !it.is_empty()).map(|it| Address::parse(it, hint)).transpose()? {
@@ -58,7 +58,7 @@ impl Connection {
     pub(super) fn attach_target(&mut self, attaching: Attaching) {
         let (route, address, lifetime) = Default::default();
         let mut plan = Plan { attaching, target: Target::Relay, route, address, lifetime };
-        if let Err(fault) = plan.read() {
+        if let Err(fault) = plan.read(&self.client) {
             return self.refuse(&plan.attaching, &fault);
         }
         match plan.target {

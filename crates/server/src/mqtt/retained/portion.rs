@@ -8,7 +8,7 @@ use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::{self, FLAG_EXPIRES};
 use posthouse_model::sync::Mutex;
-use posthouse_model::text::topic_keys;
+use posthouse_model::text::{temporary_topics, topic_keys};
 use posthouse_mqtt::topic;
 use posthouse_node::admin::messages::browse::walk;
 use posthouse_node::broker::Broker;
@@ -93,8 +93,10 @@ impl Wanted {
         let (mut numbers, mut last) = (Vec::new(), None);
         let (mut is_over, mut next_bytes) = (true, 0);
         for (compared, (name, kept)) in self.candidates(topics).enumerate() {
-            let is_wanted =
-                kept.number < self.until && topic::matches(&self.filter, name) && !left_out.contains(name);
+            let is_wanted = kept.number < self.until
+                && topic::matches(&self.filter, name)
+                && !left_out.contains(name)
+                && !name.starts_with(temporary_topics::TOPIC_PREFIX);
             let bytes = u64::from(kept.payload_bytes);
             let is_full = numbers.len() >= PORTION_TOPICS || !capacity.has_place_for(bytes);
             if is_wanted && is_full || compared >= COMPARED_MAX {

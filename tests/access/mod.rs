@@ -6,6 +6,7 @@ mod identity;
 mod internal;
 mod logins;
 mod renewals;
+mod subscriptions;
 mod table;
 mod table_of_logs;
 mod temporary_topics;

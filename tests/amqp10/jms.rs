@@ -17,7 +17,7 @@ pub(crate) fn sole(container: &str) -> Open<'_> {
     Open { container_id: Text(container), desired_capabilities, ..Open::default() }
 }
 
-pub(crate) fn topic<'a>(name: &'a str, capabilities: &[&'a str]) -> Source<'a> {
+fn topic<'a>(name: &'a str, capabilities: &[&'a str]) -> Source<'a> {
     Source { capabilities: Symbols([&["topic"], capabilities].concat()), ..source(name) }
 }
 

@@ -1,5 +1,7 @@
 //! Warns at the start of stored settings that acted differently in an earlier release.
 
+use std::collections::BTreeSet;
+
 use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaTable};
@@ -25,6 +27,7 @@ pub fn warn_of_stored_settings(broker: &Broker) -> Result<(), MetaError> {
     if let Some(pause) = broker.external_pause() {
         tracing::warn!("bridges, links, databases and backups are {pause}");
     }
+    warn_once(broker, b"subscriptions_checked", || vec![limited_subscribers(broker)])?;
     warn_once(broker, b"databases_checked", || vec![broker.queues_outside_their_databases()])?;
     warn_once(broker, b"validations_checked", || vec![wider_rules(broker)])?;
     warn_once(broker, b"permissions_checked", || stricter_permissions(broker))
@@ -50,6 +53,20 @@ pub(crate) fn warn_once(
     }
     meta.store(vec![MetaOp::Put { table, key: checked.to_vec(), value: Vec::new() }]);
     Ok(())
+}
+
+/// The users who may not read everything in a virtual host that has subscriptions.
+fn limited_subscribers(broker: &Broker) -> Change {
+    let (mut vhosts, authorities) = (broker.vhosts().list(), broker.authorities());
+    vhosts.retain(|vhost| vhost.queues().iter().any(|queue| queue.role.is_subscription()));
+    let by_names = authorities.permissions().into_iter().map(|it| (it.user, it.vhost, it.read));
+    let by_topics = authorities.topic_permissions().into_iter().map(|it| (it.user, it.vhost, it.read));
+    let users: BTreeSet<_> = by_names
+        .chain(by_topics)
+        .filter(|(_, name, read)| read != ".*" && vhosts.iter().any(|vhost| vhost.name() == name))
+        .map(|(user, vhost, _)| format!("'{user}' in '{vhost}'"))
+        .collect();
+    ("the queue of a JMS or STOMP subscription needs permission to read its topic", Vec::from_iter(users))
 }
 
 fn stricter_permissions(broker: &Broker) -> Vec<Change> {

@@ -124,6 +124,20 @@ impl Client {
         kind: ResourceKind,
         name: &str,
     ) -> Result<(), BrokerError> {
+        self.check_name(permission, kind, name)?;
+        if kind == ResourceKind::Queue && QueueRole::of(name).is_subscription() {
+            self.check_subscription(permission, name)?;
+        }
+        Ok(())
+    }
+
+    /// The part of [`Self::check_access`] that follows from the name alone.
+    fn check_name(
+        &mut self,
+        permission: Permission,
+        kind: ResourceKind,
+        name: &str,
+    ) -> Result<(), BrokerError> {
         if let Some(access) = &mut self.access {
             self.broker.authorities().refresh(access);
         }

@@ -269,7 +269,7 @@ impl Client {
 
     /// Refuses a binding that the user may neither make nor remove.
     fn check_binding(&mut self, binding: &BindingRecord) -> Result<(), BrokerError> {
-        let BindingRecord { source, destination, routing_key, arguments } = binding;
+        let BindingRecord { source, destination, .. } = binding;
         refuse_default_exchange(source)?;
         let kind = match destination {
             DestinationName::Queue(_) => ResourceKind::Queue,
@@ -279,6 +279,12 @@ impl Client {
             }
         };
         self.check_access(Permission::Write, kind, destination.name())?;
+        self.check_source(binding)
+    }
+
+    /// Refuses a user who may not read the messages that a binding selects.
+    pub(super) fn check_source(&mut self, binding: &BindingRecord) -> Result<(), BrokerError> {
+        let BindingRecord { source, routing_key, arguments, .. } = binding;
         match self.vhost.with_topology(|topology| topology.routes_as(source)) {
             // Patterns are on routing keys, and this one is bound by topic filters.
             Some(ExchangeKind::MqttTopic) => {

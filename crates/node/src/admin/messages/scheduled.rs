@@ -238,6 +238,7 @@ fn may_read(access: &mut Access, vhost: &VirtualHost, record: &Record<'_>) -> bo
         let QueueDefinition { name, owner, .. } = &queue.definition;
         owner.is_none()
             && !QueueRole::of(name).is_managed()
+            && !queue.role.is_subscription()
             && access.check(Permission::Read, ResourceKind::Queue, name).is_ok()
     })
 }

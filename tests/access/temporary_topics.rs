@@ -64,7 +64,7 @@ fn replies_that_are_retained_or_scheduled_stay_private() {
     device.subscribe("#", Qos::AtMostOnce);
     expect(&mut device, "temporary/workers", "m");
     let listed =
-        User::add(&broker, "ann", "management", ".*").client().ask("GET", "scheduled/%2F").1.to_string();
+        User::add(&broker, "ann", "monitoring", ".*").client().ask("GET", "scheduled/%2F").1.to_string();
     assert!(listed.contains("temporary.workers") && !listed.contains(&key), "{listed}");
 }
 

@@ -1,6 +1,6 @@
 """Qpid Proton sends the frames by which Qpid JMS speaks to a broker. It runs under lib/listening.py.
 
-Qpid JMS itself is in none of the registries that these programs install from. RabbitMQ passes none of this.
+Qpid JMS itself runs in jms/. RabbitMQ passes none of this.
 """
 
 import contextlib

@@ -1,21 +1,27 @@
-"""Building the clients in Java and Go with Debian's libraries, so that a program's time is its own."""
+"""Building the clients in Java and Go beforehand, so that a program's time is its own.
+
+Their libraries are Debian's, except Qpid JMS, which Maven fetches.
+"""
 
 import os
 import pathlib
 import shutil
 
-from install import CLIENTS, ROOT, command, debian_packages
+from install import CLIENTS, ROOT, command, debian_packages, unless_stamped
 
 TARGET = ROOT / "target/clients"
 JARS = [pathlib.Path("/usr/share/java", name) for name in ("amqp-client.jar", "slf4j-api.jar", "slf4j-nop.jar")]
 GO_PATH = pathlib.Path("/usr/share/gocode")
 GO_PROGRAM = TARGET / "go-client"
 CLASS_PATH = ":".join(map(str, [TARGET / "java", *JARS]))
+JMS_LIBRARIES = TARGET / "jms-libraries"
+JMS_CLASS_PATH = f"{TARGET / 'jms'}:{JMS_LIBRARIES}/*:{CLASS_PATH}"
+COPY_DEPENDENCIES = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
 
 
-def java(main_class: str) -> list[str]:
-    """The command that runs a class of `clients/java`."""
-    return ["java", "-XX:TieredStopAtLevel=1", "-cp", CLASS_PATH, main_class]
+def java(main_class: str, class_path: str = CLASS_PATH) -> list[str]:
+    """The command that runs a class, by default one of `clients/java`."""
+    return ["java", "-XX:TieredStopAtLevel=1", "-cp", class_path, main_class]
 
 
 def install_java() -> None:
@@ -30,6 +36,20 @@ def build_java() -> None:
     sources = sorted((CLIENTS / "java").glob("*.java"))
     shutil.rmtree(TARGET / "java", ignore_errors=True)
     command(["javac", "-Xlint:all,-path", "-Werror", "-cp", CLASS_PATH, "-d", TARGET / "java", *sources])
+
+
+def build_jms() -> None:
+    install_java()
+    debian_packages({"mvn": "maven"})
+    project = CLIENTS / "jms/pom.xml"
+
+    def fetch() -> None:
+        shutil.rmtree(JMS_LIBRARIES, ignore_errors=True)
+        command(["mvn", "--batch-mode", "--file", project, COPY_DEPENDENCIES, f"-DoutputDirectory={JMS_LIBRARIES}"])
+
+    unless_stamped(JMS_LIBRARIES / "stamp", [project], fetch)
+    sources = [CLIENTS / "jms/QpidJms.java", CLIENTS / "java/Checks.java"]
+    command(["javac", "-Xlint:all,-path", "-Werror", "-cp", JMS_CLASS_PATH, "-d", TARGET / "jms", *sources])
 
 
 def build_go() -> None:

@@ -20,7 +20,9 @@ use posthouse_node::session::consuming::{Others, Subscription};
 use posthouse_node::session::defining::Request;
 use posthouse_node::session::reply::Reply;
 
-use super::subscriptions::{binding, named_queue, private_queue, queue_name, stored_keys, temporary_topic};
+use super::subscriptions::{
+    binding, first_key, named_queue, private_queue, queue_name, stored_keys, temporary_topic,
+};
 use super::{Attaching, Lifetime, Link, Outbound, Replies};
 use crate::amqp10::connection::Connection;
 use crate::amqp10::outgoing::Credit;
@@ -226,11 +228,22 @@ impl Connection {
 
     fn bind_source(&mut self, attaching: Attaching, plan: Plan) {
         let Some(topic) = &plan.topic else { return self.find_source(attaching, plan) };
+        let binding = binding(&plan.queue, topic);
+        let made_for = first_key(&self.client, &plan.queue);
         if plan.changes_topic(&self.client) {
             return self.refuse_topic(&attaching, &plan);
         }
-        let request = Request::Binding { binding: binding(&plan.queue, topic), nowait: false };
-        self.define(request, |this, defined| match defined {
+        let request = Request::Binding { binding: binding.clone(), nowait: false };
+        self.define(request, move |this, defined| match defined {
+            // Another client has begun the subscription afresh meanwhile, and must not get this topic.
+            Ok(_)
+                if first_key(&this.client, &plan.queue)
+                    .is_some_and(|key| key != binding.routing_key && Some(key) != made_for) =>
+            {
+                // Only the default exchange refuses that.
+                let _ = this.client.vhost.unbind(this.client.broker.store(), binding);
+                this.refuse_topic(&attaching, &plan);
+            }
             Ok(_) => this.find_source(attaching, plan),
             Err(error) => this.give_up(&attaching, plan, "bind_queue", error),
         });

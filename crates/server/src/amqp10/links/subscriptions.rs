@@ -63,10 +63,15 @@ pub(super) fn stored_keys(client: &Client, queue: &str) -> Vec<Name> {
     let mut bindings = client.vhost.with_topology(|topology| topology.bindings_to(&to));
     bindings.retain(|binding| &*binding.source == TOPIC_EXCHANGE);
     if bindings.is_empty() {
-        let arguments = client.vhost.find_queue(queue).map(|queue| queue.lock().setup.arguments.clone());
-        return Vec::from_iter(arguments.and_then(|all| all.get(FIRST_KEY)?.as_str().map(Name::truncated)));
+        return Vec::from_iter(first_key(client, queue));
     }
     bindings.into_iter().map(|binding| binding.routing_key).collect()
+}
+
+/// The key that a subscription's queue was made for. None if an operator or an earlier release has declared it.
+pub(super) fn first_key(client: &Client, queue: &str) -> Option<Name> {
+    let arguments = client.vhost.find_queue(queue)?.lock().setup.arguments.clone();
+    arguments.get(FIRST_KEY)?.as_str().map(Name::truncated)
 }
 
 impl Connection {

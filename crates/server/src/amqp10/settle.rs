@@ -7,7 +7,6 @@ use posthouse_amqp10::composites::states::{Outcome, State};
 use posthouse_amqp10::fault::{Fault, condition};
 use posthouse_amqp10::message;
 use posthouse_model::queue_record::attempts::Return;
-use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_node::session::consuming::unacked::Outstanding;
 use posthouse_queue::removal::removed::Reason;
@@ -74,28 +73,6 @@ impl Connection {
                 }
             }
         }
-    }
-}
-
-/// How the unsettled deliveries of a link go back when its client ends it in order.
-#[derive(Clone, Copy)]
-pub(super) struct Returns {
-    /// When it detaches the link.
-    pub(super) at_detach: Return,
-    /// When it ends the session or the connection without an error.
-    pub(super) at_close: Return,
-}
-
-impl Returns {
-    /// For a source with this default outcome. JMS clients name a failure there, for the case that they crash. Before
-    /// they close anything, they settle what their application has seen, so the rest was only prefetched.
-    pub(super) fn of(default: Option<&Outcome<'_>>, queue: &QueueHandle) -> Self {
-        if matches!(default.map(verdict_of), Some(Verdict::Return(_))) {
-            return Self { at_detach: Return::Released, at_close: Return::Released };
-        }
-        // RabbitMQ counts a detach only in classic queues, where no limit can drop a message for it.
-        let at_detach = if queue.delivery_limit().is_some() { Return::Released } else { Return::Failed };
-        Self { at_detach, at_close: Return::Failed }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Links: their state, the answer to an `attach`, and how they end.
 
 mod renewing;
+mod returns;
 mod sources;
 mod subscriptions;
 mod targets;
@@ -17,11 +18,11 @@ use posthouse_model::queue_record::attempts::Return;
 use posthouse_node::broker::declare::DeleteIf;
 use posthouse_node::queue::handle::QueueHandle;
 
+use self::returns::Returns;
 use super::connection::Connection;
 use super::publish::Unfinished;
 use super::route::Route;
 use super::session::Session;
-use super::settle::Returns;
 use super::{answers, outgoing};
 use crate::net::events;
 

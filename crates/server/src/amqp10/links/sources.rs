@@ -20,6 +20,7 @@ use posthouse_node::session::consuming::{Others, Subscription};
 use posthouse_node::session::defining::Request;
 use posthouse_node::session::reply::Reply;
 
+use super::returns::Returns;
 use super::subscriptions::{
     binding, first_key, named_queue, private_queue, queue_name, stored_keys, temporary_topic,
 };
@@ -28,7 +29,6 @@ use crate::amqp10::connection::Connection;
 use crate::amqp10::outgoing::Credit;
 use crate::amqp10::publish::CONTAINER_HEADER;
 use crate::amqp10::route::{TOPIC_EXCHANGE, lazy_queue};
-use crate::amqp10::settle::Returns;
 
 const OUTCOMES: [&str; 4] =
     ["amqp:accepted:list", "amqp:rejected:list", "amqp:released:list", "amqp:modified:list"];

@@ -12,6 +12,7 @@ import signal
 import subprocess
 import tempfile
 import time
+from collections.abc import Callable
 
 import brokers
 import checks
@@ -19,6 +20,8 @@ from client import Client
 
 MOSQUITTO = shutil.which("mosquitto", path=f"{os.environ['PATH']}:/usr/sbin")
 MESSAGES = 300
+# More than Mosquitto queues for a client by default.
+RETAINED = 3000
 
 
 class Mosquitto:
@@ -53,7 +56,7 @@ class Mosquitto:
 def posthouse(directory, port, settings=""):
     """A Posthouse that speaks MQTT on this port."""
     path = f"{directory}/posthouse-{port}"
-    os.mkdir(path)
+    os.makedirs(path, exist_ok=True)
     with open(f"{path}/conf.toml", "w") as conf:
         conf.write(settings)
     with open(f"{path}/log", "w+") as log:
@@ -91,6 +94,45 @@ def seen_once(ends, version):
             checks.equal(end.get().payload, payload, "the next message")
     time.sleep(0.2)
     checks.true(all(end.messages.empty() for end in ends), "nothing came back")
+
+
+def retain(port: int, prefix: str) -> None:
+    with Client(port, "retainer") as client:
+        for number in range(RETAINED - 1):
+            client.client.publish(f"{prefix}/{number}", "x", 1, retain=True)
+        client.publish(f"{prefix}/last", "x", 1, retain=True)
+
+
+def check_retained(port: int, prefix: str) -> None:
+    with Client(port, "counter") as client:
+        client.subscribe(f"{prefix}/#", 0)
+        checks.equal(len({client.get().topic for _ in range(RETAINED)}), RETAINED, f"retained topics of {prefix}")
+
+
+def retained_scenarios(directory: str) -> tuple[Callable[[], None], ...]:
+    defaults = "max_queued_messages 1000", "sys_interval 1"
+
+    def all_retained_messages_are_copied() -> None:
+        far, near = brokers.free_ports(2)
+        with Mosquitto(directory, far, *defaults):
+            retain(far, "theirs")
+            with posthouse(directory, near):
+                retain(near, "ours")
+            with posthouse(directory, near, bridge(far, "5.0", ["theirs/# in 1", "ours/# out 1"])) as data:
+                checks.until(lambda: column(data, "sent") == str(RETAINED), "all are sent")
+                checks.until(lambda: column(data, "received") == str(RETAINED), "all are received")
+                check_retained(near, "theirs")
+                check_retained(far, "ours")
+                checks.equal(column(data, "problem"), "", "the problem")
+
+    def dropped_retained_messages_are_a_problem() -> None:
+        far, near = brokers.free_ports(2)
+        with Mosquitto(directory, far, *defaults):
+            retain(far, "theirs")
+            with posthouse(directory, near, bridge(far, "3.1.1", ["# in 1"])) as data:
+                checks.until(lambda: "max_queued_messages 0" in column(data, "problem"), "the cure is shown")
+
+    return all_retained_messages_are_copied, dropped_retained_messages_are_a_problem
 
 
 def scenarios(directory):
@@ -150,7 +192,7 @@ def scenarios(directory):
 
 def main():
     with tempfile.TemporaryDirectory() as directory:
-        checks.run(*scenarios(directory))
+        checks.run(*scenarios(directory), *retained_scenarios(directory))
 
 
 if __name__ == "__main__":

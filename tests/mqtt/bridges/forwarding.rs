@@ -368,11 +368,19 @@ fn forbidden_message_does_not_block_the_bridge() {
         seen.subscribe("x/#", Qos::AtMostOnce);
         let settings = format!("version = \"{version}\"\ntopics = \"x/# out 1\"");
         let (edge, _config) = edge(&format!("mqtt://{}", far.mqtt_address()), &settings);
+        edge.peer().declare(1, &Queue::durable("kept"));
+        edge.ctl(&[
+            "set_policy",
+            "p",
+            "^mqtt-subscription-bridge-",
+            r#"{"dead-letter-exchange": "", "dead-letter-routing-key": "kept"}"#,
+        ]);
         let mut device = client(&edge, Version::V5);
         for (id, topic) in (1..).zip(["x/closed", "x/open"]) {
             device.publish(topic, b"x", Qos::AtLeastOnce, id);
         }
         assert_eq!(seen.message().topic, "x/open", "{version}");
+        edge.peer().await_counts(1, "kept", ((version == "5.0").into(), 0));
         await_column(&edge, "messages", "0");
     }
 }

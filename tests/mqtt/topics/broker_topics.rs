@@ -1,8 +1,9 @@
 //! Topics that mean something to the broker: `$SYS`, `$queue`, `$stream` and `$delayed`.
 
-use posthouse_mqtt::packet::{Kind, Qos, Version};
+use posthouse_mqtt::packet::{Connect, Kind, Login, Qos, Version};
 use posthouse_mqtt::reason::Reason;
-use posthouse_testkit::{Broker, Exchange, Options, Queue, table, text};
+use posthouse_testkit::mqtt::connect;
+use posthouse_testkit::{Broker, Exchange, MqttPeer, Options, Queue, table, text};
 
 use crate::mqtt::{broker, client, unique};
 
@@ -31,6 +32,30 @@ fn bridges_of_other_brokers_are_shown() {
     assert_eq!((&known.topic, &known.payload[..], known.retain), (&topic, &b"1"[..], true));
     other.publish(&topic, b"0", Qos::AtLeastOnce, 2);
     assert_eq!(peer.message().payload, b"0");
+}
+
+#[test]
+fn bridges_are_shown_only_in_their_virtual_host() {
+    let broker = Broker::start(Options::log());
+    broker.ctl(&["add_vhost", "other"]);
+    broker.ctl(&["set_permissions", "-p", "other", "guest", ".*", ".*", ".*"]);
+    let login = Login { user: Some("other:guest"), password: Some(b"guest") };
+    let stranger = Connect { login, ..connect("stranger", Version::V5, true) };
+    let mut stranger = MqttPeer::open(broker.mqtt_address(), &stranger).0;
+    let (mut own, mut watcher) = (client(&broker, Version::V5), client(&broker, Version::V5));
+    let topic = |name: &str| format!("$SYS/broker/connection/{name}/state");
+    let show = |peer: &mut MqttPeer, name: &str, state: &[u8]| {
+        peer.publish(&topic(name), state, Qos::AtLeastOnce, 1);
+        peer.acknowledged(Kind::PubAck, 1);
+    };
+    show(&mut stranger, "before", b"1");
+    watcher.subscribe(&topic("+"), Qos::AtMostOnce);
+    show(&mut stranger, "edge", b"0");
+    show(&mut own, "edge", b"1");
+    let first = watcher.message();
+    assert_eq!((first.topic, &first.payload[..]), (topic("edge"), &b"1"[..]));
+    stranger.subscribe(&topic("edge"), Qos::AtMostOnce);
+    assert_eq!(stranger.message().payload, b"0");
 }
 
 #[test]

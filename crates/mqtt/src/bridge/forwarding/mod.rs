@@ -3,12 +3,15 @@
 //! Packet identifiers are preserved, so that a message resent after a broken link or a crash is recognised. The bridge
 //! itself acknowledges only messages that one side cannot accept.
 
+mod drops;
 #[cfg(test)]
 mod tests;
 
 use std::collections::HashSet;
 
 use foldhash::fast::RandomState;
+
+pub use drops::MAY_BE_MISSING;
 
 use super::path::{self, BrokerId, HOPS_MAX, RECEIVED_FROM, Stop};
 use super::topics::Topics;
@@ -38,6 +41,9 @@ pub enum LinkError {
     /// One broker is full. The message is resent later.
     #[error("{0} has no capacity for a message: {reason}", reason = Reason::QUOTA_EXCEEDED)]
     Full(&'static str),
+    /// The other broker has dropped packets. It sends those with QoS 1 or 2 again on the next link.
+    #[error("the other broker has dropped messages, and is asked for them again")]
+    Dropped,
 }
 
 /// Counts of messages.
@@ -78,6 +84,7 @@ pub struct Forwarding<'t> {
     /// Why something was refused, since the last [`Self::take_refusal`].
     refusal: Option<String>,
     is_subscribed: bool,
+    drops: drops::Drops,
     /// The first broker that had no capacity for a message.
     full: Option<&'static str>,
     /// Reused buffers.
@@ -99,6 +106,7 @@ impl<'t> Forwarding<'t> {
             counts: Counts::default(),
             refusal: None,
             is_subscribed: false,
+            drops: drops::Drops::default(),
             full: None,
             name: String::new(),
             properties: Vec::new(),
@@ -125,7 +133,7 @@ impl<'t> Forwarding<'t> {
     /// Returns why the link must end soon: a message that a full broker has refused is resent only by the next link.
     /// Acknowledgements of earlier messages should arrive first, or these are resent too.
     pub fn must_end(&self) -> Option<LinkError> {
-        self.full.map(LinkError::Full)
+        self.full.map(LinkError::Full).or_else(|| self.may_get_dropped().then_some(LinkError::Dropped))
     }
 
     /// Takes the latest reason for which something was refused.
@@ -163,6 +171,7 @@ impl<'t> Forwarding<'t> {
             match frame.read(self.version).map_err(ClientError::Packet)? {
                 Packet::Publish(publish) => self.receive(&publish, out),
                 Packet::Ack(ack) => self.answer_local(ack, out),
+                Packet::SubAck(ack) if ack.id == drops::SUBSCRIBE_ID => self.drops.is_answered = true,
                 Packet::SubAck(ack) => match ack.reasons.iter().find(|reason| reason.is_error()) {
                     Some(reason) => {
                         self.refusal = Some(format!("the other broker refuses a subscription: {reason}"))
@@ -198,7 +207,7 @@ impl<'t> Forwarding<'t> {
         if bytes > self.terms.packet_bytes_max {
             let max = self.terms.packet_bytes_max;
             self.refuse(format!("message of {bytes} bytes exceeds the other broker's limit of {max}"));
-            return accept(head, LOCAL, &mut out.local);
+            return answer(head, LOCAL, Reason::IMPLEMENTATION_SPECIFIC_ERROR, &mut out.local);
         }
         let qos = head.qos.min(self.terms.qos_max);
         match (head.qos, qos) {
@@ -224,6 +233,7 @@ impl<'t> Forwarding<'t> {
     /// Publishes a message of the other broker here.
     fn receive(&mut self, publish: &Publish<'_>, out: &mut Outputs) {
         let Publish { head, properties, payload } = publish;
+        self.watch_for_drops(publish);
         if !self.topics.to_local(head.topic, &mut self.name) {
             return accept(head, self.version, &mut out.remote);
         }
@@ -334,10 +344,14 @@ fn next(input: &[u8]) -> Result<Option<(crate::packet::Frame<'_>, usize)>, LinkE
 
 /// Acknowledges a message that is not forwarded.
 fn accept(head: &PublishHead<'_>, version: Version, out: &mut Vec<u8>) {
+    answer(head, version, Reason::SUCCESS, out);
+}
+
+fn answer(head: &PublishHead<'_>, version: Version, reason: Reason, out: &mut Vec<u8>) {
     let kind = match head.qos {
         Qos::AtMostOnce => return,
         Qos::AtLeastOnce => Kind::PubAck,
         Qos::ExactlyOnce => Kind::PubRec,
     };
-    write_ack(out, kind, head.id, version, Reason::SUCCESS);
+    write_ack(out, kind, head.id, version, reason);
 }

@@ -121,7 +121,7 @@ fn unforwardable_messages_are_acknowledged() {
     assert!(link.take_refusal().unwrap().ends_with("exceeds the other broker's limit of 60"));
     link.on_remote(&publish("edge/down/x", Qos::AtLeastOnce, Version::V5, &[0; 101]), &mut out).unwrap();
     assert_eq!(link.take_refusal().unwrap(), "message of 101 bytes exceeds this broker's limit of 100");
-    assert_eq!(shown(&out.local, Version::V5), ["PUBACK 7 0x00", "PUBACK 7 0x00"]);
+    assert_eq!(shown(&out.local, Version::V5), ["PUBACK 7 0x00", "PUBACK 7 0x83"]);
     assert_eq!(shown(&out.remote, Version::V5), ["PUBREC 7 0x00", "PUBACK 7 0x00"]);
     assert_eq!(link.counts(), Counts { refused: 2, ..Counts::default() });
 }

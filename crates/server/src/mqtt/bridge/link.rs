@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use posthouse_mqtt::bridge::forwarding::{Counts, Forwarding, LinkError, Outputs};
+use posthouse_mqtt::bridge::forwarding::{Counts, Forwarding, LinkError, MAY_BE_MISSING, Outputs};
 use posthouse_mqtt::bridge::path::BrokerId;
 use posthouse_mqtt::packet::{Kind, Version, write_ack, write_ping};
 use posthouse_mqtt::reason::Reason;
@@ -29,6 +29,12 @@ const SILENCE_MAX: u32 = 3;
 /// How long a link goes on after a broker was full, for the acknowledgements that are under way.
 const GRACE: Duration = Duration::from_secs(1);
 
+/// How long after its start a link may still be getting the retained messages of its subscriptions.
+const BURST_TIME: Duration = Duration::from_secs(60);
+
+/// How often the remote broker is asked whether it has dropped some. It may drop its answer too.
+const ASK_PERIOD: Duration = Duration::from_secs(1);
+
 impl Bridge {
     /// Forwards packets in both directions. Returns why the link ended.
     pub(super) async fn pass(
@@ -39,9 +45,9 @@ impl Bridge {
     ) -> Result<Infallible, LinkEnd> {
         let Remote { socket, terms, input, out } = remote;
         let payload_bytes_max = self.mqtt.broker.settings().max_message_bytes as usize;
+        let topics = self.settings.topics.clone();
         let mut forwarding =
-            Forwarding::new(&self.settings.topics, self.settings.version, terms, payload_bytes_max)
-                .with_own_id(own_id);
+            Forwarding::new(&topics, self.settings.version, terms, payload_bytes_max).with_own_id(own_id);
         let (mut local_read, mut local_write) = split(local);
         let (mut remote_read, mut remote_write) = split(socket);
         let (mut from_local, mut from_remote) = (Vec::new(), input);
@@ -53,7 +59,8 @@ impl Bridge {
         let mut beat = interval(Duration::from_millis(u64::from(keep_alive_s) * 500));
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut silence, mut is_flushed, mut counted) = (0, false, Counts::default());
-        let mut ending = None;
+        let (mut ending, began) = (None, Instant::now());
+        let mut ask_at = began + ASK_PERIOD;
         loop {
             let taken = forwarding.on_remote(&from_remote, &mut out)?;
             consume(&mut from_remote, taken);
@@ -61,10 +68,6 @@ impl Bridge {
             let taken = forwarding.on_local(&from_local, &mut out)?;
             consume(&mut from_local, taken);
             self.note(&mut forwarding, &mut counted);
-            if counted.looped > 0 && !std::mem::replace(&mut self.has_logged_loop, true) {
-                let bridge = &*self.settings.name;
-                info!(bridge, "bridge loop: message dropped; further drops are not logged");
-            }
             ending = ending.or_else(|| forwarding.must_end().map(|why| (Instant::now() + GRACE, why)));
             let lost = |problem: std::io::Error| format!("the link was lost: {problem}");
             let ended = |problem: std::io::Error| format!("this broker ended the session: {problem}");
@@ -89,6 +92,10 @@ impl Bridge {
                     is_flushed = written == 0;
                 }
                 why = end_at(ending.clone()) => return Err(why.into()),
+                () = sleep_until(ask_at), if forwarding.suspects_drops() && began.elapsed() < BURST_TIME => {
+                    forwarding.ask_for_drops(&mut out);
+                    ask_at = Instant::now() + ASK_PERIOD;
+                }
                 _ = beat.tick() => {
                     if silence > SILENCE_MAX {
                         return Err("the link was lost: keep-alive timeout".to_owned().into());
@@ -102,9 +109,10 @@ impl Bridge {
     }
 
     /// Updates the bridge's counters and logs refusals.
-    fn note(&self, forwarding: &mut Forwarding<'_>, counted: &mut Counts) {
+    fn note(&mut self, forwarding: &mut Forwarding<'_>, counted: &mut Counts) {
         let counts = forwarding.counts();
         if let Some(problem) = forwarding.take_refusal() {
+            self.may_lack_retained |= problem == MAY_BE_MISSING;
             // A repeated refusal is only counted.
             if self.info.note_problem(&problem) {
                 warn!(bridge = self.settings.name, problem, "bridge continues after a refusal");
@@ -112,6 +120,10 @@ impl Bridge {
         }
         if counts == *counted {
             return;
+        }
+        if counts.looped > 0 && !std::mem::replace(&mut self.has_logged_loop, true) {
+            let bridge = &*self.settings.name;
+            info!(bridge, "bridge loop: message dropped; further drops are not logged");
         }
         self.info.count(Forwarded {
             sent: counts.sent - counted.sent,

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use posthouse_mqtt::bridge::forwarding::LinkError;
+use posthouse_mqtt::bridge::forwarding::{LinkError, MAY_BE_MISSING};
 use posthouse_mqtt::bridge::topics::Topics;
 use posthouse_mqtt::packet::{Qos, RetainHandling, SubscribeOptions, Version};
 use posthouse_mqtt::reason::Reason;
@@ -50,7 +50,7 @@ pub struct BridgeSettings {
     pub vhost: String,
     /// The forwarded topics and their directions.
     pub topics: Topics,
-    /// Maximum unacknowledged messages in each direction.
+    /// Maximum unacknowledged messages to the remote broker.
     pub window: u16,
     /// Limits on the messages buffered for the remote broker.
     pub limits: SessionLimits,
@@ -88,6 +88,8 @@ struct Bridge {
     is_subscribed: bool,
     /// Whether a message that was dropped to prevent a loop has been logged.
     has_logged_loop: bool,
+    /// Whether the remote broker may have dropped retained messages. Later links show that too.
+    may_lack_retained: bool,
 }
 
 /// Why a link ended, or could not be made.
@@ -117,7 +119,7 @@ impl Server {
         let client_id = local_session::client_id(&settings.name);
         let info = Arc::new(BridgeInfo::new(&settings.name, &settings.vhost, &address, &client_id));
         mqtt.broker.connections().bridges().add(info.clone());
-        mqtt.show_bridge(&settings.name, false);
+        mqtt.show_bridge(&info);
         let (is_prepared, is_new, knows_bridges, is_subscribed) = (false, false, true, false);
         let (mqtt, inside) = (mqtt.clone(), self.inside());
         let bridge = Bridge {
@@ -130,6 +132,7 @@ impl Server {
             knows_bridges,
             is_subscribed,
             has_logged_loop: false,
+            may_lack_retained: false,
         };
         self.run(bridge.run());
     }
@@ -152,7 +155,7 @@ impl Bridge {
                 true => warn!(bridge, address = self.info.address, problem, ?retry_in, "bridge link down"),
                 false => debug!(bridge, problem, ?retry_in, "bridge link still down"),
             }
-            self.mqtt.show_bridge(bridge, false);
+            self.mqtt.show_bridge(&self.info);
             sleep(retry_in).await;
         }
     }
@@ -163,7 +166,7 @@ impl Bridge {
         let problem = "another node has a bridge of this name: configure each bridge on one node only";
         error!(bridge = self.settings.name, problem, "bridge stopped");
         self.info.set_down(problem);
-        self.mqtt.show_bridge(&self.settings.name, false);
+        self.mqtt.show_bridge(&self.info);
     }
 
     /// Connects and runs a link until it ends. Returns the reason.
@@ -185,7 +188,10 @@ impl Bridge {
         info!(bridge = self.settings.name, address = self.info.address, "bridge link up");
         let is_new = std::mem::take(&mut self.is_new) && remote.terms.session_present;
         self.info.set_up();
-        self.mqtt.show_bridge(&self.settings.name, true);
+        if self.may_lack_retained {
+            self.info.note_problem(MAY_BE_MISSING);
+        }
+        self.mqtt.show_bridge(&self.info);
         self.pass(local, remote, is_new).await
     }
 }

@@ -113,7 +113,9 @@ impl Bridge {
         let mut written = Vec::new();
         let mut writer = PropertyWriter::new(&mut written);
         writer.number(Property::SessionExpiry, u32::MAX);
-        writer.number(Property::ReceiveMaximum, settings.window.into());
+        // Mosquitto queues all retained messages at once, and drops those that exceed this number by its limit of
+        // 1,000. The socket holds back what this broker cannot take yet.
+        writer.number(Property::ReceiveMaximum, u16::MAX.into());
         writer.number(Property::MaximumPacketSize, self.mqtt.packet_bytes_max());
         writer.user(BROKER_ID, "");
         let properties = match settings.version {

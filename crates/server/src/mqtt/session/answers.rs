@@ -197,7 +197,8 @@ impl Session {
         }
         let in_flight =
             answers.newest_first().filter(|answer| answer.kind == Kind::PubAck).count() + unreleased;
-        if in_flight > max && answers.is_first(Logged::ReceiveMaximum) {
+        // A bridge passes on as many as its other broker sends.
+        if in_flight > max && !self.is_bridge && answers.is_first(Logged::ReceiveMaximum) {
             let client_id = &*self.key.1;
             warn!(client_id, in_flight, max, "client exceeds mqtt.receive_maximum: served anyway");
         }

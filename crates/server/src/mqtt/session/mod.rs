@@ -39,6 +39,7 @@ use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_node::session::positions::Positions;
 use posthouse_node::session::survey::{ChannelReport, SessionReport, Wanted};
 use posthouse_node::session::waker::Inbox;
+use posthouse_queue::removal::removed::Reason as Removal;
 
 use crate::mqtt::clients::ClientKey;
 use crate::mqtt::failure::Failure;
@@ -210,7 +211,12 @@ impl Session {
         }
         match self.delivering.in_flight.acknowledge(kind, id, reason.is_error()) {
             Acknowledged::Done(sent) => {
-                self.settle(sent.tag);
+                // What the other broker of a bridge refuses is a dead letter, which a policy can keep.
+                let is_refused = self.is_bridge && reason.is_error() && kind != Kind::PubComp;
+                self.settle_as(
+                    sent.tag,
+                    if is_refused { Verdict::Reject(Removal::Rejected) } else { Verdict::Acknowledge },
+                );
                 if kind == Kind::PubComp {
                     // Remove the message first: without the mark it would be resent after a crash.
                     self.consuming.flush(&self.client);
@@ -233,8 +239,12 @@ impl Session {
 
     /// Acknowledges a delivery in its queue.
     pub(in crate::mqtt) fn settle(&mut self, tag: u64) {
+        self.settle_as(tag, Verdict::Acknowledge);
+    }
+
+    fn settle_as(&mut self, tag: u64, verdict: Verdict) {
         if let Some(run) = self.deliveries.unacked.take_one(tag) {
-            self.consuming.settle(&self.client, &mut self.deliveries, &run, Verdict::Acknowledge);
+            self.consuming.settle(&self.client, &mut self.deliveries, &run, verdict);
         }
     }
 

@@ -221,7 +221,7 @@ impl Publisher<'_> {
             let key = topic_keys::translate(name);
             // Accepted from any user: a refusal would disconnect the bridge each time.
             if self.client.check_route(Permission::Write, &self.mqtt.settings.exchange, &key).is_ok() {
-                self.mqtt.note_bridge(bridge, publish.payload);
+                self.mqtt.note_bridge(self.client.vhost.name(), bridge, publish.payload);
             }
             return Ok(Published::Routed);
         }

@@ -7,7 +7,7 @@ mod spreading;
 mod subscribed;
 mod values;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -21,18 +21,19 @@ use posthouse_node::clock::now_ms;
 use posthouse_node::publish::publishing::{Destination, Message, Publishing};
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::client::Client;
+use posthouse_node::session::connections::bridges::BridgeInfo;
 use posthouse_node::vhost::VirtualHost;
 
 use crate::mqtt::clients::rounds::Rounds;
 use crate::mqtt::headers::{About, Headers, Retain};
 use crate::mqtt::shared::Mqtt;
-use spreading::{LinkState, Update};
+use spreading::{LinkState, LinkStates, Update};
 use values::{History, Value};
 
 /// The update interval, as in Mosquitto.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Maximum number of other brokers' bridges that are shown.
+/// Maximum number of other brokers' bridges that are shown in a virtual host.
 const BRIDGES_MAX: usize = 1_000;
 
 /// A client with this many ready messages gets no updates.
@@ -45,8 +46,8 @@ pub(in crate::mqtt) struct SysTopics {
     values: Mutex<Vec<Value>>,
     /// The first reading of all values. It visits every queue, so the broker's start does not wait for it.
     first_reading: OnceLock<()>,
-    /// Link states of the bridges of other brokers and other nodes, by name.
-    bridges: Mutex<BTreeMap<String, LinkState>>,
+    /// Link states of bridges. Each is shown only in its virtual host.
+    bridges: Mutex<LinkStates>,
     /// Changes that the other nodes are still to get.
     updates: Arc<Rounds<Update>>,
 }
@@ -66,9 +67,14 @@ impl SysTopics {
         self.values.lock()
     }
 
-    /// Returns the link states of the bridges of other brokers and other nodes.
-    fn bridges(&self) -> Vec<Value> {
-        self.bridges.lock().iter().map(|(name, state)| values::of_bridge(name, state.is_up)).collect()
+    /// Returns the link states of a virtual host.
+    fn bridges_of(&self, vhost: &str) -> Vec<Value> {
+        let all = self.bridges.lock();
+        all.get(vhost)
+            .into_iter()
+            .flatten()
+            .map(|(name, state)| values::of_bridge(name, state.is_up))
+            .collect()
     }
 }
 
@@ -108,71 +114,59 @@ impl Mqtt {
     }
 
     fn update_sys_topics(&self, history: &mut History, uptime_s: u64) {
-        if self.broker.is_in_cluster() {
-            self.refresh_links();
-        }
+        self.refresh_links();
         let new = history.read(self, uptime_s, INTERVAL.as_secs_f64());
         let before = std::mem::replace(&mut *self.sys_topics.values(), new.clone());
         // From now on a subscriber need not read them.
         let _ = self.sys_topics.first_reading.set(());
         let changed: Vec<Value> = new.into_iter().filter(|value| !before.contains(value)).collect();
-        self.notify_subscribers(&changed);
+        self.notify_subscribers(None, &changed);
     }
 
     /// Records the link state that another broker's bridge publishes as `NAME/state`.
-    pub(in crate::mqtt) fn note_bridge(&self, topic: &str, state: &[u8]) {
-        let (Some(name), Ok(state)) = (topic.strip_suffix("/state"), str::from_utf8(state)) else { return };
-        let is_of_node = self.sys_topics.bridges.lock().get(name).is_some_and(|known| known.node.is_some());
-        if ["0", "1"].contains(&state) && !is_of_node && !self.has_bridge(name) {
-            let state = LinkState { is_up: state == "1", node: None };
-            self.note_link(name, state.clone());
-            self.spread(Update::Link(name.to_owned(), state));
+    pub(in crate::mqtt) fn note_bridge(&self, vhost: &str, topic: &str, state: &[u8]) {
+        let (Some(name), b"0" | b"1") = (topic.strip_suffix("/state"), state) else { return };
+        let state = LinkState { is_up: state == b"1", node: None };
+        if self.note_link(vhost, name, &state) {
+            self.spread(Update::Link { vhost: vhost.to_owned(), name: name.to_owned(), state });
         }
     }
 
-    fn has_bridge(&self, name: &str) -> bool {
-        self.broker.connections().bridges().list().iter().any(|bridge| *bridge.name == *name)
+    /// Shows the link state of one of this node's bridges.
+    pub(in crate::mqtt) fn show_bridge(&self, bridge: &BridgeInfo) {
+        let state =
+            LinkState { is_up: bridge.link().is_up, node: Some(self.broker.settings().node_name.clone()) };
+        self.note_link(&bridge.vhost, &bridge.name, &state);
+        self.spread(Update::Link { vhost: bridge.vhost.clone(), name: bridge.name.clone(), state });
     }
 
-    /// Records and shows the state of a bridge, unless this node has one of that name.
-    fn note_link(&self, name: &str, state: LinkState) {
-        let (value, is_own) = (values::of_bridge(name, state.is_up), self.has_bridge(name));
-        {
-            let mut bridges = self.sys_topics.bridges.lock();
-            let is_excess =
-                state.node.is_none() && bridges.len() >= BRIDGES_MAX && !bridges.contains_key(name);
-            if is_own || is_excess {
-                return;
+    /// Records the state of a bridge, and sends a change to subscribers. Returns false if it is left out: a name
+    /// belongs to a bridge of this node first, then to one of another node, and last to another broker's.
+    fn note_link(&self, vhost: &str, name: &str, state: &LinkState) -> bool {
+        let rank =
+            |state: &LinkState| state.node.as_ref().map(|node| *node == self.broker.settings().node_name);
+        let before = {
+            let mut all = self.sys_topics.bridges.lock();
+            let bridges = all.entry(vhost.to_owned()).or_default();
+            let is_excess = state.node.is_none() && bridges.len() >= BRIDGES_MAX;
+            if bridges.get(name).map_or(is_excess, |known| rank(known) > rank(state)) {
+                return false;
             }
-            bridges.insert(name.to_owned(), state);
+            bridges.insert(name.to_owned(), state.clone())
+        };
+        if before.is_none_or(|before| before.is_up != state.is_up) {
+            self.notify_subscribers(Some(vhost), &[values::of_bridge(name, state.is_up)]);
         }
-        self.show(value);
+        true
     }
 
-    /// Shows the link state of one of this broker's bridges without waiting for the next update.
-    pub(in crate::mqtt) fn show_bridge(&self, name: &str, is_up: bool) {
-        self.sys_topics.bridges.lock().remove(name);
-        self.show(values::of_bridge(name, is_up));
-        self.spread(Update::Link(name.to_owned(), self.own_link(is_up)));
-    }
-
-    /// Sets a value, and sends it to subscribers if it has changed.
-    fn show(&self, value: Value) {
-        {
-            let mut shown = self.sys_topics.values();
-            if shown.contains(&value) {
-                return;
-            }
-            shown.retain(|(topic, _)| *topic != value.0);
-            shown.push(value.clone());
-        }
-        self.notify_subscribers(&[value]);
-    }
-
-    fn notify_subscribers(&self, changed: &[Value]) {
+    /// Sends values to the subscribers of one virtual host, or of all.
+    fn notify_subscribers(&self, vhost: Option<&str>, changed: &[Value]) {
         let subscribers: Vec<_> = {
             let all = self.sys_topics.subscribers();
-            all.iter().map(|((_, filter), subscriber)| (filter.clone(), subscriber.clone())).collect()
+            let meant =
+                all.iter().filter(|(_, to)| vhost.is_none_or(|vhost| to.vhost.name().as_str() == vhost));
+            meant.map(|((_, filter), subscriber)| (filter.clone(), subscriber.clone())).collect()
         };
         for (filter, subscriber) in subscribers {
             self.send(&subscriber, &filter, changed, Retain::No);

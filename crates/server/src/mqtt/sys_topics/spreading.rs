@@ -19,22 +19,33 @@ pub(super) struct LinkState {
     pub(super) node: Option<String>,
 }
 
+/// By virtual host and name.
+pub(super) type LinkStates = BTreeMap<String, BTreeMap<String, LinkState>>;
+
+fn each(states: &LinkStates) -> impl Iterator<Item = (&str, &str, &LinkState)> {
+    states.iter().flat_map(|(vhost, links)| links.iter().map(move |(name, state)| (&**vhost, &**name, state)))
+}
+
 /// A part of the next message to the other nodes.
 #[derive(Debug)]
 pub(super) enum Update {
-    Link(String, LinkState),
+    Link {
+        vhost: String,
+        name: String,
+        state: LinkState,
+    },
     /// Dropping this resumes a session.
     Awaited {
         _pending: Pending,
     },
 }
 
-/// Shows the states of bridges, by their names.
+/// Shows the states of bridges. Earlier releases, which would show them in all virtual hosts, lack these commands.
 #[derive(Serialize, Deserialize)]
-struct ShowLinks(BTreeMap<String, LinkState>);
+struct ShowLinks(LinkStates);
 
 impl Command for ShowLinks {
-    const NAME: &str = "show_bridge_links";
+    const NAME: &str = "show_bridge_states";
     const IS_BULKY: bool = false;
     type Output = bool;
 }
@@ -44,47 +55,46 @@ impl Command for ShowLinks {
 struct ListLinks {}
 
 impl Command for ListLinks {
-    const NAME: &str = "list_bridge_links";
-    type Output = BTreeMap<String, LinkState>;
+    const NAME: &str = "list_bridge_states";
+    type Output = LinkStates;
 }
 
 impl Mqtt {
     /// Begins to take the states of the other nodes.
     pub(in crate::mqtt) fn follow_links(self: &Arc<Self>) {
         self.serve(|mqtt, ShowLinks(links)| {
-            links.into_iter().for_each(|(name, state)| mqtt.note_link(&name, state));
+            each(&links).for_each(|(vhost, name, state)| _ = mqtt.note_link(vhost, name, state));
             true
         });
-        self.serve(|mqtt, ListLinks {}| {
-            let mut links = mqtt.sys_topics.bridges.lock().clone();
-            links.extend(mqtt.own_links());
-            links
-        });
+        self.serve(|mqtt, ListLinks {}| mqtt.sys_topics.bridges.lock().clone());
         let mqtt = self.clone();
         tokio::spawn(async move {
-            for (name, state) in mqtt.broker.call_others(&ListLinks {}).await.into_iter().flatten() {
-                if !mqtt.sys_topics.bridges.lock().contains_key(&name) {
-                    mqtt.note_link(&name, state);
+            for (vhost, name, state) in mqtt.broker.call_others(&ListLinks {}).await.iter().flat_map(each) {
+                let is_known =
+                    mqtt.sys_topics.bridges.lock().get(vhost).is_some_and(|links| links.contains_key(name));
+                // This node may no longer have the bridges of its last run.
+                if !is_known && state.node.as_ref() != Some(&mqtt.broker.settings().node_name) {
+                    mqtt.note_link(vhost, name, state);
                 }
             }
         });
     }
 
-    /// Repeats the states of this node's bridges for nodes that have missed them, and ends the links of offline nodes.
+    /// Forgets deleted virtual hosts, and ends the links of offline nodes. Repeats the states of this node's bridges
+    /// for nodes that have missed them.
     pub(super) fn refresh_links(&self) {
-        self.own_links().into_iter().for_each(|(name, state)| self.spread(Update::Link(name, state)));
-        for state in self.sys_topics.bridges.lock().values_mut() {
-            state.is_up &= state.node.as_ref().is_none_or(|node| self.broker.is_online(node));
+        let known = self.sys_topics.bridges.lock().clone();
+        let is_offline =
+            |node: &String| *node != self.broker.settings().node_name && !self.broker.is_online(node);
+        for (vhost, name, state) in
+            each(&known).filter(|(.., state)| state.node.as_ref().is_some_and(is_offline))
+        {
+            self.note_link(vhost, name, &LinkState { is_up: false, ..state.clone() });
         }
-    }
-
-    fn own_links(&self) -> Vec<(String, LinkState)> {
-        let bridges = self.broker.connections().bridges().list();
-        bridges.iter().map(|bridge| (bridge.name.clone(), self.own_link(bridge.link().is_up))).collect()
-    }
-
-    pub(super) fn own_link(&self, is_up: bool) -> LinkState {
-        LinkState { is_up, node: Some(self.broker.settings().node_name.clone()) }
+        for vhost in known.keys().filter(|vhost| self.broker.vhost(vhost).is_err()) {
+            self.sys_topics.bridges.lock().remove(vhost);
+        }
+        self.broker.connections().bridges().list().iter().for_each(|bridge| self.show_bridge(bridge));
     }
 
     /// Returns the positions of a session at which the other nodes show all earlier changes.
@@ -102,10 +112,10 @@ impl Mqtt {
         let (broker, updates) = (self.broker.clone(), self.sys_topics.updates.clone());
         tokio::spawn(async move {
             while let Some(round) = updates.take() {
-                let mut links = BTreeMap::new();
+                let mut links = LinkStates::new();
                 for update in &round {
-                    if let Update::Link(name, state) = update {
-                        links.insert(name.clone(), state.clone());
+                    if let Update::Link { vhost, name, state } = update {
+                        links.entry(vhost.clone()).or_default().insert(name.clone(), state.clone());
                     }
                 }
                 broker.call_others(&ShowLinks(links)).await;

@@ -23,7 +23,8 @@ impl Session {
         }
         let subscriber = Subscriber { vhost: self.client.vhost.clone(), queue };
         if sends_now {
-            let values = self.mqtt.sys_values();
+            let mut values = self.mqtt.sys_values();
+            values.extend(self.mqtt.sys_topics.bridges_of(self.client.vhost.name()));
             self.mqtt.send(&subscriber, filter, &values, Retain::Retained);
         }
         self.mqtt.sys_topics.subscribers().insert((self.client.info.id, filter.into()), subscriber);

@@ -82,9 +82,6 @@ impl History {
             }
         }
         values.extend(counts.into_iter().map(|(name, count)| (name.to_owned(), count.to_string())));
-        let bridges = mqtt.broker.connections().bridges().list();
-        values.extend(bridges.iter().map(|bridge| of_bridge(&bridge.name, bridge.link().is_up)));
-        values.extend(mqtt.sys_topics.bridges());
         values
     }
 }

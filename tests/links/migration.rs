@@ -13,15 +13,15 @@ fn words(step: &str, old: &Broker) -> [String; 6] {
     ["migrate", step, "--from", &from, "--amqp-uri", &uri].map(str::to_owned)
 }
 
-fn migrate(new: &Broker, step: &str, old: &Broker) -> String {
+pub(super) fn migrate(new: &Broker, step: &str, old: &Broker) -> String {
     new.ctl(&words(step, old).each_ref().map(String::as_str))
 }
 
-fn refused(new: &Broker, step: &str, old: &Broker) -> String {
+pub(super) fn refused(new: &Broker, step: &str, old: &Broker) -> String {
     new.ctl_refused(&words(step, old).each_ref().map(String::as_str))
 }
 
-fn await_clients(broker: &Broker, count: usize) {
+pub(super) fn await_clients(broker: &Broker, count: usize) {
     let is_client = |row: &&serde_json::Value| row["client_properties"]["product"] != "posthouse";
     eventually(|| {
         (broker.http().get("connections").as_array()?.iter().filter(is_client).count() == count).then_some(())

@@ -1,8 +1,10 @@
 //! Shovels, federation and migration between two brokers. With `POSTHOUSE_TEST_CLUSTER` each is three nodes.
 
+mod delivery_limits;
 mod failures;
 mod federation;
 mod migration;
+mod refusals;
 mod shovels;
 
 use posthouse_testkit::{Broker, Options, Queue};

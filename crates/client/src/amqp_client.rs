@@ -58,6 +58,7 @@ impl Client {
             name: None,
             tune: Tune { frame_max: FRAME_MAX, heartbeat: heartbeat_s, ..Tune::default() },
             cluster_name: None,
+            is_link: false,
         };
         let (mut out, mut is_open) = (AMQP_0_9_1.to_vec(), false);
         while !is_open {

@@ -19,7 +19,7 @@ use crate::pump::Weighed;
 const ANSWER_TIME: Duration = Duration::from_secs(60);
 
 /// A message, as slices of the bytes that were read.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Message {
     /// The payload of its `basic.deliver` or `basic.return`.
     pub(crate) method: Bytes,

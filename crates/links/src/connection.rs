@@ -103,6 +103,8 @@ pub(crate) struct Connection {
     pub(crate) endpoint: Endpoint,
     /// As the server calls itself.
     pub(crate) cluster_name: String,
+    /// Whether the server counts no failed deliveries for a link, and says which messages are invalid.
+    pub(crate) knows_links: bool,
     pub(crate) tune: Tune,
     pub(crate) outbound: mpsc::UnboundedSender<Outbound>,
     pub(crate) budget: Arc<Budget>,
@@ -123,6 +125,7 @@ impl Connection {
             name: Some(name),
             tune: Tune { channel_max: *channel_max, frame_max: *frame_max, heartbeat },
             cluster_name: None,
+            is_link: true,
         };
         let (mut input, mut out, mut is_open) = (BytesMut::new(), AMQP_0_9_1.to_vec(), false);
         while !is_open {
@@ -149,7 +152,14 @@ impl Connection {
         let task = Task { tune, slots, next_number: 1, blocked: None, input, out, written: 0 };
         tokio::spawn(task.run(socket, commands, budget.clone()));
         let cluster_name = login.cluster_name.unwrap_or_else(|| uri.host.clone());
-        Ok(Self { endpoint: endpoint.clone(), cluster_name, tune, outbound, budget })
+        Ok(Self {
+            endpoint: endpoint.clone(),
+            cluster_name,
+            knows_links: login.is_link,
+            tune,
+            outbound,
+            budget,
+        })
     }
 }
 

@@ -12,7 +12,7 @@ use crate::channel::Channel;
 use crate::connection::{Connection, Failure};
 
 const NOT_FOUND: u16 = 404;
-const PRECONDITION_FAILED: u16 = 406;
+pub(crate) const PRECONDITION_FAILED: u16 = 406;
 
 /// Asks for the length of a queue.
 pub(crate) fn look_at(queue: &str) -> Method<'_> {

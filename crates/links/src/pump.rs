@@ -3,6 +3,7 @@
 //! A message that the destination refuses or never answers is sent again from here. It is not returned to its source,
 //! which would count that towards the delivery limit. After such a failure the window begins at one message and
 //! doubles with each round trip, so a message that always fails does not drag others along.
+//! One that the destination can never take is set aside: it counts as done with once it is kept elsewhere.
 
 use std::collections::VecDeque;
 
@@ -18,6 +19,8 @@ struct Held<M> {
     /// Its delivery tag, until that may be acknowledged or its channel is gone.
     tag: Option<u64>,
     is_sent: bool,
+    /// Whether it is on its way to another place than the destination.
+    is_aside: bool,
 }
 
 pub(crate) struct Pump<M> {
@@ -35,6 +38,8 @@ pub(crate) struct Pump<M> {
     first_publish: u64,
     unanswered: usize,
     window: usize,
+    /// The messages below this number are sent one at a time.
+    suspects_end: u64,
     /// Whether the destination has refused a message, and nothing is sent until [`Self::retry`].
     is_halted: bool,
     /// Whether the destination has failed, and has confirmed nothing since.
@@ -57,6 +62,7 @@ impl<M: Weighed> Pump<M> {
             first_publish: 1,
             unanswered: 0,
             window: prefetch.into(),
+            suspects_end: 0,
             is_halted: false,
             is_troubled: false,
             settled: 0,
@@ -71,7 +77,7 @@ impl<M: Weighed> Pump<M> {
         if let Some(message) = &message {
             (self.pending, self.bytes) = (self.pending + 1, self.bytes + message.bytes());
         }
-        self.held.push_back(Held { message, tag: Some(tag), is_sent: false });
+        self.held.push_back(Held { message, tag: Some(tag), is_sent: false, is_aside: false });
         self.advance();
     }
 
@@ -80,7 +86,10 @@ impl<M: Weighed> Pump<M> {
         // With early acknowledgements, only the second bound stops the source behind a message without an answer.
         while !self.is_halted && self.unanswered < self.window && self.scanned < self.prefetch {
             let Some(held) = self.held.get_mut(self.scanned) else { break };
-            if let Some(message) = held.message.as_ref().filter(|_| !held.is_sent) {
+            if let Some(message) = held.message.as_ref().filter(|_| !held.is_sent && !held.is_aside) {
+                if self.unanswered > 0 && self.front < self.suspects_end {
+                    break;
+                }
                 publish(message);
                 self.published.push_back(Some(self.front + self.scanned as u64));
                 (held.is_sent, self.unanswered) = (true, self.unanswered + 1);
@@ -120,6 +129,36 @@ impl<M: Weighed> Pump<M> {
         self.advance();
     }
 
+    /// Notes that one of the unanswered messages has closed the channel. Returns its publish if there is only one.
+    /// Otherwise they are sent singly the next time, which tells.
+    pub(crate) fn find_culprit(&mut self) -> Option<u64> {
+        let last = self.published.iter().rposition(Option::is_some)?;
+        self.suspects_end = self.suspects_end.max(self.published[last]? + 1);
+        (self.unanswered == 1).then_some(self.first_publish + last as u64)
+    }
+
+    /// Expects no answer to a publish any more. Returns the message with its number, for [`Self::end_aside`].
+    pub(crate) fn set_aside(&mut self, publish: u64) -> Option<(u64, &M)> {
+        let index = usize::try_from(publish.checked_sub(self.first_publish)?).ok()?;
+        let number = self.published.get_mut(index)?.take()?;
+        self.unanswered -= 1;
+        let held = self.held.get_mut(number.checked_sub(self.front)? as usize)?;
+        (held.is_sent, held.is_aside) = (false, true);
+        Some((number, held.message.as_ref()?))
+    }
+
+    /// Is done with a message that was set aside. Unless it is kept elsewhere, it counts as refused for now.
+    pub(crate) fn end_aside(&mut self, number: u64, is_kept: bool) {
+        let Some(index) = number.checked_sub(self.front).map(|index| index as usize) else { return };
+        if is_kept {
+            self.is_troubled &= self.is_halted;
+            self.release(index);
+            self.advance();
+        } else {
+            (self.held[index].is_aside, self.is_halted, self.is_troubled) = (false, true, true);
+        }
+    }
+
     /// Whether refused messages wait for [`Self::retry`], and all others are answered.
     pub(crate) fn awaits_retry(&self) -> bool {
         self.is_halted && self.unanswered == 0
@@ -140,10 +179,11 @@ impl<M: Weighed> Pump<M> {
 
     /// Forgets the messages that the source has taken back. While the destination fails, one stays as a probe, so that
     /// the link does not consume again, and use up delivery limits, before the destination takes messages.
-    pub(crate) fn lose_source(&mut self) {
+    /// All stay if the source `may_drop` them instead.
+    pub(crate) fn lose_source(&mut self, may_drop: bool) {
         for index in 0..self.held.len() {
             let is_probe = index == 0 && self.is_troubled;
-            if self.held[index].tag.take().is_some() && !is_probe {
+            if self.held[index].tag.take().is_some() && !is_probe && !may_drop {
                 self.release(index);
             }
         }
@@ -224,6 +264,8 @@ mod tests {
         unanswered: Vec<(u64, u64)>,
         publishes: u64,
         arrived: Vec<u64>,
+        /// Messages on their way to another place, with their numbers.
+        aside: Vec<(u64, u64)>,
     }
 
     impl World {
@@ -237,6 +279,7 @@ mod tests {
                 unanswered: Vec::new(),
                 publishes: 0,
                 arrived: Vec::new(),
+                aside: Vec::new(),
             }
         }
 
@@ -264,8 +307,19 @@ mod tests {
                 }
                 11 => {
                     (self.delivered, self.acked) = (0, 0);
-                    self.pump.lose_source();
+                    self.pump.lose_source(choice.is_multiple_of(3) && choice > 0);
                 }
+                12 if !self.unanswered.is_empty() => {
+                    let aside = self.pump.set_aside(self.unanswered.remove(chosen).0);
+                    self.aside.extend(aside.map(|(number, message)| (number, *message)));
+                }
+                13 | 14 => {
+                    for (number, message) in self.aside.drain(..) {
+                        self.arrived.extend((step == 13).then_some(message));
+                        self.pump.end_aside(number, step == 13);
+                    }
+                }
+                15 => _ = self.pump.find_culprit(),
                 _ => {}
             }
             self.pump.send(|message| {
@@ -290,12 +344,12 @@ mod tests {
 
         #[test]
         fn every_message_arrives_and_each_failure_repeats_at_most_a_prefetch(
-            steps in prop::collection::vec((0..12u8, any::<usize>()), 0..150),
+            steps in prop::collection::vec((0..16u8, any::<usize>()), 0..150),
             acks_early: bool,
         ) {
             let mut world = World::new(acks_early);
             steps.iter().for_each(|step| world.step(*step));
-            (0..300).for_each(|_| [0, 4, 9].into_iter().for_each(|step| world.step((step, 0))));
+            (0..300).for_each(|_| [0, 4, 9, 13].into_iter().for_each(|step| world.step((step, 0))));
             let distinct: BTreeSet<_> = world.arrived.iter().collect();
             prop_assert_eq!((distinct.len(), world.queue.len(), world.pump.pending()), (60, 0, 0));
             let failures = steps.iter().filter(|(step, _)| *step == 11).count();

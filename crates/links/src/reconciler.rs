@@ -11,6 +11,7 @@ use posthouse_node::broker::Broker;
 use posthouse_node::clock::now_ms;
 use posthouse_node::links::Switch;
 use posthouse_node::links::endpoint::{Endpoint, Standing};
+use posthouse_node::links::refused;
 use posthouse_node::links::status::{LinkId, LinkRow, LinkState};
 use posthouse_node::links::wanted::{self, Binding, WantedLink};
 use posthouse_node::monitoring::events::OPERATOR;
@@ -136,7 +137,12 @@ impl Reconciler {
                 !link.is_here(&broker, id) || !running.is_as(link, pause) || restarts.contains(id)
             })
         };
+        // The source remembers its counts when a link is restarted, as for each phase of a migration.
+        let mut failed = HashMap::new();
         for (id, running) in self.running.extract_if(.., is_over).collect::<Vec<_>>() {
+            failed.extend(
+                broker.links().rows.lock().get(&id).map(|row| (id.clone(), row.lock().failed_deliveries)),
+            );
             let dial = |endpoints: &[Endpoint]| self.dialer(&id, "source", endpoints, Standing::Trusted);
             let cleanup = pause
                 .is_none()
@@ -147,7 +153,9 @@ impl Reconciler {
         for (id, link) in vhosts.values().flat_map(|wanted| &wanted.links) {
             match self.running.get_mut(id) {
                 Some(running) => running.follow(link),
-                None if link.is_here(&broker, id) => self.start(id, link, pause),
+                None if link.is_here(&broker, id) => {
+                    self.start(id, link, pause, failed.remove(id).unwrap_or(0))
+                }
                 None => {}
             }
         }
@@ -170,10 +178,16 @@ impl Reconciler {
             })
     }
 
-    fn start(&mut self, id: &LinkId, link: &WantedLink, pause: Option<&str>) {
+    fn start(&mut self, id: &LinkId, link: &WantedLink, pause: Option<&str>, failed_deliveries: u64) {
         let node = self.broker.settings().node_name.clone();
-        let mut row =
-            LinkRow { link: id.clone(), id: id.digest(), node, since: now_ms(), ..LinkRow::default() };
+        let mut row = LinkRow {
+            link: id.clone(),
+            id: id.digest(),
+            node,
+            since: now_ms(),
+            failed_deliveries,
+            ..LinkRow::default()
+        };
         link.plan.iter().for_each(|plan| row.describe(plan));
         let plan = link.allowed_plan(&self.broker);
         let hindrance = match (link.switch, &plan) {
@@ -201,6 +215,12 @@ impl Reconciler {
                     "destination",
                     &plan.destinations,
                     if plan.keeps_routes { Standing::Enqueuing } else { Standing::Trusted },
+                ),
+                aside: self.dialer(
+                    id,
+                    "refused",
+                    &refused::plan(id, &plan).destinations,
+                    Standing::Enqueuing,
                 ),
                 plan,
                 queue: link.queue.clone(),

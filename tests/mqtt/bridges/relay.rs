@@ -25,6 +25,22 @@ struct State {
     limits: VecDeque<usize>,
     open: Vec<TcpStream>,
     stalls: usize,
+    /// A word that clients do not get to see.
+    hidden: Option<&'static str>,
+    /// A word at which connections are cut before their clients get it, and how many more of them.
+    trap: Option<(&'static str, usize)>,
+}
+
+impl State {
+    /// Applies both words to bytes from the target. Returns where the connection is to be cut.
+    fn censor(&mut self, bytes: &mut [u8]) -> Option<usize> {
+        let find = |bytes: &[u8], word: &str| bytes.windows(word.len()).position(|at| at == word.as_bytes());
+        if let Some(at) = self.hidden.and_then(|word| find(bytes, word)) {
+            bytes[at] = b'_';
+        }
+        let (word, times) = self.trap.as_mut().filter(|(_, times)| *times > 0)?;
+        find(bytes, word).inspect(|_| *times -= 1)
+    }
 }
 
 impl Relay {
@@ -63,6 +79,16 @@ impl Relay {
         self.state.lock().limits.extend(bytes);
     }
 
+    /// Garbles a word in the bytes from the target.
+    pub(crate) fn hide(&self, word: &'static str) {
+        self.state.lock().hidden = Some(word);
+    }
+
+    /// Cuts a connection each of the next `times` that the target sends this word.
+    pub(crate) fn cut_at(&self, word: &'static str, times: usize) {
+        self.state.lock().trap = Some((word, times));
+    }
+
     /// Waits until a connection was cut by its limit.
     pub(crate) fn await_cut(&self) {
         self.cuts.recv_timeout(TIMEOUT).expect("the client goes on");
@@ -83,6 +109,11 @@ fn serve(client: TcpStream, state: &Arc<Mutex<State>>, cut: &Sender<()>) {
     std::thread::spawn(move || {
         let mut buffer = [0; 16_384];
         while let Ok(bytes @ 1..) = from_server.read(&mut buffer) {
+            let cut_at = of_thread.lock().censor(&mut buffer[..bytes]);
+            if let Some(at) = cut_at {
+                let _ = to_client.write_all(&buffer[..at]);
+                break;
+            }
             if of_thread.lock().stalls == stalls && to_client.write_all(&buffer[..bytes]).is_err() {
                 break;
             }

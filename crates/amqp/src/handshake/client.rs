@@ -2,7 +2,7 @@
 
 use posthouse_model::field::{FieldTable, FieldValue};
 
-use super::peer_properties::capabilities;
+use super::peer_properties::{LINKS, capabilities};
 use super::tune::{FRAME_MIN, Tune};
 use crate::method::{Method, write_method};
 
@@ -29,6 +29,8 @@ pub struct Login<'a> {
     pub tune: Tune,
     /// The name that the server gives its cluster, once it has.
     pub cluster_name: Option<String>,
+    /// Whether the client is a link; afterwards, whether the server treats it as one.
+    pub is_link: bool,
 }
 
 impl Login<'_> {
@@ -38,6 +40,7 @@ impl Login<'_> {
             Method::ConnectionStart { ref server_properties, .. } => {
                 self.cluster_name =
                     server_properties.get("cluster_name").and_then(FieldValue::as_str).map(str::to_owned);
+                self.is_link &= server_properties.get(LINKS) == Some(&FieldValue::Bool(true));
                 let (mechanism, response) = match self.credentials {
                     Some((user, password)) => ("PLAIN", format!("\0{user}\0{password}")),
                     None => ("EXTERNAL", String::new()),
@@ -74,6 +77,9 @@ impl Login<'_> {
         ];
         let texts =
             texts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), FieldValue::string(text?))));
-        FieldTable(texts.chain([("capabilities".to_owned(), capabilities(&CAPABILITIES))]).collect())
+        let link = self.is_link.then(|| (LINKS.to_owned(), FieldValue::Bool(true)));
+        FieldTable(
+            texts.chain(link).chain([("capabilities".to_owned(), capabilities(&CAPABILITIES))]).collect(),
+        )
     }
 }

@@ -7,6 +7,11 @@ use posthouse_model::field::{FieldTable, FieldValue};
 /// a server can do. The broker's own version is sent as `posthouse_version`.
 pub const COMPATIBLE_VERSION: &str = "4.4.0";
 
+/// A property that both sides give as `true`: the client that it is a shovel or a federation link, the server that it
+/// knows of those. The end of a link's channel is then no failed delivery, and the link is told which of its messages
+/// are [invalid](crate::messages::invalid).
+pub(super) const LINKS: &str = "posthouse_links";
+
 /// The server's capabilities: RabbitMQ's list.
 const SERVER_CAPABILITIES: [&str; 9] = [
     "publisher_confirms",
@@ -32,6 +37,7 @@ pub fn server_properties(cluster_name: &str, version: &str) -> FieldTable {
         text("product", "Posthouse"),
         text("version", COMPATIBLE_VERSION),
         text("posthouse_version", version),
+        (LINKS.into(), FieldValue::Bool(true)),
     ])
 }
 
@@ -49,6 +55,8 @@ pub struct ClientTraits {
     /// Expects `basic.qos` without `global` to change the prefetch of existing consumers too, as in the specification.
     /// This is py-amqp: its users (kombu, Celery) send `global` only to a broker named RabbitMQ.
     pub qos_of_specification: bool,
+    /// Is a shovel or a federation link of this product.
+    pub is_link: bool,
     /// The client's name for this connection.
     pub connection_name: Option<String>,
 }
@@ -66,6 +74,7 @@ impl ClientTraits {
             authentication_failure_close: can("authentication_failure_close"),
             basic_nack: can("basic.nack"),
             qos_of_specification: properties.get("product").and_then(FieldValue::as_str) == Some("py-amqp"),
+            is_link: properties.get(LINKS) == Some(&FieldValue::Bool(true)),
             connection_name: properties
                 .get("connection_name")
                 .and_then(FieldValue::as_str)

@@ -4,5 +4,6 @@ pub mod ack;
 pub mod assembler;
 pub mod content;
 pub mod deliver;
+pub mod invalid;
 pub mod publish;
 pub mod stream_offset;

@@ -114,7 +114,7 @@ impl Leader {
         let Some(lost) = self.nodes.get_mut(&node) else { return };
         lost.forget_claims();
         for (queue, ranges) in std::mem::take(&mut lost.held).iter() {
-            queues.settle(queue, &ranges, Settlement::Requeued(Return::Failed));
+            queues.settle(queue, &ranges, Settlement::Requeued(Return::Released));
         }
         for (id, seat) in std::mem::take(&mut lost.consumers) {
             queues.abandon(node, id, seat.queue);

@@ -269,7 +269,7 @@ fn deliveries_lost_in_transit_are_requeued() {
     assert_eq!(pair.queues.settled, [(2, 3, LOST)]);
     // Messages still held are requeued when the node dies.
     pair.leader.lose(NODE, &mut pair.queues);
-    assert_eq!(pair.queues.settled[1..], [(0, 1, Settlement::Requeued(Return::Failed))]);
+    assert_eq!(pair.queues.settled[1..], [(0, 1, Settlement::Requeued(Return::Released))]);
 }
 
 #[test]

@@ -1,10 +1,15 @@
 //! The consumer of a link at its source: when it begins, when it ends, and how far it is acknowledged.
+//!
+//! RabbitMQ counts a failed delivery for each message that is under way when it loses a link, and a quorum queue drops
+//! those that exceed its limit. So after such a loss the consumer's window is one message, and doubles whenever all of
+//! it has arrived. However often the link is cut, a message is then under way in few of the cuts.
 
 use std::time::Duration;
 
 use posthouse_amqp::method::Method;
 use posthouse_model::args::streams;
-use posthouse_model::field::FieldValue;
+use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_model::message::props::HeaderView;
 use posthouse_node::clock::now_ms;
 use posthouse_node::links::plan::Plan;
 use posthouse_node::links::progress::Progress;
@@ -32,7 +37,15 @@ enum State {
 pub(super) struct Consumer {
     pub(super) stamper: Stamper,
     state: State,
+    /// The present prefetch, and the one that it grows to.
+    window: u16,
     prefetch: u16,
+    /// Whether the source counts the link's failures against its messages.
+    pub(super) is_counted: bool,
+    /// Whether a message has come again, which those of a stream never do.
+    has_redelivery: bool,
+    /// The offset after the last delivery, while the window grows and the queue seems to be a stream.
+    next_offset: Option<i64>,
     /// The last delivery tag that was acknowledged.
     pub(super) acked: u64,
     /// The ready messages of the queue, when it was last asked.
@@ -42,11 +55,15 @@ pub(super) struct Consumer {
 }
 
 impl Consumer {
-    pub(super) fn new(stamper: Stamper, prefetch: u16, ready: u64) -> Self {
+    pub(super) fn new(stamper: Stamper, [window, prefetch]: [u16; 2], is_counted: bool, ready: u64) -> Self {
         Self {
             stamper,
             state: State::Absent,
+            window,
             prefetch,
+            is_counted,
+            has_redelivery: false,
+            next_offset: None,
             acked: 0,
             ready,
             looked_at: Instant::now(),
@@ -54,8 +71,58 @@ impl Consumer {
         }
     }
 
-    pub(super) fn prefetch(&self) -> u64 {
-        self.prefetch.into()
+    pub(super) fn window(&self) -> u64 {
+        self.window.into()
+    }
+
+    /// Whether the source may have sent messages that have not arrived.
+    pub(super) fn may_get_messages(&self) -> bool {
+        !matches!(self.state, State::Absent | State::Limiting)
+    }
+
+    pub(super) fn note_delivery(&mut self, is_redelivered: bool, header: &[u8]) {
+        self.ready = self.ready.saturating_sub(1);
+        self.has_redelivery |= is_redelivered;
+        if self.window < self.prefetch {
+            let offset = number_in(header, streams::OFFSET).filter(|_| !self.has_redelivery);
+            self.next_offset = offset.map(|offset| offset + 1);
+        }
+    }
+
+    /// Doubles a narrow window, to `most` messages at most, if all of it is `settled`. Returns false while the
+    /// acknowledgements must wait for that.
+    ///
+    /// A prefetch cannot be changed, so a new consumer takes over. The former one has no credit by then, which keeps
+    /// the order, and it ends second, which keeps an auto-delete queue.
+    pub(super) fn widen(&mut self, channel: &mut Channel, plan: &Plan, settled: u64, most: u64) -> bool {
+        let wider = (2 * self.window()).min(most).min(self.prefetch.into()) as u16;
+        let (State::Active(former), true) = (&self.state, wider > self.window) else { return true };
+        if settled < self.acked + self.window() {
+            return self.ready == 0;
+        }
+        if self.is_looking {
+            return false;
+        }
+        let (former, mut arguments) = (former.clone(), plan.consumer_arguments.clone());
+        arguments.0.extend(self.next_offset.map(|next| (streams::OFFSET.to_owned(), FieldValue::I64(next))));
+        self.window = wider;
+        let tag = Some(self.tag(plan)).filter(|tag| !tag.is_empty()).unwrap_or_else(|| "link".to_owned());
+        self.limit(channel);
+        channel.send(&consume(plan, &tag, true, arguments));
+        channel.send(&Method::BasicCancel { consumer_tag: &former, nowait: true });
+        self.state = State::Active(tag);
+        true
+    }
+
+    fn tag(&self, plan: &Plan) -> String {
+        match self.window < self.prefetch {
+            true => format!("link with a window of {}", self.window),
+            false => plan.consumer_tag.clone(),
+        }
+    }
+
+    fn limit(&self, channel: &mut Channel) {
+        channel.send(&Method::BasicQos { prefetch_size: 0, prefetch_count: self.window, global: false });
     }
 
     /// Whether no delivery and no answer can come.
@@ -66,11 +133,7 @@ impl Consumer {
     /// Begins to consume, unless it does, or an answer is awaited.
     pub(super) fn start(&mut self, channel: &mut Channel) {
         if self.is_absent() {
-            channel.send(&Method::BasicQos {
-                prefetch_size: 0,
-                prefetch_count: self.prefetch,
-                global: false,
-            });
+            self.limit(channel);
             self.state = State::Limiting;
         }
     }
@@ -119,7 +182,7 @@ impl Consumer {
         progress: &mut Progress,
     ) -> Result<(), Failure> {
         match Method::decode(payload).map_err(Failure::of)? {
-            Method::BasicQosOk {} => {
+            Method::BasicQosOk {} if self.state == State::Limiting => {
                 let mut arguments = plan.consumer_arguments.clone();
                 for (_, value) in arguments.0.iter_mut().filter(|(name, _)| name == streams::OFFSET) {
                     match (progress.offset, progress.began_s) {
@@ -129,17 +192,7 @@ impl Consumer {
                         _ => {}
                     }
                 }
-                let (queue, consumer_tag) = (&*plan.queue.name, &*plan.consumer_tag);
-                let (no_local, no_ack, exclusive, nowait) = Default::default();
-                channel.send(&Method::BasicConsume {
-                    queue,
-                    consumer_tag,
-                    no_local,
-                    no_ack,
-                    exclusive,
-                    nowait,
-                    arguments,
-                });
+                channel.send(&consume(plan, &self.tag(plan), false, arguments));
                 self.state = State::Starting;
             }
             Method::BasicConsumeOk { consumer_tag } => self.state = State::Active(consumer_tag.to_owned()),
@@ -156,4 +209,15 @@ impl Consumer {
         }
         Ok(())
     }
+}
+
+fn consume<'a>(plan: &'a Plan, consumer_tag: &'a str, nowait: bool, arguments: FieldTable) -> Method<'a> {
+    let (queue, (no_local, no_ack, exclusive)) = (&*plan.queue.name, Default::default());
+    Method::BasicConsume { queue, consumer_tag, no_local, no_ack, exclusive, nowait, arguments }
+}
+
+/// Returns a header of a message, if it is a count that can be raised.
+pub(super) fn number_in(header: &[u8], name: &str) -> Option<i64> {
+    let value = HeaderView::parse(header).ok()?.headers()?.get(name.as_bytes())?;
+    FieldValue::from_raw_value(value).ok()?.as_int().filter(|number| (0..i64::MAX).contains(number))
 }

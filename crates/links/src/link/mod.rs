@@ -3,7 +3,9 @@
 //! Each end is opened again by itself. While the destination is away, the deliveries stay unacknowledged here; the
 //! source is consumed only while the destination is open.
 
+mod aside;
 mod consumer;
+mod cuts;
 mod reporting;
 
 use std::collections::VecDeque;
@@ -13,10 +15,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use posthouse_amqp::messages::ack::Ack;
+use posthouse_amqp::messages::invalid::Invalid;
 use posthouse_amqp::method::Method;
 use posthouse_model::args::streams;
-use posthouse_model::field::raw_table::RawValue;
-use posthouse_model::message::props::HeaderView;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
 use posthouse_node::links::plan::{Feed, Limit, Plan, Target};
@@ -36,7 +37,9 @@ use crate::ends::{End, FIRST_PAUSE, News, Opened};
 use crate::preparing;
 use crate::pump::Pump;
 use crate::stamping::{Delivery, Stamped, Stamper};
-use consumer::Consumer;
+use aside::{Aside, Outcome};
+use consumer::{Consumer, number_in};
+use cuts::Cuts;
 use reporting::Reporter;
 
 /// How long a link that is stopped waits for the confirms of what it holds.
@@ -65,6 +68,8 @@ pub(crate) struct Setup {
     pub(crate) bindings: watch::Receiver<Arc<[Binding]>>,
     pub(crate) source: Arc<Dialer>,
     pub(crate) destination: Arc<Dialer>,
+    /// For the queue of refused messages.
+    pub(crate) aside: Arc<Dialer>,
     pub(crate) row: Arc<Mutex<LinkRow>>,
 }
 
@@ -76,6 +81,9 @@ struct Link {
     /// Present while the source is open.
     consumer: Option<Consumer>,
     reporter: Reporter,
+    aside: Aside,
+    /// Those from a source that counts them as failed deliveries.
+    cuts: Cuts,
     /// When refused messages are sent again.
     retry_at: Option<Instant>,
     retries: Backoff,
@@ -115,6 +123,7 @@ pub(crate) async fn run(setup: Setup, mut stop: oneshot::Receiver<()>) -> bool {
                     link.lose_destination(&failure);
                 }
             }
+            outcome = link.aside.next(&link.setup) => link.on_aside(&outcome),
             _ = &mut stop, if link.stop_at.is_none() => link.stop_at = Some(Instant::now() + STOP_TIME),
             () = &mut timer => {}
         }
@@ -163,6 +172,8 @@ impl Link {
             }),
             consumer: None,
             reporter: Reporter::new(setup.row.clone()),
+            aside: Aside::default(),
+            cuts: Cuts::default(),
             retry_at: None,
             retries: Backoff::new(FIRST_PAUSE..=plan.reconnect_delay.max(Duration::from_secs(1))),
             progress,
@@ -191,7 +202,12 @@ impl Link {
                     .map_or(plan.prefetch, |left| left.clamp(1, plan.prefetch.into()) as u16);
                 let stamper =
                     Stamper::new(plan, channel.connection(), [&broker.cluster_name(), &id.vhost, &id.name]);
-                self.consumer = Some(Consumer::new(stamper, prefetch, ready));
+                let is_counted = !channel.connection().knows_links && !plan.reads_stream();
+                let window = if is_counted && self.cuts.are_known { 1 } else { prefetch };
+                self.consumer = Some(Consumer::new(stamper, [window, prefetch], is_counted, ready));
+                if is_counted {
+                    self.reporter.note_failed(self.cuts.note_opened(ready));
+                }
                 self.reporter.note_source(&channel.connection().endpoint);
                 None
             }
@@ -206,15 +222,19 @@ impl Link {
                         .ok_or_else(|| Failure::of("expected basic.deliver"))?;
                     let (tag, stamped) =
                         (delivery.tag, consumer.stamper.stamp(plan, delivery, &message.header));
-                    if let Some(offset) = reads_stream.then(|| offset_of(&message.header)).flatten() {
+                    if let Some(offset) =
+                        reads_stream.then(|| number_in(&message.header, streams::OFFSET)).flatten()
+                    {
                         self.progress.offset.get_or_insert(offset);
                         self.offsets.push_back((tag, offset));
                     }
+                    consumer.note_delivery(delivery.redelivered, &message.header);
+                    let failed = delivery.redelivered.then(|| number_in(&message.header, "x-delivery-count"));
+                    self.cuts.note_delivery(failed.map(|failed| failed.map_or(0, i64::unsigned_abs)));
                     let is_dropped = matches!(stamped, Stamped::Dropped);
                     if let Stamped::Header(header) = stamped {
                         message.header = Bytes::from(header);
                     }
-                    consumer.ready = consumer.ready.saturating_sub(1);
                     self.pump.take(tag, (!is_dropped).then_some(message));
                 }
             }
@@ -230,9 +250,18 @@ impl Link {
         if next.is_none() {
             self.reporter.note_destination(&channel.connection().endpoint);
         }
+        let cause = match channel.connection().knows_links {
+            true => "its queue may be full",
+            false => "it gives no reason, but a full queue is the usual one",
+        };
         while let Some(event) = next {
             match (event, &self.setup.plan.target) {
                 (Event::Blocked, _) => {}
+                (Event::Message(ref returned), _) if let Some(invalid) = Invalid::parse(&returned.method) => {
+                    if let Some(message) = self.pump.set_aside(invalid.publish) {
+                        self.aside.add(message, invalid.reason);
+                    }
+                }
                 // Its confirm follows, and must not count.
                 (Event::Message(_), Target::Queue(queue)) => {
                     return Err(Failure::of(format_args!("the queue '{}' is missing", queue.name)));
@@ -245,8 +274,7 @@ impl Link {
                         Method::decode(&payload)
                     {
                         self.pump.answer(delivery_tag, multiple, false);
-                        self.reporter.refusal =
-                            Some("the destination refuses messages; its queue may be full".to_owned());
+                        self.reporter.refusal = Some(format!("the destination refuses messages; {cause}"));
                     }
                 }
             }
@@ -254,21 +282,44 @@ impl Link {
         }
         if self.pump.forwarded() > before && !self.pump.is_troubled() {
             self.retries.reset();
-            self.source.note_success();
+            // Each cut takes from the delivery limits, so the pauses start over only after a connection that lasts.
+            if !self.cuts.are_known {
+                self.source.note_success();
+            }
             self.destination.note_success();
         }
         Ok(())
     }
 
+    fn on_aside(&mut self, outcome: &Outcome) {
+        outcome.messages.iter().for_each(|&(number, is_kept)| self.pump.end_aside(number, is_kept));
+        self.reporter.note_aside(outcome, &self.aside.reason);
+        if outcome.failure.is_none() {
+            self.destination.note_success();
+        }
+    }
+
     fn lose_source(&mut self, failure: &Failure) {
         self.progress = self.present_progress();
-        self.consumer = None;
+        let counted = self.consumer.take().filter(|consumer| consumer.is_counted);
+        if let Some(consumer) = counted.as_ref().filter(|consumer| consumer.may_get_messages()) {
+            self.reporter.note_failed(self.cuts.note_cut(consumer.acked));
+        }
         self.offsets.clear();
-        self.pump.lose_source();
+        self.pump.lose_source(self.cuts.are_known || counted.is_some());
         self.source.fail(format!("source: {}", failure.text));
     }
 
     fn lose_destination(&mut self, failure: &Failure) {
+        // A missing permission may yet be granted, so the message stays as long as it holds up no other.
+        let is_in_the_way =
+            self.pump.pending() > 1 || self.consumer.as_ref().is_some_and(|consumer| consumer.ready > 0);
+        if aside::is_of_message(failure, &self.setup.plan)
+            && let Some(publish) = self.pump.find_culprit().filter(|_| is_in_the_way)
+            && let Some(message) = self.pump.set_aside(publish)
+        {
+            self.aside.add(message, &failure.text);
+        }
         self.pump.lose_destination();
         let problem = format!("destination: {}", failure.text);
         (self.retry_at, self.reporter.refusal) = (None, Some(problem.clone()));
@@ -362,13 +413,16 @@ impl Link {
             consumer.start(channel);
         }
         // An acknowledgement is also credit, and a message that is delivered in vain counts as failed.
+        let settled = self.pump.settled();
+        let most = self.progress.left.map_or(u64::MAX, |left| left.saturating_sub(settled));
         let allowed = match self.progress.left {
             _ if consumer.is_absent() => u64::MAX,
             _ if self.stop_at.is_some() || self.sated_since.is_some() => 0,
-            Some(left) => left.saturating_sub(consumer.prefetch()),
+            _ if !consumer.widen(channel, plan, settled, most) => 0,
+            Some(left) => left.saturating_sub(consumer.window()),
             None => u64::MAX,
         };
-        consumer.ack(channel, self.pump.settled().min(allowed));
+        consumer.ack(channel, settled.min(allowed));
         while let Some((_, offset)) = self.offsets.pop_front_if(|(tag, _)| *tag <= consumer.acked) {
             self.progress.offset = Some(offset + 1);
         }
@@ -378,12 +432,5 @@ impl Link {
         channel.flush();
         let demand_at = demand.map(|_| now + DEMAND_PERIODS[usize::from(!is_waiting)]);
         look_at.into_iter().chain(demand_at).min()
-    }
-}
-
-fn offset_of(header: &[u8]) -> Option<i64> {
-    match HeaderView::parse(header).ok()?.headers()?.get(streams::OFFSET.as_bytes())? {
-        RawValue::I64(offset) if offset < i64::MAX => Some(offset),
-        _ => None,
     }
 }

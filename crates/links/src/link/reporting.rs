@@ -6,11 +6,14 @@ use std::time::Duration;
 use posthouse_model::sync::Mutex;
 use posthouse_node::clock::now_ms;
 use posthouse_node::links::endpoint::Endpoint;
+use posthouse_node::links::refused;
 use posthouse_node::links::status::{LinkRow, LinkState};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
+use super::aside::Outcome;
 use crate::channel::Message;
+use crate::connection::Failure;
 use crate::ends::End;
 use crate::pump::Pump;
 
@@ -28,6 +31,9 @@ pub(super) struct Reporter {
     pub(super) unroutable: u64,
     /// How the destination has last failed to take a message.
     pub(super) refusal: Option<String>,
+    /// That a message was set aside, until the running link shows it as its last problem.
+    set_aside: Option<String>,
+    aside_logged_at: Option<Instant>,
     /// The confirms when the present period began.
     counted: (Instant, u64),
     /// When the link last had a confirm, or nothing to wait for.
@@ -42,11 +48,54 @@ impl Reporter {
     pub(super) fn new(row: Arc<Mutex<LinkRow>>) -> Self {
         let (now, (unroutable, refusal, is_busy, warned_at, is_warned)) =
             (Instant::now(), Default::default());
-        Self { row, unroutable, refusal, counted: (now, 0), moved_at: now, is_busy, warned_at, is_warned }
+        Self {
+            row,
+            unroutable,
+            refusal,
+            set_aside: None,
+            aside_logged_at: None,
+            counted: (now, 0),
+            moved_at: now,
+            is_busy,
+            warned_at,
+            is_warned,
+        }
     }
 
     pub(super) fn note_source(&self, endpoint: &Endpoint) {
         self.row.lock().src_uri = endpoint.to_string();
+    }
+
+    /// Notes that the source may have counted so many failed deliveries of a message.
+    pub(super) fn note_failed(&self, deliveries: u64) {
+        let mut row = self.row.lock();
+        row.failed_deliveries = row.failed_deliveries.max(deliveries);
+    }
+
+    /// Notes what has become of messages that the destination has refused for good.
+    pub(super) fn note_aside(&mut self, outcome: &Outcome, reason: &str) {
+        let (row, now) = (&mut *self.row.lock(), Instant::now());
+        let queue = refused::queue_of(&row.link);
+        row.refused += outcome.messages.iter().filter(|(_, is_kept)| *is_kept).count() as u64;
+        if let Some(Failure { text, .. }) = &outcome.failure {
+            self.refusal = Some(format!(
+                "the destination refuses a message: {reason}; '{queue}' cannot keep it: {text}"
+            ));
+            return;
+        }
+        self.set_aside =
+            Some(format!("the destination has refused a message, which is kept in '{queue}': {reason}"));
+        self.moved_at = now;
+        if self.aside_logged_at.is_none_or(|at| now > at + LOG_PERIOD) {
+            warn!(
+                vhost = row.link.vhost,
+                name = row.link.name,
+                queue,
+                reason,
+                "link sets refused messages aside"
+            );
+            self.aside_logged_at = Some(now);
+        }
     }
 
     pub(super) fn note_destination(&self, endpoint: &Endpoint) {
@@ -129,6 +178,6 @@ impl Reporter {
             }
             _ => {}
         }
-        (row.state, row.error) = (state, problem.or(row.error.take()));
+        (row.state, row.error) = (state, problem.or_else(|| self.set_aside.take()).or(row.error.take()));
     }
 }

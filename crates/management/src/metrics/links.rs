@@ -8,7 +8,7 @@ use super::text::{Family, Kind, Text};
 /// A metric, and one link's part of it.
 type Row = (Family, fn(&LinkRow) -> u64);
 
-const METRICS: [Row; 5] = [
+const METRICS: [Row; 6] = [
     (Family { name: "links", kind: Kind::Gauge, help: "Links of a shovel or an upstream" }, |_| 1),
     (
         Family { name: "links_broken", kind: Kind::Gauge, help: "Those that neither run nor are paused" },
@@ -37,6 +37,14 @@ const METRICS: [Row; 5] = [
             help: "Those of them that no queue has taken",
         },
         |link| link.unroutable,
+    ),
+    (
+        Family {
+            name: "link_refused_total",
+            kind: Kind::Counter,
+            help: "Messages that destinations can never take, and that were set aside",
+        },
+        |link| link.refused,
     ),
 ];
 

@@ -9,6 +9,7 @@ mod fields;
 mod migration;
 pub mod plan;
 pub mod progress;
+pub mod refused;
 mod shovel;
 pub mod status;
 pub mod wanted;

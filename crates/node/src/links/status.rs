@@ -86,6 +86,12 @@ pub struct LinkRow {
     pub rate: f64,
     /// Those of them that the destination's exchange had no queue for.
     pub unroutable: u64,
+    /// Messages that the destination can never take, and that were put into the link's [queue](super::refused).
+    #[serde(default)]
+    pub refused: u64,
+    /// The most failed deliveries of one message that the source may have counted when it lost the link.
+    #[serde(default)]
+    pub failed_deliveries: u64,
     /// Messages that the link holds.
     pub pending: u64,
     /// Those, and the messages that are ready at the source; none while the source is out of reach.

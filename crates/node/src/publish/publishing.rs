@@ -383,6 +383,12 @@ impl Publishing {
         self.routes.get(route).slot.is_some_and(|slot| self.publisher.refuses_now(slot, body_bytes as u64))
     }
 
+    /// Whether a queue of the route would refuse so large a body even if it were empty.
+    pub fn never_fits(&mut self, client: &Client, route: RouteId, body_bytes: usize) -> bool {
+        let slot = self.routes.get(route).slot;
+        slot.is_some_and(|slot| self.publisher.never_fits(slot, &client.vhost, body_bytes as u64))
+    }
+
     /// The minority in which this node cannot get a confirm for a message of the route.
     pub(crate) fn minority_of(&self, client: &Client, route: RouteId) -> Option<Minority> {
         let minority = client.broker.minority()?;

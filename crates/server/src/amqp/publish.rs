@@ -4,6 +4,7 @@ use posthouse_amqp::errors;
 use posthouse_amqp::frame::{self, Frame, FrameKind};
 use posthouse_amqp::messages::assembler::Step;
 use posthouse_amqp::messages::deliver::Return;
+use posthouse_amqp::messages::invalid::Invalid;
 use posthouse_amqp::messages::publish::{PublishView, is_publish};
 use posthouse_amqp::reply::ReplyError;
 use posthouse_model::errors::BrokerError;
@@ -218,10 +219,22 @@ impl Session {
         let Some(channel) = channel::find(&mut self.channels, number) else { return Ok(()) };
         let mut published = channel.published;
         let outcome = published.count(self.publishing.get(&self.client), |publishing| {
+            // A series skips this, but a link sends a refused message again by itself.
+            let never_fits = self.peer.is_link && publishing.never_fits(&self.client, route, body.len());
             match publishing.publish(&self.client, route, Message { header, body }, channel.source()) {
                 // The channel stays open, as when a queue is full.
-                Err(BrokerError::InvalidBody { .. }) => {
+                Err(BrokerError::InvalidBody { rule, .. }) => {
+                    if self.peer.is_link {
+                        // The violation may quote the body, which the link's status must not.
+                        let reason = format!("it is invalid by the schema rule '{rule}'");
+                        tell_link(&mut self.out.bytes, channel.source().origin, &reason);
+                    }
                     publishing.refuse(channel.source().origin);
+                    Ok(Outcome::Accepted)
+                }
+                Ok(Outcome::Accepted) if never_fits => {
+                    let reason = "it is larger than the max-length-bytes of its queue";
+                    tell_link(&mut self.out.bytes, channel.source().origin, reason);
                     Ok(Outcome::Accepted)
                 }
                 outcome => outcome,
@@ -255,6 +268,12 @@ impl Session {
         let to = Destination { exchange, routing_key, mandatory };
         Ok(self.publishing.get(&self.client).add_route(&mut self.client, payload, to)?)
     }
+}
+
+/// Tells a link why its message is refused for good.
+#[cold]
+fn tell_link(out: &mut Vec<u8>, (channel, publish): (u16, u64), reason: &str) {
+    Invalid { publish, reason }.write(out, channel);
 }
 
 /// Returns the content header and body at the start of `input`, and the bytes after them, if they are complete,

@@ -161,6 +161,17 @@ impl Publisher {
         targets.filter(|target| target.is_led).map(|target| &*target.queue)
     }
 
+    /// Whether a queue of a slot would refuse so large a body even if it were empty.
+    pub(crate) fn never_fits(&mut self, id: SlotId, vhost: &VirtualHost, body_bytes: u64) -> bool {
+        let is_limited = self.limited_by_leaders(id, vhost).is_some() || self.is_limited(id);
+        let mut targets = self.slots.get(id as usize).into_iter().flat_map(|slot| &slot.targets);
+        is_limited
+            && targets.any(|target| {
+                let settings = vhost.settings_at_leader(&target.queue);
+                settings.refuses() && settings.max_length_bytes.is_some_and(|most| body_bytes > most)
+            })
+    }
+
     /// The queues of a slot whose leaders may refuse messages, except those that dead-letter what they refuse.
     pub(crate) fn limited_by_leaders(&mut self, id: SlotId, vhost: &VirtualHost) -> Option<Arc<[QueueId]>> {
         let Slot { targets, limited_by_leaders, .. } = self.slots.get_mut(id as usize)?;

@@ -25,6 +25,8 @@ const COLUMNS: &[&str] = &[
     "unroutable",
     "pending",
     "lag",
+    "refused",
+    "failed_deliveries",
 ];
 
 const OF_ONE: Command = Command { positional: &["name"], vhost: true, ..DONE };

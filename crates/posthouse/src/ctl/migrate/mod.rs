@@ -1,6 +1,7 @@
 //! `ctl migrate`: moves a running RabbitMQ to this broker. It only imports definitions, and sets one parameter in each
 //! virtual host, from which the broker makes a link for each queue. So a command that is interrupted can be repeated.
 
+mod limits;
 mod rabbitmq;
 mod survey;
 
@@ -8,12 +9,13 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use posthouse_node::links::status::{LinkRow, LinkState};
-use posthouse_node::links::{MIGRATION, Phase};
+use posthouse_node::links::{MIGRATION, Phase, refused};
 use posthouse_node::monitoring::events::OPERATOR;
 use serde_json::{Value, json};
 
 use super::client::{self, CtlError, Target};
 use super::command_line::Request;
+use limits::Limits;
 use rabbitmq::RabbitMq;
 use survey::{Survey, named};
 
@@ -143,6 +145,7 @@ impl Migration<'_> {
         ];
         lines.extend(self.import(&definitions, true)?);
         lines.extend(survey.warnings(&definitions));
+        lines.extend(Limits::of(&self.old, &survey)?.warning());
         lines.push("Nothing was changed. Next: migrate start.".to_owned());
         Ok(lines)
     }
@@ -177,6 +180,7 @@ impl Migration<'_> {
         let broken: Vec<_> = links.iter().filter(|row| row.state != LinkState::Running).collect();
         lines.push(format!("Links: {}, of which {} do not run", links.len(), broken.len()));
         lines.extend(broken.into_iter().map(|row| format!("  {}", describe(row))));
+        lines.extend(Limits::of(&self.old, &survey)?.exceeded(&links));
         Ok(lines)
     }
 
@@ -209,8 +213,15 @@ impl Migration<'_> {
             Ok(is_linked && survey.messages() == 0 && are_idle(links))
         };
         self.wait(is_done, QUIET_TIME)?;
+        let survey = Survey::of(&self.old)?;
+        let exceeded = Limits::of(&self.old, &survey)?.exceeded(&self.links()?);
         self.remove_links()?;
-        lines.extend(Survey::of(&self.old)?.staying());
+        lines.extend(survey.staying());
+        if let Some(exceeded) = exceeded {
+            lines
+                .insert(0, format!("the links are removed, but the migration may be incomplete. {exceeded}"));
+            return Err(CtlError::State(lines.join(" ")));
+        }
         lines.push(
             "RabbitMQ's queues are empty, and the links are removed. The migration is finished.".to_owned(),
         );
@@ -231,10 +242,24 @@ impl Migration<'_> {
             .try_for_each(|(vhost, value)| self.set_phase(vhost, &value["uri"], Phase::Aborting))?;
         self.wait(|links| Ok(links.len() >= expected && are_idle(links)), QUIET_TIME)?;
         self.remove_links()?;
+        parameters.iter().try_for_each(|(vhost, _)| self.check_none_refused(vhost))?;
         Ok(vec![
             "The messages are back at RabbitMQ, and the links are removed. The definitions stay here."
                 .to_owned(),
         ])
+    }
+
+    fn check_none_refused(&self, vhost: &str) -> Result<(), CtlError> {
+        let (queues, prefix) =
+            (self.ask("list_queues", json!({"vhost": vhost}))?, refused::name_for(MIGRATION, NAME));
+        let has_refused =
+            |queue: &&Value| queue["messages"] != 0 && text(&queue["name"]).starts_with(&prefix);
+        rows(&queues).iter().find(has_refused).map_or(Ok(()), |queue| {
+            Err(CtlError::State(format!(
+                "the links are removed, but RabbitMQ has refused messages, such as those in {} in {vhost:?}",
+                queue["name"]
+            )))
+        })
     }
 
     /// A message reaches RabbitMQ's queue with the queue's name as its key. As a dead letter it might then

@@ -49,7 +49,8 @@ pub(super) fn named<'a>(objects: impl IntoIterator<Item = &'a Value>) -> String 
 
 impl Survey {
     pub(super) fn of(old: &RabbitMq) -> Result<Self, CtlError> {
-        let queues = old.list("queues?columns=vhost,name,type,exclusive,auto_delete,arguments,messages")?;
+        let columns = "vhost,name,type,exclusive,auto_delete,arguments,messages,effective_policy_definition";
+        let queues = old.list(&format!("queues?columns={columns}"))?;
         let mut clients = old.list("connections?columns=vhost,name,user,protocol,client_properties")?;
         clients.retain(|client| !is_of_migration(&client["client_properties"]));
         Ok(Self { queues, clients })

@@ -309,7 +309,7 @@ impl Session {
             self.transaction_bytes -= transaction.open.bytes();
             held = transaction.open.take_deliveries();
         }
-        let why = if self.forced { Return::Released } else { Return::Failed };
+        let why = if self.forced || self.peer.is_link { Return::Released } else { Return::Failed };
         self.consuming.release(&self.client, &mut channel.deliveries, held, why);
         if !channel.is_closing {
             crate::net::events::channel_closed(&self.client, number);

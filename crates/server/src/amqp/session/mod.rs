@@ -83,6 +83,8 @@ pub(crate) struct Peer {
     pub connection_blocked: bool,
     /// Whether `basic.qos` without `global` is to change the prefetch of consumers that have started, too.
     pub qos_of_specification: bool,
+    /// Whether the client is a shovel or a federation link, whose failures are not those of its messages.
+    pub is_link: bool,
     /// Its place among the connections of its user and virtual host.
     pub place: Place,
 }
@@ -300,6 +302,7 @@ impl protocol::Session for Session {
             consumer_cancel_notify: traits.consumer_cancel_notify,
             connection_blocked: traits.connection_blocked,
             qos_of_specification: traits.qos_of_specification,
+            is_link: traits.is_link,
             place,
         };
         let mut session = Self::new(client, peer);

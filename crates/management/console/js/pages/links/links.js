@@ -156,6 +156,7 @@ export function Links({ query }) {
         new Set(all.map((row) => row.node)).size > 1 && { name: t('Node'), kind: 'wide', cell: (row) => row.node },
         { name: t('Rate'), sort: 'rate', kind: 'number wide', cell: (row) => rate(row.rate) },
         { name: t('Lag'), sort: 'lag', kind: 'number', cell: (row) => (row.lag === null ? '–' : count(row.lag)) },
+        { name: t('Refused'), kind: 'number', isRare: true, cell: (row) => (row.refused ? html`<span class="warn">${count(row.refused)}</span>` : '') },
         { name: t('No queue'), kind: 'number wide', isRare: true, cell: (row) => (row.unroutable ? html`<span class="warn">${count(row.unroutable)}</span>` : '') },
         mayChange && { name: '', kind: 'tight', cell: (row) => current.has(row.id) && html`<${Actions} row=${row} ...${changes} />` },
       ])} />

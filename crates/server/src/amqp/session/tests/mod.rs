@@ -38,6 +38,7 @@ fn session(broker: &Arc<Broker>) -> Session {
         consumer_cancel_notify: true,
         connection_blocked: true,
         qos_of_specification: false,
+        is_link: false,
         place,
     };
     let mut session = Session::new(Client::new(broker.clone(), identity, vhost, access, info), peer);

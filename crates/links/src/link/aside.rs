@@ -1,0 +1,112 @@
+//! Puts the messages that the destination can never take into a [queue of this broker](refused), so that later ones
+//! pass. Left unacknowledged at the source, they would fill the prefetch and use up their delivery limit.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use posthouse_amqp::method::Method;
+use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_model::message::headers::entries::with_entries;
+use posthouse_node::links::plan::{Plan, Target};
+use posthouse_node::links::refused;
+
+use super::Setup;
+use crate::channel::{Event, Message};
+use crate::connection::{Connection, Failure};
+use crate::ends::Later;
+use crate::preparing::{PRECONDITION_FAILED, open_destination};
+use crate::stamping::Delivery;
+
+/// The header that says why a message was refused.
+const REASON: &str = "x-refused-reason";
+
+const ACCESS_REFUSED: u16 = 403;
+
+/// Whether the destination has closed a channel for something in one message: its size, a property, or its own topic.
+pub(super) fn is_of_message(failure: &Failure, plan: &Plan) -> bool {
+    let is_of_topic = failure.code == ACCESS_REFUSED && failure.text.contains("access to topic");
+    // The messages of a migration go into their queue in the same way as they would go aside.
+    !plan.keeps_routes
+        && (failure.code == PRECONDITION_FAILED
+            || is_of_topic && matches!(plan.target, Target::Exchange(_, None)))
+}
+
+/// What has become of some messages.
+pub(super) struct Outcome {
+    /// Their numbers in the pump, and whether each is in the queue.
+    pub(super) messages: Vec<(u64, bool)>,
+    /// Why some are not.
+    pub(super) failure: Option<Failure>,
+}
+
+#[derive(Default)]
+pub(super) struct Aside {
+    /// Why the last message was refused.
+    pub(super) reason: String,
+    waiting: Vec<(u64, Message)>,
+    storing: Option<Later<(Outcome, Option<Arc<Connection>>)>>,
+    /// Keeps the connection open for the next batch.
+    connection: Option<Arc<Connection>>,
+}
+
+impl Aside {
+    pub(super) fn add(&mut self, (number, message): (u64, &Message), reason: &str) {
+        let (mut message, entry) = (message.clone(), (REASON.to_owned(), FieldValue::string(reason)));
+        if let Some(header) = with_entries(&message.header, &FieldTable(vec![entry])) {
+            message.header = header.into();
+        }
+        reason.clone_into(&mut self.reason);
+        self.waiting.push((number, message));
+    }
+
+    /// Stores the messages that were added. Nothing is lost if the wait is given up.
+    pub(super) async fn next(&mut self, setup: &Arc<Setup>) -> Outcome {
+        if self.storing.is_none() && !self.waiting.is_empty() {
+            let (setup, batch) = (setup.clone(), std::mem::take(&mut self.waiting));
+            self.storing = Some(Box::pin(async move {
+                let mut messages: Vec<_> = batch.iter().map(|(number, _)| (*number, false)).collect();
+                let stored = store(&setup, &batch, &mut messages).await;
+                (Outcome { messages, failure: stored.as_ref().err().cloned() }, stored.ok())
+            }));
+        }
+        let Some(storing) = &mut self.storing else { return std::future::pending().await };
+        let (outcome, connection) = storing.await;
+        (self.storing, self.connection) = (None, connection);
+        outcome
+    }
+}
+
+/// Publishes messages with their own exchanges and keys, and marks those in `kept` that are confirmed.
+async fn store(
+    setup: &Setup,
+    batch: &[(u64, Message)],
+    kept: &mut [(u64, bool)],
+) -> Result<Arc<Connection>, Failure> {
+    if setup.plan.queue.name == refused::queue_of(&setup.id) {
+        return Err(Failure::of("that queue is its source"));
+    }
+    let plan = refused::plan(&setup.id, &setup.plan);
+    let mut channel = open_destination(&setup.aside.connection().await?, &plan).await?;
+    for (_, message) in batch {
+        let route = Delivery::parse(&message.method).map(|own| (own.exchange, own.key));
+        channel.publish(route.unwrap_or_default(), false, message);
+    }
+    channel.flush();
+    let mut unanswered: BTreeSet<u64> = (1..=batch.len() as u64).collect();
+    while !unanswered.is_empty() {
+        let Event::Method(payload) = channel.next().await? else { continue };
+        let (last, multiple, is_kept) = match Method::decode(&payload).map_err(Failure::of)? {
+            Method::BasicAck { delivery_tag, multiple } => (delivery_tag, multiple, true),
+            Method::BasicNack { delivery_tag, multiple, .. } => (delivery_tag, multiple, false),
+            _ => continue,
+        };
+        let first = if multiple { 0 } else { last };
+        unanswered
+            .extract_if(first..=last, |_| true)
+            .for_each(|publish| kept[publish as usize - 1].1 = is_kept);
+    }
+    match kept.iter().all(|(_, is_kept)| *is_kept) {
+        true => Ok(channel.connection().clone()),
+        false => Err(Failure::of("that queue is full")),
+    }
+}

@@ -130,8 +130,6 @@ pub struct QueueState {
     /// an MQTT session that has been absent since before the start.
     pub(crate) used_at_ms: i64,
     memory_counted: usize,
-    /// Whether it was being paged out when its memory was counted.
-    was_paging_out: bool,
 }
 
 /// How a queue treats publishers. That changes only when another queue replaces it (`cluster/converting`).
@@ -221,6 +219,8 @@ impl std::ops::AddAssign for DroppedLetters {
 pub struct QueueGuard<'a> {
     state: MutexGuard<'a, QueueState>,
     memory: &'a MemoryUse,
+    /// Whether the queue was being paged out when it was locked, and so when its memory was last counted.
+    was_paging_out: bool,
 }
 
 impl QueueState {
@@ -236,10 +236,9 @@ impl QueueState {
     }
 
     #[inline]
-    fn count_memory(&mut self, memory: &MemoryUse, bytes: usize) {
+    fn count_memory(&mut self, memory: &MemoryUse, bytes: usize, was_paging_out: bool) {
         let before = std::mem::replace(&mut self.memory_counted, bytes);
         memory.change(before, bytes);
-        let was_paging_out = std::mem::replace(&mut self.was_paging_out, self.paging_out);
         if was_paging_out || self.paging_out {
             memory.change_paging(
                 if was_paging_out { before } else { 0 },
@@ -271,7 +270,6 @@ impl QueueState {
             tails: Tails::default(),
             used_at_ms: 0,
             memory_counted: 0,
-            was_paging_out: false,
         }
     }
 }
@@ -380,7 +378,8 @@ impl QueueHandle {
 
     /// Locks the queue's state.
     pub fn lock(&self) -> QueueGuard<'_> {
-        QueueGuard { state: self.state.lock(), memory: &self.memory }
+        let state = self.state.lock();
+        QueueGuard { was_paging_out: state.paging_out, state, memory: &self.memory }
     }
 }
 
@@ -402,7 +401,8 @@ impl QueueHandle {
 
 impl Drop for QueueHandle {
     fn drop(&mut self) {
-        self.state.get_mut().count_memory(&self.memory, 0);
+        let state = self.state.get_mut();
+        state.count_memory(&self.memory, 0, state.paging_out);
     }
 }
 
@@ -425,7 +425,7 @@ impl Drop for QueueGuard<'_> {
             capacity::notify_of_capacity(&mut self.state);
         }
         let bytes = self.state.machine.memory_bytes() + self.state.machine.descriptor_bytes();
-        self.state.count_memory(self.memory, bytes);
+        self.state.count_memory(self.memory, bytes, self.was_paging_out);
     }
 }
 

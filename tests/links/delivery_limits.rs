@@ -103,7 +103,7 @@ fn growing_window_skips_nothing_of_a_stream() {
 
 #[test]
 fn migration_names_the_cure_and_is_not_finished_if_a_limit_was_exceeded() {
-    let ((old, relay, uri), new) = (source(1), start());
+    let ((old, relay, uri), mut new) = (source(1), start());
     relay.hide(KNOWS_LINKS);
     let from = format!("http://guest:guest@{}", old.http_address());
     let words = |step| ["migrate", step, "--from", &from, "--amqp-uri", &uri];
@@ -112,6 +112,9 @@ fn migration_names_the_cure_and_is_not_finished_if_a_limit_was_exceeded() {
     await_clients(&old, 0);
     relay.cut_at("body ", 2);
     assert_eq!(firsts(&new, "from", 1), ["body 001"]);
+    // Its new links have seen no cut.
+    new.stop();
+    new.start_again();
     let said = new.ctl_refused(&words("finish"));
     assert!(said.contains(r#"may have dropped or dead-lettered messages of "from""#), "{said}");
     assert!(plan.contains(r#""delivery-limit": -1"#), "{plan}");

@@ -11,9 +11,9 @@ use posthouse_node::broker::Broker;
 use posthouse_node::clock::now_ms;
 use posthouse_node::links::Switch;
 use posthouse_node::links::endpoint::{Endpoint, Standing};
-use posthouse_node::links::refused;
 use posthouse_node::links::status::{LinkId, LinkRow, LinkState};
 use posthouse_node::links::wanted::{self, Binding, WantedLink};
+use posthouse_node::links::{progress, refused};
 use posthouse_node::monitoring::events::OPERATOR;
 use posthouse_node::vhost::VirtualHost;
 use tokio::sync::{oneshot, watch};
@@ -93,6 +93,7 @@ impl Reconciler {
                 break;
             }
         }
+        progress::keep_failed_deliveries(&self.broker);
         let tasks: Vec<_> = self.running.into_values().filter_map(|running| Some(running.task?.1)).collect();
         for task in tasks.into_iter().chain(self.ending.into_values()) {
             // The panic hook has reported a panic.
@@ -137,12 +138,8 @@ impl Reconciler {
                 !link.is_here(&broker, id) || !running.is_as(link, pause) || restarts.contains(id)
             })
         };
-        // The source remembers its counts when a link is restarted, as for each phase of a migration.
-        let mut failed = HashMap::new();
+        progress::keep_failed_deliveries(&broker);
         for (id, running) in self.running.extract_if(.., is_over).collect::<Vec<_>>() {
-            failed.extend(
-                broker.links().rows.lock().get(&id).map(|row| (id.clone(), row.lock().failed_deliveries)),
-            );
             let dial = |endpoints: &[Endpoint]| self.dialer(&id, "source", endpoints, Standing::Trusted);
             let cleanup = pause
                 .is_none()
@@ -153,9 +150,7 @@ impl Reconciler {
         for (id, link) in vhosts.values().flat_map(|wanted| &wanted.links) {
             match self.running.get_mut(id) {
                 Some(running) => running.follow(link),
-                None if link.is_here(&broker, id) => {
-                    self.start(id, link, pause, failed.remove(id).unwrap_or(0))
-                }
+                None if link.is_here(&broker, id) => self.start(id, link, pause),
                 None => {}
             }
         }
@@ -178,16 +173,10 @@ impl Reconciler {
             })
     }
 
-    fn start(&mut self, id: &LinkId, link: &WantedLink, pause: Option<&str>, failed_deliveries: u64) {
+    fn start(&mut self, id: &LinkId, link: &WantedLink, pause: Option<&str>) {
         let node = self.broker.settings().node_name.clone();
-        let mut row = LinkRow {
-            link: id.clone(),
-            id: id.digest(),
-            node,
-            since: now_ms(),
-            failed_deliveries,
-            ..LinkRow::default()
-        };
+        let mut row =
+            LinkRow { link: id.clone(), id: id.digest(), node, since: now_ms(), ..LinkRow::default() };
         link.plan.iter().for_each(|plan| row.describe(plan));
         let plan = link.allowed_plan(&self.broker);
         let hindrance = match (link.switch, &plan) {

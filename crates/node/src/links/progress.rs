@@ -1,12 +1,14 @@
 //! How far a shovel is, where that is not the state of its source: in a stream, or towards its limit. It is stored
 //! beside the shovel's switch, so it outlasts a pause, a restart and a move to another node.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::plan::{Plan, hash};
 use super::status::LinkId;
-use super::{SWITCH, Switch};
+use super::{MIGRATION, SWITCH, Switch};
 use crate::broker::Broker;
 
 /// What a successor of a link needs.
@@ -56,6 +58,34 @@ impl Progress {
                 Some(&value),
                 false,
             );
+        }
+    }
+}
+
+/// Raises the failed deliveries of a migration's links and the stored ones to each other, so that its last step knows
+/// of them after a restart and on any node. The next call restores what another node has overwritten.
+pub fn keep_failed_deliveries(broker: &Broker) {
+    let mut migrations = BTreeMap::<_, Vec<_>>::new();
+    for (id, row) in broker.links().rows.lock().iter().filter(|(id, _)| id.component == MIGRATION) {
+        migrations.entry((id.vhost.clone(), id.name.clone())).or_default().push(row.clone());
+    }
+    for ((vhost, name), rows) in migrations {
+        let Ok(vhost) = broker.vhost(&vhost) else { continue };
+        let key = (SWITCH.to_owned(), name_for(MIGRATION, &name));
+        let stored = vhost
+            .look(|inner| BTreeMap::<String, u64>::deserialize(&inner.parameters.get(&key)?["failed"]).ok());
+        let (mut failed, mut is_changed) = (stored.unwrap_or_default(), false);
+        for row in rows {
+            let mut row = row.lock();
+            let known = failed.get(&row.link.object).copied().unwrap_or(0);
+            if row.failed_deliveries > known {
+                failed.insert(row.link.object.clone(), row.failed_deliveries);
+                is_changed = true;
+            }
+            row.failed_deliveries = row.failed_deliveries.max(known);
+        }
+        if is_changed && vhost.has_parameter(MIGRATION, &name) {
+            vhost.store_parameter(broker.store(), (SWITCH, &key.1), Some(&json!({"failed": failed})), false);
         }
     }
 }

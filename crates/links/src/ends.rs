@@ -3,7 +3,8 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use posthouse_outbound::backoff::Backoff;
+use posthouse_model::backoff::Backoff;
+use posthouse_outbound::jitter::with_jitter;
 use tokio::time::{Instant, sleep};
 
 use crate::channel::{Channel, Event};
@@ -88,7 +89,7 @@ impl End {
         let lasted = if let State::Open(_, since) = &self.state { since.elapsed() } else { Duration::ZERO };
         self.problem = Some(problem);
         self.state = self.backoff.as_mut().map_or(State::GivenUp, |backoff| {
-            let (pause, opening) = (backoff.after(lasted), (self.open)());
+            let (pause, opening) = (with_jitter(backoff.after(lasted)), (self.open)());
             State::Opening(Box::pin(async move {
                 sleep(pause).await;
                 opening.await

@@ -6,6 +6,7 @@
 //! this one.
 
 pub mod args;
+pub mod backoff;
 pub mod errors;
 pub mod exchange;
 pub mod field;

@@ -15,11 +15,12 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
+use posthouse_model::backoff::Backoff;
 use posthouse_node::backup::feeds::protocol::{StandbyId, Step};
 use posthouse_node::backup::restoring::{self, DEFAULT_FILE};
 use posthouse_node::clock::now_ms;
-use posthouse_outbound::backoff::Backoff;
 use posthouse_outbound::http::HttpClient;
+use posthouse_outbound::jitter::with_jitter;
 use posthouse_storage::StorageError;
 use posthouse_storage::engine::{Mirror, RestoreError, StorageOptions};
 use tokio::runtime::Handle;
@@ -203,8 +204,8 @@ impl Standby {
         self.site.primary.try_next_url();
         self.site.operator.report_problem(&trouble.to_string(), self.site.primary.url());
         let pause = match has_planned || matches!(trouble, Trouble::Gone(_)) {
-            true => self.images_backoff.after(self.planned_at.elapsed()),
-            false => self.backoff.after(began.elapsed()),
+            true => with_jitter(self.images_backoff.after(self.planned_at.elapsed())),
+            false => with_jitter(self.backoff.after(began.elapsed())),
         };
         self.recover(trouble).map(|()| pause)
     }

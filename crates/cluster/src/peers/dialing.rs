@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_model::backoff::Backoff;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -54,34 +55,33 @@ pub(super) async fn follow(shared: Arc<Shared>, peers: Vec<String>) {
 
 /// Maintains one connection, until it turns out that the address is this node's own.
 async fn call(shared: Arc<Shared>, address: SocketAddr, purpose: Purpose) {
-    let (mut pause, mut returns) = (PAUSES.0, shared.returns.subscribe());
+    let (mut backoff, mut returns) = (Backoff::new(PAUSES.0..=PAUSES.1), shared.returns.subscribe());
     loop {
         match shared.connect(address, purpose).await {
             Ok((link, peer)) => {
                 if shared.hold(link, peer, address).await {
-                    pause = PAUSES.0;
+                    backoff.reset();
                 }
             }
             Err(LinkError::Refused(Refusal::Itself)) => return shared.reach(address),
             Err(problem) => shared.report(address, purpose, &problem),
         }
-        pause = wait(pause, &mut returns).await;
+        wait(backoff.next_pause(), &mut returns).await;
     }
 }
 
-/// Pauses between two attempts, but only briefly once a node has returned. Returns the next pause.
-async fn wait(pause: Duration, returns: &mut watch::Receiver<()>) -> Duration {
+/// Pauses between two attempts, but only briefly once a node has returned.
+async fn wait(pause: Duration, returns: &mut watch::Receiver<()>) {
     sleep(PAUSES.0).await;
     let _ = timeout(pause.saturating_sub(PAUSES.0), returns.changed()).await;
-    (pause * 2).min(PAUSES.1)
 }
 
 /// Maintains a connection to a node's known addresses, unless the node is connected at another address.
 async fn call_back(shared: Arc<Shared>, node: u64, purpose: Purpose) {
-    let (mut pause, mut returns) = (PAUSES.0, shared.returns.subscribe());
+    let (mut backoff, mut returns) = (Backoff::new(PAUSES.0..=PAUSES.1), shared.returns.subscribe());
     loop {
         // Wait first, because the node may also be a configured peer.
-        pause = wait(pause, &mut returns).await;
+        wait(backoff.next_pause(), &mut returns).await;
         let Some(known) = shared.known.lock().get(&node).cloned() else { return };
         if shared.lines.lock().contains_key(&(node, purpose)) {
             continue;
@@ -89,7 +89,7 @@ async fn call_back(shared: Arc<Shared>, node: u64, purpose: Purpose) {
         if let Some((link, peer, address)) = shared.connect_to_any(node, known, purpose).await
             && shared.hold(link, peer, address).await
         {
-            pause = PAUSES.0;
+            backoff.reset();
         }
     }
 }

@@ -18,6 +18,7 @@ use posthouse_amqp::messages::ack::Ack;
 use posthouse_amqp::messages::invalid::Invalid;
 use posthouse_amqp::method::Method;
 use posthouse_model::args::streams;
+use posthouse_model::backoff::Backoff;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
 use posthouse_node::links::plan::{Feed, Limit, Plan, Target};
@@ -25,7 +26,7 @@ use posthouse_node::links::progress::Progress;
 use posthouse_node::links::status::{LinkId, LinkRow};
 use posthouse_node::links::wanted::Binding;
 use posthouse_node::queue::handle::QueueHandle;
-use posthouse_outbound::backoff::Backoff;
+use posthouse_outbound::jitter::with_jitter;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
@@ -331,7 +332,7 @@ impl Link {
         if self.retry_at.take_if(|at| *at <= now).is_some() {
             self.pump.retry();
         } else if self.pump.awaits_retry() && self.retry_at.is_none() {
-            self.retry_at = Some(now + self.retries.after(Duration::ZERO));
+            self.retry_at = Some(now + with_jitter(self.retries.next_pause()));
         }
         self.publish();
         let has_moved_all = self.progress.left.is_some_and(|left| self.pump.settled() >= left);

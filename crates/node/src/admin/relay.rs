@@ -19,7 +19,7 @@ use crate::admin::{AdminError, Result, find_vhost};
 use crate::broker::Broker;
 pub use crate::cluster::requests::format::CallError;
 use crate::cluster::requests::format::{Output, Request, decode};
-use crate::cluster::requests::{Backoff, Requests};
+use crate::cluster::requests::{BACKOFF, Requests};
 use crate::queue::handle::QueueHandle;
 pub use crate::session::reply::Reply;
 use crate::vhost::VirtualHost;
@@ -226,7 +226,7 @@ impl LeaderCall {
             Ok(request) => Request { group: group.map_or(0, |group| group.get()), ..request },
             Err(error) => return (self.leader(), Err(error)),
         };
-        let mut backoff = Backoff::default();
+        let mut backoff = BACKOFF;
         loop {
             // The answer to a deletion may be lost. This node then answers for the queue that is gone.
             let is_gone = self.queue.lock().deleted;
@@ -244,7 +244,7 @@ impl LeaderCall {
             if !may_repeat || is_gone || group.is_none() || Instant::now() >= self.deadline {
                 return (leader, result);
             }
-            backoff.pause().await;
+            sleep(backoff.next_pause()).await;
         }
     }
 

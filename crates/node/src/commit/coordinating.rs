@@ -15,7 +15,7 @@ use super::{Answer, Batch, CommitId, Order, Part, Place, Step};
 use crate::admin::relay::{BRIEF_TIME, CallError, CallResult, Command, SUCCESSOR_TIME, request};
 use crate::broker::Broker;
 use crate::cluster::remote::Shards;
-use crate::cluster::requests::Backoff;
+use crate::cluster::requests::BACKOFF;
 use crate::cluster::requests::format::{Request, decode};
 use crate::cluster::shared::replies;
 use crate::memory::Charge;
@@ -125,7 +125,7 @@ fn divide(shards: &Shards, messages: Collected, settling: &Settling) -> BTreeMap
 
 impl Coordinator<'_> {
     async fn run(&self) -> bool {
-        let (mut backoff, mut has_reported) = (Backoff::default(), false);
+        let (mut backoff, mut has_reported) = (BACKOFF, false);
         loop {
             match self.attempt().await {
                 Answer::Done => return true,
@@ -134,7 +134,7 @@ impl Coordinator<'_> {
                 Answer::Gone if !std::mem::replace(&mut has_reported, true) => self.until_reported().await,
                 Answer::Gone => return false,
                 _ if self.is_orphaned() || !is_known_to_all(&self.client.broker) => return false,
-                _ => backoff.pause().await,
+                _ => sleep(backoff.next_pause()).await,
             }
         }
     }
@@ -237,7 +237,7 @@ impl Coordinator<'_> {
 
     /// Repeats the decisive step until it has an answer: any failure may hide a commit.
     async fn decide(&self, decider: Place, step: Step) -> Answer {
-        let (broker, since, mut backoff) = (&self.client.broker, Instant::now(), Backoff::default());
+        let (broker, since, mut backoff) = (&self.client.broker, Instant::now(), BACKOFF);
         let Ok(request) = request_of(decider, step) else { return Answer::Refused };
         let mut is_first = true;
         loop {
@@ -253,18 +253,18 @@ impl Coordinator<'_> {
                 let name = name.map(|name| name.to_string()).unwrap_or_default();
                 self.client.waker().close(BrokerError::CommitInDoubt(name));
             }
-            backoff.pause().await;
+            sleep(backoff.next_pause()).await;
         }
     }
 
     /// Tells another place the outcome. Returns false if it is left to ask for that.
     async fn finish(&self, place: Place, id: CommitId, is_committed: bool) -> bool {
-        let mut backoff = Backoff::default();
+        let mut backoff = BACKOFF;
         while call(&self.client.broker, place, Step::Finish { id, is_committed }).await != Ok(Answer::Done) {
             if !is_committed || self.is_down(place) || self.is_orphaned() {
                 return false;
             }
-            backoff.pause().await;
+            sleep(backoff.next_pause()).await;
         }
         true
     }

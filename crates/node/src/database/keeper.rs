@@ -9,6 +9,7 @@ use posthouse_cluster::group::next_era;
 use posthouse_database::address::Address;
 use posthouse_database::error::{Error, Kind, Result};
 use posthouse_database::tables::{Claim, Claimant, Displaces, LEASE, Tables};
+use posthouse_model::backoff::Backoff;
 use tracing::info;
 
 use super::owner::Owner;
@@ -32,15 +33,7 @@ const START_TIME: Duration = LEASE.saturating_add(Duration::from_secs(2));
 const CLOSE_TIME: Duration = Duration::from_secs(2);
 
 /// Growing pauses between attempts.
-#[derive(Default)]
-pub(super) struct Backoff(Duration);
-
-impl Backoff {
-    pub(super) fn next(&mut self) -> Duration {
-        self.0 = (self.0 * 2).clamp(Duration::from_millis(10), Duration::from_secs(1));
-        self.0
-    }
-}
+pub(super) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10)..=Duration::from_secs(1));
 
 impl Broker {
     /// Starts the threads of the databases, once the queues are restored. A standalone broker without any starts none.
@@ -150,8 +143,7 @@ struct Keeper {
 
 impl Keeper {
     fn new(database: Arc<Database>, tables: Tables) -> Self {
-        let (writer, followed, epoch, has_served, was_displaced, was_rewound, backoff, retry_at) =
-            Default::default();
+        let (writer, followed, epoch, has_served, was_displaced, was_rewound, retry_at) = Default::default();
         Self {
             database,
             tables,
@@ -161,7 +153,7 @@ impl Keeper {
             has_served,
             was_displaced,
             was_rewound,
-            backoff,
+            backoff: BACKOFF,
             retry_at,
         }
     }
@@ -207,7 +199,7 @@ impl Keeper {
         let error = match done {
             Ok(pause) => {
                 if self.writer.as_ref().is_some_and(Writer::is_established) {
-                    self.backoff = Backoff::default();
+                    self.backoff.reset();
                 }
                 return pause;
             }
@@ -220,7 +212,7 @@ impl Keeper {
         }
         self.follow(broker, None);
         broker.cancel_stranded_consumers();
-        let pause = self.backoff.next();
+        let pause = self.backoff.next_pause();
         self.retry_at = Some(Instant::now() + pause);
         pause
     }

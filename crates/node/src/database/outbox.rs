@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_database::outbox::{Contents, Handled, OTHER_BYTES_MAX, OutboxRow};
 use posthouse_database::tables::Tables;
+use posthouse_model::backoff::Backoff;
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::text::json;
@@ -64,7 +65,7 @@ pub(super) struct Outbox {
     /// When the held rows were last reconsidered, and the virtual host's epoch then.
     held_at: (Instant, u64),
     poll_at: Instant,
-    pause: Duration,
+    backoff: Backoff,
     /// How long the last poll has taken.
     poll_time: Duration,
     /// Failed polls in a row, and whether the writer has yet to hear of the last.
@@ -100,7 +101,7 @@ impl Outbox {
             held,
             held_at: (now, 0),
             poll_at: now,
-            pause: PAUSE_MIN,
+            backoff: Backoff::new(PAUSE_MIN..=PAUSE_MAX),
             poll_time: Duration::ZERO,
             failures,
             logged_ms,
@@ -114,12 +115,13 @@ impl Outbox {
         if self.batch.is_none() && !self.is_closed && self.poll_at <= Instant::now() {
             let begun = Instant::now();
             let polled = self.poll(broker, tables, handled);
-            self.pause = (self.pause * 2).min(PAUSE_MAX);
+            let pause = self.backoff.next_pause();
             // One slow poll may be chance.
             let usual = begun.elapsed().min(std::mem::replace(&mut self.poll_time, begun.elapsed()));
-            self.poll_at = Instant::now() + self.pause.max(usual * IDLE_SHARE).min(Duration::from_secs(1));
+            self.poll_at = Instant::now() + pause.max(usual * IDLE_SHARE).min(Duration::from_secs(1));
             if self.batch.is_some() {
-                (self.poll_at, self.pause) = (begun, PAUSE_MIN / 2);
+                self.poll_at = begun;
+                self.backoff.reset();
             } else if self.failures.0 > FAILURES_TOLERATED {
                 self.poll_at = Instant::now() + FAILURE_PAUSE;
             }

@@ -14,7 +14,7 @@ use posthouse_database::error::{Error, Kind, Result};
 use posthouse_database::tables::{LEASE, Tables};
 use posthouse_storage::wal::Group;
 
-use super::keeper::Backoff;
+use super::keeper::BACKOFF;
 use super::outbox::Outbox;
 use super::rows::Rows;
 use super::{DEFAULT, Database};
@@ -130,7 +130,7 @@ impl Writer {
         changes: &Changes<'_>,
         stopping: &Stopping,
     ) -> Result<()> {
-        let (database, mut backoff) = (&*self.database, Backoff::default());
+        let (database, mut backoff) = (&*self.database, BACKOFF);
         database.status.lock().committing_since = Some(Instant::now());
         let mut is_first = true;
         tables.commit(changes, &mut |error| {
@@ -142,7 +142,7 @@ impl Writer {
                 return true;
             }
             database.note_error(error);
-            stopping.pause(backoff.next())
+            stopping.pause(backoff.next_pause())
         })?;
         self.committed_at = Instant::now();
         database.note_available();

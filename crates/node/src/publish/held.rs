@@ -4,9 +4,10 @@
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
+use tokio::time::sleep;
 
 use crate::broker::Broker;
-use crate::cluster::requests::Backoff;
+use crate::cluster::requests::BACKOFF;
 use crate::commit::coordinating::Pending;
 use crate::publish::Origin;
 use crate::publish::routing::routes::Route;
@@ -98,9 +99,9 @@ impl Ticket {
     }
 
     async fn pause_while(broker: &Broker, must_wait: impl Fn() -> bool) {
-        let mut backoff = Backoff::default();
+        let mut backoff = BACKOFF;
         while must_wait() && !broker.workers().are_stopping() {
-            backoff.pause().await;
+            sleep(backoff.next_pause()).await;
         }
     }
 }

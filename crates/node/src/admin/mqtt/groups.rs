@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::ids::QueueId;
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::admin::relay::{BRIEF_TIME, Command, Reply};
 use crate::broker::Broker;
 use crate::broker::declare::{DeleteIf, mqtt_groups};
-use crate::cluster::requests::Backoff;
+use crate::cluster::requests::BACKOFF;
 use crate::queue::handle::QueueHandle;
 use crate::queue::mqtt_names::{QUEUE_PREFIX, of_cluster};
 use crate::vhost::VirtualHost;
@@ -106,10 +106,10 @@ impl Broker {
         let (shards, queue) = (self.shards.get()?, queue_of(vhost, filter)?);
         let since = *shards.closing_mqtt_groups.lock().get(&queue.id)?;
         Some(self.requests.get()?.begin(async move {
-            let mut backoff = Backoff::default();
+            let mut backoff = BACKOFF;
             let is_over = || since.elapsed() >= CLOSING_TIME || queue.lock().deleted;
             while !is_over() {
-                backoff.pause().await;
+                sleep(backoff.next_pause()).await;
             }
         }))
     }

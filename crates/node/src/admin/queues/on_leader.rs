@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use posthouse_model::errors::{BrokerError, Resource};
-use tokio::time::timeout_at;
+use tokio::time::{sleep, timeout_at};
 
 use crate::admin::AdminError;
 use crate::admin::queues::as_leader::{Count, Delete, ForgetOffset, Outcome, Purge, Target};
@@ -15,7 +15,7 @@ use crate::admin::queues::tracking;
 use crate::admin::relay::{Command, LeaderCall, Reply, out_of_reach, request};
 use crate::broker::Broker;
 use crate::broker::declare::{Declared, DeleteIf};
-use crate::cluster::requests::Backoff;
+use crate::cluster::requests::BACKOFF;
 use crate::cluster::requests::format::decode;
 use crate::monitoring::events;
 use crate::queue::handle::QueueHandle;
@@ -144,12 +144,12 @@ impl Client {
             broker
                 .until_passed(&Arc::default(), Positions { meta: queue.defined_at(), ..Positions::default() })
                 .await;
-            let mut backoff = Backoff::default();
+            let mut backoff = BACKOFF;
             while !shard.reaches_leader() {
                 if queue.definition.group.is_none() {
                     return;
                 }
-                backoff.pause().await;
+                sleep(backoff.next_pause()).await;
             }
             if session.has_open_batches() {
                 let group = queue.definition.group;

@@ -24,10 +24,11 @@ use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_queue::admission::deduplication_window::shared::Through;
 use tokio::runtime::Handle;
+use tokio::time::sleep;
 
 use crate::broker::Broker;
 use crate::clock::now_ms;
-use crate::cluster::requests::Backoff;
+use crate::cluster::requests::BACKOFF;
 use crate::random::Random;
 use crate::session::positions::Positions;
 use crate::session::reply::Reply;
@@ -109,9 +110,9 @@ impl Claims for Arc<SharedExchanges> {
         let keys = keys_of(&broker, vhost, &uses);
         requests.begin(async move {
             if !(keys.exclusive.is_empty() && keys.shared.is_empty()) {
-                let (command, mut backoff) = (Acquire { id: claim.id.clone(), keys }, Backoff::default());
+                let (command, mut backoff) = (Acquire { id: claim.id.clone(), keys }, BACKOFF);
                 while !claim.is_granted(&broker, &command).await {
-                    backoff.pause().await;
+                    sleep(backoff.next_pause()).await;
                 }
             }
             claim as Box<dyn Claim>

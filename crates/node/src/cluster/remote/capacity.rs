@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use posthouse_model::ids::QueueId;
 use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
 
 use super::{Shard, Shards};
 use crate::admin::relay::{Command, SURVEY_TIME, request};
 use crate::broker::Broker;
 use crate::cluster::requests::format::decode;
-use crate::cluster::requests::{Backoff, Requests};
+use crate::cluster::requests::{BACKOFF, Requests};
 use crate::queue::capacity::{AwaitsCapacity, Room, await_capacity};
 use crate::queue::handle::QueueHandle;
 use crate::vhost::VirtualHost;
@@ -151,10 +152,10 @@ impl Shards {
             return;
         }
         led.requests.clone().spawn(async move {
-            let mut backoff = Backoff::default();
+            let mut backoff = BACKOFF;
             while !led.gets_room_for(body_bytes).await {
                 // The leader may be down, or have too many callers.
-                backoff.pause().await;
+                sleep(backoff.next_pause()).await;
                 let room = led.clone().room().await;
                 if room.capacity().has_place_for(body_bytes)
                     || body_bytes > room.max_body_bytes

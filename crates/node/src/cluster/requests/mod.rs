@@ -17,6 +17,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use posthouse_cluster::link::{Frame, Purpose, kind};
 use posthouse_cluster::peers::ONE_PATH;
+use posthouse_model::backoff::Backoff;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, RwLock};
 use tokio::runtime::Handle;
@@ -123,10 +124,10 @@ impl Requests {
         patience: Duration,
     ) -> Result<Output, CallError> {
         let until_taken = async {
-            let mut backoff = Backoff::default();
+            let mut backoff = BACKOFF;
             loop {
                 match self.call_once(node, request).await {
-                    Err(CallError::Busy) => backoff.pause().await,
+                    Err(CallError::Busy) => sleep(backoff.next_pause()).await,
                     result => return result,
                 }
             }
@@ -188,12 +189,4 @@ impl Requests {
 }
 
 /// Growing pauses between attempts, so that thousands of waiting clients cost little.
-#[derive(Default)]
-pub(crate) struct Backoff(Duration);
-
-impl Backoff {
-    pub(crate) async fn pause(&mut self) {
-        self.0 = (self.0 * 2).clamp(Duration::from_millis(4), Duration::from_millis(250));
-        sleep(self.0).await;
-    }
-}
+pub(crate) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(4)..=Duration::from_millis(250));

@@ -14,12 +14,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_model::backoff::Backoff;
 use posthouse_mqtt::bridge::forwarding::{LinkError, MAY_BE_MISSING};
 use posthouse_mqtt::bridge::topics::Topics;
 use posthouse_mqtt::packet::{Qos, RetainHandling, SubscribeOptions, Version};
 use posthouse_mqtt::reason::Reason;
 use posthouse_node::session::connections::bridges::BridgeInfo;
-use posthouse_outbound::backoff::Backoff;
+use posthouse_outbound::jitter::with_jitter;
 use posthouse_tls::outgoing::OutgoingTls;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, error, info, warn};
@@ -149,7 +150,7 @@ impl Bridge {
                 return self.yield_to_other_node();
             }
             let lasted = if self.info.link().is_up { began.elapsed() } else { Duration::ZERO };
-            let retry_in = backoff.after(lasted);
+            let retry_in = with_jitter(backoff.after(lasted));
             let bridge = &*self.settings.name;
             match self.info.set_down(&problem) {
                 true => warn!(bridge, address = self.info.address, problem, ?retry_in, "bridge link down"),

@@ -28,6 +28,7 @@ mod members;
 mod mqtt;
 mod mqtt_any_node;
 mod operators;
+mod panics;
 mod placement;
 mod races;
 mod remote_consumers;

@@ -7,7 +7,7 @@ mod deletions;
 mod fan_out;
 mod features;
 mod ledger;
-mod lifecycle;
+pub(crate) mod lifecycle;
 mod quotas;
 pub(crate) mod transactions;
 mod users;

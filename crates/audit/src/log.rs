@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_model::lasting;
 use posthouse_model::sync::MutexGuard;
 use tracing::error;
 
@@ -87,7 +88,9 @@ impl AuditLog {
         let number = state.queue(start.with("last_stop", last_stop).with("torn_bytes", found.torn_bytes));
         drop(state);
         let writer = Writer::new(shared.clone(), files, options.retention, options.earlier_keys.clone());
-        std::thread::Builder::new().name("audit".to_owned()).spawn(move || writer.run())?;
+        std::thread::Builder::new()
+            .name("audit".to_owned())
+            .spawn(lasting::work("audit", move || writer.run()))?;
         let log = Self { shared, options };
         // The broker starts even so: its disk may be full, and the failure is reported like a later one.
         drop(log.wait_for(log.shared.state.lock(), number));

@@ -9,6 +9,7 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use posthouse_model::lasting;
 use posthouse_model::sync::Mutex;
 
 use crate::store::Store;
@@ -48,7 +49,8 @@ impl Lock {
                 }
             }
         };
-        let thread = std::thread::Builder::new().name("backup".to_owned()).spawn(renew);
+        let thread =
+            std::thread::Builder::new().name("backup".to_owned()).spawn(lasting::work("backup-lock", renew));
         lock.renewing =
             Some((stop, thread.map_err(|error| Error(format!("cannot start a thread: {error}")))?));
         Ok(lock)

@@ -37,6 +37,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use posthouse_model::lasting;
 use posthouse_node::backup::Backups;
 use posthouse_node::broker::Broker;
 use posthouse_node::definitions::MAX_BYTES;
@@ -120,7 +121,7 @@ impl Control {
             running: Semaphore::new(MAX_CONNECTIONS),
         });
         other_nodes::serve(&shared);
-        let task = tokio::spawn(accept(listener, shared.clone()));
+        let task = tokio::spawn(lasting::task("control", accept(listener, shared.clone())));
         Ok(Self { shared, path: path.to_owned(), task })
     }
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use posthouse_model::lasting;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -67,7 +68,10 @@ impl StartingControl {
     /// As [`Control::listen`](super::Control::listen).
     pub fn listen(path: &Path, node: StartingNode) -> io::Result<Self> {
         let responder = Arc::new(Responder { node, path: path.to_owned(), started: Instant::now() });
-        Ok(Self { task: tokio::spawn(responder.accept(bind(path)?)), path: path.to_owned() })
+        Ok(Self {
+            task: tokio::spawn(lasting::task("control", responder.accept(bind(path)?))),
+            path: path.to_owned(),
+        })
     }
 }
 

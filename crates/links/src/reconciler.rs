@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use posthouse_model::lasting;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_node::admin;
@@ -43,7 +44,7 @@ impl RunningLinks {
         let (stop, stopped) = oneshot::channel();
         let (vhosts, running, ending, dialers) = Default::default();
         let reconciler = Reconciler { broker: broker.clone(), inside, vhosts, running, ending, dialers };
-        Self { stop, task: tokio::spawn(reconciler.run(stopped)) }
+        Self { stop, task: tokio::spawn(lasting::task("links", reconciler.run(stopped))) }
     }
 
     /// Stops them, after a moment for the messages that are under way.
@@ -116,7 +117,7 @@ impl Reconciler {
             }
             let (broker, of) = (self.broker.clone(), vhost.clone());
             let links = match vhost.has_links() {
-                true => spawn_blocking(move || wanted::links_of(&broker, &of)).await,
+                true => spawn_blocking(lasting::work("links", move || wanted::links_of(&broker, &of))).await,
                 false => Ok(BTreeMap::new()),
             };
             // Without an answer the links must not seem to be removed.
@@ -217,7 +218,7 @@ impl Reconciler {
                 row,
             };
             let (stop, stopped) = oneshot::channel();
-            (stop, tokio::spawn(run(setup, self.ending.remove(id), stopped)))
+            (stop, tokio::spawn(lasting::task("link", run(setup, self.ending.remove(id), stopped))))
         });
         self.running.insert(id.clone(), Running { link: link.clone(), hindrance, bindings, task });
     }

@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, RETRY_AFTER};
 use hyper::{Request, StatusCode, Uri};
+use posthouse_model::lasting;
 use posthouse_model::uri::without_secrets;
 use posthouse_node::broker::Broker;
 use posthouse_node::monitoring::spans::{Span, SpanSink};
@@ -90,7 +91,7 @@ impl Exporter {
             has_failed: false,
             objected: None,
         };
-        Self { task: tokio::spawn(send_all(sending, sink, spans)), stop }
+        Self { task: tokio::spawn(lasting::task("spans", send_all(sending, sink, spans))), stop }
     }
 
     /// Flushes the pending spans and stops.

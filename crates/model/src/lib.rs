@@ -2,8 +2,8 @@
 //! and the errors that every protocol has.
 //!
 //! Plain data, without clock, files, sockets and randomness. Threads share only a small pool of
-//! [buffers](message::chunk::buffers). The [locks](sync) of all crates are here, because every crate that locks uses
-//! this one.
+//! [buffers](message::chunk::buffers). The [locks](sync) and the mark of [lasting] threads are here, because every
+//! crate that needs them uses this one.
 
 pub mod args;
 pub mod backoff;
@@ -13,6 +13,7 @@ pub mod field;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod ids;
+pub mod lasting;
 pub mod limits;
 pub mod message;
 pub mod name;

@@ -1,9 +1,11 @@
-//! A broker's background threads: an orderly stop signals them to end and joins them.
+//! A broker's background threads: an orderly stop signals them to end and joins them. A panic in one of them
+//! [ends the process](lasting).
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use posthouse_model::lasting;
 use posthouse_model::sync::{Condvar, Mutex};
 
 /// The threads. Dropping it does not end them: they end when they find their broker dropped.
@@ -27,13 +29,26 @@ impl Workers {
     /// When the system cannot start another thread.
     pub(crate) fn spawn(
         &self,
-        name: &str,
+        name: &'static str,
         work: impl FnOnce(&Stopping) + Send + 'static,
     ) -> std::io::Result<()> {
         let stopping = self.stopping.clone();
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || work(&stopping))?;
+        let thread = Self::spawn_unmanaged(name, move || work(&stopping))?;
         self.threads.lock().push(thread);
         Ok(())
+    }
+
+    /// Starts a thread that [`Self::stop`] does not wait for: it ends with what it serves, or its owner stops it later.
+    ///
+    /// # Errors
+    /// When the system cannot start another thread.
+    pub(crate) fn spawn_unmanaged(
+        name: &'static str,
+        work: impl FnOnce() + Send + 'static,
+    ) -> std::io::Result<JoinHandle<()>> {
+        // Boxed, so that the code that starts a thread is compiled once.
+        let work: Box<dyn FnOnce() + Send> = Box::new(work);
+        std::thread::Builder::new().name(name.to_owned()).spawn(lasting::work(name, work))
     }
 
     /// Whether a stop is requested.
@@ -48,10 +63,8 @@ impl Workers {
         self.stopping.changed.notify_all();
         wake();
         for thread in std::mem::take(&mut *self.threads.lock()) {
-            let name = thread.thread().name().unwrap_or_default().to_owned();
-            if thread.join().is_err() {
-                tracing::error!(name, "background thread panicked");
-            }
+            // The panic hook deals with a panic.
+            let _ = thread.join();
         }
     }
 }

@@ -416,6 +416,11 @@ impl Broker {
         self.start_again();
     }
 
+    /// Starts a process on the stopped broker's directory and does not wait for it, for starts that must fail.
+    pub fn attempt_start(&self, options: &Options) -> Process {
+        launch(options, &self.data_dirs[0])
+    }
+
     /// Runs `posthouse ctl`, which must succeed, and returns its output without column names.
     #[track_caller]
     pub fn ctl(&self, words: &[&str]) -> String {

@@ -5,6 +5,7 @@ mod displaced;
 mod file_limit;
 mod kill;
 mod missing;
+pub(crate) mod panics;
 mod restart;
 mod starting;
 mod stopping;

@@ -9,6 +9,7 @@ use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::alias::{LogIdOf, VoteOf};
 use openraft::{Raft, ReadPolicy, Snapshot};
+use posthouse_model::lasting;
 use posthouse_model::sync::RwLock;
 
 use super::copies::StateCopy;
@@ -58,7 +59,7 @@ impl Peers {
     {
         let succession = Arc::new(Succession { group, raft: raft.clone(), peers: self.clone(), fence });
         let watching = Arc::clone(&succession);
-        spawn(async move { watching.run().await });
+        spawn(lasting::task("leader-watch", async move { watching.run().await }));
         let answer = move |from, question: Frame| -> Answer {
             match question.kind {
                 kind::ORPHANED => {

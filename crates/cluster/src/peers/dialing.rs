@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use posthouse_model::backoff::Backoff;
+use posthouse_model::lasting;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -44,7 +45,7 @@ pub(super) async fn follow(shared: Arc<Shared>, peers: Vec<String>) {
             calls.entry(address).or_insert_with(|| {
                 let mut all = JoinSet::new();
                 for purpose in PURPOSES {
-                    all.spawn(call(shared.clone(), address, purpose));
+                    all.spawn(lasting::task("peers", call(shared.clone(), address, purpose)));
                 }
                 all
             });
@@ -141,7 +142,7 @@ impl Shared {
         change(known.entry(node).or_default());
         if is_new {
             for purpose in PURPOSES {
-                self.runtime.spawn(call_back(self.clone(), node, purpose));
+                self.runtime.spawn(lasting::task("peers", call_back(self.clone(), node, purpose)));
             }
         }
     }

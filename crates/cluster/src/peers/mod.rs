@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use posthouse_model::lasting;
 use posthouse_model::sync::{Mutex, RwLock};
 use posthouse_tls::nodes::NodeTls;
 use tokio::net::TcpListener;
@@ -129,9 +130,9 @@ impl Peers {
         let port = if advertised.is_some() { 0 } else { listener.local_addr()?.port() };
         let peers = Self::unconnected(options, port)?;
         peers.serve(ADDRESSES, Arc::new(AddressBook(peers.clone())));
-        tokio::spawn(addresses::exchange(peers.clone(), advertised));
-        tokio::spawn(answering::accept(peers.0.clone(), listener));
-        tokio::spawn(dialing::follow(peers.0.clone(), addresses));
+        tokio::spawn(lasting::task("peers", addresses::exchange(peers.clone(), advertised)));
+        tokio::spawn(lasting::task("peers", answering::accept(peers.0.clone(), listener)));
+        tokio::spawn(lasting::task("peers", dialing::follow(peers.0.clone(), addresses)));
         Ok(peers)
     }
 

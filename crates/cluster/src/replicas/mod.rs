@@ -30,6 +30,7 @@ use futures_util::future::{join_all, try_join_all};
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftMetrics;
 use posthouse_model::ids::Lsn;
+use posthouse_model::lasting;
 use posthouse_storage::StorageError;
 use posthouse_storage::meta::{MetaError, MetaStore};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -243,7 +244,10 @@ impl Replicas {
         if let Some(members) = members {
             members.peers.serve(DRAINED, context.fitness.clone());
             members.peers.serve(LEADING, slots.clone());
-            spawn(reports::collect(Arc::clone(&context), members.clone(), slots.clone()));
+            spawn(lasting::task(
+                "replicas",
+                reports::collect(Arc::clone(&context), members.clone(), slots.clone()),
+            ));
         }
         // Concurrently, so that they share syncs.
         try_join_all(first.iter().map(Slot::start)).await?;
@@ -251,7 +255,10 @@ impl Replicas {
             let service = Arc::new(recovery::Survivors::new(&slots, members));
             members.peers.serve(INSPECT, service.clone());
             members.peers.serve(RECOVER, service);
-            spawn(Arc::clone(&slots).start_added(Arc::clone(&context), members.added.clone()));
+            spawn(lasting::task(
+                "replicas",
+                Arc::clone(&slots).start_added(Arc::clone(&context), members.added.clone()),
+            ));
         }
         Ok(Self { context, slots, runtime: None, own_thread: None })
     }

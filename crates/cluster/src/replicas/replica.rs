@@ -10,6 +10,7 @@ use futures_util::StreamExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::{RaftMetrics, WaitError};
 use openraft::{Config, Raft};
+use posthouse_model::lasting;
 use posthouse_model::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
@@ -101,7 +102,7 @@ impl Replica {
                 raft.initialize(founders).await.map_err(ReplicasError::of(group))?;
             }
             false if founders.contains(&own) && !logs.has_begun_anew(group) => {
-                spawn(begin_later(raft.clone(), founders));
+                spawn(lasting::task("replicas", begin_later(raft.clone(), founders)));
             }
             _ => {}
         }
@@ -110,19 +111,25 @@ impl Replica {
         }
         let (proposals, receiver) = mpsc::unbounded_channel();
         let refused = Arc::<Notify>::default();
-        spawn(propose_all(raft.clone(), receiver, Arc::clone(&progress), Arc::clone(&refused)));
+        spawn(lasting::task(
+            "replicas",
+            propose_all(raft.clone(), receiver, Arc::clone(&progress), Arc::clone(&refused)),
+        ));
         let balancer = members.map(|members| {
             let (apply, progress, members) = (Arc::clone(apply), Arc::clone(&progress), members.clone());
             let watch =
                 Watch { group, raft: raft.clone(), apply, progress, refused, members: members.clone() };
-            spawn(watch.run(context.beat));
+            spawn(lasting::task("replicas", watch.run(context.beat)));
             let Members { peers, placed, timing, .. } = members.clone();
             let (wanted, changing) = (move || members.wanted_in(group), Changing::default());
-            spawn(follow(raft.clone(), wanted, (lost, changing.clone()), context.beat, group.to_string()));
+            spawn(lasting::task(
+                "replicas",
+                follow(raft.clone(), wanted, (lost, changing.clone()), context.beat, group.to_string()),
+            ));
             let (raft, fitness, chosen_in) = (raft.clone(), Arc::clone(fitness), 0.into());
             let balancer =
                 Arc::new(Balancer { group, raft, peers, placed, fitness, timing, changing, chosen_in });
-            spawn(balancer.clone().run(context.beat));
+            spawn(lasting::task("replicas", balancer.clone().run(context.beat)));
             balancer
         });
         let peers = members.map(|members| members.peers.clone());
@@ -241,7 +248,7 @@ async fn start_raft(
     let raft = Raft::new(peers.identity().node, config, network, store, machine).await;
     let (raft, apply) = (raft.map_err(ReplicasError::of(group))?, Arc::clone(apply));
     peers.add_replica(group, raft.clone(), Arrivals::new(group, move || apply.receive(group)), lost, fence);
-    spawn(fence.enable_elections(raft.clone()));
+    spawn(lasting::task("replicas", fence.enable_elections(raft.clone())));
     Ok(raft)
 }
 

@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_model::lasting;
 use tokio::sync::{Mutex, watch};
 use tracing::{error, info, warn};
 
@@ -71,7 +72,10 @@ impl Slot {
             self.start_replica().await?;
         }
         let (slot, members) = (Arc::clone(self), members.clone());
-        spawn(async move { slot.report(slot.follow_placement(&members).await).await });
+        spawn(lasting::task(
+            "replicas",
+            async move { slot.report(slot.follow_placement(&members).await).await },
+        ));
         Ok(())
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use posthouse_model::lasting;
 use posthouse_model::sync::RwLock;
 use tokio::sync::watch;
 
@@ -59,7 +60,7 @@ impl Slots {
         loop {
             let groups = Vec::from_iter(added.borrow_and_update().keys().copied());
             for slot in self.add(&context, groups.into_iter()) {
-                spawn(async move { slot.report(slot.start().await).await });
+                spawn(lasting::task("replicas", async move { slot.report(slot.start().await).await }));
             }
             if added.changed().await.is_err() {
                 return;

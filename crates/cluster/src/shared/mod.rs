@@ -23,6 +23,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
+use posthouse_model::lasting;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaPos, MetaStore, MetaTable};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
@@ -146,9 +147,12 @@ impl Shared {
             breakdown: watch::Sender::default(),
         });
         let (replace, current) = watch::channel(supervisor.start().await?);
-        tokio::spawn(supervisor.clone().run(replace));
+        tokio::spawn(lasting::task("agreement", supervisor.clone().run(replace)));
         let (changes, receiver) = unbounded_channel();
-        tokio::spawn(proposals::propose_all(current.clone(), peers.clone(), receiver, revise));
+        tokio::spawn(lasting::task(
+            "agreement",
+            proposals::propose_all(current.clone(), peers.clone(), receiver, revise),
+        ));
         Ok(Self { current, supervisor, changes, spreading: Spreading::start(peers) })
     }
 

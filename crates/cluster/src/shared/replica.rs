@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use openraft::{Config, Raft, SnapshotPolicy};
+use posthouse_model::lasting;
 use posthouse_storage::meta::MetaStore;
 use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
@@ -57,14 +58,20 @@ impl Supervisor {
         let raft = Box::pin(raft).await.map_err(cannot_start)?;
         peers.add_replica(GROUP, raft.clone(), (), Lost::default(), Fence::default());
         proposals::serve(peers, raft.clone());
-        tokio::spawn(bound(raft.clone(), log));
-        tokio::spawn(bypass_cuts(raft.clone(), peers.clone(), timing, changing.clone()));
-        tokio::spawn(follow(
-            raft.clone(),
-            move || wanted.borrow().clone(),
-            (Lost::default(), changing.clone()),
-            Beat::new(),
-            "definitions".to_owned(),
+        tokio::spawn(lasting::task("agreement", bound(raft.clone(), log)));
+        tokio::spawn(lasting::task(
+            "agreement",
+            bypass_cuts(raft.clone(), peers.clone(), timing, changing.clone()),
+        ));
+        tokio::spawn(lasting::task(
+            "agreement",
+            follow(
+                raft.clone(),
+                move || wanted.borrow().clone(),
+                (Lost::default(), changing.clone()),
+                Beat::new(),
+                "definitions".to_owned(),
+            ),
         ));
         Ok(raft)
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use posthouse_model::lasting;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -37,7 +38,7 @@ impl Spreading {
     pub(super) fn start(peers: &Peers) -> Self {
         let (adopted, (waiting, receiver)) = (watch::Sender::new(0), unbounded_channel());
         peers.serve(ADOPTED, Arc::new(Adopted(adopted.subscribe())));
-        tokio::spawn(ask_in_rounds(peers.clone(), receiver));
+        tokio::spawn(lasting::task("agreement", ask_in_rounds(peers.clone(), receiver)));
         Self { adopted, waiting }
     }
 

@@ -16,6 +16,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request as HttpRequest, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use posthouse_model::lasting;
 use posthouse_model::sync::Mutex;
 use posthouse_node::admin::all_nodes::{SilentNode, noting_silence};
 use posthouse_node::admin::messages::import_lines::Imported;
@@ -107,11 +108,13 @@ impl HttpServer {
         });
         api::serve_commands(&shared);
         let stop = watch::Sender::new(false);
-        let begin = |listener| tokio::spawn(accept(listener, shared.clone(), stop.subscribe()));
+        let begin = |listener| {
+            tokio::spawn(lasting::task("http", accept(listener, shared.clone(), stop.subscribe())))
+        };
         let mut tasks: Vec<_> = listeners.into_iter().map(begin).collect();
-        tasks.push(tokio::spawn(end_leases(shared.clone())));
+        tasks.push(tokio::spawn(lasting::task("leases", end_leases(shared.clone()))));
         if shared.broker.is_in_cluster() {
-            tasks.push(tokio::spawn(api::serve_tails(&shared.broker)));
+            tasks.push(tokio::spawn(lasting::task("tails", api::serve_tails(&shared.broker))));
         }
         Ok(Self { shared, tasks, stop })
     }

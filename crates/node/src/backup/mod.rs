@@ -28,6 +28,7 @@ use tracing::{error, info, warn};
 
 use crate::broker::Broker;
 use crate::clock::now_ms;
+use crate::workers::Workers;
 use feeds::Feeds;
 use source::Source;
 
@@ -130,7 +131,7 @@ impl Backups {
         });
         if posthouse_backup::IS_BUILT && backups.settings.to.is_some() {
             let own = backups.clone();
-            std::thread::Builder::new().name("backup".to_owned()).spawn(move || own.follow_schedule())?;
+            Workers::spawn_unmanaged("backup-schedule", move || own.follow_schedule())?;
         }
         Ok(backups)
     }
@@ -183,8 +184,7 @@ impl Backups {
             began_ms,
             unless_newer,
         };
-        let thread =
-            std::thread::Builder::new().name("backup".to_owned()).spawn(move || job.backups.end(job.run()));
+        let thread = Workers::spawn_unmanaged("backup", move || job.backups.end(job.run()));
         let thread = thread.map_err(|error| Error(format!("cannot start a thread: {error}")))?;
         rows.push_back(row);
         Ok((id, thread))

@@ -25,6 +25,7 @@ use crate::broker::Broker;
 use crate::cluster::replicated::{GroupId, lanes};
 use crate::database::{DEFAULT, DEFAULT_FILE, group_of};
 use crate::random::Random;
+use crate::workers::Workers;
 
 /// How long a coordinator may be silent, and how often that is checked.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(20);
@@ -235,7 +236,7 @@ impl Source {
         });
         let (source, broker, watched) = (self.clone(), Arc::downgrade(broker), Arc::downgrade(&session));
         let watch = move || source.watch(&broker, &watched);
-        std::thread::Builder::new().name("backup".to_owned()).spawn(watch).map_err(failed)?;
+        Workers::spawn_unmanaged("backup-image", watch).map_err(failed)?;
         *self.dropped_for.lock() = None;
         Ok(known.insert(session).clone())
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::broker::Broker;
 use crate::queue::dead_letter_requests::Request;
 use crate::transfer::{dead_letters, schedule};
+use crate::workers::Workers;
 
 /// Pause while the log has too much to write.
 const CONGESTED_PAUSE: Duration = Duration::from_millis(5);
@@ -14,7 +15,7 @@ const CONGESTED_PAUSE: Duration = Duration::from_millis(5);
 /// Starts the thread for dead letters; it ends when the broker is dropped or stopped.
 pub(super) fn start_dead_letters(broker: &Arc<Broker>, inbox: Receiver<Request>) -> std::io::Result<()> {
     let (weak, mut worker) = (Arc::downgrade(broker), dead_letters::Worker::new(inbox));
-    let thread = std::thread::Builder::new().name("dead-letter".into()).spawn(move || {
+    let thread = Workers::spawn_unmanaged("dead-letter", move || {
         if !Broker::await_cluster(&weak) {
             return;
         }

@@ -82,9 +82,8 @@ impl DeadLetterRequests {
     pub(crate) fn stop(&self) {
         self.send(Request::Stop);
         let thread = self.thread.lock().take();
-        if let Some(Err(_)) = thread.map(JoinHandle::join) {
-            tracing::error!("dead-letter thread panicked");
-        }
+        // The panic hook deals with a panic.
+        let _ = thread.map(JoinHandle::join);
     }
 
     fn send(&self, request: Request) {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use posthouse_model::lasting;
 use posthouse_node::cluster::absence::Reachability;
 use posthouse_node::cluster::nodes::NodeNumber;
 use tokio::task::spawn_blocking;
@@ -30,7 +31,7 @@ pub(super) async fn watch(members: Arc<MembershipManager>) {
         };
         let Some(broker) = members.broker.upgrade() else { return };
         // An error means that the process is ending.
-        let _ = spawn_blocking(move || broker.check_absences(&seen)).await;
+        let _ = spawn_blocking(lasting::work("absences", move || broker.check_absences(&seen))).await;
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use posthouse_cluster::link::{Frame, kind};
 use posthouse_cluster::peers::conditions::{self, Condition};
 use posthouse_cluster::peers::{Answer, Service};
+use posthouse_model::lasting;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::condition::Minority;
 use posthouse_node::clock::now_ms;
@@ -23,8 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(3);
 /// Starts watching this node and the others, for as long as the cluster's threads run.
 pub(super) fn start(members: &Arc<MembershipManager>) {
     members.peers.serve(kind::CONDITION, Arc::new(Reporting(members.broker.clone())));
-    members.runtime.spawn(conditions::watch(members.peers.clone(), now_ms));
-    members.runtime.spawn(watch(members.clone()));
+    members.runtime.spawn(lasting::task("conditions", conditions::watch(members.peers.clone(), now_ms)));
+    members.runtime.spawn(lasting::task("conditions", watch(members.clone())));
 }
 
 async fn watch(members: Arc<MembershipManager>) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use posthouse_cluster::peers::ONE_PATH;
+use posthouse_model::lasting;
 use posthouse_node::cluster::nodes::Membership;
 use posthouse_node::cluster::shared::members::MemberState;
 use tokio::task::spawn_blocking;
@@ -21,15 +22,19 @@ impl MembershipManager {
         let Err(problem) = self.add_missing_groups(count) else { return };
         warn!(problem, "cluster.groups has no effect yet");
         let members = self.clone();
-        self.runtime.spawn(async move {
+        self.runtime.spawn(lasting::task("placement", async move {
             loop {
                 sleep(PAUSE).await;
                 let members = members.clone();
-                if !matches!(spawn_blocking(move || members.add_missing_groups(count)).await, Ok(Err(_))) {
+                if !matches!(
+                    spawn_blocking(lasting::work("placement", move || members.add_missing_groups(count)))
+                        .await,
+                    Ok(Err(_))
+                ) {
                     return;
                 }
             }
-        });
+        }));
     }
 
     fn add_missing_groups(&self, count: u16) -> Result<(), String> {

@@ -30,6 +30,7 @@ use posthouse_cluster::membership::node_file::{Cluster, NodeFile};
 use posthouse_cluster::membership::survivor::Forced;
 use posthouse_cluster::peers::{Answer, Options, Peers, Service};
 use posthouse_cluster::shared::{self, Shared, SharedOptions};
+use posthouse_model::lasting;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_node::admin::cluster::own_replicas;
@@ -291,7 +292,7 @@ impl Prepared {
         };
         // Held while the file is written.
         let data_dir = Arc::new(Mutex::new(self.data_dir.clone()));
-        tokio::spawn(exit_when_refused(peers.clone(), data_dir.clone()));
+        tokio::spawn(lasting::task("members", exit_when_refused(peers.clone(), data_dir.clone())));
         file.cluster().inspect(|cluster| call_members(&peers, cluster));
         let say = |reason: &str| self.waiting.for_cluster(reason);
         let cluster = forming::join(&peers, file, expected(&self.settings), say).await.map_err(text)?;
@@ -370,7 +371,7 @@ fn share_definitions(
     }
     let group = runtime.block_on(Shared::start(store, definitions.state(), peers, options));
     let group = Arc::new(group.map_err(text)?);
-    runtime.spawn(exit_on_breakdown(group.clone()));
+    runtime.spawn(lasting::task("agreement", exit_on_breakdown(group.clone())));
     definitions.share(group.clone());
     // Before the broker follows the list of members, which still has the lost ones.
     survived.map_or(Ok(()), |cluster| survivor::replace_members(definitions, cluster))?;
@@ -443,9 +444,11 @@ impl Node {
         let arriving = Arriving { broker: broker.clone(), arrivals: self.arrivals.clone() };
         self.peers.serve(kind::FORWARD, Arc::new(arriving));
         self.peers.serve(kind::JOIN, self.members.clone());
-        self.threads.general.spawn(self.members.clone().settle());
-        self.threads.general.spawn(Placer { members: self.members.clone(), settings }.run());
-        self.threads.general.spawn(absence::watch(self.members.clone()));
+        self.threads.general.spawn(lasting::task("members", self.members.clone().settle()));
+        self.threads
+            .general
+            .spawn(lasting::task("placement", Placer { members: self.members.clone(), settings }.run()));
+        self.threads.general.spawn(lasting::task("absences", absence::watch(self.members.clone())));
         condition::start(&self.members);
         Ok(())
     }

@@ -23,6 +23,12 @@ impl Threads {
     }
 }
 
+impl Drop for Threads {
+    fn drop(&mut self) {
+        crate::process::panics::begin_exit();
+    }
+}
+
 fn start(name: &str, threads: usize) -> Result<Runtime, String> {
     let runtime = Builder::new_multi_thread().worker_threads(threads).thread_name(name).enable_all().build();
     runtime.map_err(|error| format!("cannot start the cluster's threads: {error}"))

@@ -2,4 +2,5 @@
 
 pub(super) mod files;
 pub(super) mod memory;
+pub(crate) mod panics;
 pub(super) mod signals;

@@ -11,6 +11,7 @@ use posthouse_identity::ldap::{self, LdapSettings, Searcher};
 use posthouse_identity::oidc::{Discovery, Keys, SignOn, SignOnSettings, check_url};
 use posthouse_management::http::sign_on::CALLBACK;
 use posthouse_management::http::site::ConsoleSignOn;
+use posthouse_model::lasting;
 use posthouse_outbound::http::{HttpClient, Uri};
 use posthouse_tls::outgoing::OutgoingTls;
 use tokio::runtime::Handle;
@@ -46,7 +47,7 @@ pub(super) fn providers(loaded: &Loaded, auth: &AuthSettings, runtime: &Handle) 
     }
     if let Some(keys) = auth.tokens.clone().map(|verifier| keys(settings, verifier)).transpose()?.flatten() {
         let keys = Arc::new(keys);
-        runtime.spawn(keys.clone().follow());
+        runtime.spawn(lasting::task("signing-keys", keys.clone().follow()));
         providers.keys = Some(keys as Arc<dyn KeySource>);
     }
     Ok(providers)

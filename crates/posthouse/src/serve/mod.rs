@@ -20,6 +20,7 @@ pub(super) mod tls;
 use std::process::ExitCode;
 
 use posthouse_management::shared::SCRAPES_MAX;
+use posthouse_model::lasting;
 use posthouse_node::broker::Broker;
 use posthouse_node::lifecycle::start::{self, StorageMode};
 use posthouse_node::lifecycle::warnings::warn_of_stored_settings;
@@ -47,6 +48,7 @@ pub(crate) fn serve(loaded: &Loaded) -> ExitCode {
         crate::process::memory::disable_free_cache();
     }
     logging::start(&settings.logging.filter, settings.logging.format);
+    crate::process::panics::make_fatal();
     tracing::info!(version = env!("CARGO_PKG_VERSION"), node = settings.node_name(), "Posthouse is starting");
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
@@ -62,6 +64,7 @@ pub(crate) fn serve(loaded: &Loaded) -> ExitCode {
         Err(error) => return cli::fail(cli::STATE, format_args!("cannot start threads: {error}")),
     };
     let ended = run(&runtime, loaded, files);
+    crate::process::panics::begin_exit();
     // Only operators' calls can still be running, such as one that waits for other nodes.
     runtime.shutdown_background();
     match ended {
@@ -90,7 +93,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
     // Before any file is written, because a port in use is the most frequent reason why a broker cannot start.
     let tls = tls::load(settings)?;
     let audit = audit::prepare(settings)?;
-    runtime.spawn(tls::follow(tls.clone(), hangup));
+    runtime.spawn(lasting::task("certificates", tls::follow(tls.clone(), hangup)));
     #[cfg(feature = "backups")]
     let standby = standby::prepare(settings, &options.storage_mode)?;
     let mut cluster = cluster::prepare(settings)?;
@@ -106,7 +109,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>) -> Result<(), Str
     let broker = start::start(options.clone()).map_err(|e| e.to_string())?;
     let _audit =
         audit.map(|audit| audit.open(&broker)).transpose().inspect_err(|_| start::abandon(&broker))?;
-    runtime.spawn(crate::process::memory::give_back());
+    runtime.spawn(lasting::task("allocator", crate::process::memory::give_back()));
     // A new node has its data directory only now.
     let control = control.or_else(|| cluster.as_ref()?.answer_operators(runtime, settings));
     let node = cluster.map(|cluster| cluster.join(&broker, &options, tls.clone()));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use posthouse_model::lasting;
 use posthouse_tls::peer::LoginFrom;
 use posthouse_tls::server::{ClientCertificates, Tls, TlsSettings};
 use tokio::signal::unix::Signal;
@@ -105,7 +106,7 @@ pub(crate) async fn follow(tls: Option<Arc<Tls>>, mut hangup: Signal) {
         }
         let read = tls.clone();
         let reload = move || if is_asked { read.reload().map(|()| true) } else { read.reload_if_changed() };
-        match tokio::task::spawn_blocking(reload).await {
+        match tokio::task::spawn_blocking(lasting::work("certificates", reload)).await {
             Ok(Ok(false)) => {}
             Ok(Ok(true)) => {
                 last_problem.clear();

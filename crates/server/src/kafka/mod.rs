@@ -21,6 +21,7 @@ mod transactions;
 
 use std::sync::Arc;
 
+use posthouse_model::lasting;
 use posthouse_node::broker::Broker;
 
 use crate::net::listen::{Listener, Server};
@@ -59,7 +60,7 @@ impl Server {
     /// [advertised](Broker::advertise) for its `kind`.
     pub fn accept_kafka(&mut self, listener: Listener, kind: &'static str, kafka: &Arc<Kafka>) {
         if kafka.broker.is_in_cluster() {
-            tokio::spawn(Brokers::watch(Arc::downgrade(&kafka.broker), kind));
+            tokio::spawn(lasting::task("kafka-brokers", Brokers::watch(Arc::downgrade(&kafka.broker), kind)));
         }
         let kafka = kafka.clone();
         self.accept(listener, move |_| Opening::new(kafka.clone(), kind));

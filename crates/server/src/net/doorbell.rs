@@ -9,6 +9,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Wake, Waker};
 
+use posthouse_model::lasting;
 use posthouse_model::sync::Mutex;
 use tokio::io::AsyncReadExt;
 
@@ -31,7 +32,7 @@ impl Doorbell {
         bell.set_nonblocking(true)?;
         let bell = tokio::net::UnixStream::from_std(bell)?;
         if self.button.set(button).is_ok() {
-            tokio::spawn(answer(Arc::downgrade(self), bell));
+            tokio::spawn(lasting::task("doorbell", answer(Arc::downgrade(self), bell)));
         }
         Ok(())
     }

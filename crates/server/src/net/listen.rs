@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use posthouse_model::errors::BrokerError;
+use posthouse_model::lasting;
 use posthouse_node::broker::Broker;
 use posthouse_node::clock;
 use posthouse_node::monitoring::tally::LogRateLimiter;
@@ -149,7 +150,8 @@ impl Server {
         if let Err(problem) = self.shared.doorbell.connect() {
             warn!(%problem, "cannot create a socket that wakes connections: confirms may take a little longer");
         }
-        self.tasks.push(tokio::spawn(accept(listener, begin, self.shared.clone())));
+        self.tasks
+            .push(tokio::spawn(lasting::task("listener", accept(listener, begin, self.shared.clone()))));
     }
 
     /// Returns the entry point for HTTP connections upgraded to WebSocket. `begin` creates the handshake.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 
+use posthouse_model::lasting;
 use posthouse_model::sync::{Condvar, Mutex};
 
 use super::redb_store::RedbStore;
@@ -71,7 +72,7 @@ impl Writer {
         let commits = Arc::clone(&store);
         let thread = std::thread::Builder::new()
             .name("metadata".to_owned())
-            .spawn(move || run(&theirs, &*commits, &fatal))?;
+            .spawn(lasting::work("metadata", move || run(&theirs, &*commits, &fatal)))?;
         Ok(Self { shared, store, thread: Some(thread) })
     }
 

@@ -27,6 +27,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use posthouse_model::ids::Lsn;
+use posthouse_model::lasting;
 use posthouse_model::sync::{Condvar, Mutex};
 
 pub use counts::{LogCounts, LogHistograms, SYNC_US_BOUNDS, WRITE_BYTES_BOUNDS};
@@ -319,12 +320,13 @@ impl Wal {
         if self.inner.end("the log is closed".into()) { Ok(()) } else { self.inner.check_running() }
     }
 
-    fn spawn(&self, name: &str, body: impl FnOnce() + Send + 'static) -> Result<(), StorageError> {
+    fn spawn(&self, name: &'static str, body: impl FnOnce() + Send + 'static) -> Result<(), StorageError> {
         let guard = StopOnPanic(Arc::clone(&self.inner));
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-            let _guard = guard;
-            body();
-        });
+        let thread =
+            std::thread::Builder::new().name(name.to_owned()).spawn(lasting::work(name, move || {
+                let _guard = guard;
+                body();
+            }));
         let thread = thread.map_err(|error| StorageError::io("start thread", Path::new(name), error))?;
         self.threads.lock().push(thread);
         Ok(())

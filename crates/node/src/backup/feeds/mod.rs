@@ -24,6 +24,7 @@ use super::source::{failed, offer};
 use super::{identity, store_identity};
 use crate::admin::relay::{Command, Reply};
 use crate::broker::Broker;
+use crate::workers::Workers;
 use protocol::{Answer, Ask, Description, Fault, Moment, Outcome, Step};
 use session::Session;
 
@@ -192,7 +193,7 @@ impl Feeds {
                 std::thread::sleep(pause);
             }
         };
-        std::thread::Builder::new().name("standby".to_owned()).spawn(watch)?;
+        Workers::spawn_unmanaged("standby", watch)?;
         let mut all = self.sessions.lock();
         // Of an earlier request, whose answer the standby has not waited for.
         all.retain(|known| known.standby != session.standby || known.number > session.number);

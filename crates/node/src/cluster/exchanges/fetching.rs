@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use posthouse_model::lasting;
 use posthouse_model::name::Name;
 use posthouse_queue::admission::deduplication_window::shared::Through;
 use posthouse_storage::meta::MetaError;
@@ -29,7 +30,7 @@ pub(super) async fn fetch_from_all(broker: &Arc<Broker>) {
     for node in broker.other_names() {
         let mut states = ExchangeState::all(broker);
         fetch_each(broker, &node, &mut states, Merge::Evicting).await;
-        tokio::spawn(fetch_until_answered(Arc::downgrade(broker), node, states));
+        tokio::spawn(lasting::task("exchanges", fetch_until_answered(Arc::downgrade(broker), node, states)));
     }
 }
 
@@ -40,7 +41,10 @@ impl Broker {
         let Some(requests) = self.requests.get() else { return };
         let Some(state) = ExchangeState::find(self, vhost, name) else { return };
         for node in self.other_names() {
-            requests.spawn(fetch_until_answered(Arc::downgrade(self), node, vec![state.clone()]));
+            requests.spawn(lasting::task(
+                "exchanges",
+                fetch_until_answered(Arc::downgrade(self), node, vec![state.clone()]),
+            ));
         }
     }
 }

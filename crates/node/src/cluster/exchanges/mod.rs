@@ -20,6 +20,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use fnv::FnvHasher;
+use posthouse_model::lasting;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_queue::admission::deduplication_window::shared::Through;
@@ -55,7 +56,7 @@ impl Broker {
             Ok(())
         });
         self.serve_command(|broker, command: commands::Remember| Ok(spreading::remember(broker, &command)));
-        runtime.spawn(expire_claims(Arc::downgrade(self), arbiter));
+        runtime.spawn(lasting::task("exchanges", expire_claims(Arc::downgrade(self), arbiter)));
         self.vhosts().list().iter().for_each(|vhost| vhost.keep_missing_windows(self.store()));
         runtime.block_on(fetching::fetch_from_all(self));
         // Not earlier: other starting nodes would take outdated values for new ones.

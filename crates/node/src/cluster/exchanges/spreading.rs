@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use posthouse_model::lasting;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_queue::admission::deduplication_window::shared::Through;
@@ -47,7 +48,10 @@ impl Spreading {
             for node in others {
                 let task = tasks.entry(node.clone()).or_insert_with(|| {
                     let (sender, changes) = mpsc::unbounded_channel();
-                    tokio::spawn(keep_informed(Arc::downgrade(broker), node, changes));
+                    tokio::spawn(lasting::task(
+                        "exchanges",
+                        keep_informed(Arc::downgrade(broker), node, changes),
+                    ));
                     sender
                 });
                 let (done, attempt) = oneshot::channel();

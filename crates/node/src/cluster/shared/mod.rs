@@ -47,6 +47,7 @@ use crate::cluster::absence::Absences;
 use crate::definitions::records;
 use crate::monitoring::events;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
+use crate::workers::Workers;
 use claims::Claims;
 use ops::Key;
 use progress::{Progress, Reached, Stage};
@@ -131,7 +132,7 @@ impl Definitions {
         });
         let (theirs, broker_of, broker) = (definitions.itself.clone(), broker, Arc::downgrade(broker));
         let adopt = move || adopt_all(&theirs, &broker, &wanted);
-        let thread = thread::Builder::new().name("definitions".to_owned()).spawn(adopt);
+        let thread = Workers::spawn_unmanaged("definitions", adopt);
         let thread = thread.map_err(|error| MetaError::Stopped(error.to_string()))?;
         // There is nothing to adopt before the group is started.
         let _ = definitions.adopter.set(thread.thread().id());

@@ -17,6 +17,7 @@ use crate::log::forwarding;
 use crate::publish::quotas::StoredBytes;
 use crate::publish::quotas::sharing::QuotaReport;
 use crate::queue::{compaction, paging, streams};
+use crate::workers::Workers;
 
 /// How often to check whether a checkpoint is due for another reason than a full log.
 const CHECKPOINT_PERIOD: Duration = Duration::from_secs(1);
@@ -46,7 +47,7 @@ pub(super) fn start_checkpoints(
 ) -> Result<(), StartError> {
     let Some(work) = work else { return Ok(()) };
     let broker = Arc::downgrade(broker);
-    std::thread::Builder::new().name("checkpoint".into()).spawn(move || {
+    Workers::spawn_unmanaged("checkpoint", move || {
         // The first check is for records that a crash left in the log: nothing else requests it before more of the log
         // is full.
         let mut first = true;

@@ -248,9 +248,8 @@ impl Events {
             // From here on no event is wanted, so none counts as lost.
             self.set_bound(false);
             let _ = sender.send(Message::Stop);
-            if thread.join().is_err() {
-                tracing::error!("events thread panicked");
-            }
+            // The panic hook deals with a panic.
+            let _ = thread.join();
         }
     }
 }

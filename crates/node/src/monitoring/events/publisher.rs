@@ -14,6 +14,7 @@ use crate::monitoring::events::latest::Event;
 use crate::monitoring::events::{EXCHANGE, Events, Message};
 use crate::publish::{Publisher, route_bytes};
 use crate::vhost::VirtualHost;
+use crate::workers::Workers;
 
 /// Limit of events that wait to be published.
 const WAITING_MAX: usize = 64 << 10;
@@ -45,7 +46,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> std::io::Result<()> {
     let Some(vhost) = events.vhost.clone() else { return Ok(()) };
     let (sender, receiver) = sync_channel(WAITING_MAX);
     let weak = Arc::downgrade(broker);
-    let thread = std::thread::Builder::new().name("events".into()).spawn(move || {
+    let thread = Workers::spawn_unmanaged("events", move || {
         let mut is_running = Broker::await_cluster(&weak);
         while is_running && let Ok(first) = receiver.recv() {
             let mut batch = Vec::new();

@@ -6,6 +6,7 @@ use std::time::Duration;
 use posthouse_auth::authorities::Authorities;
 use posthouse_auth::grant::Grant;
 use posthouse_model::errors::BrokerError;
+use posthouse_model::lasting;
 use tokio::task::JoinHandle;
 
 use super::renewing;
@@ -28,7 +29,7 @@ impl ExpiryTimer {
         let interval_ms =
             renewing::interval(&authorities, &grant).map(|interval| interval.as_millis() as u64);
         let sleep_max_ms = interval_ms.map_or(SLEEP_MAX_MS, |interval_ms| interval_ms.min(SLEEP_MAX_MS));
-        Self(tokio::spawn(async move {
+        Self(tokio::spawn(lasting::task("login-expiry", async move {
             while let left_ms @ 1.. = grant.expires_at_ms.saturating_sub(now_ms()) {
                 tokio::time::sleep(Duration::from_millis(left_ms.min(sleep_max_ms))).await;
                 renewing::renew(&authorities, &grant).await;
@@ -37,7 +38,7 @@ impl ExpiryTimer {
                 }
             }
             session.close(BrokerError::TokenExpired);
-        }))
+        })))
     }
 }
 

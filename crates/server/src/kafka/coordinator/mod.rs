@@ -15,6 +15,7 @@ use std::time::Duration;
 use posthouse_kafka::ErrorCode;
 use posthouse_kafka::groups::{Offset, Partition};
 use posthouse_model::ids::QueueId;
+use posthouse_model::lasting;
 use posthouse_model::sync::Mutex;
 use posthouse_node::admin::queues::super_streams::partition_name;
 use posthouse_node::broker::Broker;
@@ -67,7 +68,7 @@ impl Coordinators {
         if !broker.is_in_cluster() {
             broker.vhosts().list().iter().for_each(|vhost| all.abort_orphans(vhost));
         }
-        all.runtime.spawn(keep_time(Arc::downgrade(&all)));
+        all.runtime.spawn(lasting::task("coordinators", keep_time(Arc::downgrade(&all))));
         all
     }
 

@@ -7,6 +7,7 @@ use posthouse_kafka::ErrorCode;
 use posthouse_kafka::groups::{Effects, Grant, Groups, Ticket};
 use posthouse_kafka::table::{Entry, TableError};
 use posthouse_kafka::transactions::Transactions;
+use posthouse_model::lasting;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
 use posthouse_node::clock::{now_ms, uptime_ms};
@@ -105,7 +106,7 @@ impl Coordinator {
                 .for_each(|(to, answer)| _ = to.send(answer));
         }
         for decision in machines.transactions.take_decisions() {
-            self.runtime.spawn(participants::complete(self.clone(), decision));
+            self.runtime.spawn(lasting::task("coordinators", participants::complete(self.clone(), decision)));
         }
         outcome
     }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use posthouse_model::backoff::Backoff;
+use posthouse_model::lasting;
 use posthouse_mqtt::bridge::forwarding::{LinkError, MAY_BE_MISSING};
 use posthouse_mqtt::bridge::topics::Topics;
 use posthouse_mqtt::packet::{Qos, RetainHandling, SubscribeOptions, Version};
@@ -135,7 +136,7 @@ impl Server {
             has_logged_loop: false,
             may_lack_retained: false,
         };
-        self.run(bridge.run());
+        self.run(lasting::task("bridge", bridge.run()));
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use posthouse_model::field::FieldTable;
 use posthouse_model::ids::Seq;
+use posthouse_model::lasting;
 use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::sync::Mutex;
 use posthouse_model::text::{long_keys, topic_keys};
@@ -157,7 +158,7 @@ impl Mqtt {
     /// Polls for other nodes' retained messages and wills until `self` is dropped.
     pub(in crate::mqtt) fn follow_nodes(self: &Arc<Self>) {
         let mqtt = Arc::downgrade(self);
-        tokio::spawn(async move {
+        tokio::spawn(lasting::task("mqtt-nodes", async move {
             let mut ticks = interval(INTERVAL);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
@@ -172,10 +173,10 @@ impl Mqtt {
                         mqtt.adopt_wills(&vhost);
                     }
                 };
-                if tokio::task::spawn_blocking(follow).await.is_err() {
+                if tokio::task::spawn_blocking(lasting::work("mqtt-nodes", follow)).await.is_err() {
                     return;
                 }
             }
-        });
+        }));
     }
 }

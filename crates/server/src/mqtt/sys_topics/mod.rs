@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use posthouse_model::lasting;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_model::text::topic_keys;
@@ -83,7 +84,7 @@ impl Mqtt {
     pub(in crate::mqtt) fn publish_sys_topics(self: &Arc<Self>) {
         let mqtt = Arc::downgrade(self);
         let (began, mut history) = (Instant::now(), History::default());
-        tokio::spawn(async move {
+        tokio::spawn(lasting::task("mqtt-sys", async move {
             let mut ticks = tokio::time::interval(INTERVAL);
             // The first one is due at once.
             ticks.tick().await;
@@ -96,12 +97,12 @@ impl Mqtt {
                     history
                 };
                 // The update visits every session's queue.
-                match tokio::task::spawn_blocking(update).await {
+                match tokio::task::spawn_blocking(lasting::work("mqtt-sys", update)).await {
                     Ok(same) => history = same,
                     Err(_) => return,
                 }
             }
-        });
+        }));
     }
 
     /// Returns the values as of the last update.

@@ -18,6 +18,7 @@ use crate::monitoring::tail::Watcher;
 use crate::queue::handle::QueueHandle;
 use crate::queue::role::QueueRole;
 use crate::vhost::VirtualHost;
+use crate::workers::Workers;
 
 /// The pause between two polls.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -62,8 +63,7 @@ pub(super) fn start(
     let fetched = Arc::default();
     let (node, broker) = (broker.settings().node_name.clone(), Arc::downgrade(broker));
     let (vhost, queue, into) = (vhost.to_owned(), queue.to_owned(), Arc::downgrade(&fetched));
-    let thread = thread::Builder::new().name("tail".to_owned());
-    let started = thread.spawn(move || fetch(&broker, (&vhost, &queue), catch, &into));
+    let started = Workers::spawn_unmanaged("tail", move || fetch(&broker, (&vhost, &queue), catch, &into));
     started.map(|_| fetched).map_err(|error| AdminError::OnNode { node, reason: error.to_string() })
 }
 

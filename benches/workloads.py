@@ -169,7 +169,7 @@ def java() -> list[str]:
 
 @functools.cache
 def example(name: str) -> str:
-    """The path of an example of crates/bench, which is built first. The profile `release` optimizes that crate."""
+    """The path of an example of crates/bench, which is built first."""
     build = ["cargo", "build", "--quiet", "--release", "--package=posthouse-bench", f"--example={name}"]
     output = subprocess.check_output([*build, "--message-format=json-render-diagnostics"], cwd=install.ROOT, text=True)
     [path] = filter(None, (json.loads(line).get("executable") for line in output.splitlines()))

@@ -3,17 +3,11 @@
 //! After an idle moment a processor has forgotten where they are, and each page of code costs a walk of the page
 //! tables. Packed together they take a sixth less time for a lone message. `benches/hot-functions` writes the list; a
 //! function that was renamed since merely stays where it is.
-//!
-//! In the profile `release`, whose unoptimized code is large and repetitive, the linker also folds identical functions
-//! and packs relocations.
 
 use std::path::Path;
-use std::process::Command;
 use std::{env, fs, io};
 
 const LIST: &str = "hot-functions.txt";
-
-const SHRINK: &str = "-Wl,--icf=all,-z,pack-relative-relocs";
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed={LIST}");
@@ -36,17 +30,5 @@ fn main() -> io::Result<()> {
         format!("SECTIONS {{ .text.hot : {{ {} }} }} INSERT BEFORE .text;", sections.join("\n")),
     )?;
     println!("cargo::rustc-link-arg-bins=-T{}", script.display());
-    if variable("OPT_LEVEL") == "0" && can_shrink(&variable("RUSTC"), Path::new(&variable("OUT_DIR")))? {
-        println!("cargo::rustc-link-arg-bins={SHRINK}");
-    }
     Ok(())
-}
-
-/// Whether a program links and runs with [`SHRINK`], which needs LLD and glibc 2.36.
-fn can_shrink(rustc: &str, directory: &Path) -> io::Result<bool> {
-    let (source, program) = (directory.join("probe.rs"), directory.join("probe"));
-    fs::write(&source, "fn main() {}")?;
-    let succeeds = |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
-    Ok(succeeds(Command::new(rustc).arg(format!("-Clink-arg={SHRINK}")).arg("-o").args([&program, &source]))
-        && succeeds(&mut Command::new(&program)))
 }

@@ -2,11 +2,24 @@
 
 use std::collections::BTreeMap;
 
-/// The crates that a profile names, with their settings.
-fn exceptions(profile: &str) -> BTreeMap<&'static str, &'static str> {
-    let heading = format!("[profile.{profile}.package]");
+/// The keys and values of a table in the workspace's manifest.
+fn table(name: &str) -> BTreeMap<&'static str, &'static str> {
+    let heading = format!("[{name}]");
     let lines = include_str!("../../Cargo.toml").lines().skip_while(|line| *line != heading).skip(1);
     lines.take_while(|line| !line.starts_with('[')).filter_map(|line| line.split_once(" = ")).collect()
+}
+
+/// The crates that a profile names, with their settings.
+fn exceptions(profile: &str) -> BTreeMap<&'static str, &'static str> {
+    table(&format!("profile.{profile}.package"))
+}
+
+#[test]
+fn release_optimises_every_crate_and_keeps_the_symbols() {
+    let release = table("profile.release");
+    assert_ne!(release["opt-level"], "0");
+    assert!(exceptions("release").values().all(|settings| !settings.contains("opt-level = 0")));
+    assert!(!release.contains_key("strip"));
 }
 
 #[test]

@@ -25,6 +25,7 @@ pub mod fuzzing;
 mod header_value;
 pub mod machine;
 pub mod notes;
+pub mod publisher_names;
 pub mod queue;
 pub mod removal;
 pub mod replication;

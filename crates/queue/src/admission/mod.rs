@@ -19,8 +19,8 @@ use posthouse_model::message::record::Record;
 use crate::admission::deduplication_window::{DeduplicationWindow, Stamp};
 use crate::admission::publisher_numbers::{Changed, RestoredNote};
 use crate::notes::Note;
+use crate::publisher_names::publishing_of_record;
 use crate::queue::Queue;
-use crate::stream::publishers::publishing_of_record;
 use crate::topology::duplicate_marks::DuplicateMark;
 
 /// Messages that are published together.

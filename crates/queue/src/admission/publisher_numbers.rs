@@ -22,7 +22,7 @@ use hashbrown::HashMap;
 use posthouse_model::ids::Lsn;
 
 use crate::notes::{Gaps, Note};
-use crate::stream::publishers::{PUBLISHERS_MAX, publishers_fit};
+use crate::publisher_names::{PUBLISHERS_MAX, publishers_fit};
 
 /// Maximum gaps per publisher. The lowest is evicted first, because publishers resend refused messages in order.
 pub const GAPS_MAX: usize = 100;

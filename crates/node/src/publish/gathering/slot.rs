@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::queue_settings::durability::Durability;
-use posthouse_queue::stream::publishers::PUBLISHERS_MAX;
+use posthouse_queue::publisher_names::PUBLISHERS_MAX;
 use smallvec::SmallVec;
 use tracing::warn;
 

@@ -8,7 +8,7 @@ use posthouse_model::field::FieldValue;
 use posthouse_model::field::raw_table::{RawTable, RawValue};
 use posthouse_model::message::headers::{delay, delivery_time};
 use posthouse_model::message::props::{HeaderView, Property};
-use posthouse_queue::stream::publishers::{REFERENCE, REFERENCE_BYTES_MAX, publishing_of};
+use posthouse_queue::publisher_names::{REFERENCE, REFERENCE_BYTES_MAX, publishing_of};
 use tracing::warn;
 
 use crate::monitoring::spans::PARENT_HEADER;

@@ -258,7 +258,7 @@ fn restart_restores_the_publishers_of_surviving_messages() {
 fn publishers_beyond_the_limit_are_refused_until_the_messages_of_others_are_removed() {
     let mut rig = Rig::new(UNLIMITED);
     publish(&mut rig, "first", &[1]);
-    for name in 1..publishers::PUBLISHERS_MAX {
+    for name in 1..crate::publisher_names::PUBLISHERS_MAX {
         rig.stream.admit_publisher(name.to_string().as_bytes(), 1, 1);
     }
     assert_eq!((publish(&mut rig, "another", &[1]), publish(&mut rig, "1", &[1, 2])), (vec![0], vec![0]));

@@ -13,8 +13,8 @@ use posthouse_model::queue_settings::Overflow;
 use crate::admission::publisher_numbers::{GAPS_MAX, RestoredNote};
 use crate::admission::{Admission, Batch};
 use crate::notes::Note;
+use crate::publisher_names::PUBLISHERS_MAX;
 use crate::queue::tests::*;
-use crate::stream::publishers::PUBLISHERS_MAX;
 
 fn numbered() -> TestQueue {
     let mut queue = TestQueue::default();

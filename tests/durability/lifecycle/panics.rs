@@ -2,11 +2,12 @@
 
 use std::os::unix::process::ExitStatusExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::process::Command;
 
 use posthouse_testkit::calls::persistent;
 use posthouse_testkit::kafka::Record;
 use posthouse_testkit::process::{Process, Signal};
-use posthouse_testkit::{Broker, KafkaPeer, Method, Options, Publish, Queue, TIMEOUT, free_address};
+use posthouse_testkit::{Broker, KafkaPeer, Method, Options, Publish, Queue, TIMEOUT, free_address, program};
 
 use crate::audit::Audit;
 use crate::protection::Vault;
@@ -101,4 +102,15 @@ fn that_which_forwards_records_ends_the_broker() {
     peer.declare(1, &Queue::durable("copies"));
     peer.bind(1, "copies", "orders", "0");
     assert_dies_after("forward", &mut broker, |_| producer.produce("orders", &Record::of("one")));
+}
+
+#[test]
+fn full_disk_under_standard_error_causes_no_panic() {
+    let (dir, mut command) = (tempfile::tempdir().unwrap(), Command::new("sh"));
+    command.args(["-c", r#"exec "$0" "$@" 2>/dev/full"#]).arg(program().get_program());
+    command.args("serve --amqp 127.0.0.1:0 --http off --metrics off --mqtt off --web-mqtt off".split(' '));
+    let mut process = Process::spawn(command.arg("--data-dir").arg(dir.path()));
+    assert!(process.line(TIMEOUT).is_some_and(|line| line.starts_with("listening")));
+    process.signal(Signal::TERM);
+    assert!(process.wait(TIMEOUT).success());
 }

@@ -33,7 +33,8 @@ struct Lines;
 
 impl io::Write for Lines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        io::stderr().write_all(line)?;
+        // The library would report an error to standard error too, and panic when that fails.
+        let _ = io::stderr().write_all(line);
         RECENT.add(line);
         Ok(line.len())
     }

@@ -109,3 +109,31 @@ fn abort_of_a_migration_says_that_a_message_is_not_back() {
     assert!(refused(&new, "abort", &old).contains("refused: migration rabbitmq -> work"));
     assert_eq!(take(&old, "work", 1), ["1"]);
 }
+
+#[test]
+fn kept_message_does_not_expire() {
+    let broker = start();
+    declare(&broker, &["from", "to"]);
+    allow_only_numbers(&broker, "amq.default", "to");
+    let (mut peer, expiration) = (confirming(&broker), Some("600000".to_owned()));
+    let properties = Properties { expiration, ..Properties::default() };
+    peer.publish_with(1, &Publish { properties, body: b"x", ..Publish::to("", "from") });
+    shovel(&broker, "amqp://", "amqp://", &json!({}));
+    await_refused(&broker, 1);
+    let kept = eventually(|| broker.peer().get(1, KEPT, true)).properties();
+    assert_eq!(kept.expiration, None);
+    assert_eq!(kept.headers.unwrap().get("x-original-expiration"), Some(&FieldValue::string("600000")));
+}
+
+#[test]
+fn source_whose_login_fails_gets_no_queue_in_its_virtual_host() {
+    let broker = start();
+    broker.ctl(&["add_vhost", "closed"]);
+    declare(&broker, &["from", "to"]);
+    allow_only_numbers(&broker, "amq.default", "to");
+    send(&broker, "from", ["x"]);
+    shovel(&broker, "", "amqp://", &json!({"src-uri": ["amqp://nobody:wrong@/closed", "amqp://"]}));
+    await_refused(&broker, 1);
+    assert_eq!(broker.ctl(&["list_queues", "-s", "-p", "closed"]).trim(), "");
+    assert_eq!(take(&broker, KEPT, 1), ["x"]);
+}

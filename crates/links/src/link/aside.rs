@@ -7,6 +7,7 @@ use std::sync::Arc;
 use posthouse_amqp::method::Method;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::headers::entries::with_entries;
+use posthouse_model::message::props::{HeaderView, Property};
 use posthouse_node::links::plan::{Plan, Target};
 use posthouse_node::links::refused;
 
@@ -19,6 +20,9 @@ use crate::stamping::Delivery;
 
 /// The header that says why a message was refused.
 const REASON: &str = "x-refused-reason";
+
+/// The header with the time to live that a message had. Like a dead letter, it no longer expires.
+const EXPIRATION: &str = "x-original-expiration";
 
 const ACCESS_REFUSED: u16 = 403;
 
@@ -51,8 +55,8 @@ pub(super) struct Aside {
 
 impl Aside {
     pub(super) fn add(&mut self, (number, message): (u64, &Message), reason: &str) {
-        let (mut message, entry) = (message.clone(), (REASON.to_owned(), FieldValue::string(reason)));
-        if let Some(header) = with_entries(&message.header, &FieldTable(vec![entry])) {
+        let mut message = message.clone();
+        if let Some(header) = as_refused(&message.header, reason) {
             message.header = header.into();
         }
         reason.clone_into(&mut self.reason);
@@ -74,6 +78,14 @@ impl Aside {
         (self.storing, self.connection) = (None, connection);
         outcome
     }
+}
+
+/// Returns the content header with which a message is kept.
+fn as_refused(header: &[u8], reason: &str) -> Option<Vec<u8>> {
+    let view = HeaderView::parse(header).ok()?;
+    let mut entries = vec![(REASON.to_owned(), FieldValue::string(reason))];
+    entries.extend(view.expiration().map(|ms| (EXPIRATION.to_owned(), FieldValue::LongStr(ms.to_vec()))));
+    with_entries(&view.with_short(Property::Expiration, None), &FieldTable(entries))
 }
 
 /// Publishes messages with their own exchanges and keys, and marks those in `kept` that are confirmed.

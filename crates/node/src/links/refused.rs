@@ -20,7 +20,10 @@ pub fn queue_of(id: &LinkId) -> String {
 
 /// Returns the way into a link's queue. Messages from this broker stay in their virtual host.
 pub fn plan(id: &LinkId, link: &Plan) -> Plan {
-    let source = link.sources.iter().find(|source| source.is_local());
+    // Of different sources one may never have been reached, and so does not prove access to its virtual host.
+    let is_only =
+        |first: &&Endpoint| link.sources.iter().all(|it| it.is_local() && it.uri.vhost == first.uri.vhost);
+    let source = link.sources.first().filter(is_only);
     let arguments = [
         ("x-queue-type", FieldValue::string("quorum")),
         ("x-delivery-limit", FieldValue::I32(-1)),

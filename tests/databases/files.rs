@@ -1,6 +1,7 @@
 //! SQLite files that are deleted or replaced under the broker.
 
 use std::fs;
+use std::io::Write;
 use std::path::PathBuf;
 
 use posthouse_testkit::{Broker, table};
@@ -66,6 +67,35 @@ fn deleted_log_loses_nothing_and_is_not_begun_anew_under_an_application() {
         await_problem(&broker, "close the database in all other programs");
         assert_unconfirmed(&mut peer);
         drop(application);
+        peer.confirmed(1, 1);
+        assert_both_survive(&shop, broker);
+    }
+}
+
+#[test]
+fn nothing_is_confirmed_into_a_file_that_a_copy_has_damaged() {
+    for has_same_size in [false, true] {
+        let (shop, broker) = with_a_message();
+        let (backup, database) = (file(&shop, "backup"), file(&shop, "shop.db"));
+        shop.sql().run(&format!("VACUUM INTO '{}'", backup.display()));
+        publish_confirmed(&broker, "orders", &[&"x".repeat(100_000)]);
+        shop.sql().column("PRAGMA wal_checkpoint(TRUNCATE)");
+        publish_confirmed(&broker, "orders", &["only in the log"]);
+        let mut bytes = fs::read(&backup).unwrap();
+        if has_same_size {
+            bytes.resize(fs::metadata(&database).unwrap().len() as usize, 0);
+        }
+        let mut overwritten = fs::File::options().write(true).open(&database).unwrap();
+        overwritten.write_all(&bytes).and_then(|()| overwritten.set_len(bytes.len() as u64)).unwrap();
+        let mut peer = broker.peer();
+        peer.select_confirms(1);
+        publish(&mut peer, "orders", &["after"]);
+        await_problem(&broker, "shop.db was overwritten while in use");
+        assert_unconfirmed(&mut peer);
+        for name in ["shop.db", "shop.db-wal", "shop.db-shm"] {
+            fs::remove_file(file(&shop, name)).unwrap();
+        }
+        fs::rename(backup, database).unwrap();
         peer.confirmed(1, 1);
         assert_both_survive(&shop, broker);
     }

@@ -39,8 +39,9 @@ impl Sqlite {
         let path = std::path::absolute(path).map_err(Error::unavailable)?;
         losses.check_over(&path)?;
         let named = File::at(path.clone());
-        let connection = rusqlite::Connection::open_with_flags(path, flags)?;
+        let connection = rusqlite::Connection::open_with_flags(&path, flags)?;
         connection.busy_timeout(BUSY_TIME)?;
+        losses.check_pages(&connection, &path)?;
         connection.set_prepared_statement_cache_capacity(32);
         let mode: String =
             connection.pragma_update_and_check(None, "journal_mode", "WAL", |row| row.get(0))?;
@@ -51,7 +52,7 @@ impl Sqlite {
         connection.pragma_update(None, "journal_size_limit", LOG_BYTES)?;
         // The first read creates the log of a new database.
         connection.query_row("PRAGMA schema_version", [], |_| Ok(()))?;
-        Ok(Self { connection, files: Files::of(named, losses)? })
+        Ok(Self { files: Files::of(&connection, named, losses)?, connection })
     }
 }
 
@@ -71,10 +72,7 @@ pub(crate) fn copy(from: &Path, to: &Path) -> Result<()> {
 
 impl Connection for Sqlite {
     fn begin(&mut self, access: Access) -> Result<()> {
-        if self.files.check()? {
-            // That is another program's checkpoint, or a copy over the file, which cached pages would conceal.
-            self.connection.execute_batch("PRAGMA shrink_memory")?;
-        }
+        self.files.check(&self.connection)?;
         // A transaction that takes its write lock later would fail instead of waiting.
         Ok(self.connection.execute_batch(if access == Access::Write {
             "BEGIN IMMEDIATE"
@@ -101,7 +99,7 @@ impl Connection for Sqlite {
 
     fn commit(&mut self) -> Result<()> {
         self.connection.execute_batch("COMMIT")?;
-        self.files.check().map(drop)
+        self.files.check(&self.connection)
     }
 }
 

@@ -4,9 +4,12 @@ use posthouse_amqp10::composites::performatives::Performative;
 use posthouse_testkit::amqp10::message;
 use posthouse_testkit::calls::persistent;
 use posthouse_testkit::sql::Sql;
-use posthouse_testkit::{Amqp10Peer, Broker, FieldValue, Method, Peer, Publish, Queue, table, text};
+use posthouse_testkit::{
+    Amqp10Peer, Broker, FieldValue, Handshake, Method, Peer, Publish, Queue, table, text,
+};
 
 use super::{Shop, assert_unconfirmed, publish, publish_confirmed, stored};
+use crate::misbehaviour::memory::await_held;
 
 const OTHERS: [&str; 2] = ["plain", "embedded"];
 
@@ -104,4 +107,36 @@ fn other_links_of_a_session_get_their_outcomes() {
     assert_eq!(next_outcome(&mut peer), waiting);
     let full = peer.sender("/queues/full").unwrap();
     assert_eq!(peer.outcome(full, &message("refused"), None), "amqp:resource-limit-exceeded");
+}
+
+#[test]
+fn large_messages_pass_those_that_wait_for_a_database() {
+    let shop = Shop::sqlite();
+    let broker = shop.broker();
+    broker.ctl(&["set_vm_memory_high_watermark", "absolute", "40MiB"]);
+    broker.ctl(&["add_user", "other", "secret"]);
+    broker.ctl(&["set_permissions", "other", ".*", ".*", ".*"]);
+    let (lock, large) = (stall(&shop, &broker), "x".repeat(1 << 20));
+    let send = |mut peer: Peer, queue, mib| {
+        peer.select_confirms(1);
+        publish(&mut peer, queue, &[&large.repeat(mib)]);
+        peer
+    };
+    let mut waiting = vec![send(broker.peer(), "orders", 11), send(broker.peer(), "orders", 11)];
+    await_held(&broker, "transit", 22);
+    publish_confirmed(&broker, "plain", &[&large, &large]);
+    // A user that adds to them after that must wait, and nobody else.
+    waiting.push(send(broker.peer(), "orders", 1));
+    await_held(&broker, "transit", 23);
+    std::thread::scope(|scope| {
+        let next = broker.peer();
+        scope.spawn(|| send(next, "orders", 1).confirmed(1, 1));
+        let other = broker.peer_with(&Handshake::plain("other", "secret"));
+        send(other, "plain", 2).confirmed(1, 1);
+        await_held(&broker, "transit", 23);
+        drop(lock);
+    });
+    for mut peer in waiting {
+        peer.confirmed(1, 1);
+    }
 }

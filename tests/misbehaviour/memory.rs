@@ -214,3 +214,18 @@ fn http_bodies_are_counted_and_answers_fit_the_watermark() {
     drop(upload);
     await_held(&broker, "http", 0);
 }
+
+#[test]
+fn messages_that_a_link_holds_are_counted_and_fit_the_watermark() {
+    let (broker, destination) = (start(), start());
+    let mut peer = broker.peer();
+    (0..48).for_each(|_| publish(&mut peer, "q", 1));
+    destination.ctl(&["set_vm_memory_high_watermark", "0"]);
+    let uri = format!("amqp://guest:guest@{}", destination.address());
+    let shovel = json!({"src-uri": "amqp://", "src-queue": "q", "dest-uri": uri, "dest-queue": "q"});
+    broker.ctl(&["set_parameter", "shovel", "s", &shovel.to_string()]);
+    eventually(|| (32..48).contains(&held_mib(&broker, "links")).then_some(()));
+    destination.ctl(&["set_vm_memory_high_watermark", "absolute", "64MiB"]);
+    destination.peer().await_counts(1, "q", (48, 0));
+    await_held(&broker, "links", 0);
+}

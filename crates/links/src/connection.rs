@@ -15,6 +15,7 @@ use posthouse_amqp::handshake::tune::Tune;
 use posthouse_amqp::messages::content::max_payload;
 use posthouse_amqp::method::{Method, write_method};
 use posthouse_node::links::endpoint::Endpoint;
+use posthouse_node::memory::{MemoryUse, Purpose};
 use posthouse_outbound::socket::Socket;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, WriteHalf, split};
 use tokio::sync::{Notify, mpsc};
@@ -23,7 +24,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 /// The room for a read while a connection is quiet, and while it is busy.
 const READ_BYTES: [usize; 2] = [4 << 10, 128 << 10];
 
-/// Reading stops while the links of a connection hold so many bytes, whatever their prefetch.
+/// Reading stops while the links of a connection hold so many bytes or half the watermark, whatever their prefetch.
 const HELD_BYTES_MAX: usize = 256 << 20;
 
 /// Half heartbeat intervals without input, after which the server counts as dead.
@@ -78,23 +79,30 @@ pub(crate) enum Outbound {
 }
 
 /// The bytes that the links of a connection hold.
-#[derive(Default)]
 pub(crate) struct Budget {
+    memory: Arc<MemoryUse>,
+    bytes_max: usize,
     held: AtomicUsize,
     freed: Notify,
 }
 
 impl Budget {
+    fn new(memory: Arc<MemoryUse>) -> Self {
+        let bytes_max = HELD_BYTES_MAX.min(2 * memory.pool_bytes());
+        Self { memory, bytes_max, held: AtomicUsize::new(0), freed: Notify::new() }
+    }
+
     /// Changes one link's share.
     pub(crate) fn change(&self, before: usize, now: usize) {
+        self.memory.change_held(Purpose::Links, before, now);
         let all = self.held.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
-        if all >= HELD_BYTES_MAX && now < before {
+        if all >= self.bytes_max && now < before {
             self.freed.notify_one();
         }
     }
 
     fn has_room(&self) -> bool {
-        self.held.load(Ordering::Relaxed) < HELD_BYTES_MAX
+        self.held.load(Ordering::Relaxed) < self.bytes_max
     }
 }
 
@@ -116,6 +124,7 @@ impl Connection {
         mut socket: Box<dyn Socket>,
         endpoint: &Endpoint,
         name: &str,
+        memory: Arc<MemoryUse>,
     ) -> Result<Self, Failure> {
         let Endpoint { uri, channel_max, frame_max, .. } = endpoint;
         let heartbeat = if endpoint.is_local() { 0 } else { endpoint.heartbeat_s };
@@ -147,7 +156,7 @@ impl Connection {
             }
             input.advance(bytes);
         }
-        let ((outbound, commands), budget) = (mpsc::unbounded_channel(), Arc::<Budget>::default());
+        let ((outbound, commands), budget) = (mpsc::unbounded_channel(), Arc::new(Budget::new(memory)));
         let (tune, slots) = (login.tune, BTreeMap::new());
         let task = Task { tune, slots, next_number: 1, blocked: None, input, out, written: 0 };
         tokio::spawn(task.run(socket, commands, budget.clone()));

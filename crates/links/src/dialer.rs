@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use posthouse_node::links::endpoint::{Endpoint, Standing};
+use posthouse_node::memory::MemoryUse;
 use posthouse_node::random::Random;
 use posthouse_outbound::socket::{self, Socket};
 use posthouse_tls::client::ClientSettings;
@@ -31,6 +32,7 @@ pub(crate) struct Dialer {
     /// The name of its connections.
     name: String,
     inside: Inside,
+    memory: Arc<MemoryUse>,
     /// Held while it connects.
     state: Mutex<State>,
 }
@@ -42,8 +44,14 @@ struct State {
 }
 
 impl Dialer {
-    pub(crate) fn new(endpoints: Vec<Endpoint>, standing: Standing, name: String, inside: Inside) -> Self {
-        Self { endpoints, standing, name, inside, state: Mutex::default() }
+    pub(crate) fn new(
+        endpoints: Vec<Endpoint>,
+        standing: Standing,
+        name: String,
+        inside: Inside,
+        memory: Arc<MemoryUse>,
+    ) -> Self {
+        Self { endpoints, standing, name, inside, memory, state: Mutex::default() }
     }
 
     /// Returns a connection with room for a link. It tries all endpoints, beginning at a random one.
@@ -90,6 +98,6 @@ impl Dialer {
             );
             socket::connect(&uri.host, uri.port, uri.is_secure.then_some(tls)).await.map_err(Failure::of)?
         };
-        Connection::open(socket, endpoint, &self.name).await
+        Connection::open(socket, endpoint, &self.name, self.memory.clone()).await
     }
 }

@@ -168,7 +168,8 @@ impl Reconciler {
             .filter_map(Weak::upgrade)
             .find(|dialer| dialer.endpoints == endpoints && dialer.standing == standing)
             .unwrap_or_else(|| {
-                let dialer = Arc::new(Dialer::new(endpoints.to_vec(), standing, name, self.inside.clone()));
+                let (inside, memory) = (self.inside.clone(), self.broker.memory().clone());
+                let dialer = Arc::new(Dialer::new(endpoints.to_vec(), standing, name, inside, memory));
                 known.push(Arc::downgrade(&dialer));
                 dialer
             })

@@ -3,6 +3,9 @@
 //! Only more input ends a transaction or a partial message, so connections that have filled the pool would wait for
 //! each other. One of them therefore has the *turn*: it is read until it holds no more than when it got the turn,
 //! within the limits of one connection. A holder that makes no progress while others wait is closed.
+//!
+//! Messages in transit stay for as long as a database or node is down, and where unread input will go is unknown. So
+//! when they are *backed up*, each user gets its next turn once the messages of its last one are answered.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,12 +16,14 @@ use posthouse_model::message::chunk::Chunk;
 
 use super::line::Line;
 use super::{MemoryUse, Purpose, SMALL_BYTES};
-use crate::broker::Broker;
 use crate::session::client::Client;
 use crate::session::waker::SessionWaker;
 
 /// For how long a connection may hold memory that is needed, without progress.
 const PATIENCE: Duration = Duration::from_secs(5);
+
+/// For how long a connection keeps its place in the line while it waits for its user's messages in transit.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 /// Bytes by which a holder may grow without the turn, so that a commit or a heartbeat does not wait.
 const GRACE_BYTES: usize = 16 << 10;
@@ -57,8 +62,10 @@ pub(super) struct Holders {
     /// Who has the turn, and its unfinished bytes when it got it.
     turn: Option<(u64, usize)>,
     for_turn: Line,
-    /// Those that wait for their own messages in transit.
+    /// Those that wait for their own or their users' messages in transit.
     for_transit: Line,
+    /// The session of each user that has last had the turn while messages in transit were backed up.
+    last_of_users: HashMap<String, Arc<SessionWaker>>,
 }
 
 #[derive(Debug)]
@@ -103,7 +110,7 @@ impl Holding {
             let (mut holders, bytes) = (self.memory.holders.lock(), sizes.unfinished);
             holders.turn.take_if(|(id, level)| *id == self.id && bytes <= *level);
             // With the turn only growth is progress. That has a limit, so every turn ends.
-            let has_turn = holders.turn.is_some_and(|(id, _)| id == self.id);
+            let has_turn = self.has_turn(&holders);
             self.list(&mut holders.senders, bytes, |then| {
                 bytes >= then + SMALL_BYTES || bytes < then && !has_turn
             });
@@ -156,7 +163,7 @@ impl Holding {
     }
 
     /// Whether more may be read from the socket, which has `arrived` bytes. If not, the session is woken to ask again.
-    pub fn may_read(&mut self, broker: &Broker, arrived: &dyn Fn() -> usize) -> bool {
+    pub fn may_read(&mut self, client: &Client, arrived: &dyn Fn() -> usize) -> bool {
         let bytes = self.sizes.unfinished;
         let is_short = bytes > SMALL_BYTES && self.memory.is_short();
         self.level = is_short.then(|| self.level.map_or(bytes, |level| level.min(bytes)));
@@ -165,9 +172,10 @@ impl Holding {
             && self.session.has_open_batches()
             && arrived() > GRACE_BYTES
         {
-            self.memory.holders.lock().for_transit.admits(&self.session, false)
+            let mut holders = self.memory.holders.lock();
+            self.has_turn(&holders) || self.wait_for_transit(&mut holders)
         } else {
-            !self.level.is_some_and(is_beyond) || self.take_turn(broker.is_congested())
+            !self.level.is_some_and(is_beyond) || self.take_turn(client)
         };
         if std::mem::replace(&mut self.is_waiting, !may_read) && may_read {
             self.memory.holders.lock().for_turn.leave(&self.session);
@@ -175,17 +183,38 @@ impl Holding {
         may_read
     }
 
-    fn take_turn(&self, is_congested: bool) -> bool {
+    fn has_turn(&self, holders: &Holders) -> bool {
+        holders.turn.is_some_and(|(id, _)| id == self.id)
+    }
+
+    /// Waits without being in the way of others, or being closed for them. Returns false.
+    fn wait_for_transit(&self, holders: &mut Holders) -> bool {
+        self.list(&mut holders.senders, self.sizes.unfinished, |_| true);
+        holders.for_turn.leave(&self.session);
+        holders.for_transit.admits(&self.session, false)
+    }
+
+    fn take_turn(&self, client: &Client) -> bool {
+        let is_congested =
+            client.broker.is_congested() || self.memory.burst_bytes() > self.memory.pool_bytes();
         let (mut holders, bytes) = (self.memory.holders.lock(), self.sizes.unfinished);
-        if holders.turn.is_some_and(|(id, _)| id == self.id) {
+        if self.has_turn(&holders) {
             return true;
+        }
+        let open_since =
+            holders.last_of_users.get(&client.info.user).and_then(|last| last.handed().open_since());
+        if open_since.is_some_and(|since| since.elapsed() > ANSWER_TIME) {
+            return self.wait_for_transit(&mut holders);
         }
         // Waiting is not its fault.
         self.list(&mut holders.senders, bytes, |_| true);
-        let is_free = holders.turn.is_none() && !is_congested && !self.memory.is_jammed();
+        let is_free = holders.turn.is_none() && !is_congested && open_since.is_none();
         let is_admitted = holders.for_turn.admits(&self.session, is_free);
         if is_admitted {
             holders.turn = Some((self.id, bytes));
+            if self.memory.is_backed_up() {
+                holders.last_of_users.insert(client.info.user.clone(), self.session.clone());
+            }
         }
         is_admitted
     }
@@ -202,19 +231,22 @@ impl Drop for Holding {
 }
 
 impl MemoryUse {
-    /// Whether the pool of messages on their way to queues is full.
+    /// Whether the pool of messages on their way to queues is full. Those in transit take at most half of it.
     fn is_short(&self) -> bool {
-        self.held(Purpose::Unfinished) > self.room(Purpose::Transit)
+        self.held(Purpose::Unfinished) > self.room(Purpose::Transit).max(self.pool_bytes() / 2)
+            || self.is_backed_up()
     }
 
-    /// Whether so much waits for others or the disk that nobody gets the turn, which would add to it.
-    fn is_jammed(&self) -> bool {
-        self.held(Purpose::Transit) > 2 * self.pool_bytes() || self.burst_bytes() > self.pool_bytes()
+    fn is_backed_up(&self) -> bool {
+        self.held(Purpose::Transit) > 2 * self.pool_bytes()
     }
 
     pub(super) fn review_holders(&self, has_alarm: bool, now: Instant) {
         let mut holders = self.holders.lock();
         holders.turn.take_if(|_| !self.is_short());
+        if !self.is_backed_up() {
+            holders.last_of_users.clear();
+        }
         holders.for_turn.wake_all();
         holders.for_transit.wake_all();
         if has_alarm {

@@ -44,11 +44,13 @@ pub enum Purpose {
     Buffers,
     /// Bodies of HTTP requests and responses.
     Http,
+    /// Messages of shovels and federation that their destinations have not confirmed.
+    Links,
 }
 
 impl Purpose {
     /// Each with its name in metrics.
-    pub const ALL: [(Self, &str); 7] = [
+    pub const ALL: [(Self, &str); 8] = [
         (Self::Unfinished, "unfinished"),
         (Self::Unpacked, "unpacked"),
         (Self::Transit, "transit"),
@@ -56,6 +58,7 @@ impl Purpose {
         (Self::Bodies, "bodies"),
         (Self::Buffers, "buffers"),
         (Self::Http, "http"),
+        (Self::Links, "links"),
     ];
 }
 
@@ -139,8 +142,9 @@ impl MemoryUse {
         self.bursts.load(Ordering::Relaxed)
     }
 
+    /// Replaces a holder's share of `before` bytes by `after`.
     #[inline]
-    fn change_held(&self, purpose: Purpose, before: usize, after: usize) {
+    pub fn change_held(&self, purpose: Purpose, before: usize, after: usize) {
         replace(&self.held[purpose as usize], before, after);
     }
 

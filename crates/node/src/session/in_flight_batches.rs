@@ -145,6 +145,11 @@ impl InFlightBatches {
         !self.state.lock().open.is_empty()
     }
 
+    /// When the oldest open batch was begun.
+    pub(crate) fn open_since(&self) -> Option<Instant> {
+        self.state.lock().open.values().next().map(|batch| batch.begun)
+    }
+
     /// Checks whether the oldest open batch was open at the previous check already. Returns whether that has changed.
     pub(crate) fn check_stall(&self) -> bool {
         let mut state = self.state.lock();

@@ -40,8 +40,8 @@ pub(super) fn may_read(io: &mut Io, session: &mut impl Session) -> bool {
     let Some(holding) = &mut io.holding else { return true };
     let was_waiting = holding.is_waiting();
     // The read reports what is wrong with the socket.
-    let may_read = holding
-        .may_read(&session.client().broker, &|| ioctl_fionread(&io.transport.socket).unwrap_or(0) as usize);
+    let may_read =
+        holding.may_read(session.client(), &|| ioctl_fionread(&io.transport.socket).unwrap_or(0) as usize);
     if was_waiting == may_read {
         let (publishing, client) = session.publishing();
         publishing.get(client).set_awaits_memory(!may_read);

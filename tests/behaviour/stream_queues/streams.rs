@@ -114,9 +114,10 @@ fn consumers_start_at_last_next_or_a_time() {
     for later in ["7", "8", "9"] {
         peer.publish(9, "", &stream, later);
     }
-    for channel in 2..=7 {
+    for channel in [2, 3, 4, 5, 6] {
         assert_eq!(peer.messages(channel, 3), ["7", "8", "9"], "channel {channel}");
     }
+    assert_eq!(peer.messages(7, 1), ["9"]);
 }
 
 #[test]

@@ -77,9 +77,11 @@ impl Log {
         protocol: Option<Protocol>,
     ) -> LogResult<Reader> {
         let (id, options) = (self.broker.next_consumer_id(), ReaderOptions::default());
-        let options = ReaderOptions { start, filter, is_uncommitted, ..options };
         // A reader without a name is never refused, and wakes nobody.
-        let added = self.look(|stream| stream.add_reader(id, waker, options, &mut Vec::new()))?;
+        let added = self.look(|stream| {
+            let options = ReaderOptions { start: within(stream, start), filter, is_uncommitted, ..options };
+            stream.add_reader(id, waker, options, &mut Vec::new())
+        })?;
         added.map_err(|_| LogError::TooManyNames)?;
         Ok(Reader { log: self.clone(), id, protocol })
     }
@@ -128,6 +130,14 @@ impl Log {
                 woken(&waker).await;
             }
         }
+    }
+}
+
+/// Takes an offset beyond the end for the end. The consumers of AMQP wait for such an offset instead, as in RabbitMQ.
+fn within(stream: &super::Stream, start: StreamOffset) -> StreamOffset {
+    match start {
+        StreamOffset::Number(offset) => StreamOffset::Number(offset.min(stream.next_seq())),
+        other => other,
     }
 }
 
@@ -190,7 +200,7 @@ impl Reader {
 
     /// Moves it to another offset.
     pub fn seek(&mut self, start: StreamOffset) {
-        self.with_stream(|stream, id| stream.move_reader(id, start));
+        self.with_stream(|stream, id| stream.move_reader(id, within(stream, start)));
     }
 
     /// Gives up the block that is kept in memory for it, until it takes again. To be called when it has more, and its

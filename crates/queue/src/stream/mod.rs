@@ -378,7 +378,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.place(id, start);
     }
 
-    /// Sets a reader's start position, at most to the end.
+    /// Sets a reader's start position.
     fn place(&mut self, id: ConsumerId, start: StreamOffset) {
         let (floor, next_seq) = (self.floor, self.next_seq());
         let Some(reader) = self.readers.get_mut(&id) else { return };
@@ -387,7 +387,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             StreamOffset::First => reader.cursor = floor,
             StreamOffset::Last => reader.cursor = next_seq.saturating_sub(1),
             StreamOffset::Next => reader.cursor = next_seq,
-            StreamOffset::Number(seq) => reader.cursor = seq.min(next_seq),
+            StreamOffset::Number(seq) => reader.cursor = seq,
             StreamOffset::Since(ms) => reader.seek_ms = Some(ms),
         }
     }

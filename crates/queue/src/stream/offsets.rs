@@ -362,10 +362,10 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             return self.place(id, StreamOffset::Number(next));
         }
         self.place(id, start);
-        // The reader's place is promised from now on, if it is known.
+        // The reader's place is promised from now on, if it is known and there.
         let known =
             self.readers.get(&id).filter(|reader| reader.seek_ms.is_none()).map(|reader| reader.cursor);
-        if let Some(cursor) = known {
+        if let Some(cursor) = known.filter(|cursor| *cursor <= self.next_seq()) {
             self.offsets.store(&name, cursor);
         }
     }

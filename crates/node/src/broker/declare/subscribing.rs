@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use posthouse_model::args::streams::{StreamConsumerArguments, StreamOffset};
+use posthouse_model::args::streams::StreamConsumerArguments;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::ids::Seq;
 use posthouse_queue::delivery::consumers::ConsumerId;
@@ -73,20 +73,18 @@ impl Broker {
         });
         match added.flatten() {
             Some(Ok((next_offset, offset))) => {
-                if let StreamOffset::Number(offset) = start
-                    && offset > next_offset
-                {
+                if let Some(offset) = offset.filter(|&offset| offset > next_offset) {
                     warn!(
                         vhost = %definition.vhost,
                         queue = %definition.name,
                         offset,
                         next_offset,
-                        "stream consumer asks for an offset beyond the end; a time must be an AMQP timestamp, not a \
+                        "stream consumer waits for an offset beyond the end; a time must be an AMQP timestamp, not a \
                          number",
                     );
                 }
-                // The start is not known yet for a single active consumer.
-                Ok(offset.filter(|_| turn.is_none()))
+                // The start is not known yet for a single active consumer, or for an offset beyond the end.
+                Ok(offset.filter(|&offset| turn.is_none() && offset <= next_offset))
             }
             Some(Err(TooManyNames)) => {
                 let resource = Resource::queue(&definition.vhost, &definition.name);

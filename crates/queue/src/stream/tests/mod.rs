@@ -182,7 +182,7 @@ fn every_offset_begins_where_it_should() {
         rig.add(1, StreamOffset::Number(1003), None);
         assert!(rig.drain(1).is_empty());
         rig.push(5, 10, false, None);
-        assert_eq!(rig.drain(1), [1000, 1001, 1002, 1003, 1004]);
+        assert_eq!(rig.drain(1), [1003, 1004]);
     }
 }
 

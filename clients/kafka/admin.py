@@ -70,6 +70,8 @@ def deleted_partition_leaves_the_others_their_numbers_and_offsets(nodes: list[No
         consumer.commit(offsets=[TopicPartition("gap", 2, 7)], asynchronous=False)
         for stream in ("gap-1", "gap-3"):
             nodes[-1].api.call("DELETE", f"queues/%2F/{stream}")
+        [vacant] = consumer.commit(offsets=[TopicPartition("gap", 1, 5)], asynchronous=False)
+        equal(vacant.error, None, "the error of a commit for a deleted partition")
         [stored] = consumer.committed([TopicPartition("gap", 2)], kafka_nodes.PATIENCE_SECONDS)
     equal(stored.offset, 7, "the group's offset")
     result(client.admin.create_partitions([NewPartitions("gap", 5)]))

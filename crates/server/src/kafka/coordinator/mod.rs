@@ -151,12 +151,21 @@ impl Streams {
         Self { broker: broker.clone(), vhost: vhost.clone(), by_topic: HashMap::new() }
     }
 
-    pub(super) fn find(&mut self, Partition { topic, index }: &Partition) -> Option<&Log> {
+    pub(super) fn find(&mut self, partition: &Partition) -> Option<&Log> {
+        self.place_of(partition)?.as_ref()
+    }
+
+    /// Whether the topic has this partition, even if only as a vacancy.
+    pub(super) fn has(&mut self, partition: &Partition) -> bool {
+        self.place_of(partition).is_some()
+    }
+
+    fn place_of(&mut self, Partition { topic, index }: &Partition) -> Option<&Option<Log>> {
         if !self.by_topic.contains_key(topic) {
             let logs = Log::partitions(&self.broker, &self.vhost, topic).unwrap_or_default();
             self.by_topic.insert(topic.clone(), logs);
         }
-        self.by_topic.get(topic)?.get(usize::try_from(*index).ok()?)?.as_ref()
+        self.by_topic.get(topic)?.get(usize::try_from(*index).ok()?)
     }
 
     /// The name by which permissions for reading a partition are checked, whether it exists or not.

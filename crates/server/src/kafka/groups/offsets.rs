@@ -78,7 +78,7 @@ pub(in crate::kafka) fn commit(
     let stored = Tentative::run(found, |machines, now| {
         let valid = offsets.into_iter().zip(&streams).filter_map(|(commit, stream)| {
             let Commit { partition, next, leader_epoch, committed_at, metadata } = commit;
-            let (stream, committed_at) = (stream.ok()?, committed_at.unwrap_or(now));
+            let (stream, committed_at) = (stream.ok()??, committed_at.unwrap_or(now));
             let expires_at = retention_ms.map(|ms| now.saturating_add(ms));
             let metadata = metadata.to_owned();
             Some((partition, Offset { next, leader_epoch, metadata, stream, committed_at, expires_at }))
@@ -100,12 +100,13 @@ pub(in crate::kafka) fn commit(
     })
 }
 
-/// Returns the identity of each partition's stream, or why the partition is refused.
+/// Returns the identity of each partition's stream, or why the partition is refused. A vacancy has none, and is not
+/// refused: it stays assigned to its consumer, all of whose commits would fail.
 fn check_partitions(
     context: &mut Context<'_>,
     found: &Found,
     partitions: &[Partition],
-) -> Result<Vec<Result<u64, ErrorCode>>, Halt> {
+) -> Result<Vec<Result<Option<u64>, ErrorCode>>, Halt> {
     if let Err(code) = found {
         return Ok(vec![Err(*code); partitions.len()]);
     }
@@ -113,7 +114,8 @@ fn check_partitions(
     let names: Vec<_> = partitions.iter().map(|partition| streams.name_of(partition)).collect();
     let allowed = context.may_each(Permission::Read, ResourceKind::Queue, &names)?;
     let checked = partitions.iter().zip(allowed).map(|(partition, is_allowed)| match is_allowed {
-        true => streams.identity_of(partition).ok_or(ErrorCode::UnknownTopicOrPartition),
+        true if streams.has(partition) => Ok(streams.identity_of(partition)),
+        true => Err(ErrorCode::UnknownTopicOrPartition),
         false => Err(ErrorCode::TopicAuthorizationFailed),
     });
     Ok(checked.collect())

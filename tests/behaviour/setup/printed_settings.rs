@@ -100,10 +100,15 @@ fn image_opens_only_what_rabbitmqs_files_enable() {
         ports.collect::<Vec<_>>().join(" ")
     };
     assert_eq!(open_ports(), "5672 15672 15692");
-    for (plugins, ports) in
-        [("", "5672"), ("rabbitmq_management", "5672 15672"), ("rabbitmq_mqtt", "5672 1883")]
-    {
+    for (plugins, ports) in [
+        ("", "5672"),
+        ("rabbitmq_management", "5672 15672"),
+        ("rabbitmq_mqtt", "5672 1883"),
+        ("rabbitmq_shovel_management,rabbitmq_shovel_prometheus", "5672 15672 15692"),
+    ] {
         fs::write(dir.path().join("enabled_plugins"), format!("[{plugins}].")).unwrap();
         assert_eq!(open_ports(), ports);
     }
+    fs::write(dir.path().join("rabbitmq.conf"), "management.tcp.ip = 127.0.0.1").unwrap();
+    assert_eq!(open_ports(), "5672 15692");
 }

@@ -61,7 +61,7 @@ pub(crate) struct Loaded {
     /// The names of the secrets that the file [lacks](left_out).
     left_out: Vec<String>,
     /// The sections whose listeners RabbitMQ's files decide on, each with its plugin.
-    by_plugins: &'static [(&'static str, &'static str)],
+    by_plugins: Vec<(&'static str, &'static str)>,
 }
 
 /// Reads every layer. The error is the first one in the lowest layer that has any.
@@ -136,7 +136,7 @@ impl Loaded {
             warnings: Vec::new(),
             origins: vec![Origin::Default; FIELDS.len()],
             left_out: Vec::new(),
-            by_plugins: &[],
+            by_plugins: Vec::new(),
         }
     }
 

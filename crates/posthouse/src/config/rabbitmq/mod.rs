@@ -58,7 +58,7 @@ pub(super) fn read(path: &Path, variables: &Variables, loaded: &mut Loaded) -> R
     let plugins = plugins::read(&plugins::path(directory, variables.get(plugins::VARIABLE)))?;
     let of_file = Variables::of_file(&directory.join("rabbitmq-env.conf"))?;
     to.translate_all(plugins.as_deref(), &of_file, loaded.settings.memory.total)?;
-    loaded.by_plugins = plugins::deciding(plugins.is_some());
+    loaded.by_plugins = plugins::deciding(plugins.as_deref(), &entries);
     let advanced = variables.get("RABBITMQ_ADVANCED_CONFIG_FILE").map(PathBuf::from);
     to.check_erlang_terms(&advanced.unwrap_or_else(|| directory.join("advanced.config")))?;
     to.check_erlang_terms(&directory.join("rabbitmq.config"))?;

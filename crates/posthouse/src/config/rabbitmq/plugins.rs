@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::lines::Entries;
 use crate::config::error::ConfigError;
 use crate::config::layers;
 
@@ -36,12 +37,23 @@ pub(crate) const BUILT_IN: &[(&str, Option<&str>)] = &[
 
 /// The sections that `server.listen_everywhere` must leave to their plugins. Without the file, RabbitMQ's management
 /// image has the console and the metrics enabled.
-pub(super) fn deciding(has_file: bool) -> &'static [(&'static str, &'static str)] {
-    const MQTT: (&str, &str) = ("mqtt", "rabbitmq_mqtt");
-    match has_file {
-        true => &[MQTT, ("http", "rabbitmq_management"), ("metrics", "rabbitmq_prometheus")],
-        false => &[MQTT],
+///
+/// The file does not list a plugin that another one needs. Its listener is opened too, unless keys say where it is.
+pub(super) fn deciding(enabled: Option<&[String]>, entries: &Entries) -> Vec<(&'static str, &'static str)> {
+    let mut sections = vec![("mqtt", "rabbitmq_mqtt")];
+    let Some(enabled) = enabled else { return sections };
+    for (section, plugin, ends_of_dependents) in [
+        ("http", "rabbitmq_management", &["_management", "_top", "_tracing"][..]),
+        ("metrics", "rabbitmq_prometheus", &["_prometheus"][..]),
+    ] {
+        let is_needed = enabled.iter().any(|name| ends_of_dependents.iter().any(|end| name.ends_with(end)));
+        let prefix = plugin.trim_start_matches("rabbitmq_");
+        let has_keys = |kind: &str| !entries.below(&format!("{prefix}.{kind}")).is_empty();
+        if !is_needed || ["tcp", "ssl", "listener"].into_iter().any(has_keys) {
+            sections.push((section, plugin));
+        }
     }
+    sections
 }
 
 /// The path of the file, given the directory of the configuration and the value of [`VARIABLE`].

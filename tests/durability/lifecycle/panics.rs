@@ -11,7 +11,7 @@ use posthouse_testkit::{Broker, KafkaPeer, Method, Options, Publish, Queue, TIME
 
 use crate::audit::Audit;
 use crate::protection::Vault;
-use crate::protection::standbys::;
+use crate::protection::standbys::Site;
 
 /// Has the threads and tasks of this name panic when they begin.
 pub(crate) fn dooming(name: &str, options: &Options) -> Options {
@@ -83,7 +83,7 @@ fn those_of_a_backup_end_the_broker() {
 #[test]
 fn that_of_a_standby_ends_its_primary() {
     let mut primary = Broker::start(dooming("standby", &alone()));
-    let login = ::of(&primary);
+    let login = Site::of(&primary);
     let _standby = Broker::start(login.options([primary.http_address()]));
     assert_dies_of("standby", primary.process());
 }

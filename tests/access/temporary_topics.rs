@@ -9,6 +9,7 @@ use posthouse_testkit::{Amqp10Peer, Broker, Options, Queue, StompPeer};
 use serde_json::json;
 
 use crate::access::User;
+use crate::management::eventually;
 use crate::mqtt::{client, expect};
 
 /// Makes a temporary topic as JMS does, and subscribes. Returns the connection, its link and the topic's key.
@@ -89,4 +90,31 @@ fn no_other_connection_subscribes_to_a_temporary_topic_by_its_name() {
         ann.http("POST", &format!("bindings/{vhost}/e/amq.topic/q/q"), &json!({"routing_key": key}))
     });
     assert_eq!(bound, [false, true]);
+}
+
+#[test]
+fn federation_goes_on_without_a_binding_to_a_temporary_topic_of_its_upstream() {
+    let [up, down] = ["up", "down"].map(|name| {
+        let broker = Broker::start(Options::log().http());
+        broker.ctl(&["set_cluster_name", name]);
+        broker
+    });
+    let ((_owner, _, key), mut peer, mut sender) = (temporary_topic(&up), down.peer(), up.peer());
+    peer.declare(1, &Queue::durable("q"));
+    ["a", &*key, "y"].iter().for_each(|key| peer.bind(1, "q", "amq.topic", key));
+    let upstream = json!({"uri": format!("amqp://{}", up.address())}).to_string();
+    down.ctl(&["set_parameter", "federation-upstream", "up", &upstream]);
+    down.ctl(&["set_policy", "p", "^amq.topic$", r#"{"federation-upstream": "up"}"#]);
+    let link = || down.http().get("links")[0].clone();
+    let running = eventually(|| Some(link()).filter(|row| row["state"] == "running"));
+    assert!(running["error"].to_string().contains("refused a binding"), "{running}");
+    [&*key, "a", "y"].iter().for_each(|key| sender.publish(1, "amq.topic", key, key));
+    assert_eq!([(); 2].map(|()| eventually(|| peer.get(1, "q", true)).text()), ["a", "y"]);
+    peer.unbind(1, "q", "amq.topic", &key);
+    [&*format!("{key}2"), "z"].iter().for_each(|key| peer.bind(1, "q", "amq.topic", key));
+    eventually(|| {
+        sender.publish(1, "amq.topic", "z", "z");
+        peer.get(1, "q", true)
+    });
+    assert_eq!(link()["since"], running["since"]);
 }

@@ -1,6 +1,6 @@
 //! A message that the destination can never take is kept in a queue, and later ones pass.
 
-use posthouse_testkit::{Broker, FieldValue, Options, Properties, Publish};
+use posthouse_testkit::{Broker, FieldValue, Options, Properties, Publish, table, text};
 use serde_json::{Value, json};
 
 use super::migration::{await_clients, migrate, refused};
@@ -136,4 +136,21 @@ fn source_whose_login_fails_gets_no_queue_in_its_virtual_host() {
     await_refused(&broker, 1);
     assert_eq!(broker.ctl(&["list_queues", "-s", "-p", "closed"]).trim(), "");
     assert_eq!(take(&broker, KEPT, 1), ["x"]);
+}
+
+#[test]
+fn message_whose_headers_fill_a_frame_is_kept_without_the_reason() {
+    let broker = start();
+    declare(&broker, &["from", "to"]);
+    allow_only_numbers(&broker, "amq.default", "to");
+    let mut peer = confirming(&broker);
+    let long = text(&"h".repeat(peer.frame_max as usize - 50));
+    let (headers, expiration) = (Some(table([("long", long.clone())])), Some("600000".to_owned()));
+    let properties = Properties { headers, expiration, ..Properties::default() };
+    peer.publish_with(1, &Publish { properties, body: b"x", ..Publish::to("", "from") });
+    peer.publish(1, "", "from", "1");
+    shovel(&broker, "amqp://", "amqp://", &json!({"src-prefetch-count": 1}));
+    assert_eq!(take(&broker, "to", 1), ["1"]);
+    let kept = eventually(|| broker.peer().get(1, KEPT, true)).properties();
+    assert!(kept.expiration.is_none() && kept.headers == Some(table([("long", long)])));
 }

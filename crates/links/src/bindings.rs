@@ -3,7 +3,7 @@
 //! They lead from the exchange there to an internal one, which feeds the link's queue. Nobody can list them by AMQP, so
 //! each connection builds a second internal exchange, and then deletes the first. Stale bindings vanish without a gap.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,10 +13,13 @@ use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::headers::hops::{CLUSTER, HopFilter, VHOST};
 use posthouse_model::name::Name;
+use posthouse_model::sync::Mutex;
+use posthouse_node::links::status::LinkRow;
 use posthouse_node::links::wanted::Binding;
 use posthouse_queue::topology::ExchangeRecord;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
+use tracing::warn;
 
 use crate::channel::Channel;
 use crate::connection::{Connection, Failure};
@@ -30,10 +33,17 @@ const HOPS: &str = "hops";
 const SUFFIXES: [&str; 2] = ["A", "B"];
 
 /// How often the exchanges upstream are looked for. Their deletion takes the bindings along, and nobody is told.
+/// Refused bindings are tried again as often.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
 
 /// Bindings that are sent before an answer is awaited.
 const UNANSWERED_MAX: usize = 500;
+
+/// The key of a binding, and its encoded arguments.
+type Identity = (Name, Vec<u8>);
+
+/// A binding with its arguments, and whether it is added or removed.
+type Change<'a> = ((&'a Identity, &'a FieldTable), bool);
 
 /// The bindings of one link on one connection.
 pub(crate) struct Copies {
@@ -45,8 +55,11 @@ pub(crate) struct Copies {
     queue: String,
     /// The internal exchange in use, and its suffix.
     internal: (ExchangeRecord, &'static str),
-    /// What it has, by key and encoded arguments.
-    bound: BTreeMap<(Name, Vec<u8>), FieldTable>,
+    /// What it has.
+    bound: BTreeMap<Identity, FieldTable>,
+    /// What it lacks, because the link's user may not read those topics.
+    refused: BTreeSet<Identity>,
+    row: Arc<Mutex<LinkRow>>,
 }
 
 fn internal_exchange(queue: &str, suffix: &str, filter: Option<&HopFilter>) -> ExchangeRecord {
@@ -79,6 +92,7 @@ impl Copies {
         queue: &str,
         (downstream, upstream, filter): (&ExchangeRecord, &str, &HopFilter),
         wanted: watch::Receiver<Arc<[Binding]>>,
+        row: Arc<Mutex<LinkRow>>,
         lacks_type: &AtomicBool,
     ) -> Result<Self, Failure> {
         let mut copies = Self {
@@ -90,6 +104,8 @@ impl Copies {
             queue: queue.to_owned(),
             internal: (internal_exchange(queue, SUFFIXES[0], None), SUFFIXES[0]),
             bound: BTreeMap::new(),
+            refused: BTreeSet::new(),
+            row,
         };
         if !copies.exists(&copies.upstream).await? {
             Channel::open(&copies.connection).await?.call(&declaration_of(&copies.upstream, false)).await?;
@@ -131,19 +147,24 @@ impl Copies {
         };
         channel.call(&bind(&self.queue, &exchange.name, "")).await?;
         (self.internal, self.bound) = ((exchange, suffix), BTreeMap::new());
-        self.update(channel).await?;
+        self.update(channel, false).await?;
         delete(&self.connection, &self.queue, former).await
     }
 
     /// Follows the bindings here, until that fails.
     pub(crate) async fn follow(mut self) -> Failure {
+        let mut check_at = Instant::now() + CHECK_PERIOD;
         loop {
             let step = async {
-                match timeout(CHECK_PERIOD, self.wanted.changed()).await {
-                    Ok(Ok(())) => self.update(Channel::open(&self.connection).await?).await,
+                match timeout_at(check_at, self.wanted.changed()).await {
+                    Ok(Ok(())) => self.update(Channel::open(&self.connection).await?, false).await,
                     // The link is ending.
                     Ok(Err(_)) => std::future::pending().await,
                     Err(_) if self.exists(&self.upstream).await? && self.exists(&self.internal.0).await? => {
+                        if !self.refused.is_empty() {
+                            self.update(Channel::open(&self.connection).await?, true).await?;
+                        }
+                        check_at = Instant::now() + CHECK_PERIOD;
                         Ok(())
                     }
                     Err(_) => Err(Failure::of("an exchange of the link was deleted")),
@@ -156,31 +177,78 @@ impl Copies {
     }
 
     /// Adds the missing bindings, and then removes those that are gone.
-    async fn update(&mut self, mut channel: Channel) -> Result<(), Failure> {
+    async fn update(&mut self, mut channel: Channel, retries_refused: bool) -> Result<(), Failure> {
         let all = self.wanted.borrow_and_update().clone();
         let copy = |(key, arguments): &Binding| {
             let (arguments, mut encoded) = (self.arguments_upstream(arguments)?, Vec::new());
             arguments.encode(&mut encoded);
             Some(((key.clone(), encoded), arguments))
         };
-        let wanted: BTreeMap<_, _> = all.iter().filter_map(copy).collect();
-        let (destination, source) = (self.internal.0.name.as_str(), self.upstream.name.as_str());
-        let added = wanted.iter().filter(|(binding, _)| !self.bound.contains_key(*binding));
+        let mut wanted: BTreeMap<_, _> = all.iter().filter_map(copy).collect();
+        let mut refused = self.refused.clone();
+        refused.retain(|binding| !retries_refused && wanted.contains_key(binding));
+        let added = wanted
+            .iter()
+            .filter(|(binding, _)| !self.bound.contains_key(*binding) && !refused.contains(*binding));
         let removed = self.bound.iter().filter(|(binding, _)| !wanted.contains_key(*binding));
         let changes: Vec<_> =
             added.map(|binding| (binding, true)).chain(removed.map(|binding| (binding, false))).collect();
         for some in changes.chunks(UNANSWERED_MAX) {
-            for &(((key, _), arguments), is_added) in some {
-                let (routing_key, arguments, nowait) = (key.as_str(), arguments.clone(), true);
-                channel.send(&match is_added {
-                    true => Method::ExchangeBind { destination, source, routing_key, nowait, arguments },
-                    false => Method::ExchangeUnbind { destination, source, routing_key, nowait, arguments },
-                });
+            if self.change(&mut channel, some).await?.is_none() {
+                continue;
             }
-            channel.sync().await?;
+            for &change in some {
+                match (self.change(&mut channel, &[change]).await?, change) {
+                    (None, _) => {}
+                    (Some(refusal), ((binding, _), true)) => {
+                        self.report(binding, &refusal);
+                        refused.insert(binding.clone());
+                    }
+                    // The next internal exchange will not have it.
+                    (Some(refusal), (_, false)) => return Err(refusal),
+                }
+            }
         }
-        self.bound = wanted;
+        wanted.retain(|binding, _| !refused.contains(binding));
+        (self.bound, self.refused) = (wanted, refused);
         Ok(())
+    }
+
+    /// Makes changes up to the first whose topic is refused. Then it returns why, and replaces the closed channel.
+    async fn change(
+        &self,
+        channel: &mut Channel,
+        changes: &[Change<'_>],
+    ) -> Result<Option<Failure>, Failure> {
+        let (destination, source) = (self.internal.0.name.as_str(), self.upstream.name.as_str());
+        for &(((key, _), arguments), is_added) in changes {
+            let (routing_key, arguments, nowait) = (key.as_str(), arguments.clone(), true);
+            channel.send(&match is_added {
+                true => Method::ExchangeBind { destination, source, routing_key, nowait, arguments },
+                false => Method::ExchangeUnbind { destination, source, routing_key, nowait, arguments },
+            });
+        }
+        match channel.sync().await {
+            Err(refusal) if refusal.is_of_topic() => {
+                *channel = Channel::open(&self.connection).await?;
+                Ok(Some(refusal))
+            }
+            answer => answer.map(|()| None),
+        }
+    }
+
+    /// Shows a refusal as the link's last problem, and logs a new one.
+    fn report(&self, binding: &Identity, refusal: &Failure) {
+        let mut row = self.row.lock();
+        row.error = Some(format!("the upstream has refused a binding, which is left out: {}", refusal.text));
+        if !self.refused.contains(binding) {
+            warn!(
+                vhost = row.link.vhost,
+                name = row.link.name,
+                problem = refusal.text,
+                "link leaves a binding out"
+            );
+        }
     }
 
     /// Returns the arguments of a binding's copy; none if it has used its hops, or has come from this upstream.

@@ -33,6 +33,8 @@ const SILENCE_MAX: u32 = 4;
 /// How long the server may take to agree to a close.
 const CLOSE_TIME: Duration = Duration::from_secs(2);
 
+const ACCESS_REFUSED: u16 = 403;
+
 /// Why an end of a link is of no use. No text has a password.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Failure {
@@ -44,6 +46,11 @@ pub(crate) struct Failure {
 impl Failure {
     pub(crate) fn of(text: impl fmt::Display) -> Self {
         Self { code: 0, text: text.to_string() }
+    }
+
+    /// Whether the user lacks permission for one topic, and may have it for others.
+    pub(crate) fn is_of_topic(&self) -> bool {
+        self.code == ACCESS_REFUSED && self.text.contains("access to topic")
     }
 
     /// Returns the reason of a method that closes a channel or the connection.

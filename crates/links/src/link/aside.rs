@@ -4,9 +4,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use posthouse_amqp::frame::SLACK_BYTES;
+use posthouse_amqp::messages::content::max_payload;
 use posthouse_amqp::method::Method;
 use posthouse_model::field::{FieldTable, FieldValue};
-use posthouse_model::message::headers::entries::with_entries;
+use posthouse_model::message::headers::entries::{shortened, with_entries};
 use posthouse_model::message::props::{HeaderView, Property};
 use posthouse_node::links::plan::{Plan, Target};
 use posthouse_node::links::refused;
@@ -24,15 +26,12 @@ const REASON: &str = "x-refused-reason";
 /// The header with the time to live that a message had. Like a dead letter, it no longer expires.
 const EXPIRATION: &str = "x-original-expiration";
 
-const ACCESS_REFUSED: u16 = 403;
-
 /// Whether the destination has closed a channel for something in one message: its size, a property, or its own topic.
 pub(super) fn is_of_message(failure: &Failure, plan: &Plan) -> bool {
-    let is_of_topic = failure.code == ACCESS_REFUSED && failure.text.contains("access to topic");
     // The messages of a migration go into their queue in the same way as they would go aside.
     !plan.keeps_routes
         && (failure.code == PRECONDITION_FAILED
-            || is_of_topic && matches!(plan.target, Target::Exchange(_, None)))
+            || failure.is_of_topic() && matches!(plan.target, Target::Exchange(_, None)))
 }
 
 /// What has become of some messages.
@@ -88,6 +87,16 @@ fn as_refused(header: &[u8], reason: &str) -> Option<Vec<u8>> {
     with_entries(&view.with_short(Property::Expiration, None), &FieldTable(entries))
 }
 
+/// Returns a message without those of the added headers that a frame has no room for.
+fn fitted(message: &Message, frame_max: u32) -> Message {
+    let (mut message, most) = (message.clone(), max_payload(frame_max));
+    let shorten = |most| shortened(&message.header, &[REASON, EXPIRATION], most);
+    if let Some(header) = [most, most + SLACK_BYTES].into_iter().find_map(shorten) {
+        message.header = header.into();
+    }
+    message
+}
+
 /// Publishes messages with their own exchanges and keys, and marks those in `kept` that are confirmed.
 async fn store(
     setup: &Setup,
@@ -99,9 +108,10 @@ async fn store(
     }
     let plan = refused::plan(&setup.id, &setup.plan);
     let mut channel = open_destination(&setup.aside.connection().await?, &plan).await?;
+    let frame_max = channel.connection().tune.frame_max;
     for (_, message) in batch {
         let route = Delivery::parse(&message.method).map(|own| (own.exchange, own.key));
-        channel.publish(route.unwrap_or_default(), false, message);
+        channel.publish(route.unwrap_or_default(), false, &fitted(message, frame_max));
     }
     channel.flush();
     let mut unanswered: BTreeSet<u64> = (1..=batch.len() as u64).collect();

@@ -146,7 +146,9 @@ async fn open_source(setup: Arc<Setup>, lacks_type: Arc<AtomicBool>) -> Result<O
         return Ok(Opened { channel, ready, upkeep: None });
     };
     let (exchanges, wanted) = ((downstream, &**upstream, filter), setup.bindings.clone());
-    let copies = Copies::build(connection, &plan.queue.name, exchanges, wanted, &lacks_type).await?;
+    let copies =
+        Copies::build(connection, &plan.queue.name, exchanges, wanted, setup.row.clone(), &lacks_type)
+            .await?;
     Ok(Opened { channel, ready, upkeep: Some(Box::pin(copies.follow())) })
 }
 

@@ -120,3 +120,39 @@ fn migration_names_the_cure_and_is_not_finished_if_a_limit_was_exceeded() {
     assert!(plan.contains(r#""delivery-limit": -1"#), "{plan}");
     await_links(&new, 0, "");
 }
+
+/// Cuts a migration's link too often, then lifts the limit, and takes a last step.
+fn assert_lifted_limit_is_reported(step: &str) {
+    let (old, new, relay) = (start(), start(), Relay::start());
+    let set_limit =
+        |limit: i32| old.ctl(&["set_policy", "p", "^from$", &json!({"delivery-limit": limit}).to_string()]);
+    set_limit(1);
+    old.peer().declare(
+        1,
+        &Queue { arguments: table([("x-queue-type", text("quorum"))]), ..Queue::durable("from") },
+    );
+    send(&old, "from", bodies());
+    relay.lead_to(Some(old.address()));
+    relay.hide(KNOWS_LINKS);
+    let (from, uri) =
+        (format!("http://guest:guest@{}", old.http_address()), format!("amqp://{}", relay.address));
+    let words = |step| ["migrate", step, "--from", &from, "--amqp-uri", &uri];
+    new.ctl(&words("start"));
+    relay.cut_at("body ", 2);
+    assert_eq!(firsts(&new, "from", 1), ["body 001"]);
+    set_limit(-1);
+    [&old, &new].iter().for_each(|broker| await_clients(broker, 0));
+    let said = new.ctl_refused(&words(step));
+    assert!(said.contains(r#"may have dropped or dead-lettered messages of "from""#), "{said}");
+    await_links(&new, 0, "");
+}
+
+#[test]
+fn finish_reports_a_limit_that_was_lifted_too_late() {
+    assert_lifted_limit_is_reported("finish");
+}
+
+#[test]
+fn abort_reports_a_limit_that_was_lifted_too_late() {
+    assert_lifted_limit_is_reported("abort");
+}

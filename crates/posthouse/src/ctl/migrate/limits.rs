@@ -11,30 +11,33 @@ use crate::ctl::client::CtlError;
 /// The limit of a quorum queue that sets none, since RabbitMQ 4.0.
 const DEFAULT: u64 = 20;
 
-/// The queues that move and have a limit, each with that.
-pub(super) struct Limits<'a>(Vec<(&'a Value, u64)>);
+/// The quorum queues that move.
+pub(super) struct Limits<'a> {
+    queues: Vec<&'a Value>,
+    has_default: bool,
+}
 
 impl<'a> Limits<'a> {
     pub(super) fn of(old: &RabbitMq, survey: &'a Survey) -> Result<Self, CtlError> {
         let has_default = !text(&old.get("overview")?["rabbitmq_version"]).starts_with("3.");
-        let with_limit = |queue: &'a Value| {
-            let given = [
-                &queue["arguments"]["x-delivery-limit"],
-                &queue["effective_policy_definition"]["delivery-limit"],
-            ];
-            let limit = match given.iter().all(|limit| limit.is_null()) {
-                true => has_default.then_some(DEFAULT),
-                // A negative one is none.
-                false => given.into_iter().filter_map(Value::as_u64).min(),
-            };
-            Some((queue, limit?))
-        };
-        Ok(Self(survey.moving().filter(|queue| queue["type"] == "quorum").filter_map(with_limit).collect()))
+        Ok(Self { queues: survey.moving().filter(|queue| queue["type"] == "quorum").collect(), has_default })
+    }
+
+    fn limit_of(&self, queue: &Value) -> Option<u64> {
+        let given = [
+            &queue["arguments"]["x-delivery-limit"],
+            &queue["effective_policy_definition"]["delivery-limit"],
+        ];
+        match given.iter().all(|limit| limit.is_null()) {
+            true => self.has_default.then_some(DEFAULT),
+            // A negative one is none.
+            false => given.into_iter().filter_map(Value::as_u64).min(),
+        }
     }
 
     /// Returns a line that names the queues, and the cure.
     pub(super) fn warning(&self) -> Option<String> {
-        let queues = named(self.0.iter().map(|(queue, _)| *queue));
+        let queues = named(self.queues.iter().copied().filter(|queue| self.limit_of(queue).is_some()));
         (!queues.is_empty()).then(|| {
             format!(
                 "RabbitMQ counts each cut of a link as a failed delivery, and these queues drop messages at their \
@@ -46,16 +49,22 @@ impl<'a> Limits<'a> {
     }
 
     /// Returns a line for the queues that may have dropped a message which their link has not got.
-    pub(super) fn exceeded(&self, links: &[LinkRow]) -> Option<String> {
-        let is_exceeded = |(queue, limit): &&(&Value, u64)| {
-            let mut over = links.iter().filter(|row| row.failed_deliveries > *limit);
-            over.any(|row| queue["vhost"] == row.link.vhost && queue["name"] == row.link.object)
+    /// Each link comes with its queue here, which was imported with the limit that RabbitMQ had at the start.
+    pub(super) fn exceeded(&self, links: &[(LinkRow, Value)]) -> Option<String> {
+        let is_exceeded = |queue: &&Value| {
+            links.iter().any(|(row, imported)| {
+                let mut limits = [*queue, imported].into_iter().filter_map(|queue| self.limit_of(queue));
+                queue["vhost"] == row.link.vhost
+                    && queue["name"] == row.link.object
+                    && limits.any(|limit| row.failed_deliveries > limit)
+            })
         };
-        let queues = named(self.0.iter().filter(is_exceeded).map(|(queue, _)| *queue));
+        let queues = named(self.queues.iter().copied().filter(is_exceeded));
         (!queues.is_empty()).then(|| {
             format!(
                 "RabbitMQ may have dropped or dead-lettered messages of {queues}: their links were cut more often \
-                 than the delivery limit allows."
+                 than the delivery limit allows, or allowed at the start. If it was lifted before those cuts, \
+                 they have cost nothing."
             )
         })
     }

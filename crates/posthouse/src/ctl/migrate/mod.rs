@@ -132,6 +132,26 @@ impl Migration<'_> {
         Ok(links)
     }
 
+    /// Returns a line for the queues whose delivery limit the cuts may have exceeded. Without cuts it asks RabbitMQ
+    /// nothing.
+    fn exceeded_limits(&self) -> Result<Option<String>, CtlError> {
+        let (mut links, mut cut) = (self.links()?, Vec::new());
+        links.retain(|row| row.failed_deliveries > 0);
+        if links.is_empty() {
+            return Ok(None);
+        }
+        links.sort_by(|one, other| one.link.vhost.cmp(&other.link.vhost));
+        for some in links.chunk_by(|one, other| one.link.vhost == other.link.vhost) {
+            let queues = self.ask("list_queues", json!({"vhost": some[0].link.vhost}))?;
+            for row in some {
+                let imported = rows(&queues).iter().find(|queue| queue["name"] == row.link.object);
+                cut.push((row.clone(), imported.cloned().unwrap_or_default()));
+            }
+        }
+        let survey = Survey::of(&self.old)?;
+        Ok(Limits::of(&self.old, &survey)?.exceeded(&cut))
+    }
+
     fn plan(&self) -> Result<Vec<String>, CtlError> {
         let (definitions, survey) = (self.definitions()?, Survey::of(&self.old)?);
         self.old.uris().map(drop)?;
@@ -180,7 +200,7 @@ impl Migration<'_> {
         let broken: Vec<_> = links.iter().filter(|row| row.state != LinkState::Running).collect();
         lines.push(format!("Links: {}, of which {} do not run", links.len(), broken.len()));
         lines.extend(broken.into_iter().map(|row| format!("  {}", describe(row))));
-        lines.extend(Limits::of(&self.old, &survey)?.exceeded(&links));
+        lines.extend(self.exceeded_limits()?);
         Ok(lines)
     }
 
@@ -214,7 +234,7 @@ impl Migration<'_> {
         };
         self.wait(is_done, QUIET_TIME)?;
         let survey = Survey::of(&self.old)?;
-        let exceeded = Limits::of(&self.old, &survey)?.exceeded(&self.links()?);
+        let exceeded = self.exceeded_limits()?;
         self.remove_links()?;
         lines.extend(survey.staying());
         if let Some(exceeded) = exceeded {
@@ -241,8 +261,22 @@ impl Migration<'_> {
             .iter()
             .try_for_each(|(vhost, value)| self.set_phase(vhost, &value["uri"], Phase::Aborting))?;
         self.wait(|links| Ok(links.len() >= expected && are_idle(links)), QUIET_TIME)?;
+        // The way back must not depend on RabbitMQ's HTTP API.
+        let exceeded = self.exceeded_limits().unwrap_or_else(|_| {
+            Some(
+                "The delivery limits cannot be read, so cuts of the links may have cost messages.".to_owned(),
+            )
+        });
         self.remove_links()?;
-        parameters.iter().try_for_each(|(vhost, _)| self.check_none_refused(vhost))?;
+        let checked = parameters.iter().try_for_each(|(vhost, _)| self.check_none_refused(vhost));
+        if let Some(exceeded) = exceeded {
+            let first = match checked {
+                Err(CtlError::State(refused)) => refused,
+                _ => "the links are removed, but messages may be missing".to_owned(),
+            };
+            return Err(CtlError::State(format!("{first}. {exceeded}")));
+        }
+        checked?;
         Ok(vec![
             "The messages are back at RabbitMQ, and the links are removed. The definitions stay here."
                 .to_owned(),

@@ -1,7 +1,8 @@
 //! Every way to a subscription needs permission for its topic.
 
-use posthouse_amqp10::composites::Text;
 use posthouse_amqp10::composites::performatives::{Attach, Open};
+use posthouse_amqp10::composites::termini::Source;
+use posthouse_amqp10::composites::{Symbol, Symbols, Text};
 use posthouse_testkit::amqp10::source;
 use posthouse_testkit::{Amqp10Peer, Broker, Consume, Options, StompPeer};
 use serde_json::{Value, json};
@@ -97,4 +98,67 @@ fn durable_subscriptions_of_stomp_are_closed_to_those_who_may_not_read_their_top
         assert_closed_by_name(user, "stomp-subscription-app:news");
     }
     assert_eq!(subscribe().texts(2), ["kept"; 2]);
+}
+
+#[test]
+fn outsider_who_attaches_first_gets_nothing_of_a_jms_subscription() {
+    let broker = Broker::start(Options::memory().http());
+    let [ann, _] = outsiders(&broker);
+    let (mut first, mut owner) =
+        (Amqp10Peer::log_in(broker.address(), "ann", "ann").unwrap(), Amqp10Peer::guest(broker.address()));
+    let shared = || Source { capabilities: Symbols(vec!["topic", "shared", "global"]), ..durable("secret") };
+    let link = first.receiver("in", source("jms.durable..s")).unwrap();
+    assert!(owner.receiver("s", shared()).is_err());
+    first.detach(link, true);
+    let copying = Source { distribution_mode: Some(Symbol("copy")), ..source("jms.durable..s") };
+    let browser = first.receiver("copies", copying).unwrap();
+    owner.receiver("s", shared()).unwrap();
+    assert_eq!(first.detached(browser), "amqp:resource-deleted");
+    broker.peer().unbind(1, "jms.durable..s", "amq.topic", "secret");
+    assert_closed_by_name(ann, "jms.durable..s");
+    let declared = ["public", "secret"].map(|key| {
+        let arguments = json!({"x-subscription-exchange": "amq.topic", "x-subscription-key": key});
+        ann.http(
+            "PUT",
+            &format!("queues/%2F/jms.durable..{key}"),
+            &json!({"durable": true, "arguments": arguments}),
+        )
+    });
+    assert_eq!(declared, [true, false]);
+}
+
+fn owner_and_outsider(broker: &Broker) -> [StompPeer; 2] {
+    outsiders(broker);
+    ["guest", "ann"]
+        .map(|user| StompPeer::log_in(broker.stomp_address(), &[("login", user), ("passcode", user)]))
+}
+
+#[test]
+fn outsider_who_subscribes_first_gets_nothing_of_a_stomp_subscription() {
+    let broker = Broker::start(Options::memory().http().stomp());
+    let [mut owner, mut first] = owner_and_outsider(&broker);
+    let subscribe =
+        |to: &str| format!("SUBSCRIBE destination:{to}/secret id:r durable:true auto-delete:false");
+    first.call(&subscribe("/exchange/amq.fanout"), "");
+    assert!(owner.refused(&subscribe("/topic"), "").1.contains("another topic"));
+    assert!(!broker.log().contains("unknown argument"));
+}
+
+#[test]
+fn outsider_gets_nothing_of_the_former_topic_of_a_stomp_subscription() {
+    let broker = Broker::start(Options::memory().http().stomp());
+    let [mut owner, mut other] = owner_and_outsider(&broker);
+    let subscribe =
+        |key: &str| format!("SUBSCRIBE destination:/topic/{key} id:a ack:client activemq.subscriptionName:n");
+    for key in ["secret", "public"] {
+        owner.call(&subscribe(key), "");
+        owner.call("UNSUBSCRIBE id:a", "");
+        owner.call(&format!("SEND destination:/topic/{key}"), key);
+    }
+    owner.disconnect();
+    // A refused change costs no message.
+    StompPeer::log_in(broker.stomp_address(), &[("login", "ann"), ("passcode", "ann")])
+        .refused(&subscribe("closed"), "");
+    other.call(&subscribe("public"), "");
+    assert_eq!(other.texts(1), ["public"]);
 }

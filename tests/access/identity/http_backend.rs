@@ -173,6 +173,8 @@ fn stomp_session_asks_about_each_use_without_blocking() {
     let Setup { broker, .. } = start(Options::stomp);
     let mut ann = StompPeer::log_in(broker.stomp_address(), &[("login", ANN.0), ("passcode", ANN.1)]);
     ann.call("SUBSCRIBE id:t destination:/topic/a.*", "");
+    ann.call("SUBSCRIBE id:n destination:/topic/c activemq.subscriptionName:n", "");
+    ann.call("UNSUBSCRIBE id:n", "");
     ann.call("SUBSCRIBE id:n destination:/topic/b activemq.subscriptionName:n", "");
     ann.call("SEND destination:/queue/work reply-to:/temp-queue/r", "");
     ann.call("BEGIN transaction:t", "");

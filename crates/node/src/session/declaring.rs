@@ -21,6 +21,7 @@ use crate::publish::lazy::LazyPublishing;
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 use crate::session::reply::Reply;
+use crate::session::subscriptions::binding_in;
 
 /// Stands for the random end of a generated name.
 const SAMPLE: &str = "AAAAAAAAAAAAAAAAAAAAAA";
@@ -92,6 +93,7 @@ impl Client {
         }
         let name = sample.as_ref().unwrap_or(name);
         self.check_access(Permission::Configure, ResourceKind::Queue, name)?;
+        binding_in(name, arguments).iter().try_for_each(|binding| self.check_source(binding))?;
         self.check_dead_letters(name, arguments)
     }
 
@@ -283,7 +285,7 @@ impl Client {
     }
 
     /// Refuses a user who may not read the messages that a binding selects.
-    pub(super) fn check_source(&mut self, binding: &BindingRecord) -> Result<(), BrokerError> {
+    pub fn check_source(&mut self, binding: &BindingRecord) -> Result<(), BrokerError> {
         let BindingRecord { source, routing_key, arguments, .. } = binding;
         match self.vhost.with_topology(|topology| topology.routes_as(source)) {
             // Patterns are on routing keys, and this one is bound by topic filters.

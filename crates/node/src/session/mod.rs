@@ -23,6 +23,7 @@ mod rehearsing;
 pub mod reply;
 mod sections;
 pub mod stream_reports;
+pub mod subscriptions;
 pub mod survey;
 mod temporary_topics;
 pub mod transaction;

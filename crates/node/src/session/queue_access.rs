@@ -72,6 +72,7 @@ impl Client {
     ) -> Result<(), BrokerError> {
         let queue = DestinationName::Queue(Name::truncated(name));
         let mut bindings = self.vhost.with_topology(|topology| topology.bindings_to(&queue));
+        bindings.extend(self.first_binding(name));
         if permission == Permission::Configure {
             // Otherwise no user could delete a subscription that has outlived its temporary topic.
             bindings.retain(|binding| !is_temporary(&binding.source, &binding.routing_key));

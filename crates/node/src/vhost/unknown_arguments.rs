@@ -9,6 +9,10 @@ use posthouse_model::sync::Mutex;
 use posthouse_model::text::nearest::meant;
 use tracing::warn;
 
+/// The arguments with the topic of a subscription's queue. They are known, though they are no settings.
+pub(crate) const EXCHANGE: &str = "x-subscription-exchange";
+pub(crate) const KEY: &str = "x-subscription-key";
+
 /// Limit of names that are logged; a client may make up any number of them.
 const NAMES_MAX: usize = 1000;
 
@@ -26,7 +30,9 @@ impl UnknownArguments {
         has_effect: impl Fn(&str) -> bool,
         known: impl Iterator<Item = &'static str> + Clone,
     ) {
-        for (name, _) in arguments.0.iter().filter(|(name, _)| !has_effect(name)) {
+        for (name, _) in
+            arguments.0.iter().filter(|(name, _)| !has_effect(name) && name != EXCHANGE && name != KEY)
+        {
             if self.is_new(name) {
                 // A known name is logged when its value has no effect.
                 let nearest = meant(name, known.clone()).filter(|known| *known != name);

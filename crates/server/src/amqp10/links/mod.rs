@@ -233,7 +233,7 @@ impl Connection {
         }
         if !is_answer {
             self.when_handled(move |this| match subscription.filter(|_| closed) {
-                Some(queue) => this.unsubscribe(queue, move |this, outcome| {
+                Some(queue) => this.unsubscribe(queue, false, move |this, outcome| {
                     this.send_detach(at, true, outcome.err().map(Fault::from).as_ref());
                 }),
                 None => this.send_detach(at, closed, None),

@@ -15,6 +15,7 @@ use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_node::queue::handle::QueueHandle;
+use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::consuming::{Others, Subscription};
 use posthouse_node::session::defining::Request;
@@ -124,13 +125,15 @@ impl Plan {
         Ok(Self { kind: Kind::Subscription, queue, address, lifetime, ..Self::default() })
     }
 
-    /// Whether it is for a subscription that exists with another topic.
+    /// Whether it is for a subscription that exists with another topic, or with none.
     fn changes_topic(&self, client: &Client) -> bool {
         let Some(topic) = self.topic.as_ref().filter(|_| self.kind == Kind::Subscription) else {
             return false;
         };
+        let exists =
+            QueueRole::of(&self.queue).is_subscription() && client.vhost.find_queue(&self.queue).is_some();
         let (key, stored) = (address::binding_key(topic), stored_keys(client, &self.queue));
-        !stored.is_empty() && stored.iter().all(|stored| **stored != *key)
+        exists && stored.iter().all(|stored| **stored != *key)
     }
 
     fn with_arguments(
@@ -203,7 +206,9 @@ impl Connection {
         if !plan.changes_topic(&self.client) {
             return self.declare_source(attaching, plan);
         }
-        self.unsubscribe(plan.queue.clone(), |this, outcome| match outcome {
+        // Without a former topic, the client has not asked to lose any messages.
+        let if_empty = stored_keys(&self.client, &plan.queue).is_empty();
+        self.unsubscribe(plan.queue.clone(), if_empty, |this, outcome| match outcome {
             Ok(_) => this.declare_source(attaching, plan),
             Err(error) => this.refuse(&attaching, &error.into()),
         });

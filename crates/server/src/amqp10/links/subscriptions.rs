@@ -2,19 +2,16 @@
 
 use posthouse_amqp10::address;
 use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
-use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
 use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::session::client::Client;
 use posthouse_node::session::defining::Request;
+use posthouse_node::session::subscriptions::arguments_for;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 
 use crate::amqp10::connection::Connection;
 use crate::amqp10::route::TOPIC_EXCHANGE;
-
-/// The argument with the key that a subscription's queue is made for. Only one declaration of a name succeeds, so it
-/// decides between clients that begin the same subscription at once with different topics.
-const FIRST_KEY: &str = "x-subscription-key";
 
 /// The request for an exclusive queue whose name the broker chooses.
 pub(super) fn private_queue() -> Request {
@@ -46,8 +43,7 @@ pub(super) fn binding(queue: &str, topic: &str) -> BindingRecord {
 
 /// The request for the queue of a named subscription.
 pub(super) fn named_queue(name: String, is_durable: bool, topic: &str) -> Request {
-    let arguments =
-        FieldTable(vec![(FIRST_KEY.to_owned(), FieldValue::string(&address::binding_key(topic)))]);
+    let arguments = arguments_for(&binding(&name, topic));
     Request::QueueIfMissing(QueueDeclaration {
         name,
         durable: true,
@@ -70,8 +66,10 @@ pub(super) fn stored_keys(client: &Client, queue: &str) -> Vec<Name> {
 
 /// The key that a subscription's queue was made for. None if an operator or an earlier release has declared it.
 pub(super) fn first_key(client: &Client, queue: &str) -> Option<Name> {
-    let arguments = client.vhost.find_queue(queue)?.lock().setup.arguments.clone();
-    arguments.get(FIRST_KEY)?.as_str().map(Name::truncated)
+    client
+        .first_binding(queue)
+        .filter(|first| &*first.source == TOPIC_EXCHANGE)
+        .map(|first| first.routing_key)
 }
 
 impl Connection {
@@ -79,13 +77,14 @@ impl Connection {
     pub(super) fn unsubscribe(
         &mut self,
         queue: String,
+        if_empty: bool,
         then: impl FnOnce(&mut Self, Result<u64, BrokerError>) + Send + 'static,
     ) {
         let name = queue.clone();
         let checks =
             move |client: &mut Client| client.rehearse(&[Permission::Configure], ResourceKind::Queue, &name);
         self.when_rehearsed(checks, move |this| {
-            this.delete_queue(&queue, DeleteIf { unused: true, empty: false }, then)
+            this.delete_queue(&queue, DeleteIf { unused: true, empty: if_empty }, then)
         });
     }
 }

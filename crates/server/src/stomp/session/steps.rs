@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use posthouse_model::errors::BrokerError;
+use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
 use posthouse_node::broker::declare::DeleteIf;
 use posthouse_node::session::defining::{Defined, Defining, Request};
 use posthouse_node::session::reply::Reply;
@@ -26,6 +26,10 @@ pub(super) enum Step {
     Consume(Box<NewConsumer>),
     /// Waits until the leader of its queue has accepted the consumer.
     Accept(Reply<Result<(), BrokerError>>),
+    /// Deletes the queue of a subscription that is to get this binding, unless the binding would be refused.
+    Renew(Box<BindingRecord>, DeleteIf),
+    /// Fails if this binding's queue is for another topic.
+    CheckTopic(Box<BindingRecord>),
     /// Removes all other bindings of this binding's queue.
     UnbindOthers(Box<BindingRecord>),
     /// Deletes a queue.
@@ -143,6 +147,20 @@ impl Session {
                 if slot.is_some_and(|slot| self.has_ended(slot)) {
                     decision?;
                 }
+                Progress::Done
+            }
+            Step::Renew(binding, when) => {
+                self.client.check_source(binding)?;
+                self.client.vhost.with_topology(|topology| topology.check_exchange(&binding.source))?;
+                Progress::Becomes(Step::Delete(binding.destination.name().to_string(), *when))
+            }
+            Step::CheckTopic(binding) => {
+                self.client.check_access(
+                    Permission::Read,
+                    ResourceKind::Queue,
+                    binding.destination.name(),
+                )?;
+                self.client.check_same_topic(binding)?;
                 Progress::Done
             }
             Step::UnbindOthers(kept) => {

@@ -8,6 +8,7 @@ use posthouse_node::session::consuming::{Others, Subscription};
 use posthouse_node::session::defining::{Defining, Request};
 use posthouse_node::session::exclusive::FreeingNames;
 use posthouse_node::session::reply::Reply;
+use posthouse_node::session::subscriptions::arguments_for;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 use posthouse_stomp::destination::Destination;
 use posthouse_stomp::error::{StompError, quoted};
@@ -89,20 +90,28 @@ impl Session {
             Subscribe::read(frame, Subscriber { client_id: &self.agreed.client_id, unique: &unique })?;
         self.check_new_consumer(&terms.identity)?;
         let (destination, origin) = (terms.identity.destination.clone(), terms.origin.clone());
+        let is_browser = terms.is_browser;
         let consume = |queue: &str| Step::Consume(Box::new(NewConsumer { queue: queue.to_owned(), terms }));
         let steps = match origin {
             Origin::Existing(name) => vec![consume(&name)],
             Origin::Queue(queue) => vec![declare(queue.clone()), consume(&queue.name)],
-            Origin::Bound { queue, exchange, key, is_named } => {
+            Origin::Bound { mut queue, exchange, key, is_named } => {
                 let binding = BindingRecord {
                     source: Name::truncated(&exchange),
                     destination: DestinationName::Queue(Name::truncated(&queue.name)),
                     routing_key: Name::truncated(&key),
                     arguments: FieldTable::default(),
                 };
+                let has_one_topic = is_named || queue.durable && frame.header("x-queue-name").is_none();
+                let mut steps = Vec::new();
+                if has_one_topic {
+                    queue.arguments.0.extend(arguments_for(&binding).0);
+                    steps.extend(self.renewal(&binding, is_named && !is_browser));
+                }
                 // The consumer comes first: a refused one must not change the bindings, and a queue that ends with its
                 // consumer must have had one.
-                let mut steps = vec![declare(queue.clone()), consume(&queue.name)];
+                steps.extend([declare(queue.clone()), consume(&queue.name)]);
+                steps.extend(has_one_topic.then(|| Step::CheckTopic(Box::new(binding.clone()))));
                 steps.push(Step::define(Request::Binding { binding: binding.clone(), nowait: false }));
                 steps.extend(is_named.then(|| Step::UnbindOthers(Box::new(binding))));
                 steps
@@ -113,6 +122,17 @@ impl Session {
             },
         };
         Ok(Pending::finishing(frame, ("consume", &destination), steps))
+    }
+
+    /// Returns the step by which a subscription begins afresh: if it may change its topic, or has none and is empty.
+    fn renewal(&self, binding: &BindingRecord, may_change: bool) -> Option<Step> {
+        self.client.check_same_topic(binding).err()?;
+        let (empty, binding) = (self.other_bindings(binding).is_empty(), Box::new(binding.clone()));
+        Some(match may_change || empty {
+            true => Step::Renew(binding, DeleteIf { unused: true, empty }),
+            // It is refused before it consumes, which could end an auto-delete queue.
+            false => Step::CheckTopic(binding),
+        })
     }
 
     /// Returns the steps that a SEND with this temporary `reply-to` needs first: to declare its queue, or to consume.

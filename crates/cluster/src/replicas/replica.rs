@@ -92,16 +92,15 @@ impl Replica {
         }
         let raft = start_raft(context, group, store, machine, lost.clone()).await?;
         progress.has_started.store(true, Ordering::Release);
-        let own = *raft.node_id();
         match raft.is_initialized().await.map_err(ReplicasError::of(group))? {
             true if members.is_none() => {
                 raft.trigger().elect(false).await.map_err(ReplicasError::of(group))?
             }
             // One node initializes the group and replicates that to the others.
-            false if founders.first() == Some(&own) && !logs.has_begun_anew(group) => {
+            false if founders.first() == Some(raft.node_id()) && !logs.has_begun_anew(group) => {
                 raft.initialize(founders).await.map_err(ReplicasError::of(group))?;
             }
-            false if founders.contains(&own) && !logs.has_begun_anew(group) => {
+            false if founders.contains(raft.node_id()) && !logs.has_begun_anew(group) => {
                 spawn(lasting::task("replicas", begin_later(raft.clone(), founders)));
             }
             _ => {}
@@ -111,10 +110,8 @@ impl Replica {
         }
         let (proposals, receiver) = mpsc::unbounded_channel();
         let refused = Arc::<Notify>::default();
-        spawn(lasting::task(
-            "replicas",
-            propose_all(raft.clone(), receiver, Arc::clone(&progress), Arc::clone(&refused)),
-        ));
+        let proposing = propose_all(raft.clone(), receiver, Arc::clone(&progress), Arc::clone(&refused));
+        spawn(lasting::task("replicas", proposing));
         let balancer = members.map(|members| {
             let (apply, progress, members) = (Arc::clone(apply), Arc::clone(&progress), members.clone());
             let watch =
@@ -122,10 +119,9 @@ impl Replica {
             spawn(lasting::task("replicas", watch.run(context.beat)));
             let Members { peers, placed, timing, .. } = members.clone();
             let (wanted, changing) = (move || members.wanted_in(group), Changing::default());
-            spawn(lasting::task(
-                "replicas",
-                follow(raft.clone(), wanted, (lost, changing.clone()), context.beat, group.to_string()),
-            ));
+            let following =
+                follow(raft.clone(), wanted, (lost, changing.clone()), context.beat, group.to_string());
+            spawn(lasting::task("replicas", following));
             let (raft, fitness, chosen_in) = (raft.clone(), Arc::clone(fitness), 0.into());
             let balancer =
                 Arc::new(Balancer { group, raft, peers, placed, fitness, timing, changing, chosen_in });

@@ -118,6 +118,10 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// Finds the messages that their publishers have published before, and those of publishers beyond the limit. The
     /// others are noted as published: they must be added next.
     pub fn admit(&mut self, batch: Batch<'_>, admission: &mut Admission) {
+        if self.is_following() {
+            // The batch will not enter, so its repetition must not count as a duplicate.
+            return;
+        }
         // Where nothing is logged, nothing comes back after a crash either.
         let (first, covered) = (self.next_number(), if batch.logged { self.covered() } else { Seq::MAX });
         let mut next = first;

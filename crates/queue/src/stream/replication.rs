@@ -139,7 +139,8 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// Promises numbers to `count` messages that are about to be proposed. Returns the first one's.
     pub(crate) fn promise(&mut self, count: u32) -> Seq {
         let first = self.next_number();
-        if let Some(replication) = &mut self.replication {
+        // A batch may still arrive after the leadership has ended. It is not proposed.
+        if let Some(replication) = self.replication.as_mut().filter(|replication| !replication.follows) {
             replication.promised = first + Seq::from(count);
         }
         first

@@ -186,19 +186,7 @@ fn restart_restores_offsets_up_to_the_end_of_the_stream() {
 /// Publishes the ids as one batch, as publisher `name`; those that were kept before.
 fn publish(rig: &mut Rig, name: &str, ids: &[i64]) -> Vec<u32> {
     let mut builder = ChunkBuilder::default();
-    let mut all = Vec::new();
-    for id in ids {
-        let entries = vec![
-            ("x-stream-publisher-reference".to_owned(), FieldValue::string(name)),
-            ("x-stream-publishing-id".to_owned(), FieldValue::I64(*id)),
-        ];
-        let mut table = Vec::new();
-        FieldTable(entries).encode(&mut table);
-        let header = HeaderView::parse(&header(None)).unwrap().with_headers(Some(&table));
-        let mut one = ChunkBuilder::default();
-        one.push(1, 0, b"\0\x01q", &header, b"x");
-        all.push(one);
-    }
+    let all: Vec<_> = ids.iter().map(|id| numbered(name, *id)).collect();
     let records: Vec<u8> = all.iter().flat_map(|one| one.bytes().to_vec()).collect();
     let kept_before = left_out(&mut rig.stream, &records);
     for (position, one) in (0..).zip(&all) {
@@ -267,4 +255,27 @@ fn publishers_beyond_the_limit_are_refused_until_the_messages_of_others_are_remo
     publish(&mut rig, "another", &[1]);
     let ids = ["first", "2", "another"].map(|name| rig.stream.publishing_id(name.as_bytes()));
     assert_eq!(ids, [None, Some(1), Some(1)]);
+}
+
+fn numbered(name: &str, id: i64) -> ChunkBuilder {
+    let entries = vec![
+        ("x-stream-publisher-reference".to_owned(), FieldValue::string(name)),
+        ("x-stream-publishing-id".to_owned(), FieldValue::I64(id)),
+    ];
+    let mut table = Vec::new();
+    FieldTable(entries).encode(&mut table);
+    let header = HeaderView::parse(&header(None)).unwrap().with_headers(Some(&table));
+    let mut one = ChunkBuilder::default();
+    one.push(1, 0, b"\0\x01q", &header, b"x");
+    one
+}
+
+#[test]
+fn batch_that_reaches_a_deposed_leader_uses_up_neither_its_id_nor_an_offset() {
+    let (mut stream, batch) = (Rig::new(UNLIMITED).stream, numbered("p", 1));
+    stream.follow();
+    left_out(&mut stream, batch.bytes());
+    stream.promise(1);
+    stream.lead();
+    assert_eq!((left_out(&mut stream, batch.bytes()), stream.promise(1)), (vec![], 0));
 }

@@ -95,6 +95,15 @@ impl Process {
 
     /// Returns its resident memory in bytes.
     pub fn resident_bytes(&self) -> u64 {
+        self.bytes_in_status("VmRSS:")
+    }
+
+    /// Returns the same without the program's own pages, whose number depends on the build and the page cache.
+    pub fn anonymous_bytes(&self) -> u64 {
+        self.bytes_in_status("RssAnon:")
+    }
+
+    fn bytes_in_status(&self, label: &str) -> u64 {
         self.status_bytes("VmRSS:")
     }
 

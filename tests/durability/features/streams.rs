@@ -90,8 +90,8 @@ fn a_long_stream_is_read_from_anywhere_before_and_after_restarts() {
             take(&mut peer, channel, from, end + 100);
         }
         end += 100;
-        let resident = broker.process().resident_bytes();
-        assert!(resident < 110 << 20, "{resident} bytes are resident");
+        let resident = broker.process().anonymous_bytes();
+        assert!(resident < 45 << 20, "{resident} bytes are resident");
         peer.close();
         if time == 0 {
             broker.stop();

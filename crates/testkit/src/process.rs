@@ -95,16 +95,12 @@ impl Process {
 
     /// Returns its resident memory in bytes.
     pub fn resident_bytes(&self) -> u64 {
-        self.bytes_in_status("VmRSS:")
+        self.status_bytes("VmRSS:")
     }
 
     /// Returns the same without the program's own pages, whose number depends on the build and the page cache.
     pub fn anonymous_bytes(&self) -> u64 {
-        self.bytes_in_status("RssAnon:")
-    }
-
-    fn bytes_in_status(&self, label: &str) -> u64 {
-        self.status_bytes("VmRSS:")
+        self.status_bytes("RssAnon:")
     }
 
     /// Returns the most bytes that have been resident at a time.

@@ -20,7 +20,6 @@ pub(crate) fn dooming(name: &str, options: &Options) -> Options {
 
 #[track_caller]
 pub(crate) fn assert_dies_of(name: &str, process: &mut Process) {
-    println!("waiting for the panic of {name}");
     let (status, log) = (process.wait(TIMEOUT), process.stderr());
     assert!(log.contains(&format!("the background thread or task '{name}' panicked")), "{log}");
     assert_eq!(status.signal(), Some(Signal::ABORT.as_raw()), "{log}");

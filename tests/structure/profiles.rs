@@ -19,6 +19,7 @@ fn release_optimises_every_crate_and_keeps_the_symbols() {
     let release = table("profile.release");
     assert_ne!(release["opt-level"], "0");
     assert!(exceptions("release").values().all(|settings| !settings.contains("opt-level = 0")));
+    assert_eq!(exceptions("release")["aws-lc-sys"], "{ opt-level = 3 }", "it would lack its fast curves");
     assert!(!release.contains_key("strip"));
 }
 

@@ -78,6 +78,7 @@ fn history_stores_a_due_message_once_when_it_enters() {
     let queue = declare_small(&mut peer);
     peer.bind(1, &queue, &history, "");
     publish(&mut peer, &history, "k", Properties::default(), "in the way");
+    peer.await_counts(1, &queue, (1, 0));
     for body in ["waits", "is cancelled"] {
         let properties = Properties { message_id: Some(format!("{history} {body}")), ..delayed(20) };
         publish(&mut peer, &history, "k", properties, body);
@@ -111,6 +112,7 @@ fn waiting_message_is_not_in_the_deduplication_window() {
     let (exchange, queue) = (declare_once(&mut peer), declare_small(&mut peer));
     peer.bind(1, &queue, &exchange, "");
     publish(&mut peer, "", &queue, Properties::default(), "in the way");
+    peer.await_counts(1, &queue, (1, 0));
     for body in ["a", "b", "a"] {
         publish(&mut peer, &exchange, "", of_value(body, 50), body);
     }
@@ -134,6 +136,7 @@ fn messages_with_the_value_of_a_waiting_one_are_routed() {
         peer.bind(1, queue, &inner, key);
     }
     publish(&mut peer, "", &queue, Properties::default(), "in the way");
+    peer.await_counts(1, &queue, (1, 0));
     publish(&mut peer, &once, "small", of_value("value", 20), "waits");
     await_tried(&mut peer);
     publish(&mut peer, &once, "open", of_value("value", 0), "passes");

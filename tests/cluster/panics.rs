@@ -13,6 +13,8 @@ fn those_that_begin_with_a_node_end_it_and_it_rejoins() {
     for name in threads.split(' ').chain(tasks.split(' ')) {
         assert_dies_of(name, &mut cluster.nodes[2].attempt_start(&dooming(name, &cluster.options[2])));
     }
+    let with_kafka = dooming("kafka-brokers", &cluster.options[2]).kafka();
+    assert_dies_of("kafka-brokers", &mut cluster.nodes[2].attempt_start(&with_kafka));
     cluster.nodes[2].start_again();
     cluster.nodes[2].ctl(&["await_online_nodes", "3"]);
 }

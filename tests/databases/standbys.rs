@@ -65,6 +65,7 @@ fn row_of_the_outbox_that_no_standby_has_is_not_published() {
     let (broker, sql, admin) = (shop.broker(), shop.sql(), server.admin(shop.name()));
     let mut peer = broker.peer();
     peer.declare(1, &Queue::durable("plain"));
+    eventually(|| broker.log().contains("despite synchronous_commit = local").then_some(()));
     // Right after a renewal of the lease, so that a poll comes before the next.
     let commits = || sql.column("SELECT commits FROM posthouse_owner");
     let before = commits();

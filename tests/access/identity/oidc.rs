@@ -21,6 +21,7 @@ use super::{api, assert_explains, console, device, names, peer};
 use crate::access::User;
 use crate::amqp10::both_ways;
 use crate::audit::{Audit, search};
+use crate::durability::lifecycle::panics::{assert_dies_after, assert_dies_of, dooming};
 use crate::management::eventually;
 
 const ALL: &str = "mq.configure:*/* mq.write:*/* mq.read:*/*";
@@ -315,4 +316,15 @@ fn stream_connection_lasts_and_may_do_as_its_newest_token_says() {
         renewed.expect(key::SASL_AUTHENTICATE | key::RESPONSE);
         assert_eq!(renewed.create("other"), Code::AccessRefused as u16);
     });
+}
+
+#[test]
+fn panic_in_the_task_for_expiry_or_for_keys_ends_the_broker() {
+    let key = Key::new("first");
+    let (server, _) = provider(&key);
+    let options = options(&server.url).standalone("it is about one process");
+    let mut broker = Broker::start(dooming("login-expiry", &options));
+    let token = key.sign(&server.url, json!({"scope": ALL}));
+    assert_dies_after("login-expiry", &mut broker, |broker| peer(broker, "", &token));
+    assert_dies_of("signing-keys", &mut broker.attempt_start(&dooming("signing-keys", &options)));
 }

@@ -94,6 +94,8 @@ fn image_opens_only_what_rabbitmqs_files_enable() {
     fs::write(dir.path().join("rabbitmq.conf"), "heartbeat = 30").unwrap();
     let open_ports = || {
         let printed = config(dir.path(), &[("POSTHOUSE__SERVER__LISTEN_EVERYWHERE", "true")]);
+        let is_warned = printed.contains("reach mqtt.listeners, because rabbitmq_mqtt is not enabled");
+        assert_eq!(is_warned, printed.contains("127.0.0.1:1883"), "{printed}");
         let ports = printed
             .split('"')
             .filter_map(|text| text.strip_prefix("0.0.0.0:").or(text.strip_prefix("[::]:")));

@@ -9,3 +9,4 @@ pub(crate) mod panics;
 mod restart;
 mod starting;
 mod stopping;
+mod warnings;

@@ -2,6 +2,7 @@
 
 mod attempts;
 mod certificates;
+mod former_topics;
 mod identity;
 mod internal;
 mod logins;

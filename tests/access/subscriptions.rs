@@ -11,14 +11,14 @@ use crate::access::User;
 use crate::amqp10::jms::durable;
 
 /// Adds a user who may not read the topic `secret`, and one who may not read its exchange.
-fn outsiders(broker: &Broker) -> [User<'_>; 2] {
+pub(super) fn outsiders(broker: &Broker) -> [User<'_>; 2] {
     [
         User::add(broker, "ann", "management", ".*").limit_topics("amq.topic", "^public"),
         User::add(broker, "bob", "management", "^(jms|stomp|mqtt|amq.fanout)"),
     ]
 }
 
-fn assert_closed_by_name(user: User<'_>, queue: &str) {
+pub(super) fn assert_closed_by_name(user: User<'_>, queue: &str) {
     let mut links = Amqp10Peer::log_in(user.broker.address(), user.name, user.name).unwrap();
     let (path, get) = (
         format!("queues/%2F/{queue}"),
@@ -145,20 +145,13 @@ fn outsider_who_subscribes_first_gets_nothing_of_a_stomp_subscription() {
 }
 
 #[test]
-fn outsider_gets_nothing_of_the_former_topic_of_a_stomp_subscription() {
-    let broker = Broker::start(Options::memory().http().stomp());
-    let [mut owner, mut other] = owner_and_outsider(&broker);
-    let subscribe =
-        |key: &str| format!("SUBSCRIBE destination:/topic/{key} id:a ack:client activemq.subscriptionName:n");
-    for key in ["secret", "public"] {
-        owner.call(&subscribe(key), "");
-        owner.call("UNSUBSCRIBE id:a", "");
-        owner.call(&format!("SEND destination:/topic/{key}"), key);
-    }
-    owner.disconnect();
-    // A refused change costs no message.
-    StompPeer::log_in(broker.stomp_address(), &[("login", "ann"), ("passcode", "ann")])
-        .refused(&subscribe("closed"), "");
-    other.call(&subscribe("public"), "");
-    assert_eq!(other.texts(1), ["public"]);
+fn policymakers_shovel_needs_a_login_to_read_a_subscription() {
+    let broker = Broker::start(Options::memory().http());
+    let ann = User::add(&broker, "ann", "policymaker", ".*").limit_topics("amq.topic", "^public");
+    let allowed = ["amqp://", "amqp://ann:ann@"].map(|uri| {
+        let value =
+            json!({"src-uri": uri, "src-queue": "jms.durable..s", "dest-uri": "amqp://", "dest-queue": "q"});
+        ann.http("PUT", "parameters/shovel/%2F/early", &json!({"value": value}))
+    });
+    assert_eq!(allowed, [false, true]);
 }

@@ -46,7 +46,7 @@ fn durable_subscriptions_of_both_dialects_outlast_a_crash_until_they_are_deleted
     let mut peer = connect(&broker);
     dialects.iter().for_each(|headers| peer.call(&format!("SUBSCRIBE destination:/topic/t.> {headers}"), ""));
     let twin = connect(&broker).refused(&format!("SUBSCRIBE destination:/topic/other {}", dialects[1]), "");
-    assert!(twin.1.contains("in use"), "{twin:?}");
+    assert!(twin.1.contains("exclusive use"), "{twin:?}");
     peer.disconnect();
     ["other", "t.1"]
         .iter()

@@ -17,12 +17,19 @@ const NAMED: usize = 5;
 pub(crate) type Change = (&'static str, Vec<String>);
 
 /// Names the queues that policies skip, and at the first start of this release the permissions that restrict more.
+/// Names and guards the subscriptions whose topic is unknown.
 ///
 /// # Errors
 /// The metadata store cannot be read.
 pub fn warn_of_stored_settings(broker: &Broker) -> Result<(), MetaError> {
     for vhost in broker.vhosts().list() {
         skipped_policies::log(&vhost, &vhost.skipped_by_policies());
+        for queue in vhost.mark_unknown_topics(broker.store()) {
+            tracing::warn!(
+                vhost = %vhost.name(), %queue,
+                "a subscription has lost its topic, so its users must be allowed to read all topics"
+            );
+        }
     }
     if let Some(pause) = broker.external_pause() {
         tracing::warn!("bridges, links, databases and backups are {pause}");

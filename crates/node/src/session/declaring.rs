@@ -3,10 +3,8 @@
 use std::sync::Arc;
 
 use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
-use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::strip_cr_lf;
-use posthouse_model::text::{long_keys, topic_keys};
 use posthouse_queue::topology::super_streams::is_super_stream;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord};
 use tokio::sync::oneshot;
@@ -21,7 +19,7 @@ use crate::publish::lazy::LazyPublishing;
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 use crate::session::reply::Reply;
-use crate::session::subscriptions::binding_in;
+use crate::vhost::subscription_topics::binding_in;
 
 /// Stands for the random end of a generated name.
 const SAMPLE: &str = "AAAAAAAAAAAAAAAAAAAAAA";
@@ -202,6 +200,10 @@ impl Client {
     pub fn delete_exchange(&mut self, name: &str, if_unused: bool) -> Result<(), BrokerError> {
         refuse_default_exchange(name)?;
         self.check_access(Permission::Configure, ResourceKind::Exchange, name)?;
+        // In the other cases it keeps its bindings.
+        if !if_unused && !name.starts_with("amq.") {
+            self.vhost.mark_topics_of(self.broker.store(), name);
+        }
         self.vhost.delete_exchange(self.broker.store(), name, if_unused)
     }
 
@@ -216,6 +218,13 @@ impl Client {
             self.vhost.queue_anywhere(name, self.info.id)?;
         }
         self.vhost.check_order_is_free(&binding)?;
+        // A restart removes such a binding.
+        if self
+            .vhost
+            .with_topology(|topology| topology.exchange(&binding.source).is_some_and(|it| !it.durable))
+        {
+            self.vhost.mark_topic(self.broker.store(), &binding);
+        }
         let to = binding.destination.clone();
         let kept = self.vhost.bind(self.broker.store(), binding)?;
         if !kept.is_empty() {
@@ -233,6 +242,7 @@ impl Client {
             && let Some(queue) = self.vhost.find_queue(name)
         {
             self.vhost.check_owner(&queue, self.info.id)?;
+            self.vhost.mark_topic(self.broker.store(), &binding);
         }
         self.vhost.unbind_in_place(self.broker.store(), binding)
     }
@@ -286,14 +296,7 @@ impl Client {
 
     /// Refuses a user who may not read the messages that a binding selects.
     pub fn check_source(&mut self, binding: &BindingRecord) -> Result<(), BrokerError> {
-        let BindingRecord { source, routing_key, arguments, .. } = binding;
-        match self.vhost.with_topology(|topology| topology.routes_as(source)) {
-            // Patterns are on routing keys, and this one is bound by topic filters.
-            Some(ExchangeKind::MqttTopic) => {
-                self.check_route(Permission::Read, source, &topic_keys::translate(routing_key))
-            }
-            _ => self.check_route(Permission::Read, source, long_keys::of_binding(routing_key, arguments)),
-        }
+        self.check_topic(&self.vhost.topic_of(binding))
     }
 
     /// Refuses to reveal an object for which the user has no permission at all.

@@ -2,9 +2,7 @@
 
 use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
 use posthouse_model::exchange::ExchangeKind;
-use posthouse_model::name::{Name, strip_cr_lf};
-use posthouse_model::text::temporary_topics::is_temporary;
-use posthouse_queue::topology::DestinationName;
+use posthouse_model::name::strip_cr_lf;
 
 use crate::queue::mqtt_names::LISTENING_PREFIX;
 use crate::queue::role::QueueRole;
@@ -61,23 +59,6 @@ impl Client {
             },
             _ => Ok(()),
         }
-    }
-
-    /// Refuses the queue of a subscription to a user who could not have made its bindings. Patterns cannot do that:
-    /// every subscriber has permissions on such names, and any client can give another's client id.
-    pub(super) fn check_subscription(
-        &mut self,
-        permission: Permission,
-        name: &str,
-    ) -> Result<(), BrokerError> {
-        let queue = DestinationName::Queue(Name::truncated(name));
-        let mut bindings = self.vhost.with_topology(|topology| topology.bindings_to(&queue));
-        bindings.extend(self.first_binding(name));
-        if permission == Permission::Configure {
-            // Otherwise no user could delete a subscription that has outlived its temporary topic.
-            bindings.retain(|binding| !is_temporary(&binding.source, &binding.routing_key));
-        }
-        bindings.iter().try_for_each(|binding| self.check_source(binding))
     }
 
     /// Refuses to let messages pass on to an exchange, with this key or any, unless the user may publish them there.

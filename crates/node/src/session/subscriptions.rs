@@ -1,15 +1,18 @@
-//! The topic that the queue of a JMS or STOMP subscription is made for.
+//! Who may use the queue of a JMS or STOMP subscription, and which topics a subscriber may add to it.
 //!
-//! Its arguments name the topic, so it is guarded before it is bound and after it is unbound. A subscriber adds its
-//! topic to no other queue, because users without permission for it may have declared that one, or may be reading it.
-//! Only one declaration of a name succeeds, which also decides between clients that begin with different topics.
+//! Its arguments name its first topic, so it is guarded before it is bound. Only one declaration of a name succeeds,
+//! which also decides between clients that begin with different topics. A further topic needs care, because users
+//! without permission for it may have declared the queue, or may be reading it.
 
-use posthouse_model::errors::{BrokerError, Resource};
+use posthouse_model::errors::Permission::{self, Read};
+use posthouse_model::errors::{BrokerError, Resource, ResourceKind};
+use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::{FieldTable, FieldValue};
-use posthouse_model::name::Name;
-use posthouse_queue::topology::{BindingRecord, DestinationName};
+use posthouse_model::text::temporary_topics::is_temporary;
+use posthouse_queue::topology::BindingRecord;
 
 use crate::session::client::Client;
+use crate::vhost::subscription_topics::Topic;
 use crate::vhost::unknown_arguments::{EXCHANGE, KEY};
 
 /// Returns the arguments of a queue that is made for this binding.
@@ -18,32 +21,100 @@ pub fn arguments_for(binding: &BindingRecord) -> FieldTable {
     FieldTable(texts.map(|(name, text)| (name.to_owned(), FieldValue::string(text.as_str()))).into())
 }
 
-/// Returns the binding that the arguments of a queue name.
-pub(super) fn binding_in(queue: &str, arguments: &FieldTable) -> Option<BindingRecord> {
-    Some(BindingRecord {
-        source: Name::truncated(arguments.get(EXCHANGE)?.as_str()?),
-        destination: DestinationName::Queue(Name::truncated(queue)),
-        routing_key: Name::truncated(arguments.get(KEY)?.as_str()?),
-        arguments: FieldTable::default(),
-    })
-}
-
 impl Client {
-    /// The binding that a subscription's queue was made for. None if an operator or an earlier release has declared it.
-    pub fn first_binding(&self, queue: &str) -> Option<BindingRecord> {
-        let arguments = self.vhost.find_queue(queue)?.lock().setup.arguments.clone();
-        binding_in(queue, &arguments)
+    /// Refuses the queue of a subscription to a user who may not read all its topics. Patterns cannot do that: every
+    /// subscriber has permissions on such names, and any client can give another's client id.
+    pub(super) fn check_subscription(
+        &mut self,
+        permission: Permission,
+        name: &str,
+    ) -> Result<(), BrokerError> {
+        let mut topics = self.vhost.topics_of(name);
+        if permission == Permission::Configure {
+            // Otherwise no user could delete a subscription that has outlived its temporary topic.
+            topics.retain(
+                |topic| !matches!(topic, Topic::Of(exchange, Some(key)) if is_temporary(exchange, key)),
+            );
+        }
+        topics.iter().try_for_each(|topic| self.check_topic(topic))
     }
 
-    /// Refuses a subscriber's binding if its queue exists, and neither has it nor was made for it.
-    pub fn check_same_topic(&self, binding: &BindingRecord) -> Result<(), BrokerError> {
+    /// Refuses a user who may not read a topic, whatever has become of its exchange.
+    pub(super) fn check_topic(&mut self, topic: &Topic) -> Result<(), BrokerError> {
+        let Topic::Of(exchange, key) = topic else { return self.check_every_topic() };
+        self.check_access(Read, ResourceKind::Exchange, exchange)?;
+        let Some(key) = key else { return Ok(()) };
+        self.check_temporary_topic(exchange, key)?;
+        let limited = self.access.as_ref().filter(|access| access.has_topics());
+        limited.map_or(Ok(()), |access| access.check_topic(Read, exchange, key))
+    }
+
+    fn check_every_topic(&mut self) -> Result<(), BrokerError> {
+        let mut exchanges =
+            self.vhost.with_topology(|topology| Vec::from_iter(topology.exchange_names().cloned()));
+        // Topic permissions outlast their exchange.
+        let mut limits = self.broker.authorities().topic_permissions();
+        limits.retain(|limit| limit.user == self.identity.user && limit.vhost == *self.vhost.name());
+        exchanges.extend(limits.into_iter().map(|limit| limit.exchange));
+        for exchange in exchanges.iter().filter(|exchange| !exchange.is_empty()) {
+            self.check_access(Read, ResourceKind::Exchange, exchange)?;
+            let kind = self.vhost.with_topology(|topology| topology.routes_as(exchange));
+            if let (Some(access), None | Some(ExchangeKind::Topic | ExchangeKind::MqttTopic)) =
+                (&self.access, kind)
+            {
+                access.check_all_topics(Read, exchange)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a subscriber's binding if its queue exists, and is not guarded for that topic. `asked` are the arguments
+    /// with which the subscriber declares the queue.
+    pub fn check_same_topic(&self, binding: &BindingRecord, asked: &FieldTable) -> Result<(), BrokerError> {
         let queue = binding.destination.name();
-        if self.vhost.find_queue(queue).is_none()
-            || self.vhost.with_topology(|topology| topology.has_binding(binding))
-            || self.first_binding(queue).as_ref() == Some(binding)
-        {
+        // Nobody else reads an exclusive queue.
+        if self.vhost.find_queue(queue).is_none_or(|queue| queue.definition.owner.is_some()) {
             return Ok(());
         }
-        Err(BrokerError::SubscriptionInUse(Resource::queue(self.vhost.name(), queue).into()))
+        match &self.vhost.topics_of(queue)[..] {
+            [Topic::Unknown] => self.check_outlets(queue, asked),
+            topics if topics.contains(&self.vhost.topic_of(binding)) => Ok(()),
+            _ => Err(self.subscription_in_use(queue)),
+        }
+    }
+
+    /// Refuses to give a subscription a further topic. The user must be allowed to read the former ones too.
+    pub fn check_new_topic(
+        &mut self,
+        binding: &BindingRecord,
+        asked: &FieldTable,
+    ) -> Result<(), BrokerError> {
+        self.check_binding_to_be_made(binding)?;
+        self.vhost.with_topology(|topology| topology.check_exchange(&binding.source))?;
+        self.check_outlets(binding.destination.name(), asked)
+    }
+
+    /// Guards a subscription for a further topic, if [`Self::check_new_topic`] passes. The caller is its exclusive
+    /// consumer, and binds it when this change is committed: other nodes then refuse those who may not read the topic.
+    pub fn add_topic(&mut self, binding: &BindingRecord, asked: &FieldTable) -> Result<(), BrokerError> {
+        self.check_new_topic(binding, asked)?;
+        self.vhost.mark_topic(self.broker.store(), binding);
+        Ok(())
+    }
+
+    /// Refuses a queue that would pass a new topic on to others: to the readers of a stream, or to a dead-letter
+    /// exchange that the subscriber has not asked for.
+    fn check_outlets(&self, name: &str, asked: &FieldTable) -> Result<(), BrokerError> {
+        const DEAD_LETTERS: &str = "x-dead-letter-exchange";
+        let Some(queue) = self.vhost.find_queue(name) else { return Ok(()) };
+        let arguments = queue.lock().setup.arguments.clone();
+        match queue.is_stream || arguments.get(DEAD_LETTERS) != asked.get(DEAD_LETTERS) {
+            true => Err(self.subscription_in_use(name)),
+            false => Ok(()),
+        }
+    }
+
+    fn subscription_in_use(&self, queue: &str) -> BrokerError {
+        BrokerError::SubscriptionInUse(Resource::queue(self.vhost.name(), queue).into())
     }
 }

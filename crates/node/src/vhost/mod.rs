@@ -15,6 +15,7 @@ mod policy_list;
 pub mod recent_history;
 pub mod routing;
 pub mod skipped_policies;
+pub mod subscription_topics;
 mod tails;
 pub(crate) mod unknown_arguments;
 pub mod validation;

@@ -49,6 +49,10 @@ struct Messages<F> {
 impl<F: FnMut() -> Result<(), BrokerError> + Send> Source for Messages<F> {
     fn write(&mut self, stream: &mut Events) {
         let passed = self.tailing.take_with(self.remote.as_mut().map(RemoteTails::take).unwrap_or_default());
+        // `end` is asked less often, and a subscription may have got a forbidden topic since.
+        if !passed.messages.is_empty() && (self.check)().is_err() {
+            return stream.write_dropped(passed.dropped + passed.messages.len() as u64);
+        }
         for message in &passed.messages {
             stream.write(None, &serde_json::to_value(message).unwrap_or_default());
         }

@@ -10,6 +10,7 @@ use posthouse_node::links::endpoint::Endpoint;
 use posthouse_node::links::plan::{Feed, LinkQueue, Plan, Stamp, Target};
 use posthouse_node::links::status::{LinkRow, LinkState};
 use posthouse_node::links::{COMPONENTS, SHOVEL, check};
+use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::client::Client;
 use serde_json::{Value, json};
 
@@ -202,6 +203,12 @@ pub(super) fn check_author(
     let client = |end: &Endpoint| call.client(&call.visible_vhost(&end.uri.vhost)?);
     for end in plan.sources.iter().filter(|end| end.is_trusted()) {
         match component {
+            // Its topic may change after this check.
+            SHOVEL if QueueRole::of(&plan.queue.name).is_subscription() => {
+                return only_administrators(
+                    "read any subscription; give the source a login, as in amqp://USER:PASSWORD@",
+                );
+            }
             SHOVEL => check_source(&mut client(end)?, &plan)?,
             _ => return only_administrators("give an upstream a URI without a host and a login"),
         }

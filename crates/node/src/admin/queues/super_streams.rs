@@ -188,6 +188,7 @@ fn delete(broker: &Broker, vhost: &VirtualHost, name: &str) -> Result<()> {
     for queue in partitions(vhost, name)? {
         broker.remove_queue(vhost, &queue, DeleteIf::default())?;
     }
+    vhost.mark_topics_of(broker.store(), name);
     Ok(vhost.delete_exchange(broker.store(), name, false)?)
 }
 

@@ -15,6 +15,8 @@ use crate::session::client::Client;
 use crate::session::consuming::deliveries::Deliveries;
 use crate::session::consuming::granting::End;
 use crate::session::survey::ConsumerReport;
+use crate::session::waker::ConsumerWaker;
+use crate::vhost::subscription_topics::Topic;
 
 /// A consumer of a session. `W` is the protocol's state for writing its deliveries.
 #[derive(Debug)]
@@ -48,6 +50,10 @@ pub struct Consumer<W> {
     pub is_named: bool,
     /// It gets copies of the messages.
     pub browses: bool,
+    /// The topics that a subscription had when this browser was admitted to it.
+    pub(super) topics: Rare<Vec<Topic>>,
+    /// The subscription has got another topic since, which ends the browser.
+    pub(super) is_outdated: bool,
     /// Outstanding deliveries.
     pub unacked: u32,
     /// The protocol's state for writing its deliveries.
@@ -58,6 +64,17 @@ pub struct Consumer<W> {
 }
 
 impl<W> Consumer<W> {
+    /// Cancels the browser of a subscription that has a new topic, which its user may not be allowed to read. Returns
+    /// whether it is cancelled.
+    pub(super) fn end_if_outdated(&mut self, client: &Client, slot: u32) -> bool {
+        let is_new = |topic: &Topic| !self.topics.contains(topic);
+        if !self.topics.is_empty() && client.vhost.topics_of(&self.queue.definition.name).iter().any(is_new) {
+            self.is_outdated = true;
+            ConsumerWaker::new(client.waker().clone(), slot, self.channel, self.tag.clone()).cancelled();
+        }
+        self.is_outdated
+    }
+
     /// How many more deliveries it may have, by its own limit and that of its channel.
     pub(super) fn credit_on(&self, deliveries: &Deliveries) -> u32 {
         if let Some(granted) = self.granted {

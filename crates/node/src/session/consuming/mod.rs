@@ -188,6 +188,9 @@ impl<W> Consuming<W> {
         let mut runs = std::mem::take(&mut self.runs);
         let Taken { end, timeout_ms } =
             deliver::take(&client.broker, &consumer.queue, consumer.id, limits, no_ack, &mut runs);
+        if consumer.browses && consumer.end_if_outdated(client, slot) {
+            return;
+        }
         let now_ms = if no_ack || runs.is_empty() { 0 } else { uptime_ms() };
         let default = || client.broker.settings().defaults.consumer_timeout_of(&consumer.queue);
         let holds = !no_ack && !consumer.browses && !runs.is_empty();

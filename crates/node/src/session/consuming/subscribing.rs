@@ -66,6 +66,8 @@ impl<W> Consuming<W> {
             arguments: new.arguments.clone().into(),
             is_named: false,
             browses: false,
+            topics: Vec::new().into(),
+            is_outdated: false,
             unacked: 0,
             writer,
             blocked: false,
@@ -81,6 +83,9 @@ impl<W> Consuming<W> {
             let credit =
                 if matches!(new.others, Others::Ended { .. }) { 0 } else { consumer.credit_on(deliveries) };
             consumer.browses = arguments.selection.as_ref().is_some_and(Selection::browses);
+            if consumer.browses && new.queue.role.is_subscription() {
+                consumer.topics = client.vhost.topics_of(&new.queue.definition.name).into();
+            }
             let terms = ConsumerTerms {
                 priority: arguments.priority,
                 others: new.others,
@@ -113,9 +118,9 @@ impl<W> Consuming<W> {
 
     /// Whether the queue of the consumer in a slot has cancelled or refused it.
     pub fn has_ended(&mut self, client: &Client, slot: u32) -> bool {
-        self.consumers
-            .get_mut(slot)
-            .is_some_and(|consumer| client.broker.has_ended(&consumer.queue, consumer.id))
+        self.consumers.get_mut(slot).is_some_and(|consumer| {
+            consumer.is_outdated || client.broker.has_ended(&consumer.queue, consumer.id)
+        })
     }
 
     /// Moves a consumer to the queue that has replaced its own, and returns whether there is one. Its outstanding

@@ -133,6 +133,10 @@ impl Plan {
         let exists =
             QueueRole::of(&self.queue).is_subscription() && client.vhost.find_queue(&self.queue).is_some();
         let (key, stored) = (address::binding_key(topic), stored_keys(client, &self.queue));
+        if stored.is_empty() {
+            return exists
+                && client.check_same_topic(&binding(&self.queue, topic), &FieldTable::default()).is_err();
+        }
         exists && stored.iter().all(|stored| **stored != *key)
     }
 

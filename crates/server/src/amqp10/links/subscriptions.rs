@@ -8,6 +8,7 @@ use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::session::client::Client;
 use posthouse_node::session::defining::Request;
 use posthouse_node::session::subscriptions::arguments_for;
+use posthouse_node::vhost::subscription_topics::Topic;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 
 use crate::amqp10::connection::Connection;
@@ -59,7 +60,11 @@ pub(super) fn stored_keys(client: &Client, queue: &str) -> Vec<Name> {
     let mut bindings = client.vhost.with_topology(|topology| topology.bindings_to(&to));
     bindings.retain(|binding| &*binding.source == TOPIC_EXCHANGE);
     if bindings.is_empty() {
-        return Vec::from_iter(first_key(client, queue));
+        let key = |topic| match topic {
+            Topic::Of(exchange, Some(key)) if &*exchange == TOPIC_EXCHANGE => Some(Name::truncated(&key)),
+            _ => None,
+        };
+        return client.vhost.topics_of(queue).into_iter().filter_map(key).collect();
     }
     bindings.into_iter().map(|binding| binding.routing_key).collect()
 }
@@ -67,6 +72,7 @@ pub(super) fn stored_keys(client: &Client, queue: &str) -> Vec<Name> {
 /// The key that a subscription's queue was made for. None if an operator or an earlier release has declared it.
 pub(super) fn first_key(client: &Client, queue: &str) -> Option<Name> {
     client
+        .vhost
         .first_binding(queue)
         .filter(|first| &*first.source == TOPIC_EXCHANGE)
         .map(|first| first.routing_key)

@@ -65,9 +65,7 @@ impl Session {
                     defining.request().rehearse(&mut self.client)
                 }
                 Step::Consume(new) => self.client.rehearse(&[Read], Queue, &new.queue),
-                Step::Renew(binding, _) => {
-                    self.client.rehearse(&[Configure], Queue, binding.destination.name())
-                }
+                Step::Renew(binding) => self.client.rehearse(&[Configure], Queue, binding.destination.name()),
                 Step::UnbindOthers(kept) => {
                     self.other_bindings(kept)
                         .iter()

@@ -1,12 +1,15 @@
 //! The steps of a frame that may have to wait for other nodes. Later frames wait with it. On a standalone broker all
-//! steps are taken at once.
+//! steps are taken at once, except that a change of topic waits for the disk.
 
 use std::collections::VecDeque;
 
 use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
+use posthouse_model::field::FieldTable;
 use posthouse_node::broker::declare::DeleteIf;
 use posthouse_node::session::defining::{Defined, Defining, Request};
+use posthouse_node::session::positions::Positions;
 use posthouse_node::session::reply::Reply;
+use posthouse_node::vhost::subscription_topics::Topic;
 use posthouse_queue::topology::BindingRecord;
 use posthouse_stomp::frame::Frame;
 
@@ -26,10 +29,16 @@ pub(super) enum Step {
     Consume(Box<NewConsumer>),
     /// Waits until the leader of its queue has accepted the consumer.
     Accept(Reply<Result<(), BrokerError>>),
-    /// Deletes the queue of a subscription that is to get this binding, unless the binding would be refused.
-    Renew(Box<BindingRecord>, DeleteIf),
-    /// Fails if this binding's queue is for another topic.
-    CheckTopic(Box<BindingRecord>),
+    /// Deletes the empty queue of a subscription that is to get this binding, unless the binding would be refused.
+    Renew(Box<BindingRecord>),
+    /// Fails if this binding's queue, which the frame declares with these arguments, is for another topic.
+    CheckTopic(Box<BindingRecord>, FieldTable),
+    /// Fails if [`Self::AddTopic`] would.
+    CheckNewTopic(Box<BindingRecord>, FieldTable),
+    /// Closes this binding's queue to those who may not read its topic.
+    AddTopic(Box<BindingRecord>, FieldTable),
+    /// Waits until the changes of definitions up to this position are committed.
+    Committed(u64),
     /// Removes all other bindings of this binding's queue.
     UnbindOthers(Box<BindingRecord>),
     /// Deletes a queue.
@@ -149,19 +158,23 @@ impl Session {
                 }
                 Progress::Done
             }
-            Step::Renew(binding, when) => {
+            Step::Renew(binding) => {
                 self.client.check_source(binding)?;
                 self.client.vhost.with_topology(|topology| topology.check_exchange(&binding.source))?;
-                Progress::Becomes(Step::Delete(binding.destination.name().to_string(), *when))
+                let when = DeleteIf { unused: true, empty: true };
+                Progress::Becomes(Step::Delete(binding.destination.name().to_string(), when))
             }
-            Step::CheckTopic(binding) => {
-                self.client.check_access(
-                    Permission::Read,
-                    ResourceKind::Queue,
-                    binding.destination.name(),
-                )?;
-                self.client.check_same_topic(binding)?;
-                Progress::Done
+            Step::CheckTopic(binding, asked) => self.check_topic(binding, asked, *slot)?,
+            Step::CheckNewTopic(binding, asked) => {
+                self.client.check_new_topic(binding, asked).map(|()| Progress::Done)?
+            }
+            Step::AddTopic(binding, asked) => {
+                self.client.add_topic(binding, asked)?;
+                Progress::Becomes(Step::Committed(self.client.broker.store().applied()))
+            }
+            Step::Committed(meta) => {
+                let needs = Positions { meta: *meta, ..Positions::default() };
+                if self.client.has_passed(needs) { Progress::Done } else { Progress::Waits }
             }
             Step::UnbindOthers(kept) => {
                 for binding in self.other_bindings(kept) {
@@ -185,6 +198,22 @@ impl Session {
         })
     }
 
+    fn check_topic(
+        &mut self,
+        binding: &BindingRecord,
+        asked: &FieldTable,
+        slot: Option<u32>,
+    ) -> Result<Progress, BrokerError> {
+        let queue = binding.destination.name();
+        self.client.check_access(Permission::Read, ResourceKind::Queue, queue)?;
+        self.client.check_same_topic(binding, asked)?;
+        // Another client's queue may have the name by now.
+        match slot.is_some_and(|slot| self.has_ended(slot)) {
+            true => Err(BrokerError::no_queue(self.client.vhost.name(), queue)),
+            false => Ok(Progress::Done),
+        }
+    }
+
     fn define(&mut self, defining: &mut Defining) -> Result<Option<Defined>, BrokerError> {
         let defined = defining.advance(&mut self.client, &mut self.publishing, &mut self.exclusive)?;
         Ok(defined.inspect(|defined| self.gate.meta = self.gate.meta.max(defined.position)))
@@ -199,7 +228,7 @@ impl Session {
     /// Returns the bindings that [`Step::UnbindOthers`] removes.
     pub(super) fn other_bindings(&self, kept: &BindingRecord) -> Vec<BindingRecord> {
         let mut all = self.client.vhost.with_topology(|topology| topology.bindings_to(&kept.destination));
-        all.retain(|binding| binding != kept && !binding.source.is_empty());
+        all.retain(|binding| binding != kept && Topic::in_mark(binding).is_none());
         all
     }
 }

@@ -103,15 +103,16 @@ impl Session {
                     arguments: FieldTable::default(),
                 };
                 let has_one_topic = is_named || queue.durable && frame.header("x-queue-name").is_none();
-                let mut steps = Vec::new();
+                let (mut steps, mut as_consumer) = (Vec::new(), Vec::new());
                 if has_one_topic {
+                    (steps, as_consumer) =
+                        self.topic_steps(&binding, &queue.arguments, is_named && !is_browser);
                     queue.arguments.0.extend(arguments_for(&binding).0);
-                    steps.extend(self.renewal(&binding, is_named && !is_browser));
                 }
                 // The consumer comes first: a refused one must not change the bindings, and a queue that ends with its
                 // consumer must have had one.
                 steps.extend([declare(queue.clone()), consume(&queue.name)]);
-                steps.extend(has_one_topic.then(|| Step::CheckTopic(Box::new(binding.clone()))));
+                steps.extend(as_consumer);
                 steps.push(Step::define(Request::Binding { binding: binding.clone(), nowait: false }));
                 steps.extend(is_named.then(|| Step::UnbindOthers(Box::new(binding))));
                 steps
@@ -124,15 +125,25 @@ impl Session {
         Ok(Pending::finishing(frame, ("consume", &destination), steps))
     }
 
-    /// Returns the step by which a subscription begins afresh: if it may change its topic, or has none and is empty.
-    fn renewal(&self, binding: &BindingRecord, may_change: bool) -> Option<Step> {
-        self.client.check_same_topic(binding).err()?;
-        let (empty, binding) = (self.other_bindings(binding).is_empty(), Box::new(binding.clone()));
-        Some(match may_change || empty {
-            true => Step::Renew(binding, DeleteIf { unused: true, empty }),
-            // It is refused before it consumes, which could end an auto-delete queue.
-            false => Step::CheckTopic(binding),
-        })
+    /// Returns the steps that prepare a subscription for its topic: before its queue is declared, and once it has its
+    /// consumer. Refusals come first, because a consumer could end an auto-delete queue.
+    fn topic_steps(
+        &self,
+        binding: &BindingRecord,
+        asked: &FieldTable,
+        may_change: bool,
+    ) -> (Vec<Step>, Vec<Step>) {
+        let step =
+            |kind: fn(Box<BindingRecord>, FieldTable) -> Step| kind(Box::new(binding.clone()), asked.clone());
+        if self.client.check_same_topic(binding, asked).is_ok() {
+            (Vec::new(), vec![step(Step::CheckTopic)])
+        } else if self.client.vhost.topics_of(binding.destination.name()).is_empty() {
+            (vec![Step::Renew(Box::new(binding.clone()))], vec![step(Step::CheckTopic)])
+        } else if may_change {
+            (vec![step(Step::CheckNewTopic)], vec![step(Step::AddTopic), step(Step::CheckTopic)])
+        } else {
+            (vec![step(Step::CheckTopic)], vec![step(Step::CheckTopic)])
+        }
     }
 
     /// Returns the steps that a SEND with this temporary `reply-to` needs first: to declare its queue, or to consume.

@@ -78,7 +78,9 @@ impl Segments<u64> for Disk<'_> {
 }
 
 fn append(builder: &mut ChunkBuilder, seq: Seq, (key, value): Message, ms: u64) {
-    let key = key.map(|key| (KEY_HEADER.to_owned(), FieldValue::LongStr(vec![key])));
+    // A string and a byte array are the same key.
+    let kind = if seq.is_multiple_of(2) { FieldValue::LongStr } else { FieldValue::Bytes };
+    let key = key.map(|key| (KEY_HEADER.to_owned(), kind(vec![key])));
     let mark = value.is_none().then(|| (TOMBSTONE_HEADER.to_owned(), FieldValue::Bool(true)));
     let (mut table, plain) = (Vec::new(), header(None));
     FieldTable(key.into_iter().chain(mark).collect()).encode(&mut table);

@@ -19,6 +19,7 @@ import kafka.admin
 import kafka.protocol.admin
 import kafka_nodes
 import pika
+import successors
 from administering import Kafka, led_partition, refused, result, until
 from api import Api
 from by_hand import Peer, at_leader
@@ -263,10 +264,11 @@ SCENARIOS = (
     each_version_fits_its_schema,
     kafkajs_administers,
 )
+WITH_KILLS = (successors.consumers_skip_nothing_when_a_partition_gets_another_stream,)
 
 
-def run_all(nodes: list[Node]) -> None:
-    checks.run(*(functools.update_wrapper(functools.partial(scenario, nodes), scenario) for scenario in SCENARIOS))
+def run_all(nodes: list[Node], scenarios: tuple[Callable[[list[Node]], None], ...] = SCENARIOS) -> None:
+    checks.run(*(functools.update_wrapper(functools.partial(scenario, nodes), scenario) for scenario in scenarios))
 
 
 def audited(directory: str) -> set[tuple[str, ...]]:
@@ -288,5 +290,7 @@ with tempfile.TemporaryDirectory() as files:
     with kafka_nodes.started(1, {"--config": f"{files}/posthouse.toml"}) as one_broker:
         run_all(one_broker)
         until(lambda: audited(f"{files}/audit") >= AUDITED, "the audit log has each change")
+        run_all(one_broker, WITH_KILLS)
 with kafka_nodes.started(3) as cluster:
     run_all(cluster)
+    run_all(cluster, WITH_KILLS)

@@ -89,14 +89,15 @@ class Kafka:
                     raise
                 self.admin.list_topics(timeout=PATIENCE_SECONDS)
 
-    def produce(self, topic: str, records: Iterable[Record], timestamp: int = 0) -> None:
-        """Writes to the first partition, and raises the first error."""
-        producer, errors = Producer(self.settings | {"enable.idempotence": True}), list[Any]()
+    def produce(self, topic: str, records: Iterable[Record], timestamp: int = 0) -> list[int]:
+        """Writes to the first partition. Returns the offsets, or raises the first error."""
+        producer, reports = Producer(self.settings | {"enable.idempotence": True}), list[Any]()
         for key, value in records:
-            producer.produce(topic, value, key, 0, lambda error, _: errors.append(error), timestamp=timestamp)
+            producer.produce(topic, value, key, 0, lambda *report: reports.append(report), timestamp=timestamp)
         checks.equal(producer.flush(PATIENCE_SECONDS), 0, "the records without an answer")
-        for error in filter(None, errors):
+        for error in filter(None, (error for error, _ in reports)):
             raise KafkaException(error)
+        return [message.offset() for _, message in reports]
 
     def read(self, topic: str) -> list[Any]:
         """Returns the messages of the first partition."""

@@ -117,6 +117,11 @@ def offset_does_not_apply_to_a_recreated_topic() -> None:
         with amqp() as connection:
             connection.channel().queue_delete(f"{name}-0")
         topic("recreated")
+        checks.equal(fetch(peer, name, name).committed_offset, 10**14, "the offset when only the stream is new")
+        with amqp() as connection:
+            connection.channel().queue_delete(f"{name}-0")
+            connection.channel().exchange_delete(name)
+        topic("recreated")
         checks.equal(fetch(peer, name, name).committed_offset, -1, "the offset")
         checks.equal(ask(peer, "OffsetFetch", 7, group_id=name, topics=None).topics, [], "all offsets")
 

@@ -6,6 +6,8 @@ use posthouse_testkit::{
 };
 use serde_json::{Value, json};
 
+use crate::management::eventually;
+
 fn order(order: i64) -> FieldTable {
     table([("x-stream-partition-order", FieldValue::I64(order))])
 }
@@ -44,6 +46,13 @@ fn partitions(broker: &Broker) -> Vec<String> {
     topic["partitions"].as_array().unwrap().iter().map(show).collect()
 }
 
+fn binding_path(api: &HttpClient, to: &str, key: &str) -> String {
+    let path = format!("bindings/%2F/e/t/{to}");
+    let all = api.get(&path);
+    let binding = all.as_array().unwrap().iter().find(|it| it["routing_key"] == key).unwrap();
+    format!("{path}/{}", binding["properties_key"].as_str().unwrap())
+}
+
 #[test]
 fn partitions_keep_their_numbers_when_others_go_and_come() {
     let (mut broker, mut peer) = start("direct");
@@ -68,7 +77,46 @@ fn partitions_keep_their_numbers_when_others_go_and_come() {
     for stream in ["new", "c"] {
         peer.delete(1, stream);
     }
-    assert_eq!(broker.http().get("exchanges/%2F/t/bindings/source"), json!([]));
+    let delete = Method::ExchangeDelete { exchange: "t", if_unused: true, nowait: false };
+    peer.send(1, &delete);
+    assert_eq!(peer.method(1).get(), Method::ExchangeDeleteOk {});
+}
+
+#[test]
+fn offsets_of_a_number_rise_with_each_stream_that_takes_it() {
+    const GENERATION: i64 = 100_000_000_000_000;
+    let (broker, mut peer) = start("direct");
+    let api = broker.http();
+    let expect = |generations: &[i64]| {
+        let firsts = || -> Option<Vec<i64>> {
+            let topic = api.get("topics/%2F/t");
+            topic["partitions"].as_array()?.iter().map(|row| row["first_offset"].as_i64()).collect()
+        };
+        assert_eq!(eventually(firsts), generations.iter().map(|it| it * GENERATION).collect::<Vec<_>>());
+    };
+    // The highest number leaves no vacancy.
+    peer.send(1, &unbind("c", 30));
+    assert_eq!(peer.method(1).get(), Method::QueueUnbindOk {});
+    let initial = ("x-stream-initial-offset", FieldValue::I64(5 * GENERATION));
+    let arguments = table([("x-queue-type", text("stream")), initial]);
+    peer.declare(1, &Queue { arguments, ..Queue::durable("far") });
+    peer.bind_with(1, "far", "t", "far", order(40));
+    expect(&[0, 0, 6]);
+    peer.delete(1, "far");
+    peer.bind_with(1, "c", "t", "c", order(40));
+    expect(&[0, 0, 7]);
+    peer.delete(1, "a");
+    assert_eq!(api.ask("DELETE", &binding_path(&api, "e/t", "a")).0, 204);
+    expect(&[1, 1]);
+    // Nor does the only partition.
+    for stream in ["c", "b"] {
+        peer.delete(1, stream);
+    }
+    declare(&mut peer, "new");
+    peer.bind_with(1, "new", "t", "new", order(50));
+    expect(&[2]);
+    assert_eq!(partitions(&broker), ["0new"]);
+    assert_eq!(api.get("bindings/%2F/e/t/e/t").as_array().unwrap().len(), 3, "one for each number");
 }
 
 #[test]
@@ -98,12 +146,10 @@ fn partitions_change_only_with_the_permission_to_configure() {
     let api = HttpClient::new(broker.http_address(), "ann", "pw");
     let binding = json!({"arguments": {"x-stream-partition-order": 20}});
     assert_eq!(api.send("POST", "bindings/%2F/e/t/q/own", &binding).0, 401);
-    let path = |to: &str| {
-        let all = format!("bindings/%2F/e/t/{to}");
-        format!("{all}/{}", api.get(&all)[0]["properties_key"].as_str().unwrap())
-    };
-    assert_eq!(["q/a", "e/t"].map(|to| api.ask("DELETE", &path(to)).0), [401; 2]);
+    for (to, key) in [("q/a", "a"), ("e/t", "b"), ("e/t", "")] {
+        assert_eq!(api.ask("DELETE", &binding_path(&api, to, key)).0, 401);
+    }
     assert_eq!(partitions(&broker), ["0a", "2c"]);
-    assert_eq!(broker.http().ask("DELETE", &path("e/t")).0, 204);
+    assert_eq!(broker.http().ask("DELETE", &binding_path(&api, "e/t", "b")).0, 204);
     assert_eq!(partitions(&broker), ["0a", "1c"]);
 }

@@ -35,6 +35,7 @@ use crate::session::positions::Positions;
 use crate::session::reply::Reply;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 use crate::vhost::VirtualHost;
+use crate::vhost::departures::Generation;
 
 pub(crate) use appending::Appended;
 pub use appending::{Batch, Writer};
@@ -113,6 +114,7 @@ pub struct Log {
     broker: Arc<Broker>,
     vhost: Arc<VirtualHost>,
     queue: Arc<QueueHandle>,
+    generation: Generation,
 }
 
 /// When a change is safe.
@@ -132,7 +134,8 @@ impl Log {
 
     /// The log of a queue, if that is a stream.
     pub fn of(broker: &Arc<Broker>, vhost: &Arc<VirtualHost>, queue: Arc<QueueHandle>) -> Option<Self> {
-        queue.is_stream.then(|| Self { broker: broker.clone(), vhost: vhost.clone(), queue })
+        let generation = Generation::default();
+        queue.is_stream.then(|| Self { broker: broker.clone(), vhost: vhost.clone(), queue, generation })
     }
 
     /// Finds the partitions of a super stream, by their numbers. One whose stream is deleted or unbound is none.
@@ -141,8 +144,25 @@ impl Log {
         vhost: &Arc<VirtualHost>,
         name: &str,
     ) -> Option<Vec<Option<Self>>> {
-        let places = vhost.places(name)?.into_iter();
-        Some(places.map(|place| Self::of(broker, vhost, vhost.queue_by_id(place.queue?)?)).collect())
+        let (places, departures) = vhost.look(|inner| Some((inner.places(name)?, inner.departures(name))))?;
+        let logs = places.into_iter().enumerate().map(|(number, place)| {
+            let log = Self::of(broker, vhost, vhost.queue_by_id(place.queue?)?)?;
+            let generation =
+                departures.get(&number).map(|it| it.generation_of(&log.queue)).unwrap_or_default();
+            Some(Self { generation, ..log })
+        });
+        Some(logs.collect())
+    }
+
+    /// What the topic in whose [partitions](Self::partitions) it was found adds to its offsets. All other methods use
+    /// the stream's own offsets.
+    pub fn base(&self) -> Seq {
+        self.generation.base()
+    }
+
+    /// Like [`Self::epoch`], and above the epochs of the streams that the partition has had before.
+    pub fn partition_epoch(&self) -> Option<i32> {
+        self.generation.epoch(self.epoch()?)
     }
 
     /// The stream's name.

@@ -6,6 +6,7 @@ pub(crate) mod apply_policies;
 pub(crate) mod claims;
 mod cursors;
 pub mod deduplication;
+pub mod departures;
 mod exchanges;
 pub mod metadata;
 mod parameters;

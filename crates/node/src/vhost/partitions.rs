@@ -78,7 +78,18 @@ impl VirtualHost {
             let places = order.and_then(|_| inner.places(&binding.source)).unwrap_or_default();
             let is_last = places.last().is_none_or(|last| last.name == *binding.destination.name());
             let is_alone = places.iter().filter(|place| place.queue.is_some()).count() == 1;
-            let mut changes = if is_alone || !is_last { inner.topology.vacate(&binding) } else { Vec::new() };
+            let mut changes = Vec::new();
+            if order.is_some() {
+                changes = inner.depart(&binding.source, |place| place.name == *binding.destination.name());
+            } else if let Some(vacant) =
+                binding.vacant_order().filter(|_| inner.topology.has_binding(&binding))
+            {
+                // The later partitions move up.
+                changes = inner.depart(&binding.source, |place| place.order >= vacant);
+            }
+            if is_alone || !is_last {
+                changes.extend(inner.topology.vacate(&binding));
+            }
             changes.extend(inner.topology.unbind(binding)?);
             Ok(changes)
         })

@@ -89,7 +89,7 @@ impl Topology {
         if exchange.routes_to(source, destination) {
             exchange.router.remove(destination, &key, &arguments, last);
         }
-        let is_unused = exchange.bindings.is_empty();
+        let is_unused = exchange.is_unused(source);
         let end = (source, key);
         if last {
             self.forget_incoming(destination, &end);

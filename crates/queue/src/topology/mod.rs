@@ -248,7 +248,7 @@ impl Topology {
             return Err(BrokerError::SystemExchange(Resource::exchange(&self.vhost, name).into()));
         }
         let Some(id) = self.exchange_id(name) else { return Ok(Vec::new()) };
-        let used = self.at(id).is_some_and(|exchange| !exchange.bindings.is_empty());
+        let used = self.at(id).is_some_and(|exchange| !exchange.is_unused(id));
         if if_unused && used {
             return Err(BrokerError::InUse(Resource::exchange(&self.vhost, name).into()));
         }
@@ -411,7 +411,7 @@ impl Topology {
     /// Deletes those of `candidates` that are auto-delete and have no binding left, and so on upstream.
     fn delete_unused(&mut self, mut candidates: Vec<ExchangeId>, changes: &mut Vec<TopologyChange>) {
         while let Some(id) = candidates.pop() {
-            let unused = |exchange: &Exchange| exchange.record.auto_delete && exchange.bindings.is_empty();
+            let unused = |exchange: &Exchange| exchange.record.auto_delete && exchange.is_unused(id);
             if self.at(id).is_some_and(unused) {
                 self.remove_exchange(id, changes, &mut candidates);
             }

@@ -41,12 +41,23 @@ impl BindingRecord {
         let leads_on = matches!(&self.destination, DestinationName::Exchange(name) if *name != self.source);
         order_in(&self.arguments).filter(|_| !leads_on)
     }
+
+    /// Returns the order of the vacancy that it is, if its source is a super stream.
+    pub fn vacant_order(&self) -> Option<u64> {
+        self.arguments.get(VACANT).and_then(|_| self.partition_order())
+    }
 }
 
 impl Exchange {
     /// Whether a binding of this exchange, which has the id `own`, takes part in routing.
     pub(super) fn routes_to(&self, own: ExchangeId, destination: Destination) -> bool {
         destination != Destination::Exchange(own) || !is_super_stream(&self.record)
+    }
+
+    /// Whether it has no binding that takes part in routing.
+    pub(super) fn is_unused(&self, own: ExchangeId) -> bool {
+        self.bindings.is_empty()
+            || is_super_stream(&self.record) && self.bindings.keys().all(|(to, _)| !self.routes_to(own, *to))
     }
 }
 

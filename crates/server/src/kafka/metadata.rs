@@ -171,7 +171,7 @@ fn write_topic(writer: &mut Writer, topic: &Topic, brokers: &Brokers, nodes: &[N
                 log.into_iter().flat_map(Log::replicas).filter_map(|name| brokers.id_of(&name)).collect();
             let (up, down): (Vec<i32>, Vec<i32>) = replicas.iter().copied().partition(is_up);
             writer.error(ErrorCode::of(&leader)).i32(number as i32).i32(leader.unwrap_or(-1));
-            writer.since(7, |writer| writer.i32(log.and_then(Log::epoch).map_or(-1, |epoch| epoch as i32)));
+            writer.since(7, |writer| writer.i32(log.and_then(Log::partition_epoch).unwrap_or(-1)));
             writer.numbers(&replicas).numbers(&up).since(5, |writer| writer.numbers(&down));
         },
     );

@@ -47,13 +47,13 @@ async fn find(log: &Log, (epoch, time_ms): (i32, i64), is_committed: bool) -> Re
     let ends = ends_of(log, epoch)?;
     let end = if is_committed { ends.stable } else { ends.end };
     match time_ms {
-        LATEST => Ok((end as i64, NONE)),
-        EARLIEST => Ok((ends.first as i64, NONE)),
+        LATEST => Ok(((log.base() + end) as i64, NONE)),
+        EARLIEST => Ok(((log.base() + ends.first) as i64, NONE)),
         ..EARLIEST => Err(ErrorCode::UnsupportedVersion),
         _ => {
             let found = log.find_time(time_ms as u64, time_of).await.map_err(|error| code_of(&error))?;
             let found = found.filter(|(offset, _)| *offset < end);
-            Ok(found.map_or((NONE, NONE), |(offset, time_ms)| (offset as i64, time_ms as i64)))
+            Ok(found.map_or((NONE, NONE), |(offset, time_ms)| ((log.base() + offset) as i64, time_ms as i64)))
         }
     }
 }
@@ -64,8 +64,9 @@ pub(super) fn offset_for_leader_epoch(context: &mut Context<'_>, request: &mut R
     let (topics, mut writer) = (Topics::default().find_readable(context, asked)?, context.writer());
     writer.throttle_time(2).structs(topics, |writer, (topic, partitions)| {
         writer.string(&topic).structs(partitions, |writer, (number, partition)| {
-            let found =
-                partition.and_then(|(log, (known, epoch))| Ok((epoch, ends_of(&log, known)?.end as i64)));
+            let found = partition.and_then(|(log, (known, epoch))| {
+                Ok((epoch, (log.base() + ends_of(&log, known)?.end) as i64))
+            });
             let (epoch, end) = found.unwrap_or((NONE as i32, NONE));
             writer.error(ErrorCode::of(&found)).i32(number).i32(epoch).i64(end);
         });

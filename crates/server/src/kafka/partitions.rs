@@ -95,8 +95,8 @@ pub(super) fn topic_id(partitions: &[Option<Log>]) -> Uuid {
 /// this node was deposed unawares. Its end is then outdated, and would make the consumer reset its position.
 pub(super) fn ends_of(log: &Log, known_epoch: i32) -> Result<Ends, ErrorCode> {
     let ends = log.ends().map_err(|error| code_of(&error))?;
-    match log.epoch() {
-        Some(epoch) if i64::from(known_epoch) > i64::from(epoch) => Err(ErrorCode::UnknownLeaderEpoch),
+    match log.partition_epoch() {
+        Some(epoch) if known_epoch > epoch => Err(ErrorCode::UnknownLeaderEpoch),
         _ => Ok(ends),
     }
 }

@@ -13,7 +13,7 @@ use posthouse_storage::meta::{MetaOp, MetaTable};
 
 use crate::admin::{AdminError, Result, find_vhost};
 use crate::broker::Broker;
-use crate::broker::declare::{DeleteIf, QueueDeclaration, new_stream};
+use crate::broker::declare::{QueueDeclaration, new_stream};
 use crate::cluster::shared::conditions::{if_absent, if_present};
 use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::session::positions::Positions;
@@ -186,7 +186,7 @@ fn verify(
 
 fn delete(broker: &Broker, vhost: &VirtualHost, name: &str) -> Result<()> {
     for queue in partitions(vhost, name)? {
-        broker.remove_queue(vhost, &queue, DeleteIf::default())?;
+        broker.remove_queue_with(vhost, &queue, Some(name), |_, _| Ok(true))?;
     }
     vhost.mark_topics_of(broker.store(), name);
     Ok(vhost.delete_exchange(broker.store(), name, false)?)

@@ -114,6 +114,7 @@ pub fn list(broker: &Arc<Broker>, vhosts: &[Arc<VirtualHost>], only: Option<&str
     let partition = |(partition, log): (usize, Log)| {
         let (leader, numbers) = measures.get(&log.id().0).copied().unzip();
         let [first_offset, end_offset, bytes] = numbers.map_or([None; 3], |numbers| numbers.map(Some));
+        let [first_offset, end_offset] = [first_offset, end_offset].map(|it| Some(log.base() + it?));
         let (stream, leader, replicas) = (log.name().to_owned(), leader.cloned(), log.replicas());
         PartitionRow { partition, stream, leader, replicas, first_offset, end_offset, bytes }
     };

@@ -63,6 +63,17 @@ impl Broker {
         queue: &Arc<QueueHandle>,
         may: impl FnOnce(&QueueState, &Topology) -> Result<bool, BrokerError>,
     ) -> Result<u64, BrokerError> {
+        self.remove_queue_with(vhost, queue, None, may)
+    }
+
+    /// The same, where `super_stream` is deleted next and need not remember its partition.
+    pub(crate) fn remove_queue_with(
+        &self,
+        vhost: &VirtualHost,
+        queue: &Arc<QueueHandle>,
+        super_stream: Option<&str>,
+        may: impl FnOnce(&QueueState, &Topology) -> Result<bool, BrokerError>,
+    ) -> Result<u64, BrokerError> {
         let (mut effects, mut groups) = (Effects::default(), Vec::new());
         let messages = vhost.change(|inner| {
             if self.is_deleted_by_others(queue) {
@@ -79,6 +90,12 @@ impl Broker {
             }
             self.discard_queue(queue, &mut state, &mut effects);
             drop(state);
+            let mut ops = Vec::new();
+            if queue.is_stream && !self.shared_definitions().is_some_and(|all| all.is_adopter()) {
+                let mut changes = inner.depart_from_all(queue, super_stream);
+                changes.extend(inner.vacate(queue));
+                ops = vhost.topology_ops(self.store(), &changes);
+            }
             inner.queues.remove(&queue.id);
             let is_led_here = inner.elsewhere.remove(&queue.id).is_none();
             inner.shared_schedule.take_if(|schedule| Arc::ptr_eq(schedule.queue(), queue));
@@ -89,10 +106,6 @@ impl Broker {
                 Counted::QueueDeleted,
                 u64::from(is_led_here && !behind_reply_to),
             );
-            let mut ops = Vec::new();
-            if queue.is_stream && !self.shared_definitions().is_some_and(|all| all.is_adopter()) {
-                ops = vhost.topology_ops(self.store(), &inner.vacate(queue));
-            }
             if self.stores(&queue.definition) {
                 ops.push(records::delete_queue(vhost.name(), &queue.definition.name));
             }

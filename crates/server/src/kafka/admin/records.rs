@@ -71,9 +71,11 @@ fn remove(client: &Client, log: &Log, offset: i64) -> Reply<Outcome<i64>> {
     if offset < END {
         return Reply::ready(Err(out_of_range()));
     }
-    let removed = log.remove_below(u64::try_from(offset).ok()).map(move |removed| {
+    let base = log.base();
+    let floor = u64::try_from(offset).ok().map(|offset| offset.saturating_sub(base));
+    let removed = log.remove_below(floor).map(move |removed| {
         let first = removed.map_err(|error| Failure::new(code_of(&error), error.to_string()))?;
-        first.map(|first| first as i64).ok_or_else(out_of_range)
+        first.map(|first| (base + first) as i64).ok_or_else(out_of_range)
     });
     client.audit_outcome("delete_records", log.name(), removed)
 }

@@ -48,8 +48,9 @@ impl ConsumerGroups for Coordinators {
         let ends = self.block_on(fetch_ends(logs.iter().map(|log| (log.id(), log.clone())).collect()));
         for (row, log) in rows.iter_mut().flat_map(|group| &mut group.partitions).zip(&logs) {
             let Some(Ends { first, end, .. }) = ends.get(&log.id()) else { continue };
-            let next = row.offset.and_then(|offset| u64::try_from(offset).ok()).unwrap_or(0).max(*first);
-            (row.end_offset, row.lag) = (Some(*end), Some(end.saturating_sub(next)));
+            let (first, end) = (log.base() + first, log.base() + end);
+            let next = row.offset.and_then(|offset| u64::try_from(offset).ok()).unwrap_or(0).max(first);
+            (row.end_offset, row.lag) = (Some(end), Some(end.saturating_sub(next)));
         }
         rows.sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
         rows
@@ -115,7 +116,8 @@ fn partitions_of(group: &Group, streams: &mut Streams) -> Vec<(PartitionRow, Log
     }
     let rows = rows.into_iter().filter_map(|(partition, row)| {
         let log = streams.find(&partition)?.clone();
-        Some((PartitionRow { topic: partition.topic, partition: partition.index, ..row }, log))
+        let offset = row.offset.map(|next| streams.resumed(&partition, next));
+        Some((PartitionRow { topic: partition.topic, partition: partition.index, offset, ..row }, log))
     });
     rows.collect()
 }

@@ -23,6 +23,7 @@ use posthouse_node::broker::consumer_groups::ConsumerGroups;
 use posthouse_node::broker::coordinators::{coordinator_stream_of, coordinator_streams};
 use posthouse_node::log::Log;
 use posthouse_node::vhost::VirtualHost;
+use posthouse_node::vhost::departures::Departure;
 use tokio::runtime::Handle;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::error;
@@ -144,11 +145,17 @@ pub(super) struct Streams {
     broker: Arc<Broker>,
     vhost: Arc<VirtualHost>,
     by_topic: HashMap<String, Vec<Option<Log>>>,
+    departures: HashMap<String, HashMap<usize, Departure>>,
 }
 
 impl Streams {
     pub(super) fn new(broker: &Arc<Broker>, vhost: &Arc<VirtualHost>) -> Self {
-        Self { broker: broker.clone(), vhost: vhost.clone(), by_topic: HashMap::new() }
+        Self {
+            broker: broker.clone(),
+            vhost: vhost.clone(),
+            by_topic: HashMap::new(),
+            departures: HashMap::new(),
+        }
     }
 
     pub(super) fn find(&mut self, partition: &Partition) -> Option<&Log> {
@@ -174,13 +181,26 @@ impl Streams {
         self.find(partition).map_or_else(usual, |log| log.name().to_owned())
     }
 
-    /// What an [`Offset`] stores of the stream that it applies to.
+    /// What an [`Offset`] stores of the stream that the partition has, or had last.
     pub(super) fn identity_of(&mut self, partition: &Partition) -> Option<u64> {
-        self.find(partition).map(|log| log.queue().first_id().0)
+        let present = self.find(partition).map(|log| log.queue().first_id().0);
+        present.or_else(|| Some(self.departure_from(partition)?.stream.0))
     }
 
-    /// Whether the stream of an offset still exists.
+    fn departure_from(&mut self, Partition { topic, index }: &Partition) -> Option<&Departure> {
+        let of_topic = self.departures.entry(topic.clone()).or_insert_with(|| self.vhost.departures(topic));
+        of_topic.get(&usize::try_from(*index).ok()?)
+    }
+
+    /// Where a group continues that has committed `next`. The offsets between two streams are no lag.
+    pub(super) fn resumed(&mut self, partition: &Partition, next: i64) -> i64 {
+        self.find(partition).filter(|_| next >= 0).map_or(next, |log| next.max(log.base() as i64))
+    }
+
+    /// Whether an offset is one of the partition's stream or of an earlier one, and not one of a deleted topic.
     pub(super) fn applies(&mut self, partition: &Partition, offset: &Offset) -> bool {
-        self.identity_of(partition) == Some(offset.stream)
+        let base = self.find(partition).map(Log::base);
+        let base = base.or_else(|| Some(self.departure_from(partition)?.next.base())).unwrap_or(0);
+        self.identity_of(partition) == Some(offset.stream) || (0..base as i64).contains(&offset.next)
     }
 }

@@ -100,8 +100,8 @@ pub(in crate::kafka) fn commit(
     })
 }
 
-/// Returns the identity of each partition's stream, or why the partition is refused. A vacancy has none, and is not
-/// refused: it stays assigned to its consumer, all of whose commits would fail.
+/// Returns the identity of each partition's stream, or why the partition is refused. A vacancy is not refused:
+/// it stays assigned to its consumer, all of whose commits would fail.
 fn check_partitions(
     context: &mut Context<'_>,
     found: &Found,
@@ -190,7 +190,10 @@ fn fetch(
         None => context.may_read_quietly(&names)?,
     };
     let fetched = fetched.into_iter().zip(allowed).filter_map(|((partition, offset), is_allowed)| {
-        let offset = offset.map(|offset| offset.filter(|offset| streams.applies(&partition, offset)));
+        let offset = offset.map(|offset| {
+            let offset = offset.filter(|offset| streams.applies(&partition, offset))?;
+            Some(Offset { next: streams.resumed(&partition, offset.next), ..offset })
+        });
         let is_shown = question.is_some() || is_allowed && offset != Ok(None);
         is_shown.then_some((
             partition,

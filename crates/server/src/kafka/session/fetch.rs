@@ -53,7 +53,7 @@ pub(super) struct Fetch {
 
 struct Partition {
     log: Log,
-    /// The offset that the client asks for.
+    /// The offset that the client asks for. It alone includes the [base](Log::base).
     offset: Seq,
     /// All records below were taken, or are none for this client.
     next: Seq,
@@ -130,12 +130,16 @@ impl Fetch {
         is_committed: bool,
     ) -> Result<Partition, ErrorCode> {
         let ends = ends_of(&log, epoch)?;
-        let offset = Seq::try_from(offset).ok().filter(|offset| (ends.first..=ends.end).contains(offset));
-        let offset = offset.ok_or(ErrorCode::OffsetOutOfRange)?;
-        let slot = cursors.place(client, &log, offset, !is_committed).map_err(|error| code_of(&error))?;
+        let (offset, base) = (Seq::try_from(offset).map_err(|_| ErrorCode::OffsetOutOfRange)?, log.base());
+        // A consumer that comes from an earlier stream of the partition has read nothing of this one.
+        let next = if base > 0 && offset <= base { ends.first } else { offset - base };
+        if !(ends.first..=ends.end).contains(&next) {
+            return Err(ErrorCode::OffsetOutOfRange);
+        }
+        let slot = cursors.place(client, &log, next, !is_committed).map_err(|error| code_of(&error))?;
         self.places.insert(slot, self.partitions.len());
         self.ready.push(self.partitions.len());
-        Ok(Partition { log, offset, next: offset, ends, bytes_left: max_bytes.max(1), runs: Vec::new() })
+        Ok(Partition { log, offset, next, ends, bytes_left: max_bytes.max(1), runs: Vec::new() })
     }
 
     /// Notes that the reader with this slot may have records.
@@ -170,9 +174,9 @@ impl Fetch {
         let mut partitions = self.partitions.iter();
         writer.array(&self.topics, |writer, (topic, count)| {
             writer.string(topic).array(partitions.by_ref().take(*count), |writer, (number, partition)| {
-                let ends = partition.as_ref().map(|partition| partition.ends);
-                let [end, stable, first] =
-                    ends.map_or([-1; 3], |it| [it.end, it.stable, it.first].map(|it| it as i64));
+                let ends = partition.as_ref().map(|partition| (partition.log.base(), partition.ends));
+                let [end, stable, first] = ends
+                    .map_or([-1; 3], |(base, it)| [it.end, it.stable, it.first].map(|it| (base + it) as i64));
                 writer.i32(*number).error(ErrorCode::of(partition)).i64(end).i64(stable);
                 // No aborted transactions, and no other replica to read from.
                 writer
@@ -221,17 +225,18 @@ impl Partition {
     }
 
     fn write(&self, out: &mut Vec<u8>, outgoing: &mut Outgoing) {
+        let base = self.log.base();
         if !self.runs.is_empty() {
             let has_append_time = self.log.queue().lock().machine.settings().topic.has_append_time;
             let mut batch =
                 BatchWriter::new(out, if has_append_time { TimeKind::Appended } else { TimeKind::Created });
             for (offset, stored) in self.runs.iter().flat_map(Run::records) {
-                batch.push(offset, &outgoing.record_of(&stored));
+                batch.push(base + offset, &outgoing.record_of(&stored));
             }
             batch.finish();
         }
-        if self.next > self.runs.last().map_or(self.offset, |run| run.last_seq() + 1) {
-            write_marker(out, self.next - 1);
+        if base + self.next > self.runs.last().map_or(self.offset, |run| base + run.last_seq() + 1) {
+            write_marker(out, base + self.next - 1);
         }
     }
 }

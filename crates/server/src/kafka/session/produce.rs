@@ -57,6 +57,8 @@ struct Appended {
     records: u32,
     /// The partition's oldest offset.
     start: Seq,
+    /// What the topic adds to both offsets.
+    base: Seq,
     /// The time that the records were given, if their topic asks for that.
     append_time_ms: Option<i64>,
 }
@@ -193,7 +195,7 @@ impl Producing {
         produce.records += u64::from(batch.count);
         produce.bytes += stored.bytes();
         let first_offset = produce.publishing.append(client, stored, writer);
-        Ok(Appended { first_offset, records: batch.count, start, append_time_ms })
+        Ok(Appended { first_offset, records: batch.count, start, base: log.base(), append_time_ms })
     }
 }
 
@@ -278,13 +280,15 @@ async fn respond(
         writer.string(&topic).length(Some(partitions.len()));
         for (number, appended) in partitions {
             let stored = match appended {
-                Ok(Appended { first_offset, records, start, append_time_ms }) => match first_offset.await {
-                    Ok(offset) => {
-                        confirmed += u64::from(records);
-                        Ok([offset as i64, append_time_ms.unwrap_or(-1), start as i64])
+                Ok(Appended { first_offset, records, start, base, append_time_ms }) => {
+                    match first_offset.await {
+                        Ok(offset) => {
+                            confirmed += u64::from(records);
+                            Ok([(base + offset) as i64, append_time_ms.unwrap_or(-1), (base + start) as i64])
+                        }
+                        Err(error) => Err(refusal_of_log(&error)),
                     }
-                    Err(error) => Err(refusal_of_log(&error)),
-                },
+                }
                 Err(refusal) => Err(refusal),
             };
             let ([offset, time_ms, start], refusal) = (*stored.as_ref().unwrap_or(&[-1; 3]), stored.err());

@@ -3,10 +3,13 @@
 use std::fs;
 use std::io::Write;
 use std::path::PathBuf;
+use std::process::Command;
 
-use posthouse_testkit::{Broker, table};
+use posthouse_testkit::{Broker, Consume, table};
 
 use super::{Shop, assert_unconfirmed, await_problem, publish, publish_confirmed, stored};
+
+const DAMAGED: &str = "is damaged";
 
 fn file(shop: &Shop, name: &str) -> PathBuf {
     shop.directory.path().join(name)
@@ -90,7 +93,7 @@ fn nothing_is_confirmed_into_a_file_that_a_copy_has_damaged() {
         let mut peer = broker.peer();
         peer.select_confirms(1);
         publish(&mut peer, "orders", &["after"]);
-        await_problem(&broker, "shop.db was overwritten while in use");
+        await_problem(&broker, DAMAGED);
         assert_unconfirmed(&mut peer);
         for name in ["shop.db", "shop.db-wal", "shop.db-shm"] {
             fs::remove_file(file(&shop, name)).unwrap();
@@ -99,4 +102,77 @@ fn nothing_is_confirmed_into_a_file_that_a_copy_has_damaged() {
         peer.confirmed(1, 1);
         assert_both_survive(&shop, broker);
     }
+}
+
+/// Copies in another process, which leaves the locks of this one alone.
+fn cp(shop: &Shop, from: &str, to: &str) {
+    assert!(
+        Command::new("cp").arg("-p").args([file(shop, from), file(shop, to)]).status().unwrap().success()
+    );
+}
+
+#[test]
+fn copy_is_noticed_amid_commits_and_checkpoints_and_after_a_restart() {
+    for auto_vacuum in ["NONE", "FULL"] {
+        let shop = Shop::sqlite();
+        let application = shop.sql();
+        application.run(&format!("PRAGMA auto_vacuum = {auto_vacuum}; CREATE TABLE own (it)"));
+        // Without auto_vacuum, these free pages keep the size of the file as it is.
+        application.run("INSERT INTO own VALUES (zeroblob(500000)); DELETE FROM own");
+        let mut broker = shop.broker();
+        broker.peer().declare(1, &stored("orders", table([])));
+        application.count("own");
+        application.column("PRAGMA wal_checkpoint(TRUNCATE)");
+        cp(&shop, "shop.db", "backup");
+        publish_confirmed(&broker, "orders", &[&"x".repeat(100_000)]);
+        application.column("PRAGMA wal_checkpoint(TRUNCATE)");
+        publish_confirmed(&broker, "orders", &["only in the log"]);
+        let mut peer = broker.peer();
+        peer.select_confirms(1);
+        application.run("BEGIN IMMEDIATE; INSERT INTO own VALUES (1)");
+        publish(&mut peer, "orders", &["after"]);
+        assert_unconfirmed(&mut peer);
+        let mut dd = Command::new("dd");
+        dd.current_dir(&shop.directory).args(["if=backup", "of=shop.db", "conv=notrunc", "status=none"]);
+        match auto_vacuum {
+            "NONE" => assert!(dd.status().unwrap().success()),
+            _ => cp(&shop, "backup", "shop.db"),
+        }
+        application.column("PRAGMA wal_autocheckpoint = 1");
+        application.run("COMMIT");
+        await_problem(&broker, DAMAGED);
+        assert_unconfirmed(&mut peer);
+        broker.kill();
+        broker.start_again();
+        await_problem(&broker, DAMAGED);
+    }
+}
+
+#[test]
+fn checkpoints_raise_no_alarm_and_a_vacuum_costs_no_message_and_no_consumer() {
+    let (shop, broker) = with_a_message();
+    let (mut consumer, application) = (broker.peer(), shop.sql());
+    consumer.declare(1, &stored("other", table([])));
+    consumer.consume(1, &Consume::no_ack("other"));
+    let epoch = || application.column("SELECT epoch FROM posthouse_owner");
+    let first = epoch();
+    let mut pass = |sql: &str| {
+        application.run(sql);
+        application.column("PRAGMA wal_checkpoint(TRUNCATE)");
+        publish_confirmed(&broker, "other", &[sql]);
+        while consumer.message(1).text() != sql {}
+    };
+    pass("CREATE TABLE own (it)");
+    pass("INSERT INTO own VALUES (zeroblob(500000))");
+    pass("DROP TABLE own");
+    assert_eq!(epoch(), first);
+    pass("VACUUM");
+    assert_ne!(epoch(), first);
+    // As in the tables of an earlier release.
+    pass("DROP TABLE posthouse_seal");
+    super::await_rows(&application, "posthouse_messages", 1);
+    drop(application);
+    assert!(file(&shop, "shop.db-wal").exists(), "the broker has lost its lock");
+    publish_confirmed(&broker, "orders", &["after"]);
+    assert_both_survive(&shop, broker);
 }

@@ -68,6 +68,11 @@ pub(crate) trait Connection: Send {
     /// Returns when the transaction is on the database's disk, and its synchronous standbys have it. After an error it
     /// may be visible all the same.
     fn commit(&mut self) -> Result<()>;
+
+    /// Whether rows may have changed since the last call in a way that the count of commits does not show.
+    fn take_doubt(&mut self) -> bool {
+        false
+    }
 }
 
 impl dyn Connection + '_ {

@@ -147,7 +147,7 @@ impl Tables {
     fn connect(&self) -> Result<Box<dyn Connection>> {
         use crate::drivers::{postgres::Postgres, sqlite::Sqlite};
         let server = match &self.login.address {
-            Address::Sqlite(path) => return Ok(Box::new(Sqlite::open(path, self.losses.clone())?)),
+            Address::Sqlite(path) => return Ok(Box::new(Sqlite::open(path, &self.losses)?)),
             Address::Postgres(server) => server,
         };
         let password = self.login.password_file.as_deref().map(posthouse_tls::outgoing::read_password);
@@ -182,6 +182,8 @@ impl Tables {
         let dialect = self.dialect();
         self.owned = None;
         let claim = self.transact(Access::Write, |connection| {
+            // A new owner reads all rows anyway.
+            connection.take_doubt();
             let has_created = schema::prepare(connection, dialect)?;
             let (former_epoch, next_seq, is_own) = lock_former(connection, dialect, claimant)?;
             let epoch = (claimant.next_epoch)(former_epoch);
@@ -223,14 +225,14 @@ impl Tables {
             let (is_checked, mut is_customised) = (self.is_customised, self.is_customised);
             let attempt = self.transact(Access::Write, |connection| {
                 if is_in_doubt && has_happened(connection, dialect, after)? {
-                    return Ok(());
+                    return check_rows(connection);
                 }
                 is_customised = write(connection, Script::new(dialect, is_checked), changes, after)?;
                 if is_customised && !is_checked {
                     return Err(Error::unavailable("the changes must be made again, with checks"));
                 }
                 is_in_doubt = true;
-                Ok(())
+                check_rows(connection)
             });
             self.is_customised = is_customised;
             match attempt {
@@ -290,6 +292,14 @@ fn write<'a>(
     })?;
     let unchanged = || Error::new(Kind::Diverged, "posthouse_owner has no row that the broker can update");
     is_locked.then_some(is_customised).ok_or_else(unchanged)
+}
+
+/// Fails if the rows must be read again. The count of commits is compared first, because a loss asks for more.
+fn check_rows(connection: &mut dyn Connection) -> Result<()> {
+    match connection.take_doubt() {
+        true => Err(Error::new(Kind::Diverged, "it is read again, because its file was rewritten")),
+        false => Ok(()),
+    }
 }
 
 /// Whether a transaction is visible whose `COMMIT` has failed. This writes, so that its own commit waits until the

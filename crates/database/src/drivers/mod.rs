@@ -2,5 +2,5 @@
 
 pub(crate) mod postgres;
 pub(crate) mod sqlite;
-mod sqlite_copies;
 pub(crate) mod sqlite_files;
+mod sqlite_seal;

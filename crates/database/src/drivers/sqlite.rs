@@ -4,10 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rusqlite::OpenFlags;
+use rusqlite::config::DbConfig;
 use rusqlite::types::ValueRef;
+use rusqlite::{ErrorCode, OpenFlags};
 
 use super::sqlite_files::{File, Files, Losses};
+use super::sqlite_seal::damaged;
 use crate::error::{Error, Kind, Result};
 use crate::sql::{Access, Connection, EachRow, Row, Statement, Value};
 
@@ -20,10 +22,14 @@ const LOG_BYTES: i64 = 16 << 20;
 pub(crate) struct Sqlite {
     connection: rusqlite::Connection,
     files: Files,
+    is_writing: bool,
 }
 
 impl From<rusqlite::Error> for Error {
     fn from(error: rusqlite::Error) -> Self {
+        if matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase)) {
+            return damaged();
+        }
         // Reading the tables again mends nothing else, and would repeat the rows of the outbox each time.
         let signs = ["UNIQUE constraint failed: posthouse_messages.", "no such table: posthouse_owner"];
         let is_diverged = signs.iter().any(|sign| error.to_string().starts_with(sign));
@@ -33,15 +39,19 @@ impl From<rusqlite::Error> for Error {
 
 impl Sqlite {
     /// Opens a file, and creates it if it is missing, unless the last connection has lost it.
-    pub(crate) fn open(path: &Path, losses: Arc<Losses>) -> Result<Self> {
-        let flags = OpenFlags::default().difference(OpenFlags::SQLITE_OPEN_URI);
-        // An absolute path is never read as a URI, however SQLite was built.
+    pub(crate) fn open(path: &Path, losses: &Arc<Losses>) -> Result<Self> {
+        Self::open_sealed(path, losses).inspect_err(|error| {
+            if *error == damaged() {
+                losses.doubt_pages();
+            }
+        })
+    }
+
+    fn open_sealed(path: &Path, losses: &Arc<Losses>) -> Result<Self> {
         let path = std::path::absolute(path).map_err(Error::unavailable)?;
         losses.check_over(&path)?;
         let named = File::at(path.clone());
-        let connection = rusqlite::Connection::open_with_flags(&path, flags)?;
-        connection.busy_timeout(BUSY_TIME)?;
-        losses.check_pages(&connection, &path)?;
+        let connection = connect(&path)?;
         connection.set_prepared_statement_cache_capacity(32);
         let mode: String =
             connection.pragma_update_and_check(None, "journal_mode", "WAL", |row| row.get(0))?;
@@ -52,8 +62,21 @@ impl Sqlite {
         connection.pragma_update(None, "journal_size_limit", LOG_BYTES)?;
         // The first read creates the log of a new database.
         connection.query_row("PRAGMA schema_version", [], |_| Ok(()))?;
-        Ok(Self { files: Files::of(&connection, named, losses)?, connection })
+        let files = Files::of(named, losses.clone())?;
+        losses.seal(&connection, &path)?;
+        Ok(Self { connection, files, is_writing: false })
     }
+}
+
+/// Opens a connection whose end does not write the log into the file, which may be damaged.
+fn connect(path: &Path) -> Result<rusqlite::Connection> {
+    let flags = OpenFlags::default().difference(OpenFlags::SQLITE_OPEN_URI);
+    // An absolute path is never read as a URI, however SQLite was built.
+    let path = std::path::absolute(path).map_err(Error::unavailable)?;
+    let connection = rusqlite::Connection::open_with_flags(path, flags)?;
+    connection.busy_timeout(BUSY_TIME)?;
+    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
+    Ok(connection)
 }
 
 impl Drop for Sqlite {
@@ -66,19 +89,16 @@ impl Drop for Sqlite {
 pub(crate) fn copy(from: &Path, to: &Path) -> Result<()> {
     let to = std::path::absolute(to).map_err(Error::unavailable)?;
     let to = to.to_str().ok_or_else(|| Error::unavailable("expected a path in UTF-8"))?;
-    Sqlite::open(from, Arc::default())?.connection.execute("VACUUM INTO ?1", [to])?;
+    connect(from)?.execute("VACUUM INTO ?1", [to])?;
     Ok(())
 }
 
 impl Connection for Sqlite {
     fn begin(&mut self, access: Access) -> Result<()> {
         self.files.check(&self.connection)?;
+        self.is_writing = access == Access::Write;
         // A transaction that takes its write lock later would fail instead of waiting.
-        Ok(self.connection.execute_batch(if access == Access::Write {
-            "BEGIN IMMEDIATE"
-        } else {
-            "BEGIN"
-        })?)
+        Ok(self.connection.execute_batch(if self.is_writing { "BEGIN IMMEDIATE" } else { "BEGIN" })?)
     }
 
     fn run(&mut self, statements: &[Statement<'_>], each: EachRow<'_>) -> Result<()> {
@@ -98,8 +118,15 @@ impl Connection for Sqlite {
     }
 
     fn commit(&mut self) -> Result<()> {
+        if self.is_writing {
+            self.files.renew_seal(&self.connection)?;
+        }
         self.connection.execute_batch("COMMIT")?;
         self.files.check(&self.connection)
+    }
+
+    fn take_doubt(&mut self) -> bool {
+        self.files.take_doubt()
     }
 }
 

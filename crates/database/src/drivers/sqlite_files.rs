@@ -8,13 +8,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
+use posthouse_model::sync::Mutex;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode};
 use tracing::warn;
 
-use super::sqlite_copies::{CHECKPOINT_TIME, Checkpoints, check_pages, shrinks_by_itself};
+use super::sqlite_seal::Seal;
 use crate::error::{Error, Result};
 
 /// What the last connection has lost, for the next one.
@@ -24,6 +25,10 @@ pub(crate) struct Losses {
     log: AtomicBool,
     /// Whether another file may have been copied over the database.
     pages: AtomicBool,
+    /// None until the pages are checked.
+    seal: Mutex<Option<Seal>>,
+    /// Whether the seal is newer than the owner's knowledge of the tables.
+    rows: AtomicBool,
 }
 
 impl Losses {
@@ -48,20 +53,20 @@ impl Losses {
         Ok(())
     }
 
-    /// Fails while a database that may have been overwritten is damaged.
-    pub(super) fn check_pages(&self, connection: &Connection, path: &Path) -> Result<()> {
-        if self.pages.load(Relaxed) {
-            self.doubt_pages(connection, true)?;
-            check_pages(connection, path)?;
-            self.doubt_pages(connection, false)?;
-        }
-        Ok(())
+    /// Makes the next connection check the pages, and keeps it from creating a file.
+    pub(super) fn doubt_pages(&self) {
+        *self.seal.lock() = None;
+        self.pages.store(true, Relaxed);
     }
 
-    /// While they are in doubt, closing the connection does not write the log into the file.
-    fn doubt_pages(&self, connection: &Connection, is_doubted: bool) -> Result<()> {
-        self.pages.store(is_doubted, Relaxed);
-        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, is_doubted)?;
+    /// Seals a database unless it is sealed. Fails while it is damaged.
+    pub(super) fn seal(&self, connection: &Connection, path: &Path) -> Result<()> {
+        let mut seal = self.seal.lock();
+        if !seal.as_ref().is_some_and(|seal| seal.is_of(path)) {
+            *seal = Some(Seal::new(connection, path, self.pages.load(Relaxed))?);
+            self.pages.store(false, Relaxed);
+            self.rows.store(true, Relaxed);
+        }
         Ok(())
     }
 }
@@ -97,11 +102,6 @@ impl File {
         path.push(suffix);
         path.into()
     }
-
-    /// When it was last written, and its size.
-    fn modified(&self) -> Option<(SystemTime, u64)> {
-        fs::metadata(&self.path).and_then(|found| Ok((found.modified()?, found.len()))).ok()
-    }
 }
 
 fn identity_of(path: &Path) -> Option<(u64, u64)> {
@@ -115,27 +115,16 @@ pub(super) struct Files {
     database: File,
     log: File,
     index: File,
-    /// When the database was last written, as of the last successful check.
-    modified: Option<(SystemTime, u64)>,
-    checkpoints: Checkpoints,
     losses: Arc<Losses>,
 }
 
 impl Files {
     /// Finds those of a connection that has read something. `named` is from before it was opened.
-    pub(super) fn of(connection: &Connection, named: File, losses: Arc<Losses>) -> Result<Self> {
+    pub(super) fn of(named: File, losses: Arc<Losses>) -> Result<Self> {
         let identity = named.identity.or_else(|| identity_of(&named.path));
         let database = File { path: fs::canonicalize(&named.path).map_err(Error::unavailable)?, identity };
         let [log, index] = ["-wal", "-shm"].map(|suffix| File::at(database.beside(suffix)));
-        Ok(Self {
-            named: File { identity, ..named },
-            checkpoints: Checkpoints::of(connection)?,
-            modified: database.modified(),
-            database,
-            log,
-            index,
-            losses,
-        })
+        Ok(Self { named: File { identity, ..named }, database, log, index, losses })
     }
 
     /// Fails unless all are in their places.
@@ -146,51 +135,46 @@ impl Files {
         }
     }
 
-    /// Fails if a file is lost, or a copy over the database has damaged it. No transaction may be open.
-    pub(super) fn check(&mut self, connection: &Connection) -> Result<()> {
-        // In this order, so that all writes of a checkpoint are seen with it.
-        let (checkpoints, modified) = (Checkpoints::of(connection), self.database.modified());
-        self.check_places()?;
-        if modified == self.modified {
-            self.checkpoints = checkpoints?;
+    /// Fails, and gives the seal up, unless it `holds`.
+    fn check_seal(&self, holds: impl FnOnce(&mut Seal) -> Result<bool>) -> Result<()> {
+        if self.losses.seal.lock().as_mut().map_or(Ok(false), holds)? {
             return Ok(());
         }
-        self.losses.doubt_pages(connection, true)?;
-        // Cached pages would conceal a copy.
-        connection.execute_batch("PRAGMA shrink_memory")?;
-        let until = Instant::now() + CHECKPOINT_TIME;
-        loop {
-            let (checkpoints, modified) = (Checkpoints::of(connection)?, self.database.modified());
-            self.check_places()?;
-            let has_shrunk = modified.zip(self.modified).is_some_and(|((_, now), (_, before))| now < before);
-            if has_shrunk && !shrinks_by_itself(connection)? || Instant::now() > until {
-                check_pages(connection, &self.named.path)?;
-            } else if !checkpoints.explain_write(self.checkpoints) {
-                std::thread::sleep(Duration::from_millis(1));
-                continue;
-            }
-            (self.checkpoints, self.modified) = (checkpoints, modified);
-            return self.losses.doubt_pages(connection, false);
-        }
+        self.losses.doubt_pages();
+        let name = self.named.path.display();
+        Err(Error::unavailable(format!("{name} was rewritten, as by VACUUM or a copy, and is being checked")))
+    }
+
+    /// Fails if a file is lost, or may have been overwritten. No transaction may be open.
+    pub(super) fn check(&self, connection: &Connection) -> Result<()> {
+        self.check_places()?;
+        self.check_seal(|seal| seal.refresh(connection).map(|()| seal.is_intact()))
+    }
+
+    /// Makes the file differ from all copies so far. The connection must have the write lock.
+    pub(super) fn renew_seal(&self, connection: &Connection) -> Result<()> {
+        self.check_seal(|seal| seal.renew(connection))
+    }
+
+    /// Whether the file was sealed anew since the last call.
+    pub(super) fn take_doubt(&self) -> bool {
+        self.losses.rows.swap(false, Relaxed)
     }
 
     /// Prepares for the end of the connection. If a file is lost, it saves the commits that only the log has, and keeps
     /// that log from being applied to another database.
-    pub(super) fn close(&mut self, connection: &Connection) {
+    pub(super) fn close(&self, connection: &Connection) {
         let _ = connection.execute_batch("ROLLBACK");
-        if !self.losses.pages.load(Relaxed) {
-            // A copy may be why a transaction has failed.
-            let _ = self.check(connection);
-        }
+        // The log must not be written into a copy.
+        let is_sealed = self.check_seal(|seal| Ok(seal.is_intact())).is_ok();
+        let _ = connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, !is_sealed);
         let Err(problem) = self.check_places() else { return };
         warn!("{problem} while the database was in use");
         let is_in_place = self.database.is_in_place();
         self.losses.database.store(true, Relaxed);
         self.losses.log.store(self.named.is_in_place(), Relaxed);
         // Whatever fails here, the next connection finds out from the count of commits whether any are lost.
-        if is_in_place && !self.log.is_in_place() && self.database.modified() != self.modified {
-            // A backup may have been copied over it.
-            let _ = connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
+        if is_in_place && !is_sealed {
             return;
         }
         let is_busy = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0));

@@ -101,58 +101,115 @@ fn growing_window_skips_nothing_of_a_stream() {
     assert_eq!(firsts(&near, "to", 100), numbers(0..100));
 }
 
-#[test]
-fn migration_names_the_cure_and_is_not_finished_if_a_limit_was_exceeded() {
-    let ((old, relay, uri), mut new) = (source(1), start());
-    relay.hide(KNOWS_LINKS);
-    let from = format!("http://guest:guest@{}", old.http_address());
-    let words = |step| ["migrate", step, "--from", &from, "--amqp-uri", &uri];
-    let plan = new.ctl(&words("plan"));
-    new.ctl(&words("start"));
-    await_clients(&old, 0);
-    relay.cut_at("body ", 2);
-    assert_eq!(firsts(&new, "from", 1), ["body 001"]);
-    // Its new links have seen no cut.
-    new.stop();
-    new.start_again();
-    let said = new.ctl_refused(&words("finish"));
-    assert!(said.contains(r#"may have dropped or dead-lettered messages of "from""#), "{said}");
-    assert!(plan.contains(r#""delivery-limit": -1"#), "{plan}");
-    await_links(&new, 0, "");
+/// A migration of [`bodies`] from a broker that counts cuts.
+struct Migration {
+    old: Broker,
+    new: Broker,
+    relay: Relay,
 }
 
-/// Cuts a migration's link too often, then lifts the limit, and takes a last step.
-fn assert_lifted_limit_is_reported(step: &str) {
-    let (old, new, relay) = (start(), start(), Relay::start());
-    let set_limit =
-        |limit: i32| old.ctl(&["set_policy", "p", "^from$", &json!({"delivery-limit": limit}).to_string()]);
-    set_limit(1);
-    old.peer().declare(
-        1,
-        &Queue { arguments: table([("x-queue-type", text("quorum"))]), ..Queue::durable("from") },
-    );
-    send(&old, "from", bodies());
-    relay.lead_to(Some(old.address()));
-    relay.hide(KNOWS_LINKS);
-    let (from, uri) =
-        (format!("http://guest:guest@{}", old.http_address()), format!("amqp://{}", relay.address));
-    let words = |step| ["migrate", step, "--from", &from, "--amqp-uri", &uri];
-    new.ctl(&words("start"));
-    relay.cut_at("body ", 2);
-    assert_eq!(firsts(&new, "from", 1), ["body 001"]);
-    set_limit(-1);
-    [&old, &new].iter().for_each(|broker| await_clients(broker, 0));
-    let said = new.ctl_refused(&words(step));
-    assert!(said.contains(r#"may have dropped or dead-lettered messages of "from""#), "{said}");
-    await_links(&new, 0, "");
+impl Migration {
+    fn start(limit: i32) -> Self {
+        let it = Self { old: start(), new: start(), relay: Relay::start() };
+        it.set_limit(limit);
+        let arguments = table([("x-queue-type", text("quorum"))]);
+        it.old.peer().declare(1, &Queue { arguments, ..Queue::durable("from") });
+        send(&it.old, "from", bodies());
+        it.relay.lead_to(Some(it.old.address()));
+        it.relay.hide(KNOWS_LINKS);
+        assert!(it.step("plan", Broker::ctl).contains(r#""delivery-limit": -1"#));
+        it.step("start", Broker::ctl);
+        it
+    }
+
+    fn set_limit(&self, limit: i32) {
+        self.old.ctl(&["set_policy", "p", "^from$", &json!({"delivery-limit": limit}).to_string()]);
+    }
+
+    fn step(&self, step: &str, ctl: fn(&Broker, &[&str]) -> String) -> String {
+        let from = format!("http://guest:guest@{}", self.old.http_address());
+        let uri = format!("amqp://{}", self.relay.address);
+        [&self.old, &self.new].iter().for_each(|broker| await_clients(broker, 0));
+        ctl(&self.new, &["migrate", step, "--from", &from, "--amqp-uri", &uri])
+    }
+
+    /// Cuts the first message off so many times, and restarts the link when it halts. Returns the first arrival.
+    fn cut(&self, times: usize, while_halted: impl FnOnce()) -> String {
+        self.relay.cut_at("body ", times);
+        let mut peer = self.new.peer();
+        peer.consume(1, &Consume::no_ack("from"));
+        await_error(&self.new, "halted");
+        self.old.peer().await_counts(1, "from", (200, 0));
+        while_halted();
+        self.new.ctl(&["restart_federation_link", links(&self.new)[0]["id"].as_str().unwrap()]);
+        peer.message(1).text()
+    }
+}
+
+const DROPPED: &str = r#"may have dropped or dead-lettered messages of "from""#;
+
+#[test]
+fn migration_halts_before_the_cut_that_would_drop_a_message() {
+    let it = Migration::start(2);
+    assert_eq!(it.cut(3, || it.set_limit(-1)), "body 000");
+}
+
+/// Cuts a migration's link too often, hides that in every way, and takes a last step.
+fn assert_drop_is_reported(step: &str) {
+    let mut it = Migration::start(2);
+    assert_eq!(it.cut(3, || ()), "body 001");
+    it.set_limit(-1);
+    it.step("start", Broker::ctl);
+    it.new.stop();
+    it.new.start_again();
+    let said = it.step(step, Broker::ctl_refused);
+    assert!(said.contains(DROPPED), "{said}");
+    await_links(&it.new, 0, "");
+    it.step("start", Broker::ctl);
+    assert_eq!(links(&it.new)[0]["failed_deliveries"], 0);
 }
 
 #[test]
 fn finish_reports_a_limit_that_was_lifted_too_late() {
-    assert_lifted_limit_is_reported("finish");
+    assert_drop_is_reported("finish");
 }
 
 #[test]
 fn abort_reports_a_limit_that_was_lifted_too_late() {
-    assert_lifted_limit_is_reported("abort");
+    assert_drop_is_reported("abort");
+}
+
+#[test]
+fn limit_that_was_lifted_in_time_is_not_exceeded() {
+    let it = Migration::start(2);
+    it.set_limit(-1);
+    it.step("status", Broker::ctl);
+    assert_eq!(it.cut(3, || ()), "body 000");
+    assert!(!it.step("status", Broker::ctl).contains(DROPPED));
+}
+
+#[test]
+fn kills_and_cuts_between_deliveries_add_up_and_an_orderly_stop_does_not() {
+    let mut it = Migration::start(2);
+    let restart = |it: &mut Migration, end: fn(&mut Broker)| {
+        end(&mut it.new);
+        it.new.start_again();
+        await_links(&it.new, 1, "running");
+        it.step("status", Broker::ctl)
+    };
+    assert!(!restart(&mut it, Broker::stop).contains("were cut"));
+    assert!(restart(&mut it, Broker::kill).contains("were cut, but too rarely"));
+    let mut peer = it.new.peer();
+    peer.consume(1, &Consume::no_ack("from"));
+    while peer.message(1).text() != "body 199" {}
+    for body in ["one more", "the last"] {
+        it.relay.cut_at(body, 1);
+        // A first delivery ends the row of cuts, so the link does not halt.
+        for body in [body.to_owned(), body.to_uppercase()] {
+            send(&it.old, "from", [body.clone()]);
+            while peer.message(1).text() != body {}
+        }
+    }
+    drop(peer);
+    assert!(it.step("status", Broker::ctl).contains(DROPPED));
 }

@@ -94,7 +94,6 @@ impl Reconciler {
                 break;
             }
         }
-        progress::keep_failed_deliveries(&self.broker);
         let tasks: Vec<_> = self.running.into_values().filter_map(|running| Some(running.task?.1)).collect();
         for task in tasks.into_iter().chain(self.ending.into_values()) {
             // The panic hook has reported a panic.
@@ -139,7 +138,6 @@ impl Reconciler {
                 !link.is_here(&broker, id) || !running.is_as(link, pause) || restarts.contains(id)
             })
         };
-        progress::keep_failed_deliveries(&broker);
         for (id, running) in self.running.extract_if(.., is_over).collect::<Vec<_>>() {
             let dial = |endpoints: &[Endpoint]| self.dialer(&id, "source", endpoints, Standing::Trusted);
             let cleanup = pause
@@ -179,6 +177,7 @@ impl Reconciler {
         let node = self.broker.settings().node_name.clone();
         let mut row =
             LinkRow { link: id.clone(), id: id.digest(), node, since: now_ms(), ..LinkRow::default() };
+        row.failed_deliveries = progress::stored_cuts(&self.broker, id);
         link.plan.iter().for_each(|plan| row.describe(plan));
         let plan = link.allowed_plan(&self.broker);
         let hindrance = match (link.switch, &plan) {

@@ -1,55 +1,61 @@
-//! Estimates the failed deliveries that a source has counted for messages which the link has not got.
+//! The cuts of a link from a source that counts them as failed deliveries.
 //!
-//! The count of the last delivery, and the cuts since, usually tell. But RabbitMQ puts a message behind the others that
-//! have failed, so one that is always cut off, such as a large one, gets ahead of them unseen. That shows when the
-//! queue is shorter after a cut than the acknowledgements explain.
+//! The link cannot see which messages a cut has hit, so only the number of all cuts is a sure bound. A migration stores
+//! that for its last step. It also halts when the next cut is likely to cost a message.
+
+use std::sync::Arc;
+
+use posthouse_node::links::{MIGRATION, progress};
+use tokio::task::spawn_blocking;
+
+use super::Setup;
+use crate::connection::Failure;
 
 #[derive(Default)]
 pub(super) struct Cuts {
-    /// Whether there has been one.
-    pub(super) are_known: bool,
+    /// Those since the link began on this node.
+    all: u64,
+    /// Those that have probably hit the next message: as many as the last delivery has had, and all since.
     likely: u64,
-    /// As if every cut since the last new message had hit the same one. Failed messages come before new ones.
-    at_most: u64,
-    /// The ready messages when the source was opened; after a cut, without those acknowledged.
-    expected: u64,
 }
 
 impl Cuts {
-    /// Notes a delivery; for a redelivery, with the failures that the source has counted.
-    pub(super) fn note_delivery(&mut self, failed: Option<u64>) {
-        (self.likely, self.at_most) = failed.map_or((0, 0), |failed| (failed, self.at_most.max(failed)));
+    pub(super) fn are_known(&self) -> bool {
+        self.all > 0
     }
 
-    /// Notes a cut after so many acknowledgements. Returns the count that a message may have reached.
-    pub(super) fn note_cut(&mut self, acked: u64) -> u64 {
-        (self.are_known, self.likely, self.at_most) = (true, self.likely + 1, self.at_most + 1);
-        self.expected = self.expected.saturating_sub(acked);
-        self.likely
+    /// Notes a delivery, with the failures that the source has counted for it.
+    pub(super) fn note_delivery(&mut self, failed: u64) {
+        self.likely = failed.min(self.all);
     }
 
-    /// Notes that the source is open. Returns the count that missing messages may have reached; 0 without any.
-    pub(super) fn note_opened(&mut self, ready: u64) -> u64 {
-        let is_short = ready < std::mem::replace(&mut self.expected, ready);
-        if ready == 0 && !is_short {
-            self.note_delivery(None);
+    pub(super) fn note_cut(&mut self) {
+        (self.all, self.likely) = (self.all + 1, self.likely + 1);
+    }
+
+    /// Notes that the source is open, with so many ready messages. Returns why none may be taken, if so.
+    pub(super) fn note_opened(&mut self, setup: &Setup, ready: u64) -> Option<String> {
+        if ready == 0 {
+            self.likely = 0;
         }
-        if is_short { self.at_most } else { 0 }
+        // The queue here was imported with the source's limit.
+        let limit = setup.queue.as_ref().filter(|_| setup.id.component == MIGRATION)?.delivery_limit()?;
+        (self.likely >= limit.max(1)).then(|| {
+            format!(
+                "halted, because one more cut may exceed the delivery limit of {limit}: lift that at RabbitMQ or \
+                 mend the network, and use posthouse ctl restart_federation_link {}", setup.id.digest()
+            )
+        })
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn cuts_between_deliveries_add_up_only_if_a_message_is_missing() {
-        let mut cuts = Cuts::default();
-        for ready in [100, 90, 80, 70] {
-            assert_eq!(cuts.note_opened(ready), 0);
-            cuts.note_delivery(Some(1));
-            assert_eq!(cuts.note_cut(10), 2);
-        }
-        assert_eq!(cuts.note_opened(59), 5);
+/// Stores the cuts of a migration's link. While its source `is_open` that is one more, which stands if it is killed.
+pub(super) async fn store(setup: &Arc<Setup>, is_open: bool) -> Result<(), Failure> {
+    let (cuts, setup) = (setup.row.lock().failed_deliveries + u64::from(is_open), setup.clone());
+    if setup.id.component != MIGRATION || !is_open && cuts == progress::stored_cuts(&setup.broker, &setup.id)
+    {
+        return Ok(());
     }
+    let stored = spawn_blocking(move || progress::store_cuts(&setup.broker, &setup.id, cuts)).await;
+    stored.map_err(Failure::of)?.map_err(Failure::of)
 }

@@ -22,7 +22,7 @@ use posthouse_model::backoff::Backoff;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
 use posthouse_node::links::plan::{Feed, Limit, Plan, Target};
-use posthouse_node::links::progress::Progress;
+use posthouse_node::links::progress::{Progress, stored_cuts};
 use posthouse_node::links::status::{LinkId, LinkRow};
 use posthouse_node::links::wanted::Binding;
 use posthouse_node::queue::handle::QueueHandle;
@@ -105,6 +105,8 @@ struct Link {
 
 /// Runs a link until `stop` is dropped. Returns true if it has done all that its plan asks for instead.
 pub(crate) async fn run(setup: Setup, mut stop: oneshot::Receiver<()>) -> bool {
+    let cuts = stored_cuts(&setup.broker, &setup.id);
+    setup.row.lock().failed_deliveries = cuts;
     let mut link = Box::new(Link::new(Arc::new(setup)));
     let timer = sleep_until(Instant::now());
     tokio::pin!(timer);
@@ -136,12 +138,18 @@ pub(crate) async fn run(setup: Setup, mut stop: oneshot::Receiver<()>) -> bool {
     if !link.is_done {
         link.store_progress(Instant::now() + STORE_PERIOD);
     }
+    link.count_cut();
+    // Otherwise the stored count stays, which is no lower.
+    let _ = cuts::store(&link.setup, false).await;
     link.is_done
 }
 
 async fn open_source(setup: Arc<Setup>, lacks_type: Arc<AtomicBool>) -> Result<Opened, Failure> {
     let (connection, plan) = (setup.source.connection().await?, &setup.plan);
     let (channel, ready) = preparing::open_source(&connection, plan).await?;
+    if !connection.knows_links {
+        cuts::store(&setup, true).await?;
+    }
     let Feed::Federated { downstream, upstream, filter } = &plan.feed else {
         return Ok(Opened { channel, ready, upkeep: None });
     };
@@ -206,10 +214,10 @@ impl Link {
                 let stamper =
                     Stamper::new(plan, channel.connection(), [&broker.cluster_name(), &id.vhost, &id.name]);
                 let is_counted = !channel.connection().knows_links && !plan.reads_stream();
-                let window = if is_counted && self.cuts.are_known { 1 } else { prefetch };
+                let window = if is_counted && self.cuts.are_known() { 1 } else { prefetch };
                 self.consumer = Some(Consumer::new(stamper, [window, prefetch], is_counted, ready));
                 if is_counted {
-                    self.reporter.note_failed(self.cuts.note_opened(ready));
+                    self.reporter.halt = self.cuts.note_opened(&self.setup, ready);
                 }
                 self.reporter.note_source(&channel.connection().endpoint);
                 None
@@ -233,7 +241,7 @@ impl Link {
                     }
                     consumer.note_delivery(delivery.redelivered, &message.header);
                     let failed = delivery.redelivered.then(|| number_in(&message.header, "x-delivery-count"));
-                    self.cuts.note_delivery(failed.map(|failed| failed.map_or(0, i64::unsigned_abs)));
+                    self.cuts.note_delivery(failed.flatten().map_or(0, i64::unsigned_abs));
                     let is_dropped = matches!(stamped, Stamped::Dropped);
                     if let Stamped::Header(header) = stamped {
                         message.header = Bytes::from(header);
@@ -286,7 +294,7 @@ impl Link {
         if self.pump.forwarded() > before && !self.pump.is_troubled() {
             self.retries.reset();
             // Each cut takes from the delivery limits, so the pauses start over only after a connection that lasts.
-            if !self.cuts.are_known {
+            if !self.cuts.are_known() {
                 self.source.note_success();
             }
             self.destination.note_success();
@@ -302,14 +310,21 @@ impl Link {
         }
     }
 
+    /// Counts the end of the source's channel, if it may return messages that the destination lacks.
+    fn count_cut(&mut self) {
+        let counted = self.consumer.as_ref().filter(|consumer| consumer.is_counted);
+        if counted.is_some_and(|consumer| consumer.may_get_messages() || self.pump.pending() > 0) {
+            self.cuts.note_cut();
+            self.reporter.note_cut();
+        }
+    }
+
     fn lose_source(&mut self, failure: &Failure) {
         self.progress = self.present_progress();
+        self.count_cut();
         let counted = self.consumer.take().filter(|consumer| consumer.is_counted);
-        if let Some(consumer) = counted.as_ref().filter(|consumer| consumer.may_get_messages()) {
-            self.reporter.note_failed(self.cuts.note_cut(consumer.acked));
-        }
         self.offsets.clear();
-        self.pump.lose_source(self.cuts.are_known || counted.is_some());
+        self.pump.lose_source(self.cuts.are_known() || counted.is_some());
         self.source.fail(format!("source: {}", failure.text));
     }
 
@@ -411,6 +426,7 @@ impl Link {
             consumer.cancel(channel);
         } else if self.pump.pending() == 0
             && self.sated_since.is_none()
+            && self.reporter.halt.is_none()
             && self.destination.channel().is_some()
         {
             consumer.start(channel);

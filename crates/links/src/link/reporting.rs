@@ -31,6 +31,8 @@ pub(super) struct Reporter {
     pub(super) unroutable: u64,
     /// How the destination has last failed to take a message.
     pub(super) refusal: Option<String>,
+    /// Why the link takes no more messages.
+    pub(super) halt: Option<String>,
     /// That a message was set aside, until the running link shows it as its last problem.
     set_aside: Option<String>,
     aside_logged_at: Option<Instant>,
@@ -52,6 +54,7 @@ impl Reporter {
             row,
             unroutable,
             refusal,
+            halt: None,
             set_aside: None,
             aside_logged_at: None,
             counted: (now, 0),
@@ -66,10 +69,9 @@ impl Reporter {
         self.row.lock().src_uri = endpoint.to_string();
     }
 
-    /// Notes that the source may have counted so many failed deliveries of a message.
-    pub(super) fn note_failed(&self, deliveries: u64) {
-        let mut row = self.row.lock();
-        row.failed_deliveries = row.failed_deliveries.max(deliveries);
+    /// Notes a cut that the source may have counted as a failed delivery.
+    pub(super) fn note_cut(&self) {
+        self.row.lock().failed_deliveries += 1;
     }
 
     /// Notes what has become of messages that the destination has refused for good.
@@ -156,7 +158,7 @@ impl Reporter {
             None if now > self.moved_at + CONFIRM_TIME => {
                 Some("the destination confirms no messages".to_owned())
             }
-            None => None,
+            None => self.halt.clone(),
         };
         (if problem.is_some() { LinkState::Blocked } else { LinkState::Running }, problem)
     }

@@ -1,14 +1,13 @@
 //! How far a shovel is, where that is not the state of its source: in a stream, or towards its limit. It is stored
 //! beside the shovel's switch, so it outlasts a pause, a restart and a move to another node.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::plan::{Plan, hash};
 use super::status::LinkId;
-use super::{MIGRATION, SWITCH, Switch};
+use super::{SWITCH, Switch};
+use crate::admin::AdminError;
 use crate::broker::Broker;
 
 /// What a successor of a link needs.
@@ -62,30 +61,31 @@ impl Progress {
     }
 }
 
-/// Raises the failed deliveries of a migration's links and the stored ones to each other, so that its last step knows
-/// of them after a restart and on any node. The next call restores what another node has overwritten.
-pub fn keep_failed_deliveries(broker: &Broker) {
-    let mut migrations = BTreeMap::<_, Vec<_>>::new();
-    for (id, row) in broker.links().rows.lock().iter().filter(|(id, _)| id.component == MIGRATION) {
-        migrations.entry((id.vhost.clone(), id.name.clone())).or_default().push(row.clone());
+/// How the names of the parameters with a migration's cuts begin. Each queue has its own, so that no node overwrites
+/// the count of another.
+pub(crate) fn cuts_prefix(component: &str, name: &str) -> String {
+    format!("cuts {} ", hash(&Switch::name_for(component, name)))
+}
+
+fn cuts_name(id: &LinkId) -> String {
+    cuts_prefix(&id.component, &id.name) + &hash(&id.object)
+}
+
+/// Returns the cuts that were last stored for a link.
+pub fn stored_cuts(broker: &Broker, id: &LinkId) -> u64 {
+    let (vhost, key) = (broker.vhost(&id.vhost).ok(), (SWITCH.to_owned(), cuts_name(id)));
+    vhost.and_then(|vhost| vhost.look(|inner| inner.parameters.get(&key)?.as_u64())).unwrap_or(0)
+}
+
+/// Stores the cuts of a link, unless it is gone, and blocks until that is committed.
+///
+/// # Errors
+/// The commit has failed.
+pub fn store_cuts(broker: &Broker, id: &LinkId, cuts: u64) -> Result<(), AdminError> {
+    if let Some(vhost) =
+        broker.vhost(&id.vhost).ok().filter(|vhost| vhost.has_parameter(&id.component, &id.name))
+    {
+        vhost.store_parameter(broker.store(), (SWITCH, &cuts_name(id)), Some(&cuts.into()), false);
     }
-    for ((vhost, name), rows) in migrations {
-        let Ok(vhost) = broker.vhost(&vhost) else { continue };
-        let key = (SWITCH.to_owned(), name_for(MIGRATION, &name));
-        let stored = vhost
-            .look(|inner| BTreeMap::<String, u64>::deserialize(&inner.parameters.get(&key)?["failed"]).ok());
-        let (mut failed, mut is_changed) = (stored.unwrap_or_default(), false);
-        for row in rows {
-            let mut row = row.lock();
-            let known = failed.get(&row.link.object).copied().unwrap_or(0);
-            if row.failed_deliveries > known {
-                failed.insert(row.link.object.clone(), row.failed_deliveries);
-                is_changed = true;
-            }
-            row.failed_deliveries = row.failed_deliveries.max(known);
-        }
-        if is_changed && vhost.has_parameter(MIGRATION, &name) {
-            vhost.store_parameter(broker.store(), (SWITCH, &key.1), Some(&json!({"failed": failed})), false);
-        }
-    }
+    Ok(broker.store().meta().flush()?)
 }

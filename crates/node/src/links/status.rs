@@ -89,7 +89,7 @@ pub struct LinkRow {
     /// Messages that the destination can never take, and that were put into the link's [queue](super::refused).
     #[serde(default)]
     pub refused: u64,
-    /// The most failed deliveries of one message that the source may have counted when it lost the link.
+    /// The cuts that the source may have counted as failed deliveries. No message has got more from the link.
     #[serde(default)]
     pub failed_deliveries: u64,
     /// Messages that the link holds.

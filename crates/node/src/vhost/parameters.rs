@@ -41,6 +41,20 @@ impl VirtualHost {
         let switch = (SWITCH, &*Switch::name_for(component, name));
         if is_link && !(value.is_some() && self.has_parameter(component, name)) {
             self.store_parameter(store, (SWITCH, &links::progress::name_for(component, name)), None, false);
+            let first = (SWITCH.to_owned(), links::progress::cuts_prefix(component, name));
+            let is_count = |key: &&(String, String)| key.0 == SWITCH && key.1.starts_with(&first.1);
+            let counts: Vec<_> = self.look(|inner| {
+                inner
+                    .parameters
+                    .range(first.clone()..)
+                    .map(|(key, _)| key)
+                    .take_while(is_count)
+                    .cloned()
+                    .collect()
+            });
+            for (_, count) in counts {
+                self.store_parameter(store, (SWITCH, &count), None, false);
+            }
         }
         // The switch comes first and goes last, so that no kill leaves a link that seems to be of an earlier release.
         if is_link && value.is_some() && !self.has_parameter(component, name) {

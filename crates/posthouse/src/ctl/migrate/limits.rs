@@ -1,6 +1,5 @@
 //! The delivery limits of RabbitMQ's quorum queues, which count the cuts of a migration's links against messages.
 
-use posthouse_node::links::status::LinkRow;
 use serde_json::Value;
 
 use super::rabbitmq::RabbitMq;
@@ -42,30 +41,14 @@ impl<'a> Limits<'a> {
             format!(
                 "RabbitMQ counts each cut of a link as a failed delivery, and these queues drop messages at their \
                  delivery limit: {queues}. Add \"delivery-limit\": -1 to their policy at RabbitMQ after migrate \
-                 start, so that it is not imported. A queue with the argument x-delivery-limit needs a \
-                 dead-letter-exchange instead."
+                 start, so that it is not imported, and run migrate status. A queue with the argument \
+                 x-delivery-limit needs a dead-letter-exchange instead."
             )
         })
     }
 
-    /// Returns a line for the queues that may have dropped a message which their link has not got.
-    /// Each link comes with its queue here, which was imported with the limit that RabbitMQ had at the start.
-    pub(super) fn exceeded(&self, links: &[(LinkRow, Value)]) -> Option<String> {
-        let is_exceeded = |queue: &&Value| {
-            links.iter().any(|(row, imported)| {
-                let mut limits = [*queue, imported].into_iter().filter_map(|queue| self.limit_of(queue));
-                queue["vhost"] == row.link.vhost
-                    && queue["name"] == row.link.object
-                    && limits.any(|limit| row.failed_deliveries > limit)
-            })
-        };
-        let queues = named(self.queues.iter().copied().filter(is_exceeded));
-        (!queues.is_empty()).then(|| {
-            format!(
-                "RabbitMQ may have dropped or dead-lettered messages of {queues}: their links were cut more often \
-                 than the delivery limit allows, or allowed at the start. If it was lifted before those cuts, \
-                 they have cost nothing."
-            )
-        })
+    /// Each queue, with its limit.
+    pub(super) fn each(&self) -> impl Iterator<Item = (&Value, Option<u64>)> {
+        self.queues.iter().map(|queue| (*queue, self.limit_of(queue)))
     }
 }

@@ -1,6 +1,7 @@
 //! `ctl migrate`: moves a running RabbitMQ to this broker. It only imports definitions, and sets one parameter in each
 //! virtual host, from which the broker makes a link for each queue. So a command that is interrupted can be repeated.
 
+mod exposure;
 mod limits;
 mod rabbitmq;
 mod survey;
@@ -15,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::client::{self, CtlError, Target};
 use super::command_line::Request;
+use exposure::Exposure;
 use limits::Limits;
 use rabbitmq::RabbitMq;
 use survey::{Survey, named};
@@ -132,24 +134,33 @@ impl Migration<'_> {
         Ok(links)
     }
 
-    /// Returns a line for the queues whose delivery limit the cuts may have exceeded. Without cuts it asks RabbitMQ
-    /// nothing.
-    fn exceeded_limits(&self) -> Result<Option<String>, CtlError> {
-        let (mut links, mut cut) = (self.links()?, Vec::new());
-        links.retain(|row| row.failed_deliveries > 0);
-        if links.is_empty() {
-            return Ok(None);
+    fn stored_exposure(&self) -> Result<Exposure, CtlError> {
+        Ok(Exposure::stored(&self.ask("export_definitions", json!({}))?))
+    }
+
+    /// Adds the present delivery limits and cuts to the stored ones.
+    fn note_exposure(&self, survey: &Survey) -> Result<Exposure, CtlError> {
+        let is_new = self.parameters()?.is_empty();
+        let mut exposure = if is_new { Exposure::none() } else { self.stored_exposure()? };
+        let (before, links) = (json!(exposure), if is_new { Vec::new() } else { self.links()? });
+        exposure.note(&Limits::of(&self.old, survey)?, &links);
+        let value = json!(exposure);
+        if is_new || value != before {
+            self.ask(
+                "set_global_parameter",
+                json!({"name": exposure::PARAMETER, "value": value.to_string()}),
+            )?;
         }
-        links.sort_by(|one, other| one.link.vhost.cmp(&other.link.vhost));
-        for some in links.chunk_by(|one, other| one.link.vhost == other.link.vhost) {
-            let queues = self.ask("list_queues", json!({"vhost": some[0].link.vhost}))?;
-            for row in some {
-                let imported = rows(&queues).iter().find(|queue| queue["name"] == row.link.object);
-                cut.push((row.clone(), imported.cloned().unwrap_or_default()));
-            }
+        Ok(exposure)
+    }
+
+    /// The way back must not depend on RabbitMQ's HTTP API, which is asked only if there may have been cuts.
+    fn exposure_at_abort(&self) -> Result<Exposure, CtlError> {
+        let stored = self.stored_exposure()?;
+        match stored.is_complete && self.links()?.iter().all(|row| row.failed_deliveries == 0) {
+            true => Ok(stored),
+            false => self.note_exposure(&Survey::of(&self.old)?),
         }
-        let survey = Survey::of(&self.old)?;
-        Ok(Limits::of(&self.old, &survey)?.exceeded(&cut))
     }
 
     fn plan(&self) -> Result<Vec<String>, CtlError> {
@@ -174,6 +185,7 @@ impl Migration<'_> {
         let definitions = self.definitions()?;
         self.old.uris().map(drop)?;
         let mut lines = self.import(&definitions, false)?;
+        self.note_exposure(&Survey::of(&self.old)?)?;
         self.set_all(&definitions, Phase::Moving)?;
         let expected = Survey::of(&self.old)?.moving().count();
         self.wait(
@@ -200,13 +212,16 @@ impl Migration<'_> {
         let broken: Vec<_> = links.iter().filter(|row| row.state != LinkState::Running).collect();
         lines.push(format!("Links: {}, of which {} do not run", links.len(), broken.len()));
         lines.extend(broken.into_iter().map(|row| format!("  {}", describe(row))));
-        lines.extend(self.exceeded_limits()?);
+        let exposure = self.note_exposure(&survey)?;
+        lines.extend(exposure.exceeded().into_iter().chain(exposure.touched()));
         Ok(lines)
     }
 
     fn finish(&self) -> Result<Vec<String>, CtlError> {
         self.started()?;
-        refuse_clients("RabbitMQ", &Survey::of(&self.old)?.clients)?;
+        let survey = Survey::of(&self.old)?;
+        self.note_exposure(&survey)?;
+        refuse_clients("RabbitMQ", &survey.clients)?;
         // Its last clients may have declared more. Users and policies may have been changed here meanwhile.
         let (all, own) = (self.definitions()?, self.ask("export_definitions", json!({}))?);
         let mut topology = json!({});
@@ -234,10 +249,11 @@ impl Migration<'_> {
         };
         self.wait(is_done, QUIET_TIME)?;
         let survey = Survey::of(&self.old)?;
-        let exceeded = self.exceeded_limits()?;
+        let exposure = self.note_exposure(&survey)?;
         self.remove_links()?;
         lines.extend(survey.staying());
-        if let Some(exceeded) = exceeded {
+        lines.extend(exposure.touched());
+        if let Some(exceeded) = exposure.exceeded() {
             lines
                 .insert(0, format!("the links are removed, but the migration may be incomplete. {exceeded}"));
             return Err(CtlError::State(lines.join(" ")));
@@ -261,12 +277,11 @@ impl Migration<'_> {
             .iter()
             .try_for_each(|(vhost, value)| self.set_phase(vhost, &value["uri"], Phase::Aborting))?;
         self.wait(|links| Ok(links.len() >= expected && are_idle(links)), QUIET_TIME)?;
-        // The way back must not depend on RabbitMQ's HTTP API.
-        let exceeded = self.exceeded_limits().unwrap_or_else(|_| {
-            Some(
-                "The delivery limits cannot be read, so cuts of the links may have cost messages.".to_owned(),
-            )
-        });
+        let unknown = "The delivery limits cannot be read, so cuts of the links may have cost messages.";
+        let (exceeded, touched) = match self.exposure_at_abort() {
+            Ok(exposure) => (exposure.exceeded(), exposure.touched()),
+            Err(_) => (Some(unknown.to_owned()), None),
+        };
         self.remove_links()?;
         let checked = parameters.iter().try_for_each(|(vhost, _)| self.check_none_refused(vhost));
         if let Some(exceeded) = exceeded {
@@ -277,10 +292,8 @@ impl Migration<'_> {
             return Err(CtlError::State(format!("{first}. {exceeded}")));
         }
         checked?;
-        Ok(vec![
-            "The messages are back at RabbitMQ, and the links are removed. The definitions stay here."
-                .to_owned(),
-        ])
+        let done = "The messages are back at RabbitMQ, and the links are removed. The definitions stay here.";
+        Ok(touched.into_iter().chain([done.to_owned()]).collect())
     }
 
     fn check_none_refused(&self, vhost: &str) -> Result<(), CtlError> {
@@ -319,7 +332,10 @@ impl Migration<'_> {
         let clear = |vhost| {
             self.ask("clear_parameter", json!({"vhost": vhost, "component": MIGRATION, "name": NAME}))
         };
-        self.parameters()?.into_iter().try_for_each(|(vhost, _)| clear(vhost).map(drop))
+        self.parameters()?.into_iter().try_for_each(|(vhost, _)| clear(vhost).map(drop))?;
+        // It may be missing, and the next migration replaces one that stays.
+        let _ = self.ask("clear_global_parameter", json!({"name": exposure::PARAMETER}));
+        Ok(())
     }
 
     /// Waits until `look` has said for the time `lasting` that the links are done.

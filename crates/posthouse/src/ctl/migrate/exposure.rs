@@ -1,0 +1,104 @@
+//! What the cuts of a migration's links may have cost. RabbitMQ tells neither its drops nor its former delivery limits,
+//! so each step notes the limits that it sees, in a global parameter.
+
+use std::collections::BTreeMap;
+
+use posthouse_node::links::status::LinkRow;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::limits::Limits;
+use super::survey::named;
+use super::{rows, text};
+
+/// The name of the parameter.
+pub(super) const PARAMETER: &str = "posthouse-migration";
+
+/// What is known of one quorum queue.
+#[derive(Serialize, Deserialize)]
+struct Queue {
+    /// The lowest delivery limit that it has had.
+    lowest: Option<u64>,
+    cuts: u64,
+    /// The cuts when it was first seen without a limit, as it has been since.
+    lifted_at: Option<u64>,
+}
+
+impl Queue {
+    /// The cuts under a limit. The first after the lift counts, because a link may notice a cut late.
+    fn exposed(&self) -> u64 {
+        self.lifted_at.map_or(self.cuts, |before| self.cuts.min(before.saturating_add(1)))
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Exposure {
+    /// Whether the notes are as old as the migration.
+    pub(super) is_complete: bool,
+    /// By virtual host and name.
+    queues: BTreeMap<String, BTreeMap<String, Queue>>,
+}
+
+impl Exposure {
+    /// That of a migration which has no links yet.
+    pub(super) fn none() -> Self {
+        Self { is_complete: true, ..Self::default() }
+    }
+
+    /// Finds it in this broker's definitions.
+    pub(super) fn stored(definitions: &Value) -> Self {
+        let stored = rows(&definitions["global_parameters"]).iter().find(|row| row["name"] == PARAMETER);
+        stored.and_then(|row| Self::deserialize(&row["value"]).ok()).unwrap_or_default()
+    }
+
+    /// Notes the present limits. The `links` must have been listed after them.
+    pub(super) fn note(&mut self, limits: &Limits<'_>, links: &[LinkRow]) {
+        let cuts: BTreeMap<_, _> =
+            links.iter().map(|row| ((&*row.link.vhost, &*row.link.object), row.failed_deliveries)).collect();
+        for (queue, limit) in limits.each() {
+            let (vhost, name) = (text(&queue["vhost"]), text(&queue["name"]));
+            let cuts = cuts.get(&(vhost, name)).copied();
+            // A limit may have been lifted before any step has seen the queue.
+            let lowest = limit.or(cuts.is_some_and(|cuts| cuts > 0).then_some(0));
+            let of_vhost = self.queues.entry(vhost.to_owned()).or_default();
+            let known = of_vhost.entry(name.to_owned()).or_insert(Queue { lowest, cuts: 0, lifted_at: None });
+            known.lowest = known.lowest.into_iter().chain(limit).min();
+            known.lifted_at = known.lifted_at.or(cuts).filter(|_| limit.is_none());
+        }
+        for ((vhost, name), cuts) in cuts {
+            if let Some(known) = self.queues.get_mut(vhost).and_then(|queues| queues.get_mut(name)) {
+                known.cuts = known.cuts.max(cuts);
+            }
+        }
+    }
+
+    fn named(&self, is_meant: impl Fn(&Queue) -> bool) -> Option<String> {
+        let mut found = Vec::new();
+        for (vhost, queues) in &self.queues {
+            let meant = queues.iter().filter(|(_, queue)| is_meant(queue));
+            found.extend(meant.map(|(name, _)| json!({"vhost": vhost, "name": name})));
+        }
+        (!found.is_empty()).then(|| named(&found))
+    }
+
+    /// Returns a line for the queues where the cuts alone may have dropped a message.
+    pub(super) fn exceeded(&self) -> Option<String> {
+        let queues = self
+            .named(|queue| !self.is_complete || queue.lowest.is_some_and(|limit| queue.exposed() > limit))?;
+        let cause = match self.is_complete {
+            true => "their links were cut more often than the delivery limit allowed",
+            false => "their limits and the cuts of their links are not known from the start",
+        };
+        Some(format!("RabbitMQ may have dropped or dead-lettered messages of {queues}: {cause}."))
+    }
+
+    /// Returns a line for the queues where that takes other failures too.
+    pub(super) fn touched(&self) -> Option<String> {
+        let queues =
+            self.named(|queue| queue.lowest.is_some_and(|limit| (1..=limit).contains(&queue.exposed())))?;
+        Some(format!(
+            "The links of {queues} were cut, but too rarely to exceed the delivery limit alone. A message that \
+             RabbitMQ's own consumers had failed before may have exceeded it."
+        ))
+    }
+}

@@ -232,15 +232,14 @@ pub(super) fn record_length(bytes: &[u8], at: usize) -> usize {
     u32_at(bytes, at) as usize
 }
 
-/// Writes a record's checksum into its header. The record is `own`, which begins with the header, followed by `shared`.
-pub(super) fn seal_record(own: &mut [u8], shared: &[u8], salt: u64, lsn: Lsn) {
-    let crc = record_crc(own, shared, salt, lsn);
+/// Writes a record's checksum into the header with which `own` begins.
+pub(super) fn set_record_crc(own: &mut [u8], crc: u32) {
     put(own, RECORD_CRC_AT, crc.to_le_bytes());
 }
 
 /// Returns whether a complete record has the right checksum.
 pub(super) fn record_is_intact(record: &[u8], salt: u64, lsn: Lsn) -> bool {
-    record.len() >= RECORD_HEADER_BYTES && u32_at(record, RECORD_CRC_AT) == record_crc(record, &[], salt, lsn)
+    record.len() >= RECORD_HEADER_BYTES && u32_at(record, RECORD_CRC_AT) == record_crc(record, [], salt, lsn)
 }
 
 /// Returns whether a record may start here: cheaper than its checksum, and enough to rule out most places. It relies on
@@ -299,14 +298,20 @@ impl RaftHead {
     }
 }
 
-fn record_crc(own: &[u8], shared: &[u8], salt: u64, lsn: Lsn) -> u32 {
+/// Returns the checksum of a record: `own`, which begins with the header, followed by `rest`.
+pub(super) fn record_crc<'a>(
+    own: &[u8],
+    rest: impl IntoIterator<Item = &'a [u8]>,
+    salt: u64,
+    lsn: Lsn,
+) -> u32 {
     // In one piece, because on small records the checksum's cost is per call.
     let mut head = [0; 16 + RECORD_CRC_AT];
     head[..8].copy_from_slice(&salt.to_le_bytes());
     head[8..16].copy_from_slice(&lsn.to_le_bytes());
     head[16..].copy_from_slice(&own[..RECORD_CRC_AT]);
     let crc = crc32c::crc32c_append(crc32c::crc32c(&head), &own[RECORD_HEADER_BYTES..]);
-    if shared.is_empty() { crc } else { crc32c::crc32c_append(crc, shared) }
+    rest.into_iter().filter(|piece| !piece.is_empty()).fold(crc, crc32c::crc32c_append)
 }
 
 /// One record of the log, as recovery reads it.

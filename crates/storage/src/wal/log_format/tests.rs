@@ -5,7 +5,8 @@ use super::*;
 fn sealed(kind: u8, body: &[u8], salt: u64, lsn: Lsn) -> Vec<u8> {
     let mut record = record_header(kind, (RECORD_HEADER_BYTES + body.len()) as u32).to_vec();
     record.extend_from_slice(body);
-    seal_record(&mut record, &[], salt, lsn);
+    let crc = record_crc(&record, [], salt, lsn);
+    set_record_crc(&mut record, crc);
     record
 }
 
@@ -60,7 +61,8 @@ fn record_verifies_only_whole_and_at_its_position() {
         assert!(!record_is_intact(&wrong, 5, 40));
     }
     let mut split = record.clone();
-    seal_record(&mut split[..30], &record[30..], 5, 40);
+    let crc = record_crc(&split[..30], record[30..].chunks(3), 5, 40);
+    set_record_crc(&mut split, crc);
     assert_eq!(split, record);
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use posthouse_model::ids::Lsn;
 use posthouse_model::message::chunk::Chunk;
 
-use crate::wal::log_format::{RaftHead, record_length, seal_record};
+use crate::wal::log_format::{RaftHead, record_crc, record_length, set_record_crc};
 
 /// A run of staged records. Shared payloads stay outside of `bytes`.
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub(in crate::wal) struct Buffer {
 }
 
 pub(in crate::wal) struct SharedPart {
-    /// Where in `bytes` the shared bytes belong: at the end of a record's own bytes.
+    /// Where in `bytes` the shared bytes belong: at the end of a record's own bytes. A group may have many.
     pub(super) at: usize,
     pub(super) bytes: SharedBytes,
 }
@@ -86,11 +86,7 @@ impl Buffer {
             if cursor.records > 0 && cursor.lsn + length as u64 - from.lsn > limit {
                 break;
             }
-            let part = shared_of(&self.shared, cursor, length);
-            cursor.at = part.map_or(cursor.at + length, |part| part.at);
-            cursor.shared += usize::from(part.is_some());
-            cursor.lsn += length as u64;
-            cursor.records += 1;
+            cursor = self.after(cursor, length);
         }
         cursor
     }
@@ -99,15 +95,24 @@ impl Buffer {
     pub(in crate::wal) fn seal(&mut self, from: Cursor, to: Cursor, salt: u64) {
         let mut cursor = from;
         while cursor.at < to.at {
-            let length = record_length(&self.bytes, cursor.at);
-            let part = shared_of(&self.shared, cursor, length);
-            let end = part.map_or(cursor.at + length, |part| part.at);
-            let shared = part.map_or(&[][..], |part| part.bytes.get());
-            seal_record(&mut self.bytes[cursor.at..end], shared, salt, cursor.lsn);
-            cursor.shared += usize::from(part.is_some());
-            cursor.at = end;
-            cursor.lsn += length as u64;
+            let next = self.after(cursor, record_length(&self.bytes, cursor.at));
+            // The header is in the first piece.
+            let mut pieces = self.pieces(cursor, next);
+            let crc = record_crc(pieces.next().unwrap_or_default(), pieces, salt, cursor.lsn);
+            set_record_crc(&mut self.bytes[cursor.at..], crc);
+            cursor = next;
         }
+    }
+
+    /// Returns the place after the record at `from`, which has `length` bytes with its shared parts.
+    fn after(&self, from: Cursor, length: usize) -> Cursor {
+        let (mut at, mut shared) = (from.at + length, from.shared);
+        // No part is empty, and one of a later record lies at least that record's header past this one's end.
+        while let Some(part) = self.shared.get(shared).filter(|part| part.at < at) {
+            at -= part.bytes.get().len();
+            shared += 1;
+        }
+        Cursor { at, shared, lsn: from.lsn + length as u64, records: from.records + 1 }
     }
 
     /// Takes all records, in one piece; none when there are none. The next one will be at `next`.
@@ -145,10 +150,4 @@ impl Buffer {
         let tail = parts.last().map_or(from.at, |part| part.at);
         joined.chain(std::iter::once(&self.bytes[tail..to.at]))
     }
-}
-
-/// Returns the shared part that the record at `cursor`, of `length` bytes in all, ends with.
-fn shared_of(parts: &[SharedPart], cursor: Cursor, length: usize) -> Option<&SharedPart> {
-    // A part of a later record lies at least that record's header past this one's end.
-    parts.get(cursor.shared).filter(|part| part.at < cursor.at + length)
 }

@@ -120,12 +120,11 @@ impl Staging {
 
     /// Begins a record, which its caller completes with a body of this length.
     fn record(&mut self, kind: u8, body_bytes: usize) {
-        if let Some(group) = self.group {
-            self.inline_shared(group);
-            if self.position - group.lsn >= group.bytes_max {
-                self.close_group();
-                self.open_group(group.bytes_max);
-            }
+        if let Some(group) = self.group
+            && self.position - group.lsn >= group.bytes_max
+        {
+            self.close_group();
+            self.open_group(group.bytes_max);
         }
         self.put_header(kind, body_bytes);
     }
@@ -156,13 +155,6 @@ impl Staging {
         if let Some(field) = self.buffer.bytes.get_mut(at..at + 4) {
             // The limits on a group and on its last record keep the length within 32 bits.
             field.copy_from_slice(&(length as u32).to_le_bytes());
-        }
-    }
-
-    /// Copies shared payloads into the buffer: only the last record of a group may have one.
-    fn inline_shared(&mut self, group: OpenGroup) {
-        if let Some(part) = self.buffer.shared.pop_if(|part| part.at > group.at) {
-            self.buffer.bytes.extend_from_slice(part.bytes.get());
         }
     }
 

@@ -8,8 +8,8 @@ use posthouse_testkit::{Broker, Consume, Method, Options, Peer, Publish, Queue};
 const MESSAGES: u32 = 200_000;
 const BODY_BYTES: usize = 120;
 
-/// Twice the memory of 200,000 messages of 120 bytes with their envelopes: far more than the limit.
-const RESIDENT_BYTES_MAX: u64 = 110 << 20;
+/// The budget, the buffers and the hash of a password. The pages of the program are left out: they depend on the build.
+const ANONYMOUS_BYTES_MAX: u64 = 64 << 20;
 
 fn options() -> Options {
     Options::log()
@@ -72,8 +72,8 @@ fn durable_backlog_is_read_back_in_order_before_and_after_restarts() {
     }
     publish_backlog(&mut peer, "q", Some(2));
     assert_eq!(peer.counts(1, "q"), (MESSAGES, 0));
-    let resident = broker.process().resident_bytes();
-    assert!(resident < RESIDENT_BYTES_MAX, "{resident} bytes are resident");
+    let resident = broker.process().anonymous_bytes();
+    assert!(resident < ANONYMOUS_BYTES_MAX, "{resident} anonymous bytes are resident");
     take(&mut peer, "q", 0, 50_000);
     peer.close();
     broker.stop();
@@ -106,8 +106,8 @@ fn transient_backlog_is_read_in_order_and_lost_after_a_restart() {
         peer.declare(1, &Queue::durable(queue));
     }
     publish_backlog(&mut peer, "q", None);
-    let resident = broker.process().resident_bytes();
-    assert!(resident < RESIDENT_BYTES_MAX, "{resident} bytes are resident");
+    let resident = broker.process().anonymous_bytes();
+    assert!(resident < ANONYMOUS_BYTES_MAX, "{resident} anonymous bytes are resident");
     take(&mut peer, "q", 0, MESSAGES / 2);
     assert_eq!(peer.counts(1, "q"), (MESSAGES / 2, 0));
     peer.close();

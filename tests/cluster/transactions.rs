@@ -11,7 +11,8 @@ use super::replicated::quorum;
 use super::{Cluster, name};
 use crate::durability::transactions::{QUEUES, Relay, commit, kills, publish, transactional};
 use crate::management::eventually;
-use crate::misbehaviour::memory::await_held;
+use crate::misbehaviour::memory::{await_held, held_mib};
+use crate::misbehaviour::peaks::{assert_peak, commit_together, limited};
 
 const REFUSAL: &str = "PRECONDITION_FAILED - partial tx completion";
 
@@ -259,6 +260,36 @@ fn commits_and_messages_count_as_memory_while_they_wait_for_other_nodes() {
     }
     committer.send(1, &Method::TxCommit {});
     await_held(&cluster.nodes[0], "transit", 2);
+
     (1..3).for_each(|node| cluster.nodes[node].process().signal(Signal::CONT));
     await_held(&cluster.nodes[0], "transit", 0);
+}
+
+#[test]
+fn large_commits_take_turns_on_their_nodes_and_on_the_leader() {
+    let mut cluster = Cluster::start_with(|options| limited(options, "24MiB"));
+    cluster.nodes[0].peer().declare(1, &quorum("q"));
+    let addresses = [0, 0, 1, 1, 2, 2].map(|node| cluster.nodes[node].address());
+    let (clients, mut most) = (std::thread::spawn(move || commit_together(&addresses, &["q"], 2)), 0);
+    eventually(|| {
+        most = cluster.nodes.iter().map(|node| held_mib(node, "commits")).fold(most, usize::max);
+        clients.is_finished().then_some(())
+    });
+    clients.join().unwrap();
+    // The leader has a turn in each role, and the parts of two steps that wait.
+    assert!(most <= 2 * 6 + 2 * 2, "{most} MiB were held");
+    cluster.nodes[0].peer().await_counts(1, "q", (6 * 2 * 16, 0));
+    cluster.nodes.iter_mut().for_each(|node| assert_peak(node, 100));
+}
+
+#[test]
+fn large_commits_of_all_nodes_for_two_places_do_not_wait_for_each_other() {
+    let cluster =
+        Cluster::with_relay(|node, name| if node == 1 { Queue::durable(name) } else { quorum(name) });
+    for node in &cluster.nodes {
+        node.ctl(&["set_vm_memory_high_watermark", "absolute", "16MiB"]);
+    }
+    commit_together(&[0, 0, 1, 1, 2, 2].map(|node| cluster.nodes[node].address()), &QUEUES[..2], 1);
+    QUEUES[..2].iter().for_each(|queue| cluster.nodes[0].peer().await_counts(1, queue, (6 * 8, 0)));
+    cluster.nodes.iter().for_each(|node| await_held(node, "commits", 0));
 }

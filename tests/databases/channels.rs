@@ -9,6 +9,7 @@ use posthouse_testkit::{
 };
 
 use super::{Shop, assert_unconfirmed, publish, publish_confirmed, stored};
+use crate::durability::transactions::transactional;
 use crate::misbehaviour::memory::await_held;
 
 const OTHERS: [&str; 2] = ["plain", "embedded"];
@@ -139,4 +140,27 @@ fn large_messages_pass_those_that_wait_for_a_database() {
     for mut peer in waiting {
         peer.confirmed(1, 1);
     }
+}
+
+#[test]
+fn large_commits_wait_for_a_database_without_copies_and_let_others_pass() {
+    let shop = Shop::sqlite();
+    let broker = shop.broker();
+    broker.ctl(&["set_vm_memory_high_watermark", "absolute", "40MiB"]);
+    let (lock, large) = (stall(&shop, &broker), "x".repeat(2 << 20));
+    let begin = |queue| {
+        let mut peer = transactional(broker.address());
+        publish(&mut peer, queue, &[&large]);
+        peer.send(1, &Method::TxCommit {});
+        peer
+    };
+    let end = |mut peer: Peer| posthouse_testkit::expect_method!(peer, 1, Method::TxCommitOk {});
+    let waiting = ["orders"; 3].map(begin);
+    await_held(&broker, "transit", 6);
+    OTHERS.into_iter().map(begin).for_each(end);
+    // One of them has its turns, as coordinator and as leader.
+    await_held(&broker, "commits", 12);
+    drop(lock);
+    waiting.into_iter().for_each(end);
+    await_held(&broker, "commits", 0);
 }

@@ -29,7 +29,7 @@ fn start() -> Broker {
 }
 
 /// Returns the whole MiB that the metrics show for a purpose.
-fn held_mib(broker: &Broker, purpose: &str) -> usize {
+pub(crate) fn held_mib(broker: &Broker, purpose: &str) -> usize {
     let (text, series) = (
         broker.metrics().text("metrics").1,
         format!("posthouse_client_memory_bytes{{purpose=\"{purpose}\"}} "),

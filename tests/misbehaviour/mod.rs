@@ -7,6 +7,7 @@ mod hoarding;
 mod log_lines;
 pub(crate) mod memory;
 mod mqtt_floods;
+pub(crate) mod peaks;
 mod silence;
 
 use posthouse_testkit::{Broker, Queue};

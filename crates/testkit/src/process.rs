@@ -108,6 +108,12 @@ impl Process {
         self.status_bytes("VmHWM:")
     }
 
+    /// Returns the most anonymous bytes at a time. The kernel keeps only the peak of the total, so this leaves out the
+    /// pages of files that are resident now.
+    pub fn peak_anonymous_bytes(&self) -> u64 {
+        self.peak_bytes().saturating_sub(self.status_bytes("RssFile:") + self.status_bytes("RssShmem:"))
+    }
+
     fn status_bytes(&self, name: &str) -> u64 {
         let path = format!("/proc/{}/status", self.child.id());
         let status = std::fs::read_to_string(path).expect("the process runs");

@@ -183,9 +183,11 @@ impl Broker {
     ) {
         let Some(requests) = self.requests.get() else { return };
         let broker = Arc::downgrade(self);
-        let handler = move |request: &Request| {
+        let handler = move |mut request: Request| {
             let broker = broker.upgrade().ok_or(CallError::Unsupported)?;
-            Ok(to_raw_value(&run(&broker, serde_json::from_str(request.arguments.get())?, request)?)?)
+            // The text is freed before the command waits for anything.
+            let command = serde_json::from_str(std::mem::take(&mut request.arguments).get())?;
+            Ok(to_raw_value(&run(&broker, command, &request)?)?)
         };
         requests.register(name, Arc::new(handler));
     }

@@ -18,7 +18,7 @@ use crate::cluster::remote::Shards;
 use crate::cluster::requests::BACKOFF;
 use crate::cluster::requests::format::{Request, decode};
 use crate::cluster::shared::replies;
-use crate::memory::Charge;
+use crate::memory::{Charge, CommitTurn, Role};
 use crate::publish::Collected;
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
@@ -31,6 +31,9 @@ const NODE_TIME: Duration = Duration::from_secs(10);
 
 /// How long a commit is tried after its client has left.
 const ORPHAN_TIME: Duration = Duration::from_secs(30);
+
+/// How often a commit that waits for its turn checks its places and its client.
+const TURN_PAUSE: Duration = Duration::from_millis(250);
 
 /// Larger steps keep off the connection of the heartbeats.
 const BULKY_BYTES: usize = 64 << 10;
@@ -102,7 +105,7 @@ impl Pending {
 /// Divides a transaction among the places of its queues.
 fn divide(shards: &Shards, messages: Collected, settling: &Settling) -> BTreeMap<Place, Part> {
     let (mut parts, own) = (BTreeMap::<Place, Part>::new(), shards.own_place());
-    for portion in messages.portions() {
+    messages.consume(|portion| {
         let (records, mut batches) = (Bytes::copy_from_slice(portion.records()), BTreeMap::new());
         for (queue, is_led) in portion.queues() {
             let place = if is_led { shards.lane_to(queue).place() } else { own };
@@ -115,7 +118,7 @@ fn divide(shards: &Shards, messages: Collected, settling: &Settling) -> BTreeMap
             batch.queues.push(queue.id.0);
         }
         batches.into_iter().for_each(|(place, batch)| parts.entry(place).or_default().batches.push(batch));
-    }
+    });
     for (queue, ranges) in settling.removals() {
         let place = shards.of(queue).map_or(own, |shard| shard.place());
         parts.entry(place).or_default().removals.push((queue.id.0, ranges.to_vec()));
@@ -154,8 +157,8 @@ impl Coordinator<'_> {
     /// Returns `Done`, or why nothing has taken effect.
     async fn attempt(&self) -> Answer {
         let broker = &self.client.broker;
-        let mut parts = match self.reachable_parts().await {
-            Ok(parts) => parts,
+        let (mut parts, _turn) = match self.parts_in_turn().await {
+            Ok(begun) => begun,
             Err(answer) => return answer,
         };
         // A group outlives its nodes, and the deciding place gets its part only once.
@@ -190,6 +193,24 @@ impl Coordinator<'_> {
             tokio::spawn(async move { call(&broker, decider, Step::Forget { id }).await });
         }
         answer
+    }
+
+    /// Waits for the memory of an attempt, before there is a ticket that could expire. Returns its parts.
+    async fn parts_in_turn(&self) -> Result<(BTreeMap<Place, Part>, Option<CommitTurn>), Answer> {
+        let mut parts = self.reachable_parts().await?;
+        let bytes = parts.values().map(Part::bytes).sum::<u64>() as usize;
+        let mut turn =
+            self.client.broker.memory().commit_turn(Role::Coordinator, bytes, parts.keys().copied());
+        while let Some(turn) = &mut turn
+            && !turn.try_begin()
+        {
+            let _ = timeout(TURN_PAUSE, turn.waker.notified()).await;
+            let before = std::mem::replace(&mut parts, self.reachable_parts().await?);
+            if self.is_orphaned() || !parts.keys().eq(before.keys()) {
+                return Err(Answer::Later);
+            }
+        }
+        Ok((parts, turn))
     }
 
     /// Returns the parts for an attempt. Messages for a node that is down go to its proxy queues here.

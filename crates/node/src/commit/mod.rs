@@ -32,6 +32,7 @@ mod serving;
 pub(crate) mod sweeping;
 
 use base64::Engine;
+use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use posthouse_cluster::lanes::Messages;
@@ -161,7 +162,7 @@ impl Part {
 }
 
 fn write_records<S: Serializer>(records: &Bytes, to: S) -> Result<S::Ok, S::Error> {
-    to.serialize_str(&STANDARD.encode(records))
+    to.collect_str(&Base64Display::new(records, &STANDARD))
 }
 
 fn read_records<'a, D: Deserializer<'a>>(from: D) -> Result<Bytes, D::Error> {

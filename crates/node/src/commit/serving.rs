@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use posthouse_cluster::lanes::Messages;
 use posthouse_model::ids::QueueId;
 use posthouse_model::queue_record::attempts::Return;
@@ -20,6 +21,7 @@ use crate::clock::now_ms;
 use crate::cluster::remote::entering::Entrance;
 use crate::cluster::replicated::groups::{Groups, Leadership};
 use crate::cluster::replicated::{GroupId, lanes};
+use crate::memory::{CommitTurn, Purpose, Role};
 use crate::publish::Collected;
 use crate::queue::capacity::Reservations;
 use crate::queue::operations::settle_locked;
@@ -82,6 +84,7 @@ impl Order {
             | Step::Finish { id, .. }
             | Step::Forget { id } => Some(book.turn(id).ok_or(CallError::Busy)?),
         };
+        let _memory = self.await_memory(broker, book)?;
         let outcome = match self.step {
             Step::Open { bytes } => {
                 let mib = u32::try_from(bytes >> 20).unwrap_or(u32::MAX);
@@ -89,7 +92,7 @@ impl Order {
             }
             Step::Prepare { id, decider, part } => leader.prepare(id, decider, part),
             Step::Decide { id, coordinator, others, part } => {
-                leader.decide(id, &Head::Committed { coordinator, others }, &part)
+                leader.decide(id, &Head::Committed { coordinator, others }, part)
             }
             Step::Ask { id } if book.value(id).is_some() => Ok(Answer::Done),
             Step::Ask { id } if book.has_ticket(id) => Ok(Answer::Later),
@@ -106,6 +109,25 @@ impl Order {
             Ok(answer) | Err(Halt::Answer(answer)) => Ok(answer),
             Err(Halt::Deposed) => Err(CallError::NotLeader),
         }
+    }
+
+    /// Waits until the step may copy its messages. The commits of all nodes may come to one leader.
+    fn await_memory(&self, broker: &Broker, book: &Book) -> CallResult<Option<CommitTurn>> {
+        let bytes = match &self.step {
+            Step::Prepare { part, .. } | Step::Decide { part, .. } => part.bytes() as usize,
+            Step::Finish { id, is_committed: true } => book.value(*id).map_or(0, |note| note.len()),
+            _ => 0,
+        };
+        let mut turn = broker.memory().commit_turn(Role::Leader, bytes, [self.place]);
+        while let Some(turn) = &mut turn
+            && !turn.try_begin()
+        {
+            if broker.workers().are_stopping() {
+                return Err(CallError::NotLeader);
+            }
+            turn.waker.wait_at_most(PAUSE);
+        }
+        Ok(turn)
     }
 }
 
@@ -124,7 +146,8 @@ impl Broker {
                 error!(id, "a prepared transaction has an unknown form, and stays undecided");
                 continue;
             };
-            let mut claim = Claim::default();
+            let charge = self.memory().charge(Purpose::Commits, value.len());
+            let mut claim = Claim { _note: Some(charge), ..Claim::default() };
             for (queue, ranges) in part.removals {
                 let Some(queue) = self.vhosts().queue_by_id(QueueId(queue)) else { continue };
                 let ranges = mark_delivered(self.services(), &queue, &ranges);
@@ -182,13 +205,20 @@ impl<'a> Leader<'a> {
         self.record(Collected::default(), |effects| {
             // After a restart, new messages could have the numbers of transient ones.
             part.removals = seize_all(broker, &removals, effects)?;
-            commits.put_claim(group, id, Claim { seized: removals, _capacity: capacity });
-            Ok(book::note(id, Some(&Head::Prepared { decider }), Some(&part)))
+            let note = book::note(id, Some(&Head::Prepared { decider }), Some(&part));
+            drop(part);
+            let charge = broker.memory().charge(Purpose::Commits, note.value.len());
+            commits.put_claim(
+                group,
+                id,
+                Claim { seized: removals, _capacity: capacity, _note: Some(charge) },
+            );
+            Ok(note)
         })?;
         self.until_safe().map(|()| Answer::Done)
     }
 
-    fn decide(&mut self, id: CommitId, head: &Head, part: &Part) -> Result<Answer, Halt> {
+    fn decide(&mut self, id: CommitId, head: &Head, part: Part) -> Result<Answer, Halt> {
         let broker = self.broker;
         if self.book.value(id).is_some() {
             return Ok(Answer::Done);
@@ -196,7 +226,9 @@ impl<'a> Leader<'a> {
         if !self.book.take_ticket(id) {
             return self.erase(id).map(|()| Answer::Later);
         }
-        let Admitted { messages, collected, capacity, removals } = self.admit(part)?;
+        let Admitted { mut messages, collected, capacity, removals } = self.admit(&part)?;
+        drop(part);
+        free_records(&mut messages);
         self.record(collected, |effects| {
             seize_all(broker, &removals, effects)?;
             remove_all(broker, removals, effects);
@@ -209,12 +241,13 @@ impl<'a> Leader<'a> {
 
     fn finish(&mut self, id: CommitId, is_committed: bool) -> Result<Answer, Halt> {
         let (broker, commits, group) = (self.broker, self.commits, self.number());
-        let messages = match self.book.value(id).filter(|_| is_committed) {
+        let mut messages = match self.book.value(id).filter(|_| is_committed) {
             Some(value) => book::read_part(&value).ok_or(Halt::Answer(Answer::Later))?.messages(),
             None => Vec::new(),
         };
         // A queue that was replaced meanwhile loses them with its other messages.
         let (collected, _) = self.entrance.collect(&messages);
+        free_records(&mut messages);
         let mut claim = Claim::default();
         self.record(collected, |effects| {
             claim = commits.take_claim(group, id);
@@ -305,6 +338,11 @@ impl<'a> Leader<'a> {
         }
         Err(Halt::Deposed)
     }
+}
+
+/// Leaves only the addresses of messages that are collected.
+fn free_records(messages: &mut [Messages]) {
+    messages.iter_mut().for_each(|it| it.records = Bytes::new());
 }
 
 /// Seizes all of the deliveries or none. Returns those that survive a restart.

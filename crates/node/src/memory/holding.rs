@@ -15,7 +15,7 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::message::chunk::Chunk;
 
 use super::line::Line;
-use super::{MemoryUse, Purpose, SMALL_BYTES};
+use super::{MemoryUse, Purpose, Role, SMALL_BYTES};
 use crate::session::client::Client;
 use crate::session::waker::SessionWaker;
 
@@ -61,7 +61,7 @@ pub(super) struct Holders {
     readers: HashMap<u64, Holder>,
     /// Who has the turn, and its unfinished bytes when it got it.
     turn: Option<(u64, usize)>,
-    for_turn: Line,
+    pub(super) for_turn: Line,
     /// Those that wait for their own or their users' messages in transit.
     for_transit: Line,
     /// The session of each user that has last had the turn while messages in transit were backed up.
@@ -195,8 +195,10 @@ impl Holding {
     }
 
     fn take_turn(&self, client: &Client) -> bool {
+        // Not the steps that this node serves: the clients of other nodes could keep its own waiting for ever.
+        let committing = self.memory.turns(Role::Coordinator).lock().moving_bytes(Instant::now());
         let is_congested =
-            client.broker.is_congested() || self.memory.burst_bytes() > self.memory.pool_bytes();
+            client.broker.is_congested() || self.memory.is_behind() || committing > self.memory.pool_bytes();
         let (mut holders, bytes) = (self.memory.holders.lock(), self.sizes.unfinished);
         if self.has_turn(&holders) {
             return true;
@@ -239,6 +241,14 @@ impl MemoryUse {
 
     fn is_backed_up(&self) -> bool {
         self.held(Purpose::Transit) > 2 * self.pool_bytes()
+    }
+
+    /// Keeps a connection from being closed as idle while the broker works on its commit of so many bytes. It becomes a
+    /// holder again when it reports another size, which is certain only if it frees more than a read adds.
+    pub(crate) fn note_commit(&self, connection: u64, bytes: usize) {
+        if bytes > 4 * SMALL_BYTES {
+            self.holders.lock().senders.remove(&connection);
+        }
     }
 
     pub(super) fn review_holders(&self, has_alarm: bool, now: Instant) {

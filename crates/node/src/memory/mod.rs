@@ -2,8 +2,10 @@
 //!
 //! Both count against the budget, above which queues are paged out. Only messages in queues raise the alarm: it stops
 //! reading from publishers, whose transactions and partial messages could then never end. What clients hold has parts
-//! of the watermark as its limits instead: `holding.rs` keeps connections within them, and `unpacking.rs` batches.
+//! of the watermark as its limits instead: `holding.rs` keeps connections within them, `unpacking.rs` batches,
+//! and `commits.rs` commits.
 
+mod commits;
 mod holding;
 mod line;
 mod unpacking;
@@ -15,6 +17,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use posthouse_model::sync::Mutex;
 
+pub(crate) use commits::{CommitTurn, Role};
 pub use holding::{Holding, Sizes};
 pub use unpacking::Unpacking;
 
@@ -36,6 +39,10 @@ pub enum Purpose {
     Unpacked,
     /// Messages and commits that wait for other nodes or a database.
     Transit,
+    /// Copies of large commits that are encoded, prepared or replicated.
+    Commits,
+    /// Large commits that the log has not written yet.
+    Staged,
     /// Buffers of encoded output.
     Output,
     /// Large bodies that output refers to. Each counts once, however many clients get it.
@@ -50,10 +57,12 @@ pub enum Purpose {
 
 impl Purpose {
     /// Each with its name in metrics.
-    pub const ALL: [(Self, &str); 8] = [
+    pub const ALL: [(Self, &str); 10] = [
         (Self::Unfinished, "unfinished"),
         (Self::Unpacked, "unpacked"),
         (Self::Transit, "transit"),
+        (Self::Commits, "commits"),
+        (Self::Staged, "staged"),
         (Self::Output, "output"),
         (Self::Bodies, "bodies"),
         (Self::Buffers, "buffers"),
@@ -74,6 +83,8 @@ pub struct MemoryUse {
     bodies: Mutex<HashMap<usize, usize>>,
     holders: Mutex<holding::Holders>,
     unpackers: Mutex<unpacking::Unpackers>,
+    /// By [`Role`].
+    turns: [Mutex<commits::Turns>; 2],
 }
 
 #[inline]
@@ -138,8 +149,14 @@ impl MemoryUse {
         );
     }
 
+    /// Bytes that only wait for the disk. The log and the queues mostly share them.
     fn burst_bytes(&self) -> usize {
-        self.bursts.load(Ordering::Relaxed)
+        self.bursts.load(Ordering::Relaxed).max(self.held(Purpose::Staged))
+    }
+
+    /// Whether the next burst, which may be larger than a pool, must wait for the disk.
+    fn is_behind(&self) -> bool {
+        self.burst_bytes() > self.pool_bytes() / 4
     }
 
     /// Replaces a holder's share of `before` bytes by `after`.
@@ -185,8 +202,11 @@ impl Charge {
 impl Drop for Charge {
     fn drop(&mut self) {
         self.set(0);
-        if self.purpose == Purpose::Unpacked {
+        if matches!(self.purpose, Purpose::Unpacked | Purpose::Staged) {
             self.memory.unpackers.lock().line.wake_first();
+        }
+        if self.purpose == Purpose::Staged {
+            self.memory.holders.lock().for_turn.wake_first();
         }
     }
 }

@@ -33,8 +33,9 @@ impl Client {
         // The log may still have the batches of connections that have ended.
         let (memory, is_congested) = (self.broker.memory(), self.broker.is_congested());
         let mut unpackers = memory.unpackers.lock();
-        let has_room =
-            !is_congested && unpackers.reserved_bytes + memory.burst_bytes() < memory.room(Purpose::Unpacked);
+        let has_room = !is_congested
+            && !memory.is_behind()
+            && unpackers.reserved_bytes + memory.burst_bytes() < memory.room(Purpose::Unpacked);
         unpackers.line.admits(self.waker(), has_room).then(|| {
             // The decompressed bytes, and the records that are made of them.
             let reserved_bytes = 2 * bytes;

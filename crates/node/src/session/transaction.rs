@@ -200,7 +200,7 @@ impl Transaction {
         returned: impl FnMut(&[u8], Message<'_>) -> bool,
     ) -> Result<Committed, CommitError> {
         let publishes = std::mem::take(&mut self.publishes);
-        self.bytes = 0;
+        session.client.broker.memory().note_commit(session.client.info.id, std::mem::take(&mut self.bytes));
         session.consuming.flush(session.client);
         let publishing = session.publishing.get(session.client);
         for publish in &publishes {

@@ -5,6 +5,7 @@
 //! answer   {"done": ...} | "not_leader" | "busy" | {"blocked": REASON} | {"failed": REASON}
 //! ```
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -73,7 +74,8 @@ pub(crate) struct Request {
     /// The replication group that the command may have to wait for, or 0.
     #[serde(default)]
     pub(crate) group: u16,
-    pub(crate) arguments: Box<RawValue>,
+    /// Shared with the handler if the request is for this node. It may have many megabytes.
+    pub(crate) arguments: Arc<Box<RawValue>>,
     /// Whether it or its answer may be large, and must keep off the connection of the heartbeats.
     #[serde(skip)]
     pub(crate) is_bulky: bool,
@@ -81,7 +83,7 @@ pub(crate) struct Request {
 
 impl Request {
     pub(crate) fn new(name: &str, arguments: &impl Serialize) -> Result<Self, CallError> {
-        let arguments = serde_json::value::to_raw_value(arguments)?;
+        let arguments = Arc::new(serde_json::value::to_raw_value(arguments)?);
         Ok(Self { name: name.to_owned(), queue: None, group: 0, arguments, is_bulky: true })
     }
 }

@@ -52,7 +52,7 @@ pub trait Transport: Send + Sync + 'static {
 }
 
 /// Carries out a request, and may block.
-type Handler = Arc<dyn Fn(&Request) -> Result<Output, CallError> + Send + Sync>;
+type Handler = Arc<dyn Fn(Request) -> Result<Output, CallError> + Send + Sync>;
 
 /// A node's end of all requests.
 pub struct Requests {
@@ -146,7 +146,10 @@ impl Requests {
                 &self.transport.send(node, Purpose::Control, frame).await?,
             );
         }
-        let body = Bytes::from(serde_json::to_vec(request)?);
+        // Without room for the rest, the last brace would copy the arguments again.
+        let mut body = Vec::with_capacity(request.arguments.get().len() + 1024);
+        serde_json::to_writer(&mut body, request)?;
+        let body = Bytes::from(body);
         let send = |purpose| {
             self.transport.send(
                 node,
@@ -169,7 +172,9 @@ impl Requests {
             let result = self.call(&self.own, &request, protocol_8::requests::PATIENCE).await;
             return protocol_8::requests::write_answer(result);
         }
-        format::write_answer(self.run(serde_json::from_slice(&frame.body).ok()?).await)
+        let request = serde_json::from_slice(&frame.body).ok()?;
+        drop(frame);
+        format::write_answer(self.run(request).await)
     }
 
     async fn run(&self, request: Request) -> Result<Output, CallError> {
@@ -182,7 +187,7 @@ impl Requests {
         let permits = permits.ok_or(CallError::Busy)?;
         let running = self.runtime.spawn_blocking(move || {
             let _permits = permits;
-            handler(&request)
+            handler(request)
         });
         running.await.unwrap_or_else(|ended| Err(CallError::Failed(ended.to_string())))
     }

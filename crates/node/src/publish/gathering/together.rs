@@ -46,6 +46,11 @@ impl Collected {
         self.0.iter().map(Portion)
     }
 
+    /// Gives each portion to `take`, and frees it before the next one.
+    pub(crate) fn consume(self, mut take: impl FnMut(Portion<'_>)) {
+        self.0.into_iter().for_each(|slot| take(Portion(&slot)));
+    }
+
     /// Whether all queues take their messages without a lane.
     pub(crate) fn is_here(&self) -> bool {
         self.0.iter().flat_map(|slot| &slot.targets).all(|target| !target.is_led)
@@ -181,9 +186,12 @@ impl Publisher {
             Some(mut recorder) => {
                 let before = recorder.position();
                 let result = recorder.whole(group, |recorder| enter(Some(recorder)));
-                if is_delicate && recorder.position() > before {
-                    services.note_commit(recorder.position());
+                let after = recorder.position();
+                if is_delicate && after > before {
+                    services.note_commit(after);
                 }
+                drop(recorder);
+                broker.count_staged(before, after);
                 result
             }
             None => enter(None),

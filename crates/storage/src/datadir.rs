@@ -3,7 +3,7 @@
 //! ```text
 //! posthouse-data/
 //!   LOCK            held with flock while a process uses the directory; holds that process's number
-//!   FORMAT          "posthouse data directory, format 9\n"
+//!   FORMAT          "posthouse data directory, format 13\n"
 //!   ENCRYPTION      with encryption: the ids of the keys that data may be sealed with
 //!   meta.redb       the metadata store
 //!   checkpoint-<n>  states of all queues at a log position; replay starts there
@@ -23,10 +23,12 @@
 //! have attempts, and checkpoints are of version 4. Format 6: segments may have blocks of version 3, and checkpoints
 //! are of version 5. Format 7: records say who published them, the log may have groups, and checkpoints are of version
 //! 6. Format 8: the log may have delays, and checkpoints are of version 7. Format 9: messages may have delivery times,
-//! and checkpoints are of version 8. Opening a directory of an older format makes it one of format 9. Format 10, which
-//! only a node with replication groups writes: the log may have their records, and checkpoints may be of version 9.
+//! and checkpoints are of version 8. Format 10, which only a node with replication groups writes: the log may have
+//! their records, and checkpoints may be of version 9.
 //! Formats 11 and 12 are 9 and 10 with encryption: batches of the log, segment files, checkpoints and definitions may
 //! be sealed.
+//!
+//! Formats 13 to 16 succeed 9 to 12 in that order. Opening a directory of an older format gives it one of them.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek, Write};
@@ -40,10 +42,10 @@ use crate::disk::Disk;
 use crate::disk::real::{RealDisk, make_private, private};
 
 /// The format of a data directory without replication groups.
-pub const DATA_FORMAT: u32 = 9;
+pub const DATA_FORMAT: u32 = 13;
 
 /// The format of one with them.
-pub const GROUP_FORMAT: u32 = 10;
+pub const GROUP_FORMAT: u32 = 14;
 
 /// What encryption adds to either format.
 const ENCRYPTED: u32 = 2;
@@ -231,7 +233,7 @@ impl DataDir {
 
     /// Makes versions without encryption refuse the directory.
     pub(crate) fn mark_encrypted(&self) -> Result<(), DataDirError> {
-        match read_format(&self.path)? {
+        match read_format(&self.path)?.map(upgraded) {
             Some(format @ ..=GROUP_FORMAT) => self.replace_format(format + ENCRYPTED),
             _ => Ok(()),
         }
@@ -245,12 +247,15 @@ impl DataDir {
 
     fn open_as(path: &Path, format: u32) -> Result<Self, DataDirError> {
         Self::lock_and(path, || match read_format(path)? {
-            Some(found) if without_encryption(found) == format => Ok(None),
-            Some(found) if without_encryption(found) > format => {
+            Some(found) if [format, format + ENCRYPTED].contains(&found) => Ok(None),
+            Some(found) if without_encryption(upgraded(found)) > format => {
                 Err(DataDirError::Replicated { path: shown(path), format: found })
             }
             // From now on files may be written that the older version cannot read.
-            Some(found) => Ok(Some(format!("{FORMAT_PREFIX}{}", format + found - without_encryption(found)))),
+            Some(found) if upgraded(found) > GROUP_FORMAT => {
+                Ok(Some(format!("{FORMAT_PREFIX}{}", format + ENCRYPTED)))
+            }
+            Some(_) => Ok(Some(format!("{FORMAT_PREFIX}{format}"))),
             None => refuse_foreign(path).map(|()| Some(format!("{FORMAT_PREFIX}{format}"))),
         })
     }
@@ -372,25 +377,37 @@ fn note_process(lock: &mut File) -> io::Result<()> {
     lock.set_len(line.len() as u64)
 }
 
-/// Returns the format that a data directory has apart from encryption; `None` if it is no data directory.
+/// Returns the format that a data directory has once it is upgraded, apart from encryption; `None` if it is no data
+/// directory.
 ///
 /// # Errors
 /// It is newer than this build, or damaged.
 pub fn format_of(path: &Path) -> Result<Option<u32>, DataDirError> {
-    Ok(read_format(path)?.map(without_encryption))
+    Ok(read_format(path)?.map(upgraded).map(without_encryption))
 }
 
 /// Returns whether a directory has ever been opened with keys.
 pub(crate) fn is_encrypted(path: &Path) -> bool {
     match read_format(path) {
         Err(DataDirError::Standby { .. }) => path.join("ENCRYPTION").exists(),
-        read => matches!(read, Ok(Some(format)) if format > GROUP_FORMAT),
+        read => matches!(read, Ok(Some(format)) if upgraded(format) > GROUP_FORMAT),
     }
 }
 
 /// Returns whether a directory was a standby's, and is a broker's now.
 pub fn is_promoted(path: &Path) -> bool {
     matches!(read_format(path), Ok(Some(_))) && path.join(PROMOTED).exists()
+}
+
+/// Returns the current format that has groups and encryption if this one has them.
+fn upgraded(format: u32) -> u32 {
+    match format {
+        ..=9 => DATA_FORMAT,
+        10 => GROUP_FORMAT,
+        11 => DATA_FORMAT + ENCRYPTED,
+        12 => GROUP_FORMAT + ENCRYPTED,
+        current => current,
+    }
 }
 
 fn without_encryption(format: u32) -> u32 {
@@ -499,7 +516,7 @@ mod tests {
         let data = DataDir::open(&path).unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!(mode(&path), 0o700);
-        assert_eq!(fs::read_to_string(path.join("FORMAT")).unwrap(), "posthouse data directory, format 9\n");
+        assert_eq!(fs::read_to_string(path.join("FORMAT")).unwrap(), "posthouse data directory, format 13\n");
         for name in SUB_DIRECTORIES {
             fs::write(path.join(name).join("file"), b"x").unwrap();
         }
@@ -544,7 +561,23 @@ mod tests {
         DataDir::open_read_only(dir.path()).unwrap();
         assert_eq!(fs::read_to_string(&format).unwrap(), "posthouse data directory, format 1\n");
         DataDir::open(dir.path()).unwrap();
-        assert_eq!(fs::read_to_string(&format).unwrap(), "posthouse data directory, format 9\n");
+        assert_eq!(fs::read_to_string(&format).unwrap(), "posthouse data directory, format 13\n");
+    }
+
+    #[test]
+    fn upgrade_keeps_groups_and_encryption() {
+        for (released, has_groups, current) in
+            [(9, false, 13), (10, true, 14), (11, false, 15), (12, true, 16)]
+        {
+            let dir = tempfile::tempdir().unwrap();
+            fs::write(dir.path().join("FORMAT"), format!("{FORMAT_PREFIX}{released}\n")).unwrap();
+            assert_eq!(is_encrypted(dir.path()), released > 10);
+            assert_eq!(DataDir::open(dir.path()).is_err(), has_groups);
+            if has_groups {
+                DataDir::open_with_groups(dir.path()).unwrap();
+            }
+            assert_eq!(read_format(dir.path()).unwrap(), Some(current));
+        }
     }
 
     #[test]
@@ -553,13 +586,13 @@ mod tests {
         let format = || fs::read_to_string(dir.path().join("FORMAT")).unwrap();
         drop(DataDir::open(dir.path()).unwrap());
         drop(DataDir::open_with_groups(dir.path()).unwrap());
-        assert_eq!(format(), "posthouse data directory, format 10\n");
+        assert_eq!(format(), "posthouse data directory, format 14\n");
         let expected = format!(
-            "data directory {} has replication groups (format 10): start it with the cluster settings that it had",
+            "data directory {} has replication groups (format 14): start it with the cluster settings that it had",
             dir.path().display()
         );
         assert_eq!(error(dir.path()), expected);
-        assert_eq!(format(), "posthouse data directory, format 10\n");
+        assert_eq!(format(), "posthouse data directory, format 14\n");
         DataDir::open_read_only(dir.path()).unwrap();
         DataDir::open_with_groups(dir.path()).unwrap();
     }
@@ -588,8 +621,8 @@ mod tests {
         );
         for (text, expected) in [
             (
-                "posthouse data directory, format 13\n",
-                "has format 13, this version reads formats up to 12: use a newer version",
+                "posthouse data directory, format 17\n",
+                "has format 17, this version reads formats up to 16: use a newer version",
             ),
             (
                 "garbage",

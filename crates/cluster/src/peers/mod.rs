@@ -40,10 +40,13 @@ pub use asking::{AskError, Series};
 pub(crate) use dialing::RECONNECT_TIME;
 
 /// The supported inter-node protocol versions.
-const PROTOCOLS: Protocols = Protocols { lowest: 8, highest: 9 };
+const PROTOCOLS: Protocols = Protocols { lowest: 8, highest: 10 };
 
 /// The first version whose nodes take all messages through lanes, and all requests as typed commands.
 pub const ONE_PATH: u16 = 9;
+
+/// The first version whose nodes help one that is damaged, full or far behind.
+pub const SELF_HEALING: u16 = 10;
 
 /// Maximum size of a request or response in bytes.
 const BODY_BYTES_MAX: u32 = 1 << 30;

@@ -2,6 +2,7 @@
 
 mod binaries;
 mod documents;
+mod fail_points;
 mod lines;
 mod profiles;
 

@@ -9,6 +9,7 @@ pub mod args;
 pub mod backoff;
 pub mod errors;
 pub mod exchange;
+pub mod fail_points;
 pub mod field;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;

@@ -12,7 +12,7 @@ use crate::handshake::Handshake;
 use crate::http::HttpClient;
 use crate::in_database::InDatabase;
 use crate::peer::Peer;
-use crate::process::Process;
+use crate::process::{FAIL_POINTS, Process, wait_until};
 use crate::relay::Relay;
 use crate::scraper::Scraper;
 use crate::{TIMEOUT, binary};
@@ -461,6 +461,22 @@ impl Broker {
         text
     }
 
+    /// Gives a fail point an action: see [`Process::fail_at`]. After an abort, call [`Self::kill`] before a start.
+    pub fn fail_at(&self, point: &str, action: &str) {
+        self.processes.iter().for_each(|process| process.fail_at(point, action));
+    }
+
+    /// Returns whether it has reached a fail point since that was last set.
+    pub fn has_reached(&self, point: &str) -> bool {
+        self.processes.iter().any(|process| process.has_reached(point))
+    }
+
+    /// Waits until it [has reached](Self::has_reached) a fail point.
+    #[track_caller]
+    pub fn await_fail_point(&self, point: &str) {
+        wait_until(&format!("fail point {point} is reached"), || self.has_reached(point));
+    }
+
     /// Returns its process.
     pub fn process(&mut self) -> &mut Process {
         self.processes.first_mut().expect("the broker runs, and is not external")
@@ -544,6 +560,7 @@ fn launch(options: &Options, data_dir: &TempDir) -> Process {
     command.args(options.streams.then_some("--stream=127.0.0.1:0"));
     command.args(options.kafka.then_some("--kafka=127.0.0.1:0"));
     command.args(options.listeners.iter().flat_map(|(flag, address)| [flag, address.as_str()]));
+    command.env(FAIL_POINTS, "");
     command.envs(options.settings.iter().map(|(variable, value)| (variable, value)));
     Process::spawn(&mut command)
 }

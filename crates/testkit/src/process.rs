@@ -1,6 +1,6 @@
 //! Runs a child process, collects its output, and reads its memory use from `/proc`.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
@@ -11,6 +11,9 @@ use posthouse_model::sync::Mutex;
 
 pub use rustix::process::Signal;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, kill_process, prlimit};
+
+/// The variable that arms a broker's fail points at its start, and lets it take further orders.
+pub const FAIL_POINTS: &str = "FAILPOINTS";
 
 /// A running child process. It is killed when dropped.
 pub struct Process {
@@ -25,8 +28,9 @@ pub struct Process {
 impl Process {
     /// Starts the process.
     pub fn spawn(command: &mut Command) -> Self {
+        let takes_orders = command.get_envs().any(|(variable, _)| variable == FAIL_POINTS);
         let mut child = command
-            .stdin(Stdio::null())
+            .stdin(if takes_orders { Stdio::piped() } else { Stdio::null() })
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
@@ -56,6 +60,22 @@ impl Process {
     pub fn stderr(&self) -> String {
         let output = self.output.lock();
         String::from_utf8_lossy(&output).into_owned()
+    }
+
+    /// Gives a fail point the action `abort`, `pause`, `sleep(MS)`, `skip` or `off`, and waits until that holds.
+    pub fn fail_at(&self, point: &str, action: &str) {
+        let answer = format!("fail point {point} is set");
+        let answers = || self.stderr().matches(&answer).count();
+        let before = answers();
+        let mut orders = self.child.stdin.as_ref().expect("the process takes orders");
+        writeln!(orders, "{point}={action}").expect("the process runs");
+        wait_until(&answer, || answers() > before);
+    }
+
+    /// Returns whether it has reached a fail point since that was last set.
+    pub fn has_reached(&self, point: &str) -> bool {
+        let (log, prefix) = (self.stderr(), format!("fail point {point} is "));
+        log.rsplit_once(&prefix).is_some_and(|(_, rest)| rest.starts_with("reached"))
     }
 
     /// Sends a signal.
@@ -132,6 +152,16 @@ impl Drop for Process {
         // It may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
+    }
+}
+
+/// Waits for something that only a process's output shows.
+#[track_caller]
+pub(crate) fn wait_until(what: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + crate::TIMEOUT;
+    while !holds() {
+        assert!(Instant::now() < deadline, "waited in vain until {what}");
+        std::thread::sleep(Duration::from_millis(5));
     }
 }
 

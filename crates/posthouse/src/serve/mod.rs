@@ -49,6 +49,7 @@ pub(crate) fn serve(loaded: &Loaded) -> ExitCode {
     }
     logging::start(&settings.logging.filter, settings.logging.format);
     crate::process::panics::make_fatal();
+    crate::process::fail_points::start();
     tracing::info!(version = env!("CARGO_PKG_VERSION"), node = settings.node_name(), "Posthouse is starting");
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");

@@ -17,7 +17,7 @@ use crate::commands::{Cause, Command, Failure, Outcome};
 const QUIET: &str = "\
     alarms await_online_nodes backup_status check_alarms check_certificate_expiration \
     check_for_quorum_queues_without_an_elected_leader check_if_metadata_store_is_initialized \
-    check_if_node_is_quorum_critical check_local_alarms check_port_connectivity check_port_listener \
+    check_defects check_if_node_is_quorum_critical check_local_alarms check_port_connectivity check_port_listener \
     check_protocol_listener check_running check_schema check_virtual_hosts cluster_status encryption_status \
     is_running list_bindings list_channels list_connections list_consumers list_databases list_exchanges \
     list_mqtt_bridges list_mqtt_connections list_mqtt_disconnects list_mqtt_sessions list_operator_policies \

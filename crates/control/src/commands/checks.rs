@@ -31,6 +31,7 @@ pub(super) enum Command {
     CheckAlarms {},
     #[serde(alias = "node_health_check")]
     CheckLocalAlarms {},
+    CheckDefects {},
     CheckPortListener {
         port: String,
     },
@@ -65,6 +66,11 @@ pub(super) fn run(shared: &Shared, command: Command) -> Result<Value, Failure> {
         Command::CheckRunning {} => {}
         Command::CheckAlarms {} => refuse_alarms(&health::alarms(broker))?,
         Command::CheckLocalAlarms {} => refuse_alarms(&health::own_alarms(broker))?,
+        Command::CheckDefects {} => {
+            if let Some(reason) = health::summary(health::defects(broker)) {
+                return Err(Failure::state(reason));
+            }
+        }
         Command::CheckPortListener { port } => expect_listener(node, ("port", &port), ports().collect())?,
         Command::CheckProtocolListener { protocol } => {
             let known = active().map(|(protocol, _)| (*protocol).to_owned()).collect();

@@ -26,6 +26,7 @@ export const chinese = {
   'No consumer group is here.': '这里没有消费者组。',
   'Rebalances': '再均衡次数',
   'Static name': '静态名称',
+  'The node has a defect:': '节点存在故障：',
   'The audit log cannot be written.': '无法写入审计日志。',
   'See the log': '查看日志',
   'Topic': '主题',

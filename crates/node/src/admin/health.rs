@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use super::cluster::failed_groups;
 use crate::broker::Broker;
 
 /// RabbitMQ's name for the limit of open files.
@@ -35,6 +36,30 @@ pub fn alarms(broker: &Broker) -> Vec<Alarm> {
 fn alarms_on(node: &str, are_on: [bool; 3]) -> Vec<Alarm> {
     let on = ["memory", "disk", FILES].into_iter().zip(are_on).filter(|(_, is_on)| *is_on);
     on.map(|(resource, _)| Alarm { node: node.to_owned(), resource }).collect()
+}
+
+/// Something that is wrong with a node, until it has healed or an operator has mended it.
+#[derive(Debug)]
+pub struct Defect {
+    /// What is wrong, in one line. Callers without a login read it, so it names no queue, virtual host or path.
+    pub reason: String,
+    /// Whether clients are better served by another node.
+    pub is_unready: bool,
+}
+
+/// The defects of this node. Probes call this, so it neither asks other nodes nor waits for the disk.
+pub fn defects(broker: &Broker) -> Vec<Defect> {
+    let mut found = Vec::new();
+    if !failed_groups(broker).is_empty() {
+        let reason = "replicas on this node have failed, and do not run again yet".to_owned();
+        found.push(Defect { reason, is_unready: true });
+    }
+    found
+}
+
+/// Joins the reasons of defects into one line, if there are any.
+pub fn summary(defects: impl IntoIterator<Item = Defect>) -> Option<String> {
+    defects.into_iter().map(|defect| defect.reason).reduce(|all, reason| format!("{all}; {reason}"))
 }
 
 /// Whether a listener for this protocol accepts clients: on a drained node, only those for HTTP do.

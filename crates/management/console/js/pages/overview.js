@@ -107,6 +107,12 @@ const LINES = {
     to: link(['queues'], { sort: reason.includes('memory') ? 'memory' : 'messages', sort_reverse: true }),
     action: t('See the largest queues'),
   }),
+  defect: ({ reason, node }) => ({
+    tone: 'bad',
+    text: html`<strong>${t('The node has a defect:')}</strong> ${reason}`,
+    to: link(['events', 'log'], { node }),
+    action: t('See the log'),
+  }),
   audit: ({ reason, node }) => ({
     tone: 'bad',
     text: html`<strong>${t('The audit log cannot be written.')}</strong> ${reason}`,

@@ -13,9 +13,10 @@ use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Reply};
 
 /// The problems that nodes report, in the order of importance.
-const ORDER: [&str; 18] = [
+const ORDER: [&str; 19] = [
     "demoted",
     "alarm",
+    "defect",
     "audit",
     "blocked",
     "throttled",
@@ -34,8 +35,9 @@ const ORDER: [&str; 18] = [
     "certificate",
 ];
 /// Those among them that stay the problem of one node. The others are added up.
-const OF_NODES: [&str; 10] = [
+const OF_NODES: [&str; 11] = [
     "alarm",
+    "defect",
     "audit",
     "database",
     "bridge",

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::admin::listings;
 use posthouse_node::admin::messages::browse;
 use posthouse_node::admin::mqtt::bridges::{self, BridgeRow};
+use posthouse_node::admin::{health, listings};
 use posthouse_node::clock::now_ms;
 use posthouse_node::monitoring::statistics::counts::Counts;
 use posthouse_node::monitoring::statistics::{QueueStats, Sample, VhostStats};
@@ -46,6 +46,8 @@ const CERTIFICATE_DAYS: i64 = 30;
 fn list(call: &Call<'_>) -> Answer {
     let sample = call.broker().statistics().latest(call.broker());
     let mut problems = alarms(call);
+    let defects = health::defects(call.broker());
+    problems.extend(defects.iter().map(|defect| json!({"problem": "defect", "reason": defect.reason})));
     problems.extend(super::audit::problem(call));
     problems.extend(super::standbys::problems(call));
     problems.extend(publishers(call));

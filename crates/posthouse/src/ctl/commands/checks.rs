@@ -79,6 +79,12 @@ pub(super) const COMMANDS: &[Command] = &[
         ..DONE
     },
     Command {
+        name: "check_defects",
+        answer: Answer::Done("Node {node} reported no defects"),
+        about: "fail while this node is damaged, far behind or otherwise unfit",
+        ..DONE
+    },
+    Command {
         name: "check_port_listener",
         positional: &["port"],
         answer: Answer::Done("A listener for port {port} is running on node {node}."),

@@ -21,6 +21,8 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "health/checks/alarms", Management, alarms)
         .about("Fails while publishers are blocked because a node has little memory or disk space"),
     Route::new(Get, "health/checks/local-alarms", Management, local_alarms).about("The same for this node"),
+    Route::new(Get, "health/checks/defects", Management, defects)
+        .about("Fails while this node is damaged, far behind or otherwise unfit, and says why"),
     Route::new(Get, "health/checks/certificate-expiration/:within/:unit", Management, certificates)
         .about("Fails when a certificate expires within so many days, weeks, months or years"),
     Route::new(Get, "health/checks/port-listener/:port", Management, port_listener)
@@ -33,7 +35,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .about("Fails when there are as many connections as there may be"),
     // These checks hold whenever the API responds, because the broker has started by then.
     Route::new(Get, "health/checks/is-in-service", Nothing, in_service)
-        .about("Fails while the node is drained, is in a minority, or has a failed replica"),
+        .about("Fails while the node is drained, is in a minority, or has a defect that harms its clients"),
     Route::new(Get, "health/checks/reached-target-cluster-size", Nothing, all_nodes_run)
         .about("Fails while a node of the cluster does not serve clients"),
     Route::new(Get, "health/checks/virtual-hosts", Management, healthy)
@@ -91,12 +93,9 @@ fn failed(reason: &str, mut more: Value) -> Answer {
 }
 
 fn in_service(call: &Call<'_>) -> Answer {
-    let groups = failed_groups(call.broker());
-    if !groups.is_empty() {
-        return failed(
-            "replicas on this node have failed, and do not run again yet",
-            json!({"groups": groups}),
-        );
+    let grave = health::defects(call.broker()).into_iter().filter(|defect| defect.is_unready);
+    if let Some(reason) = health::summary(grave) {
+        return failed(&reason, json!({"groups": failed_groups(call.broker())}));
     }
     match (call.broker().connections().is_drained(), call.broker().minority()) {
         (true, _) if call.broker().is_demoted() => failed(DEMOTED, json!({})),
@@ -104,6 +103,13 @@ fn in_service(call: &Call<'_>) -> Answer {
         (false, Some(minority @ Minority::InCluster)) => failed(minority.reason(), json!({})),
         // Another node would serve that group no better.
         (false, Some(Minority::InGroup) | None) => healthy(call),
+    }
+}
+
+fn defects(call: &Call<'_>) -> Answer {
+    match health::summary(health::defects(call.broker())) {
+        Some(reason) => failed(&reason, json!({})),
+        None => healthy(call),
     }
 }
 

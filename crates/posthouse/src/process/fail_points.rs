@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use posthouse_model::fail_points;
+use posthouse_model::sync::{Condvar, Mutex};
 use rustix::process::{Signal, getpid, kill_process};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -62,14 +62,14 @@ fn set(order: &str) {
         say(name, &format!("expected off, abort, pause, sleep(MS) or skip, got {action:?}"));
         return abort();
     };
-    let mut points = points();
+    let mut points = POINTS.lock();
     points.insert(name.to_owned(), Point { action, is_reached: false });
     say(name, "is set");
     CHANGED.notify_all();
 }
 
 fn act(name: &str) -> bool {
-    let mut points = points();
+    let mut points = POINTS.lock();
     loop {
         let Some(point) = points.get_mut(name).filter(|point| point.action != Action::Off) else {
             return false;
@@ -79,7 +79,7 @@ fn act(name: &str) -> bool {
         }
         match point.action {
             Action::Abort => abort(),
-            Action::Pause => points = CHANGED.wait(points).unwrap_or_else(PoisonError::into_inner),
+            Action::Pause => points = CHANGED.wait(points),
             Action::Sleep(time) => {
                 drop(points);
                 std::thread::sleep(time);
@@ -88,10 +88,6 @@ fn act(name: &str) -> bool {
             action @ (Action::Skip | Action::Off) => return action == Action::Skip,
         }
     }
-}
-
-fn points() -> MutexGuard<'static, BTreeMap<String, Point>> {
-    POINTS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn say(name: &str, what: &str) {

@@ -1,8 +1,11 @@
 //! A subscription keeps the messages of a topic that it has lost, and they stay closed to outsiders.
 
+use std::sync::Arc;
+
 use posthouse_amqp10::composites::performatives::Open;
 use posthouse_amqp10::composites::termini::Source;
 use posthouse_amqp10::composites::{Symbol, Text};
+use posthouse_storage::meta::{MetaOp, MetaStore, MetaTable};
 use posthouse_testkit::amqp10::source;
 use posthouse_testkit::{
     Amqp10Peer, Broker, Consume, Exchange, Method, Options, Queue, StompPeer, table, text,
@@ -94,6 +97,38 @@ fn subscription_that_a_release_has_unbound_needs_permission_for_all_topics() {
     broker.restart();
     assert_resumed_only_by(&broker, "guest");
     assert!(broker.log().contains("a subscription has lost its topic"));
+}
+
+#[test]
+fn topic_that_a_subscription_has_left_under_a_release_is_found_in_its_messages() {
+    let mut broker = Broker::start(Options::log().http().stomp().standalone("it edits the metadata"));
+    declare_as_released(&broker, STOMP, "amq.topic");
+    let mut peer = broker.peer();
+    peer.declare(1, &Queue::durable(JMS));
+    [JMS, STOMP].iter().for_each(|queue| peer.bind(1, queue, "amq.topic", "public.*"));
+    ["public.1", "secret"].iter().for_each(|key| send(&broker, &format!("/topic/{key}"), key));
+    peer.unbind(1, STOMP, "amq.topic", "secret");
+    drop(peer);
+    let mark =
+        [("x-match", "any"), ("x-subscription-exchange", "amq.topic"), ("x-subscription-key", "secret")];
+    let arguments = table(mark.map(|(name, value)| (name, text(value))));
+    let unmark =
+        Method::QueueUnbind { queue: STOMP, exchange: "amq.match", routing_key: "former-topic", arguments };
+    assert!(User { name: "guest", broker: &broker }.amqp(&unmark));
+    assert!(!broker.ctl(&["list_bindings"]).contains("former-topic"));
+    broker.stop();
+    let meta =
+        MetaStore::open(&broker.data_dir().join("meta.redb"), Arc::new(|why: &str| panic!("{why}"))).unwrap();
+    meta.store(vec![MetaOp::Delete { table: MetaTable::System, key: b"subscriptions_checked".to_vec() }]);
+    meta.close().unwrap();
+    drop(meta);
+
+    broker.start_again();
+    let [ann, _] = outsiders(&broker);
+    assert_closed_by_name(ann, STOMP);
+    assert!(ann.amqp(&Consume::from(JMS).method()));
+    assert_eq!(subscribe(&broker, "guest", "/topic/public.*").texts(2), ["public.1", "secret"]);
+    assert!(broker.log().contains(&format!("former topics of its messages ('{STOMP}' in '/')")));
 }
 
 #[test]

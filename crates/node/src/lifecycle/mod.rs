@@ -3,6 +3,7 @@
 pub mod checkpoint;
 pub(crate) mod due_queues;
 pub mod encryption;
+mod former_topics;
 mod paging_threads;
 pub mod start;
 mod transfer_threads;

@@ -6,6 +6,7 @@ use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaTable};
 
+use super::former_topics;
 use crate::broker::Broker;
 use crate::broker::declare::unique_name;
 use crate::vhost::skipped_policies;
@@ -34,7 +35,13 @@ pub fn warn_of_stored_settings(broker: &Broker) -> Result<(), MetaError> {
     if let Some(pause) = broker.external_pause() {
         tracing::warn!("bridges, links, databases and backups are {pause}");
     }
-    warn_once(broker, b"subscriptions_checked", || vec![limited_subscribers(broker)])?;
+    warn_once(broker, b"subscriptions_checked", || {
+        let marked = (
+            "a subscription is also guarded for the former topics of its messages",
+            former_topics::mark(broker),
+        );
+        vec![limited_subscribers(broker), marked]
+    })?;
     warn_once(broker, b"databases_checked", || vec![broker.queues_outside_their_databases()])?;
     warn_once(broker, b"validations_checked", || vec![wider_rules(broker)])?;
     warn_once(broker, b"permissions_checked", || stricter_permissions(broker))

@@ -51,7 +51,8 @@ impl Topic {
         .then_some(topic)
     }
 
-    fn mark(&self, queue: &Name) -> BindingRecord {
+    /// Returns the binding that guards a queue for this topic.
+    pub(crate) fn mark(&self, queue: &Name) -> BindingRecord {
         let mut texts = vec![("x-match", "any")];
         if let Self::Of(exchange, key) = self {
             texts.push((EXCHANGE, exchange.as_str()));

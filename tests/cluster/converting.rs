@@ -19,7 +19,7 @@ const CONVERT: [&str; 4] = ["convert_queue", "orders", "--to", "quorum"];
 const HELD: u64 = 300;
 
 /// Starts a cluster whose first node has the classic queue `orders`.
-fn cluster_with_queue() -> Cluster {
+pub(super) fn cluster_with_queue() -> Cluster {
     let cluster = Cluster::start();
     cluster.nodes[0].peer().declare(1, &Queue::durable("orders"));
     cluster
@@ -27,7 +27,7 @@ fn cluster_with_queue() -> Cluster {
 
 /// Publishes and confirms messages that have a name and a number, for as long as `goes_on` accepts their count.
 /// Returns that.
-fn publish_while(node: &Broker, name: &str, padding: usize, goes_on: impl Fn(u64) -> bool) -> u64 {
+pub(super) fn publish_while(node: &Broker, name: &str, padding: usize, goes_on: impl Fn(u64) -> bool) -> u64 {
     let (mut peer, mut count) = (node.peer(), 0);
     peer.select_confirms(1);
     while goes_on(count) {
@@ -41,7 +41,7 @@ fn publish_while(node: &Broker, name: &str, padding: usize, goes_on: impl Fn(u64
 
 /// Consumes until it has so many messages of each name. Checks their order, and that repeated ones are marked. Returns
 /// how many were repeated.
-fn consume_all(node: &Broker, counts: &[(&str, u64)]) -> usize {
+pub(super) fn consume_all(node: &Broker, counts: &[(&str, u64)]) -> usize {
     let (mut peer, mut next, mut repeated) = (node.peer(), BTreeMap::<String, u64>::new(), 0);
     peer.consume(1, &Consume::no_ack("orders"));
     while counts.iter().any(|(name, count)| next.get(*name) != Some(count)) {
@@ -56,7 +56,7 @@ fn consume_all(node: &Broker, counts: &[(&str, u64)]) -> usize {
     repeated
 }
 
-fn begin_conversion(node: &Broker) -> Child {
+pub(super) fn begin_conversion(node: &Broker) -> Child {
     let mut command = program();
     command.args(["ctl", "--data-dir"]).arg(node.data_dir()).args(CONVERT);
     command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()

@@ -15,6 +15,7 @@ mod damage;
 mod databases;
 mod deleting;
 mod exchanges;
+mod fail_points;
 mod first_member;
 mod forgetting;
 mod groups;

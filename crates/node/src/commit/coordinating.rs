@@ -123,6 +123,9 @@ fn divide(shards: &Shards, messages: Collected, settling: &Settling) -> BTreeMap
         let place = shards.of(queue).map_or(own, |shard| shard.place());
         parts.entry(place).or_default().removals.push((queue.id.0, ranges.to_vec()));
     }
+    if parts.len() > 1 && posthouse_model::fail_points::skips("fault.part") {
+        parts.extract_if(.., |_, part| !part.batches.is_empty()).next();
+    }
     parts
 }
 

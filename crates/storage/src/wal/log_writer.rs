@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use posthouse_model::fail_points;
 use posthouse_model::ids::Lsn;
 
 use super::Inner;
@@ -262,7 +263,9 @@ impl LogWriter {
     }
 
     fn sync(&mut self) -> Result<(), StorageError> {
-        self.inner.counter.time_sync(|| self.file.sync())?;
+        if !fail_points::skips("fault.sync") {
+            self.inner.counter.time_sync(|| self.file.sync())?;
+        }
         // A sync succeeds even if no start will ever find the file.
         if self.file.file.has_left(&self.file.path) {
             let gone = std::io::Error::other("the file was deleted, moved or replaced while in use");

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use posthouse_model::fail_points;
 use posthouse_model::ids::{Seq, join};
 use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, FLAG_MOVED, Record, stamp};
@@ -201,7 +202,9 @@ impl Filling {
                 }
                 true
             });
+        fail_points::reach("conversion.moving");
         self.hand_over(broker, &records, stopping)?;
+        fail_points::reach("conversion.moved");
         let has_moved = !ranges.is_empty();
         update(broker.services(), &self.former, |state, effects| {
             let Some(queue) = state.machine.queue() else { return };
@@ -260,6 +263,7 @@ impl Filling {
 
     /// Reports that this node has moved its messages.
     fn finish(&mut self, broker: &Broker) {
+        assert!(self.former.lock().has_intake(Intake::Closed), "a finished remainder takes no publishes");
         let definition = &self.successor.definition;
         if let Ok(vhost) = broker.vhost(&definition.vhost) {
             vhost.change(|inner| inner.topology.forget_routes());
@@ -268,6 +272,7 @@ impl Filling {
         if broker.wal().is_some_and(|wal| wal.sync().is_err()) {
             return;
         }
+        fail_points::reach("conversion.emptied");
         let (conversion, nodes) = (broker.conversion_to(self.successor.id, definition), broker.nodes());
         if let Some(conversion) = conversion.filter(|conversion| conversion.filler(&nodes) == Some(nodes.own))
         {

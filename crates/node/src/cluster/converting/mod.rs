@@ -65,6 +65,7 @@ impl Broker {
         let Some(remainders) = self.remainders.get().filter(|_| inner.queues.contains_key(&id)) else {
             return false;
         };
+        assert_ne!(id, successor.id, "a queue that succeeded itself would move its messages forever");
         inner.topology.replace_queue(id, successor.id);
         inner.remainders.insert(id);
         // Its clients have the successor's promise from now on.

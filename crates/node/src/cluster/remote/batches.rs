@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use posthouse_cluster::lanes::{Batch, LaneError, LaneFrame, Turn};
+use posthouse_model::fail_points;
 use posthouse_model::ids::QueueId;
 
 use super::entering::{Entrance, Receipt};
@@ -72,6 +73,9 @@ impl Batches {
                 let mark = turn.mark(self.entrance.refused(receipt));
                 if let Some(mut recorder) = broker.services().recorder() {
                     recorder.end_batch(group, &mark);
+                }
+                if fail_points::skips("fault.majority") {
+                    shard.receiver().apply(&mark);
                 }
             }
             None => self.unanswered.push_back((turn, self.entrance.enter(&batch.parts, &barred))),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::{Apply, Members, Replicas, ReplicasError};
+use posthouse_model::fail_points;
 use posthouse_model::ids::Lsn;
 use posthouse_model::name::Name;
 use posthouse_storage::StorageError;
@@ -131,6 +132,8 @@ impl Broker {
         groups.lead(group, term);
         groups.lanes().bounds(group).inspect(|bounds| bounds.lead(self.services(), self.queues_of(group)));
         self.in_all_queues(group, lead);
+        self.assert_role(group, true);
+        fail_points::reach("handover.leading");
         groups.lanes().book(group).inspect(|book| self.resume_commits(group, book));
         groups.lanes().change_term(group, Some(term));
         groups.note_leader(group, None);
@@ -153,12 +156,25 @@ impl Broker {
             groups.lanes().change_term(group, None);
             groups.lanes().book(group).inspect(|book| self.suspend_commits(group, book));
             self.in_all_queues(group, follow);
+            self.assert_role(group, false);
+            fail_points::reach("handover.stepped_down");
             sessions.iter().for_each(|session| session.position_passed());
         }
         groups.note_leader(group, name);
         GroupId::new(group).into_iter().for_each(|group| self.note_leader(groups, group));
         if let Some(shard) = self.shards.get().and_then(|shards| shards.group(group)) {
             shard.change_leader(leader, false);
+        }
+    }
+
+    /// A queue that had missed a change of role would deliver beside the new leader, or never again. Only builds for
+    /// tests check that, because another pass over all queues prolongs the handover.
+    fn assert_role(&self, group: u16, leads: bool) {
+        if fail_points::IS_BUILT {
+            self.in_all_queues(group, |_, queue| {
+                let (state, name) = (queue.lock(), &queue.definition.name);
+                assert!(state.deleted || state.machine.is_following() != leads, "{name} has kept its role");
+            });
         }
     }
 

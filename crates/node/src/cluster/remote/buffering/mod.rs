@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use posthouse_cluster::lanes::{BATCH_BYTES, Messages, Refused};
 use posthouse_cluster::peers::ONE_PATH;
 use posthouse_cluster::peers::Series;
+use posthouse_model::fail_points;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, with_flags};
 use tracing::{info, warn};
@@ -137,6 +138,7 @@ impl Buffering {
         while let Some((receipt, ticket)) =
             self.storing.pop_front_if(|(receipt, _)| self.entrance.is_safe(receipt))
         {
+            fail_points::reach("buffer.stored");
             ticket.answer(&self.entrance.refused(receipt));
         }
     }
@@ -232,6 +234,7 @@ impl Buffering {
         }
         for (number, refused) in arrived {
             let Some(InLane { copies, was_refusable }) = self.in_lane.remove(&number) else { continue };
+            fail_points::reach("buffer.arrived");
             let refused = if was_refusable { refused } else { Refused::default() };
             copies.iter().for_each(|copies| copies.remove(broker.services(), &refused));
         }
@@ -247,7 +250,10 @@ impl Buffering {
         match reach {
             Reach::Lane if self.in_lane.is_empty() && !is_forwarding => {
                 for (messages, copies) in self.read_step(broker, shards, shard) {
+                    let held: u64 = copies.ranges.iter().map(|(first, last)| last - first + 1).sum();
+                    assert_eq!(held, u64::from(messages.count), "the answer removes exactly what was sent");
                     copies.note_sent();
+                    fail_points::reach("buffer.sending");
                     shard.lock().wants.lane.push(messages, Sent::Buffered(self.next_number));
                     self.in_lane
                         .insert(self.next_number, InLane { copies: vec![copies], was_refusable: false });

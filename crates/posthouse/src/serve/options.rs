@@ -55,6 +55,7 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
             wal: WalOptions {
                 file_bytes: settings.log.file_size,
                 ring_files: usize::from(settings.log.files),
+                kept_bytes: settings.cluster.listen.map_or(0, |_| settings.cluster.log_keep),
                 ..log_options(settings.server.profile)
             },
             undefined_queues: settings.server.undefined_queues,

@@ -6,6 +6,7 @@
 
 mod in_memory;
 pub mod real;
+mod reopening;
 pub mod sim;
 mod with_keys;
 
@@ -67,6 +68,12 @@ pub trait DiskFile: Send + Sync {
     /// Whether it is known that `path` no longer leads to this file.
     fn has_left(&self, _path: &Path) -> bool {
         false
+    }
+
+    /// Returns a handle that takes no file descriptor until the file is changed, if this one takes one. The file must
+    /// stay at `path` until then.
+    fn without_descriptor(&self, _path: &Path) -> Option<Arc<dyn DiskFile>> {
+        None
     }
 
     /// Writes all bytes of `slices`, in order, starting at `offset`. The slices are consumed. After an error any part

@@ -120,6 +120,10 @@ impl DiskFile for RealFile {
         }
     }
 
+    fn without_descriptor(&self, path: &Path) -> Option<Arc<dyn DiskFile>> {
+        Some(super::reopening::Reopening::at(path))
+    }
+
     fn write_at(&self, mut slices: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<()> {
         IoSlice::advance_slices(&mut slices, 0); // drops empty ones: a write of nothing returns 0
         while !slices.is_empty() {

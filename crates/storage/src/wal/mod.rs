@@ -272,9 +272,10 @@ impl Wal {
     /// Returns where the last `bytes` of the log begin, limited to half the size at which [`Self::is_congested`]
     /// becomes true.
     pub fn last_bytes(&self, bytes: u64) -> Lsn {
-        let WalOptions { max_files, file_bytes, .. } = self.inner.options;
-        let end = self.appended().saturating_sub(bytes.min(max_files as u64 * file_bytes / 2));
-        self.inner.ring.lock().last_files(max_files / 2).max(end)
+        let bytes = bytes.min(self.inner.options.max_bytes() / 2);
+        // Small batches take more space in files than they take positions.
+        let by_position = self.appended().saturating_sub(bytes);
+        self.inner.ring.lock().last_files(bytes).max(by_position)
     }
 
     /// Returns the bytes of all log files.

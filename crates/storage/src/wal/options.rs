@@ -21,6 +21,8 @@ pub struct WalOptions {
     /// With more bytes than so many files hold, [`Wal::is_congested`](super::Wal::is_congested) is true until the owner
     /// releases some.
     pub max_files: usize,
+    /// Bytes that the owner may keep for absent replicas. The log is not congested below twice as many.
+    pub kept_bytes: u64,
     /// Bytes of records per batch, at most 1 GiB; a larger record is a batch by itself.
     pub batch_bytes: u64,
     /// Bytes that may be staged and not yet durable before [`Wal::is_congested`](super::Wal::is_congested) is true.
@@ -46,6 +48,7 @@ impl Default for WalOptions {
             ring_files: 8,
             reserve_files: 2,
             max_files: 64,
+            kept_bytes: 0,
             batch_bytes: 4 * 1024 * 1024,
             staging_bytes: 32 * 1024 * 1024,
             settle_delay: Duration::from_millis(10),
@@ -58,6 +61,11 @@ impl Default for WalOptions {
 }
 
 impl WalOptions {
+    /// The bytes of files above which the log is congested.
+    pub(super) fn max_bytes(&self) -> u64 {
+        (self.max_files as u64 * self.file_bytes).max(self.kept_bytes.saturating_mul(2))
+    }
+
     /// The sizes that ordinary files can have, ascending.
     pub(super) fn file_sizes(&self) -> impl Iterator<Item = u64> + use<> {
         let largest = self.file_bytes;

@@ -22,6 +22,9 @@ const ZERO_SYNC: u64 = 4 << 20;
 /// acknowledgements and a checkpoint, which free space.
 const STARTER_FILE_BYTES: [u64; 2] = [256 << 10, 16 << 10];
 
+/// Full files that stay open. A log that is kept for an absent replica may have thousands.
+const OPEN_FILES: usize = 32;
+
 /// A file of the log, open.
 #[derive(Clone)]
 pub(in crate::wal) struct LogFile {
@@ -138,6 +141,16 @@ impl LogFileFactory {
 }
 
 impl LogFile {
+    /// Gives up the file's descriptor if it comes after too many `others`.
+    pub(in crate::wal) fn kept_after(mut self, others: usize) -> Self {
+        if others >= OPEN_FILES
+            && let Some(file) = self.file.without_descriptor(&self.path)
+        {
+            self.file = file;
+        }
+        self
+    }
+
     fn write_header(&self) -> Result<(), StorageError> {
         // The copy first, synced by itself: at every moment one of the two is whole. With it the first batch's
         // sector is cleared, which tells recovery that no batch was ever written here.

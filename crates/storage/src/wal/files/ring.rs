@@ -83,10 +83,13 @@ impl Ring {
         self.sealed.get(self.sealed.len() - ring_files / 4).or(self.sealed.back()).map(|sealed| sealed.first)
     }
 
-    /// Returns where the newest `count` of the sealed files start, or all if there are no more.
-    pub(in crate::wal) fn last_files(&self, count: usize) -> Lsn {
-        let first = self.sealed.len().saturating_sub(count);
-        self.sealed.get(first).map_or(0, |sealed| sealed.first)
+    /// Returns where the newest sealed files start that take `bytes` together; 0 if all of them take less.
+    pub(in crate::wal) fn last_files(&self, mut bytes: u64) -> Lsn {
+        let is_enough = |sealed: &&Sealed| {
+            bytes = bytes.saturating_sub(sealed.file.bytes);
+            bytes == 0
+        };
+        self.sealed.iter().rfind(is_enough).map_or(0, |sealed| sealed.first)
     }
 
     fn job(&mut self, inner: &Inner) -> Option<Job> {
@@ -200,6 +203,7 @@ impl Inner {
             {
                 ring.wanted_bytes = ring.wanted_bytes.max(self.options.file_bytes_after(file.bytes, time));
             }
+            let file = file.kept_after(ring.sealed.len());
             ring.sealed.push_back(Sealed { file, first, end });
             ring.checkpoint_wanted(self.options.ring_files)
         };
@@ -373,9 +377,7 @@ impl Inner {
     fn note_total(&self, ring: &Ring) {
         // Released files do not count: they are about to be reused or removed.
         let free: u64 = ring.free.iter().map(|file| file.bytes).sum();
-        let limit = self.options.max_files as u64 * self.options.file_bytes;
-        // With small files the limit of open files is reached first.
-        let over = ring.total_bytes - free > limit || ring.sealed.len() > self.options.max_files;
+        let over = ring.total_bytes - free > self.options.max_bytes();
         self.over_limit.store(over, Ordering::SeqCst);
     }
 }

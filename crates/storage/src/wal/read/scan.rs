@@ -66,7 +66,8 @@ impl Survey {
             };
             survey.next_number = survey.next_number.max(header.number + 1);
             let first = window.batch_at(FIRST_BATCH_AT, header.salt)?.map(|batch| batch.first);
-            let log_file = LogFile { path, header, bytes, created_as: 0, file };
+            let log_file =
+                LogFile { path, header, bytes, created_as: 0, file }.kept_after(survey.sources.len());
             survey.sources.push(Source { log_file, first, untouched });
         }
         survey.sources.sort_by_key(|source| source.log_file.header.number);

@@ -183,6 +183,7 @@ fn small() -> WalOptions {
         ring_files: 4,
         reserve_files: 1,
         max_files: 64,
+        kept_bytes: 0,
         batch_bytes: 4096,
         staging_bytes: 64 * 1024,
         settle_delay: Duration::from_millis(1),

@@ -6,6 +6,7 @@ mod any_node;
 mod audit;
 mod backups;
 mod bridges;
+mod catching_up;
 mod classic;
 mod conflicts;
 mod consuming;

@@ -3,6 +3,9 @@
 //! A snapshot reflects the state at one entry. It is sent in parts over dedicated connections, and the receiver checks
 //! and stores each part before accepting the next. It replaces the receiver's state only when complete.
 //!
+//! The first parts are its *outline*: everything but the messages. The receiver compares that with what it has, and the
+//! other parts have only the messages that it lacks. Nodes of protocol 9 know no outline, and get or send everything.
+//!
 //! Checkpoints then record the snapshot's last entry in a note: the log may still contain older entries, and must
 //! continue after that one.
 //!
@@ -33,12 +36,40 @@ const VERSION: u8 = 1;
 
 /// A snapshot being sent to another node.
 pub trait Outgoing: Send + 'static {
+    /// Returns the next part of the outline; `None` after the last. [`Self::next`] leaves out what this has returned.
+    fn outline(&mut self) -> Option<Vec<Bytes>>;
+
+    /// Leaves out all messages but those that the receiver has [asked for](Need::Messages), after the outline.
+    ///
+    /// # Errors
+    /// Its answer is malformed.
+    fn limit_to(&mut self, lacking: Bytes) -> io::Result<()>;
+
     /// Returns the next part as a list of buffers, at most a few MiB unless one message is larger; `None` after the
     /// last. May read files.
     ///
     /// # Errors
     /// The files cannot be read now.
     fn next(&mut self) -> io::Result<Option<Vec<Bytes>>>;
+}
+
+/// Which of a receiver's messages have the numbers that they have in a snapshot. A group that is recovered from a
+/// minority may assign numbers again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Reuse {
+    /// Those of its replica.
+    pub own: bool,
+    /// Those of interrupted snapshots.
+    pub interrupted: bool,
+}
+
+/// What a receiver needs to complete a snapshot.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Need {
+    /// The messages that this describes for [`Outgoing::limit_to`].
+    Messages(Bytes),
+    /// So many more bytes of disk space. It refuses the snapshot.
+    Space(u64),
 }
 
 /// A snapshot being received. Dropping it discards the stored parts.
@@ -49,11 +80,18 @@ pub trait Incoming: Send + 'static {
     /// The part is malformed or cannot be stored.
     fn take(&mut self, part: Bytes) -> io::Result<()>;
 
-    /// Checks that nothing is missing, after the last part. [`Self::install`] must succeed then.
+    /// Begins another snapshot, and keeps the messages that have arrived for it.
+    fn restart(&mut self);
+
+    /// Compares the outline with what this node has. Messages that it does not ask for must stay until the snapshot is
+    /// installed, although the replica may change. May read and write files.
     ///
     /// # Errors
-    /// The snapshot is incomplete.
-    fn check(&mut self) -> io::Result<()>;
+    /// The disk failed, or the node is stopping.
+    fn compare(&mut self, reuse: Reuse) -> io::Result<Need>;
+
+    /// Returns about how many bytes of messages it still lacks, after [`Self::compare`].
+    fn lacking_bytes(&self) -> u64;
 
     /// Replaces the replica's state, as of this entry. Returns when that is durable; an earlier crash leaves either the
     /// old state or the snapshot.

@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use posthouse_model::fuzzing::{key_and_value, round_trip};
 use posthouse_storage::wal::{RaftHead, RaftKind};
 
+use crate::consensus::copies::{Offer, decode_need, encode_need};
 pub use crate::consensus::messages::fuzz as consensus;
 use crate::consuming::{ConsumingFrame, read_progress};
 use crate::copying;
@@ -46,11 +47,13 @@ pub fn joining(input: &[u8]) {
     black_box(addresses::decode(input).count());
 }
 
-/// Reads a node's condition, the nodes that it reaches, and the progress of a stream's reader.
+/// Reads a node's condition, the nodes that it reaches, the progress of a stream's reader, and a snapshot's offer.
 pub fn answers(input: &[u8]) {
     round_trip(input, Condition::decode, Condition::encode);
     round_trip(input, |bytes| Some(reaching::decode(bytes)), reaching::encode);
     black_box(read_progress(Bytes::copy_from_slice(input)).is_ok());
+    round_trip(input, Offer::decode, Offer::encode);
+    round_trip(input, decode_need, encode_need);
 }
 
 /// Reads a record of a replication group's log, and the group's members.

@@ -29,6 +29,6 @@ pub use log::group_log::ReplicaLost;
 pub use log::log_store::LogStore;
 pub use log::logs::{LogOptions, Logs, Replay};
 pub use replicas::{
-    AddedGroups, Apply, GroupMembers, Members, Placed, RecoveredGroup, RecoveryError, ReplicaStatus,
+    AddedGroups, Apply, GroupMembers, Lag, Members, Placed, RecoveredGroup, RecoveryError, ReplicaStatus,
     Replicas, ReplicasError, Role,
 };

@@ -1,8 +1,9 @@
 //! Raft between nodes: carries openraft's requests and responses as frames over the links.
 
+mod arrivals;
 mod catching_up;
 mod commit_notices;
-mod copies;
+pub(crate) mod copies;
 mod fence;
 mod lost;
 mod members;
@@ -15,8 +16,9 @@ mod succession;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use arrivals::Arrivals;
 pub(crate) use catching_up::catch_up;
-pub(crate) use copies::{Arrivals, QueuesCopy};
+pub(crate) use copies::{Pace, QueuesCopy};
 pub(crate) use fence::Fence;
 pub(crate) use lost::{Lost, ask_to_leave, wait_until_removed};
 pub use members::Wanted;

@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::commit_notices;
-use super::copies::{self, StateCopy};
+use super::copies::{self, Pace, StateCopy};
 use super::messages::{Copy, Message};
 use crate::group::{Change, Types};
 use crate::link::kind;
@@ -44,16 +44,29 @@ const COPY_TIME: Duration = Duration::from_secs(600);
 pub(crate) struct Network<D> {
     peers: Peers,
     group: u16,
+    pace: Pace,
     state: PhantomData<fn() -> D>,
 }
 
 impl<D> Network<D> {
     pub(crate) fn new(peers: Peers, group: u16) -> Self {
-        Self { peers, group, state: PhantomData }
+        Self { peers, group, pace: Pace::default(), state: PhantomData }
+    }
+
+    /// Limits the rate of snapshots.
+    pub(crate) fn with_pace(self, pace: Pace) -> Self {
+        Self { pace, ..self }
     }
 
     fn way(&self, to: u64, purpose: Purpose) -> Route<D> {
-        Route { peers: self.peers.clone(), group: self.group, to, purpose, state: PhantomData }
+        Route {
+            peers: self.peers.clone(),
+            group: self.group,
+            to,
+            purpose,
+            pace: self.pace.clone(),
+            state: PhantomData,
+        }
     }
 }
 
@@ -76,6 +89,7 @@ pub(crate) struct Route<D> {
     to: u64,
     /// The connection used for entries. Votes use the control connection.
     purpose: Purpose,
+    pace: Pace,
     state: PhantomData<fn() -> D>,
 }
 
@@ -198,7 +212,9 @@ impl<D: StateCopy> RaftNetworkV2<Types> for Route<D> {
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let Self { peers, group, to, .. } = &*self;
-        let way = copies::Route { peers: peers.clone(), group: *group, to: *to };
+        let term = u32::try_from(vote.leader_id.term).map_err(unreachable)?;
+        let (last, pace) = (snapshot.meta.last_log_id.map_or(0, |id| id.index), self.pace.clone());
+        let way = copies::Route { peers: peers.clone(), group: *group, to: *to, term, last, pace };
         let send = async {
             if !peers.can_ask(*to, D::PURPOSE) {
                 // The node may be down for a long time, and needs a fresh snapshot when it returns.

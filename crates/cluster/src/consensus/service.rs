@@ -12,7 +12,7 @@ use openraft::{Raft, ReadPolicy, Snapshot};
 use posthouse_model::lasting;
 use posthouse_model::sync::RwLock;
 
-use super::copies::StateCopy;
+use super::copies::{Offer, StateCopy};
 use super::fence::Fence;
 use super::lost::Lost;
 use super::messages::{Copy, Message};
@@ -30,13 +30,14 @@ pub(crate) struct Groups(Arc<RwLock<BTreeMap<u16, Replica>>>);
 type Replica = Arc<dyn Fn(u64, Frame) -> Answer + Send + Sync>;
 
 /// Request kinds whose frames carry a group number.
-pub(crate) const KINDS: [u8; 10] = [
+pub(crate) const KINDS: [u8; 11] = [
     kind::PRE_VOTE,
     kind::VOTE,
     kind::APPEND,
     kind::TRANSFER,
     kind::COPY,
     kind::PART,
+    kind::OFFER,
     kind::FLOOR,
     kind::LOST,
     kind::READ,
@@ -100,6 +101,13 @@ pub(crate) fn floor<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>) -> Option
     metrics.replication.as_ref()?.values().map(has).min()
 }
 
+/// A replica's term, and that of its last applied entry.
+fn terms<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>) -> (u64, Option<u32>) {
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    (metrics.current_term, metrics.last_applied.and_then(|id| id.leader_id.term.try_into().ok()))
+}
+
 /// Returns the last committed entry; `None` unless this replica is certain to be the leader. It asks a majority,
 /// because a [successor](super::succession) does not wait for its lease to end.
 pub(super) async fn committed<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>) -> Option<u64> {
@@ -136,6 +144,11 @@ where
             vote.encode()
         }
         kind::PART => Ok(M::SnapshotData::take(arrivals, body).await?),
+        kind::OFFER => {
+            let (term, applied_term) = terms(&raft);
+            let offer = Offer::decode(&body).filter(|offer| u64::from(offer.term) >= term)?;
+            Ok(M::SnapshotData::compare(arrivals, offer, applied_term).await?)
+        }
         kind::FLOOR => Ok(Bytes::copy_from_slice(&floor(&raft)?.to_le_bytes())),
         kind::READ => Ok(Bytes::copy_from_slice(&committed(&raft).await?.to_le_bytes())),
         _ => return None,

@@ -20,6 +20,10 @@ pub const FORWARD: u8 = 0x17;
 pub const FLOOR: u8 = 0x19;
 /// A part of a snapshot that is too large for one request.
 pub const PART: u8 = 0x1a;
+/// Which messages of a snapshot does the node lack? Since protocol 10, as is the next.
+pub const OFFER: u8 = 0x68;
+/// How many bytes does a group's log have from an entry on?
+pub const BEHIND: u8 = 0x69;
 /// Asks a group to remove a replica that has lost records or will discard them. Only the leader responds, once the
 /// replica is removed.
 pub const LOST: u8 = 0x1c;

@@ -26,7 +26,7 @@ pub(super) struct Machine {
     group: u16,
     log: Log,
     apply: Arc<dyn Apply>,
-    progress: Arc<Progress>,
+    pub(super) progress: Arc<Progress>,
     applied: Option<LogIdOf<Types>>,
     members: StoredMembershipOf<Types>,
     /// Persists the membership; absent on a standalone node.

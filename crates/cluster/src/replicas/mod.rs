@@ -6,6 +6,7 @@
 mod alone;
 mod damage;
 mod healing;
+mod lag;
 mod leadership;
 mod machine;
 mod progress;
@@ -37,16 +38,17 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::consensus::{Wanted, catch_up, is_of};
+use crate::consensus::{Pace, Wanted, catch_up, is_of};
 use crate::copying::{Incoming, Outgoing};
 use crate::group::{Timing, Types};
-use crate::link::kind::{DRAINED, INSPECT, LEADING, RECOVER};
+use crate::link::kind::{BEHIND, DRAINED, INSPECT, LEADING, RECOVER};
 use crate::log::entry::EntryId;
 use crate::log::group_log::ReplicaLost;
 use crate::log::logs::Logs;
 use crate::peers::Peers;
 use crate::placement::Placement;
 use crate::tasks::{Beat, spawn};
+pub use lag::Lag;
 use leadership::Fitness;
 pub use recovery::{RecoveredGroup, RecoveryError};
 use replica::Replica;
@@ -145,6 +147,8 @@ pub struct Members {
     pub store: Arc<MetaStore>,
     /// Heartbeat and election timing.
     pub timing: Timing,
+    /// Bytes per second of all snapshots that this node sends; 0 for no limit.
+    pub catch_up_rate: u64,
     /// Bytes of this node's log, across all groups, retained for lagging replicas. Replicas further behind get a
     /// snapshot.
     pub log_keep: u64,
@@ -186,6 +190,7 @@ struct Context {
     fitness: Arc<Fitness>,
     reports: Reports,
     beat: Beat,
+    pace: Pace,
 }
 
 impl Replicas {
@@ -237,13 +242,15 @@ impl Replicas {
         members: Option<&Members>,
     ) -> Result<Self, ReplicasError> {
         let (apply, fitness, reports) = (Arc::clone(apply), Arc::default(), Reports::default());
-        let beat = Beat::new();
-        let context = Arc::new(Context { logs, apply, members: members.cloned(), fitness, reports, beat });
+        let (beat, pace) = (Beat::new(), Pace::new(members.map_or(0, |members| members.catch_up_rate)));
+        let context =
+            Arc::new(Context { logs, apply, members: members.cloned(), fitness, reports, beat, pace });
         let slots = Arc::new(Slots::default());
         let first = slots.add(&context, groups.iter().copied());
         if let Some(members) = members {
             members.peers.serve(DRAINED, context.fitness.clone());
             members.peers.serve(LEADING, slots.clone());
+            members.peers.serve(BEHIND, Arc::new(lag::LogExtents(slots.clone())));
             spawn(lasting::task(
                 "replicas",
                 reports::collect(Arc::clone(&context), members.clone(), slots.clone()),

@@ -9,6 +9,7 @@ use openraft::type_config::alias::SnapshotMetaOf;
 use posthouse_model::sync::Mutex;
 use tokio::sync::{Mutex as Turn, MutexGuard, watch};
 
+use super::lag::Lag;
 use crate::group::Types;
 
 /// The last entry that a replica's queues have, and the group's members as of that entry.
@@ -24,6 +25,8 @@ pub(super) struct Progress {
     pub(super) queued: AtomicU64,
     /// The replica is running and can serve snapshots.
     pub(super) has_started: AtomicBool,
+    /// As it was last measured.
+    pub(super) lag: Mutex<Lag>,
     /// Number of snapshots being installed: one or none.
     installing: watch::Sender<usize>,
     /// The last entry of each snapshot being sent, by a unique number.

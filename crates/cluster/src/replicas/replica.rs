@@ -17,6 +17,7 @@ use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::time::{sleep, timeout};
 
 use super::alone::Alone;
+use super::lag::Gauge;
 use super::leadership::Balancer;
 use super::machine::Machine;
 use super::progress::{Position, Progress};
@@ -226,7 +227,7 @@ impl Replica {
 
 /// Starts openraft, and lets the rest of the group reach it.
 async fn start_raft(
-    Context { logs, apply, members, .. }: &Context,
+    Context { logs, apply, members, beat, pace, .. }: &Context,
     group: u16,
     store: LogStore,
     machine: Machine,
@@ -240,10 +241,14 @@ async fn start_raft(
     let fence = Fence(logs.fence(group));
     let has_reached_fence = logs.log(group)?.with(|log| log.last()) >= fence.0;
     let config = Arc::new(Config { enable_elect: has_reached_fence, ..(*config).clone() });
-    let network = Network::<QueuesCopy>::new(peers.clone(), group);
+    let network = Network::<QueuesCopy>::new(peers.clone(), group).with_pace(pace.clone());
+    let (log, progress) = (logs.log(group)?, Arc::clone(&machine.progress));
     let raft = Raft::new(peers.identity().node, config, network, store, machine).await;
     let (raft, apply) = (raft.map_err(ReplicasError::of(group))?, Arc::clone(apply));
-    peers.add_replica(group, raft.clone(), Arrivals::new(group, move || apply.receive(group)), lost, fence);
+    let arrivals = Arrivals::new(group, move || apply.receive(group));
+    peers.add_replica(group, raft.clone(), arrivals.clone(), lost, fence);
+    let gauge = Gauge { raft: raft.clone(), peers: peers.clone(), log, arrivals, progress };
+    spawn(lasting::task("replicas", gauge.run(*beat)));
     spawn(lasting::task("replicas", fence.enable_elections(raft.clone())));
     Ok(raft)
 }

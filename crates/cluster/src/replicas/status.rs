@@ -4,6 +4,7 @@ use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 
 use super::Replicas;
+use super::lag::Lag;
 use super::replica::Replica;
 use super::slot::Slot;
 
@@ -27,6 +28,8 @@ pub struct ReplicaStatus {
     pub snapshot_index: u64,
     /// How often this node's replica of the group has failed since the node started.
     pub failures: u64,
+    /// How far it was behind its leader, up to a second ago.
+    pub lag: Lag,
 }
 
 impl ReplicaStatus {
@@ -70,6 +73,7 @@ impl Replica {
                 ServerState::Learner => "learner",
                 ServerState::Shutdown => "noproc",
             },
+            lag: *self.progress.lag.lock(),
             term: metrics.current_term,
             last_index: metrics.last_log_index.unwrap_or_default(),
             commit_index: metrics.local_committed.map_or(0, |id| id.index),

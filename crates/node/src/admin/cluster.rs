@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 use crate::admin::all_nodes::Inquiry;
+use crate::admin::health::Defect;
 use crate::admin::relay::{BRIEF_TIME, Command};
 use crate::broker::Broker;
 use crate::cluster::nodes::{Membership, NodeNumber};
@@ -50,6 +51,10 @@ pub struct ReplicaRow {
     pub snapshot_index: Option<u64>,
     /// How often it has failed since its node started.
     pub failures: Option<u64>,
+    /// Whether it needs a snapshot, or is far behind in the log.
+    pub catching_up: Option<bool>,
+    /// About how many bytes it has yet to get from its leader or to apply.
+    pub bytes_behind: Option<u64>,
 }
 
 impl ReplicaRow {
@@ -99,6 +104,8 @@ pub fn own_replicas(broker: &Broker) -> Vec<ReplicaRow> {
             applied_index: known(status.applied_index),
             snapshot_index: known(status.snapshot_index),
             failures: (status.group != DEFINITIONS).then_some(status.failures),
+            catching_up: (status.state != ReplicaStatus::FAILED).then_some(status.lag.is_catching_up),
+            bytes_behind: status.lag.bytes,
         }
     };
     own_statuses(broker).map(row).collect()
@@ -120,6 +127,23 @@ pub fn failed_groups(broker: &Broker) -> Vec<u16> {
         .filter(|status| status.state == ReplicaStatus::FAILED)
         .map(|status| status.group)
         .collect()
+}
+
+/// Describes the replicas on this node that are far behind, if there are any.
+pub(super) fn lag_defect(broker: &Broker) -> Option<Defect> {
+    let behind: Vec<_> = own_statuses(broker).filter(|status| status.lag.is_catching_up).collect();
+    let missing = behind.iter().map(|status| status.lag.missing_space).max()?;
+    let groups = behind.iter().map(|status| status.group.to_string()).collect::<Vec<_>>().join(", ");
+    let outlook = match (missing, behind.iter().map(|status| status.lag.bytes).sum::<Option<u64>>()) {
+        (1.., _) => format!("cannot catch up without at least {missing} more bytes of disk space"),
+        (0, Some(bytes)) => format!("are catching up, and {bytes} bytes behind"),
+        (0, None) => "are catching up".to_owned(),
+    };
+    // Its clients are served by the leaders meanwhile.
+    Some(Defect {
+        reason: format!("replicas on this node {outlook} (groups: {groups})"),
+        is_unready: missing > 0,
+    })
 }
 
 /// Why the consumers of a recovered group are disconnected: their acknowledgements could remove other messages.

@@ -50,6 +50,7 @@ pub struct Defect {
 /// The defects of this node. Probes call this, so it neither asks other nodes nor waits for the disk.
 pub fn defects(broker: &Broker) -> Vec<Defect> {
     let mut found = Vec::new();
+    found.extend(super::cluster::lag_defect(broker));
     if !failed_groups(broker).is_empty() {
         let reason = "replicas on this node have failed, and do not run again yet".to_owned();
         found.push(Defect { reason, is_unready: true });

@@ -110,7 +110,7 @@ pub(crate) fn page_out(queue: &QueueHandle, segments: &SegmentStore, over_budget
     paging::in_turns(queue, plan, |writes| write(queue, segments, writes));
 }
 
-pub(super) fn write(
+pub(crate) fn write(
     queue: &QueueHandle,
     segments: &SegmentStore,
     writes: Vec<ToStore>,

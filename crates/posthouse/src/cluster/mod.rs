@@ -201,7 +201,7 @@ impl Prepared {
             return Err(has_no_cluster(&self.data_dir));
         }
         let own_name = broker.settings().node_name.clone();
-        let config::Cluster { log_keep, buffer_limit, groups, replicas, zone, .. } = self.settings.clone();
+        let config::Cluster { buffer_limit, groups, replicas, zone, .. } = self.settings.clone();
         let (peers, cluster) = runtime.block_on(self.find_others(&mut file, &own_name, tls, links))?;
         broker.join(nodes(&cluster, &own_name)?);
         if cluster.has_only_first_member() {
@@ -249,7 +249,7 @@ impl Prepared {
         }
         node.wait_for_first_definitions(&self.waiting);
         node.definitions.share_formerly_own();
-        let members = node.members_of_groups(broker, founders, log_keep);
+        let members = node.members_of_groups(broker, founders, &self.settings);
         broker.join_groups(&members, directory.clone(), is_survivor).map_err(text)?;
         if is_survivor {
             node.members.file.lock().set_forced(None).map_err(text)?;
@@ -423,10 +423,26 @@ fn text(error: impl std::fmt::Display) -> String {
 }
 
 impl Node {
-    fn members_of_groups(&self, broker: &Broker, founders: BTreeSet<u64>, log_keep: u64) -> Members {
+    fn members_of_groups(
+        &self,
+        broker: &Broker,
+        founders: BTreeSet<u64>,
+        settings: &config::Cluster,
+    ) -> Members {
+        let config::Cluster { catch_up_rate, log_keep, .. } = *settings;
         let (wanted, placed) = (self.members.want.subscribe(), self.members.place.subscribe());
         let (peers, store, added) = (self.peers.clone(), broker.store().shared_meta(), broker.added_groups());
-        Members { peers, founders, added, wanted, placed, store, timing: Timing::default(), log_keep }
+        Members {
+            peers,
+            founders,
+            added,
+            wanted,
+            placed,
+            store,
+            timing: Timing::default(),
+            catch_up_rate,
+            log_keep,
+        }
     }
 
     /// Accepts forwarded messages and joining nodes, takes part in the placement, and reports its condition. Before its

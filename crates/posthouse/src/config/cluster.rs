@@ -28,6 +28,8 @@ pub(crate) struct Cluster {
     pub(crate) expect: usize,
     /// Bytes of the log retained for offline nodes.
     pub(crate) log_keep: u64,
+    /// Bytes per second of the snapshots that this node sends; 0 for no limit.
+    pub(crate) catch_up_rate: u64,
     /// Bytes of message bodies buffered for each classic queue of a node that is down.
     pub(crate) buffer_limit: u64,
     /// The cluster grows to so many replication groups.
@@ -47,6 +49,7 @@ impl Default for Cluster {
             secret_file: None,
             expect: 0,
             log_keep: 2 << 30,
+            catch_up_rate: 0,
             buffer_limit: 1 << 30,
             groups: FIRST_GROUPS.get(),
             replicas: None,

@@ -43,6 +43,8 @@ pub(super) struct Files {
     accounts: BTreeMap<SegmentId, Account>,
     /// References to each live shared block, by file and offset. For its file it counts once.
     shared: HashMap<(SegmentId, u32), u32>,
+    /// Further references to live blocks, for a while.
+    lent: BTreeMap<(SegmentId, u32), u32>,
 }
 
 impl Files {
@@ -119,6 +121,15 @@ impl Files {
         references.map(|references| *references += 1).is_some()
     }
 
+    /// Adds a reference to a live block; false when its file is known to be damaged.
+    pub(super) fn lend(&mut self, location: &Location) -> bool {
+        let is_sound = self.accounts.get(&location.file).is_some_and(|account| !account.set_aside);
+        if is_sound {
+            *self.lent.entry((location.file, location.offset)).or_default() += 1;
+        }
+        is_sound
+    }
+
     /// Notes that nothing more is appended; returns whether the file is dead.
     pub(super) fn close(&mut self, id: SegmentId) -> bool {
         let Some(account) = self.accounts.get_mut(&id) else { return false };
@@ -128,6 +139,10 @@ impl Files {
 
     /// Releases a block, or a reference to a shared one; returns whether the file is dead.
     pub(super) fn release(&mut self, location: &Location) -> bool {
+        if let Some(lent) = self.lent.remove(&(location.file, location.offset)) {
+            self.lent.extend((lent > 1).then_some(((location.file, location.offset), lent - 1)));
+            return false;
+        }
         if location.shared {
             let place = (location.file, location.offset);
             let references = self.shared.get_mut(&place);

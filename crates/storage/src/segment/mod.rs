@@ -291,6 +291,12 @@ impl SegmentStore {
         self.files.lock().add(location);
     }
 
+    /// Keeps a live block until it is [released](Self::release) once more. Returns false, and does nothing, if its file
+    /// is known to be damaged.
+    pub fn lend(&self, location: &Location) -> bool {
+        self.files.lock().lend(location)
+    }
+
     /// Releases a block, or one queue's reference to a shared one. Before this call, remove the location from the
     /// queue's state, from which checkpoints are made. A reader that still uses the location may get an error for which
     /// [`is_gone`] is true.

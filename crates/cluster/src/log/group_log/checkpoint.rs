@@ -59,7 +59,7 @@ impl GroupLog {
         let is_in_memory = self.recent.len() as u64 == self.entries.end - self.entries.start;
         // Unapplied entries must stay in order: otherwise recovery could find the last of them, followed by all of them
         // again.
-        if let Some(&(_, oldest)) = self.anchors.front()
+        if let Some(&(_, oldest, _)) = self.anchors.front()
             && is_in_memory
             && !self.has_unapplied
             && self.recent_bytes as u64 * GAIN <= target.saturating_sub(oldest)

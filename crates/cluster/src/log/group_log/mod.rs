@@ -69,8 +69,11 @@ pub(crate) struct GroupLog {
     recent: VecDeque<(Lsn, Entry)>,
     /// Bytes of memory that they take.
     recent_bytes: usize,
-    /// Some entries' indexes and positions. The first is that of the first entry, or of one before it.
-    anchors: VecDeque<(u64, Lsn)>,
+    /// Some entries' indexes and positions, with `total_bytes` before them. The first is that of the first entry, or of
+    /// one before it.
+    anchors: VecDeque<(u64, Lsn, u64)>,
+    /// Bytes of the contents of all entries that it has had.
+    total_bytes: u64,
     /// Bytes of entries since the last anchor.
     since_anchor: usize,
     /// How often entries were removed from the end.
@@ -108,6 +111,7 @@ impl GroupLog {
             recent: VecDeque::new(),
             recent_bytes: 0,
             anchors: VecDeque::new(),
+            total_bytes: 0,
             since_anchor: 0,
             truncations: 0,
             last_record: None,
@@ -303,6 +307,16 @@ impl GroupLog {
         after.checked_sub(1).and_then(|at| self.anchors.get(at)).map_or(0, |anchor| anchor.1)
     }
 
+    /// The bytes of the entries from `index` on that are here. Those that have left memory count from an anchor on.
+    pub(crate) fn bytes_from(&self, index: u64) -> u64 {
+        let count = self.entries.end.saturating_sub(index.max(self.entries.start)) as usize;
+        if count <= self.recent.len() {
+            return self.recent.iter().rev().take(count).map(|(_, entry)| entry.content.len() as u64).sum();
+        }
+        let anchor = self.anchors.partition_point(|anchor| anchor.0 <= index).saturating_sub(1);
+        self.anchors.get(anchor).map_or(0, |anchor| self.total_bytes - anchor.2)
+    }
+
     /// A position at or below that of the entry at `index`, which is here.
     pub(crate) fn lower_bound(&self, index: u64) -> Lsn {
         let recent_from = self.entries.end - self.recent.len() as u64;
@@ -355,9 +369,10 @@ impl GroupLog {
 
     fn hold(&mut self, lsn: Lsn, entry: Entry) {
         if self.anchors.is_empty() || self.since_anchor >= ANCHOR_BYTES {
-            self.anchors.push_back((entry.id.index, lsn));
+            self.anchors.push_back((entry.id.index, lsn, self.total_bytes));
             self.since_anchor = 0;
         }
+        self.total_bytes += entry.content.len() as u64;
         self.since_anchor += entry.content.len() + ENTRY_BYTES;
         self.recent_bytes += memory_bytes(&entry);
         self.recent.push_back((lsn, entry));

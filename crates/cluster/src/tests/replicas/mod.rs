@@ -30,7 +30,7 @@ use tokio::sync::watch;
 use super::recovery::{QUEUE, changes, new_disk};
 use super::simulated_disk::NoEvents;
 use crate::consensus::Wanted;
-use crate::copying::{self, Incoming, Outgoing};
+use crate::copying::{self, Incoming, Need, Outgoing, Reuse};
 use crate::group::Timing;
 use crate::link::{Identity, Secret};
 use crate::log::entry::EntryId;
@@ -88,6 +88,14 @@ struct Copy {
 }
 
 impl Outgoing for Copy {
+    fn outline(&mut self) -> Option<Vec<Bytes>> {
+        None
+    }
+
+    fn limit_to(&mut self, _: Bytes) -> io::Result<()> {
+        Ok(())
+    }
+
     fn next(&mut self) -> io::Result<Option<Vec<Bytes>>> {
         let first = self.parts.drain(..self.parts.len().min(1)).next();
         Ok(first.map(|byte| vec![Bytes::new(), Bytes::copy_from_slice(&[byte])]))
@@ -100,13 +108,21 @@ impl Incoming for Copy {
         Ok(())
     }
 
-    fn check(&mut self) -> io::Result<()> {
-        assert_eq!(self.parts.len(), 8);
-        Ok(())
+    fn restart(&mut self) {
+        self.parts.clear();
+    }
+
+    fn compare(&mut self, _: Reuse) -> io::Result<Need> {
+        Ok(Need::Messages(Bytes::new()))
+    }
+
+    fn lacking_bytes(&self) -> u64 {
+        8 - self.parts.len() as u64
     }
 
     fn install(self: Box<Self>, last: EntryId) -> io::Result<()> {
         let Self { queue, parts } = *self;
+        assert_eq!(parts.len(), 8);
         let (queue, group) = queue.unwrap();
         let queue = queue.upgrade().ok_or_else(|| io::Error::other("killed"))?;
         let change = || {
@@ -378,7 +394,17 @@ impl Linked {
         let (founders, wanted, store) = (self.founders.clone(), self.wanted.clone(), self.store.clone());
         let placed = self.placed.clone();
         let added = watch::channel(Default::default()).1;
-        let members = Members { peers, founders, added, wanted, placed, store, timing, log_keep: LOG_KEEP };
+        let members = Members {
+            peers,
+            founders,
+            added,
+            wanted,
+            placed,
+            store,
+            timing,
+            catch_up_rate: 0,
+            log_keep: LOG_KEEP,
+        };
         let (node, _) = start_with(&self.disk, Some(&members));
         self.running = Some((links, node));
     }

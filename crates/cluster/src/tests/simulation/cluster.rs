@@ -97,6 +97,8 @@ impl Cluster {
             placed: node.placed.subscribe(),
             store: node.meta.clone(),
             timing: Timing { calm: Duration::from_secs(2), ..Timing::default() },
+            // So slow that faults interrupt snapshots.
+            catch_up_rate: 20_000,
             log_keep: self.log_keep,
         };
         let owner = u64::from(node.boot) * NODES as u64 + at as u64;
@@ -250,6 +252,7 @@ impl Cluster {
                 entries: history.len(),
                 terms: history.terms(),
                 copies,
+                reused: history.reused,
                 discards,
             });
         }

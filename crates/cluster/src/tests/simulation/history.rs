@@ -17,6 +17,9 @@ pub(super) struct History {
     /// Snapshots that were installed, and replicas that were discarded.
     pub(super) copies: u64,
     pub(super) discards: u64,
+    /// Snapshots that were offered, and their messages that did not have to be sent.
+    pub(super) offers: u64,
+    pub(super) reused: u64,
 }
 
 impl History {
@@ -40,6 +43,17 @@ impl History {
         }
         let committed = self.committed.get(position as usize - 1);
         assert_eq!(committed, Some(&(proposal as usize)), "the proposal at position {position}");
+    }
+
+    /// Checks that an installed snapshot has only messages that were committed under their numbers.
+    pub(super) fn note_copy(&mut self, facts: &[Fact]) {
+        self.copies += 1;
+        for message in facts.iter().filter(|fact| matches!(fact, Fact::Entered(..))) {
+            assert!(
+                self.committed().any(|change| change.facts.contains(message)),
+                "{message:?} in a snapshot"
+            );
+        }
     }
 
     /// Checks that a term has one leader, and that the newest leader has all that was ever committed.

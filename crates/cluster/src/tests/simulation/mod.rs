@@ -10,6 +10,7 @@
 mod change;
 mod clients;
 mod cluster;
+mod copies;
 mod faults;
 mod history;
 mod network;
@@ -57,6 +58,7 @@ struct Totals {
     entries: u64,
     terms: u64,
     copies: u64,
+    reused: u64,
     discards: u64,
 }
 
@@ -66,6 +68,7 @@ impl Totals {
         self.entries += other.entries;
         self.terms += other.terms;
         self.copies += other.copies;
+        self.reused += other.reused;
         self.discards += other.discards;
     }
 }
@@ -120,6 +123,7 @@ fn nothing_confirmed_is_lost_and_nothing_enters_twice() {
     let totals = run_all((0..super::cases(30, 100_000).into()).chain(FAILED_ONCE));
     let Totals { entries, terms, copies, discards, .. } = totals;
     assert!(entries > 1000 && terms > 100 && copies > 0 && discards > 0, "too little happens: {totals:?}");
+    assert!(totals.reused > 0, "all snapshots are sent whole");
 }
 
 #[test]

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use posthouse_model::ids::{Lsn, QueueId, Seq};
 use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_queue::notes::Note;
@@ -20,6 +19,7 @@ use posthouse_storage::wal::{Wal, WalOptions};
 
 use super::GROUPS;
 use super::change::{self, Fact, queue_of};
+use super::copies::{Received, Sent};
 use super::history::History;
 use super::replica::Replica;
 use super::scheduler::{self, Owner};
@@ -53,7 +53,7 @@ pub(super) struct State {
     logs: Arc<Logs>,
     groups: BTreeMap<u16, Mutex<Replica>>,
     copying: Mutex<BTreeMap<Vec<u8>, Vec<u8>>>,
-    histories: Histories,
+    pub(super) histories: Histories,
 }
 
 /// Files so small that they change all the time.
@@ -136,7 +136,12 @@ impl State {
     }
 
     /// Replaces a group's state, together with notes about that.
-    fn replace(&self, group: u16, facts: Vec<Fact>, notes: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) {
+    pub(super) fn replace(
+        &self,
+        group: u16,
+        facts: Vec<Fact>,
+        notes: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
+    ) {
         let change = || {
             self.replica(group).replace(facts);
             let mut copying = self.copying.lock();
@@ -167,50 +172,17 @@ impl Apply for State {
     }
 
     fn copy(&self, group: u16) -> Box<dyn Outgoing> {
-        Box::new(Copy { to: self.own.clone(), group, facts: self.replica(group).facts() })
+        Box::new(Sent::new(group, self.replica(group).facts()))
     }
 
     fn receive(&self, group: u16) -> io::Result<Box<dyn Incoming>> {
-        Ok(Box::new(Copy { to: self.own.clone(), group, facts: Vec::new() }))
+        Ok(Box::new(Received::new(self.own.clone(), group)))
     }
 
     fn begin_anew(&self, group: u16, from: Lsn, fence: Option<EntryId>) -> io::Result<()> {
         let fence = fence.map(|fence| copying::to_note_fence(group, fence));
         self.replace(group, Vec::new(), fence.into_iter().chain([copying::to_note_anew(group, from)]));
         self.histories[&group].lock().discards += 1;
-        Ok(())
-    }
-}
-
-/// A snapshot, sent in parts of a few notes.
-struct Copy {
-    to: Weak<State>,
-    group: u16,
-    facts: Vec<Fact>,
-}
-
-impl Outgoing for Copy {
-    fn next(&mut self) -> io::Result<Option<Vec<Bytes>>> {
-        let part: Vec<Fact> = self.facts.drain(..self.facts.len().min(8)).collect();
-        Ok((!part.is_empty()).then(|| vec![change::encode(self.group, &part)]))
-    }
-}
-
-impl Incoming for Copy {
-    fn take(&mut self, part: Bytes) -> io::Result<()> {
-        self.facts.extend(change::decode(&part));
-        Ok(())
-    }
-
-    fn check(&mut self) -> io::Result<()> {
-        assert!(matches!(self.facts.last(), Some(Fact::Entry { .. })), "the last part is missing");
-        Ok(())
-    }
-
-    fn install(self: Box<Self>, last: EntryId) -> io::Result<()> {
-        let state = self.to.upgrade().unwrap();
-        state.replace(self.group, self.facts, [copying::to_note(self.group, last)]);
-        state.histories[&self.group].lock().copies += 1;
         Ok(())
     }
 }

@@ -11,6 +11,7 @@ use posthouse_cluster::copying::{Incoming, Outgoing};
 use posthouse_cluster::log::entry::EntryId;
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::{Apply, Role};
+use posthouse_model::fail_points;
 use posthouse_model::ids::{Lsn, QueueId};
 use posthouse_model::message::chunk::{Chunk, buffers};
 use posthouse_model::queue_record::{Payload, QueueRecord};
@@ -20,12 +21,11 @@ use posthouse_storage::StorageError;
 use posthouse_storage::checkpoint::QueueState;
 use posthouse_storage::segment::SegmentStore;
 use posthouse_storage::wal::{Enqueue, Group, LogRecord};
-use tracing::info;
 
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::cluster::nodes::NodeNumber;
-use crate::cluster::replicated::copying::{IncomingSnapshot, OutgoingSnapshot};
+use crate::cluster::replicated::copying::{IncomingSnapshot, OutgoingSnapshot, Promised};
 use crate::cluster::replicated::groups::Groups;
 use crate::cluster::replicated::{GroupId, lanes};
 use crate::lifecycle::start::SegmentsOfQueue;
@@ -45,6 +45,7 @@ pub(crate) struct Applier {
     queues: Mutex<HashMap<QueueId, Option<Arc<QueueHandle>>, foldhash::fast::RandomState>>,
     /// The cache size above which deleted queues are evicted.
     scan_at: AtomicUsize,
+    promised: Promised,
 }
 
 /// Deleted queues that are remembered.
@@ -63,8 +64,8 @@ pub(crate) struct Changes<'a> {
 impl Applier {
     pub(crate) fn new(broker: &Arc<Broker>, nodes: Option<Directory>) -> Arc<Self> {
         let (broker, queues) = (Arc::downgrade(broker), Mutex::default());
-        let scan_at = DELETED_MAX.into();
-        Arc::new_cyclic(|own| Self { broker, own: own.clone(), nodes, queues, scan_at })
+        let (scan_at, promised) = (DELETED_MAX.into(), Promised::default());
+        Arc::new_cyclic(|own| Self { broker, own: own.clone(), nodes, queues, scan_at, promised })
     }
 
     /// The number of the node with this identity.
@@ -73,7 +74,7 @@ impl Applier {
     }
 
     /// The queue, if it exists and belongs to the group.
-    fn queue(&self, broker: &Broker, group: u16, id: QueueId) -> Option<Arc<QueueHandle>> {
+    pub(super) fn queue(&self, broker: &Broker, group: u16, id: QueueId) -> Option<Arc<QueueHandle>> {
         // Not locked during the wait below, which needs the links. Another group would block their thread on the lock.
         if let Some(queue) = self.queues.lock().get(&id) {
             return queue.clone();
@@ -186,23 +187,14 @@ impl Apply for Applier {
     }
 
     fn copy(&self, group: u16) -> Box<dyn Outgoing> {
-        let mut states = Vec::new();
-        if let Some(broker) = self.broker.upgrade() {
-            let lanes = broker.services().groups().and_then(|groups| groups.lanes().copy(group));
-            states.extend(lanes.map(|state| (None, state)));
-            for queue in broker.queues_of(group) {
-                let copies = queue.lock().machine.copy(queue.id, now_ms());
-                states.extend(copies.into_iter().map(|copy| (Some(queue.clone()), copy)));
-            }
-        }
-        Box::new(OutgoingSnapshot::new(self.broker.clone(), states))
+        Box::new(OutgoingSnapshot::new(self.broker.clone(), group))
     }
 
     fn receive(&self, group: u16) -> io::Result<Box<dyn Incoming>> {
         let broker = self.broker.upgrade();
         let segments = broker.as_ref().and_then(|broker| broker.segments());
         let segments = segments.ok_or_else(ended)?;
-        Ok(Box::new(IncomingSnapshot::new(self.own.clone(), segments.clone(), group)))
+        Ok(Box::new(IncomingSnapshot::new(self.own.clone(), segments.clone(), group, self.promised.clone())))
     }
 
     fn begin_anew(&self, group: u16, from: Lsn, fence: Option<EntryId>) -> io::Result<()> {
@@ -244,9 +236,8 @@ impl Applier {
                 }
             }
             groups.lanes().note_copy(group, last);
-        })?;
-        info!(group, entry = last.index, "installed a snapshot of a replication group's queues");
-        Ok(())
+            fail_points::reach("snapshot.replaced");
+        })
     }
 }
 

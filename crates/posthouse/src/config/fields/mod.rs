@@ -191,6 +191,12 @@ const GENERAL: &[Field] = &[
         |v| v.to_string()
     ),
     field!(cluster.buffer_limit, "buffer for each offline queue", |g| g.size(0..=1 << 40), |v| size(*v)),
+    field!(
+        cluster.catch_up_rate,
+        "bytes per second of snapshots; 0 for no limit",
+        |g| g.size(0..=1 << 40),
+        |v| size(*v)
+    ),
     field!(cluster.log_keep, "log retained for offline nodes", |g| g.size(1 << 20..=1 << 40), |v| size(*v)),
     field!(cluster.groups, "replication groups; the number never shrinks", |g| cluster::groups(g), |v| v
         .to_string()),

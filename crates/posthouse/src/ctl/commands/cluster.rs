@@ -2,8 +2,18 @@
 
 use super::{Answer, Command, DONE, Rest};
 
-const REPLICA_COLUMNS: &[&str] =
-    &["group", "node", "state", "term", "last_index", "commit_index", "applied_index", "snapshot_index"];
+const REPLICA_COLUMNS: &[&str] = &[
+    "group",
+    "node",
+    "state",
+    "term",
+    "last_index",
+    "commit_index",
+    "applied_index",
+    "snapshot_index",
+    "catching_up",
+    "bytes_behind",
+];
 const ALL_REPLICA_COLUMNS: &[&str] = &[
     "group",
     "node",
@@ -15,6 +25,8 @@ const ALL_REPLICA_COLUMNS: &[&str] = &[
     "applied_index",
     "snapshot_index",
     "failures",
+    "catching_up",
+    "bytes_behind",
 ];
 
 /// In the order of `help`.
@@ -86,8 +98,8 @@ pub(super) const COMMANDS: &[Command] = &[
             columns: ALL_REPLICA_COLUMNS,
         },
         about: "the replicas of all replication groups, with their leaders and progress",
-        details: "Each quorum queue and stream belongs to one group. A replica whose APPLIED_INDEX is well below the \
-                  leader's is catching up.",
+        details: "Each quorum queue and stream belongs to one group. A replica is CATCHING_UP while it needs a \
+                  snapshot or is far behind in the log.",
         ..DONE
     },
     Command {

@@ -1,39 +1,50 @@
-//! The receiving end: checks a snapshot, writes its messages to segments, and installs it.
+//! The receiving end: finds out which messages of a snapshot it lacks, writes those to segments, and installs it.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::io;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use posthouse_cluster::copying::Incoming;
+use posthouse_cluster::copying::{Incoming, Need, Reuse};
 use posthouse_cluster::log::entry::EntryId;
-use posthouse_model::ids::Seq;
+use posthouse_model::fail_points;
+use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::message::chunk::bitmap::SeqBitmap;
-use posthouse_queue::durable::BlockRef;
-use posthouse_storage::checkpoint::QueueState;
-use posthouse_storage::segment::{BlockIn, Class, Location, SegmentStore};
+use posthouse_model::message::record::FLAG_EXPIRES;
+use posthouse_queue::stream::compaction::Pause;
+use posthouse_queue::stream::filter::summarize;
+use posthouse_queue::stream::filter_bytes;
+use posthouse_storage::checkpoint::{BlockRef, QueueState};
+use posthouse_storage::segment::{BlockIn, Class, SegmentStore};
+use tracing::info;
 
-use super::parts::{self, CopiedState, Piece};
+use super::assembly::Assembly;
+use super::parts::{self, CopiedState, Lacking, Piece};
+use super::space::{Claim, Promised, Space};
+use super::{numbers, own};
+use crate::broker::Broker;
 use crate::cluster::replicated::apply::Applier;
 use crate::cluster::replicated::lanes;
+use crate::queue::handle::QueueHandle;
 
 /// A snapshot that is being received.
 pub(in crate::cluster::replicated) struct IncomingSnapshot {
     applier: Weak<Applier>,
     segments: Arc<SegmentStore>,
     group: u16,
-    states: Vec<QueueState>,
-    current: Option<Current>,
-}
-
-/// A state whose messages are arriving.
-struct Current {
-    state: CopiedState,
-    /// How many blocks have arrived, or had no messages.
-    blocks: usize,
-    /// The locations of the stored blocks, with the numbers of their first messages.
-    places: VecDeque<(Seq, Location)>,
+    states: BTreeMap<QueueId, Assembly>,
+    /// This node's queues of those states.
+    queues: BTreeMap<QueueId, Arc<QueueHandle>>,
+    /// The blocks that interrupted snapshots have written.
+    earlier: Vec<(QueueId, Vec<BlockRef>)>,
+    /// Compaction would copy the blocks that are borrowed from streams, and free none.
+    pauses: Vec<Pause>,
+    claim: Claim,
+    lacking_bytes: u64,
+    /// Of all parts, including those of interrupted snapshots.
+    received_bytes: u64,
 }
 
 impl IncomingSnapshot {
@@ -41,13 +52,33 @@ impl IncomingSnapshot {
         applier: Weak<Applier>,
         segments: Arc<SegmentStore>,
         group: u16,
+        promised: Promised,
     ) -> Self {
-        Self { applier, segments, group, states: Vec::new(), current: None }
+        let (states, queues, earlier, pauses, lacking_bytes, received_bytes) = Default::default();
+        let claim = Claim::new(promised);
+        Self {
+            applier,
+            segments,
+            group,
+            states,
+            queues,
+            earlier,
+            pauses,
+            claim,
+            lacking_bytes,
+            received_bytes,
+        }
     }
 
-    /// Starts the next state, completing the previous one.
-    fn begin(&mut self, state: CopiedState) -> Result<(), &'static str> {
-        self.end_state();
+    fn broker(&self) -> Option<Arc<Broker>> {
+        self.applier.upgrade()?.broker.upgrade()
+    }
+
+    fn space(&self) -> Space {
+        Space::of(self.broker().as_deref())
+    }
+
+    fn add_state(&mut self, state: CopiedState) -> Result<(), &'static str> {
         let is_in_place = match lanes::group_of(state.id) {
             Some(group) => group.get() == self.group && state.blocks.is_empty(),
             None => state.id == state.id.without_backlog().with_backlog_of(state.next_seq),
@@ -55,107 +86,248 @@ impl IncomingSnapshot {
         if !is_in_place {
             return Err("a snapshot state belongs to another queue");
         }
-        self.current = Some(Current { state, blocks: 0, places: VecDeque::new() });
+        if lanes::group_of(state.id).is_none()
+            && let Some((applier, broker)) = self.applier.upgrade().zip(self.broker())
+            && let Some(queue) = applier.queue(&broker, self.group, state.id.without_backlog())
+        {
+            self.queues.insert(queue.id, queue);
+        }
+        let Entry::Vacant(entry) = self.states.entry(state.id) else {
+            return Err("duplicate queue in a snapshot");
+        };
+        entry.insert(Assembly::new(state));
         Ok(())
     }
 
-    fn end_state(&mut self) {
-        let Some(Current { state, mut places, .. }) = self.current.take() else { return };
-        let place = |block: &BlockRef<()>| {
-            places.pop_front_if(|(first_seq, _)| *first_seq == block.first_seq).map(|(_, place)| place)
-        };
-        self.states.push(state.with_places(place));
+    fn add_messages(&mut self, id: QueueId, first_seq: Seq, records: &[u8]) -> io::Result<()> {
+        let awaited = self.states.get_mut(&id).and_then(|assembly| assembly.take_awaited(first_seq));
+        let (block, bytes) =
+            awaited.ok_or_else(|| io::Error::other("snapshot messages belong to no block"))?;
+        self.write(id, (first_seq, block.span), Chunk::parse(records.to_vec()).ok_or_else(malformed)?)?;
+        self.lacking_bytes = self.lacking_bytes.saturating_sub(bytes);
+        Ok(())
     }
 
-    fn store(&mut self, pieces: Vec<Piece>) -> io::Result<()> {
-        let mut written = Vec::new();
-        for piece in pieces {
-            let (queue, first_seq, records) = match piece {
-                Piece::State(state) => {
-                    self.write(&mut written)?;
-                    self.begin(state).map_err(io::Error::other)?;
-                    continue;
+    /// Writes a block of a state. Its numbers without a record were removed before the messages were sent.
+    fn write(&mut self, id: QueueId, (first_seq, span): (Seq, u32), chunk: Chunk) -> io::Result<()> {
+        let Some(assembly) = self.states.get_mut(&id).filter(|_| chunk.count() > 0) else { return Ok(()) };
+        let settled =
+            Some(missing_in(&chunk, span).ok_or_else(malformed)?).filter(|missing| missing.count() > 0);
+        let (received, shares) = (chunk.received(), chunk.shares().clone());
+        let (queue, expires) = (id.without_backlog(), chunk.flags() & FLAG_EXPIRES != 0);
+        let stream = self.queues.get(&queue).filter(|queue| queue.has_stream_here);
+        let filter_bytes = stream.map(|stream| filter_bytes(stream.lock().machine.settings()));
+        let summary = filter_bytes.map(|bytes| summarize(&chunk, bytes)).unwrap_or_default();
+        let block = BlockIn { queue, first_seq, chunk: Arc::new(chunk), summary };
+        if let Some(location) = self.segments.write(Class::Durable, &[block]).map_err(io::Error::other)?.pop()
+        {
+            assembly.hold(BlockRef { location, first_seq, span, settled, received, expires, shares }, false);
+        }
+        Ok(())
+    }
+
+    /// Keeps the blocks that their states can use, and releases the others.
+    fn adopt(&mut self, backlogs: Vec<(QueueId, Vec<BlockRef>)>, is_borrowed: bool) {
+        for (id, blocks) in backlogs {
+            for block in blocks {
+                match self.states.get_mut(&id).filter(|assembly| assembly.can_use(&block)) {
+                    Some(assembly) => assembly.hold(block, is_borrowed),
+                    None => self.segments.release(&block.location),
                 }
-                Piece::Messages { queue, first_seq, records } => (queue, first_seq, records),
-            };
-            let current = self.current.as_mut().filter(|current| current.state.id == queue);
-            let block = current.and_then(|current| current.next(first_seq));
-            let block = block.ok_or_else(|| io::Error::other("snapshot messages belong to no block"))?;
-            let chunk =
-                fit(block, &records).ok_or_else(|| io::Error::other("malformed messages in a snapshot"))?;
-            if let Some(chunk) = chunk {
-                let (queue, chunk, summary) = (queue.without_backlog(), Arc::new(chunk), Vec::new());
-                written.push(BlockIn { queue, first_seq, chunk, summary });
             }
         }
-        self.write(&mut written)
     }
 
-    /// Writes blocks of the current state.
-    fn write(&mut self, blocks: &mut Vec<BlockIn>) -> io::Result<()> {
-        let Some(current) = self.current.as_mut().filter(|_| !blocks.is_empty()) else { return Ok(()) };
-        let places = self.segments.write(Class::Durable, blocks).map_err(io::Error::other)?;
-        current.places.extend(blocks.drain(..).map(|block| block.first_seq).zip(places));
+    fn release_earlier(&mut self) {
+        let blocks = self.earlier.drain(..).flat_map(|(_, blocks)| blocks);
+        blocks.for_each(|block| self.segments.release(&block.location));
+    }
+
+    /// Borrows the blocks of the replica's queues.
+    fn adopt_own(&mut self, broker: &Broker) -> io::Result<()> {
+        let Some(storage) = broker.store().storage() else { return Ok(()) };
+        for queue in self.queues.clone().values() {
+            self.pauses.extend(queue.lock().machine.stream().map(|stream| stream.pause_compaction()));
+            // What a full disk does not take counts as lacking.
+            let store = || _ = own::store(queue, &self.segments);
+            storage.messages.while_blocks_rest(store).map_err(io::Error::other)?;
+            self.adopt(own::borrow(queue, &self.segments), true);
+        }
         Ok(())
     }
-}
 
-impl Current {
-    /// The next block that begins at `first_seq`: those before it have no messages.
-    fn next(&mut self, first_seq: Seq) -> Option<&mut BlockRef<()>> {
-        let rest = self.state.blocks.get(self.blocks..)?;
-        self.blocks += 1 + rest.iter().position(|block| block.first_seq == first_seq)?;
-        self.state.blocks.get_mut(self.blocks - 1)
+    /// The blocks of streams with messages that the leader has compacted away. Readers would get those, and the
+    /// tombstones that have removed them may be gone too.
+    fn uncompacted(&self) -> Vec<(QueueId, BlockRef, SeqBitmap)> {
+        let streams = self.queues.values().filter(|queue| queue.has_stream_here);
+        let outdated = |assembly: &Assembly| {
+            let id = assembly.state.id;
+            assembly.outdated().into_iter().map(move |(block, removed)| (id, block, removed))
+        };
+        streams.filter_map(|stream| self.states.get(&stream.id)).flat_map(outdated).collect()
+    }
+
+    /// Replaces a block by a copy without the removed messages. One that cannot be read counts as lacking.
+    fn compact(&mut self, id: QueueId, block: &BlockRef, removed: &SeqBitmap) -> io::Result<()> {
+        let chunk = self.segments.read(&block.location, id, block.first_seq);
+        if let Some(held) =
+            self.states.get_mut(&id).and_then(|assembly| assembly.held.remove(&block.first_seq))
+        {
+            self.segments.release(&held.block.location);
+        }
+        chunk.map_or(Ok(()), |chunk| self.write(id, (block.first_seq, block.span), chunk.without(removed)))
+    }
+
+    fn await_lacking(&mut self) -> Lacking {
+        self.lacking_bytes = 0;
+        let of_state = |(id, assembly): (&QueueId, &mut Assembly)| {
+            let (ranges, bytes) = assembly.await_lacking();
+            self.lacking_bytes += bytes;
+            (*id, ranges)
+        };
+        self.states.iter_mut().map(of_state).collect()
+    }
+
+    /// Deletes the messages that the leader has removed. The replica then lacks them before it has what replaced them,
+    /// which a sole survivor would show, so this is done only if space is short.
+    fn free_removed(&self, broker: &Broker) -> io::Result<()> {
+        for (id, assembly) in &self.states {
+            if let Some(queue) = self.queues.get(&id.without_backlog()) {
+                own::remove_like(&assembly.state, queue, &self.segments);
+            }
+        }
+        if let Some(storage) = broker.store().storage().filter(|_| !self.segments.retired().is_empty())
+            && let Err(problem) = storage.messages.replace(broker, || {})
+            && !problem.is_transient()
+        {
+            return Err(io::Error::other(problem));
+        }
+        fail_points::reach("snapshot.freed");
+        Ok(())
+    }
+
+    /// Takes the states, whose blocks the caller must release.
+    pub(super) fn finish(&mut self) -> Vec<QueueState> {
+        self.release_earlier();
+        let finish = |assembly: Assembly| {
+            let (state, unused) = assembly.finish();
+            unused.iter().for_each(|block| self.segments.release(&block.location));
+            state
+        };
+        std::mem::take(&mut self.states).into_values().map(finish).collect()
     }
 }
 
-/// The records of a block as a chunk, if there are any that are not removed. Messages without a record were removed
-/// before the snapshot was sent, and are marked so in the block. `None` when the records do not belong to the block.
-fn fit(block: &mut BlockRef<()>, records: &[u8]) -> Option<Option<Chunk>> {
-    let chunk = Chunk::parse(records.to_vec())?;
-    let (mut missing, mut next) = (SeqBitmap::new(block.span), 0);
+/// The deltas below `span` that have no record; `None` if a record lies beyond.
+fn missing_in(chunk: &Chunk, span: u32) -> Option<SeqBitmap> {
+    let (mut missing, mut next) = (SeqBitmap::new(span), 0);
     for record in chunk.records() {
-        if record.delta() < next || record.delta() >= block.span {
-            return None;
-        }
         missing.set_range(next, record.delta());
         next = record.delta() + 1;
     }
-    missing.set_range(next, block.span);
-    if missing.count() > 0 {
-        let settled = block.settled.get_or_insert_with(|| SeqBitmap::new(block.span));
-        (0..block.span).filter(|delta| missing.get(*delta)).for_each(|delta| _ = settled.set(delta));
-    }
-    let is_live = block.settled.as_ref().is_none_or(|settled| !settled.all_set());
-    Some(is_live.then_some(chunk))
+    missing.set_range(next, span);
+    (next <= span).then_some(missing)
+}
+
+fn malformed() -> io::Error {
+    io::Error::other("malformed messages in a snapshot")
 }
 
 impl Incoming for IncomingSnapshot {
     fn take(&mut self, part: Bytes) -> io::Result<()> {
+        let bytes = part.len() as u64;
+        self.received_bytes += bytes;
         let pieces = parts::read(part).ok_or_else(|| io::Error::other("malformed snapshot part"))?;
-        self.store(pieces)
+        let has_messages = pieces.iter().any(|piece| matches!(piece, Piece::Messages { .. }));
+        if has_messages {
+            // Any that are left are of no use: a leader of protocol 9 sends everything.
+            self.release_earlier();
+            if let missing @ 1.. = self.space().missing_for(bytes) {
+                return Err(io::Error::other(format!(
+                    "its next part needs {missing} more bytes of disk space"
+                )));
+            }
+        }
+        for piece in pieces {
+            match piece {
+                Piece::State(state) => self.add_state(state).map_err(io::Error::other)?,
+                Piece::Messages { queue, first_seq, records } => {
+                    self.add_messages(queue, first_seq, &records)?
+                }
+            }
+        }
+        if has_messages {
+            self.claim.shrink_to(self.lacking_bytes);
+            fail_points::reach("snapshot.part_stored");
+        }
+        Ok(())
     }
 
-    fn check(&mut self) -> io::Result<()> {
-        self.end_state();
-        self.states.sort_unstable_by_key(|state| state.id);
-        match self.states.is_sorted_by(|one, next| one.id < next.id) {
-            true => Ok(()),
-            false => Err(io::Error::other("duplicate queue in a snapshot")),
+    fn restart(&mut self) {
+        for (id, assembly) in std::mem::take(&mut self.states) {
+            let (borrowed, written): (Vec<_>, _) =
+                assembly.held.into_values().partition(|held| held.is_borrowed);
+            borrowed.iter().for_each(|held| self.segments.release(&held.block.location));
+            if !written.is_empty() {
+                self.earlier.push((id, written.into_iter().map(|held| held.block).collect()));
+            }
         }
+        self.queues.clear();
+        self.pauses.clear();
+        self.claim.shrink_to(0);
+    }
+
+    fn compare(&mut self, reuse: Reuse) -> io::Result<Need> {
+        if !reuse.interrupted {
+            self.release_earlier();
+        }
+        let (earlier, own) = (std::mem::take(&mut self.earlier), self.broker().filter(|_| reuse.own));
+        self.adopt(earlier, false);
+        if let Some(broker) = &own {
+            self.adopt_own(broker)?;
+        }
+        let (mut lacking, uncompacted) = (self.await_lacking(), self.uncompacted());
+        let copied = uncompacted.iter().map(|(_, BlockRef { location, span, .. }, removed)| {
+            u64::from(numbers::share(location.len, span - removed.count(), location.records))
+        });
+        let needed = self.lacking_bytes + copied.sum::<u64>();
+        if let Some(broker) = own.filter(|_| self.claim.is_tight(needed, self.space())) {
+            self.free_removed(&broker)?;
+        }
+        if let Err(missing) = self.claim.add(needed, self.space()) {
+            // Borrowed blocks would keep their files from being rewritten.
+            self.restart();
+            return Ok(Need::Space(missing));
+        }
+        if !uncompacted.is_empty() {
+            uncompacted.iter().try_for_each(|(id, block, removed)| self.compact(*id, block, removed))?;
+            lacking = self.await_lacking();
+        }
+        Ok(Need::Messages(parts::write_lacking(&lacking)))
+    }
+
+    fn lacking_bytes(&self) -> u64 {
+        self.lacking_bytes
     }
 
     fn install(mut self: Box<Self>, last: EntryId) -> io::Result<()> {
-        let ended = || io::Error::other("the broker has ended");
-        let applier = self.applier.upgrade().ok_or_else(ended)?;
-        applier.install(self.group, last, std::mem::take(&mut self.states))
+        let applier = self.applier.upgrade().ok_or_else(|| io::Error::other("the broker has ended"))?;
+        let (group, received_bytes) = (self.group, self.received_bytes);
+        applier.install(group, last, self.finish())?;
+        fail_points::reach("snapshot.durable");
+        info!(
+            group,
+            entry = last.index,
+            received_bytes,
+            "installed a snapshot of a replication group's queues"
+        );
+        Ok(())
     }
 }
 
 impl Drop for IncomingSnapshot {
     fn drop(&mut self) {
-        self.end_state();
-        let blocks = self.states.iter().flat_map(|state| &state.blocks);
-        blocks.for_each(|block| self.segments.release(&block.location));
+        self.restart();
+        self.release_earlier();
     }
 }

@@ -1,6 +1,8 @@
 //! The leader's end: reads the contents of a snapshot.
 
+use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -9,13 +11,15 @@ use posthouse_cluster::copying::Outgoing;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::Chunk;
 use posthouse_queue::chunks::PageState;
-use posthouse_queue::durable::BlockRef;
+use posthouse_queue::durable::QueueState;
 use posthouse_queue::stream::compaction::Pause;
 use posthouse_queue::stream::replication::Gathered;
 
-use super::parts::{CopiedState, Part, Piece};
+use super::numbers::{self, range_of};
+use super::parts::{CopiedBlock, CopiedState, Part, Piece, read_lacking};
 use crate::broker::Broker;
-use crate::queue::handle::QueueHandle;
+use crate::clock::now_ms;
+use crate::queue::handle::{Machine, QueueHandle};
 use crate::queue::paging::{Unread, read_chunk};
 use crate::queue::services::Services;
 
@@ -30,62 +34,137 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(in crate::cluster::replicated) struct OutgoingSnapshot {
     broker: Weak<Broker>,
     /// The states still to be sent, with their queues; the notes of the group have none.
-    states: std::vec::IntoIter<(Option<Arc<QueueHandle>>, CopiedState)>,
-    /// The queue whose state was sent last, with its priority, and its other blocks.
-    current: Option<(Arc<QueueHandle>, QueueId, std::vec::IntoIter<BlockRef<()>>)>,
+    states: VecDeque<(Option<Arc<QueueHandle>>, CopiedState)>,
+    /// The blocks of the states that were sent.
+    unsent: VecDeque<Unsent>,
     /// Its streams are not compacted while they are read.
     _pauses: Vec<Pause>,
 }
 
+/// Messages that are to be sent.
+struct Unsent {
+    queue: Arc<QueueHandle>,
+    /// The queue with its priority.
+    id: QueueId,
+    /// The numbers of the queue's block that has them.
+    within: Range<Seq>,
+    block: CopiedBlock,
+}
+
 impl OutgoingSnapshot {
-    /// Creates a snapshot of these states. Their messages are read as they are sent.
-    pub(in crate::cluster::replicated) fn new(
-        broker: Weak<Broker>,
-        states: Vec<(Option<Arc<QueueHandle>>, CopiedState)>,
-    ) -> Self {
-        let queues = states.iter().filter_map(|(queue, _)| queue.as_ref());
-        let pauses =
-            queues.filter_map(|queue| Some(queue.lock().machine.stream()?.pause_compaction())).collect();
-        Self { broker, states: states.into_iter(), current: None, _pauses: pauses }
+    /// Takes the states of a group. Their messages are read as they are sent.
+    pub(in crate::cluster::replicated) fn new(broker: Weak<Broker>, group: u16) -> Self {
+        let (mut states, mut pauses) = (VecDeque::new(), Vec::new());
+        if let Some(broker) = broker.upgrade() {
+            let lanes = broker.services().groups().and_then(|groups| groups.lanes().copy(group));
+            states.extend(lanes.map(|state| (None, state)));
+            for queue in broker.queues_of(group) {
+                let machine = &mut queue.lock().machine;
+                // Under the same lock, or the receiver could keep a value and miss its tombstone.
+                pauses.extend(machine.stream().map(|stream| stream.pause_compaction()));
+                for state in machine.copy(queue.id, now_ms()) {
+                    states.push_back((Some(queue.clone()), with_sizes(state, machine)));
+                }
+            }
+        }
+        Self { broker, states, unsent: VecDeque::new(), _pauses: pauses }
+    }
+
+    fn next_state(&mut self) -> Option<Piece> {
+        let (queue, state) = self.states.pop_front()?;
+        if let Some(queue) = queue {
+            let unsent =
+                |block| Unsent { queue: queue.clone(), id: state.id, within: range_of(&block), block };
+            self.unsent.extend(state.blocks.iter().cloned().map(unsent));
+        }
+        Some(Piece::State(state))
+    }
+}
+
+/// Adds the bytes of each block to a state that was just taken.
+fn with_sizes(state: QueueState<()>, machine: &Machine) -> CopiedState {
+    match machine {
+        Machine::Stream(stream) => {
+            let mut sizes = stream.blocks().map(|block| block.bytes);
+            state.with_places(|_| Some(sizes.next().unwrap_or_default()))
+        }
+        Machine::Queue(queue) => state.with_places(|block| {
+            let (bytes, records) = match queue.page_state(block.first_seq) {
+                Some(PageState::Memory(chunk) | PageState::Both(chunk, _)) => {
+                    (chunk.bytes().len() as u32, chunk.count())
+                }
+                Some(PageState::Stored(location) | PageState::Loading(location)) => {
+                    (location.len, location.records)
+                }
+                None => (0, 0),
+            };
+            Some(numbers::share(bytes, numbers::count(block), records))
+        }),
     }
 }
 
 impl Outgoing for OutgoingSnapshot {
+    fn outline(&mut self) -> Option<Vec<Bytes>> {
+        let mut part = Part::new();
+        while part.bytes < PART_BYTES
+            && let Some(state) = self.next_state()
+        {
+            part.push(state);
+        }
+        part.finish()
+    }
+
+    fn limit_to(&mut self, lacking: Bytes) -> io::Result<()> {
+        let lacking =
+            read_lacking(&lacking).ok_or_else(|| io::Error::other("malformed list of lacking messages"))?;
+        for Unsent { queue, id, within, block } in std::mem::take(&mut self.unsent) {
+            let pieces = numbers::cut(&block, lacking.get(&id).map_or(&[], Vec::as_slice));
+            self.unsent.extend(pieces.map(|block| Unsent {
+                queue: queue.clone(),
+                id,
+                within: within.clone(),
+                block,
+            }));
+        }
+        Ok(())
+    }
+
     fn next(&mut self) -> io::Result<Option<Vec<Bytes>>> {
         let broker = self.broker.upgrade().ok_or_else(|| io::Error::other("the broker has ended"))?;
         let mut part = Part::new();
         while part.bytes < PART_BYTES {
-            if let Some((queue, id, blocks)) = &mut self.current
-                && let Some(block) = blocks.next()
-            {
-                if let Some(chunk) = read(broker.services(), queue, &block)? {
-                    let (queue, first_seq, records) =
-                        (*id, block.first_seq, Bytes::from_owner(Records(chunk)));
-                    part.push(Piece::Messages { queue, first_seq, records });
+            if let Some(unsent) = self.unsent.pop_front() {
+                if let Some(chunk) = read(broker.services(), &unsent)? {
+                    let records = Bytes::from_owner(Records(chunk));
+                    part.push(Piece::Messages {
+                        queue: unsent.id,
+                        first_seq: unsent.block.first_seq,
+                        records,
+                    });
                 }
                 continue;
             }
-            let Some((queue, state)) = self.states.next() else { break };
-            self.current = queue.map(|queue| (queue, state.id, state.blocks.clone().into_iter()));
-            part.push(Piece::State(state));
+            let Some(state) = self.next_state() else { break };
+            part.push(state);
         }
         Ok(part.finish())
     }
 }
 
 /// A block's messages; none when all of them are removed.
-fn read(
-    services: &Services,
-    queue: &Arc<QueueHandle>,
-    block: &BlockRef<()>,
-) -> io::Result<Option<Arc<Chunk>>> {
+fn read(services: &Services, Unsent { queue, within, block, .. }: &Unsent) -> io::Result<Option<Arc<Chunk>>> {
     if queue.has_stream_here {
         return gather(services, queue, block);
     }
-    let chunk = find(services, queue, block.first_seq)?;
+    let mut chunk = find(services, queue, within.start)?;
+    if let Some(whole) = chunk.take_if(|_| *within != range_of(block)) {
+        let mut gathered = Gathered::new(block.first_seq, block.span);
+        gathered.take((within.start, within.end), &whole);
+        chunk = gathered.finish().map(Arc::new);
+    }
     Ok(chunk.map(|chunk| match &block.settled {
-        Some(settled) if settled.count() > block.span / 2 => Arc::new(chunk.without(settled)),
-        _ => chunk,
+        Some(settled) => Arc::new(chunk.without(settled)),
+        None => chunk,
     }))
 }
 
@@ -93,7 +172,7 @@ fn read(
 fn gather(
     services: &Services,
     queue: &Arc<QueueHandle>,
-    block: &BlockRef<()>,
+    block: &CopiedBlock,
 ) -> io::Result<Option<Arc<Chunk>>> {
     let (mut gathered, mut attempts) = (Gathered::new(block.first_seq, block.span), 0);
     while let Some(next) = gathered.next() {

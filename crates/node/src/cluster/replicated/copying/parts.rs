@@ -4,11 +4,18 @@
 //! part:     version u8 (1) | piece x n |
 //! piece:    kind u8 | length u32 | content |
 //! state:    kind 1: what one priority of a queue has, or the notes of the group, as `encode_state` of
-//!           `posthouse-storage` has it. Its blocks are at file 0, offset 0, with length 0
+//!           `posthouse-storage` has it. Its blocks are at file 0, offset 0. Their length is about the bytes of
+//!           their messages, or 0 from a node of protocol 9
 //! messages: kind 2: queue u64 | number of the first u64 | records |
+//! lacking:  (queue u64 | first number u64 | number after the last u64) x n, ascending
 //! ```
 //!
-//! A state is followed by the messages of its blocks, in order. Blocks without any had only messages that are removed.
+//! All states come first, and the receiver answers with the ranges that it lacks. Both nodes cut the blocks at the ends
+//! of those ranges, and the messages inside follow in order. Blocks without any had only messages that are removed. In
+//! protocol 9, each state is followed by the messages of all its blocks.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use posthouse_model::ids::{QueueId, Seq};
@@ -23,8 +30,14 @@ const MESSAGES: u8 = 2;
 /// Bytes of a piece before its content.
 const HEAD_BYTES: usize = 5;
 
-/// The state of one priority of a queue, without block locations.
-pub(super) type CopiedState = durable::QueueState<()>;
+/// The state of one priority of a queue, whose blocks have the bytes of their messages in place of a location.
+pub(super) type CopiedState = durable::QueueState<u32>;
+
+/// A block of such a state.
+pub(super) type CopiedBlock = durable::BlockRef<u32>;
+
+/// The numbers that a receiver lacks of each state.
+pub(super) type Lacking = BTreeMap<QueueId, Vec<Range<Seq>>>;
 
 /// A piece of a part.
 #[derive(PartialEq, Debug)]
@@ -50,7 +63,7 @@ impl Part {
         let records = match piece {
             Piece::State(state) => {
                 let mut content = Vec::new();
-                let place = |block: &durable::BlockRef<()>| Some(nowhere(block.span));
+                let place = |block: &CopiedBlock| Some(nowhere(block.location, block.span));
                 checkpoint::encode_state(&state.with_places(place), &mut content);
                 head.put_u8(STATE);
                 head.put_u32_le(content.len() as u32);
@@ -78,8 +91,8 @@ impl Part {
 }
 
 /// Returns the placeholder location of a block sent to another node.
-fn nowhere(records: u32) -> Location {
-    Location { file: SegmentId(0), class: Class::Durable, shared: false, offset: 0, len: 0, records }
+fn nowhere(len: u32, records: u32) -> Location {
+    Location { file: SegmentId(0), class: Class::Durable, shared: false, offset: 0, len, records }
 }
 
 /// Reads the pieces of a part; `None` if it is malformed.
@@ -113,12 +126,34 @@ fn read_state(bytes: &[u8]) -> Option<CopiedState> {
     let state: QueueState = checkpoint::decode_state(bytes)?;
     let end = state.blocks.last().map_or(0, |block| block.first_seq + Seq::from(block.span));
     let is_whole = end <= state.next_seq && state.covered == state.next_seq;
-    is_whole.then(|| state.with_places(|_| Some(())))
+    is_whole.then(|| state.with_places(|block| Some(block.location.len)))
 }
 
-/// Reads a part of a copy.
+pub(super) fn write_lacking(lacking: &Lacking) -> Bytes {
+    let ranges = lacking
+        .iter()
+        .flat_map(|(queue, ranges)| ranges.iter().map(|range| [queue.0, range.start, range.end]));
+    ranges.flatten().flat_map(u64::to_le_bytes).collect()
+}
+
+/// Reads a receiver's answer; `None` if it is malformed.
+pub(super) fn read_lacking(mut answer: &[u8]) -> Option<Lacking> {
+    let mut lacking = Lacking::new();
+    while !answer.is_empty() {
+        let mut next = || answer.try_get_u64_le().ok();
+        let (ranges, range) = (lacking.entry(QueueId(next()?)).or_default(), next()?..next()?);
+        if range.is_empty() || ranges.last().is_some_and(|before| before.end > range.start) {
+            return None;
+        }
+        ranges.push(range);
+    }
+    Some(lacking)
+}
+
+/// Reads a part of a copy, and a receiver's answer.
 #[cfg(feature = "fuzzing")]
 pub fn fuzz(input: &[u8]) {
+    posthouse_model::fuzzing::round_trip(input, read_lacking, write_lacking);
     posthouse_model::fuzzing::rewritten(input, |bytes| {
         let mut part = Part::new();
         read(Bytes::copy_from_slice(bytes))?.into_iter().for_each(|piece| part.push(piece));

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use posthouse_cluster::copying::Incoming;
+use posthouse_cluster::copying::{Incoming, Need, Reuse};
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::chunk::bitmap::SeqBitmap;
 use posthouse_model::message::chunk::shares::Shares;
@@ -17,7 +17,8 @@ use posthouse_storage::segment::{Class, SEGMENT_BYTES, SegmentStore};
 use proptest::prelude::*;
 
 use super::incoming::IncomingSnapshot;
-use super::parts::{CopiedState, Part, Piece, read};
+use super::numbers::{cut, range_of};
+use super::parts::{CopiedState, Part, Piece, read, read_lacking};
 
 const GROUP: u16 = 3;
 
@@ -32,7 +33,7 @@ fn state(id: u64, spans: &[u32]) -> CopiedState {
         });
         let (received, shares) = (Received { first_ms: 5, last_ms: 6 }, Shares::default());
         let first_seq = end - u64::from(span);
-        BlockRef { location: (), first_seq, span, settled, received, expires: false, shares }
+        BlockRef { location: 40 * span, first_seq, span, settled, received, expires: false, shares }
     };
     let blocks = spans.iter().map(&mut block).collect();
     CopiedState {
@@ -70,11 +71,10 @@ fn segments() -> Arc<SegmentStore> {
 #[test]
 fn snapshot_is_stored_as_it_arrives_and_discarded_if_unused() {
     let segments = segments();
-    let mut arriving = IncomingSnapshot::new(Weak::new(), segments.clone(), GROUP);
+    let mut arriving = IncomingSnapshot::new(Weak::new(), segments.clone(), GROUP, Arc::default());
     // The messages of the second block were removed while the snapshot was sent.
     arriving.take(part(vec![Piece::State(state(7, &[3, 2, 9])), messages(7, 0, 3)])).unwrap();
     arriving.take(part(vec![messages(7, 5, 9), Piece::State(state(8, &[]))])).unwrap();
-    arriving.check().unwrap();
     assert!(segments.usage(Class::Durable).live_bytes > 0);
     drop(arriving);
     assert_eq!(segments.usage(Class::Durable).live_bytes, 0);
@@ -89,18 +89,83 @@ fn inconsistent_snapshot_is_refused() {
         vec![Piece::State(state(7, &[3])), messages(7, 0, 4)],
         vec![Piece::State(state(7, &[3])), messages(7, 0, 3), messages(7, 0, 3)],
         vec![Piece::State(state(7 | 1 << 56, &[3]))],
+        vec![Piece::State(state(7, &[])), Piece::State(state(7, &[]))],
     ];
     for pieces in wrong {
         let shown = format!("{pieces:?}");
-        let mut arriving = IncomingSnapshot::new(Weak::new(), segments(), GROUP);
+        let mut arriving = IncomingSnapshot::new(Weak::new(), segments(), GROUP, Arc::default());
         assert!(arriving.take(part(pieces)).is_err(), "{shown}");
     }
-    let mut arriving = IncomingSnapshot::new(Weak::new(), segments(), GROUP);
-    arriving.take(part(vec![Piece::State(state(7, &[])), Piece::State(state(7, &[]))])).unwrap();
-    assert!(arriving.check().is_err(), "duplicate queue in a snapshot");
+}
+
+/// Blocks of messages that are there or not.
+fn layouts() -> impl Strategy<Value = Vec<Vec<bool>>> {
+    prop::collection::vec(prop::collection::vec(prop::bool::weighted(0.85), 1..9), 0..8)
+}
+
+fn state_of(layout: &[Vec<bool>]) -> CopiedState {
+    let mut state = state(7, &layout.iter().map(|block| block.len() as u32).collect::<Vec<_>>());
+    for (block, there) in state.blocks.iter_mut().zip(layout) {
+        let settled = block.settled.insert(SeqBitmap::new(block.span));
+        (0..).zip(there).filter(|(_, is_there)| !**is_there).for_each(|(delta, _)| _ = settled.set(delta));
+    }
+    state
+}
+
+/// Sends a snapshot whose messages have their numbers as bodies. Returns how many blocks the receiver has asked for.
+fn send(to: &mut IncomingSnapshot, state: &CopiedState, interrupted: bool) -> usize {
+    to.restart();
+    to.take(part(vec![Piece::State(state.clone())])).unwrap();
+    let Need::Messages(lacking) = to.compare(Reuse { own: true, interrupted }).unwrap() else { panic!() };
+    let lacking = read_lacking(&lacking).unwrap().remove(&state.id).unwrap_or_default();
+    let pieces: Vec<_> = state.blocks.iter().flat_map(|block| cut(block, &lacking)).collect();
+    for block in &pieces {
+        let mut all = ChunkBuilder::default();
+        range_of(block).for_each(|seq| all.push(0, 7, b"\0\x01q", b"h", &[seq as u8]));
+        let chunk = all.finish().without(block.settled.as_ref().unwrap_or(&SeqBitmap::new(block.span)));
+        let records = chunk.bytes().to_vec().into();
+        to.take(part(vec![Piece::Messages { queue: state.id, first_seq: block.first_seq, records }]))
+            .unwrap();
+    }
+    assert_eq!(to.lacking_bytes(), 0);
+    pieces.len()
+}
+
+#[test]
+fn blocks_of_another_era_are_sent_again() {
+    let mut arriving = IncomingSnapshot::new(Weak::new(), segments(), GROUP, Arc::default());
+    let sent = [false, true, false].map(|may_reuse| send(&mut arriving, &state(7, &[3, 9]), may_reuse));
+    assert_eq!(sent, [2, 0, 2]);
 }
 
 proptest! {
+    #[test]
+    fn receiver_gets_exactly_the_leaders_messages_however_their_blocks_are_cut(
+        earlier in layouts(),
+        later in layouts(),
+        floor in 0u64..9,
+    ) {
+        let (segments, mut state) = (segments(), state_of(&later));
+        state.floor = floor.min(state.next_seq);
+        let mut arriving = IncomingSnapshot::new(Weak::new(), segments.clone(), GROUP, Arc::default());
+        send(&mut arriving, &state_of(&earlier), true);
+        send(&mut arriving, &state, true);
+        prop_assert_eq!(send(&mut arriving, &state, true), 0);
+        let mut got = Vec::new();
+        for block in arriving.finish().remove(0).blocks {
+            let chunk = segments.read(&block.location, state.id, block.first_seq).unwrap();
+            for delta in (0..block.span).filter(|delta| block.settled.as_ref().is_none_or(|it| !it.get(*delta))) {
+                let number = u64::from(chunk.records().find(|record| record.delta() == delta).unwrap().body()[0]);
+                prop_assert_eq!(number, block.first_seq + u64::from(delta));
+                got.push(number);
+            }
+            segments.release(&block.location);
+        }
+        let there = (0..).zip(later.concat()).filter(|(seq, is_there)| *is_there && *seq >= floor);
+        prop_assert_eq!(got, there.map(|(seq, _)| seq).collect::<Vec<_>>());
+        prop_assert_eq!(segments.usage(Class::Durable).live_bytes, 0);
+    }
+
     #[test]
     fn pieces_are_read_back(
         spans in prop::collection::vec(1u32..9, 0..5),
@@ -121,7 +186,7 @@ proptest! {
     ) {
         let mut bytes = part(vec![Piece::State(state(7, &[3, 9])), messages(7, 0, 3), messages(7, 3, 9)]).to_vec();
         changes.into_iter().for_each(|(at, byte)| { let at = at.index(bytes.len()); bytes[at] = byte });
-        let mut arriving = IncomingSnapshot::new(Weak::new(), segments(), GROUP);
-        let _ = arriving.take(bytes.into()).and_then(|()| arriving.check());
+        let mut arriving = IncomingSnapshot::new(Weak::new(), segments(), GROUP, Arc::default());
+        let _ = arriving.take(bytes.into()).and_then(|()| arriving.compare(Reuse { own: true, interrupted: true }));
     }
 }

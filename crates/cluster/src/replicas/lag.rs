@@ -1,0 +1,130 @@
+//! Tells a follower how far it is behind. It asks its leader about the entries from an index on, `index u64`, and gets:
+//!
+//! ```text
+//! | first index in the leader's log u64 | index after its last u64 | bytes of the entries that were asked about u64 |
+//! ```
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use openraft::Raft;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::timeout;
+
+use super::machine::Machine;
+use super::progress::Progress;
+use super::slots::Slots;
+use crate::consensus::{Arrivals, has_stopped};
+use crate::group::Types;
+use crate::link::kind::BEHIND;
+use crate::link::{Frame, Purpose};
+use crate::log::group_log::GroupLog;
+use crate::log::logs::Log;
+use crate::peers::{Answer, Peers, SELF_HEALING, Service};
+use crate::tasks::Beat;
+
+/// How often a follower asks, and how long it waits for the answer.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// A follower is catching up while it lacks more than this, and some of it for longer than the interval.
+const FAR_BYTES: u64 = 16 << 20;
+
+/// How far a replica is behind its leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Lag {
+    /// Whether it needs a snapshot, or is far behind in the log.
+    pub is_catching_up: bool,
+    /// About how many bytes it has yet to get or apply; `None` while no leader says so.
+    pub bytes: Option<u64>,
+    /// The bytes of disk space that are missing for its snapshot, or 0.
+    pub missing_space: u64,
+}
+
+/// Keeps the lag of one replica up to date.
+pub(super) struct Gauge {
+    pub(super) raft: Raft<Types, Machine>,
+    pub(super) peers: Peers,
+    pub(super) log: Log,
+    pub(super) arrivals: Arrivals,
+    pub(super) progress: Arc<Progress>,
+}
+
+impl Gauge {
+    /// Runs until the replica stops.
+    pub(super) async fn run(self, beat: Beat) {
+        let mut earlier_end = u64::MAX;
+        while !has_stopped(&self.raft) {
+            self.arrivals.discard_useless(self.applied());
+            let lag = self.measure(&mut earlier_end).await;
+            *self.progress.lag.lock() = lag;
+            beat.next(INTERVAL).await;
+        }
+    }
+
+    fn applied(&self) -> u64 {
+        self.progress.applied.load(Ordering::Acquire)
+    }
+
+    /// `earlier_end` is where the leader's log ended the last time.
+    async fn measure(&self, earlier_end: &mut u64) -> Lag {
+        let leader = self.raft.metrics().borrow_watched().current_leader;
+        if leader == Some(*self.raft.node_id()) {
+            return Lag { bytes: Some(0), ..Lag::default() };
+        }
+        let (receiving, applied) = (self.arrivals.receiving(), self.applied());
+        let snapshot = receiving.and_then(|receiving| receiving.rest).filter(|(last, _)| *last >= applied);
+        let (from, bytes_before) = match snapshot {
+            Some((last, bytes)) => (last.saturating_add(1), bytes),
+            None => self.log.with(|log| (end_of(log), log.bytes_from(applied))),
+        };
+        let missing_space = receiving.map_or(0, |receiving| receiving.missing_space);
+        let Some([first, end, bytes]) = self.ask(leader, from).await else {
+            // Losing its leader brings a replica no closer.
+            let is_still_behind =
+                self.progress.lag.lock().is_catching_up && (applied + 1..u64::MAX).contains(earlier_end);
+            let bytes = snapshot.map(|(_, bytes)| bytes);
+            return Lag { is_catching_up: receiving.is_some() || is_still_behind, bytes, missing_space };
+        };
+        let (bytes, is_late) =
+            (bytes.saturating_add(bytes_before), applied < std::mem::replace(earlier_end, end));
+        let needs_snapshot = self.log.with(|log| end_of(log)) < first;
+        Lag {
+            is_catching_up: needs_snapshot || snapshot.is_some() || is_late && bytes > FAR_BYTES,
+            bytes: (snapshot.is_some() || from >= first).then_some(bytes),
+            missing_space,
+        }
+    }
+
+    async fn ask(&self, leader: Option<u64>, from: u64) -> Option<[u64; 3]> {
+        let leader = leader.filter(|leader| self.peers.known_protocol(*leader) >= SELF_HEALING)?;
+        let (group, body) = (self.log.with(|log| log.group()), Bytes::copy_from_slice(&from.to_le_bytes()));
+        let asked =
+            self.peers.ask(leader, Purpose::Control, Frame { kind: BEHIND, group, body, ..Frame::default() });
+        let mut answer = timeout(INTERVAL, asked).await.ok()?.ok()?;
+        let mut next = || answer.try_get_u64_le().ok();
+        Some([next()?, next()?, next()?])
+    }
+}
+
+fn end_of(log: &GroupLog) -> u64 {
+    log.last().map_or(0, |last| last.index + 1)
+}
+
+/// Answers the followers.
+pub(super) struct LogExtents(pub(super) Arc<Slots>);
+
+impl Service for LogExtents {
+    fn answer(&self, _: u64, Frame { group, mut body, .. }: Frame) -> Answer {
+        let replica = self.0.get(group).and_then(|slot| slot.replica());
+        let extent = replica.zip(body.try_get_u64_le().ok()).map(|(replica, from)| {
+            replica
+                .log
+                .with(|log| [log.purged().map_or(0, |id| id.index + 1), end_of(log), log.bytes_from(from)])
+        });
+        Box::pin(std::future::ready(
+            extent.map(|numbers| numbers.into_iter().flat_map(u64::to_le_bytes).collect()),
+        ))
+    }
+}

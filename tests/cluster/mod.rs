@@ -15,6 +15,7 @@ mod copying;
 mod damage;
 mod databases;
 mod deleting;
+mod distrust;
 mod exchanges;
 mod fail_points;
 mod first_member;

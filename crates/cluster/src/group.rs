@@ -84,6 +84,8 @@ pub fn config(timing: &Timing) -> Result<Arc<Config>, ConfigError> {
         enable_pre_vote: Some(true),
         // A restarted leader may know fewer committed entries than it has acknowledged.
         enable_leader_restore: Some(false),
+        // A follower whose disk has lost entries unnoticed gets them again. In a simulation that would hide a bug.
+        allow_log_reversion: Some(!cfg!(test)),
         ..Config::default()
     };
     config.validate().map(Arc::new)

@@ -52,6 +52,9 @@ pub(crate) fn run(args: &CheckArgs) -> ExitCode {
         Ok(report) => report,
         Err(problem) => return cli::fail(cli::STATE, format_args!("{problem}")),
     };
+    if cfg!(feature = "cluster") {
+        report.damages.extend(NodeFile::find_damage(&dir).map(|damage| damage.to_string()));
+    }
     let scheduled = scheduled(&mut report);
     let is_in_cluster = cfg!(feature = "cluster") && matches!(NodeFile::cluster_in(&dir), Ok(Some(_)));
     let undefined = undefined(&mut report, &scheduled, is_in_cluster);

@@ -8,6 +8,8 @@
 //!   meta.redb       the metadata store
 //!   checkpoint-<n>  states of all queues at a log position; replay starts there
 //!   checkpoint.new  space reserved for the next one
+//!   DURABLE         how far the log was on disk
+//!   *.spare         in a cluster: second copies of FORMAT, NODE, the metadata and the checkpoint
 //!   wal/            the write-ahead log: preallocated files, used in turn
 //!   segments/       backlog that left the log: synced blocks of records
 //!   spill/          backlog of transient messages: never synced, wiped at every start
@@ -29,6 +31,7 @@
 //! be sealed.
 //!
 //! Formats 13 to 16 succeed 9 to 12 in that order. Opening a directory of an older format gives it one of them.
+//! They have the file `DURABLE`, and in a cluster the spares, which an older version would leave outdated.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek, Write};
@@ -40,6 +43,7 @@ use tracing::warn;
 
 use crate::disk::Disk;
 use crate::disk::real::{RealDisk, make_private, private};
+use crate::format_spare;
 
 /// The format of a data directory without replication groups.
 pub const DATA_FORMAT: u32 = 13;
@@ -192,7 +196,7 @@ impl DataDir {
     /// # Errors
     /// As [`Self::open`], but for groups.
     pub fn open_with_groups(path: &Path) -> Result<Self, DataDirError> {
-        Self::open_as(path, GROUP_FORMAT)
+        Self::open_as(path, GROUP_FORMAT).inspect(|_| format_spare::keep(path))
     }
 
     /// Locks an empty or missing directory for a restore. No broker starts on it before [`Self::set_format`].
@@ -278,6 +282,7 @@ impl DataDir {
             Err(problem) if problem.kind() == io::ErrorKind::StorageFull => {}
             noted => noted.map_err(unusable("writing LOCK"))?,
         }
+        format_spare::restore(path).map_err(unusable("writing FORMAT"))?;
         if let Some(line) = next_format()? {
             write_format(path, &line).map_err(unusable("writing FORMAT"))?;
         }
@@ -297,7 +302,7 @@ impl DataDir {
     pub fn open_read_only(path: &Path) -> Result<Self, DataDirError> {
         let unusable = |action| move |source| DataDirError::Unusable { path: shown(path), action, source };
         fs::read_dir(path).map_err(unusable("listing it"))?;
-        if !path.join("FORMAT").exists() {
+        if !path.join("FORMAT").exists() && format_spare::read(path).is_none() {
             return Err(DataDirError::Missing { path: shown(path) });
         }
         let mut lock = File::open(path.join("LOCK")).map_err(unusable("opening LOCK"))?;
@@ -416,7 +421,10 @@ fn without_encryption(format: u32) -> u32 {
 
 fn read_format(path: &Path) -> Result<Option<u32>, DataDirError> {
     let mut text = Vec::new();
-    let read = File::open(path.join("FORMAT")).and_then(|file| file.take(200).read_to_end(&mut text));
+    let read = match format_spare::read(path) {
+        Some(line) => line.as_bytes().read_to_end(&mut text),
+        None => File::open(path.join("FORMAT")).and_then(|file| file.take(200).read_to_end(&mut text)),
+    };
     match read {
         Ok(_) => {}
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -455,8 +463,13 @@ fn write_format(path: &Path, line: &str) -> io::Result<()> {
     let mut file = private().create(true).truncate(true).open(&temporary)?;
     writeln!(file, "{line}")?;
     file.sync_all()?;
+    let had_spare = format_spare::remove(path)?;
     fs::rename(&temporary, path.join("FORMAT"))?;
-    sync_directory(path)
+    sync_directory(path)?;
+    if had_spare {
+        format_spare::keep(path);
+    }
+    Ok(())
 }
 
 /// Makes the directory's files private, whatever modes an older version or a copy gave them.

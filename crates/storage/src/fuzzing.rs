@@ -2,5 +2,7 @@
 
 pub use crate::checkpoint::fuzz as checkpoint_file;
 pub use crate::keys::source::fuzz as key_file;
+pub use crate::meta::spare::fuzz as spare_definitions;
 pub use crate::segment::block_format::fuzz as segment_headers;
 pub use crate::wal::log_format::fuzz as log_headers;
+pub use crate::wal::mark::fuzz as log_mark;

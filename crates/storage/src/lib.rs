@@ -9,6 +9,7 @@ pub mod encryption;
 pub mod engine;
 pub mod error;
 mod fields;
+mod format_spare;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod journal;

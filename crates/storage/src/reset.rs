@@ -8,17 +8,23 @@ use std::path::Path;
 
 use crate::checkpoint;
 use crate::datadir::{DataDirError, PROMOTED, shown, sync_directory, take_lock};
+use crate::format_spare;
 
 /// The content of `FORMAT` meanwhile. Every version refuses it and prints it, so none starts with a part of its data.
 const UNFINISHED: &str = "reset was interrupted: run posthouse ctl reset again\n";
 
 /// The names of a broker's files, besides its checkpoints. An operator's copies of them have other names.
-const FILES: [&str; 11] = [
+const FILES: [&str; 16] = [
     PROMOTED,
     "ENCRYPTION",
     "ENCRYPTION.new",
     "meta.redb.new",
     "FORMAT.new",
+    "FORMAT.spare",
+    "DURABLE",
+    "meta.spare",
+    "meta.spare.new",
+    "NODE.spare",
     "NODE",
     "NODE.new",
     "meta.redb",
@@ -57,11 +63,12 @@ pub fn empty(path: &Path) -> Result<(), DataDirError> {
         return Err(DataDirError::Shared { path: shown(path), found: other.to_string_lossy().into_owned() });
     }
     let delete = || {
+        format_spare::remove(path)?;
         // In place, which needs no space on a full disk.
         let mut format = File::options().write(true).open(path.join("FORMAT"))?;
         format.write_all(UNFINISHED.as_bytes())?;
         format.sync_all()?;
-        for name in &names {
+        for name in names.iter().filter(|name| *name != "FORMAT.spare") {
             match is_among(&DIRECTORIES, name) {
                 true => fs::remove_dir_all(path.join(name))?,
                 false => fs::remove_file(path.join(name))?,

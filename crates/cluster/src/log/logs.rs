@@ -12,13 +12,14 @@ use posthouse_model::sync::Mutex;
 use posthouse_storage::StorageError;
 use posthouse_storage::checkpoint::QueueState;
 use posthouse_storage::engine::{Committed, GroupRecovery};
-use posthouse_storage::wal::{Bookmark, Damage, LogWaiter, RaftHead, Wal};
+use posthouse_storage::wal::{Bookmark, LogWaiter, RaftHead, ReplayReport, Wal};
 
 use crate::copying;
 use crate::log::entry::{Entry, EntryId, EntryKind, Vote};
 use crate::log::group_log::{Found, Gap, GroupLog, ReplicaLost};
 use crate::log::log_store::LogStore;
 use crate::log::record;
+use crate::log::remains::{Loss, Remains};
 
 /// How much of the groups' logs is in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,8 +51,7 @@ pub struct Replay {
     anew: BTreeMap<u16, Lsn>,
     /// The fences of those replicas.
     fences: BTreeMap<u16, EntryId>,
-    /// The last positions that could not be read.
-    damage: Option<Range<Lsn>>,
+    remains: Remains,
 }
 
 impl GroupRecovery for Replay {
@@ -63,6 +63,10 @@ impl GroupRecovery for Replay {
     }
 
     fn keeps_missing_blocks(&self) -> bool {
+        !self.options.is_alone
+    }
+
+    fn has_peers(&self) -> bool {
         !self.options.is_alone
     }
 
@@ -85,6 +89,7 @@ impl GroupRecovery for Replay {
             self.removed_copies.extend(self.copied.remove_entry(&head.group));
             return Ok(());
         }
+        self.remains.note(lsn, head);
         let group = self.groups.entry(head.group).or_insert_with(|| Ok(GroupLog::new(head.group)));
         let Ok(log) = group else { return Ok(()) };
         if let Err(lost) = log.replay(self.start, lsn, head, body) {
@@ -103,8 +108,8 @@ impl GroupRecovery for Replay {
         })
     }
 
-    fn end(&mut self, damage: &[Damage]) {
-        self.damage = damage.iter().map(|damage| damage.lsns.clone()).max_by_key(|lsns| lsns.end);
+    fn end(&mut self, report: &ReplayReport) {
+        self.remains.end(report);
     }
 }
 
@@ -112,39 +117,58 @@ impl Replay {
     /// Creates an empty replay for startup.
     pub fn new(options: LogOptions) -> Self {
         let (groups, copied, removed_copies, anew, fences) = Default::default();
-        Self { start: 0, options, groups, copied, removed_copies, anew, fences, damage: None }
+        Self { start: 0, options, groups, copied, removed_copies, anew, fences, remains: Remains::default() }
     }
 
     /// Returns the groups' logs, which continue in `wal`. `wal` must have been opened with this replay.
     pub fn finish(self, wal: Arc<Wal>) -> Logs {
-        let check = |mut log: GroupLog| match &self.damage {
+        let (damage, mut shortened) = (self.remains.last_damage(), BTreeMap::new());
+        let mut check = |log: GroupLog| match &damage {
             // Records after the last one that was found may have been there.
             Some(lsns) if log.last_record() < Some(lsns.end) => {
-                Err(ReplicaLost { group: log.group(), lost: lsns.clone() })
+                let group = log.group();
+                shortened.insert(group, log);
+                Err(ReplicaLost { group, lost: lsns.clone() })
             }
-            _ => {
-                log.end_replay();
-                if let Some(&last) = self.copied.get(&log.group()) {
-                    // The node may have stopped between installing a snapshot and purging the entries it covers.
-                    log.purge(last, &mut wal.stage());
-                }
-                Ok(Arc::new(Mutex::new(log)))
-            }
+            _ => Ok(resume(log, &self.copied, &wal)),
         };
-        let groups = self.groups.into_iter().map(|(group, log)| (group, log.and_then(check))).collect();
+        let groups = self.groups.into_iter().map(|(group, log)| (group, log.and_then(&mut check))).collect();
         let anew = Mutex::new(
             self.anew.into_keys().map(|group| (group, self.fences.get(&group).copied())).collect(),
         );
         // On a standalone node, no other replica can have relied on the lost records.
-        let lost = self.damage.filter(|_| !self.options.is_alone);
+        let lost = damage.filter(|_| !self.options.is_alone);
         let new = Mutex::default();
         let (options, start, reading) = (self.options, self.start, Arc::default());
         let copied = self.copied.into_iter().chain(self.removed_copies).collect();
-        Logs { wal, options, start, groups: Mutex::new(groups), copied, anew, lost, new, reading }
+        let (remains, shortened) = (self.remains, Mutex::new(shortened));
+        Logs {
+            wal,
+            options,
+            start,
+            groups: Mutex::new(groups),
+            copied,
+            anew,
+            lost,
+            remains,
+            shortened,
+            new,
+            reading,
+        }
     }
 }
 
 type SharedLog = Arc<Mutex<GroupLog>>;
+
+/// Ends the replay of a log, given the last entries of the snapshots in the checkpoint.
+fn resume(mut log: GroupLog, copied: &BTreeMap<u16, EntryId>, wal: &Wal) -> SharedLog {
+    log.end_replay();
+    if let Some(&last) = copied.get(&log.group()) {
+        // The node may have stopped between installing a snapshot and purging the entries it covers.
+        log.purge(last, &mut wal.stage());
+    }
+    Arc::new(Mutex::new(log))
+}
 
 /// The logs of all replication groups that have a replica on this node.
 pub struct Logs {
@@ -159,6 +183,9 @@ pub struct Logs {
     anew: Mutex<BTreeMap<u16, Option<EntryId>>>,
     /// The damaged range of the log, which may have contained all records of a group.
     lost: Option<Range<Lsn>>,
+    remains: Remains,
+    /// The logs of lost replicas that have no gap before their last record.
+    shortened: Mutex<BTreeMap<u16, GroupLog>>,
     /// Groups whose next log starts empty despite any damage.
     new: Mutex<BTreeSet<u16>>,
     /// Held while a group reads log files. One at a time, so that a node that catches up leaves processors and disk
@@ -197,6 +224,30 @@ impl Logs {
         })
     }
 
+    /// Whether the start has found damage in the log.
+    pub fn was_damaged(&self) -> bool {
+        self.lost.is_some()
+    }
+
+    /// Whether replicas wait for their groups, because they have lost records.
+    pub fn has_lost_replicas(&self) -> bool {
+        self.groups.lock().values().any(Result::is_err)
+    }
+
+    /// The loss of a replica and its last readable entry, if it has lost records.
+    pub(crate) fn loss(&self, group: u16) -> Option<(Loss, Option<EntryId>)> {
+        self.log(group).err()?;
+        let (loss, last) = self.remains.of(group, self.shortened.lock().contains_key(&group));
+        Some((loss, last.max(self.copied(group))))
+    }
+
+    /// Continues a log with a [`Loss::End`] from its last readable record. No replica may have more.
+    pub(crate) fn accept_lost_end(&self, group: u16) {
+        let Some(log) = self.shortened.lock().remove(&group) else { return };
+        let log = resume(log, &self.copied, &self.wal);
+        self.groups.lock().insert(group, Ok(log));
+    }
+
     /// Creates the logs of groups that have no records, each beginning after the entry `id`. Damage is no obstacle: no
     /// other replica may exist. Blocks until that is durable.
     pub(crate) fn begin_after(&self, groups: &[u16], id: EntryId, vote: Vote) -> Result<(), StorageError> {
@@ -230,6 +281,7 @@ impl Logs {
         self.new.lock().insert(group);
         self.groups.lock().remove(&group);
         self.anew.lock().insert(group, fence);
+        self.shortened.lock().remove(&group);
     }
 
     /// The fence of a replica that has restarted with empty state.

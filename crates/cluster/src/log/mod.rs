@@ -5,3 +5,4 @@ pub(super) mod group_log;
 pub(super) mod log_store;
 pub(super) mod logs;
 pub(super) mod record;
+pub(crate) mod remains;

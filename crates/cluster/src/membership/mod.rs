@@ -4,5 +4,6 @@ pub mod directory;
 pub mod first_member;
 pub mod forming;
 pub mod joining;
+mod node_copies;
 pub mod node_file;
 pub mod survivor;

@@ -30,24 +30,25 @@
 //! force_standalone_boot requested              or begun
 //! ```
 //!
+//! Format 8 adds a checksum to any of them: see `node_copies.rs`.
+//!
 //! Numbers begin at 1 and belong to a node for the life of the cluster. `former 0 1` says that node 1 has run alone
 //! before: see [`first_member`](super::first_member).
 
 use std::fmt::Write as _;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
+use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use crate::link::Identity;
+use crate::membership::node_copies;
 use crate::membership::survivor::Forced;
 
 /// The first line of the file.
 const HEADING: &str = "posthouse node, format ";
 /// The newest format that is read.
-const FORMAT: u32 = 7;
+const FORMAT: u32 = 8;
 /// The first lines during a forced start.
 const FORCED: [(Forced, &str); 2] = [
     (Forced::Requested, "posthouse node, format 4\nforce_standalone_boot requested\n"),
@@ -269,15 +270,13 @@ impl NodeFile {
     /// As [`Self::cluster_in`].
     pub fn load(dir: &Path) -> Result<Option<Self>, NodeFileError> {
         let path = dir.join(FILE);
-        match fs::read_to_string(&path) {
-            Ok(text) => read(&path, &text).map(Some),
-            Err(problem)
-                if matches!(problem.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>
-            {
-                Ok(None)
-            }
-            Err(problem) => Err(NodeFileError::File { path: path.display().to_string(), problem }),
-        }
+        Ok(node_copies::load(&path, |text| read(&path, text))?.map(|(file, _)| file))
+    }
+
+    /// Returns what is wrong with the file in `dir`, even if its spare makes up for that.
+    pub fn find_damage(dir: &Path) -> Option<NodeFileError> {
+        let path = dir.join(FILE);
+        node_copies::load(&path, |text| read(&path, text)).map_or_else(Some, |found| found?.1)
     }
 
     /// The node's identity.
@@ -373,16 +372,10 @@ impl NodeFile {
     }
 
     fn store(&self) -> Result<(), NodeFileError> {
-        let write = || {
-            let new = self.path.with_extension("new");
-            let mut file =
-                OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-            file.write_all(self.text().as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&new, &self.path)?;
-            self.path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
-        };
-        write().map_err(|problem| self.failed(problem))
+        let damage = self.path.parent().and_then(Self::find_damage);
+        node_copies::store(&self.path, &self.text()).map_err(|problem| self.failed(problem))?;
+        damage.inspect(|damage| tracing::error!(%damage, "damage repaired from the spare copy"));
+        Ok(())
     }
 
     fn text(&self) -> String {
@@ -416,6 +409,13 @@ pub(crate) fn random_cluster_id() -> io::Result<ClusterId> {
 }
 
 fn read(path: &Path, text: &str) -> Result<NodeFile, NodeFileError> {
+    let damaged = |expected, got: &str| NodeFileError::Damaged {
+        path: path.display().to_string(),
+        expected,
+        got: cut(got),
+    };
+    let checksum = text.lines().nth(1).unwrap_or_default();
+    let text = node_copies::verified(text).ok_or_else(|| damaged("the checksum of its content", checksum))?;
     let forced = FORCED.iter().find_map(|(stage, lines)| Some((Some(*stage), text.strip_prefix(lines)?)));
     let (forced, text) = forced.unwrap_or((None, text));
     let mut lines = text.lines();
@@ -424,11 +424,6 @@ fn read(path: &Path, text: &str) -> Result<NodeFile, NodeFileError> {
         let damaged =
             || NodeFileError::Damaged { path: path.display().to_string(), expected, got: cut(line) };
         line.strip_prefix(name).map(str::to_owned).ok_or_else(damaged)
-    };
-    let damaged = |expected, got: &str| NodeFileError::Damaged {
-        path: path.display().to_string(),
-        expected,
-        got: cut(got),
     };
     let format = field(HEADING, "a heading with the format")?;
     let required = match u32::from_str(&format) {
@@ -543,15 +538,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("NODE");
         let error = |text: &str| {
-            fs::write(&path, text).unwrap();
+            std::fs::write(&path, text).unwrap();
             let error = NodeFile::open(dir.path()).unwrap_err().to_string();
             error.replace(&path.display().to_string(), "NODE")
         };
         let good = "posthouse node, format 1\nid ab\nboot 3\n";
         assert_eq!(error(""), "NODE is damaged: expected a heading with the format, got \"\"");
         assert_eq!(
-            error("posthouse node, format 8\n"),
-            "NODE has format 8, this version reads formats up to 7: use a newer version"
+            error("posthouse node, format 9\n"),
+            "NODE has format 9, this version reads formats up to 8: use a newer version"
         );
         assert_eq!(
             error(&good.replace("ab", "x")),

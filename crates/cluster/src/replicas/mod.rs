@@ -41,7 +41,7 @@ use tokio::time::timeout;
 use crate::consensus::{Pace, Wanted, catch_up, is_of};
 use crate::copying::{Incoming, Outgoing};
 use crate::group::{Timing, Types};
-use crate::link::kind::{BEHIND, DRAINED, INSPECT, LEADING, RECOVER};
+use crate::link::kind::{BEHIND, DRAINED, INSPECT, LEADING, RECOVER, REMAINS};
 use crate::log::entry::EntryId;
 use crate::log::group_log::ReplicaLost;
 use crate::log::logs::Logs;
@@ -251,6 +251,9 @@ impl Replicas {
             members.peers.serve(DRAINED, context.fitness.clone());
             members.peers.serve(LEADING, slots.clone());
             members.peers.serve(BEHIND, Arc::new(lag::LogExtents(slots.clone())));
+            for kind in [REMAINS, RECOVER] {
+                members.peers.serve(kind, Arc::new(recovery::Survivors::new(&slots, members)));
+            }
             spawn(lasting::task(
                 "replicas",
                 reports::collect(Arc::clone(&context), members.clone(), slots.clone()),
@@ -259,9 +262,7 @@ impl Replicas {
         // Concurrently, so that they share syncs.
         try_join_all(first.iter().map(Slot::start)).await?;
         if let Some(members) = members {
-            let service = Arc::new(recovery::Survivors::new(&slots, members));
-            members.peers.serve(INSPECT, service.clone());
-            members.peers.serve(RECOVER, service);
+            members.peers.serve(INSPECT, Arc::new(recovery::Survivors::new(&slots, members)));
             spawn(lasting::task(
                 "replicas",
                 Arc::clone(&slots).start_added(Arc::clone(&context), members.added.clone()),

@@ -63,7 +63,7 @@ impl Slot {
         if let Err(lost) = logs.log(self.group) {
             warn!(%lost, "replica cannot vote until it has a snapshot from another node: waiting for the group to \
                           remove it");
-            self.discard(members).await?;
+            self.settle_loss(members).await?;
         }
         // The group needs a majority of its founders before it can move to its place.
         let founds = members.founders_of(self.group).contains(&members.peers.identity().node)
@@ -178,7 +178,7 @@ impl Slot {
         self.wait_until(|| !self.is_placed_here(members) && self.is_removed(members)).await;
     }
 
-    fn is_placed_here(&self, members: &Members) -> bool {
+    pub(super) fn is_placed_here(&self, members: &Members) -> bool {
         members.placed_in(self.group).is_none_or(|nodes| nodes.contains(&members.peers.identity().node))
     }
 

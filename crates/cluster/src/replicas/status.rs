@@ -1,5 +1,7 @@
 //! The state of this node's replicas, for operators.
 
+use std::sync::Arc;
+
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 
@@ -7,6 +9,7 @@ use super::Replicas;
 use super::lag::Lag;
 use super::replica::Replica;
 use super::slot::Slot;
+use crate::log::log_store::to_log_id;
 
 /// The state of one replica. Indexes count the entries of its group's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -42,9 +45,26 @@ impl Replicas {
     pub fn status(&self) -> Vec<ReplicaStatus> {
         self.slots.all().iter().filter_map(|slot| slot.status()).collect()
     }
+
+    /// Whether this node has discarded a replica whose successor has no vote yet.
+    pub fn is_rebuilding(&self) -> bool {
+        self.slots.all().iter().any(|slot| slot.is_rebuilding())
+    }
 }
 
 impl Slot {
+    fn is_rebuilding(&self) -> bool {
+        let Some(fence) = self.context.logs.fence(self.group) else { return false };
+        let votes = |replica: Arc<Replica>| {
+            let metrics = replica.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            // Before the fence, its log has the membership from before its removal.
+            metrics.last_applied >= Some(to_log_id(fence)) && metrics.state != ServerState::Learner
+        };
+        let is_wanted = self.context.members.as_ref().is_some_and(|members| self.is_placed_here(members));
+        is_wanted && !self.replica().is_some_and(votes)
+    }
+
     fn status(&self) -> Option<ReplicaStatus> {
         let (group, failures) = (self.group, self.failures.count());
         if self.failures.is_ongoing() {

@@ -59,7 +59,7 @@ pub(super) fn open(disk: &SimDisk, start: Lsn) -> (Arc<Wal>, Logs, ReplayReport)
     )
     .unwrap();
     wal.start_preallocating();
-    replay.end(&report.damage);
+    replay.end(&report);
     let logs = replay.finish(Arc::clone(&wal));
     (wal, logs, report)
 }

@@ -146,6 +146,16 @@ pub(super) fn lag_defect(broker: &Broker) -> Option<Defect> {
     })
 }
 
+/// Whether replicas on this node have lost records of their logs, and wait for their groups.
+pub fn has_lost_replicas(broker: &Broker) -> bool {
+    broker.services().groups().is_some_and(|groups| groups.joining.has_lost_replicas())
+}
+
+/// Whether replicas on this node were lost or discarded, and do not vote again yet.
+pub(super) fn is_rebuilding(broker: &Broker) -> bool {
+    has_lost_replicas(broker) || shared_replicas(broker.services()).is_some_and(Replicas::is_rebuilding)
+}
+
 /// Why the consumers of a recovered group are disconnected: their acknowledgements could remove other messages.
 pub(crate) fn closed_by_recovery() -> BrokerError {
     BrokerError::ClosedByOperator("a queue was recovered after the loss of most of its replicas".to_owned())

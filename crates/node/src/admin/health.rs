@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::cluster::failed_groups;
+use super::cluster::{failed_groups, is_rebuilding};
 use crate::broker::Broker;
 
 /// RabbitMQ's name for the limit of open files.
@@ -54,6 +54,15 @@ pub fn defects(broker: &Broker) -> Vec<Defect> {
     if !failed_groups(broker).is_empty() {
         let reason = "replicas on this node have failed, and do not run again yet".to_owned();
         found.push(Defect { reason, is_unready: true });
+    }
+    if is_rebuilding(broker) {
+        let reason =
+            "replicas on this node are being rebuilt from other nodes, and do not vote yet".to_owned();
+        found.push(Defect { reason, is_unready: false });
+    }
+    if broker.store().meta().is_damaged() {
+        let reason = "the stored definitions are damaged: take a backup before this node restarts".to_owned();
+        found.push(Defect { reason, is_unready: false });
     }
     found
 }

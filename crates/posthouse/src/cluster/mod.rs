@@ -5,6 +5,7 @@ mod absence;
 mod condition;
 mod first_member;
 mod growing;
+mod log_mark;
 mod members;
 mod placement;
 mod recovery;
@@ -195,6 +196,7 @@ impl Prepared {
     ) -> Result<Node, String> {
         let threads = Threads::start()?;
         let (runtime, links) = (&threads.general, threads.replication.handle());
+        log_mark::start(broker, runtime);
         let mut file = NodeFile::begin(&self.data_dir).map_err(text)?;
         let (is_new, is_survivor) = (file.cluster().is_none(), file.forced() == Some(Forced::Begun));
         if is_new && !broker.vhosts().list().is_empty() {
@@ -478,7 +480,7 @@ impl Node {
             }
             self.catch_up();
         }
-        waiting.enter(Step::Groups);
+        waiting.enter(Step::Groups(self.members.broker.clone()));
     }
 
     /// Waits for a majority of the nodes.

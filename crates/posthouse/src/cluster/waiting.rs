@@ -1,11 +1,13 @@
 //! What a starting node waits for, which operators ask it over the control socket.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use posthouse_cluster::membership::node_file::Cluster;
 use posthouse_cluster::peers::Peers;
 use posthouse_control::starting::{StartingControl, StartingNode};
 use posthouse_model::sync::Mutex;
+use posthouse_node::admin::cluster::has_lost_replicas;
+use posthouse_node::broker::Broker;
 use posthouse_storage::datadir::format_of;
 use tokio::runtime::Runtime;
 
@@ -24,7 +26,7 @@ pub(super) enum Step {
     Forming(String),
     Majority(Peers, Cluster),
     FirstDefinitions,
-    Groups,
+    Groups(Weak<Broker>),
 }
 
 impl Waiting {
@@ -51,9 +53,10 @@ impl Waiting {
                 }
             }
             Step::FirstDefinitions => "the first definitions of the new cluster".to_owned(),
-            Step::Groups => {
-                "its replication groups, which need a majority to begin or to replace a replica".to_owned()
+            Step::Groups(broker) if broker.upgrade().is_some_and(|broker| has_lost_replicas(&broker)) => {
+                "new replicas, because its log is damaged: start all other nodes".to_owned()
             }
+            Step::Groups(_) => "its replication groups, which need a majority to begin".to_owned(),
         }
     }
 }

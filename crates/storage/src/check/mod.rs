@@ -18,6 +18,7 @@ use crate::disk::with_keys;
 use crate::encryption::check_keys;
 use crate::engine::{GroupRecovery, NoGroups, OpenError, Presence, Replay};
 use crate::error::StorageError;
+use crate::format_spare;
 use crate::keys::Keyring;
 use crate::meta::{self, MetaCensus};
 use crate::segment::{self, Class, SEGMENT_BYTES, SegmentStore};
@@ -79,7 +80,12 @@ pub fn check_with_groups(
     let data = DataDir::open_read_only(dir)?;
     check_keys(dir, keys.as_ref())?;
     let mut report = CheckReport::default();
-    if meta::exists(&data.meta_file()) {
+    report.damages.extend(format_spare::find_damage(dir));
+    if meta::has_spare(&data.meta_file())
+        && let Some(damage) = meta::find_damage(&data.meta_file())
+    {
+        report.damages.push(damage.to_string());
+    } else if meta::exists(&data.meta_file()) {
         match meta::inspect(&data.meta_file(), keys.as_ref()) {
             Ok(census) => report.meta = Some(census),
             Err(damage) => report.damages.push(damage.to_string()),
@@ -107,6 +113,10 @@ fn check_messages(
         Err(error) => return Err(error),
     };
     report.damages.extend(loaded.damages.iter().map(ToString::to_string));
+    if let Some(missing) = checkpoint::spare::find_missing(&*disk, dir, &loaded) {
+        report.damages.push(missing.to_string());
+        return Ok(());
+    }
     let (start, stopped_at, states) =
         loaded.checkpoint.map_or((0, None, Vec::new()), |c| (c.lsn, c.stopped_at, c.queues));
     let names_segments = states.iter().any(|state| !state.blocks.is_empty());
@@ -123,7 +133,7 @@ fn check_messages(
         is_clean &= stopped_at.is_some_and(|end| lsn < end);
         replay.apply_or_pass_on(lsn, record, groups)
     })?;
-    groups.end(&log.damage);
+    groups.end(&log);
     report.log_records = log.records;
     report.log_bytes = log.bytes;
     report.clean = is_clean;

@@ -58,6 +58,7 @@ use queue_state::{VERSION_OF_TIMES, decode_queue, encode_queue};
 
 mod queue_state;
 mod sealed;
+pub(crate) mod spare;
 
 const VERSION: u16 = 8;
 /// The version with an end.
@@ -328,7 +329,7 @@ pub(crate) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<u64>, StorageError
 
 /// Whether a file of this name is a checkpoint, finished or not.
 pub(crate) fn is_file_name(name: &str) -> bool {
-    name == TEMPORARY || number_in(name).is_some()
+    name == TEMPORARY || name == spare::FILE || number_in(name).is_some()
 }
 
 fn number_in(name: &str) -> Option<u64> {

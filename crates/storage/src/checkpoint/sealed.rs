@@ -18,7 +18,7 @@ use crate::keys::{Key, KeyId, Keyring};
 pub(super) const VERSION: u16 = 10;
 
 const CRC_AT: usize = 20;
-const OUTER_HEADER: usize = 24;
+pub(super) const OUTER_HEADER: usize = 24;
 pub(super) const FIRST_PIECE_AT: u64 = (OUTER_HEADER + HEADER) as u64;
 
 /// Returns what comes before the first piece, in a file of `length` bytes.

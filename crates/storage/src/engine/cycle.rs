@@ -258,6 +258,9 @@ impl MessageStore {
         let retired = self.segments.retired();
         let (live, bytes) = self.write_checkpoint(owner, stopped_at, report)?;
         progress.lsn = report.lsn;
+        if self.keeps_spare {
+            checkpoint::spare::keep(&*self.disk, &self.dir, report.number, bytes)?;
+        }
         checkpoint::recycle_older(&*self.disk, &self.dir, report.number)?;
         self.segments.checkpoint_done(&retired)?;
         report.deleted_files = retired.len() as u64;
@@ -299,7 +302,7 @@ impl MessageStore {
             if self.wal.durable() < known && owner.needs_durable_log() {
                 return Err(StorageError::io("sync the log in", &self.dir, ErrorKind::StorageFull.into()));
             }
-            Ok(())
+            self.wal.mark_checkpoint()
         })?;
         Ok((live.by_file(), bytes))
     }

@@ -7,7 +7,7 @@ use posthouse_model::queue_record::QueueRecord;
 use super::Replay;
 use crate::checkpoint::QueueState;
 use crate::error::StorageError;
-use crate::wal::{Damage, Group, LogRecord, RaftHead};
+use crate::wal::{Group, LogRecord, RaftHead, ReplayReport};
 
 /// Receives the changes of queues that a group has committed: the records of one entry, as an atomic group has them,
 /// and whether the checkpoint has all of them and later ones.
@@ -21,6 +21,11 @@ pub trait GroupRecovery {
     /// Whether blocks whose files are missing or too short stay in their queues, because other nodes may have the
     /// messages. Checkpoints then name them still, so every start finds the damage again.
     fn keeps_missing_blocks(&self) -> bool {
+        false
+    }
+
+    /// Whether other nodes rely on what this one has stored. It then keeps spare copies of what they cannot replace.
+    fn has_peers(&self) -> bool {
         false
     }
 
@@ -41,8 +46,8 @@ pub trait GroupRecovery {
         committed: Committed<'_>,
     ) -> Result<(), StorageError>;
 
-    /// Reports the end of the log; `damage` lists its unreadable parts.
-    fn end(&mut self, damage: &[Damage]);
+    /// Reports the end of the log; the report lists its unreadable parts.
+    fn end(&mut self, report: &ReplayReport);
 }
 
 /// The log of a broker that is in no cluster.
@@ -56,7 +61,7 @@ impl GroupRecovery for NoGroups {
         Err(StorageError::Replicated { group: head.group })
     }
 
-    fn end(&mut self, _: &[Damage]) {}
+    fn end(&mut self, _: &ReplayReport) {}
 }
 
 impl Replay {

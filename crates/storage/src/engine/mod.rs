@@ -84,7 +84,7 @@ use crate::error::StorageError;
 use crate::keys::Keyring;
 use crate::meta::{self, MetaError, MetaFatal, MetaStore};
 use crate::segment::{self, SEGMENT_BYTES, SegmentStore};
-use crate::wal::{self, LogRecord, Wal, WalEvents, WalOptions};
+use crate::wal::{self, LogRecord, Marking, Wal, WalEvents, WalOptions};
 pub(crate) use presence::Presence;
 pub(crate) use replay::Replay;
 
@@ -201,7 +201,7 @@ impl Storage {
         groups: &mut dyn GroupRecovery,
     ) -> Result<(Self, Recovered), OpenError> {
         let open = || -> Result<_, OpenError> {
-            if !meta::exists(&dir.meta_file()) {
+            if !meta::exists(&dir.meta_file()) && !meta::has_spare(&dir.meta_file()) {
                 Presence::of(&RealDisk, dir.path())?.allows_no_definitions(dir.path())?;
             }
             if let Some(keys) = &options.keys {
@@ -209,6 +209,9 @@ impl Storage {
                 KeysInUse::admit(&RealDisk, dir.path(), keys)?;
             }
             let meta = MetaStore::open_with_keys(&dir.meta_file(), options.keys.as_ref(), meta_fatal)?;
+            if groups.has_peers() {
+                meta.keep_spare()?;
+            }
             let disk = with_keys(RealDisk, options.keys.clone());
             let (messages, recovered) =
                 MessageStore::open_with_groups(disk, dir.path(), options, events, groups)?;
@@ -266,6 +269,8 @@ pub struct MessageStore {
     keys_in_use: Mutex<KeysInUse>,
     /// A clean checkpoint was written, so no other may follow.
     closed: AtomicBool,
+    /// Each checkpoint gets a [spare](checkpoint::spare).
+    keeps_spare: bool,
 }
 
 impl MessageStore {
@@ -300,11 +305,15 @@ impl MessageStore {
             disk.create_dir_all(&path).map_err(|e| StorageError::io("make", &path, e))?;
         }
         let keys_in_use = disk.keys().map(|keys| KeysInUse::admit(&*disk, dir, keys)).transpose()?;
+        let (loaded, keeps_spare) = (checkpoint::spare::load_or_restore(&*disk, dir)?, groups.has_peers());
         let presence = Presence::of(&*disk, dir)?;
-        let loaded = checkpoint::load(&*disk, dir)?;
         // A killed process may have renamed the checkpoint without syncing the directory. Nothing may be deleted until
         // it is durable.
         disk.sync_dir(dir).map_err(|e| StorageError::io("sync", dir, e))?;
+        let number = loaded.checkpoint.as_ref().map(|checkpoint| checkpoint.number);
+        if let Some(number) = number.filter(|_| keeps_spare) {
+            checkpoint::spare::keep(&*disk, dir, number, loaded.bytes)?;
+        }
         let mut recovered =
             Recovered { new: presence.is_empty(), damages: loaded.damages, ..Recovered::default() };
         let (start, stopped_at, states) = match loaded.checkpoint {
@@ -326,11 +335,16 @@ impl MessageStore {
             is_clean &= stopped_at.is_some_and(|end| lsn < end);
             replay.apply_or_pass_on(lsn, record, groups)
         };
-        let (wal, report) =
-            Wal::open(Arc::clone(&disk), &dir.join("wal"), options.wal, start, events, apply)?;
-        groups.end(&report.damage);
+        let marking = if keeps_spare { Marking::PositionAndFile } else { Marking::Position };
+        let log = WalOptions { marking, ..options.wal };
+        let (wal, mut report) = Wal::open(Arc::clone(&disk), &dir.join("wal"), log, start, events, apply)?;
+        if number.is_some() && report.checkpointed.is_none() {
+            wal.mark_checkpoint()?;
+            report.checkpointed = Some(report.end);
+        }
+        groups.end(&report);
         recovered.replayed_records = replay.records;
-        recovered.clean = is_clean;
+        recovered.clean = is_clean && report.damage.iter().all(|damage| Some(damage.lsns.end) <= stopped_at);
         recovered.next_queue_id = replay.next_queue_id();
         recovered.deleted = replay.deleted();
         recovered.queues = replay.finish(recovered.clean);
@@ -342,7 +356,10 @@ impl MessageStore {
             wal.retire_files();
         }
         let (keys_in_use, closed) = (Mutex::new(keys_in_use.unwrap_or_default()), AtomicBool::new(false));
-        Ok((Self { wal, segments, disk, dir: dir.to_owned(), progress, keys_in_use, closed }, recovered))
+        Ok((
+            Self { wal, segments, disk, dir: dir.to_owned(), progress, keys_in_use, closed, keeps_spare },
+            recovered,
+        ))
     }
 
     /// Logs that the store is in use. Deliveries leave no record, so without this one a crash could be mistaken for the

@@ -19,12 +19,16 @@
 //! `system` table holds the format version as decimal text: 1, or 2 when the nodes of a cluster share definitions,
 //! and 3 in either case once it has the entry `sections` ([`allow_sections`]).
 //! With encryption, the key `encryption-key` there names the key of all other entries (`sealed_entries.rs`).
+//! The key `commits` there belongs to the second copy that a node of a cluster keeps (`spare.rs`).
 
 mod committer;
 mod dump;
 mod redb_store;
+mod repairing;
 mod retrying_file;
 mod sealed_entries;
+pub(crate) mod spare;
+mod verifying;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -37,6 +41,8 @@ use posthouse_model::sync::Mutex;
 use redb_store::RedbStore;
 pub(crate) use redb_store::exists;
 pub use redb_store::{MetaCensus, inspect};
+pub use verifying::Verified;
+pub(crate) use verifying::{find_damage, has_spare};
 
 use crate::keys::{Key, KeyId, Keyring};
 
@@ -216,7 +222,15 @@ pub enum MetaError {
         /// The key's id.
         key: String,
     },
-    /// The store's own error: input or output failed, or the file is damaged.
+    /// The file does not have what was committed.
+    #[error("metadata store {path}: the file is damaged: {text}")]
+    Damaged {
+        /// The file.
+        path: String,
+        /// How that shows.
+        text: String,
+    },
+    /// The store's own error, such as failed input or output.
     #[error("metadata store {path}: {text}")]
     Store {
         /// The file.
@@ -451,6 +465,9 @@ fn format_op(format: u32) -> MetaOp {
 fn entry(((_, key), value): (&(MetaTable, Vec<u8>), &Vec<u8>)) -> (Vec<u8>, Vec<u8>) {
     (key.clone(), value.clone())
 }
+
+#[cfg(test)]
+mod damage_tests;
 
 #[cfg(test)]
 mod full_disk_tests;

@@ -8,19 +8,22 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
 
-use posthouse_model::sync::RwLock;
-use redb::backends::{FileBackend, InMemoryBackend};
+use posthouse_model::fail_points;
+use posthouse_model::sync::{Mutex, RwLock};
+use redb::backends::FileBackend;
 use redb::{
     Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
     TableError,
 };
 
 use super::retrying_file::{DiskSpace, RetryingFile};
-use super::sealed_entries;
+use super::spare::{COMMITS_KEY, Frame, Spare};
+use super::verifying::open_verified;
 use super::{
     FORMAT_KEY, META_FORMAT, MetaEntries, MetaError, MetaOp, MetaTable, SECTIONS_FORMAT, SECTIONS_KEY,
     format_op,
 };
+use super::{repairing, sealed_entries};
 use crate::disk::real::private;
 use crate::keys::{Key, KeyId, Keyring};
 
@@ -29,33 +32,40 @@ const CACHE_BYTES: usize = 16 << 20;
 
 type Definition = TableDefinition<'static, &'static [u8], &'static [u8]>;
 
-fn definition(table: MetaTable) -> Definition {
+pub(super) fn definition(table: MetaTable) -> Definition {
     TableDefinition::new(table.name())
 }
 
 /// The key of the entry in the table `system` that has the id of the store's key, as text.
 const KEY_ID_KEY: &[u8] = b"encryption-key";
 
-type AnyError = Box<dyn std::error::Error>;
+pub(super) type AnyError = Box<dyn std::error::Error>;
 
 pub(super) struct RedbStore {
-    /// Replaced only by [`Self::seal_again`].
-    file: RwLock<StoreFile>,
-    path: String,
-    space: Arc<DiskSpace>,
+    /// Held by whatever writes or verifies the files, and taken before `file`.
+    pub(super) spare: Mutex<Option<Spare>>,
+    pub(super) is_damaged: AtomicBool,
+    /// Replaced only by [`Self::seal_again`] and by a repair.
+    pub(super) file: RwLock<StoreFile>,
+    pub(super) path: String,
+    pub(super) space: Arc<DiskSpace>,
     /// Whether the file has [`SECTIONS_FORMAT`].
     allows_sections: AtomicBool,
 }
 
-struct StoreFile {
-    database: Database,
+pub(super) struct StoreFile {
+    pub(super) database: Database,
     /// What all entries of the caller are sealed with.
     key: Option<Arc<Key>>,
 }
 
 impl RedbStore {
     pub(super) fn open(path: &Path, keys: Option<&Keyring>) -> Result<Self, MetaError> {
-        guarded(&path.display().to_string(), || Self::try_open(path, keys))
+        let name = path.display().to_string();
+        guarded(&name, || {
+            let spare = Mutex::new(repairing::prepare(path, &name)?);
+            Ok(Self { spare, ..Self::try_open(path, keys)? })
+        })
     }
 
     fn try_open(path: &Path, keys: Option<&Keyring>) -> Result<Self, MetaError> {
@@ -86,7 +96,8 @@ impl RedbStore {
         }
         space.set_waits(true);
         let allows_sections = AtomicBool::new(format == Some(SECTIONS_FORMAT));
-        Ok(Self { file: RwLock::new(file), path: name, space, allows_sections })
+        let (spare, is_damaged) = Default::default();
+        Ok(Self { spare, is_damaged, file: RwLock::new(file), path: name, space, allows_sections })
     }
 
     pub(super) fn allows_sections(&self) -> bool {
@@ -101,6 +112,19 @@ impl RedbStore {
     /// Copies all entries into a new file under this key, which replaces the present one with its free pages. Commits
     /// wait meanwhile. The inner error leaves the store as it was; after the outer one nothing may be committed.
     pub(super) fn seal_again(&self, key: Arc<Key>) -> Result<Result<(), MetaError>, MetaError> {
+        let mut spare = self.spare.lock();
+        // The new file would have right checksums of wrong entries.
+        if let Err(error) = self.repair(spare.as_mut())? {
+            return Ok(Err(error));
+        }
+        spare.as_mut().map_or(Ok(()), Spare::remove).map_err(|e| failed(&self.path, &e))?;
+        let replaced = self.replace_file(key)?;
+        // A later commit tries again if this leaves no spare.
+        let _ = spare.as_mut().map(|spare| self.repair(Some(spare))).transpose()?;
+        Ok(replaced)
+    }
+
+    fn replace_file(&self, key: Arc<Key>) -> Result<Result<(), MetaError>, MetaError> {
         let (mut file, path) = (self.file.write(), Path::new(&self.path));
         let copy = || -> Result<_, AnyError> {
             let mut next = StoreFile::on(unfinished_file(path)?, &self.space)?;
@@ -136,9 +160,7 @@ impl RedbStore {
     /// Commits one durable transaction. Quick repair keeps the allocator's state in every commit, so that an unclean
     /// stop does not make the next start walk the whole file; it costs a second sync, shared by the whole batch.
     pub(super) fn commit(&self, ops: &[MetaOp]) -> Result<(), MetaError> {
-        let commit = |ops: &[MetaOp]| {
-            guarded(&self.path, || self.file.read().commit(ops).map_err(|e| failed(&self.path, &*e)))
-        };
+        let commit = |ops: &[MetaOp]| guarded(&self.path, || self.commit_to_files(ops));
         let puts = |wanted: &[u8]| {
             ops.iter()
                 .any(|op| matches!(op, MetaOp::Put { table: MetaTable::System, key, .. } if key == wanted))
@@ -149,6 +171,23 @@ impl RedbStore {
         }
         commit(&[ops, &[format_op(SECTIONS_FORMAT)]].concat())?;
         self.allows_sections.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    fn commit_to_files(&self, ops: &[MetaOp]) -> Result<(), MetaError> {
+        let mut spare = self.spare.lock();
+        let Some(spare) = spare.as_mut() else {
+            return self.file.read().commit(ops).map_err(|e| failed(&self.path, &*e));
+        };
+        let (count, mut frame) = (spare.count_commit(), Frame::default());
+        let committed = self.file.read().commit_and_copy(ops, Some((&count, &mut frame)));
+        committed.map_err(|e| failed(&self.path, &*e))?;
+        fail_points::reach("definitions.before_spare");
+        spare.append(frame).map_err(|e| failed(&self.path, &e))?;
+        if spare.take_retry() {
+            // The commit is durable without a spare, too.
+            let _ = self.repair(Some(spare))?;
+        }
         Ok(())
     }
 
@@ -164,19 +203,19 @@ impl RedbStore {
 
 /// Whether an entry is the store's own. It is never sealed.
 fn is_own(table: MetaTable, key: &[u8]) -> bool {
-    table == MetaTable::System && [FORMAT_KEY, KEY_ID_KEY].contains(&key)
+    table == MetaTable::System && [FORMAT_KEY, KEY_ID_KEY, COMMITS_KEY].contains(&key)
 }
 
-fn unfinished(path: &Path) -> PathBuf {
+pub(super) fn unfinished(path: &Path) -> PathBuf {
     path.with_extension("redb.new")
 }
 
-fn unfinished_file(path: &Path) -> Result<FileBackend, AnyError> {
+pub(super) fn unfinished_file(path: &Path) -> Result<FileBackend, AnyError> {
     Ok(FileBackend::new(private().create(true).truncate(true).open(unfinished(path))?)?)
 }
 
 impl StoreFile {
-    fn on(file: impl StorageBackend, space: &Arc<DiskSpace>) -> Result<Self, AnyError> {
+    pub(super) fn on(file: impl StorageBackend, space: &Arc<DiskSpace>) -> Result<Self, AnyError> {
         let mut builder = Database::builder();
         builder.set_cache_size(CACHE_BYTES);
         Ok(Self {
@@ -209,12 +248,18 @@ impl StoreFile {
     }
 
     fn commit(&self, ops: &[MetaOp]) -> Result<(), AnyError> {
+        self.commit_and_copy(ops, None)
+    }
+
+    /// `copy` has one more change, and the frame that gets all changes as they are stored.
+    fn commit_and_copy(&self, ops: &[MetaOp], copy: Option<(&MetaOp, &mut Frame)>) -> Result<(), AnyError> {
+        let (count, mut frame) = copy.unzip();
         let mut transaction = self.database.begin_write()?;
         transaction.set_durability(Durability::Immediate)?;
         transaction.set_quick_repair(true);
         {
             let mut tables = [const { None }; MetaTable::ALL.len()];
-            for op in ops {
+            for op in ops.iter().chain(count) {
                 let (table, key, value) = match op {
                     MetaOp::Put { table, key, value } => (*table, key, Some(value)),
                     MetaOp::Delete { table, key } => (*table, key, None),
@@ -228,6 +273,9 @@ impl StoreFile {
                 let sealed =
                     sealed.map(|with| sealed_entries::seal(with, table, key, value.map(|it| &it[..])));
                 let (key, value) = sealed.as_ref().map_or((key, value), |(key, value)| (key, value.as_ref()));
+                if let Some(frame) = &mut frame {
+                    frame.push(table, key, value.map(Vec::as_slice));
+                }
                 match value {
                     Some(value) => open.insert(&key[..], &value[..])?,
                     None => open.remove(&key[..])?,
@@ -315,21 +363,10 @@ pub fn inspect(path: &Path, keys: Option<&Keyring>) -> Result<MetaCensus, MetaEr
 
 fn try_inspect(path: &Path, keys: Option<&Keyring>) -> Result<MetaCensus, MetaError> {
     let name = path.display().to_string();
-    let bytes = std::fs::read(path).map_err(|e| failed(&name, &e))?;
-    let copy = InMemoryBackend::new();
-    copy.set_len(bytes.len() as u64).and_then(|()| copy.write(0, &bytes)).map_err(|e| failed(&name, &e))?;
-    let opened = Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(copy);
-    let mut database = opened.map_err(|e| failed(&name, &e))?;
-    match database.check_integrity() {
-        Ok(true) => {}
-        Ok(false) => {
-            return Err(MetaError::Store { path: name, text: "checksums do not match".to_owned() });
-        }
-        Err(e) => return Err(failed(&name, &e)),
-    }
-    let mut store = StoreFile { database, key: None };
+    let mut store = StoreFile { database: open_verified(path)?, key: None };
+    let file_bytes = fs::metadata(path).map_err(|e| failed(&name, &e))?.len();
     store.check(&name, keys)?;
-    let mut census = MetaCensus { file_bytes: bytes.len() as u64, ..MetaCensus::default() };
+    let mut census = MetaCensus { file_bytes, ..MetaCensus::default() };
     for table in MetaTable::ALL {
         let entries = store.scan(table).map_err(|e| failed(&name, &*e))?;
         census.entries[table as usize] = entries.len() as u64;
@@ -350,12 +387,12 @@ pub(crate) fn exists(path: &Path) -> bool {
     }
 }
 
-fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     File::open(directory_of(to))?.sync_all()
 }
 
-fn directory_of(file: &Path) -> &Path {
+pub(super) fn directory_of(file: &Path) -> &Path {
     file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
@@ -366,7 +403,7 @@ thread_local! {
 
 /// redb verifies checksums only when it repairs a file; at other damage it panics. This turns a panic into an error of
 /// one line.
-fn guarded<T>(path: &str, call: impl FnOnce() -> Result<T, MetaError>) -> Result<T, MetaError> {
+pub(super) fn guarded<T>(path: &str, call: impl FnOnce() -> Result<T, MetaError>) -> Result<T, MetaError> {
     static QUIET: Once = Once::new();
     QUIET.call_once(|| {
         let print = std::panic::take_hook();
@@ -384,10 +421,10 @@ fn guarded<T>(path: &str, call: impl FnOnce() -> Result<T, MetaError>) -> Result
         let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or_default();
         // The text of an assertion continues with values over several lines.
         let first_line = text.lines().next().unwrap_or_default();
-        Err(failed(path, &format_args!("the file is damaged: {first_line}")))
+        Err(MetaError::Damaged { path: path.to_owned(), text: first_line.to_owned() })
     })
 }
 
-fn failed(path: &str, error: &(impl std::fmt::Display + ?Sized)) -> MetaError {
+pub(super) fn failed(path: &str, error: &(impl std::fmt::Display + ?Sized)) -> MetaError {
     MetaError::Store { path: path.to_owned(), text: error.to_string() }
 }

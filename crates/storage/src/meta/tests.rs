@@ -116,8 +116,8 @@ fn damaged_metadata_is_an_error_and_not_an_empty_store() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("meta.redb");
     std::fs::write(&path, b"this is not a database, but it is longer than nothing").unwrap();
-    assert!(matches!(MetaStore::open(&path, no_fatal()), Err(MetaError::Store { .. })));
-    assert!(matches!(inspect(&path, None), Err(MetaError::Store { .. })));
+    assert!(matches!(MetaStore::open(&path, no_fatal()), Err(MetaError::Damaged { .. })));
+    assert!(matches!(inspect(&path, None), Err(MetaError::Damaged { .. })));
 }
 
 #[test]

@@ -254,9 +254,11 @@ impl LogWriter {
         if self.is_unsynced() {
             self.sync()?;
         }
+        self.inner.marker.use_file(None)?;
         // Before waiting for the next: on a full disk this one may be what a checkpoint releases to become the next.
         self.inner.seal_file(self.file.clone(), self.file_first, self.written);
         self.file = self.inner.take_file(file_bytes_for(length))?;
+        self.inner.marker.use_file(Some(&self.file))?;
         self.file_first = self.written;
         self.at = FIRST_BATCH_AT;
         Ok(())
@@ -272,6 +274,7 @@ impl LogWriter {
             return Err(StorageError::io("sync", &self.file.path, gone));
         }
         self.sync_at = None;
+        self.inner.marker.advance(self.written)?;
         self.inner.advance_durable(self.written, &mut self.due);
         Ok(())
     }

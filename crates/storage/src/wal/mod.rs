@@ -11,6 +11,7 @@ mod counts;
 mod files;
 pub mod log_format;
 mod log_writer;
+pub(crate) mod mark;
 mod options;
 mod read;
 mod staging;
@@ -33,6 +34,7 @@ use posthouse_model::sync::{Condvar, Mutex};
 pub use counts::{LogCounts, LogHistograms, SYNC_US_BOUNDS, WRITE_BYTES_BOUNDS};
 pub use files::shortage::Shortage;
 pub use log_format::{Enqueue, Group, LogRecord, RaftHead, RaftKind};
+pub use mark::Marking;
 pub use options::WalOptions;
 pub use posthouse_model::queue_record::Payload;
 pub use read::log_reader::verify;
@@ -48,6 +50,7 @@ use crate::journal::Journals;
 use files::log_file::LogFileFactory;
 use files::ring::Ring;
 use log_writer::LogWriter;
+use mark::Marker;
 use staging::Staging;
 use waiters::Watermark;
 
@@ -83,6 +86,7 @@ struct Inner {
     options: WalOptions,
     events: Arc<dyn WalEvents>,
     maker: LogFileFactory,
+    marker: Marker,
     staging: Mutex<Staging>,
     /// Wakes the writer thread after staging.
     staged: Condvar,
@@ -148,8 +152,9 @@ impl Wal {
                 file
             }
         };
+        found.marker.use_file(Some(&file))?;
         ring.current = Some(file.clone());
-        let inner = Arc::new(Inner::new(options, events, maker, position, ring));
+        let inner = Arc::new(Inner::new(options, events, maker, found.marker, position, ring));
         let writer = LogWriter::new(Arc::clone(&inner), file, position, found.next_batch);
         let mut wal = Self { inner: Arc::clone(&inner), threads: Mutex::default(), writer: None };
         if inner.options.has_threads {
@@ -364,6 +369,7 @@ impl Inner {
         options: WalOptions,
         events: Arc<dyn WalEvents>,
         maker: LogFileFactory,
+        marker: Marker,
         position: Lsn,
         ring: Ring,
     ) -> Self {
@@ -371,6 +377,7 @@ impl Inner {
             options,
             events,
             maker,
+            marker,
             staging: Mutex::new(Staging::new(position)),
             staged: Condvar::new(),
             appended: AtomicU64::new(position),

@@ -3,6 +3,7 @@
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::time::Duration;
 
+use super::Marking;
 use crate::error::StorageError;
 
 /// Settings of a log.
@@ -37,6 +38,8 @@ pub struct WalOptions {
     pub salt_seed: u64,
     /// Whether threads write the log. Without them, as in simulations, its owner calls [`Wal::turn`](super::Wal::turn).
     pub has_threads: bool,
+    /// What the log records about its end. A data directory chooses that itself.
+    pub marking: Marking,
 }
 
 impl Default for WalOptions {
@@ -56,6 +59,7 @@ impl Default for WalOptions {
             retry: Duration::from_secs(1),
             salt_seed: RandomState::new().build_hasher().finish(),
             has_threads: true,
+            marking: Marking::Off,
         }
     }
 }

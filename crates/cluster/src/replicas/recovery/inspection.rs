@@ -6,6 +6,8 @@
 //! group:   | number u16 | term u32 | flags u8: 1 runs, 2 votes, 4 leads, 8 has entries |
 //!          | of the last entry, term u32 | index u64 | sets u32 | (voters u32 | node u64 x voters) x sets |
 //! ```
+//!
+//! An answer to `REMAINS` has one group, whose flags may also have its [`Loss`]: 16 the end, 32 a gap, 48 unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +15,15 @@ use bytes::{Buf, BufMut, Bytes};
 
 use crate::link::body::{self, Malformed};
 use crate::log::entry::EntryId;
+use crate::log::remains::Loss;
 
 const RUNS: u8 = 1;
 const VOTES: u8 = 2;
 const LEADS: u8 = 4;
 const HAS_ENTRIES: u8 = 8;
+/// The values of the next two bits.
+const LOSSES: [Option<Loss>; 4] = [None, Some(Loss::End), Some(Loss::Gap), Some(Loss::Unknown)];
+const LOSS_SHIFT: u8 = 4;
 
 /// The least size of a group in an answer.
 const GROUP_BYTES: usize = 23;
@@ -41,6 +47,7 @@ pub(super) struct ReplicaState {
     /// A majority answers it.
     pub(super) leads: bool,
     pub(super) last: Option<EntryId>,
+    pub(super) loss: Option<Loss>,
     /// The sets of voters in its log: two during a change.
     pub(super) voters: Vec<BTreeSet<u64>>,
 }
@@ -75,11 +82,15 @@ impl Inspection {
     pub(super) fn encode(&self) -> Bytes {
         let mut out: Vec<u8> = vec![self.is_linked_with_lost.into(), self.refuses_lost.into()];
         out.put_u32_le(self.groups.len() as u32);
-        for (group, ReplicaState { term, runs, votes, leads, last, voters }) in &self.groups {
+        for (group, ReplicaState { term, runs, votes, leads, last, loss, voters }) in &self.groups {
             out.put_u16_le(*group);
             out.put_u32_le(*term);
             let flags = [(*runs, RUNS), (*votes, VOTES), (*leads, LEADS), (last.is_some(), HAS_ENTRIES)];
-            out.put_u8(flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).sum());
+            let loss = LOSSES.iter().position(|known| known == loss).unwrap_or(0) as u8;
+            out.put_u8(
+                flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).sum::<u8>()
+                    | loss << LOSS_SHIFT,
+            );
             out.put_u32_le(last.map_or(0, |last| last.term));
             out.put_u64_le(last.map_or(0, |last| last.index));
             out.put_u32_le(voters.len() as u32);
@@ -101,7 +112,11 @@ impl Inspection {
             let last = EntryId { term: bytes.try_get_u32_le()?, index: bytes.try_get_u64_le()? };
             let set = |bytes: &mut Bytes| body::list(bytes, 8, |bytes| Ok(bytes.try_get_u64_le()?));
             let voters = body::list(bytes, 4, set)?.into_iter().map(BTreeSet::from_iter).collect();
-            Ok((group, ReplicaState { term, runs, votes, leads, last: has_entries.then_some(last), voters }))
+            let loss = LOSSES[usize::from(flags >> LOSS_SHIFT) % LOSSES.len()];
+            Ok((
+                group,
+                ReplicaState { term, runs, votes, leads, last: has_entries.then_some(last), loss, voters },
+            ))
         })?;
         body::end(&bytes)?;
         Ok(Self { is_linked_with_lost, refuses_lost, groups: groups.into_iter().collect() })
@@ -128,6 +143,7 @@ mod tests {
             runs: true,
             votes: true,
             leads: false,
+            loss: None,
             last: Some(EntryId { term, index }),
             voters,
         }

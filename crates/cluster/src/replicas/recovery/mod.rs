@@ -8,6 +8,7 @@
 //! The order to that replica is `term u32`, after which it continues.
 
 pub(crate) mod inspection;
+mod stalemate;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use super::slots::Slots;
 use super::survivor::make_only_voter;
 use super::{Members, Replicas, ReplicasError};
 use crate::group::next_era;
-use crate::link::kind::{INSPECT, RECOVER};
+use crate::link::kind::{INSPECT, RECOVER, REMAINS};
 use crate::link::{Frame, Purpose};
 use crate::peers::{Answer, Service};
 use crate::tasks::spawn_blocking;
@@ -161,13 +162,16 @@ impl Survivors {
 
     fn serve(&self, Frame { kind, group, mut body, .. }: Frame) -> Option<Bytes> {
         if kind == RECOVER {
-            self.slots
-                .get(group)?
-                .replica()?
-                .progress
-                .recover_after
-                .send_replace(body.try_get_u32_le().ok()?);
+            let (replica, term) = (self.slots.get(group)?.replica()?, body.try_get_u32_le().ok()?);
+            // Several nodes may give the order, and a late one must not part the group again.
+            if replica.log.with(|log| log.vote()).is_none_or(|vote| vote.term < term) {
+                replica.progress.recover_after.send_replace(term);
+            }
             return Some(Bytes::new());
+        }
+        if kind == REMAINS {
+            let groups = [(group, self.slots.get(group)?.inspect_remains(&self.members)?)].into();
+            return Some(Inspection { is_linked_with_lost: false, refuses_lost: false, groups }.encode());
         }
         let (peers, lost) =
             (&self.members.peers, || body.as_chunks().0.iter().copied().map(u64::from_le_bytes));
@@ -211,6 +215,7 @@ impl Slot {
             votes: last.is_some() && last >= fence,
             leads: metrics.state == ServerState::Leader && has_lease(&metrics, &members.timing),
             last,
+            loss: None,
             voters: metrics.membership_config.membership().get_joint_config().clone(),
         })
     }

@@ -22,7 +22,7 @@ use posthouse_storage::engine::{
 };
 use posthouse_storage::meta::MetaStore;
 use posthouse_storage::segment::Location;
-use posthouse_storage::wal::{Damage, RaftHead};
+use posthouse_storage::wal::{RaftHead, ReplayReport};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
@@ -302,8 +302,8 @@ impl GroupRecovery for Counted {
         })
     }
 
-    fn end(&mut self, damage: &[Damage]) {
-        self.replay.end(damage);
+    fn end(&mut self, report: &ReplayReport) {
+        self.replay.end(report);
     }
 }
 

@@ -42,6 +42,11 @@ impl Joining {
         self.running.get().inspect(|logs| logs.record_committed());
     }
 
+    /// See [`Logs::has_lost_replicas`].
+    pub(crate) fn has_lost_replicas(&self) -> bool {
+        self.running.get().is_some_and(|logs| logs.has_lost_replicas())
+    }
+
     /// Records that a queue has messages in missing files.
     pub(crate) fn note_incomplete(&self, group: GroupId, queue: &Name) {
         self.incomplete.lock().push((group, queue.clone()));

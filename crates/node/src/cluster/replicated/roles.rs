@@ -43,6 +43,7 @@ impl Broker {
             groups.joining.take_all_undefined().iter().for_each(|queue| storage.messages.discard(queue));
         }
         let (is_first_member, end) = (nodes.cluster().has_only_first_member(), logs.end());
+        let was_damaged = logs.was_damaged();
         if is_survivor {
             Replicas::continue_alone(&logs, groups.all(), members)?;
         } else if is_first_member {
@@ -60,7 +61,7 @@ impl Broker {
                 }
             }
         }
-        if (is_first_member || is_survivor)
+        if (is_first_member || is_survivor || was_damaged)
             && let Some(storage) = self.store().storage()
         {
             release_earlier_log(&storage.messages, &**self, end)?;
@@ -185,7 +186,7 @@ impl Broker {
 
 /// Writes checkpoints up to `end`. Recovery skips only a group's entries that a snapshot covers, so the records of a
 /// standalone broker must be gone before this node can receive one. So must the logs that a survivor has given up,
-/// whose message numbers it uses again.
+/// whose message numbers it uses again. Damage would be reported again by each start.
 fn release_earlier_log(
     messages: &MessageStore,
     owner: &dyn QueueOwner,

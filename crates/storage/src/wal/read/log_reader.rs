@@ -5,6 +5,9 @@
 //! searched. A batch that continues at exactly the missing position is from a later run, which had truncated the log
 //! here: nothing is missing. A batch written when positions past this one were durable proves damage. When there is
 //! neither, this is an incomplete write at the end, and the log continues here in a new file.
+//!
+//! The [mark](crate::wal::mark) proves damage as a later batch does. A log that ends before its mark continues after a
+//! gap, so that every start finds the loss until a checkpoint has passed it.
 
 use std::io;
 use std::ops::Range;
@@ -21,6 +24,7 @@ use crate::wal::log_format::{
     BATCH_HEADER_BYTES, BatchHeader, FIRST_BATCH_AT, FLAG_CLOSED, LogRecord, RECORD_HEADER_BYTES,
     could_be_record, record_is_intact, record_length, was_batch,
 };
+use crate::wal::mark::{Mark, Marker};
 use crate::wal::read::report::{Damage, DamageKind, ReplayReport, TornTail};
 use crate::wal::read::scan::{Beyond, HeaderlessFile, Place, Source, Survey, Window, find_continuation};
 use crate::wal::unproven::UnsyncedBatches;
@@ -37,6 +41,7 @@ pub(in crate::wal) struct Recovered {
     pub(in crate::wal) starter: Option<LogFile>,
     pub(in crate::wal) report: ReplayReport,
     pub(in crate::wal) ring: Ring,
+    pub(in crate::wal) marker: Marker,
     pub(in crate::wal) next_batch: u64,
 }
 
@@ -52,7 +57,7 @@ pub fn verify(
     replay: &mut dyn FnMut(Lsn, LogRecord<'_>) -> Result<(), StorageError>,
 ) -> Result<ReplayReport, StorageError> {
     let survey = Survey::of(disk, dir, Access::Read)?;
-    let mut recovery = Recovery::new(disk, dir, start, survey, replay);
+    let mut recovery = Recovery::new(disk, dir, start, survey, replay)?;
     recovery.run()?;
     recovery.note_headless()?;
     Ok(recovery.report)
@@ -68,7 +73,9 @@ pub(in crate::wal) fn recover(
 ) -> Result<Recovered, StorageError> {
     let (disk, dir) = (&*maker.disk, &*maker.dir);
     let survey = Survey::of(disk, dir, Access::ReadWrite)?;
-    let mut next_number = survey.next_number;
+    // A new file must not pass for the one that is missing.
+    let marked = Mark::read(disk, dir)?.and_then(|mark| mark.file);
+    let mut next_number = survey.next_number.max(marked.map_or(0, |(number, _)| number + 1));
     // A log that was busy keeps its file size.
     let is_found = |bytes: &u64| survey.sources.iter().any(|source| source.log_file.bytes == *bytes);
     let file_bytes = options.file_sizes().filter(is_found).last().unwrap_or(options.small_file_bytes);
@@ -79,15 +86,16 @@ pub(in crate::wal) fn recover(
         next_number += 1;
         Some(maker.starter(next_number - 1, options.small_file_bytes)?)
     };
-    let mut recovery = Recovery::new(disk, dir, start, survey, replay);
+    let mut recovery = Recovery::new(disk, dir, start, survey, replay)?;
     recovery.quarantine = true;
     recovery.run()?;
     recovery.unproven.make_durable(&recovery.sources)?;
+    let marker = Marker::open(maker, options.marking, recovery.mark, recovery.report.end)?;
     recovery.note_headless()?;
     let mut ring = recovery.sort_files()?;
     ring.next_number = next_number;
     ring.file_bytes = file_bytes;
-    Ok(Recovered { starter, ring, next_batch: recovery.next_batch, report: recovery.report })
+    Ok(Recovered { starter, ring, marker, next_batch: recovery.next_batch, report: recovery.report })
 }
 
 struct Recovery<'a> {
@@ -95,6 +103,9 @@ struct Recovery<'a> {
     dir: &'a Path,
     start: Lsn,
     quarantine: bool,
+    mark: Mark,
+    /// The file that the mark names is gone or cut short.
+    lacks_last_file: bool,
     sources: Vec<Source>,
     headless: Vec<HeaderlessFile>,
     /// The file being read, by its index.
@@ -119,19 +130,29 @@ enum Found {
 }
 
 impl<'a> Recovery<'a> {
-    fn new(disk: &'a dyn Disk, dir: &'a Path, start: Lsn, survey: Survey, replay: Replay<'a>) -> Self {
+    fn new(
+        disk: &'a dyn Disk,
+        dir: &'a Path,
+        start: Lsn,
+        survey: Survey,
+        replay: Replay<'a>,
+    ) -> Result<Self, StorageError> {
+        let mark = Mark::read(disk, dir)?.unwrap_or_default();
         let files = survey.sources.len();
         let report = ReplayReport {
             start,
             end: start,
             files: files + survey.headless.len(),
+            checkpointed: mark.checkpointed,
             ..ReplayReport::default()
         };
-        Self {
+        Ok(Self {
             disk,
             dir,
             start,
             quarantine: false,
+            mark,
+            lacks_last_file: mark.file.map_or(Ok(false), |file| survey.lacks(file))?,
             sources: survey.sources,
             headless: survey.headless,
             window: None,
@@ -141,7 +162,7 @@ impl<'a> Recovery<'a> {
             unproven: UnsyncedBatches::default(),
             replay,
             report,
-        }
+        })
     }
 
     fn run(&mut self) -> Result<(), StorageError> {
@@ -164,8 +185,34 @@ impl<'a> Recovery<'a> {
             let Some(next) = next else { break };
             place = next;
         }
-        self.report.end = self.position();
+        self.end_at(place);
         Ok(())
+    }
+
+    /// Sets the position at which the log continues, and reports what is missing after its last batch.
+    fn end_at(&mut self, place: Place) {
+        let found = self.position();
+        self.report.end = self.mark.durable.max(found + u64::from(self.lacks_last_file));
+        if found < self.report.end {
+            let path =
+                self.sources.get(place.source).map_or(self.dir, |source| &source.log_file.path).to_owned();
+            let (offset, lsns) = (place.offset, found..self.report.end);
+            self.report.closed = false;
+            self.report_damage(Damage {
+                path,
+                offset,
+                bytes: 0,
+                lsns,
+                kind: DamageKind::Missing,
+                copy: None,
+            });
+        }
+    }
+
+    /// Returns the position below which nothing counts as an incomplete write. Before a gap nothing does, or later
+    /// starts would read more than this one.
+    fn marked(&self) -> Lsn {
+        if self.lacks_last_file { Lsn::MAX } else { self.mark.durable }
     }
 
     /// Returns the position to continue from.
@@ -267,17 +314,17 @@ impl<'a> Recovery<'a> {
         records: &[u8],
     ) -> Result<Option<Place>, StorageError> {
         let after = Place { offset: place.offset + header.file_bytes(), ..place };
-        match find_continuation(&self.sources, after, header.first, true)? {
+        match find_continuation(&self.sources, after, header.first, true, self.marked())? {
             Beyond::Resumes(place) => Ok(Some(place)),
-            Beyond::Gap(..) => {
-                self.replay_batch(place, header, records)?;
-                self.passed(place, header);
-                Ok(Some(after))
-            }
-            Beyond::Nothing { .. } => {
+            Beyond::Nothing { .. } if header.first >= self.marked() => {
                 self.expected = Some(header.first);
                 self.cut(place, header.first);
                 Ok(None)
+            }
+            Beyond::Gap(..) | Beyond::Nothing { .. } => {
+                self.replay_batch(place, header, records)?;
+                self.passed(place, header);
+                Ok(Some(after))
             }
         }
     }
@@ -289,7 +336,7 @@ impl<'a> Recovery<'a> {
             // The log was closed here, so nothing follows in this file.
             from = Place { source: place.source + 1, offset: FIRST_BATCH_AT };
         }
-        match find_continuation(&self.sources, from, at, self.expected.is_some())? {
+        match find_continuation(&self.sources, from, at, self.expected.is_some(), self.marked())? {
             Beyond::Resumes(next) => {
                 // The batches up to the start may have been in a released file; the log continues after them.
                 self.expected = self.expected.map(|_| at);
@@ -364,17 +411,21 @@ impl<'a> Recovery<'a> {
                 }
             }
         }
+        self.report_damage(damage);
+        Ok(())
+    }
+
+    fn report_damage(&mut self, damage: Damage) {
         tracing::error!(
             path = %damage.path.display(),
             offset = damage.offset,
             bytes = damage.bytes,
             from_lsn = damage.lsns.start,
             to_lsn = damage.lsns.end,
-            what = kind.name(),
+            what = damage.kind.name(),
             "the log is damaged"
         );
         self.report.damage.push(damage);
-        Ok(())
     }
 
     /// Reports files in use whose header is damaged.

@@ -24,6 +24,8 @@ pub struct ReplayReport {
     pub closed: bool,
     /// The incomplete write at the end that was truncated.
     pub torn: Option<TornTail>,
+    /// The position from which no checkpoint reflects any record, if one was recorded.
+    pub checkpointed: Option<Lsn>,
     /// Damaged parts.
     pub damage: Vec<Damage>,
 }

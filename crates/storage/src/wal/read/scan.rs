@@ -11,9 +11,10 @@ use crate::error::StorageError;
 use crate::keys::Keyring;
 use crate::wal::files::log_file::LogFile;
 use crate::wal::log_format::{
-    BATCH_ALIGN, BATCH_HEADER_BYTES, BatchHeader, FILE_HEADER_BYTES, FIRST_BATCH_AT, FileHeader,
+    BATCH_ALIGN, BATCH_HEADER_BYTES, BatchHeader, FILE_HEADER_BYTES, FIRST_BATCH_AT, FLAG_CLOSED, FileHeader,
     HEADER_COPY_AT, ReadHeader, VERSION, looks_like_batch,
 };
+use crate::wal::mark::Mark;
 
 /// Bytes read ahead at once.
 const WINDOW_BYTES: usize = 1024 * 1024;
@@ -73,6 +74,23 @@ impl Survey {
         survey.sources.sort_by_key(|source| source.log_file.header.number);
         Ok(survey)
     }
+
+    /// Whether the file of this number and length is gone, or was cut where it may have had records.
+    pub(in crate::wal) fn lacks(&self, (number, bytes): (u64, u64)) -> Result<bool, StorageError> {
+        let mut files = self.sources.iter().map(|source| &source.log_file);
+        let Some(file) = files.find(|file| file.header.number == number) else { return Ok(true) };
+        if file.bytes >= bytes {
+            return Ok(false);
+        }
+        let (mut window, mut at) = (Window::of(file), FIRST_BATCH_AT);
+        while at + BATCH_ALIGN <= file.bytes {
+            match BatchHeader::decode(window.get(at, BATCH_ALIGN)?, file.header.salt) {
+                Some(header) if header.flags & FLAG_CLOSED == 0 => at += header.file_bytes(),
+                _ => return Ok(false),
+            }
+        }
+        Ok(true)
+    }
 }
 
 /// The files of a log.
@@ -82,7 +100,7 @@ pub(crate) struct LogCensus {
     pub(crate) files: usize,
     /// Files with records, written after the file was made or reused.
     pub(crate) used_files: usize,
-    /// The log's first file exists, so nothing was released yet.
+    /// Nothing was released yet: the log's first file exists, or its mark knows of no checkpoint.
     pub(crate) from_the_beginning: bool,
 }
 
@@ -97,10 +115,11 @@ pub(crate) fn census(disk: &dyn Disk, dir: &Path) -> Result<LogCensus, StorageEr
     // A reused file gets another number, so the number 1 shows that nothing was released.
     let first_file = used.clone().any(|source| source.log_file.header.number == FIRST_FILE)
         || headless.clone().any(|headless| headless.number == FIRST_FILE);
+    let is_unreleased = Mark::read(disk, dir)?.is_some_and(|mark| mark.checkpointed.is_none());
     Ok(LogCensus {
         files: survey.sources.len() + survey.headless.len(),
         used_files: used.clone().count() + headless.count(),
-        from_the_beginning: first_file || used.clone().any(|source| source.first == Some(0)),
+        from_the_beginning: is_unreleased || first_file || used.clone().any(|source| source.first == Some(0)),
     })
 }
 
@@ -241,12 +260,13 @@ pub(in crate::wal) enum Beyond {
 }
 
 /// Searches from `place` on for the continuation of the log after position `at`. With `exact` it must start at exactly
-/// that position, otherwise there or before.
+/// that position, otherwise there or before. The log is known to have been durable up to `marked`.
 pub(in crate::wal) fn find_continuation(
     sources: &[Source],
     place: Place,
     at: Lsn,
     exact: bool,
+    marked: Lsn,
 ) -> Result<Beyond, StorageError> {
     let mut candidate: Option<(Place, Lsn)> = None;
     let mut end = 0;
@@ -276,5 +296,8 @@ pub(in crate::wal) fn find_continuation(
             offset = found + header.file_bytes();
         }
     }
-    Ok(Beyond::Nothing { leftovers: candidate.is_some() })
+    Ok(match candidate {
+        Some((place, first)) if marked > at => Beyond::Gap(place, first),
+        _ => Beyond::Nothing { leftovers: candidate.is_some() },
+    })
 }

@@ -16,9 +16,9 @@ fn written(disk: &SimDisk) -> Vec<(Lsn, Entry)> {
 }
 
 /// Returns where in the files the batches are: `(path, offset, first lsn, length)`.
-fn batches(disk: &SimDisk) -> Vec<(PathBuf, u64, Lsn, u32)> {
+pub(super) fn batches(disk: &SimDisk) -> Vec<(PathBuf, u64, Lsn, u32)> {
     let mut found = Vec::new();
-    for (path, bytes) in disk.contents() {
+    for (path, bytes) in disk.contents().into_iter().filter(|(path, _)| path.starts_with(DIR)) {
         let salt = u64::from_le_bytes(bytes[24..32].try_into().unwrap());
         for at in (4096..bytes.len()).step_by(512) {
             if let Some(header) = log_format::BatchHeader::decode(&bytes[at..], salt)

@@ -24,6 +24,7 @@ use crate::disk::{Access, Disk};
 mod crash;
 mod damage;
 mod faults;
+mod lost_end;
 mod read_back;
 mod running;
 
@@ -191,6 +192,7 @@ fn small() -> WalOptions {
         retry: Duration::from_millis(2),
         salt_seed: 42,
         has_threads: true,
+        marking: Marking::Off,
     }
 }
 

@@ -1,0 +1,215 @@
+//! The file `DURABLE` beside the log's directory, which says how far the log was on disk. A log that has lost its end
+//! would otherwise look like one whose last write a crash has interrupted. Little-endian:
+//!
+//! ```text
+//! | magic "PHDU" | crc32c of the other bytes u32 | durable position u64 |
+//! | durable position at the last checkpoint u64, or all ones |
+//! | number of the file in use u64, or 0 | its length u64 |
+//! ```
+//!
+//! The position is written after each sync of the log, and before anybody learns of that sync. No confirm waits for a
+//! sync of the mark. A power cut may therefore leave an earlier mark, but never one that claims too much. A mark that
+//! cannot be read claims nothing.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use posthouse_model::ids::Lsn;
+use posthouse_model::sync::Mutex;
+
+use super::Wal;
+use super::files::log_file::{LogFile, LogFileFactory};
+use crate::corrupt::io;
+use crate::disk::{Access, Disk, DiskFile};
+use crate::error::StorageError;
+use crate::fields::{crc_around, put, seal, u32_at, u64_at};
+
+const FILE: &str = "DURABLE";
+const MAGIC: [u8; 4] = *b"PHDU";
+const BYTES: usize = 40;
+const CRC_AT: usize = 4;
+
+/// What a log records about its end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Marking {
+    /// Nothing: it has no data directory around it.
+    Off,
+    /// Its durable position.
+    Position,
+    /// Also the file in use, so that its loss or truncation shows even after a power cut. It takes two syncs a file.
+    PositionAndFile,
+}
+
+/// The content of the file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Mark {
+    /// Everything below was on disk.
+    pub(crate) durable: Lsn,
+    /// No checkpoint reflects records from here on; `None` before the first checkpoint.
+    pub(crate) checkpointed: Option<Lsn>,
+    /// The number and the length of the file that was being written.
+    pub(crate) file: Option<(u64, u64)>,
+}
+
+impl Mark {
+    /// Reads the mark of the log in `dir`, if it has an intact one.
+    pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
+        let (path, mut bytes) = (dir.with_file_name(FILE), [0; BYTES]);
+        match disk.open(&path, Access::Read).and_then(|file| file.read_exact_at(&mut bytes, 0)) {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => Ok(None),
+            read => read.map(|()| Self::decode(&bytes)).map_err(io("read", &path)),
+        }
+    }
+
+    fn encode(&self) -> [u8; BYTES] {
+        let (mut bytes, (number, length)) = ([0; BYTES], self.file.unwrap_or_default());
+        put(&mut bytes, 0, MAGIC);
+        put(&mut bytes, 8, self.durable.to_le_bytes());
+        put(&mut bytes, 16, self.checkpointed.unwrap_or(Lsn::MAX).to_le_bytes());
+        put(&mut bytes, 24, number.to_le_bytes());
+        put(&mut bytes, 32, length.to_le_bytes());
+        seal(&mut bytes, CRC_AT);
+        bytes
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let bytes = bytes.first_chunk::<BYTES>()?;
+        (bytes.starts_with(&MAGIC) && u32_at(bytes, CRC_AT) == crc_around(bytes, CRC_AT)).then(|| Self {
+            durable: u64_at(bytes, 8),
+            checkpointed: Some(u64_at(bytes, 16)).filter(|lsn| *lsn != Lsn::MAX),
+            file: Some((u64_at(bytes, 24), u64_at(bytes, 32))).filter(|(number, _)| *number != 0),
+        })
+    }
+}
+
+/// Writes the mark. The log does without one while there is no space or file descriptor for it.
+pub(super) struct Marker {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    marking: Marking,
+    /// Not held during a sync.
+    state: Mutex<State>,
+}
+
+struct State {
+    mark: Mark,
+    file: Option<Arc<dyn DiskFile>>,
+    is_unsynced: bool,
+}
+
+impl Marker {
+    /// Continues the mark of a log that was read up to `end`. Any of its files may be reused once this returns.
+    pub(super) fn open(
+        LogFileFactory { disk, dir, .. }: &LogFileFactory,
+        marking: Marking,
+        found: Mark,
+        end: Lsn,
+    ) -> Result<Self, StorageError> {
+        let state = Mutex::new(State { mark: found, file: None, is_unsynced: false });
+        let marker = Self { disk: Arc::clone(disk), path: dir.with_file_name(FILE), marking, state };
+        marker.store(|mark| (mark.durable, mark.file) = (end, None))?;
+        Ok(marker)
+    }
+
+    /// Records that the log is on disk up to a position.
+    pub(super) fn advance(&self, durable: Lsn) -> Result<(), StorageError> {
+        let mut state = self.state.lock();
+        (state.mark.durable, state.is_unsynced) = (durable, true);
+        let Some(file) = &state.file else { return Ok(()) };
+        match file.write_all_at(&state.mark.encode(), 0).map_err(io("write", &self.path)) {
+            Err(error) if error.is_transient() => Ok(()),
+            written => written,
+        }
+    }
+
+    /// Names a file before it gets records, and none before that one can be released.
+    pub(super) fn use_file(&self, file: Option<&LogFile>) -> Result<(), StorageError> {
+        if self.marking != Marking::PositionAndFile {
+            return Ok(());
+        }
+        self.store(|mark| mark.file = file.map(|file| (file.header.number, file.bytes)))
+    }
+
+    /// Changes the mark, and returns when no crash can bring back the earlier one.
+    fn store(&self, change: impl FnOnce(&mut Mark)) -> Result<(), StorageError> {
+        if self.marking == Marking::Off {
+            return Ok(());
+        }
+        let mut state = self.state.lock();
+        change(&mut state.mark);
+        state.is_unsynced = false;
+        match self.write(&mut state).map_err(io("write", &self.path)) {
+            Ok(file) => {
+                drop(state);
+                file.sync_data().map_err(io("sync", &self.path))
+            }
+            Err(error) if error.is_transient() => match self.disk.remove(&self.path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+                removed => removed.and_then(|()| self.sync_dir()).map_err(io("remove", &self.path)),
+            },
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Closes the file after an error.
+    fn write(&self, state: &mut State) -> io::Result<Arc<dyn DiskFile>> {
+        let open = || match self.disk.open(&self.path, Access::ReadWrite) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                self.disk.create(&self.path).and_then(|file| self.sync_dir().map(|()| file))
+            }
+            opened => opened,
+        };
+        let file = state.file.take().map_or_else(open, Ok)?;
+        file.write_all_at(&state.mark.encode(), 0)?;
+        Ok(Arc::clone(state.file.insert(file)))
+    }
+
+    fn sync_dir(&self) -> io::Result<()> {
+        self.disk.sync_dir(self.path.parent().unwrap_or(Path::new(".")))
+    }
+}
+
+impl Wal {
+    /// Whether [`Self::sync_mark`] has anything to do.
+    pub fn has_unsynced_mark(&self) -> bool {
+        self.inner.marker.state.lock().is_unsynced
+    }
+
+    /// Makes the loss of any record that is durable now show even after a power cut. Blocks for one sync, but does not
+    /// hold up the log. An error stops the log.
+    pub fn sync_mark(&self) {
+        if let Err(error) = self.inner.marker.store(|_| {}) {
+            self.inner.stop(error);
+        }
+    }
+
+    /// Records that a checkpoint may reflect everything that is durable now.
+    pub(crate) fn mark_checkpoint(&self) -> Result<(), StorageError> {
+        self.inner.marker.store(|mark| mark.checkpointed = Some(mark.durable))
+    }
+}
+
+/// Reads the input as a mark with the right checksum.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) {
+    if let Some(mut bytes) = input.first_chunk::<BYTES>().copied() {
+        seal(&mut bytes, CRC_AT);
+        posthouse_model::fuzzing::round_trip(&bytes, Mark::decode, Mark::encode);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn encoding_is_stable_and_checked() {
+        let mark = Mark { durable: 7, checkpointed: None, file: Some((3, 4096)) };
+        let mut bytes = mark.encode();
+        assert_eq!(bytes[8..], *[7, u64::MAX, 3, 4096].map(u64::to_le_bytes).as_flattened());
+        assert_eq!(Mark::decode(&bytes), Some(mark));
+        bytes[9] ^= 1;
+        assert_eq!(Mark::decode(&bytes), None);
+    }
+}

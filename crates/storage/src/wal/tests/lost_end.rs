@@ -1,0 +1,94 @@
+//! A log that has lost records at its end, which only its mark shows.
+
+use super::*;
+
+type Harm = fn(&SimDisk, &Path, u64);
+
+const TRUNCATE: Harm = |disk, path, at| disk.open(path, Access::ReadWrite).unwrap().set_len(at).unwrap();
+const REMOVE: Harm = |disk, path, _| disk.remove(path).unwrap();
+
+fn marked() -> WalOptions {
+    WalOptions { marking: Marking::PositionAndFile, ..small() }
+}
+
+/// Returns a disk after a power cut, the log's end, and the place of its last batch.
+fn after_power_cut(seed: u64, syncs_mark: bool) -> (SimDisk, Lsn, PathBuf, u64) {
+    let disk = SimDisk::new(seed);
+    let (wal, _, _, _events) = open(&disk, marked(), 0).unwrap();
+    for round in 0..20 {
+        enqueue(1, round, 1, 1000).stage(&wal, false);
+        wal.sync().unwrap();
+    }
+    if syncs_mark {
+        wal.sync_mark();
+    }
+    let disk = disk.crash();
+    let (path, at, ..) = damage::batches(&disk).pop().unwrap();
+    (disk, wal.durable(), path, at)
+}
+
+/// Every start must report the loss, whether or not the one before has written anything.
+fn expect_loss(mut disk: SimDisk) -> Lsn {
+    let checked = verify(&disk, Path::new(DIR), 0, &mut |_, _| Ok(())).unwrap();
+    let lost = checked.damage[0].lsns.clone();
+    for run in 0..3 {
+        let (wal, report, entries, _events) = open(&disk, marked(), 0).unwrap();
+        assert_eq!(report.damage[0].lsns, lost, "run {run}");
+        assert_eq!(entries.len() as u64, checked.records + run / 2);
+        if run == 1 {
+            enqueue(2, 0, 1, 10).stage(&wal, false);
+            wal.sync().unwrap();
+        }
+        // The harm itself must survive the power cut.
+        for path in disk.contents().keys() {
+            let _ = disk.open(path, Access::ReadWrite).and_then(|file| file.sync_data());
+        }
+        disk = disk.crash();
+    }
+    lost.end
+}
+
+#[test]
+fn any_loss_below_the_mark_is_damage() {
+    let harms: [Harm; 6] = [
+        TRUNCATE,
+        REMOVE,
+        |disk, path, _| TRUNCATE(disk, path, 0),
+        |disk, path, at| disk.corrupt(path, at + 9, 1),
+        |disk, path, at| disk.corrupt(path, at + 200, 1),
+        |disk, path, at| disk.open(path, Access::ReadWrite).unwrap().write_all_at(&[0; 1024], at).unwrap(),
+    ];
+    for harm in harms {
+        let (disk, end, path, at) = after_power_cut(1, true);
+        harm(&disk, &path, at);
+        assert_eq!(expect_loss(disk), end);
+    }
+}
+
+#[test]
+fn truncation_behind_the_last_record_is_no_damage() {
+    let (disk, end, path, at) = after_power_cut(1, true);
+    TRUNCATE(&disk, &path, at + 2048);
+    let (_wal, report, ..) = open(&disk, marked(), 0).unwrap();
+    assert_eq!((report.damage, report.end), (Vec::new(), end));
+}
+
+#[test]
+fn power_cut_is_never_damage() {
+    for seed in 0..100 {
+        let (mut disk, mut start) = (SimDisk::new(seed), 0);
+        for run in 0..5 {
+            let (wal, report, _, _events) = open(&disk, marked(), start).unwrap();
+            assert_eq!(report.damage, [], "seed {seed}, run {run}");
+            for round in 0..(seed + 7 * run) % 20 {
+                wal.sync().unwrap();
+                if round % 5 == 0 {
+                    start = wal.durable();
+                    wal.release_below(start);
+                }
+                enqueue(1, round, 3, 1500).stage(&wal, false);
+            }
+            disk = disk.crash();
+        }
+    }
+}

@@ -64,4 +64,6 @@ def new_connection_reads_while_a_declaration_waits() -> None:
         declared.result(PATIENCE_SECONDS)
 
 
+# The declaration would be written with it.
+os.environ["POSTHOUSE__DISK__RESERVE"] = "0"
 checks.run(new_connection_reads_while_a_declaration_waits)

@@ -128,7 +128,7 @@ fn leader_without_a_majority_does_not_report_a_purge() {
 }
 
 #[test]
-fn node_that_is_low_on_disk_leads_nothing_and_the_others_say_so() {
+fn node_that_is_low_on_disk_leads_nothing_and_blocks_all_publishers_while_it_runs() {
     let mut cluster = Cluster::start_nodes(3, |node, options| match node {
         0 => options.set("POSTHOUSE__DISK__FREE_LIMIT", 1_u64 << 50),
         _ => options,
@@ -142,8 +142,12 @@ fn node_that_is_low_on_disk_leads_nothing_and_the_others_say_so() {
     });
     peer.select_confirms(1);
     publish(&mut peer, "safe");
-    await_confirm(&mut peer, 1);
+    expect_method!(peer, 0, Method::ConnectionBlocked { reason: "low on disk" });
+    assert_eq!(check(&cluster.nodes[1], "local-alarms"), 200);
     for (node, line) in [(0, "this node is low on disk"), (1, "another node is low on disk")] {
         eventually(|| cluster.nodes[node].process().stderr().contains(line).then_some(()));
     }
+    cluster.nodes[0].kill();
+    expect_method!(peer, 0, Method::ConnectionUnblocked {});
+    await_confirm(&mut peer, 1);
 }

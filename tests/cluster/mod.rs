@@ -20,6 +20,7 @@ mod exchanges;
 mod fail_points;
 mod first_member;
 mod forgetting;
+mod full_disks;
 mod groups;
 mod healing;
 mod health;
@@ -76,11 +77,15 @@ struct Cluster {
 
 /// Starts brokers side by side: each waits for the others.
 fn start_all(options: &[Options]) -> Vec<Broker> {
-    let start = |options: &Options| {
+    start_all_on(options, options.iter().map(|_| tempfile::tempdir().unwrap()).collect())
+}
+
+fn start_all_on(options: &[Options], data_dirs: Vec<TempDir>) -> Vec<Broker> {
+    let start = |(options, data_dir): (&Options, _)| {
         let options = options.clone();
-        thread::spawn(move || Broker::start(options))
+        thread::spawn(move || Broker::start_on(options, data_dir))
     };
-    let starting: Vec<_> = options.iter().map(start).collect();
+    let starting: Vec<_> = options.iter().zip(data_dirs).map(start).collect();
     starting.into_iter().map(|broker| broker.join().unwrap()).collect()
 }
 
@@ -99,10 +104,15 @@ impl Cluster {
 
     /// Starts so many nodes. `change` gets the index of each.
     fn start_nodes(count: usize, change: impl Fn(usize, Options) -> Options) -> Self {
+        Self::start_on((0..count).map(|_| tempfile::tempdir().unwrap()).collect(), change)
+    }
+
+    /// Starts a node on each data directory.
+    fn start_on(data_dirs: Vec<TempDir>, change: impl Fn(usize, Options) -> Options) -> Self {
         let secret = tempfile::tempdir().unwrap();
         let file = secret.path().join("secret");
         std::fs::write(&file, "a secret that all nodes have\n").unwrap();
-        let addresses: Vec<_> = (0..count).map(|_| free_address()).collect();
+        let addresses: Vec<_> = data_dirs.iter().map(|_| free_address()).collect();
         let options = |(number, address): (usize, &String)| {
             Options::log()
                 .http()
@@ -113,7 +123,7 @@ impl Cluster {
         };
         let options = (1..).zip(&addresses).map(options).enumerate();
         let options: Vec<_> = options.map(|(node, options)| change(node, options)).collect();
-        Self { nodes: start_all(&options), options, _secret: secret }
+        Self { nodes: start_all_on(&options, data_dirs), options, _secret: secret }
     }
 
     /// Starts a fourth node on the default settings, without waiting until it is accepted.

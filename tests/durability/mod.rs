@@ -6,6 +6,7 @@ mod backlog;
 mod deletions;
 mod fan_out;
 mod features;
+pub(crate) mod full_disk;
 mod ledger;
 pub(crate) mod lifecycle;
 mod quotas;

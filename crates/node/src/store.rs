@@ -11,6 +11,7 @@ use posthouse_storage::disk::Disk;
 use posthouse_storage::disk::real::RealDisk;
 use posthouse_storage::engine::Storage;
 use posthouse_storage::meta::{MetaOp, MetaPos, MetaStore, MetaTable};
+use posthouse_storage::reserve::Reserve;
 
 use crate::cluster::nodes::NodeNumber;
 use crate::definitions::records;
@@ -88,6 +89,11 @@ impl Store {
     /// Bytes that may still be written to the disk; none when nothing is stored there, or it is unknown.
     pub fn free_space(&self) -> Option<u64> {
         RealDisk.free_space(self.storage()?.path()).ok()
+    }
+
+    /// The space that is set aside for a full disk; none without a data directory.
+    pub fn reserve(&self) -> Option<&Reserve> {
+        Some(self.storage()?.messages.reserve())
     }
 
     /// Queues changes of definitions to be stored.

@@ -129,6 +129,7 @@ fn measure(case: Case) -> u64 {
             keys: None,
             path: dir.path().to_owned(),
             wal: WalOptions::default(),
+            reserve_bytes: 0,
             undefined_queues: UndefinedQueues::default(),
             groups: None,
         }

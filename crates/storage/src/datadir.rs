@@ -5,6 +5,7 @@
 //!   LOCK            held with flock while a process uses the directory; holds that process's number
 //!   FORMAT          "posthouse data directory, format 13\n"
 //!   ENCRYPTION      with encryption: the ids of the keys that data may be sealed with
+//!   RESERVE         space for a full disk, without content
 //!   meta.redb       the metadata store
 //!   checkpoint-<n>  states of all queues at a log position; replay starts there
 //!   checkpoint.new  space reserved for the next one
@@ -460,9 +461,11 @@ fn refuse_foreign(path: &Path) -> Result<(), DataDirError> {
 
 fn write_format(path: &Path, line: &str) -> io::Result<()> {
     let temporary = path.join("FORMAT.new");
-    let mut file = private().create(true).truncate(true).open(&temporary)?;
-    writeln!(file, "{line}")?;
-    file.sync_all()?;
+    crate::reserve::write_small(path, || {
+        let mut file = private().create(true).truncate(true).open(&temporary)?;
+        writeln!(file, "{line}")?;
+        file.sync_all()
+    })?;
     let had_spare = format_spare::remove(path)?;
     fs::rename(&temporary, path.join("FORMAT"))?;
     sync_directory(path)?;

@@ -14,7 +14,8 @@ use crate::format_spare;
 const UNFINISHED: &str = "reset was interrupted: run posthouse ctl reset again\n";
 
 /// The names of a broker's files, besides its checkpoints. An operator's copies of them have other names.
-const FILES: [&str; 16] = [
+const FILES: [&str; 17] = [
+    crate::reserve::FILE,
     PROMOTED,
     "ENCRYPTION",
     "ENCRYPTION.new",

@@ -561,6 +561,8 @@ fn launch(options: &Options, data_dir: &TempDir) -> Process {
     command.args(options.kafka.then_some("--kafka=127.0.0.1:0"));
     command.args(options.listeners.iter().flat_map(|(flag, address)| [flag, address.as_str()]));
     command.env(FAIL_POINTS, "");
+    // Some tests read or copy all files.
+    command.env("POSTHOUSE__DISK__RESERVE", "256KiB");
     command.envs(options.settings.iter().map(|(variable, value)| (variable, value)));
     Process::spawn(&mut command)
 }

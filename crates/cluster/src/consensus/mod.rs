@@ -10,6 +10,7 @@ mod members;
 pub(crate) mod messages;
 mod network;
 mod partial_cuts;
+pub(crate) mod room;
 mod service;
 mod stopping;
 mod succession;

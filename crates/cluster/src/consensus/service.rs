@@ -76,6 +76,16 @@ impl Peers {
 }
 
 impl Groups {
+    /// Leaves those requests for a registered replica unanswered that `admits` refuses.
+    pub(crate) fn guard(&self, group: u16, admits: impl Fn(&Frame) -> bool + Send + Sync + 'static) {
+        if let Some(replica) = self.0.write().get_mut(&group) {
+            let serve = Arc::clone(replica);
+            *replica = Arc::new(move |from, question| -> Answer {
+                if admits(&question) { serve(from, question) } else { Box::pin(std::future::ready(None)) }
+            });
+        }
+    }
+
     /// Leaves further requests for a group unanswered.
     pub(crate) fn remove(&self, group: u16) {
         // Dropped without the lock: it may have an incomplete snapshot.

@@ -390,9 +390,19 @@ impl Log {
         self.log.lock().purge(id, &mut self.wal.stage());
     }
 
-    /// Where the last `bytes` begin of the log that all groups share: [`Wal::last_bytes`].
+    /// Where the last `bytes` begin of the log that all groups share, or fewer if the disk has no room for them.
     pub(crate) fn before_last(&self, bytes: u64) -> Lsn {
-        self.wal.last_bytes(bytes)
+        self.wal.last_bytes(bytes.min(self.wal.retainable_bytes()))
+    }
+
+    /// See [`Wal::is_low`].
+    pub(crate) fn is_disk_low(&self) -> bool {
+        self.wal.is_low()
+    }
+
+    /// See [`Wal::has_room_to_catch_up`].
+    pub(crate) fn has_room_to_catch_up(&self, bytes: u64) -> bool {
+        self.wal.has_room_to_catch_up(bytes)
     }
 
     /// Notifies `waiter` when the log is durable up to `lsn`.

@@ -373,7 +373,9 @@ impl NodeFile {
 
     fn store(&self) -> Result<(), NodeFileError> {
         let damage = self.path.parent().and_then(Self::find_damage);
-        node_copies::store(&self.path, &self.text()).map_err(|problem| self.failed(problem))?;
+        let dir = self.path.parent().unwrap_or(Path::new("."));
+        posthouse_storage::reserve::write_small(dir, || node_copies::store(&self.path, &self.text()))
+            .map_err(|problem| self.failed(problem))?;
         damage.inspect(|damage| tracing::error!(%damage, "damage repaired from the spare copy"));
         Ok(())
     }

@@ -203,7 +203,10 @@ impl Replica {
     /// Purges entries up to an applied one, except those retained for other replicas.
     pub(super) async fn purge(&self, index: u64) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let purge = async {
-            let Some(floor) = self.floor().await else { return Ok(()) };
+            // A low disk cannot wait for a leader.
+            let Some(floor) = self.floor().await.or(self.log.is_disk_low().then_some(0)) else {
+                return Ok(());
+            };
             let Some(last) = self.given_up(floor).checked_sub(1) else { return Ok(()) };
             let index = index.min(last);
             self.raft.trigger().snapshot().await?;
@@ -250,6 +253,8 @@ async fn start_raft(
     let gauge = Gauge { raft: raft.clone(), peers: peers.clone(), log, arrivals, progress };
     spawn(lasting::task("replicas", gauge.run(*beat)));
     spawn(lasting::task("replicas", fence.enable_elections(raft.clone())));
+    let log = logs.log(group)?;
+    peers.groups().guard(group, move |question| crate::consensus::room::admits(&log, question));
     Ok(raft)
 }
 

@@ -23,6 +23,8 @@ pub(super) fn write_storage(text: &mut Text, view: &View) {
     let (name, help) = ("log_unsynced_bytes", "Bytes that wait to be synced");
     let unsynced = wal.appended().saturating_sub(wal.durable());
     text.single(Family { name, kind: Kind::Gauge, help }, &[], unsynced);
+    let (name, help) = ("reclaimable_bytes", "Bytes of removed messages that the broker can still free");
+    text.single(Family { name, kind: Kind::Gauge, help }, &[], segments.reclaimable_bytes());
     write_log_files(text, wal);
     write_log_histograms(text, wal);
     let (name, help) = ("segment_bytes", "Bytes of segment files: live ones are of messages in queues");

@@ -51,6 +51,7 @@ pub struct Defect {
 pub fn defects(broker: &Broker) -> Vec<Defect> {
     let mut found = Vec::new();
     found.extend(super::cluster::lag_defect(broker));
+    found.extend(disk_defects(broker));
     if !failed_groups(broker).is_empty() {
         let reason = "replicas on this node have failed, and do not run again yet".to_owned();
         found.push(Defect { reason, is_unready: true });
@@ -65,6 +66,27 @@ pub fn defects(broker: &Broker) -> Vec<Defect> {
         found.push(Defect { reason, is_unready: false });
     }
     found
+}
+
+/// A node that is only low on disk stays ready, because its consumers are what frees space.
+fn disk_defects(broker: &Broker) -> impl Iterator<Item = Defect> {
+    let own = broker.alarms().disk().then(|| {
+        let is_unready =
+            broker.wal().is_some_and(|wal| wal.is_stuck()) || broker.store().meta().is_disk_full();
+        let reason = match broker.store().reserve() {
+            _ if is_unready => "the disk is full and its reserve is used up: free some space",
+            Some(reserve) if reserve.is_short() => {
+                "the disk is full and its reserve is in use: publishers are blocked until space is freed"
+            }
+            _ => "this node is low on disk: publishers are blocked until space is freed",
+        };
+        Defect { reason: reason.to_owned(), is_unready }
+    });
+    let other = |node| Defect {
+        reason: format!("node {node} is low on disk: publishers are blocked"),
+        is_unready: false,
+    };
+    own.into_iter().chain(broker.others_low_on_disk().into_iter().map(other))
 }
 
 /// Joins the reasons of defects into one line, if there are any.

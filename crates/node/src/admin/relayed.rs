@@ -43,6 +43,7 @@ use crate::admin::topics::listing::MeasurePartitions;
 use crate::admin::{AdminError, Result, listings};
 use crate::broker::Broker;
 use crate::broker::advertised::FindListeners;
+use crate::broker::low_disks::DiskReport;
 use crate::cluster::absence::mqtt_sessions::ReportAbsence;
 use crate::cluster::remote::AwaitArrival;
 use crate::cluster::remote::buffering::HasBuffered;
@@ -116,6 +117,10 @@ fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, CountUsage(limited)| Ok(broker.connections().usage(&limited)));
     broker.serve_command(|broker, report: QuotaReport| {
         report.charge(broker);
+        Ok(())
+    });
+    broker.serve_command(|broker, report: DiskReport| {
+        report.run(broker);
         Ok(())
     });
     broker.serve_command(|broker, report: LoginReport| {

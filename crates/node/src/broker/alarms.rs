@@ -2,14 +2,20 @@
 
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 
+use posthouse_model::sync::Mutex;
+
 const MEMORY: u8 = 1;
 const DISK: u8 = 2;
 const FILES: u8 = 4;
+/// Another node of the cluster has a disk alarm.
+const DISK_ELSEWHERE: u8 = 8;
 
 /// Which alarms are on.
 #[derive(Debug, Default)]
 pub struct Alarms {
     on: AtomicU8,
+    /// Held from measuring to setting, so that no older measurement replaces a newer one.
+    pub(super) measuring: Mutex<()>,
     /// The active alarms for which an event was emitted.
     told: AtomicU8,
     /// Bytes by which the queues' count of their memory exceeded that of the process, when last compared.
@@ -38,7 +44,7 @@ impl Alarms {
             && counted_bytes - watermark_bytes > self.overcounted_bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether any alarm is on.
+    /// Whether any alarm blocks the publishers of this node.
     #[inline]
     pub fn any(&self) -> bool {
         self.on.load(Ordering::Relaxed) != 0
@@ -55,6 +61,11 @@ impl Alarms {
         self.on.load(Ordering::Relaxed) & DISK != 0
     }
 
+    /// Whether the disk alarm of another node is on.
+    pub(crate) fn disk_elsewhere(&self) -> bool {
+        self.on.load(Ordering::Relaxed) & DISK_ELSEWHERE != 0
+    }
+
     /// Whether the alarm about file descriptors is on.
     pub fn files(&self) -> bool {
         self.on.load(Ordering::Relaxed) & FILES != 0
@@ -66,8 +77,8 @@ impl Alarms {
     }
 
     /// Sets all alarms. Returns whether this blocks or resumes publishers.
-    pub(super) fn set(&self, memory: bool, disk: bool, files: bool) -> bool {
-        let on = [(memory, MEMORY), (disk, DISK), (files, FILES)];
+    pub(super) fn set(&self, memory: bool, disk: bool, files: bool, disk_elsewhere: bool) -> bool {
+        let on = [(memory, MEMORY), (disk, DISK), (files, FILES), (disk_elsewhere, DISK_ELSEWHERE)];
         let now = on.into_iter().filter(|(on, _)| *on).map(|(_, bit)| bit).sum();
         let before = self.on.swap(now, Ordering::Relaxed);
         (before == 0) != (now == 0)
@@ -85,10 +96,20 @@ impl Alarms {
 
     /// The reason that `connection.blocked` gives; none if no alarm is on.
     pub fn reason(&self) -> Option<&'static str> {
+        let on = self.on.load(Ordering::Relaxed);
+        Self::reason_of(if on & DISK_ELSEWHERE == 0 { on } else { on | DISK })
+    }
+
+    /// As [`Self::reason`], for what this node itself is short of.
+    pub fn own_reason(&self) -> Option<&'static str> {
+        Self::reason_of(self.on.load(Ordering::Relaxed))
+    }
+
+    fn reason_of(on: u8) -> Option<&'static str> {
         const MEMORY_AND_DISK: u8 = MEMORY | DISK;
         const MEMORY_AND_FILES: u8 = MEMORY | FILES;
         const DISK_AND_FILES: u8 = DISK | FILES;
-        match self.on.load(Ordering::Relaxed) {
+        match on & !DISK_ELSEWHERE {
             0 => None,
             MEMORY => Some("low on memory"),
             DISK => Some("low on disk"),
@@ -109,18 +130,18 @@ mod tests {
     fn reasons_have_rabbitmqs_texts() {
         let alarms = Alarms::default();
         assert_eq!((alarms.any(), alarms.reason()), (false, None));
-        assert!(alarms.set(true, false, false));
+        assert!(alarms.set(true, false, false, false));
         assert_eq!(alarms.reason(), Some("low on memory"));
-        assert!(!alarms.set(true, true, false), "it was on before");
+        assert!(!alarms.set(true, true, false, false), "it was on before");
         assert_eq!(alarms.reason(), Some("low on memory & disk"));
-        assert!(!alarms.set(false, true, false));
+        assert!(!alarms.set(false, true, false, false));
         assert_eq!((alarms.reason(), alarms.disk(), alarms.memory()), (Some("low on disk"), true, false));
-        assert!(alarms.set(false, false, false));
+        assert!(alarms.set(false, false, false, false));
         assert_eq!(alarms.take_changes().collect::<Vec<_>>(), []);
         assert!(alarms.raise_memory() && alarms.memory());
         assert_eq!(alarms.take_changes().collect::<Vec<_>>(), [("memory", true)]);
         assert!(!alarms.raise_memory(), "it was on before");
-        assert!(!alarms.set(true, false, false));
+        assert!(!alarms.set(true, false, false, false));
     }
 
     #[test]
@@ -138,7 +159,7 @@ mod tests {
     #[test]
     fn lack_of_files_has_a_reason_of_its_own() {
         let alarms = Alarms::default();
-        assert!(alarms.set(false, false, true));
+        assert!(alarms.set(false, false, true, false));
         assert_eq!((alarms.any(), alarms.disk()), (true, false));
         for (memory, disk, reason) in [
             (false, false, "low on file descriptors"),
@@ -146,7 +167,7 @@ mod tests {
             (false, true, "low on disk & file descriptors"),
             (true, true, "low on memory & disk & file descriptors"),
         ] {
-            assert!(!alarms.set(memory, disk, true));
+            assert!(!alarms.set(memory, disk, true, false));
             assert_eq!(alarms.reason(), Some(reason));
         }
     }

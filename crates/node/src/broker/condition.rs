@@ -70,7 +70,7 @@ impl Broker {
     /// Checks the alarms and the speed of the disk. While either is a problem, healthy nodes take over this one's
     /// groups.
     pub fn watch_trouble(&self) {
-        let (alarm, sync) = (self.alarms.reason(), self.wal().and_then(|wal| wal.current_sync()));
+        let (alarm, sync) = (self.alarms.own_reason(), self.wal().and_then(|wal| wal.current_sync()));
         let mut trouble = self.condition.trouble.lock();
         if !trouble.update(Instant::now(), alarm, sync) {
             return;

@@ -69,6 +69,7 @@ pub mod declare;
 pub mod defaults;
 pub mod demoted;
 pub mod global_parameters;
+pub(crate) mod low_disks;
 pub(crate) mod restored;
 pub mod retained_topics;
 mod schedules;
@@ -128,6 +129,7 @@ pub struct Broker {
     logins: Logins,
     statistics: Statistics,
     alarms: Alarms,
+    low_disks: low_disks::LowDisks,
     thresholds: Thresholds,
     condition: condition::Condition,
     deadlines: Deadlines,
@@ -219,6 +221,7 @@ impl Broker {
             logins: Logins::default(),
             statistics: Statistics::default(),
             alarms: Alarms::default(),
+            low_disks: low_disks::LowDisks::default(),
             condition: condition::Condition::default(),
             deadlines: Deadlines::default(),
             consumer_ids: AtomicU64::new(0),

@@ -2,7 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use posthouse_storage::wal::Shortage;
+use posthouse_storage::reserve::Reserve;
+use posthouse_storage::wal::{DiskState, Shortage};
 
 use super::Broker;
 use super::thresholds::{Thresholds, budget_below};
@@ -23,25 +24,37 @@ impl Broker {
         self.services()
             .set_memory_budget(self.settings.memory_budget_bytes.min(budget_below(bytes as u64) as usize));
         tracing::info!(bytes, "memory watermark changed");
-        self.watch(self.store().free_space());
+        self.watch();
     }
 
     /// Changes the free disk space below which publishers are blocked.
     pub fn set_disk_free_limit(&self, bytes: u64) {
         self.thresholds.disk_free_bytes.store(bytes, Ordering::Relaxed);
         tracing::info!(bytes, "limit of free disk space changed");
-        self.watch(self.store().free_space());
+        self.watch();
     }
 
     /// Sets the alarms by memory use and the state of the disk, and notifies every session when they change.
-    pub fn watch(&self, disk_free_bytes: Option<u64>) {
+    pub fn watch(&self) {
+        let measuring = self.alarms.measuring.lock();
         let memory = self.is_over_watermark();
         let shortage = self.wal().and_then(|wal| wal.shortage());
-        let full = shortage == Some(Shortage::Disk) || self.store.meta().is_disk_full();
-        let disk = full || disk_free_bytes.is_some_and(|free| free < self.thresholds.disk_free_bytes());
+        let (free, limit_bytes) = (self.store.free_space(), self.thresholds.disk_free_bytes());
+        let is_low = shortage == Some(Shortage::Disk)
+            || self.store.meta().is_disk_full()
+            || self.store.reserve().is_some_and(Reserve::is_short)
+            || free.is_some_and(|free| free < limit_bytes);
+        let is_low_elsewhere = !self.others_low_on_disk().is_empty();
+        if let Some((wal, free_bytes)) = self.wal().zip(free) {
+            wal.fit(DiskState { free_bytes, limit_bytes, is_low, is_low_elsewhere });
+        }
         let before = self.alarms.reason();
-        if self.alarms.set(memory, disk, shortage == Some(Shortage::Files)) {
-            self.notify_alarms(before, disk_free_bytes);
+        let has_changed =
+            self.alarms.set(memory, is_low, shortage == Some(Shortage::Files), is_low_elsewhere);
+        drop(measuring);
+        self.report_disk(is_low);
+        if has_changed {
+            self.notify_alarms(before, free);
         }
         self.memory().review(self.alarms.any());
         for (source, is_on) in self.alarms.take_changes() {
@@ -73,6 +86,9 @@ impl Broker {
     fn notify_alarms(&self, before: Option<&'static str>, disk_free_bytes: Option<u64>) {
         let memory_bytes = self.memory().bytes();
         match self.alarms.reason() {
+            Some(reason) if self.alarms.own_reason().is_none() => {
+                tracing::warn!(nodes = self.others_low_on_disk().join(", "), "publishers blocked: {reason}");
+            }
             Some(reason) => tracing::warn!(
                 memory_bytes,
                 memory.watermark = self.thresholds.watermark_bytes(),

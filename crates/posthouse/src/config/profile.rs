@@ -50,12 +50,16 @@ fn save_memory_and_disk(loaded: &mut Loaded) {
     let (file_size, files) = (is_unset("log", "file_size"), is_unset("log", "files"));
     let (budget, watermark) = (is_unset("memory", "budget"), is_unset("memory", "watermark"));
     let (metrics, web) = (is_unset("metrics", "listeners"), is_unset("mqtt", "web_listeners"));
+    let reserve = is_unset("disk", "reserve");
     let settings = &mut loaded.settings;
     if file_size {
         settings.log.file_size = 4 << 20;
     }
     if files {
         settings.log.files = 4;
+    }
+    if reserve {
+        settings.disk.reserve = 1 << 20;
     }
     if budget {
         settings.memory.budget = Share::Bytes(16 << 20);

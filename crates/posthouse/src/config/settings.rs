@@ -336,6 +336,8 @@ impl Memory {
 pub(crate) struct Disk {
     /// Free bytes on the data directory's file system below which publishers are blocked.
     pub(crate) free_limit: u64,
+    /// Bytes that are set aside for a full disk.
+    pub(crate) reserve: u64,
 }
 
 /// `[log]`
@@ -465,7 +467,7 @@ impl Settings {
                 budget: Share::Percent(40),
                 watermark: Share::Percent(60),
             },
-            disk: Disk { free_limit: 50_000_000 },
+            disk: Disk { free_limit: 50_000_000, reserve: 64 << 20 },
             log: Log { file_size: 64 << 20, files: 8 },
             encryption: Encryption::default(),
             backup: BackupSettings::default(),

@@ -58,6 +58,7 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
                 kept_bytes: settings.cluster.listen.map_or(0, |_| settings.cluster.log_keep),
                 ..log_options(settings.server.profile)
             },
+            reserve_bytes: settings.disk.reserve,
             undefined_queues: settings.server.undefined_queues,
             keys,
             groups,

@@ -16,8 +16,10 @@ use std::sync::Arc;
 
 pub(crate) use in_memory::InMemory;
 pub use with_keys::with_keys;
+pub(crate) use with_keys::with_reserve;
 
 use crate::keys::Keyring;
+use crate::reserve::{self, Reserve};
 
 /// The access mode of an opened file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -57,6 +59,11 @@ pub trait Disk: Send + Sync {
     /// Returns the keys with which its users seal what they write; none if they write in the clear.
     fn keys(&self) -> Option<&Keyring> {
         None
+    }
+
+    /// Returns the space that its users may fall back on when it is full.
+    fn reserve(&self) -> &Reserve {
+        &reserve::NONE
     }
 }
 

@@ -40,6 +40,12 @@ pub(crate) fn make_private(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Returns the bytes of the file system that holds `path`, if it says.
+pub(crate) fn capacity(path: &Path) -> Option<u64> {
+    let stat = rustix::fs::statvfs(path).ok()?;
+    Some(stat.f_blocks.saturating_mul(stat.f_frsize)).filter(|bytes| *bytes > 0)
+}
+
 /// The operating system's file system.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct RealDisk;

@@ -1,5 +1,5 @@
-//! Hands the keys of a data directory to all who use its disk. The disk itself encrypts nothing: files are reused, so
-//! a stream cipher beneath it would repeat its keystream.
+//! Hands the keys and the reserve of a data directory to all who use its disk. The disk itself encrypts nothing: files
+//! are reused, so a stream cipher beneath it would repeat its keystream.
 
 use std::io;
 use std::path::Path;
@@ -7,18 +7,29 @@ use std::sync::Arc;
 
 use super::{Access, Disk, DiskFile};
 use crate::keys::Keyring;
+use crate::reserve::Reserve;
 
 /// Returns a disk whose [`Disk::keys`] are these.
 pub fn with_keys(disk: impl Disk + 'static, keys: Option<Keyring>) -> Arc<dyn Disk> {
     match keys {
-        Some(keys) => Arc::new(WithKeys { disk, keys }),
+        Some(_) => Arc::new(WithKeys { disk, keys, reserve: None }),
         None => Arc::new(disk),
     }
 }
 
+/// As [`with_keys`], with a [`Disk::reserve`].
+pub(crate) fn with_reserve(
+    disk: impl Disk + 'static,
+    keys: Option<Keyring>,
+    reserve: Reserve,
+) -> Arc<dyn Disk> {
+    Arc::new(WithKeys { disk, keys, reserve: Some(reserve) })
+}
+
 struct WithKeys<D> {
     disk: D,
-    keys: Keyring,
+    keys: Option<Keyring>,
+    reserve: Option<Reserve>,
 }
 
 impl<D: Disk> Disk for WithKeys<D> {
@@ -55,6 +66,10 @@ impl<D: Disk> Disk for WithKeys<D> {
     }
 
     fn keys(&self) -> Option<&Keyring> {
-        Some(&self.keys)
+        self.keys.as_ref()
+    }
+
+    fn reserve(&self) -> &Reserve {
+        self.reserve.as_ref().unwrap_or_else(|| self.disk.reserve())
     }
 }

@@ -6,16 +6,18 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use posthouse_model::fail_points;
 use posthouse_model::ids::{Lsn, QueueId, Seq};
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::message::chunk::bitmap::SeqBitmap;
 use posthouse_model::sync::MutexGuard;
 
-use super::MessageStore;
 use super::rewrite::{LiveBytes, Mover};
+use super::{MessageStore, NO_QUEUE};
 use crate::checkpoint::{self, BlockRef, CheckpointWriter, QueueState};
 use crate::error::StorageError;
-use crate::segment::{Class, Location, SegmentId};
+use crate::reserve::Purpose;
+use crate::segment::{Class, Location, SegmentId, Thrift};
 
 /// A chunk that is not in a durable segment yet.
 #[derive(Clone, Debug)]
@@ -100,6 +102,8 @@ pub struct CheckpointReport {
     pub rewritten_bytes: u64,
     /// Segment files deleted.
     pub deleted_files: u64,
+    /// Whether it has left messages to be moved, or files to be rewritten, for the next one.
+    pub has_more: bool,
     /// Damaged blocks met while rewriting. They stay where they are.
     pub damages: Vec<StorageError>,
 }
@@ -111,9 +115,15 @@ pub(super) struct Progress {
     pub(super) next_number: u64,
     /// The position of the newest.
     pub(super) lsn: Lsn,
+    /// The position below which messages have left the log. Replication groups may hold `lsn` below it.
+    pub(super) moved_to: Lsn,
 }
 
 impl Progress {
+    fn next_in_place(&mut self) -> CheckpointReport {
+        self.next(self.lsn)
+    }
+
     fn next(&mut self, lsn: Lsn) -> CheckpointReport {
         self.next_number += 1;
         CheckpointReport { number: self.next_number - 1, lsn, ..CheckpointReport::default() }
@@ -130,6 +140,23 @@ impl MessageStore {
     /// When anything fails. When [`StorageError::is_transient`], nothing is lost and it may be tried again; any other
     /// error is fatal.
     pub fn checkpoint(&self, owner: &dyn QueueOwner, clean: bool) -> Result<CheckpointReport, StorageError> {
+        self.run_cycle(owner, clean, Thrift::Busy)
+    }
+
+    /// As [`Self::checkpoint`] of a running owner, with so much effort to free space.
+    ///
+    /// # Errors
+    /// As [`Self::checkpoint`].
+    pub fn reclaim(&self, owner: &dyn QueueOwner, thrift: Thrift) -> Result<CheckpointReport, StorageError> {
+        self.run_cycle(owner, false, thrift)
+    }
+
+    fn run_cycle(
+        &self,
+        owner: &dyn QueueOwner,
+        clean: bool,
+        thrift: Thrift,
+    ) -> Result<CheckpointReport, StorageError> {
         let mut progress = self.progress.lock();
         // Both under the lock.
         if clean {
@@ -137,10 +164,23 @@ impl MessageStore {
         } else if self.closed.load(Ordering::Relaxed) {
             return Ok(CheckpointReport::default());
         }
-        match self.cycle(owner, clean, &mut progress) {
-            Err(error) if error.is_disk_full() && !self.segments.retired().is_empty() => {
-                let deleted_files = self.delete_dead_segments(owner, &mut progress)?;
-                let report = self.cycle(owner, clean, &mut progress)?;
+        if thrift != Thrift::Busy {
+            self.segments.close_wasteful(thrift);
+        }
+        let has_dead = || thrift == Thrift::Low || !self.segments.retired().is_empty();
+        match self.cycle(owner, clean, thrift, &mut progress) {
+            Err(error) if error.is_disk_full() && has_dead() => {
+                let mut in_place = progress.next_in_place();
+                let live = self.put_in_force(owner, None, &mut progress, &mut in_place)?;
+                let mut deleted_files = in_place.deleted_files;
+                if thrift == Thrift::Low {
+                    self.rewrite_durable(owner, thrift, &live, &mut in_place)?;
+                    in_place.damages.iter().for_each(|damage| tracing::error!(%damage, "damage found"));
+                }
+                if in_place.rewritten_bytes > 0 {
+                    deleted_files += self.delete_dead_segments(owner, &mut progress)?;
+                }
+                let report = self.cycle(owner, clean, thrift, &mut progress)?;
                 Ok(CheckpointReport { deleted_files: report.deleted_files + deleted_files, ..report })
             }
             result => result,
@@ -190,14 +230,25 @@ impl MessageStore {
         &self,
         owner: &dyn QueueOwner,
         clean: bool,
+        thrift: Thrift,
         progress: &mut Progress,
     ) -> Result<CheckpointReport, StorageError> {
+        let is_low = thrift == Thrift::Low;
+        if is_low && self.wal.leaves_large_file() {
+            let end = self.wal.stage().queue_deleted(NO_QUEUE);
+            self.wal.sync_unless_stuck(end)?;
+        }
+        // A low disk may have room for the messages of the next files only when those before are released.
+        let step = || self.wal.file_end_within(progress.moved_to, self.reserve().room(Purpose::Moving));
+        let step = is_low.then(step).flatten();
         let target = match self.wal.checkpoint_wanted() {
             _ if clean => self.wal.appended(),
-            Some(wanted) => wanted,
-            None => self.wal.durable(),
+            // Entries that are given up must be below the target, however few files they take.
+            Some(wanted) if thrift == Thrift::Busy => wanted,
+            _ => step.unwrap_or_else(|| self.wal.durable()),
         };
-        self.cycle_to(owner, target, clean, progress)
+        let report = self.cycle_with(owner, target, clean, thrift, progress)?;
+        Ok(CheckpointReport { has_more: report.has_more || step.is_some(), ..report })
     }
 
     /// Runs a cycle that moves everything below `target` to segments.
@@ -208,6 +259,17 @@ impl MessageStore {
         clean: bool,
         progress: &mut Progress,
     ) -> Result<CheckpointReport, StorageError> {
+        self.cycle_with(owner, target, clean, Thrift::Busy, progress)
+    }
+
+    fn cycle_with(
+        &self,
+        owner: &dyn QueueOwner,
+        target: Lsn,
+        clean: bool,
+        thrift: Thrift,
+        progress: &mut Progress,
+    ) -> Result<CheckpointReport, StorageError> {
         let lsn = owner.release_point(target)?;
         let stopped_at = clean.then(|| self.wal.appended());
         // A checkpoint above the log's end would hide what is staged there after a crash.
@@ -215,20 +277,17 @@ impl MessageStore {
             self.wal.sync()?;
         }
         let mut report = progress.next(lsn);
-        let mut mover = Mover::new(self, owner, Class::Durable);
+        let mut mover = Mover::new(self, owner, Class::Durable, Purpose::Moving);
         owner.collect(target, &mut |chunk| mover.add(chunk))?;
         report.moved_bytes = mover.finish()?;
         let live = self.put_in_force(owner, stopped_at, progress, &mut report)?;
+        progress.moved_to = progress.moved_to.max(target);
         self.wal.release_below(lsn);
         if !clean {
             owner.checkpoint_written();
-            match self.rewrite_durable(owner, &live) {
-                Ok(rewritten) => {
-                    (report.rewritten_bytes, report.damages) = (rewritten.bytes, rewritten.damages)
-                }
-                // Rewriting saves space in the end, but needs some first.
-                Err(error) if error.is_transient() => {}
-                Err(error) => return Err(error),
+            self.rewrite_durable(owner, thrift, &live, &mut report)?;
+            if report.rewritten_bytes > 0 {
+                fail_points::reach("reclaim.copied");
             }
         }
         Ok(report)
@@ -241,7 +300,7 @@ impl MessageStore {
         owner: &dyn QueueOwner,
         progress: &mut Progress,
     ) -> Result<u64, StorageError> {
-        let mut report = progress.next(progress.lsn);
+        let mut report = progress.next_in_place();
         self.put_in_force(owner, None, progress, &mut report)?;
         Ok(report.deleted_files)
     }
@@ -256,7 +315,10 @@ impl MessageStore {
         report: &mut CheckpointReport,
     ) -> Result<HashMap<SegmentId, u64>, StorageError> {
         let retired = self.segments.retired();
-        let (live, bytes) = self.write_checkpoint(owner, stopped_at, report)?;
+        // A stuck log fails it too, and has had its part of the reserve.
+        let purpose = if self.wal.is_stuck() { Purpose::Growth } else { Purpose::Log };
+        let (live, bytes) =
+            self.reserve().write(purpose, 0, || self.write_checkpoint(owner, stopped_at, report))?;
         progress.lsn = report.lsn;
         if self.keeps_spare {
             checkpoint::spare::keep(&*self.disk, &self.dir, report.number, bytes)?;
@@ -264,6 +326,7 @@ impl MessageStore {
         checkpoint::recycle_older(&*self.disk, &self.dir, report.number)?;
         self.segments.checkpoint_done(&retired)?;
         report.deleted_files = retired.len() as u64;
+        self.reserve().refill();
         checkpoint::reserve(&*self.disk, &self.dir, bytes)?;
         Ok(live)
     }
@@ -280,6 +343,7 @@ impl MessageStore {
     ) -> Result<(HashMap<SegmentId, u64>, u64), StorageError> {
         let CheckpointReport { number, lsn, .. } = *report;
         let mut writer = CheckpointWriter::begin(&*self.disk, &self.dir, number, lsn, stopped_at)?;
+        report.queues = 0;
         let mut live = LiveBytes::default();
         let mut result = Ok(());
         owner.states(&mut |state| {

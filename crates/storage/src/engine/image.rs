@@ -32,6 +32,7 @@ use crate::disk::{Access, Disk};
 use crate::error::StorageError;
 use crate::journal::Journal;
 use crate::keys::KeyId;
+use crate::reserve::Purpose;
 use crate::segment::{self, Class, SegmentId, SegmentStore};
 use crate::wal::Wal;
 
@@ -107,7 +108,7 @@ impl MessageStore {
         };
         self.wal.journals().add(&image.journal);
         let target = image.sync()?;
-        let mut mover = Mover::new(self, owner, Class::Durable);
+        let mut mover = Mover::new(self, owner, Class::Durable, Purpose::Growth);
         owner.collect(target, &mut |chunk| mover.add(chunk))?;
         mover.finish()?;
         owner.states(&mut |state| {

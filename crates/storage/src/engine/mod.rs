@@ -77,12 +77,13 @@ use posthouse_model::ids::{Lsn, QueueId};
 use crate::checkpoint;
 use crate::datadir::{DataDir, DataDirError};
 use crate::disk::Disk;
-use crate::disk::real::RealDisk;
-use crate::disk::with_keys;
+use crate::disk::real::{self, RealDisk};
+use crate::disk::with_reserve;
 use crate::encryption::{KeysInUse, check_keys};
 use crate::error::StorageError;
 use crate::keys::Keyring;
 use crate::meta::{self, MetaError, MetaFatal, MetaStore};
+use crate::reserve::Reserve;
 use crate::segment::{self, SEGMENT_BYTES, SegmentStore};
 use crate::wal::{self, LogRecord, Marking, Wal, WalEvents, WalOptions};
 pub(crate) use presence::Presence;
@@ -108,6 +109,8 @@ pub struct StorageOptions {
     pub shared_bytes: usize,
     /// The keys of an encrypted data directory. A [`MessageStore`] takes them from its disk.
     pub keys: Option<Keyring>,
+    /// Bytes of the [`Reserve`], of which a small disk gets less.
+    pub reserve_bytes: u64,
 }
 
 impl Default for StorageOptions {
@@ -118,11 +121,22 @@ impl Default for StorageOptions {
             segment_bytes: SEGMENT_BYTES,
             shared_bytes: 16 << 10,
             keys: None,
+            reserve_bytes: 0,
         }
     }
 }
 
 impl StorageOptions {
+    /// Scales files down for a disk of less than 1 GiB, so that its sixteenth is a reserve of four segments.
+    fn for_disk_of(mut self, dir: &Path) -> Self {
+        let Some(capacity) = real::capacity(dir) else { return Self { reserve_bytes: 0, ..self } };
+        let segment_bytes = 1_u32 << (capacity / 64).clamp(256 << 10, 1 << 30).ilog2();
+        self.segment_bytes = self.segment_bytes.min(segment_bytes);
+        self.wal.small_file_bytes = self.wal.small_file_bytes.min(u64::from(segment_bytes / 4));
+        self.reserve_bytes = self.reserve_bytes.min(capacity / 16);
+        self
+    }
+
     /// Files that a data directory has open at most, in ordinary use: the log's, segments, and some single ones.
     pub fn open_files(&self) -> usize {
         /// Definitions, the lock, a checkpoint, a directory being synced.
@@ -200,6 +214,7 @@ impl Storage {
         meta_fatal: MetaFatal,
         groups: &mut dyn GroupRecovery,
     ) -> Result<(Self, Recovered), OpenError> {
+        let options = options.for_disk_of(dir.path());
         let open = || -> Result<_, OpenError> {
             if !meta::exists(&dir.meta_file()) && !meta::has_spare(&dir.meta_file()) {
                 Presence::of(&RealDisk, dir.path())?.allows_no_definitions(dir.path())?;
@@ -212,9 +227,11 @@ impl Storage {
             if groups.has_peers() {
                 meta.keep_spare()?;
             }
-            let disk = with_keys(RealDisk, options.keys.clone());
+            let disk =
+                with_reserve(RealDisk, options.keys.clone(), Reserve::new(dir.path(), options.reserve_bytes));
             let (messages, recovered) =
                 MessageStore::open_with_groups(disk, dir.path(), options, events, groups)?;
+            messages.reserve().establish();
             Ok((meta, messages, recovered))
         };
         match open() {
@@ -351,7 +368,7 @@ impl MessageStore {
         recovered.damages.append(&mut replay.damages);
         recovered.damages.extend(report.damage.iter().map(wal::Damage::error));
         checkpoint::reserve(&*disk, dir, loaded.bytes)?;
-        let progress = Mutex::new(Progress { next_number: loaded.next_number, lsn: start });
+        let progress = Mutex::new(Progress { next_number: loaded.next_number, lsn: start, moved_to: start });
         if keys_in_use.as_ref().is_some_and(KeysInUse::is_rotating) {
             wal.retire_files();
         }
@@ -376,6 +393,11 @@ impl MessageStore {
     /// Returns the log.
     pub fn wal(&self) -> &Arc<Wal> {
         &self.wal
+    }
+
+    /// Returns the space that is set aside for a full disk.
+    pub fn reserve(&self) -> &Reserve {
+        self.disk.reserve()
     }
 
     /// Returns the segments.

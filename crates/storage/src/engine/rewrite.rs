@@ -12,13 +12,17 @@ use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::bitmap::SeqBitmap;
 
 use super::MessageStore;
-use super::cycle::{LiveChunk, QueueOwner};
+use super::cycle::{CheckpointReport, LiveChunk, QueueOwner};
 use crate::checkpoint::BlockRef;
 use crate::error::StorageError;
-use crate::segment::{BlockIn, Class, Location, SegmentId, is_gone};
+use crate::reserve::Purpose;
+use crate::segment::{BlockIn, Class, Location, SegmentId, Thrift, is_gone};
 
 /// Bytes of chunks that are gathered for one write.
 const BATCH_BYTES: usize = 8 << 20;
+
+/// The same on a low disk, where a write that fails wastes what it has written.
+const LOW_BATCH_BYTES: usize = 128 << 10;
 
 /// Live bytes from which on no further file is rewritten in the same turn.
 const TURN_BYTES: u64 = 16 << 20;
@@ -42,10 +46,22 @@ impl MessageStore {
     pub(super) fn rewrite_durable(
         &self,
         owner: &dyn QueueOwner,
+        thrift: Thrift,
         live: &HashMap<SegmentId, u64>,
-    ) -> Result<Rewritten, StorageError> {
-        let files = for_one_turn(self.segments.mostly_dead(Class::Durable, live), live);
-        self.rewrite_files(owner, Class::Durable, &files)
+        report: &mut CheckpointReport,
+    ) -> Result<(), StorageError> {
+        let files = self.segments.mostly_dead(Class::Durable, thrift, live);
+        let (all, turn) = (files.len(), for_one_turn(files, live, self.reserve().room(Purpose::Rewriting)));
+        match self.rewrite_for(Purpose::Rewriting, owner, Class::Durable, &turn) {
+            Ok(Rewritten { bytes, damages }) => {
+                (report.rewritten_bytes, report.damages) = (bytes, damages);
+                report.has_more = bytes > 0 && turn.len() < all;
+                Ok(())
+            }
+            // Rewriting saves space in the end, but needs some first.
+            Err(error) if error.is_transient() => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Copies the live messages of closed transient files that are mostly dead and whose live bytes have not changed
@@ -63,14 +79,26 @@ impl MessageStore {
         owner.transient_blocks(&mut |_, block| live.add(&block));
         let before = std::mem::replace(&mut survey.0, live.by_file());
         let live = &survey.0;
-        let mut files = self.segments.mostly_dead(Class::Transient, live);
+        let thrift = if self.wal.is_low() { Thrift::Low } else { Thrift::Busy };
+        let mut files = self.segments.mostly_dead(Class::Transient, thrift, live);
         files.retain(|file| live.contains_key(file) && before.get(file) == live.get(file));
-        self.rewrite_files(owner, Class::Transient, &for_one_turn(files, live))
+        let turn = for_one_turn(files, live, self.reserve().room(Purpose::Rewriting));
+        self.rewrite_for(Purpose::Rewriting, owner, Class::Transient, &turn)
     }
 
     /// Copies the live messages of some closed files.
     pub(super) fn rewrite_files(
         &self,
+        owner: &dyn QueueOwner,
+        class: Class,
+        files: &HashSet<SegmentId>,
+    ) -> Result<Rewritten, StorageError> {
+        self.rewrite_for(Purpose::Growth, owner, class, files)
+    }
+
+    fn rewrite_for(
+        &self,
+        purpose: Purpose,
         owner: &dyn QueueOwner,
         class: Class,
         files: &HashSet<SegmentId>,
@@ -88,17 +116,15 @@ impl MessageStore {
             }
             Class::Transient => owner.transient_blocks(&mut add),
         }
-        self.copy_live(owner, class, blocks)
+        self.copy_live(Mover::new(self, owner, class, purpose), blocks)
     }
 
     fn copy_live(
         &self,
-        owner: &dyn QueueOwner,
-        class: Class,
+        mut mover: Mover<'_>,
         blocks: Vec<(QueueId, BlockRef)>,
     ) -> Result<Rewritten, StorageError> {
         let mut damages = Vec::new();
-        let mut mover = Mover::new(self, owner, class);
         for ReferencedBlock { block, queue, others } in by_block(blocks) {
             match self.segments.read_with_summary(&block.location, queue, block.first_seq) {
                 Ok((chunk, summary)) => {
@@ -120,13 +146,13 @@ impl MessageStore {
     }
 }
 
-/// Returns the first files, up to the bytes of one turn; at least one.
-fn for_one_turn(files: Vec<SegmentId>, live: &HashMap<SegmentId, u64>) -> HashSet<SegmentId> {
+/// Returns the first files, up to the bytes of one turn; at least one if the disk has `room` for its live bytes.
+fn for_one_turn(files: Vec<SegmentId>, live: &HashMap<SegmentId, u64>, room: u64) -> HashSet<SegmentId> {
     let mut bytes = 0;
     let fits = |file: &SegmentId| {
         let before = bytes;
         bytes += live.get(file).copied().unwrap_or(0);
-        before < TURN_BYTES
+        before < TURN_BYTES && bytes <= room
     };
     files.into_iter().take_while(fits).collect()
 }
@@ -209,6 +235,7 @@ pub(super) struct Mover<'a> {
     store: &'a MessageStore,
     owner: &'a dyn QueueOwner,
     class: Class,
+    purpose: Purpose,
     batch: Vec<BlockIn>,
     /// Further queues that refer to a block of the batch: the block's index, the queue, and its first sequence number.
     others: Vec<(usize, QueueId, Seq)>,
@@ -217,8 +244,13 @@ pub(super) struct Mover<'a> {
 }
 
 impl<'a> Mover<'a> {
-    pub(super) fn new(store: &'a MessageStore, owner: &'a dyn QueueOwner, class: Class) -> Self {
-        Self { store, owner, class, batch: Vec::new(), others: Vec::new(), batch_bytes: 0, moved: 0 }
+    pub(super) fn new(
+        store: &'a MessageStore,
+        owner: &'a dyn QueueOwner,
+        class: Class,
+        purpose: Purpose,
+    ) -> Self {
+        Self { store, owner, class, purpose, batch: Vec::new(), others: Vec::new(), batch_bytes: 0, moved: 0 }
     }
 
     /// Adds a chunk of one queue. If other queues share the chunk, settled messages are written too, because those
@@ -244,11 +276,12 @@ impl<'a> Mover<'a> {
         self.batch_bytes += chunk.bytes().len();
         let (queue, first_seq, summary) = (live.queue, live.first_seq, live.summary);
         self.batch.push(BlockIn { queue, first_seq, chunk, summary });
-        if self.batch_bytes >= BATCH_BYTES { self.flush() } else { Ok(()) }
+        let limit = if self.store.wal.is_low() { LOW_BATCH_BYTES } else { BATCH_BYTES };
+        if self.batch_bytes >= limit { self.flush() } else { Ok(()) }
     }
 
     fn flush(&mut self) -> Result<(), StorageError> {
-        let locations = self.store.segments.write(self.class, &self.batch)?;
+        let locations = self.store.segments.write_for(self.purpose, self.class, &self.batch)?;
         // Add all references before any queue can release the block.
         self.others.iter().for_each(|&(at, ..)| self.store.segments.refer(&locations[at]));
         for (at, queue, first_seq) in self.others.drain(..) {
@@ -276,6 +309,8 @@ mod tests {
     fn turn_has_at_least_one_file_and_ends_at_the_byte_limit() {
         let live = |bytes: &[u64]| (0..).map(SegmentId).zip(bytes.iter().copied()).collect::<HashMap<_, _>>();
         let files = |count| (0..count).map(SegmentId).collect::<Vec<_>>();
+        assert_eq!(for_one_turn(files(3), &live(&[2, 3, 4]), 8).len(), 2);
+        let for_one_turn = |files, live: &HashMap<_, _>| for_one_turn(files, live, u64::MAX);
         assert_eq!(for_one_turn(files(3), &live(&[TURN_BYTES * 9, 1, 1])).len(), 1);
         assert_eq!(for_one_turn(files(3), &live(&[TURN_BYTES - 1, 1, 1])).len(), 2);
         assert_eq!(

@@ -88,7 +88,7 @@ impl RedbStore {
         name: String,
         keys: Option<&Keyring>,
     ) -> Result<Self, MetaError> {
-        let space = Arc::new(DiskSpace::default());
+        let space = Arc::new(DiskSpace::in_directory(directory_of(Path::new(&name))));
         let mut file = StoreFile::on(file, &space).map_err(|e| failed(&name, &*e))?;
         let format = file.check(&name, keys)?;
         if format.is_none() {

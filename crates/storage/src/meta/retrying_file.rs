@@ -6,6 +6,7 @@
 
 use std::io;
 use std::ops::Bound;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,18 +14,26 @@ use std::time::Duration;
 use posthouse_model::sync::{Condvar, Mutex};
 use redb::{BackendError, StorageBackend};
 
+use crate::reserve::{self, is_full};
+
 /// How soon a write is repeated on a full disk.
 const RETRY: Duration = Duration::from_millis(20);
 
 /// Whether writes wait on a full disk, and whether one is waiting.
 #[derive(Debug, Default)]
 pub(super) struct DiskSpace {
+    /// The directory whose reserve is used first.
+    dir: PathBuf,
     waits: Mutex<bool>,
     changed: Condvar,
     full: AtomicBool,
 }
 
 impl DiskSpace {
+    pub(super) fn in_directory(dir: &Path) -> Self {
+        Self { dir: dir.to_owned(), ..Self::default() }
+    }
+
     /// Sets whether writes wait on a full disk. When not, a waiting one fails.
     pub(super) fn set_waits(&self, waits: bool) {
         *self.waits.lock() = waits;
@@ -39,7 +48,7 @@ impl DiskSpace {
     /// Calls `write` until it succeeds, fails for another reason than a full disk, or must not wait.
     fn retry(&self, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
         loop {
-            let result = write();
+            let result = reserve::write_small(&self.dir, &write);
             let full = matches!(&result, Err(error) if is_full(error));
             if self.full.swap(full, Ordering::Relaxed) != full {
                 match full {
@@ -61,10 +70,6 @@ impl DiskSpace {
         }
         *self.changed.wait_timeout(waits, RETRY)
     }
-}
-
-fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// A file whose writes may wait on a full disk.

@@ -12,6 +12,7 @@ use crate::corrupt::io;
 use crate::disk::DiskFile;
 use crate::error::StorageError;
 use crate::keys::{Key, KeyId, Keyring};
+use crate::reserve::Purpose;
 
 /// Blocks per write call: each gives two slices, and the kernel takes 1,024.
 const BLOCKS_PER_WRITE: usize = 256;
@@ -39,6 +40,8 @@ impl Current {
 pub(super) struct Appender {
     class: Class,
     pub(super) shared: Shared,
+    /// That of the present write.
+    pub(super) purpose: Purpose,
     current: Option<Current>,
     dirty: Vec<OpenFile>,
     new_entries: bool,
@@ -46,7 +49,14 @@ pub(super) struct Appender {
 
 impl Appender {
     pub(super) fn new(class: Class) -> Self {
-        Self { class, shared: Shared::default(), current: None, dirty: Vec::new(), new_entries: false }
+        Self {
+            class,
+            purpose: Purpose::Growth,
+            shared: Shared::default(),
+            current: None,
+            dirty: Vec::new(),
+            new_entries: false,
+        }
     }
 
     /// Durable files written, and whether any was created, since the last call.
@@ -74,6 +84,7 @@ impl Appender {
         for block in blocks {
             check_size(block)?;
         }
+        let reserve = store.disk.reserve();
         while let Some(first) = blocks.first() {
             if self
                 .current
@@ -84,10 +95,12 @@ impl Appender {
             }
             let mut current = match self.current.take() {
                 Some(current) => current,
-                None => self.create(store)?,
+                None => reserve.write(self.purpose, 0, || self.create(store))?,
             };
             let (now, later) = blocks.split_at(count_fitting(&current, blocks, store.file_bytes));
-            let written = write_blocks(store, self.class, &mut current, now);
+            let bytes = now.iter().map(|block| u64::from(block_bytes(block))).sum();
+            let written =
+                reserve.write(self.purpose, bytes, || write_blocks(store, self.class, &mut current, now));
             if self.class == Class::Durable && self.dirty.last().is_none_or(|(id, _)| *id != current.id) {
                 self.dirty.push((current.id, Arc::clone(&current.file)));
             }
@@ -131,7 +144,7 @@ impl Appender {
         }
     }
 
-    fn close(&mut self, store: &SegmentStore) {
+    pub(super) fn close(&mut self, store: &SegmentStore) {
         if let Some(current) = self.current.take() {
             let dead = store.files.lock().close(current.id);
             if dead && self.class == Class::Transient {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::block_format::sealing_bytes;
 use super::reader::SegmentFile;
-use super::{Class, Location, SegmentId, SegmentUsage};
+use super::{Class, Location, SegmentId, SegmentUsage, Thrift};
 use crate::keys::KeyId;
 
 /// Handles kept open for reading.
@@ -179,16 +179,32 @@ impl Files {
         }
     }
 
-    pub(super) fn mostly_dead(&self, class: Class, live_bytes: &HashMap<SegmentId, u64>) -> Vec<SegmentId> {
+    pub(super) fn mostly_dead(
+        &self,
+        class: Class,
+        thrift: Thrift,
+        live_bytes: &HashMap<SegmentId, u64>,
+    ) -> Vec<SegmentId> {
         let mut found: Vec<_> = self
             .accounts
             .iter()
             .filter(|(_, a)| a.class == class && !a.open && !a.set_aside && a.live_blocks > 0)
+            // A copy would only take more space while the file has to stay.
+            .filter(|(_, a)| a.pins == 0 || thrift == Thrift::Busy)
             .map(|(id, a)| (live_bytes.get(id).copied().unwrap_or(0), a.comparable_bytes(), *id))
-            .filter(|(live, total, _)| live * 2 < *total)
+            .filter(|(live, total, _)| thrift.rewrites(*live, *total))
             .collect();
         found.sort_unstable();
         found.into_iter().map(|(_, _, id)| id).collect()
+    }
+
+    /// Returns, of each file that is worth rewriting or can be deleted, whether it is open and its dead bytes.
+    pub(super) fn reclaimable(&self, class: Class, thrift: Thrift) -> impl Iterator<Item = (bool, u64)> {
+        let can_go =
+            move |a: &&Account| a.class == class && a.pins == 0 && (!a.set_aside || a.live_blocks == 0);
+        let files = self.accounts.values().filter(can_go);
+        let worth = files.filter(move |a| thrift.rewrites(a.live_bytes, a.comparable_bytes()));
+        worth.map(|a| (a.open, a.comparable_bytes() - a.live_bytes))
     }
 
     pub(super) fn usage(&self, class: Class) -> SegmentUsage {

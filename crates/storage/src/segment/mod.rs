@@ -19,6 +19,7 @@ mod appender;
 pub(crate) mod block_format;
 mod files;
 mod reader;
+mod reclaiming;
 mod sharing;
 
 use std::collections::{BTreeMap, HashMap};
@@ -35,10 +36,12 @@ use crate::corrupt::{corrupt, io};
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::keys::KeyId;
+use crate::reserve::Purpose;
 use appender::{Appender, OpenFile};
 use block_format::BLOCK_HEADER;
 use files::{Files, Handles};
 pub(crate) use reader::{SegmentFile, check_blocks};
+pub use reclaiming::Thrift;
 
 /// The usual limit of a file. It is closed when it would grow beyond; only a block that is larger by itself makes a
 /// larger file.
@@ -229,11 +232,26 @@ impl SegmentStore {
     /// When a write fails; then none of the blocks is live, and the store stays usable: on a full disk the caller may
     /// try again.
     pub fn write(&self, class: Class, blocks: &[BlockIn]) -> Result<Vec<Location>, StorageError> {
+        self.write_for(Purpose::Growth, class, blocks)
+    }
+
+    /// As [`Self::write`], with the part of the reserve that the purpose has.
+    pub(crate) fn write_for(
+        &self,
+        purpose: Purpose,
+        class: Class,
+        blocks: &[BlockIn],
+    ) -> Result<Vec<Location>, StorageError> {
+        if purpose == Purpose::Growth && !blocks.is_empty() && self.disk.reserve().is_short() {
+            // What is free now has come out of the reserve.
+            return Err(io("write to", &self.dirs[class as usize])(std::io::ErrorKind::StorageFull.into()));
+        }
         if self.stopped.load(Ordering::Acquire) {
             return Err(stopped());
         }
         let mut placed = Vec::with_capacity(blocks.len());
         let mut appender = self.appenders[class as usize].lock();
+        appender.purpose = purpose;
         let mut result = appender.place(self, blocks, &mut placed);
         let unsynced = appender.unsynced_files();
         drop(appender);
@@ -332,10 +350,15 @@ impl SegmentStore {
         Ok(())
     }
 
-    /// Closed files of a class of which less than half is live, the emptiest first. `live_bytes` has the live bytes of
+    /// Closed files of a class that are worth rewriting, the emptiest first. `live_bytes` has the live bytes of
     /// each file, without settled messages inside live blocks; a file that is not in it has none.
-    pub fn mostly_dead(&self, class: Class, live_bytes: &HashMap<SegmentId, u64>) -> Vec<SegmentId> {
-        self.files.lock().mostly_dead(class, live_bytes)
+    pub fn mostly_dead(
+        &self,
+        class: Class,
+        thrift: Thrift,
+        live_bytes: &HashMap<SegmentId, u64>,
+    ) -> Vec<SegmentId> {
+        self.files.lock().mostly_dead(class, thrift, live_bytes)
     }
 
     /// Excludes a file from [`Self::mostly_dead`], because a block in it is damaged and cannot be moved.

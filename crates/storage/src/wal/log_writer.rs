@@ -21,6 +21,7 @@ use super::staging::{Buffer, Cursor, Writer};
 use super::waiters::LogWaiter;
 use crate::error::StorageError;
 use crate::keys::{Key, Keyring, SEAL_BYTES};
+use crate::reserve::Purpose;
 
 static ZEROES: [u8; BATCH_ALIGN as usize] = [0; BATCH_ALIGN as usize];
 
@@ -172,7 +173,8 @@ impl LogWriter {
     fn write_buffer(&mut self) -> Result<(), StorageError> {
         self.inner.check_running()?;
         // Records that fit into an ordinary file together are not made into a batch that does not.
-        let limit = self.inner.options.batch_bytes.min(batch_limit(self.inner.options.file_bytes));
+        let file_bytes = self.inner.largest_file.load(Ordering::Relaxed);
+        let limit = self.inner.options.batch_bytes.min(batch_limit(file_bytes));
         let mut from = self.buffer.start();
         while from.at < self.buffer.bytes.len() {
             let to = self.buffer.advance(from, limit);
@@ -230,8 +232,10 @@ impl LogWriter {
                     }
                     // Copy-on-write file systems need free space even to write into reserved space. Nothing was synced
                     // yet, so writing the same bytes again is sound.
-                    was_full = true;
-                    self.inner.wait_for_space()?;
+                    if !self.inner.maker.disk.reserve().draw(Purpose::Log, header.file_bytes()) {
+                        was_full = true;
+                        self.inner.wait_for_space()?;
+                    }
                 }
             }
         }
@@ -246,9 +250,12 @@ impl LogWriter {
     }
 
     /// Continues in the next file when a batch with `length` bytes of records does not fit into this one, or this
-    /// one is retired.
+    /// one is retired or too large for the disk.
     fn change_file_for(&mut self, length: u64) -> Result<(), StorageError> {
-        if self.at + batch_file_bytes(length) <= self.file.bytes && !self.inner.is_retired(&self.file) {
+        if self.at + batch_file_bytes(length) <= self.file.bytes
+            && !self.inner.is_retired(&self.file)
+            && !self.inner.leaves_large_file()
+        {
             return Ok(());
         }
         if self.is_unsynced() {

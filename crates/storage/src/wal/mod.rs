@@ -32,6 +32,7 @@ use posthouse_model::lasting;
 use posthouse_model::sync::{Condvar, Mutex};
 
 pub use counts::{LogCounts, LogHistograms, SYNC_US_BOUNDS, WRITE_BYTES_BOUNDS};
+pub use files::room::DiskState;
 pub use files::shortage::Shortage;
 pub use log_format::{Enqueue, Group, LogRecord, RaftHead, RaftKind};
 pub use mark::Marking;
@@ -69,6 +70,9 @@ pub trait WalEvents: Send + Sync {
     /// `up_to` to segments, write a checkpoint, release. Called again for each file filled.
     fn checkpoint_wanted(&self, up_to: Lsn);
 
+    /// Reports that a file is full. A busy log fills a small disk faster than a timer would notice.
+    fn file_filled(&self) {}
+
     /// Reports that the log is no longer congested, after [`Wal::is_congested`] returned true.
     fn drained(&self);
 }
@@ -105,6 +109,10 @@ struct Inner {
     congested: AtomicBool,
     /// See [`Ring::is_stuck`].
     stuck: AtomicBool,
+    /// See [`Wal::is_low`].
+    is_low: AtomicBool,
+    /// The largest size of ordinary files that the disk has room for.
+    largest_file: AtomicU64,
     counter: counts::Counter,
     stopped: AtomicBool,
     stop_reason: OnceLock<String>,
@@ -374,6 +382,8 @@ impl Inner {
         ring: Ring,
     ) -> Self {
         Self {
+            is_low: AtomicBool::new(false),
+            largest_file: AtomicU64::new(options.file_bytes),
             options,
             events,
             maker,

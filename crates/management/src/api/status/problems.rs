@@ -81,7 +81,7 @@ fn certificate(call: &Call<'_>) -> Option<Value> {
 
 fn alarms(call: &Call<'_>) -> Vec<Value> {
     let broker = call.broker();
-    let reason = broker.alarms().reason();
+    let reason = broker.alarms().own_reason();
     reason.map(|reason| json!({"problem": "alarm", "reason": reason})).into_iter().collect()
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use posthouse_storage::reserve::Reserve;
 use posthouse_storage::segment::Class;
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +52,10 @@ pub struct Totals {
     pub alarm: Option<&'static str>,
     /// Free bytes on the data directory's disk; none without one.
     pub disk_free_bytes: Option<u64>,
+    /// Bytes that are set aside for a full disk, and not in use.
+    pub disk_reserve_bytes: Option<u64>,
+    /// Bytes of removed messages that rewriting and deleting segment files can free.
+    pub reclaimable_bytes: Option<u64>,
     /// Bytes of the log's files; none without a log.
     pub log_bytes: Option<u64>,
     /// Bytes of segment files; none without a log.
@@ -87,6 +92,8 @@ pub fn totals(broker: &Broker) -> Totals {
         memory_watermark_bytes: broker.thresholds().watermark_bytes(),
         alarm: broker.alarms().reason(),
         disk_free_bytes: broker.store().free_space(),
+        disk_reserve_bytes: broker.store().reserve().map(Reserve::held_bytes),
+        reclaimable_bytes: broker.segments().map(|segments| segments.reclaimable_bytes()),
         log_bytes: broker.wal().map(|wal| wal.total_bytes()),
         segment_bytes: durable.as_ref().map(|usage| usage.bytes),
         segment_live_bytes: durable.as_ref().map(|usage| usage.live_bytes),

@@ -71,6 +71,7 @@ fn imported_definitions_survive_a_restart() {
         keys: None,
         path: path.clone(),
         wal: WalOptions::default(),
+        reserve_bytes: 0,
         undefined_queues: start::UndefinedQueues::default(),
         groups: None,
     };

@@ -45,13 +45,19 @@ impl WalEvents for LogEvents {
             None => warn!("log writes resumed"),
         }
         if let Some(broker) = self.broker() {
-            broker.watch(broker.store().free_space());
+            broker.watch();
         }
     }
 
     fn checkpoint_wanted(&self, _up_to: Lsn) {
         // A full channel means that a request is already pending.
         let _ = self.wanted.try_send(());
+    }
+
+    fn file_filled(&self) {
+        if let Some(broker) = self.broker() {
+            broker.watch();
+        }
     }
 
     fn drained(&self) {

@@ -4,6 +4,7 @@ mod first_definitions;
 mod first_member;
 mod log_events;
 mod orphans;
+mod reclaiming;
 mod remainders;
 mod restore;
 mod stop;
@@ -65,6 +66,8 @@ pub enum StorageMode {
         path: PathBuf,
         /// The log's options.
         wal: WalOptions,
+        /// Bytes that are set aside for a full disk.
+        reserve_bytes: u64,
         /// The keys of encryption at rest, if that is on.
         keys: Option<Keyring>,
         /// Treatment of messages of undefined queues after an orderly stop.
@@ -302,12 +305,16 @@ fn open(
     options: &StartOptions,
     events: &Arc<LogEvents>,
 ) -> Result<(Store, Recovered, Option<Logs>), StartError> {
-    let StorageMode::InDirectory { path, wal, keys, .. } = &options.storage_mode else {
+    let StorageMode::InDirectory { path, wal, keys, reserve_bytes, .. } = &options.storage_mode else {
         return Ok((Store::new(None), Recovered::default(), None));
     };
     let on_fatal = options.on_fatal;
-    let storage_options =
-        StorageOptions { wal: wal.clone(), keys: keys.clone(), ..StorageOptions::default() };
+    let storage_options = StorageOptions {
+        wal: wal.clone(),
+        keys: keys.clone(),
+        reserve_bytes: *reserve_bytes,
+        ..StorageOptions::default()
+    };
     let meta_fatal = Arc::new(move |problem: &str| on_fatal(problem));
     let (storage, recovered, logs) = match options.storage_mode.groups() {
         None => {

@@ -26,5 +26,12 @@ pub(crate) fn in_small_files(path: &Path) -> StorageMode {
 /// Stores data in `path`.
 pub(crate) fn storage_in(path: &Path, wal: WalOptions) -> StorageMode {
     let undefined_queues = UndefinedQueues::default();
-    StorageMode::InDirectory { path: path.to_owned(), wal, keys: None, undefined_queues, groups: None }
+    StorageMode::InDirectory {
+        path: path.to_owned(),
+        wal,
+        reserve_bytes: 0,
+        keys: None,
+        undefined_queues,
+        groups: None,
+    }
 }

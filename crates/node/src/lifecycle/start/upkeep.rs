@@ -13,17 +13,12 @@ use tracing::error;
 
 use crate::broker::Broker;
 use crate::lifecycle::start::StartError;
+use crate::lifecycle::start::reclaiming::{Reclaiming, Signs};
 use crate::log::forwarding;
 use crate::publish::quotas::StoredBytes;
 use crate::publish::quotas::sharing::QuotaReport;
 use crate::queue::{compaction, paging, streams};
 use crate::workers::Workers;
-
-/// How often to check whether a checkpoint is due for another reason than a full log.
-const CHECKPOINT_PERIOD: Duration = Duration::from_secs(1);
-
-/// Number of segment files (16 MiB each) without a live message that triggers a checkpoint to delete them.
-const DEAD_FILES_MAX: usize = 16;
 
 /// How often to look for transient segments to compact. Those that consumers read are left alone at least that long.
 const REWRITE_PERIOD: Duration = Duration::from_secs(5);
@@ -52,8 +47,9 @@ pub(super) fn start_checkpoints(
         // is full.
         let mut first = true;
         let mut failed = false;
+        let mut reclaiming = Reclaiming::new(Instant::now());
         loop {
-            let asked = if first { Ok(()) } else { work.recv_timeout(CHECKPOINT_PERIOD) };
+            let asked = if first { Ok(()) } else { work.recv_timeout(reclaiming.pause()) };
             first = false;
             if asked == Err(RecvTimeoutError::Disconnected) {
                 return;
@@ -63,15 +59,14 @@ pub(super) fn start_checkpoints(
             if broker.has_waiting_groups() {
                 continue;
             }
-            let frees_space = has_freed.swap(false, Ordering::Relaxed);
-            if !frees_space && !checkpoint_helps(&storage.messages, broker.alarms().disk()) {
-                continue;
-            }
+            let signs = || Signs::of(&storage.messages, broker.alarms());
+            let has_freed = has_freed.swap(false, Ordering::Relaxed);
+            let Some(thrift) = reclaiming.due(Instant::now(), signs(), has_freed) else { continue };
             let failed_before = std::mem::take(&mut failed);
-            match storage.messages.checkpoint(&*broker, false) {
+            let result = storage.messages.reclaim(&*broker, thrift);
+            reclaiming.done(Instant::now(), signs(), result.as_ref().ok());
+            match result {
                 Ok(report) => {
-                    // The files that it has emptied are deleted by the next one.
-                    has_freed.fetch_or(frees_space && report.rewritten_bytes > 0, Ordering::Relaxed);
                     for damage in &report.damages {
                         error!(%damage, "damage found");
                     }
@@ -79,7 +74,7 @@ pub(super) fn start_checkpoints(
                 // The log grows until the next checkpoint succeeds, or publishers are blocked.
                 Err(problem) if problem.is_transient() => {
                     failed = true;
-                    // It is retried every second, and logged once.
+                    // It is retried, and logged once.
                     if !failed_before {
                         error!(%problem, "checkpoint failed, will retry");
                     }
@@ -91,16 +86,6 @@ pub(super) fn start_checkpoints(
         }
     })?;
     Ok(())
-}
-
-/// Whether the log needs a checkpoint, or one would free space: only a checkpoint may delete segments that are not
-/// needed any more, and while the log has no space for another file, it may have one that can be used again.
-fn checkpoint_helps(messages: &MessageStore, disk_alarm: bool) -> bool {
-    let dead_files = messages.segments().retired().len();
-    messages.wal().checkpoint_wanted().is_some()
-        || dead_files >= DEAD_FILES_MAX
-        || (dead_files > 0 && disk_alarm)
-        || (messages.wal().shortage().is_some() && messages.wal().could_release())
 }
 
 /// Starts the thread that compacts transient segments of which little is live.
@@ -122,7 +107,7 @@ pub(super) fn start_rewriting(broker: &Arc<Broker>) -> Result<(), StartError> {
 
 fn rewrite_transient(broker: &Broker, messages: &MessageStore, survey: &mut TransientSurvey) {
     // One file is the one being written.
-    if messages.segments().usage(Class::Transient).files < 2 {
+    if messages.segments().usage(Class::Transient).files < 2 && !broker.alarms().disk() {
         return;
     }
     match messages.rewrite_transient(broker, survey) {
@@ -164,7 +149,8 @@ pub(super) fn start_watch(broker: &Arc<Broker>) -> Result<(), StartError> {
         let mut forwarded: Option<Instant> = None;
         let mut stored = StoredBytes::default();
         while let Some(broker) = weak.upgrade() {
-            broker.watch(broker.store().free_space());
+            broker.store().reserve().inspect(|reserve| reserve.refill());
+            broker.watch();
             paging::page_out_all(broker.services(), broker.vhosts().all_queues());
             broker.follow_demotion();
             broker.deadlines().look();

@@ -422,6 +422,7 @@ const GENERAL: &[Field] = &[
         &v.to_string()
     )),
     field!(disk.free_limit, "free disk space that blocks publishers", |g| g.size(0..=1 << 50), |v| size(*v)),
+    field!(disk.reserve, "space set aside for a full disk", |g| g.size(0..=1 << 40), |v| size(*v)),
     field!(log.file_size, "one log file", |g| log_file_size(g), |v| size(*v)),
     field!(log.files, "log files kept and reused", |g| small(g, 4, LOG_FILES_MAX), |v| v.to_string()),
     field!(

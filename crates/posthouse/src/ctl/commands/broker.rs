@@ -137,6 +137,8 @@ pub(crate) const STATUS: &[&str] = &[
     "memory_budget_bytes",
     "memory_watermark_bytes",
     "disk_free_bytes",
+    "disk_reserve_bytes",
+    "reclaimable_bytes",
     "log_bytes",
     "segment_bytes",
     "segment_live_bytes",

@@ -44,7 +44,13 @@ fn options() -> StorageOptions {
         salt_seed: 7,
         ..WalOptions::default()
     };
-    StorageOptions { wal, replay_bytes: 20 << 10, segment_bytes: 8 << 10, shared_bytes: 2 << 10, keys: None }
+    StorageOptions {
+        wal,
+        replay_bytes: 20 << 10,
+        segment_bytes: 8 << 10,
+        shared_bytes: 2 << 10,
+        ..StorageOptions::default()
+    }
 }
 
 fn open(disk: &SimDisk) -> Result<(MessageStore, Recovered), StorageError> {

@@ -130,10 +130,10 @@ fn mostly_dead_includes_settled_records_of_live_blocks() {
     let placed = store.write(Class::Durable, &vec![block(1, 0, &chunk(1, 1 << 20)); 31]).unwrap();
     let total = u64::from(placed[0].len) * 15;
     let live = |a, b| HashMap::from([(SegmentId(0), a), (SegmentId(1), b)]);
-    let mostly_dead = |a, b| store.mostly_dead(Class::Durable, &live(a, b));
+    let mostly_dead = |a, b| store.mostly_dead(Class::Durable, Thrift::Busy, &live(a, b));
     assert_eq!(mostly_dead(total, total), []);
     assert_eq!(mostly_dead(total / 3, total / 4), [SegmentId(1), SegmentId(0)]);
-    assert_eq!(store.mostly_dead(Class::Transient, &live(0, 0)), []);
+    assert_eq!(store.mostly_dead(Class::Transient, Thrift::Busy, &live(0, 0)), []);
     store.set_aside(SegmentId(1));
     assert_eq!(mostly_dead(total / 3, total / 4), [SegmentId(0)]);
 }

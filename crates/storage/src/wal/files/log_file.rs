@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
+use crate::reserve::Purpose;
 use crate::wal::log_format::{BATCH_ALIGN, FIRST_BATCH_AT, FileHeader, HEADER_COPY_AT, batch_file_bytes};
 
 /// Zeroes written at once into a new file.
@@ -81,7 +82,8 @@ impl LogFileFactory {
     /// Makes a file to write to at once, of `bytes` bytes, or fewer on a full disk.
     pub(in crate::wal) fn starter(&self, number: u64, bytes: u64) -> Result<LogFile, StorageError> {
         for bytes in [bytes].into_iter().chain(STARTER_FILE_BYTES.map(|less| less.min(bytes))) {
-            match self.create(number, bytes, &|| true) {
+            let purpose = if bytes > STARTER_FILE_BYTES[0] { Purpose::Growth } else { Purpose::Start };
+            match self.disk.reserve().write(purpose, bytes, || self.create(number, bytes, &|| true)) {
                 Err(error) if error.is_disk_full() => {}
                 made => return made,
             }

@@ -2,4 +2,5 @@
 
 pub(super) mod log_file;
 pub(super) mod ring;
+pub(super) mod room;
 pub(super) mod shortage;

@@ -5,7 +5,7 @@
 //!
 //! Files grow with the speed at which the log fills them. So an idle broker uses little disk space, a moderate load is
 //! not disturbed by the zeroing of large files, and a busy log seldom changes files or needs a checkpoint. Files of an
-//! earlier size are removed when they are released.
+//! earlier size are removed when they are released. Files shrink again when the disk has no [room](super::room).
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -14,8 +14,10 @@ use std::time::Instant;
 use posthouse_model::ids::Lsn;
 
 use super::log_file::LogFile;
+use super::room::Room;
 use super::shortage::{Shortage, Shortages};
 use crate::error::StorageError;
+use crate::reserve::Purpose;
 use crate::wal::{Inner, Wal};
 
 /// A full file: its records' positions are `first..end`.
@@ -47,6 +49,7 @@ pub(in crate::wal) struct Ring {
     /// The length of the file that the writer thread waits for.
     need: Option<u64>,
     shortages: Shortages,
+    pub(super) room: Room,
     /// Whether the keeper may be at work on a retired file.
     handles_retired: bool,
     /// Files are made ahead of need.
@@ -92,7 +95,20 @@ impl Ring {
         self.sealed.iter().rfind(is_enough).map_or(0, |sealed| sealed.first)
     }
 
+    /// Limits the size of files to the log's share of the disk. They shrink later than they stop growing, so that the
+    /// size does not go back and forth.
+    fn fit(&mut self, inner: &Inner) {
+        let largest = inner.largest_file.load(Ordering::Relaxed);
+        self.wanted_bytes = self.wanted_bytes.min(self.room.file_bytes(&inner.options, 2));
+        self.file_bytes = self.file_bytes.min(largest);
+        // The file that the writer waits for may have to be large.
+        while let Some(at) = self.ready.iter().position(|file| file.bytes > largest && self.need.is_none()) {
+            self.free.extend(self.ready.remove(at));
+        }
+    }
+
     fn job(&mut self, inner: &Inner) -> Option<Job> {
+        self.fit(inner);
         self.handles_retired = self.ready.iter().chain(&self.free).any(|file| inner.is_retired(file));
         if self.handles_retired {
             let (retired, ready): (VecDeque<_>, _) =
@@ -121,7 +137,9 @@ impl Ring {
             });
         }
         let files = self.free.len() + self.sealed.len() + self.ready.len() + 1;
-        let surplus = files > inner.options.ring_files;
+        // One file stays on a low disk: another program might take its space.
+        let surplus =
+            files > inner.options.ring_files || inner.is_low.load(Ordering::Relaxed) && self.free.len() > 1;
         if surplus { self.free.pop_back().map(Job::Remove) } else { None }
     }
 
@@ -161,6 +179,27 @@ impl Inner {
     /// See [`Wal::retire_files`].
     pub(in crate::wal) fn is_retired(&self, file: &LogFile) -> bool {
         file.created_as < self.retired_below.load(Ordering::Acquire)
+    }
+
+    /// Returns whether the disk is low, and a smaller file is ready to take the place of the one being written.
+    pub(in crate::wal) fn leaves_large_file(&self) -> bool {
+        self.is_low.load(Ordering::Relaxed) && {
+            let ring = self.ring.lock();
+            ring.current
+                .as_ref()
+                .zip(ring.ready.front())
+                .is_some_and(|(current, next)| next.bytes < current.bytes)
+        }
+    }
+
+    /// Returns how far a new file may draw on the reserve.
+    fn purpose_of_file(&self, bytes: u64) -> Purpose {
+        let ring = self.ring.lock();
+        match ring.ready.is_empty() {
+            _ if bytes > self.options.small_file_bytes.max(ring.need.unwrap_or(0)) => Purpose::Growth,
+            true => Purpose::Log,
+            false => Purpose::Moving,
+        }
     }
 
     /// Takes a file of at least `bytes` bytes that is ready for writing. Waits for the keeper, and on a full disk.
@@ -207,6 +246,7 @@ impl Inner {
             ring.sealed.push_back(Sealed { file, first, end });
             ring.checkpoint_wanted(self.options.ring_files)
         };
+        self.events.file_filled();
         if let Some(up_to) = wanted {
             self.events.checkpoint_wanted(up_to);
         }
@@ -271,6 +311,7 @@ impl Inner {
 
     fn do_job(&self, job: Job) -> Result<(), StorageError> {
         let (maker, reused) = (&self.maker, matches!(job, Job::Reuse { .. }));
+        let file_bytes = self.ring.lock().file_bytes;
         let made = match job {
             Job::Remove(file) => {
                 self.remove(&file);
@@ -282,7 +323,8 @@ impl Inner {
                     // A file beyond the ring is removed after one use: zeroing it would double the writes.
                     ring.need.is_none() && !ring.closing && ring.sealed.len() < self.options.ring_files
                 };
-                let made = maker.create(number, bytes, &may_take_time);
+                let create = || maker.create(number, bytes, &may_take_time);
+                let made = maker.disk.reserve().write(self.purpose_of_file(bytes), bytes, create);
                 if self.stays_small(bytes, made.as_ref().err()) {
                     return Ok(());
                 }
@@ -317,8 +359,10 @@ impl Inner {
                 self.change_shortages(|ring| ring.shortages.no_file(shortage, ring.closing));
                 self.ring_changed.notify_all();
                 let ring = self.ring.lock();
-                // A released file needs no new space, so check again at once.
-                if (ring.free.is_empty() || reused) && !ring.done {
+                // A released file needs no new space and a smaller one less, so check again at once.
+                let helps = |file: &LogFile| file.bytes != file_bytes || Some(file.bytes) >= ring.need;
+                let shrinks = self.largest_file.load(Ordering::Relaxed) < file_bytes;
+                if (reused || !(shrinks || ring.free.iter().any(helps))) && !ring.done {
                     drop(self.ring_changed.wait_timeout(ring, self.options.retry));
                 }
                 Ok(())

@@ -160,6 +160,7 @@ impl Node {
             keys: None,
             path: dir.path().to_owned(),
             wal: WalOptions::default(),
+            reserve_bytes: 0,
             undefined_queues: UndefinedQueues::default(),
             groups,
         };

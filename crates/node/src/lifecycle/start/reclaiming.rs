@@ -1,0 +1,122 @@
+//! Decides when the next checkpoint is made, and how hard it tries to free space.
+
+use std::time::{Duration, Instant};
+
+use posthouse_model::ids::Lsn;
+use posthouse_storage::engine::{CheckpointReport, MessageStore};
+use posthouse_storage::segment::{Class, Thrift};
+
+use crate::broker::alarms::Alarms;
+
+/// How often to check whether a checkpoint is due for another reason than a full log.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// The pause between the turns of a long piece of work.
+const TURN_PAUSE: Duration = Duration::from_millis(50);
+
+/// The longest pause during an alarm. Checkpoints that free nothing become rare, because groups log records for each.
+const ALARM_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Number of segment files without a live message that prompts a checkpoint at once.
+const DEAD_FILES_MAX: usize = 16;
+
+/// Fewer dead bytes prompt none without an alarm.
+const DEAD_BYTES_MIN: u64 = 1 << 20;
+
+/// Dead bytes prompt one when they have not changed for so long: files that consumers read empty by themselves.
+const IDLE_TIME: Duration = Duration::from_secs(3);
+
+/// Dead bytes that keep changing prompt one when there was none for so long.
+const BUSY_TIME: Duration = Duration::from_secs(30);
+
+/// What the decision goes by.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct Signs {
+    /// The effort that the disk alarm of this node or another calls for.
+    alarm: Option<Thrift>,
+    /// The log needs a checkpoint, or many files are dead.
+    is_needed: bool,
+    dead_bytes: u64,
+    log_end: Lsn,
+}
+
+impl Signs {
+    pub(super) fn of(messages: &MessageStore, alarms: &Alarms) -> Self {
+        let (wal, segments) = (messages.wal(), messages.segments());
+        Self {
+            alarm: alarms.disk().then_some(Thrift::Low).or(alarms.disk_elsewhere().then_some(Thrift::Idle)),
+            is_needed: wal.checkpoint_wanted().is_some()
+                || segments.retired().len() >= DEAD_FILES_MAX
+                || wal.shortage().is_some() && wal.could_release(),
+            dead_bytes: match alarms.disk() {
+                true => segments.reclaimable_bytes(),
+                false => segments.reclaimable(Class::Durable, Thrift::Idle),
+            },
+            log_end: wal.appended(),
+        }
+    }
+}
+
+/// The schedule of checkpoints.
+pub(super) struct Reclaiming {
+    /// When the last one ended, and what it left.
+    last: (Instant, Signs),
+    /// Since when there are so many dead bytes.
+    dead: (Instant, u64),
+    /// Dead bytes of which an idle checkpoint has freed none.
+    futile_bytes: u64,
+    alarm_pause: Duration,
+    /// The effort of work that goes on until no file is left for it.
+    goes_on: Option<Thrift>,
+    /// The files that the last turn has emptied are still to be deleted.
+    has_emptied: bool,
+}
+
+impl Reclaiming {
+    pub(super) fn new(now: Instant) -> Self {
+        let (last, dead) = ((now, Signs::default()), (now, 0));
+        Self { last, dead, futile_bytes: 0, alarm_pause: PERIOD, goes_on: None, has_emptied: false }
+    }
+
+    /// Returns how long to wait before [`Self::due`], unless the log asks earlier.
+    pub(super) fn pause(&self) -> Duration {
+        if self.goes_on.is_some() { TURN_PAUSE } else { PERIOD }
+    }
+
+    /// Returns the effort of the checkpoint that is due, if one is. `has_freed` asks for one.
+    pub(super) fn due(&mut self, now: Instant, signs: Signs, has_freed: bool) -> Option<Thrift> {
+        if self.dead.1 != signs.dead_bytes {
+            self.dead = (now, signs.dead_bytes);
+        }
+        if signs != self.last.1 {
+            self.alarm_pause = PERIOD / 4;
+        }
+        let has_dead = signs.dead_bytes >= DEAD_BYTES_MIN && signs.dead_bytes != self.futile_bytes;
+        self.goes_on = match signs.alarm {
+            Some(thrift) => {
+                (self.goes_on.is_some() || now >= self.last.0 + self.alarm_pause).then_some(thrift)
+            }
+            // The alarm has ended, and publishers want the disk again.
+            None if self.goes_on == Some(Thrift::Low) => Some(Thrift::Busy),
+            None if self.goes_on.is_some() => self.goes_on,
+            None if has_dead && now >= self.dead.0 + IDLE_TIME => Some(Thrift::Idle),
+            None => (has_freed || has_dead && now >= self.last.0 + BUSY_TIME).then_some(Thrift::Busy),
+        };
+        let is_needed = signs.alarm.is_none() && (signs.is_needed || self.has_emptied);
+        self.goes_on.or(is_needed.then_some(Thrift::Busy))
+    }
+
+    /// Notes the end of a checkpoint, with its report unless it has failed.
+    pub(super) fn done(&mut self, now: Instant, signs: Signs, report: Option<&CheckpointReport>) {
+        let is_futile = signs.dead_bytes == self.dead.1;
+        if is_futile && report.is_some() && self.goes_on == Some(Thrift::Idle) {
+            self.futile_bytes = signs.dead_bytes;
+        } else if !is_futile {
+            self.futile_bytes = 0;
+        }
+        self.alarm_pause = if is_futile { ALARM_PAUSE_MAX.min(self.alarm_pause * 2) } else { PERIOD / 4 };
+        self.has_emptied = self.goes_on.is_some() && report.is_some_and(|report| report.rewritten_bytes > 0);
+        self.goes_on.take_if(|_| !report.is_some_and(|report| report.has_more));
+        self.last = (now, signs);
+    }
+}

@@ -208,8 +208,12 @@ fn parse(mut input: impl Read) -> io::Result<Entries> {
     let mut fill =
         |into: &mut Vec<u8>, bytes| (&mut input).take(bytes).read_to_end(into).map(|got| got as u64 == bytes);
     let mut head = Vec::new();
-    if !fill(&mut head, FIRST_FRAME_AT)? || !head.starts_with(&header(u64_at(&head, 8))) {
+    if !fill(&mut head, FIRST_FRAME_AT)? || !head.starts_with(&MAGIC) {
         return Err(damaged(0));
+    }
+    if !head.starts_with(&header(u64_at(&head, 8))) {
+        // A power cut may have torn the write of the offset. That is no damage, but leaves no spare to rely on.
+        return Err(ErrorKind::NotFound.into());
     }
     let (mut entries, mut at) = (Entries::new(), FIRST_FRAME_AT);
     loop {

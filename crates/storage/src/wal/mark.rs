@@ -10,6 +10,9 @@
 //! The position is written after each sync of the log, and before anybody learns of that sync. No confirm waits for a
 //! sync of the mark. A power cut may therefore leave an earlier mark, but never one that claims too much. A mark that
 //! cannot be read claims nothing.
+//!
+//! Those writes go to a second mark at offset 512, of which only the position counts. So a power cut that tears one
+//! leaves the first mark, which is synced whenever it changes.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -29,6 +32,7 @@ const FILE: &str = "DURABLE";
 const MAGIC: [u8; 4] = *b"PHDU";
 const BYTES: usize = 40;
 const CRC_AT: usize = 4;
+const UNSYNCED_AT: usize = 512;
 
 /// What a log records about its end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,11 +59,16 @@ pub(crate) struct Mark {
 impl Mark {
     /// Reads the mark of the log in `dir`, if it has an intact one.
     pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
-        let (path, mut bytes) = (dir.with_file_name(FILE), [0; BYTES]);
-        match disk.open(&path, Access::Read).and_then(|file| file.read_exact_at(&mut bytes, 0)) {
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => Ok(None),
-            read => read.map(|()| Self::decode(&bytes)).map_err(io("read", &path)),
-        }
+        let (path, mut bytes) = (dir.with_file_name(FILE), [0; UNSYNCED_AT + BYTES]);
+        match disk.open(&path, Access::Read).and_then(|file| file.read_at(&mut bytes, 0)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(io("read", &path))?,
+        };
+        let latest = Self::decode(&bytes[UNSYNCED_AT..]).map(|mark| mark.durable);
+        Ok(match Self::decode(&bytes) {
+            Some(mark) => Some(Self { durable: mark.durable.max(latest.unwrap_or(0)), ..mark }),
+            None => latest.map(|durable| Self { durable, checkpointed: latest, file: None }),
+        })
     }
 
     fn encode(&self) -> [u8; BYTES] {
@@ -117,7 +126,7 @@ impl Marker {
         let mut state = self.state.lock();
         (state.mark.durable, state.is_unsynced) = (durable, true);
         let Some(file) = &state.file else { return Ok(()) };
-        match file.write_all_at(&state.mark.encode(), 0).map_err(io("write", &self.path)) {
+        match file.write_all_at(&state.mark.encode(), UNSYNCED_AT as u64).map_err(io("write", &self.path)) {
             Err(error) if error.is_transient() => Ok(()),
             written => written,
         }

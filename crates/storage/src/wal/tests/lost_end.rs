@@ -66,6 +66,17 @@ fn any_loss_below_the_mark_is_damage() {
 }
 
 #[test]
+fn truncated_or_missing_file_is_damage_even_if_the_mark_was_not_synced() {
+    for seed in 0..20 {
+        for harm in [TRUNCATE, REMOVE, |disk, path, at| TRUNCATE(disk, path, at + 600)] {
+            let (disk, _, path, at) = after_power_cut(seed, false);
+            harm(&disk, &path, at);
+            expect_loss(disk);
+        }
+    }
+}
+
+#[test]
 fn truncation_behind_the_last_record_is_no_damage() {
     let (disk, end, path, at) = after_power_cut(1, true);
     TRUNCATE(&disk, &path, at + 2048);

@@ -23,7 +23,7 @@ const ALL: [usize; 3] = [0, 1, 2];
 const HEADER: &str = "x-deduplication-header";
 
 /// Declares a queue, and a deduplication exchange of the same name in front of it.
-fn deduplicate(node: &Broker, queue: &Queue<'_>, persistence: &str) -> Peer {
+pub(super) fn deduplicate(node: &Broker, queue: &Queue<'_>, persistence: &str) -> Peer {
     let (mut peer, name) = (node.peer(), queue.queue);
     let arguments =
         table([("x-cache-size", FieldValue::I32(100_000)), ("x-cache-persistence", text(persistence))]);
@@ -58,7 +58,7 @@ fn confirming(node: &Broker) -> Peer {
 
 /// Publishes these values, and waits for their confirms.
 #[track_caller]
-fn publish(node: &Broker, exchange: &str, values: Range<u64>) {
+pub(super) fn publish(node: &Broker, exchange: &str, values: Range<u64>) {
     let (mut peer, values) = (confirming(node), numbers(values));
     values.iter().for_each(|value| peer.publish_with(1, &message(exchange, value)));
     peer.confirmed_up_to(1, values.len() as u64);

@@ -24,6 +24,7 @@ mod full_disks;
 mod groups;
 mod healing;
 mod health;
+mod late_deletions;
 mod leader_changes;
 mod limits;
 mod links;

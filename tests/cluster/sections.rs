@@ -11,7 +11,8 @@ const PROTOCOL_MAX: &str = "POSTHOUSE_PROTOCOL_MAX";
 
 #[test]
 fn section_travels_between_nodes_and_excludes_the_last_release() {
-    let mut cluster = Cluster::start_nodes(3, |_, options: Options| options.http());
+    // Later versions exclude it without any section.
+    let mut cluster = Cluster::start_nodes(3, |_, options: Options| options.http().set(PROTOCOL_MAX, "9"));
     let mut home = cluster.nodes[1].peer();
     home.declare(1, &Queue::durable("classic"));
     home.declare(1, &quorum("replicated"));

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
+use posthouse_model::fail_points;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -56,6 +57,10 @@ pub(super) async fn propose_all(
                 }
             }
             revise(&mut together);
+            // Tests delay a change as the network could.
+            while bytes > 0 && fail_points::skips("definitions.proposing") {
+                sleep(PAUSE).await;
+            }
             if propose(&raft(), &peers, own.node, changes::encode(origin, &together)).await {
                 break;
             }

@@ -2,10 +2,12 @@
 
 use posthouse_model::limits::VhostLimits;
 use posthouse_model::name::Name;
+use posthouse_storage::meta::MetaTable;
 use serde_json::Value;
 
 use super::{AdminError, Result, find_vhost};
 use crate::broker::Broker;
+use crate::cluster::shared::conditions;
 use crate::definitions::records::{self, LIMITS, VHOST_LIMITS};
 use crate::monitoring::events::Events;
 use crate::store::Store;
@@ -57,7 +59,10 @@ pub(crate) fn put_metadata(
     all.update(metadata)?;
     vhost.change(|inner| {
         inner.metadata = all;
-        store.persist(vec![records::put_vhost(vhost.name(), &inner.metadata)]);
+        store.persist(vec![
+            conditions::if_same(MetaTable::Vhosts, &[vhost.name()], inner.id.0),
+            inner.id.stamp(records::put_vhost(vhost.name(), &inner.metadata)),
+        ]);
     });
     Ok(())
 }

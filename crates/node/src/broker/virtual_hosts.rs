@@ -1,16 +1,19 @@
 //! Adds and deletes virtual hosts.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use posthouse_auth::users::AuthChange;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
 use posthouse_model::policy::PolicyKind;
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_storage::meta::MetaOp;
+use posthouse_storage::meta::{MetaOp, MetaTable};
 
 use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
+use crate::cluster::shared::conditions;
+use crate::definitions::declarations::DeclarationId;
 use crate::definitions::records::{self, LIMITS, VHOST_LIMITS};
 use crate::monitoring::events::publisher;
 use crate::store::auth_op;
@@ -25,11 +28,11 @@ impl Broker {
     }
 
     /// Creates a virtual host without registering it.
-    pub(crate) fn new_vhost(&self, name: &Name, metadata: VhostMetadata) -> VirtualHost {
+    pub(crate) fn new_vhost(&self, name: &Name, id: DeclarationId, metadata: VhostMetadata) -> VirtualHost {
         let vhost = VirtualHost::new(name.clone(), self.events.clone());
         publisher::add_exchange(self.events(), &vhost);
         vhost.change(|inner| {
-            inner.metadata = metadata;
+            (inner.id, inner.metadata) = (id, metadata);
             if self.is_in_cluster() {
                 inner.topology.store_all();
             }
@@ -39,19 +42,27 @@ impl Broker {
 
     /// Adds a virtual host; false when it already exists.
     pub fn add_vhost(&self, name: &Name, metadata: VhostMetadata) -> bool {
-        self.add_vhost_with(name, metadata, &[])
+        self.add_vhost_with(name, DeclarationId::draw(), metadata, &[])
     }
 
     /// Adds a virtual host, and stores changes of users in the same step. If the virtual host already exists, nothing
     /// is stored.
-    pub(crate) fn add_vhost_with(&self, name: &Name, metadata: VhostMetadata, users: &[AuthChange]) -> bool {
+    pub(crate) fn add_vhost_with(
+        &self,
+        name: &Name,
+        id: DeclarationId,
+        metadata: VhostMetadata,
+        users: &[AuthChange],
+    ) -> bool {
         let mut vhosts = self.vhosts.by_name.write();
         if vhosts.contains_key(name) {
             return false;
         }
-        let vhost = self.new_vhost(name, metadata);
-        let put = records::put_vhost(name, &vhost.metadata());
-        self.store().persist(std::iter::once(put).chain(users.iter().map(auth_op)).collect());
+        let vhost = self.new_vhost(name, id, metadata);
+        let put = id.stamp(records::put_vhost(name, &vhost.metadata()));
+        // The first users are needed whichever node has added the virtual host.
+        let if_first = users.is_empty().then(|| conditions::if_same(MetaTable::Vhosts, &[name], id.0));
+        self.store().persist(if_first.into_iter().chain([put]).chain(users.iter().map(auth_op)).collect());
         let metadata = vhost.metadata();
         self.open_ways_of_replies(&vhost);
         vhosts.insert(name.clone(), Arc::new(vhost));
@@ -69,8 +80,10 @@ impl Broker {
 
     /// Deletes a virtual host with everything in it and closes its connections; false when there is none.
     pub fn delete_vhost(&self, name: &str) -> bool {
-        let removed = self.vhosts.by_name.write().remove(name);
-        let Some(vhost) = removed else { return false };
+        let mut vhosts = self.vhosts.by_name.write();
+        let Some(vhost) = vhosts.remove(name) else { return false };
+        self.vhosts.deletions_begun.fetch_add(1, Ordering::SeqCst);
+        drop(vhosts);
         // From here on nothing can be declared in it, also by sessions that still have it.
         vhost.change(|inner| inner.deleted = true);
         self.connections.close(|info| info.vhost == name, &BrokerError::VhostDeleted(name.to_owned()));
@@ -78,21 +91,11 @@ impl Broker {
             // An unconditional deletion cannot be refused.
             let _ = self.remove_queue(&vhost, &queue, DeleteIf::default());
         }
-        let (exchanges, bindings) = vhost.with_topology(|topology| {
-            let names: Vec<Name> = topology.exchanges().iter().map(|e| e.name.clone()).collect();
-            (names, topology.bindings())
-        });
-        for binding in bindings {
-            // Bindings between predeclared exchanges are stored, too.
-            let _ = vhost.unbind(self.store(), binding);
-        }
-        for exchange in exchanges {
-            // Predeclared ones refuse this, and are not stored anyway.
-            let _ = vhost.delete_exchange(self.store(), &exchange, false);
-        }
-        let changes = self.authorities.forget_vhost(name);
-        self.store().persist_auth(&changes);
-        let mut ops = vhost.look(|inner| policy_ops(name, &inner.policies));
+        // One change, so that none of it hits a later virtual host of this name.
+        let mut ops = vec![conditions::if_same(MetaTable::Vhosts, &[name], vhost.look(|inner| inner.id.0))];
+        ops.extend(vhost.clear_topology(self.store()));
+        ops.extend(self.authorities.forget_vhost(name).iter().map(auth_op));
+        ops.extend(vhost.look(|inner| policy_ops(name, &inner.policies)));
         let others = vhost.look(|inner| inner.parameters.keys().cloned().collect::<Vec<_>>());
         let forget = |(component, key): &(String, String)| records::delete_parameter(name, component, key);
         ops.extend(others.iter().map(forget));
@@ -100,6 +103,7 @@ impl Broker {
         ops.push(records::delete_schedule(name));
         ops.push(records::delete_vhost(name));
         self.store().persist(ops);
+        self.vhosts.deletions_proposed.fetch_add(1, Ordering::SeqCst);
         self.events.emit("vhost.deleted", |fields| fields.text("name", name));
         true
     }

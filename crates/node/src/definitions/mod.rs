@@ -16,6 +16,7 @@
 
 pub mod arguments;
 mod check;
+pub(crate) mod declarations;
 mod entry;
 pub mod export;
 mod former;

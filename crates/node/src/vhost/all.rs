@@ -1,6 +1,7 @@
 //! All virtual hosts of a broker, by name.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use hashbrown::HashMap;
 use posthouse_model::errors::BrokerError;
@@ -15,6 +16,10 @@ use crate::vhost::VirtualHost;
 #[derive(Debug, Default)]
 pub struct VirtualHosts {
     pub(crate) by_name: RwLock<HashMap<Name, Arc<VirtualHost>, foldhash::quality::RandomState>>,
+    /// Counts those that were taken out to be deleted.
+    pub(crate) deletions_begun: AtomicU64,
+    /// Counts those of them whose records were passed to the store.
+    pub(crate) deletions_proposed: AtomicU64,
 }
 
 impl VirtualHosts {

@@ -6,9 +6,10 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::name::Name;
 use posthouse_queue::topology::{BindingRecord, DestinationName, TopologyChange};
-use posthouse_storage::meta::MetaOp;
+use posthouse_storage::meta::{MetaOp, MetaTable};
 
 use crate::cluster::shared::conditions;
+use crate::definitions::declarations::DeclarationId;
 use crate::definitions::records;
 use crate::store::Store;
 use crate::vhost::deduplication;
@@ -58,6 +59,16 @@ impl VirtualHost {
         Arc::downgrade(self.lifetimes.lock().entry(exchange.clone()).or_default())
     }
 
+    /// The id of an exchange that the caller has found.
+    pub(crate) fn exchange_id(&self, exchange: &Name) -> DeclarationId {
+        self.exchange_ids.lock().get(exchange).copied().unwrap_or_default()
+    }
+
+    /// Gives an exchange that is restored or adopted its id. Other exchanges draw one when they are stored.
+    pub(crate) fn set_exchange_id(&self, exchange: &Name, id: DeclarationId) {
+        self.exchange_ids.lock().insert(exchange.clone(), id);
+    }
+
     /// Drops the histories and deduplication windows of all other exchanges.
     pub(crate) fn retain_exchange_states(&self, is_kept: impl Fn(&str) -> bool) {
         // First, so that whoever finds a later window also finds that the earlier one has ended.
@@ -87,22 +98,47 @@ impl VirtualHost {
 
     /// Returns the records to store for changes that were just made. Exchanges are deleted only if they are unused.
     pub(crate) fn topology_ops(&self, store: &Store, changes: &[TopologyChange]) -> Vec<MetaOp> {
-        let mut ops = Vec::new();
+        let (mut meant, mut ops) = (Vec::new(), Vec::new());
         for (at, change) in changes.iter().enumerate() {
-            if let TopologyChange::DeleteExchange(name) = change {
-                let incoming = changes[..at].iter().rev().take_while(|before| unbinds_incoming(before, name));
-                ops.insert(ops.len() - incoming.count(), conditions::if_unused(self.name(), name));
-            }
-            ops.push(records::topology_change(self.name(), change));
+            let record = records::topology_change(self.name(), change);
             match change {
-                TopologyChange::PutExchange(exchange) if deduplication::keeps(exchange, self) => {
-                    ops.push(self.keep_window(store, &exchange.name));
+                TopologyChange::PutExchange(exchange) => {
+                    let name = &exchange.name;
+                    let id =
+                        *self.exchange_ids.lock().entry(name.clone()).or_insert_with(DeclarationId::draw);
+                    ops.push(id.stamp(record));
+                    ops.extend(deduplication::keeps(exchange, self).then(|| self.keep_window(store, name)));
                 }
-                TopologyChange::DeleteExchange(name) => ops.push(records::delete_window(self.name(), name)),
-                _ => {}
+                TopologyChange::DeleteExchange(name) => {
+                    let id = self.exchange_ids.lock().remove(name).unwrap_or_default();
+                    meant.push(conditions::if_same(MetaTable::Exchanges, &[self.name(), name], id.0));
+                    let incoming =
+                        changes[..at].iter().rev().take_while(|before| unbinds_incoming(before, name));
+                    ops.insert(ops.len() - incoming.count(), conditions::if_unused(self.name(), name));
+                    ops.extend([record, records::delete_window(self.name(), name)]);
+                }
+                TopologyChange::PutBinding(_) | TopologyChange::DeleteBinding(_) => ops.push(record),
             }
         }
+        // Before the deletions of their bindings.
+        ops.splice(..0, meant);
         ops
+    }
+
+    /// Removes all bindings and exchanges, and returns the records of that.
+    pub(crate) fn clear_topology(&self, store: &Store) -> Vec<MetaOp> {
+        self.change(|Inner { topology, .. }| {
+            let mut changes = Vec::new();
+            for binding in topology.bindings() {
+                // Bindings between predeclared exchanges are stored, too.
+                changes.extend(topology.unbind(binding).unwrap_or_default());
+            }
+            for exchange in topology.exchange_names().cloned().collect::<Vec<_>>() {
+                // Predeclared ones refuse this, and are not stored anyway.
+                changes.extend(topology.delete_exchange(&exchange, false).unwrap_or_default());
+            }
+            self.topology_ops(store, &changes)
+        })
     }
 
     /// Has the windows logged whose exchanges were stored, but not adopted yet, when this node of a cluster stopped.
@@ -121,7 +157,7 @@ impl VirtualHost {
     fn keep_window(&self, store: &Store, exchange: &Name) -> MetaOp {
         let id = store.next_queue_id();
         self.windows().keep(exchange, id);
-        records::put_window(self.name(), exchange, id)
+        self.exchange_id(exchange).stamp(records::put_window(self.name(), exchange, id))
     }
 }
 

@@ -35,6 +35,7 @@ use posthouse_queue::topology::Topology;
 use serde_json::Value;
 
 use crate::cluster::nodes::NodeNumber;
+use crate::definitions::declarations::DeclarationId;
 use crate::monitoring::events::{self, Events};
 use crate::monitoring::statistics::totals::Unsampled;
 use crate::publish::quotas::account::Account;
@@ -75,6 +76,8 @@ pub struct VirtualHost {
     windows: Mutex<WindowsByExchange>,
     /// See [`Self::lifetime_of`].
     lifetimes: Mutex<HashMap<Name, Arc<()>, foldhash::fast::RandomState>>,
+    /// The ids of the stored exchanges. Changed only under the lock of `inner`.
+    exchange_ids: Mutex<HashMap<Name, DeclarationId, foldhash::fast::RandomState>>,
     validation: Validation,
     /// Held while a schema is compiled, and so locked before `inner`.
     changing_parameters: Mutex<()>,
@@ -83,6 +86,7 @@ pub struct VirtualHost {
 /// State of a virtual host, which its lock guards. Changes go through [`VirtualHost::change`].
 #[derive(Debug)]
 pub(crate) struct Inner {
+    pub(crate) id: DeclarationId,
     pub(crate) topology: Topology,
     pub(crate) queues: HashMap<QueueId, Arc<QueueHandle>, foldhash::fast::RandomState>,
     pub(crate) policies: Policies,
@@ -159,6 +163,7 @@ impl VirtualHost {
     /// Creates a virtual host with the predeclared exchanges only.
     pub(crate) fn new(name: Name, events: Arc<Events>) -> Self {
         let inner = Inner {
+            id: DeclarationId::default(),
             topology: Topology::new(name.clone())
                 .with_closed_queues(|name| QueueRole::of(name).is_internal()),
             queues: HashMap::default(),
@@ -189,6 +194,7 @@ impl VirtualHost {
             histories: Mutex::default(),
             windows: Mutex::default(),
             lifetimes: Mutex::default(),
+            exchange_ids: Mutex::default(),
             validation: Validation::default(),
             changing_parameters: Mutex::default(),
         }

@@ -11,7 +11,7 @@ use posthouse_cluster::link::{Frame, Purpose};
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::membership::joining::{self, Newcomer, Reply, Request};
 use posthouse_cluster::membership::node_file::{self, Cluster, NodeFile};
-use posthouse_cluster::peers::{Answer, ONE_PATH, Peers, Service};
+use posthouse_cluster::peers::{Answer, ONE_PATH, Peers, SELF_HEALING, Service};
 use posthouse_cluster::placement::Placement;
 use posthouse_cluster::shared::Shared;
 use posthouse_model::sync::Mutex;
@@ -359,6 +359,9 @@ impl Membership for MembershipManager {
         self.adopt_placement();
         if self.definitions.has_moved_queues() || self.definitions.allows_sections() {
             self.peers.require(ONE_PATH);
+        }
+        if self.definitions.relies_on_ids() {
+            self.peers.require(SELF_HEALING);
         }
         if self.definitions.has_conversions()
             && let Err(problem) = self.file.lock().require_conversions()

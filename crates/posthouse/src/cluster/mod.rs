@@ -215,7 +215,7 @@ impl Prepared {
         let definitions = Definitions::new(broker, file.id(), boot).map_err(text)?;
         // The founders remain the groups' members until a membership change is committed.
         let (want, wanted) = watch::channel(None);
-        let shared = SharedOptions::new(wanted);
+        let shared = shared_options(wanted);
         let group = share_definitions(broker, runtime, (&definitions, &shared), &peers, &file)?;
         remote::serve(broker, &peers, &directory);
         // A node that has joined later initializes no groups.
@@ -251,6 +251,7 @@ impl Prepared {
         }
         node.wait_for_first_definitions(&self.waiting);
         node.definitions.share_formerly_own();
+        node.definitions.rely_on_ids();
         let members = node.members_of_groups(broker, founders, &self.settings);
         broker.join_groups(&members, directory.clone(), is_survivor).map_err(text)?;
         if is_survivor {
@@ -519,4 +520,11 @@ impl Service for Arriving {
         let take = move || arrivals.take(&broker, from, question.body);
         Box::pin(async move { tokio::task::spawn_blocking(take).await.ok().flatten() })
     }
+}
+
+/// Tests shorten the log of the definitions, so that a node soon needs a snapshot.
+fn shared_options(wanted: watch::Receiver<Option<BTreeSet<u64>>>) -> SharedOptions {
+    let usual = SharedOptions::new(wanted);
+    let is_short = posthouse_model::fail_points::skips("definitions.long_log");
+    SharedOptions { log_entries: if is_short { 20 } else { usual.log_entries }, ..usual }
 }

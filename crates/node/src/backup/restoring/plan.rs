@@ -25,6 +25,7 @@ use crate::broker::demoted;
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::shared::conversions::{Conversion, Stored};
 use crate::database::is_deletion;
+use crate::definitions::declarations::DeclarationId;
 use crate::definitions::records::{self, RecordError};
 use crate::publish::priority;
 use crate::queue::handle::QueueDefinition;
@@ -66,6 +67,8 @@ struct Planner<'a> {
     queues: BTreeMap<(Name, Option<Name>), Gathered>,
     /// Virtual host, exchange and origin of deduplication windows.
     windows: Vec<(Name, Name, Origin)>,
+    /// The ids of the exchanges that windows name.
+    window_owners: HashMap<Origin, DeclarationId>,
     definitions: Vec<MetaOp>,
     next_id: u64,
     /// See [`Plan::of`].
@@ -81,8 +84,15 @@ impl Plan {
         given: Option<(&[HashMap<QueueId, QueueId>], u64)>,
     ) -> Result<Self, RecordError> {
         let ((given, next_id), (queues, windows, definitions)) = (given.unzip(), Default::default());
-        let mut planner =
-            Planner { images, queues, windows, definitions, next_id: next_id.unwrap_or(1), given };
+        let mut planner = Planner {
+            images,
+            queues,
+            windows,
+            window_owners: HashMap::new(),
+            definitions,
+            next_id: next_id.unwrap_or(1),
+            given,
+        };
         // Queues of single nodes first: the retained messages of a cluster are newer than theirs.
         for of_nodes in [true, false] {
             for (image, entries) in entries.iter().enumerate().filter(|(image, _)| of_nodes || *image == 0) {
@@ -189,6 +199,7 @@ impl Planner<'_> {
             return Ok(is_deletion(key));
         } else if let Some((vhost, exchange, id)) = records::read_window(key, value)? {
             self.windows.push((vhost, exchange, (image, id)));
+            self.window_owners.extend(DeclarationId::read(value).map(|owner| ((image, id), owner)));
         } else if let Some(conversion) = Conversion::read(key, value) {
             for (id, definition, _) in conversion.predecessors() {
                 let (home, others) = self.origins(image, id, &definition);
@@ -209,9 +220,11 @@ impl Planner<'_> {
         let of_table =
             |wanted, image: usize| entries[image].iter().filter(move |(table, ..)| *table == wanted);
         let mut transient = HashSet::new();
+        let mut declared = HashSet::new();
         for (_, key, value) in
             (0..entries.len().min(1)).flat_map(|image| of_table(MetaTable::Exchanges, image))
         {
+            declared.insert((key.to_vec(), DeclarationId::of(value).0));
             match records::read_exchange(key, value)? {
                 (vhost, TopologyChange::PutExchange(exchange)) if !exchange.durable => {
                     transient.insert((vhost, exchange.name));
@@ -219,6 +232,11 @@ impl Planner<'_> {
                 (vhost, change) => self.definitions.push(records::topology_change(&vhost, &change)),
             }
         }
+        // The node may not have dropped the window of a deleted exchange yet.
+        self.windows.retain(|(vhost, exchange, origin)| {
+            let owner = self.window_owners.get(origin);
+            owner.is_none_or(|owner| declared.contains(&(records::key(&[vhost, exchange]), owner.0)))
+        });
         for image in 0..entries.len() {
             for (_, key, value) in of_table(MetaTable::Bindings, image) {
                 let (vhost, TopologyChange::PutBinding(mut binding)) = records::read_binding(key, value)?

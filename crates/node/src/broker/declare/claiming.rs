@@ -15,6 +15,7 @@ use super::{
 };
 use crate::cluster::shared::Definitions;
 use crate::cluster::shared::claims::Claim;
+use crate::definitions::declarations::DeclarationId;
 use crate::definitions::records;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::queue::role::QueueRole;
@@ -109,7 +110,8 @@ impl Client {
         claim.existed = self.vhost.with_topology(|topology| topology.check_declaration(exchange))?.is_none();
         if !claim.existed {
             let change = TopologyChange::PutExchange(exchange.clone());
-            definitions.claim(claim, self, records::topology_change(self.vhost.name(), &change));
+            let record = records::topology_change(self.vhost.name(), &change);
+            definitions.claim(claim, self, DeclarationId::draw().stamp(record));
         }
         Ok(claim.existed.then_some(()))
     }

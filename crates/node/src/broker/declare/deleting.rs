@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_queue::topology::Topology;
+use posthouse_storage::meta::MetaTable;
 
 use crate::broker::Broker;
 use crate::broker::declare::{DeleteIf, mqtt_groups};
+use crate::cluster::shared::conditions;
 use crate::definitions::records;
 use crate::queue::handle::{QueueHandle, QueueState};
 use crate::queue::paging;
@@ -107,7 +109,11 @@ impl Broker {
                 u64::from(is_led_here && !behind_reply_to),
             );
             if self.stores(&queue.definition) {
-                ops.push(records::delete_queue(vhost.name(), &queue.definition.name));
+                let name = &queue.definition.name;
+                if self.shares_definitions() {
+                    ops.insert(0, conditions::if_same(MetaTable::Queues, &[vhost.name(), name], queue.id.0));
+                }
+                ops.push(records::delete_queue(vhost.name(), name));
             }
             groups = mqtt_groups::memberships(&inner.topology, queue);
             let changes = inner.topology.remove_queue(queue.id);

@@ -13,6 +13,8 @@ use crate::admin::relay::Command;
 use crate::publish::route_bytes;
 use crate::vhost::recent_history::{Publication, Rank, Recorded};
 
+use crate::definitions::declarations::DeclarationId;
+
 /// Longer than a link takes to notice a silent node, so that only a node that is gone is passed over.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -49,7 +51,8 @@ impl Command for Release {
 pub(super) struct Remember {
     pub(super) vhost: String,
     pub(super) exchange: String,
-    /// See [`Broker::exchange_as_of`](crate::broker::Broker::exchange_as_of).
+    pub(super) id: Option<DeclarationId>,
+    /// Stands in for the id: see [`Broker::exchange_as_of`](crate::broker::Broker::exchange_as_of).
     pub(super) as_of: u64,
     pub(super) contents: Contents,
 }
@@ -67,7 +70,8 @@ pub(super) struct Fetch {
     pub(super) vhost: String,
     pub(super) exchange: String,
     pub(super) from: u64,
-    /// See [`Broker::exchange_since`](crate::broker::Broker::exchange_since).
+    pub(super) id: Option<DeclarationId>,
+    /// Stands in for the id: see [`Broker::exchange_since`](crate::broker::Broker::exchange_since).
     pub(super) since: u64,
 }
 

@@ -36,7 +36,7 @@ pub(super) async fn fetch_from_all(broker: &Arc<Broker>) {
 
 impl Broker {
     /// Begins to fetch the state of an exchange whose window or history is new or was cleared here. Other nodes do not
-    /// send again what this one has acknowledged, and it may have put that into an earlier exchange of the name.
+    /// send again what this one has acknowledged, nor what was published through a node that is gone.
     pub(crate) fn fetch_exchange(self: &Arc<Self>, vhost: &str, name: &str) {
         let Some(requests) = self.requests.get() else { return };
         let Some(state) = ExchangeState::find(self, vhost, name) else { return };
@@ -73,7 +73,8 @@ async fn fetch_each(broker: &Broker, node: &Name, states: &mut Vec<ExchangeState
 
 async fn fetch(broker: &Broker, node: &Name, state: &ExchangeState, merge: Merge) -> Option<()> {
     let (vhost, exchange) = (state.vhost.name().to_string(), state.name.to_string());
-    let mut command = Fetch { since: broker.exchange_since(&vhost, &exchange), vhost, exchange, from: 0 };
+    let since = broker.exchange_since(&vhost, &exchange);
+    let mut command = Fetch { vhost, exchange, from: 0, id: state.id(broker), since };
     // Added at the end: a value that an earlier page has evicted would look new in a later one.
     let mut unknown = Vec::new();
     loop {
@@ -92,7 +93,11 @@ async fn fetch(broker: &Broker, node: &Name, state: &ExchangeState, merge: Merge
 
 /// Serves [`Fetch`]. Blocks while this node catches up with the definitions.
 pub(super) fn answer(broker: &Broker, command: &Fetch) -> Result<Option<(Contents, u64)>, MetaError> {
-    let Fetch { vhost, exchange, from, since } = command;
+    let Fetch { vhost, exchange, from, id, since } = command;
+    if id.is_some() {
+        let find = || ExchangeState::find(broker, vhost, exchange).filter(|state| state.id(broker) == *id);
+        return Ok(Some(broker.find_in_cluster(find)?.map(|state| state.read(*from)).unwrap_or_default()));
+    }
     let is_current = || broker.exchange_as_of(vhost, exchange) >= *since;
     if let Some(definitions) = broker.shared_definitions().filter(|_| !is_current()) {
         definitions.catch_up()?;

@@ -109,14 +109,21 @@ async fn send_unsent(broker: &Broker, node: &Name, state: &ExchangeState, as_of:
 
 async fn send(broker: &Broker, node: &Name, state: &ExchangeState, as_of: u64, contents: Contents) -> bool {
     let (vhost, exchange) = (state.vhost.name().to_string(), state.name.to_string());
-    let answer = broker.call(node, &Remember { vhost, exchange, as_of, contents });
+    let answer = broker.call(node, &Remember { vhost, exchange, id: state.id(broker), as_of, contents });
     answer.await.unwrap_or(false)
 }
 
 /// Serves [`Remember`]. Blocks until the values of a `disk` window are durable.
-pub(super) fn remember(broker: &Broker, Remember { vhost, exchange, as_of, contents }: &Remember) -> bool {
+pub(super) fn remember(
+    broker: &Broker,
+    Remember { vhost, exchange, id, as_of, contents }: &Remember,
+) -> bool {
     let Some(state) = ExchangeState::find(broker, vhost, exchange) else { return false };
-    if *as_of < broker.exchange_since(vhost, exchange) {
+    let is_meant = match id {
+        Some(_) => state.id(broker) == *id,
+        None => *as_of >= broker.exchange_since(vhost, exchange),
+    };
+    if !is_meant {
         return false;
     }
     state.add_messages(contents.messages());
@@ -139,6 +146,7 @@ mod tests {
 
     use super::*;
     use crate::cluster::shared::Definitions;
+    use crate::definitions::declarations::DeclarationId;
     use crate::lifecycle::start::testing;
 
     #[test]
@@ -157,10 +165,11 @@ mod tests {
         broker.declare_exchange(&vhost, exchange).unwrap();
         let definitions = Definitions::new(&broker, 1, 1).unwrap();
         definitions.state().stored_at(MetaPos(0), 5);
-        for (as_of, is_taken) in [(4, false), (5, true)] {
+        let (own, other) = (Some(vhost.exchange_id(&name)), Some(DeclarationId::draw()));
+        for (id, as_of, is_taken) in [(None, 4, false), (other, 5, false), (own, 0, true), (None, 5, true)] {
             let contents =
                 Contents::new(&[SafeValue { value: 7, until_ms: u64::MAX, is_persistent: false }], &[]);
-            let command = Remember { vhost: "/".to_owned(), exchange: name.to_string(), as_of, contents };
+            let command = Remember { vhost: "/".to_owned(), exchange: name.to_string(), id, as_of, contents };
             assert_eq!(remember(&broker, &command), is_taken);
             assert_eq!(vhost.windows().has_safe(&name, 7, 1), is_taken);
         }

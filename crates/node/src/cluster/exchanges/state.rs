@@ -9,6 +9,7 @@ use posthouse_queue::admission::deduplication_window::shared::{SafeValue, Throug
 use super::commands::{Contents, VALUES_MAX};
 use crate::broker::Broker;
 use crate::clock::now_ms;
+use crate::definitions::declarations::DeclarationId;
 use crate::queue::services::Services;
 use crate::vhost::VirtualHost;
 use crate::vhost::recent_history::Recorded;
@@ -18,6 +19,7 @@ use crate::vhost::recent_history::Recorded;
 pub(super) struct ExchangeState {
     pub(super) vhost: Arc<VirtualHost>,
     pub(super) name: Name,
+    id: DeclarationId,
     lifetime: Weak<()>,
 }
 
@@ -34,7 +36,12 @@ impl ExchangeState {
 
     /// The caller holds the topology's lock.
     fn found(vhost: &Arc<VirtualHost>, name: &Name) -> Self {
-        Self { vhost: vhost.clone(), name: name.clone(), lifetime: vhost.lifetime_of(name) }
+        Self {
+            vhost: vhost.clone(),
+            name: name.clone(),
+            id: vhost.exchange_id(name),
+            lifetime: vhost.lifetime_of(name),
+        }
     }
 
     /// Those of all virtual hosts.
@@ -47,6 +54,11 @@ impl ExchangeState {
             });
         }
         all
+    }
+
+    /// The id by which other nodes know it. During a rolling upgrade there may be none.
+    pub(super) fn id(&self, broker: &Broker) -> Option<DeclarationId> {
+        broker.is_unique_id(self.vhost.name(), &self.name, self.id).then_some(self.id)
     }
 
     /// Whether its history or window has been dropped since it was found.

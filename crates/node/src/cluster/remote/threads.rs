@@ -1,6 +1,7 @@
 //! The thread for each shard, and how the broker starts them.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -153,8 +154,15 @@ impl Broker {
     /// Finds a queue that another node has named, catching up on definitions if it is unknown.
     pub(crate) fn defined_queue(&self, id: QueueId) -> Option<Arc<QueueHandle>> {
         self.vhosts().queue_by_id(id).or_else(|| {
-            self.catch_up_definitions();
-            self.vhosts().queue_by_id(id)
+            loop {
+                let proposed = self.vhosts().deletions_proposed.load(Ordering::SeqCst);
+                self.catch_up_definitions();
+                let queue = self.vhosts().queue_by_id(id);
+                // A late deletion of a virtual host hides the queues of the next one until it is decided.
+                if queue.is_some() || self.vhosts().deletions_begun.load(Ordering::SeqCst) == proposed {
+                    return queue;
+                }
+            }
         })
     }
 }

@@ -17,6 +17,7 @@ use super::ops::Key;
 use super::tables::names;
 use crate::admin::{close_for_deleted_user, put_limits};
 use crate::broker::Broker;
+use crate::definitions::declarations::DeclarationId;
 use crate::definitions::records::{self, LIMITS, RecordError, VHOST_LIMITS};
 use crate::lifecycle::start::StartError;
 use crate::queue::services::Services;
@@ -70,9 +71,14 @@ fn put(
     match table {
         MetaTable::Vhosts => {
             let (name, metadata) = records::read_vhost(key, value)?;
+            let id = DeclarationId::of(value);
             match broker.vhost(&name) {
-                Ok(vhost) => vhost.change(|inner| inner.metadata = metadata),
-                Err(_) => drop(broker.add_vhost(&name, metadata)),
+                Ok(vhost) => vhost.change(|inner| {
+                    if !broker.is_changing(&(table, key.to_vec())) {
+                        (inner.id, inner.metadata) = (id, metadata);
+                    }
+                }),
+                Err(_) => drop(broker.add_vhost_with(&name, id, metadata, &[])),
             }
         }
         MetaTable::Users => authorities.restore(AuthChange::PutUser(User::decode(value)?))?,
@@ -84,7 +90,7 @@ fn put(
         }
         MetaTable::Exchanges => {
             let (vhost, change) = records::read_exchange(key, value)?;
-            let put = || put_exchange(broker, &vhost, &change);
+            let put = || put_exchange(broker, &vhost, &change, DeclarationId::of(value));
             match broker.shared_definitions().and_then(|all| all.claims.winner(&(table, key.to_vec()), value))
             {
                 Some(proposal) => proposal.create(put)?,
@@ -109,14 +115,19 @@ fn put(
             let (name, value) = records::read_global_parameter(key, value)?;
             broker.parameters().restore(name, value);
         }
-        // Only membership, groups, placement, conversions and the use of sections are shared from this table.
+        // Only membership, groups, placement, conversions and the use of sections and ids are shared from this table.
         MetaTable::System => broker.members_changed(),
         MetaTable::SharedLog => {}
     }
     Ok(())
 }
 
-fn put_exchange(broker: &Arc<Broker>, vhost: &str, change: &TopologyChange) -> Result<(), Problem> {
+fn put_exchange(
+    broker: &Arc<Broker>,
+    vhost: &str,
+    change: &TopologyChange,
+    id: DeclarationId,
+) -> Result<(), Problem> {
     let (Ok(vhost), TopologyChange::PutExchange(exchange)) = (broker.vhost(vhost), change) else {
         return Ok(());
     };
@@ -124,14 +135,13 @@ fn put_exchange(broker: &Arc<Broker>, vhost: &str, change: &TopologyChange) -> R
     let key = (MetaTable::Exchanges, records::key(&[vhost.name(), name]));
     let mut is_outdated = broker.is_outdated(&key);
     let begins_empty = vhost.change(|inner| {
+        // This node has just deleted or declared the name, which is adopted again when that is decided.
+        if broker.is_changing(&key) {
+            return Ok(false);
+        }
+        is_outdated |= inner.topology.exchange(name).is_some() && vhost.exchange_id(name) != id;
         let mut bindings = Vec::new();
         if inner.topology.exchange(name).is_some_and(|known| known != exchange) {
-            if !is_outdated {
-                warn!(
-                    vhost = %vhost.name(), exchange = %name,
-                    "conflicting exchange declaration: another node declared it first"
-                );
-            }
             // The winner may have the same, and their own deletions are adopted separately.
             bindings = inner.topology.bindings_from(name);
             bindings.extend(inner.topology.bindings_to(&DestinationName::Exchange(name.clone())));
@@ -140,6 +150,7 @@ fn put_exchange(broker: &Arc<Broker>, vhost: &str, change: &TopologyChange) -> R
         }
         if is_outdated {
             vhost.retain_exchange_states(|other| other != name.as_str());
+            store.persist(vec![records::delete_window(vhost.name(), name)]);
         }
         let is_new = inner.topology.exchange(name).is_none();
         if is_new {
@@ -152,6 +163,7 @@ fn put_exchange(broker: &Arc<Broker>, vhost: &str, change: &TopologyChange) -> R
             bindings.into_iter().for_each(|binding| _ = inner.topology.bind(binding));
         }
         if is_new || is_outdated {
+            vhost.set_exchange_id(name, id);
             store.persist(vhost.topology_ops(store, std::slice::from_ref(change)));
         }
         Ok::<bool, Problem>(is_new || is_outdated)

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use posthouse_model::ids::QueueId;
-use posthouse_queue::topology::{DestinationName, TopologyChange};
+use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, TopologyChange};
 use posthouse_storage::meta::MetaTable;
 use tracing::warn;
 
@@ -16,6 +16,7 @@ use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
 use crate::cluster::converting::Former;
 use crate::cluster::nodes::NodeNumber;
+use crate::definitions::declarations::DeclarationId;
 use crate::definitions::records;
 use crate::lifecycle::start::restore_empty;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
@@ -63,38 +64,47 @@ pub(super) fn put_queue(
         let is_stale = |queue: &Arc<QueueHandle>| !queue.definition.durable && !queue.is_proxy;
         definitions.claims.abandoned.lock().extend(created.filter(is_stale));
     }
-    restore_routes(broker, &vhost, &routes);
+    restore_routes(broker, &vhost, routes);
     Ok(())
 }
 
-/// Removes a queue for the next one of its name. Returns its bindings, and before them the exchanges that went with
-/// them: the next queue may have the same, and their own deletions are adopted separately.
-fn make_way(vhost: &VirtualHost, queue: &QueueHandle, remove: impl FnOnce()) -> Vec<TopologyChange> {
+/// The bindings of a removed queue, and the exchanges that went with them.
+#[derive(Default)]
+struct Routes {
+    sources: Vec<(ExchangeRecord, DeclarationId)>,
+    bindings: Vec<BindingRecord>,
+}
+
+/// Removes a queue for the next one of its name. That may have the same routes, whose own deletions are adopted
+/// separately.
+fn make_way(vhost: &VirtualHost, queue: &QueueHandle, remove: impl FnOnce()) -> Routes {
     let to = DestinationName::Queue(queue.definition.name.clone());
-    let (bindings, mut sources) = vhost.with_topology(|topology| {
+    let mut routes = vhost.with_topology(|topology| {
         let bindings = topology.bindings_to(&to);
-        let sources: Vec<_> =
-            bindings.iter().filter_map(|binding| topology.exchange(&binding.source).cloned()).collect();
-        (bindings, sources)
+        let sources = bindings.iter().filter_map(|binding| topology.exchange(&binding.source));
+        let sources = sources.map(|source| (source.clone(), vhost.exchange_id(&source.name))).collect();
+        Routes { sources, bindings }
     });
     remove();
-    sources.retain(|source| !vhost.has_exchange(&source.name));
-    sources.dedup();
-    let sources = sources.into_iter().map(TopologyChange::PutExchange);
-    sources.chain(bindings.into_iter().map(TopologyChange::PutBinding)).collect()
+    routes.sources.retain(|(source, _)| !vhost.has_exchange(&source.name));
+    routes.sources.dedup();
+    routes
 }
 
 /// Gives a queue the exchanges and bindings of the one that it has replaced.
-fn restore_routes(broker: &Broker, vhost: &VirtualHost, routes: &[TopologyChange]) {
-    for route in routes {
+fn restore_routes(broker: &Broker, vhost: &VirtualHost, routes: Routes) {
+    for (source, id) in routes.sources {
+        let (name, change) = (source.name.clone(), TopologyChange::PutExchange(source));
         vhost.change(|inner| {
-            if inner.topology.restore(route)
-                && let TopologyChange::PutExchange(exchange) = route
-            {
-                inner.apply_exchange_policy(&exchange.name);
-                broker.store().persist(vhost.topology_ops(broker.store(), std::slice::from_ref(route)));
+            if inner.topology.restore(&change) {
+                inner.apply_exchange_policy(&name);
+                vhost.set_exchange_id(&name, id);
+                broker.store().persist(vhost.topology_ops(broker.store(), &[change]));
             }
         });
+    }
+    for binding in routes.bindings {
+        vhost.change(|inner| inner.topology.restore(&TopologyChange::PutBinding(binding)));
     }
 }
 
@@ -124,7 +134,7 @@ fn put_in_place(
     (id, definition, setup): Stored,
 ) -> Result<Option<Arc<QueueHandle>>, Problem> {
     let (vhost_name, name) = (vhost.name().clone(), definition.name.clone());
-    let (mut routes, mut former) = (Vec::new(), None);
+    let (mut routes, mut former) = (Routes::default(), None);
     let conversion = broker.conversion_to(id, &definition);
     let is_filling =
         conversion.as_ref().is_some_and(|conversion| conversion.filler(&broker.nodes()).is_some());
@@ -167,7 +177,7 @@ fn put_in_place(
         // A policy that was set just now has not found the queue.
         apply_policies::apply_to(broker.services(), vhost, &queue);
     }
-    restore_routes(broker, vhost, &routes);
+    restore_routes(broker, vhost, routes);
     Ok(Some(queue))
 }
 

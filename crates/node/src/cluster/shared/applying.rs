@@ -51,9 +51,6 @@ impl Definitions {
             return (done, None, progress.changed_by_others(changed));
         }
         if self.progress.lock().is_next_unapplied() {
-            for key in &created {
-                tables.get(key).inspect(|value| self.claims.note_first(key, value));
-            }
             let (position, changed) = self.progress.lock().decide(Vec::new(), made.into_keys().collect());
             return (done, position, changed);
         }
@@ -67,7 +64,7 @@ impl Definitions {
             (key, is_as_made)
         });
         let (made, mut progress) = (made.collect(), self.progress.lock());
-        progress.note_overtaking(deleted(&done), failed.in_use);
+        progress.note_overtaking(deleted(&done), failed.into_kept());
         // These could not be adopted while this node lacked what they belong to.
         let dependents: Vec<_> =
             progress.overtaken().iter().flat_map(|(table, key)| tables.dependents(*table, key)).collect();
@@ -190,11 +187,19 @@ impl State for Replicated {
         let mut succession = definitions.succession.lock();
         succession.note_snapshot();
         let windows = succession.note_outdated(tables.routes().chain(deleted(&ops)));
-        drop((succession, tables));
+        succession.has_ended = tables.has_ids();
+        drop(succession);
         let mut progress = definitions.progress.lock();
         progress.note_overtaking(deleted(&ops), created);
-        let (decided, changed) =
+        let (decided, mut changed) =
             progress.decide_through(applied.last_of(definitions.own.0, definitions.own.1));
+        // This node may have deleted a virtual host in vain, and then lacks everything in it.
+        let vhosts = changed.iter().filter(|(table, _)| *table == MetaTable::Vhosts);
+        let mut contents: Vec<_> = vhosts.flat_map(|(table, key)| tables.dependents(*table, key)).collect();
+        for keys in [&mut changed, &mut contents] {
+            keys.sort_by_key(|(table, _)| tables::depth(*table));
+        }
+        adopted.extend(contents);
         self.decided.extend(decided);
         self.changed.extend(changed);
         self.changed.extend(progress.changed_by_others(adopted));

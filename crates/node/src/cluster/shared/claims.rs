@@ -48,8 +48,6 @@ pub(super) struct Proposal {
     value: Vec<u8>,
     user: Name,
     pub(super) connection: u64,
-    /// It was committed first.
-    is_first: AtomicBool,
     /// This node has created it.
     is_created: AtomicBool,
     /// It is decided, and the nodes have adopted the winner.
@@ -126,19 +124,9 @@ impl Drop for Proposal {
 }
 
 impl Claims {
-    /// Records that a proposal of this node has created a definition in the tables.
-    pub(super) fn note_first(&self, key: &Key, value: &[u8]) {
-        self.find(key, value).inspect(|proposal| proposal.is_first.store(true, Ordering::Release));
-    }
-
     /// Returns the proposal of this node that a committed definition came from, unless that was adopted before.
     pub(super) fn winner(&self, key: &Key, value: &[u8]) -> Option<Arc<Proposal>> {
-        // A queue is told by its id, even in a snapshot. Several nodes may propose the very same exchange.
-        let found = self.find(key, value);
-        found.filter(|proposal| key.0 == MetaTable::Queues || proposal.is_first.load(Ordering::Acquire))
-    }
-
-    fn find(&self, key: &Key, value: &[u8]) -> Option<Arc<Proposal>> {
+        // The values of rivals differ in their ids.
         let proposals = self.proposals.lock();
         let mut same = proposals.get(key)?.iter().filter(|proposal| proposal.value == value);
         same.find(|proposal| !proposal.is_created.load(Ordering::Acquire)).cloned()
@@ -175,7 +163,6 @@ impl Definitions {
             value,
             user: client.identity.user.clone(),
             connection: client.info.id,
-            is_first: false.into(),
             is_created: false.into(),
             is_settled: false.into(),
             queue: Mutex::default(),

@@ -2,8 +2,10 @@
 //! change of another node may have come first.
 //!
 //! A condition precedes the operations that depend on it. It has the form of a deletion that hits nothing, so a
-//! standalone store ignores it: its key is one byte, followed by the key of a definition, which begins with `[`.
+//! standalone store ignores it: its key is one byte, followed by the key of a definition, which begins with `[`. The
+//! condition [`if_same`] has an id between the two, as a little-endian `u64`.
 
+use posthouse_cluster::peers::{ONE_PATH, SELF_HEALING};
 use posthouse_storage::meta::{MetaOp, MetaTable};
 
 use super::ops::Key;
@@ -13,6 +15,13 @@ use crate::definitions::records;
 const UNUSED: u8 = b'u';
 const ABSENT: u8 = b'a';
 const PRESENT: u8 = b'p';
+const SAME: u8 = b's';
+
+/// Drops the rest of a change if the name of a virtual host or queue belongs to one with another id. Such an exchange
+/// is only kept from the rest, with its bindings, because it may be deleted as the result of another deletion.
+pub(crate) fn if_same(table: MetaTable, names: &[&str], id: u64) -> MetaOp {
+    MetaOp::Delete { table, key: [&[SAME][..], &id.to_le_bytes(), &records::key(names)].concat() }
+}
 
 /// Keeps an exchange, and the bindings to it, from the rest of a change if a binding leads from it.
 pub(crate) fn if_unused(vhost: &str, exchange: &str) -> MetaOp {
@@ -33,46 +42,85 @@ fn condition(kind: u8, table: MetaTable, names: &[&str]) -> MetaOp {
     MetaOp::Delete { table, key: [vec![kind], records::key(names)].concat() }
 }
 
-fn read(op: &MetaOp) -> Option<(u8, Key)> {
-    let MetaOp::Delete { table: table @ (MetaTable::Exchanges | MetaTable::Queues), key } = op else {
+enum Condition {
+    Unused,
+    Exists(bool),
+    Same(u64),
+}
+
+fn read(op: &MetaOp) -> Option<(Condition, Key)> {
+    let MetaOp::Delete { table: table @ (MetaTable::Vhosts | MetaTable::Exchanges | MetaTable::Queues), key } =
+        op
+    else {
         return None;
     };
-    let (&kind, key) = key.split_first()?;
-    [UNUSED, ABSENT, PRESENT].contains(&kind).then(|| (kind, (*table, key.to_vec())))
+    let (&kind, mut key) = key.split_first()?;
+    let condition = match kind {
+        UNUSED => Condition::Unused,
+        ABSENT | PRESENT => Condition::Exists(kind == PRESENT),
+        SAME => Condition::Same(u64::from_le_bytes(*key.split_off(..8)?.first_chunk()?)),
+        _ => return None,
+    };
+    Some((condition, (*table, key.to_vec())))
 }
 
 pub(super) fn is_condition(op: &MetaOp) -> bool {
     read(op).is_some()
 }
 
+/// The version of the links that all nodes need for a condition. An earlier node would ignore it, and then have other
+/// definitions than the rest.
+pub(super) fn protocol_of(op: &MetaOp) -> Option<u16> {
+    read(op)
+        .map(|(condition, _)| if matches!(condition, Condition::Same(_)) { SELF_HEALING } else { ONE_PATH })
+}
+
 /// The conditions of one change that have failed so far.
 #[derive(Default)]
 pub(super) struct Failed {
-    /// The exchanges that stay.
-    pub(super) in_use: Vec<Key>,
+    /// The exchanges that stay because they are used.
+    in_use: Vec<Key>,
+    /// The definitions that stay because the change meant others of their names.
+    not_meant: Vec<Key>,
     is_dropped: bool,
 }
 
 impl Failed {
     /// Checks a condition. Returns false for any other operation.
     pub(super) fn check(&mut self, tables: &Tables, op: &MetaOp) -> bool {
-        let Some((kind, key)) = read(op) else { return false };
-        if kind != UNUSED {
-            self.is_dropped |= tables.get(&key).is_some() != (kind == PRESENT);
-        } else if tables.starting_with(MetaTable::Bindings, &key.1).next().is_some() {
-            self.in_use.push(key);
+        let Some((condition, key)) = read(op) else { return false };
+        match condition {
+            Condition::Exists(exists) => self.is_dropped |= tables.get(&key).is_some() != exists,
+            Condition::Unused if tables.starting_with(MetaTable::Bindings, &key.1).next().is_some() => {
+                self.in_use.push(key);
+            }
+            Condition::Same(id) if tables.has_other_than(&key, id) => {
+                self.is_dropped |= key.0 != MetaTable::Exchanges;
+                self.not_meant.push(key);
+            }
+            Condition::Unused | Condition::Same(_) => {}
         }
         true
     }
 
     /// Whether the change must leave a definition as it is.
     pub(super) fn spares(&self, key: &Key) -> bool {
+        let binding = || (key.0 == MetaTable::Bindings).then(|| names::<6>(&key.1)).flatten();
         let leads_to = |exchange: &Key| {
-            key.0 == MetaTable::Bindings
-                && names::<6>(&key.1).is_some_and(|[vhost, _, kind, to, ..]| {
-                    kind == "exchange" && records::key(&[&vhost, &to]) == exchange.1
-                })
+            binding().is_some_and(|[vhost, _, kind, to, ..]| {
+                kind == "exchange" && records::key(&[&vhost, &to]) == exchange.1
+            })
         };
-        self.is_dropped || self.in_use.iter().any(|exchange| key == exchange || leads_to(exchange))
+        let leads_from = |exchange: &Key| {
+            binding().is_some_and(|[vhost, from, ..]| records::key(&[&vhost, &from]) == exchange.1)
+        };
+        self.is_dropped
+            || self.in_use.iter().chain(&self.not_meant).any(|exchange| key == exchange || leads_to(exchange))
+            || self.not_meant.iter().any(leads_from)
+    }
+
+    /// The definitions that the proposer must get back, with all that belongs to them.
+    pub(super) fn into_kept(self) -> Vec<Key> {
+        [self.in_use, self.not_meant].concat()
     }
 }

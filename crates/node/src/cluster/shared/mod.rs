@@ -37,7 +37,6 @@ use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use posthouse_cluster::peers::ONE_PATH;
 use posthouse_cluster::shared::{Shared, State};
 use posthouse_model::sync::{Condvar, Mutex};
 use posthouse_storage::meta::{Consensus, MetaError, MetaOp, MetaPos, MetaStore, MetaTable, MetaWaiter};
@@ -117,9 +116,9 @@ impl Definitions {
             broker: Arc::downgrade(broker),
             store,
             own: (node, boot),
+            succession: Mutex::new(Succession::of(&tables)),
             tables: Mutex::new(tables),
             progress: Mutex::new(Progress::after(MetaPos(broker.store().applied()))),
-            succession: Mutex::default(),
             claims: Claims::default(),
             storing: Mutex::default(),
             decided: Condvar::new(),
@@ -218,12 +217,10 @@ impl Definitions {
             let (MetaOp::Put { table, key, .. } | MetaOp::Delete { table, key }) = op;
             is_shared(*table, key)
         });
-        if self.is_adopter() {
+        if self.is_adopter() || shared.iter().all(conditions::is_condition) {
             shared.clear();
         }
-        if shared.iter().any(conditions::is_condition) && !self.all_check_conditions() {
-            shared.retain(|op| !conditions::is_condition(op));
-        }
+        shared.retain(|op| conditions::protocol_of(op).is_none_or(|protocol| self.all_speak(protocol)));
         let mut progress = self.progress.lock();
         let position = progress.begin();
         if !shared.is_empty() || anyway {
@@ -249,11 +246,10 @@ impl Definitions {
         MetaPos(position)
     }
 
-    /// A node of version 8 would ignore a condition, and then have other definitions than the rest.
-    fn all_check_conditions(&self) -> bool {
+    fn all_speak(&self, protocol: u16) -> bool {
         self.broker
             .upgrade()
-            .is_some_and(|broker| broker.membership().is_some_and(|all| all.all_speak(ONE_PATH)))
+            .is_some_and(|broker| broker.membership().is_some_and(|all| all.all_speak(protocol)))
     }
 
     /// Whether the caller repeats a change that is already decided.

@@ -9,7 +9,9 @@ use posthouse_model::name::Name;
 use posthouse_model::policy::Object;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::QueueSettings;
+use posthouse_storage::meta::MetaTable;
 
+use super::conditions;
 use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
 use crate::cluster::nodes::Nodes;
@@ -119,7 +121,8 @@ impl Broker {
         let interrupted = std::mem::take(&mut *self.interrupted_deletions.lock());
         for ((vhost, name), id) in interrupted {
             if definitions.queue(&vhost, &name).is_some_and(|(current, ..)| current == id) {
-                self.store().persist(vec![records::delete_queue(&vhost, &name)]);
+                let meant = conditions::if_same(MetaTable::Queues, &[&vhost, &name], id.0);
+                self.store().persist(vec![meant, records::delete_queue(&vhost, &name)]);
                 // Catching up may have brought it back.
                 self.vhosts().queue_by_id(id).inspect(|queue| self.end_queue(queue, DeleteIf::default()));
             }

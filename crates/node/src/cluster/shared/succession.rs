@@ -1,15 +1,21 @@
-//! Tells an exchange from an earlier one of its name, whose deduplication values would make it drop first copies.
+//! Tells an exchange from an earlier one of its name during a rolling upgrade, while some nodes know no ids.
 //!
-//! Exchanges have no ids, so entries of the log of definitions stand in. A node says *as of* which entry its history or
-//! window is, and another takes that only if it is not before the entry *since* which it knows the exchange.
+//! Entries of the log of definitions then stand in. A node says *as of* which entry its history or window is, and
+//! another takes that only if it is not before the entry *since* which it knows the exchange.
+//!
+//! This ends with a shared record, once all nodes are upgraded. Each name has at most one exchange without an id from
+//! then on, so the default id is as good as any other.
 
 use std::collections::{HashMap, HashSet};
 
+use posthouse_cluster::peers::SELF_HEALING;
 use posthouse_storage::meta::{MetaOp, MetaTable};
 
+use super::Definitions;
 use super::ops::Key;
-use super::tables::names;
+use super::tables::{IDS_KEY, Tables, names};
 use crate::broker::Broker;
+use crate::definitions::declarations::DeclarationId;
 use crate::definitions::records;
 
 /// Stands for an entry that is not known yet, and is later than all others.
@@ -30,13 +36,21 @@ pub(super) struct Succession {
     outdating: HashSet<Key>,
     /// The last entry that is adopted.
     adopted: u64,
+    /// Whether the upgrade is over, so that further changes are not noted.
+    pub(super) has_ended: bool,
 }
 
 impl Succession {
+    pub(super) fn of(tables: &Tables) -> Self {
+        Self { has_ended: tables.has_ids(), ..Self::default() }
+    }
+
     /// Notes the effects of a committed change.
     pub(super) fn note_changes(&mut self, done: &[MetaOp]) {
         for op in done {
             match op {
+                _ if self.has_ended => return,
+                MetaOp::Put { table: MetaTable::System, key, .. } if key == IDS_KEY => self.has_ended = true,
                 MetaOp::Put { table: table @ MetaTable::Exchanges, key, .. } => {
                     self.declaring.insert((*table, key.clone()));
                 }
@@ -71,7 +85,7 @@ impl Succession {
     /// that drop the stored windows, in case the node stops before that.
     pub(super) fn note_outdated(&mut self, keys: impl Iterator<Item = Key>) -> Vec<MetaOp> {
         let mut ops = Vec::new();
-        for key in keys.filter(|(table, _)| *table == MetaTable::Exchanges) {
+        for key in keys.filter(|(table, _)| *table == MetaTable::Exchanges && !self.has_ended) {
             ops.extend(names(&key.1).map(|[vhost, exchange]| records::delete_window(&vhost, &exchange)));
             self.outdating.insert(key);
         }
@@ -96,15 +110,44 @@ impl Succession {
 
     fn since(&self, key: &Key) -> u64 {
         let known = self.declared.get(key).copied().or(self.base);
-        known.filter(|_| !self.declaring.contains(key)).unwrap_or(LATER)
+        known.filter(|_| !self.has_ended && !self.declaring.contains(key)).unwrap_or(LATER)
     }
 
     fn as_of(&self, key: &Key) -> u64 {
-        if self.is_outdated(key) { 0 } else { self.adopted }
+        if self.has_ended || self.is_outdated(key) { 0 } else { self.adopted }
+    }
+}
+
+impl Definitions {
+    /// Whether the nodes rely on the ids of declarations, so that older versions cannot be members.
+    pub fn relies_on_ids(&self) -> bool {
+        self.tables.lock().has_ids()
+    }
+
+    /// Proposes to rely on ids, if all nodes know them.
+    pub fn rely_on_ids(&self) {
+        let (table, key) = (MetaTable::System, IDS_KEY.to_vec());
+        // Nodes of a new cluster take any record for the first definitions.
+        if self.relies_on_ids() || self.is_empty() || !self.all_speak(SELF_HEALING) {
+            return;
+        }
+        if !self.progress.lock().is_changing(&(table, key.clone())) {
+            self.put(vec![MetaOp::Put { table, key, value: Vec::new() }], false);
+        }
     }
 }
 
 impl Broker {
+    /// Whether the id of an exchange tells it from all others of its name.
+    pub(crate) fn is_unique_id(&self, vhost: &str, name: &str, id: DeclarationId) -> bool {
+        id != DeclarationId::default()
+            || self.shared_definitions().is_some_and(|definitions| {
+                let succession = definitions.succession.lock();
+                succession.has_ended
+                    && !succession.is_outdated(&(MetaTable::Exchanges, records::key(&[vhost, name])))
+            })
+    }
+
     /// Returns the entry by which an exchange that the caller has found was declared.
     pub(crate) fn exchange_since(&self, vhost: &str, name: &str) -> u64 {
         let key = (MetaTable::Exchanges, records::key(&[vhost, name]));

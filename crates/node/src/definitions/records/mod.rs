@@ -25,7 +25,8 @@
 //! is the first backlog of the current type. In version 3 types have no first backlogs: the first type began at 0, and
 //! the others each after the one before. Streams of a replication group have version 5: other brokers would make quorum
 //! queues of them. Queues in a database have version 6: other brokers would take its group for a replication group.
-//! A restored stream has its original id as `first_id`, in any version.
+//! A restored stream has its original id as `first_id`, in any version. Virtual hosts, exchanges and windows may have
+//! the field `declaration` (`../declarations.rs`).
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

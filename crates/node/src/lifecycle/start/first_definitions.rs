@@ -8,6 +8,7 @@ use tracing::{error, info};
 
 use crate::admin::AdminError;
 use crate::broker::Broker;
+use crate::definitions::declarations::DeclarationId;
 use crate::definitions::{self, ImportOptions};
 use crate::lifecycle::start::{StartError, StartOptions, StorageMode};
 use crate::vhost::metadata::VhostMetadata;
@@ -98,7 +99,7 @@ fn first_start(
         let description = "Default virtual host".to_owned();
         let metadata = VhostMetadata { description, ..VhostMetadata::default() };
         // In one step: other nodes of a new cluster serve clients as soon as they have any definition.
-        broker.add_vhost_with(vhost, metadata, &user);
+        broker.add_vhost_with(vhost, DeclarationId::draw(), metadata, &user);
     } else {
         broker.store().persist_auth(&user);
     }

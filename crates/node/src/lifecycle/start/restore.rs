@@ -33,6 +33,7 @@ use crate::cluster::replicated::groups::Groups;
 use crate::cluster::replicated::roles;
 use crate::cluster::replicated::{GroupId, lanes};
 use crate::cluster::shared::conversions::Conversion;
+use crate::definitions::declarations::DeclarationId;
 use crate::definitions::records::{self, RecordError};
 use crate::lifecycle::start::{StartError, UndefinedQueues, first_member, orphans, remainders};
 use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
@@ -58,7 +59,7 @@ pub(super) fn restore(
     let meta = broker.store().meta();
     for (key, value) in meta.scan(MetaTable::Vhosts)? {
         let (name, metadata) = records::read_vhost(&key, &value)?;
-        broker.vhosts().insert(Arc::new(broker.new_vhost(&name, metadata)));
+        broker.vhosts().insert(Arc::new(broker.new_vhost(&name, DeclarationId::of(&value), metadata)));
     }
     restore_users(broker.store(), broker.authorities(), highest_publisher(&recovered))?;
     restore_parameters(broker.vhosts(), broker.store(), broker.parameters())?;
@@ -66,8 +67,11 @@ pub(super) fn restore(
     for (key, value) in meta.scan(MetaTable::Exchanges)? {
         let (vhost, change) = records::read_exchange(&key, &value)?;
         restore_topology(broker.vhosts(), &vhost, &change);
+        if let (Ok(vhost), TopologyChange::PutExchange(exchange)) = (broker.vhost(&vhost), &change) {
+            vhost.set_exchange_id(&exchange.name, DeclarationId::of(&value));
+        }
     }
-    restore_windows(broker.vhosts(), windows);
+    restore_windows(broker.vhosts(), broker.store(), windows);
     for (key, value) in meta.scan(MetaTable::Bindings)? {
         let (vhost, change) = records::read_binding(&key, &value)?;
         if let TopologyChange::PutBinding(binding) = &change
@@ -476,6 +480,8 @@ fn restore_schedules(
 struct FoundWindow {
     vhost: Name,
     exchange: Name,
+    /// The id of its exchange. Earlier releases stored none.
+    declaration: Option<DeclarationId>,
     id: QueueId,
     backlogs: Vec<RecoveredQueue>,
 }
@@ -488,6 +494,7 @@ fn find_windows(store: &Store, found: &mut Found) -> Result<Vec<FoundWindow>, St
             windows.push(FoundWindow {
                 vhost,
                 exchange,
+                declaration: DeclarationId::read(&value),
                 id,
                 backlogs: found.remove(&id).unwrap_or_default(),
             });
@@ -496,13 +503,22 @@ fn find_windows(store: &Store, found: &mut Found) -> Result<Vec<FoundWindow>, St
     Ok(windows)
 }
 
-/// Restores the deduplication windows of exchanges.
-fn restore_windows(vhosts: &VirtualHosts, windows: Vec<FoundWindow>) {
+/// Restores the deduplication windows of exchanges. A node of a cluster may have stopped before it had dropped that of
+/// a deleted exchange.
+fn restore_windows(vhosts: &VirtualHosts, store: &Store, windows: Vec<FoundWindow>) {
     let now_ms = clock::now_ms();
-    for FoundWindow { vhost, exchange, id, backlogs } in windows {
-        let Ok(vhost) = vhosts.get(&vhost) else { continue };
-        if let Some(window) = vhost.with_topology(|topology| topology.window_limits(&exchange)) {
-            vhost.windows().restore(&exchange, id, &backlogs, window, now_ms);
+    for FoundWindow { vhost: name, exchange, declaration, id, backlogs } in windows {
+        let vhost = vhosts.get(&name).ok();
+        let vhost = vhost.filter(|vhost| declaration.is_none_or(|of| of == vhost.exchange_id(&exchange)));
+        let limits = vhost.as_ref().and_then(|vhost| vhost.with_topology(|all| all.window_limits(&exchange)));
+        let Some((vhost, limits)) = vhost.zip(limits) else {
+            store.persist(vec![records::delete_window(&name, &exchange)]);
+            continue;
+        };
+        vhost.windows().restore(&exchange, id, &backlogs, limits, now_ms);
+        if declaration.is_none() {
+            store
+                .persist(vec![vhost.exchange_id(&exchange).stamp(records::put_window(&name, &exchange, id))]);
         }
     }
 }

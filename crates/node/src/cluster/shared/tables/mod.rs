@@ -21,6 +21,7 @@ use super::members::{self, Member, MemberState, Members};
 use super::ops::{self, Key};
 use super::{added_groups, placement};
 use crate::cluster::nodes::NodeNumber;
+use crate::definitions::declarations::DeclarationId;
 use crate::definitions::records;
 use crate::queue::handle::QueueDefinition;
 use crate::queue::role::QueueRole;
@@ -39,6 +40,9 @@ const SHARED: [MetaTable; 10] = [
     MetaTable::System,
 ];
 
+/// The key in the table `system` that says that all nodes give declarations ids. Its value is empty.
+pub(super) const IDS_KEY: &[u8] = b"declaration-ids";
+
 /// Prefix of names of queues that were each node's own in earlier releases, whatever they were for.
 const FORMERLY_OWN: &str = "mqtt-";
 
@@ -53,7 +57,7 @@ pub(super) fn is_shared(table: MetaTable, key: &[u8]) -> bool {
         MetaTable::Queues => names::<2>(key).is_some_and(|[_, queue]| QueueRole::of(&queue).is_local()),
         MetaTable::Bindings => names::<6>(key)
             .is_some_and(|[_, _, kind, to, ..]| kind == "queue" && QueueRole::of(&to).is_local()),
-        MetaTable::System if key == SECTIONS_KEY => false,
+        MetaTable::System if key == SECTIONS_KEY || key == IDS_KEY => false,
         MetaTable::System => !is_about_nodes(key) && !placement::is_key(key) && !conversions::is_key(key),
         _ => false,
     };
@@ -118,6 +122,24 @@ impl Tables {
 
     pub(super) fn get(&self, key: &Key) -> Option<&Vec<u8>> {
         self.all.get(key)
+    }
+
+    /// Whether a name belongs to another virtual host, exchange or queue than the one with this id. To its clients, a
+    /// converted queue is still the same.
+    pub(super) fn has_other_than(&self, key: &Key, id: u64) -> bool {
+        let Some(value) = self.get(key) else { return false };
+        if key.0 != MetaTable::Queues {
+            return DeclarationId::of(value).0 != id;
+        }
+        let converted = (MetaTable::System, conversions::key_for(&key.1));
+        let conversion = self.get(&converted).and_then(|value| Conversion::read(&converted.1, value));
+        id_of(&key.1, value) != Some(QueueId(id))
+            && !conversion.is_some_and(|it| it.has_replaced(QueueId(id)))
+    }
+
+    /// Whether all nodes give declarations ids.
+    pub(super) fn has_ids(&self) -> bool {
+        self.all.contains_key(&(MetaTable::System, IDS_KEY.to_vec()))
     }
 
     /// Returns the ids that a queue's name has lost.
@@ -350,7 +372,7 @@ impl Tables {
             MetaTable::Parameters => names::<3>(key).is_some_and(|[vhost, ..]| has_vhost(&vhost)),
             MetaTable::System if conversions::is_key(key) => self.allows_conversion(key, value),
             MetaTable::System if added_groups::group_in(key).is_some() => current.is_none(),
-            MetaTable::System if key == SECTIONS_KEY => true,
+            MetaTable::System if key == SECTIONS_KEY || key == IDS_KEY => true,
             MetaTable::System => placement::is_key(key) || self.allows_member(key, value),
             _ => true,
         }

@@ -8,6 +8,7 @@ mod backups;
 mod bridges;
 mod catching_up;
 mod classic;
+mod clocks;
 mod conflicts;
 mod consuming;
 mod converting;

@@ -39,6 +39,8 @@ pub const DESCRIBE: u8 = 0x18;
 pub const JOIN: u8 = 0x1b;
 /// Asks for the node's clock and its shortages.
 pub const CONDITION: u8 = 0x40;
+/// Asks for the time on which the nodes have agreed. Since protocol 10.
+pub const TIME: u8 = 0x70;
 /// Answered once the node acts on the definitions up to an entry.
 pub const ADOPTED: u8 = 0x41;
 /// Which of some nodes does the node reach?

@@ -1,7 +1,9 @@
-//! Tells operators about the state of other nodes: a clock that differs from this node's, or a shortage.
+//! Tells operators about the state of other nodes: a clock that differs from this node's, or a shortage. The same
+//! answers give this node [its time](super::clocks).
 //!
 //! ```text
-//! answer: | milliseconds since the Unix epoch u64 | trouble as text, if any |
+//! CONDITION: | system clock, in milliseconds since the Unix epoch u64 | trouble as text, if any |
+//! TIME:      the same with the time that the node goes by; no answer before it trusts that
 //! ```
 
 use std::collections::BTreeMap;
@@ -12,15 +14,33 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use super::Peers;
-use crate::link::kind::CONDITION;
+use super::clocks::{APART_NS, Readings};
+use super::{Peers, SELF_HEALING};
+use crate::link::kind::{CONDITION, TIME};
 use crate::link::{Frame, Purpose};
 
 /// How often other nodes are asked, and how long they may take to answer.
 const INTERVAL: Duration = Duration::from_secs(2);
 
+/// How often they are asked until this node trusts its time.
+const FIRST_INTERVAL: Duration = Duration::from_millis(50);
+
+const NS_PER_MS: i64 = 1_000_000;
+
 /// Clocks that differ by more are reported, until they differ by half of it.
-const APART_MS: u64 = 2_000;
+const APART_MS: u64 = APART_NS / NS_PER_MS as u64;
+
+/// The time of this node.
+pub trait Clock: Send + Sync {
+    /// Milliseconds since the Unix epoch. Only [`Self::correct`] makes them jump.
+    fn now_ms(&self) -> u64;
+
+    /// How far the system clock is ahead of that.
+    fn system_ahead_ns(&self) -> i64;
+
+    /// Takes the readings of a round, and returns whether the time is trusted now.
+    fn correct(&self, readings: &Readings) -> bool;
+}
 
 /// A node's report on itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -32,7 +52,7 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// Encodes the answer to [`CONDITION`].
+    /// Encodes the answer to [`CONDITION`] or [`TIME`].
     pub fn encode(&self) -> Bytes {
         [&self.now_ms.to_le_bytes(), self.trouble.as_deref().unwrap_or_default().as_bytes()].concat().into()
     }
@@ -62,12 +82,9 @@ impl Logged {
         let apart_ms = asked_ms.saturating_sub(now_ms).max(now_ms.saturating_sub(answered_ms));
         let is_apart = apart_ms > if self.is_apart { APART_MS / 2 } else { APART_MS };
         match (std::mem::replace(&mut self.is_apart, is_apart), is_apart) {
-            (false, true) => warn!(
-                node,
-                apart_ms,
-                "the clocks of two nodes differ, so messages expire or become due that much early or late: synchronise \
-                 them with NTP"
-            ),
+            (false, true) => {
+                warn!(node, apart_ms, "the clocks of two nodes differ: synchronise them with NTP")
+            }
             (true, false) => info!(node, "the clocks of two nodes agree again"),
             _ => {}
         }
@@ -86,21 +103,50 @@ impl Logged {
     }
 }
 
-/// Asks the connected nodes for their conditions and logs the changes, for ever. `now_ms` reads this node's clock.
-pub async fn watch(peers: Peers, now_ms: fn() -> u64) {
-    let mut logged = BTreeMap::<u64, Logged>::new();
+/// A node's answer, between two readings of this node's time.
+struct Answered {
+    condition: Condition,
+    between_ms: [u64; 2],
+}
+
+impl Answered {
+    /// Asks a node. An answer that took long says little about its clock, also if it is this node that was paused.
+    async fn by(peers: &Peers, node: u64, kind: u8, clock: &dyn Clock) -> Option<Self> {
+        let (asked_ms, question) = (clock.now_ms(), Frame { kind, ..Frame::default() });
+        let answer = timeout(INTERVAL, peers.ask(node, Purpose::Control, question)).await.ok()?.ok()?;
+        let (condition, answered_ms) = (Condition::decode(&answer)?, clock.now_ms());
+        (answered_ms.abs_diff(asked_ms) <= APART_MS)
+            .then_some(Self { condition, between_ms: [asked_ms, answered_ms] })
+    }
+
+    fn ahead_ns(&self) -> i64 {
+        let own_ms = self.between_ms[0].midpoint(self.between_ms[1]);
+        self.condition.now_ms.checked_signed_diff(own_ms).unwrap_or(i64::MAX).saturating_mul(NS_PER_MS)
+    }
+}
+
+/// Asks the connected nodes for their conditions, logs the changes and corrects this node's time, for ever.
+pub async fn watch(peers: Peers, clock: Box<dyn Clock>) {
+    let (mut logged, mut is_trusted) = (BTreeMap::<u64, Logged>::new(), false);
     loop {
         let nodes = peers.connected();
         logged.retain(|id, _| nodes.iter().any(|node| node.node == *id));
-        let asked = nodes.iter().map(|node| {
-            let (asked_ms, question) = (now_ms(), Frame { kind: CONDITION, ..Frame::default() });
-            let answer = timeout(INTERVAL, peers.ask(node.node, Purpose::Control, question));
-            async move { Some((node, Condition::decode(&answer.await.ok()?.ok()?)?, (asked_ms, now_ms()))) }
-        });
-        for (node, condition, between) in join_all(asked.collect::<Vec<_>>()).await.into_iter().flatten() {
-            logged.entry(node.node).or_default().update(&node.name, condition, between);
+        let asked: Vec<_> =
+            nodes.iter().map(|node| Answered::by(&peers, node.node, CONDITION, &*clock)).collect();
+        let answers = join_all(asked).await;
+        let mut readings = Readings { own: clock.system_ahead_ns(), ..Readings::default() };
+        for (node, answer) in nodes.iter().zip(answers) {
+            let Some(answer) = answer else { continue };
+            readings.others.push(answer.ahead_ns());
+            let between = answer.between_ms.map(|ms| ms.saturating_add_signed(readings.own / NS_PER_MS));
+            logged.entry(node.node).or_default().update(&node.name, answer.condition, between.into());
+            if !is_trusted && readings.agreed.is_none() && peers.may_speak(node.node, SELF_HEALING) {
+                readings.agreed =
+                    Answered::by(&peers, node.node, TIME, &*clock).await.map(|time| time.ahead_ns());
+            }
         }
-        sleep(INTERVAL).await;
+        is_trusted = clock.correct(&readings);
+        sleep(if is_trusted { INTERVAL } else { FIRST_INTERVAL }).await;
     }
 }
 

@@ -6,6 +6,7 @@
 pub(crate) mod addresses;
 mod answering;
 mod asking;
+pub mod clocks;
 pub mod conditions;
 mod dialing;
 pub(crate) mod reaching;

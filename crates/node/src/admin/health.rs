@@ -65,6 +65,7 @@ pub fn defects(broker: &Broker) -> Vec<Defect> {
         let reason = "the stored definitions are damaged: take a backup before this node restarts".to_owned();
         found.push(Defect { reason, is_unready: false });
     }
+    found.extend(crate::broker::condition::clock_defect());
     found
 }
 

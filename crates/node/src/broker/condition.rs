@@ -3,10 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use posthouse_cluster::peers::clocks::APART_NS;
 use posthouse_model::sync::Mutex;
 use tracing::{info, warn};
 
 use super::Broker;
+use crate::admin::health::Defect;
+use crate::clock;
 use crate::cluster::replicated::groups::Groups;
 
 /// A disk is slow if one sync takes longer.
@@ -110,6 +113,16 @@ impl Broker {
         }
         has_changed
     }
+}
+
+/// Reports a wrong system clock. The node stays ready, because it goes by the cluster's time.
+pub(crate) fn clock_defect() -> Option<Defect> {
+    let ahead_ns = Some(clock::system_ahead_ns()).filter(|ahead_ns| ahead_ns.unsigned_abs() > APART_NS)?;
+    let seconds = Duration::from_nanos(ahead_ns.unsigned_abs()).as_secs_f64();
+    let side = if ahead_ns > 0 { "ahead of" } else { "behind" };
+    let reason =
+        format!("this node's clock is {seconds:.0} s {side} the cluster's time: synchronise it with NTP");
+    Some(Defect { reason, is_unready: false })
 }
 
 #[cfg(test)]

@@ -32,6 +32,9 @@ pub(crate) fn compact(
     queue: &Arc<QueueHandle>,
     stopping: &Stopping,
 ) -> u64 {
+    if !clock::is_trusted() {
+        return 0;
+    }
     let mut compactor = Compactor { services, messages, queue, stopping, freed_bytes: 0 };
     compaction::compact(&mut compactor, Keys::new([RandomState::new(), RandomState::new()], KEYS_MAX));
     compactor.freed_bytes

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use posthouse_model::queue_kind::QueueKind;
 
-use crate::clock::{now_ms, uptime_ms};
+use crate::clock::{self, now_ms, uptime_ms};
 use crate::queue::handle::{Machine, QueueGuard, QueueHandle, QueueState};
 use crate::queue::paging;
 use crate::queue::services::Services;
@@ -83,7 +83,7 @@ pub(crate) fn expire(
 
 #[inline(never)]
 fn expire_due(services: &Services, queue: &Arc<QueueHandle>, state: &mut QueueState, now_ms: u64) -> bool {
-    let more = queue.keeps_time() && state.machine.expire(now_ms);
+    let more = queue.keeps_time() && clock::is_trusted() && state.machine.expire(now_ms);
     services.dead_letters().request(queue, state);
     paging::survey(services, queue, state);
     more

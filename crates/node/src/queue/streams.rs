@@ -1,7 +1,7 @@
 //! Streams: pages their blocks out and in, and enforces retention.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
@@ -13,6 +13,7 @@ use posthouse_storage::engine::{ChunkSink, LiveChunk};
 use posthouse_storage::segment::{BlockIn, Class, Location, SegmentStore};
 use tracing::{error, warn};
 
+use crate::clock;
 use crate::queue::handle::{Machine, QueueHandle};
 use crate::queue::paging::{self, FailedRead, WRITE_BYTES};
 use crate::queue::services::Services;
@@ -254,7 +255,10 @@ pub(crate) fn warn_of_large_segments(queue: &QueueHandle, machine: &mut Machine)
 
 /// Removes messages beyond the limits on size and age from all streams.
 pub(crate) fn retain_all(services: &Services, streams: impl IntoIterator<Item = Arc<QueueHandle>>) {
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |age| age.as_millis() as u64);
+    if !clock::is_trusted() {
+        return;
+    }
+    let now_ms = clock::now_ms();
     for queue in streams {
         update(services, &queue, |state, effects| {
             if let Some(stream) = state.machine.stream() {

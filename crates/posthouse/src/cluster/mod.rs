@@ -117,6 +117,7 @@ pub(crate) fn prepare(settings: &Settings) -> Result<Option<Prepared>, String> {
     let listener = listener.map_err(|error| format!("cannot listen on {address} (--cluster): {error}"))?;
     let own_name = settings.node_name();
     let nodes = cluster.as_ref().map(|cluster| nodes(cluster, &own_name)).transpose()?.unwrap_or_default();
+    posthouse_node::clock::detach();
     Ok(Some(Prepared {
         listener,
         secret,
@@ -242,6 +243,7 @@ impl Prepared {
         // The node may have stopped before it had persisted the last change.
         definitions.adopt_members(broker);
         let node = Node { threads, peers, group, definitions, members, arrivals: Arc::default() };
+        condition::exchange(&node.members);
         node.catch_up();
         broker.finish_deletions();
         node.members.want_founders(&founders);
@@ -472,7 +474,7 @@ impl Node {
         Ok(())
     }
 
-    /// Waits until a new cluster has its first virtual host and user.
+    /// Waits until a new cluster has its first virtual host and user, and this node knows the time.
     fn wait_for_first_definitions(&self, waiting: &Waiting) {
         waiting.enter(Step::FirstDefinitions);
         if self.definitions.is_empty() {
@@ -481,6 +483,7 @@ impl Node {
             }
             self.catch_up();
         }
+        condition::wait_for_time(waiting);
         waiting.enter(Step::Groups(self.members.broker.clone()));
     }
 

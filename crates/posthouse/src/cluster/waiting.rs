@@ -14,6 +14,9 @@ use tokio::runtime::Runtime;
 use super::Prepared;
 use crate::config::Settings;
 
+/// What a node waits for in [`Step::Clocks`].
+pub(super) const UNDECIDED_CLOCKS: &str = "the clocks of the nodes to agree: set them, or start a third node";
+
 /// The present step of a node's start. Clones share it.
 #[derive(Clone, Default)]
 pub(super) struct Waiting(Arc<Mutex<Step>>);
@@ -26,6 +29,7 @@ pub(super) enum Step {
     Forming(String),
     Majority(Peers, Cluster),
     FirstDefinitions,
+    Clocks,
     Groups(Weak<Broker>),
 }
 
@@ -53,6 +57,7 @@ impl Waiting {
                 }
             }
             Step::FirstDefinitions => "the first definitions of the new cluster".to_owned(),
+            Step::Clocks => UNDECIDED_CLOCKS.to_owned(),
             Step::Groups(broker) if broker.upgrade().is_some_and(|broker| has_lost_replicas(&broker)) => {
                 "new replicas, because its log is damaged: start all other nodes".to_owned()
             }

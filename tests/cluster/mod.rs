@@ -35,6 +35,7 @@ mod mqtt;
 mod mqtt_any_node;
 mod operators;
 mod panics;
+mod pausing;
 mod placement;
 mod races;
 mod remote_consumers;

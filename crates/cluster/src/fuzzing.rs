@@ -22,6 +22,7 @@ use crate::peers::{addresses, reaching};
 pub use crate::replicas::recovery::inspection::fuzz as inspection;
 pub use crate::replicas::reports::fuzz as report;
 use crate::replicas::stored_members;
+use crate::shared::leases::Report;
 use crate::shared::{Applied, changes};
 
 /// Reads the input as it arrives on a link, and as the kind and the body of a frame with a right checksum.
@@ -49,6 +50,7 @@ pub fn joining(input: &[u8]) {
 
 /// Reads a node's condition, the nodes that it reaches, the progress of a stream's reader, and a snapshot's offer.
 pub fn answers(input: &[u8]) {
+    round_trip(input, Report::decode, Report::encode);
     round_trip(input, Condition::decode, Condition::encode);
     round_trip(input, |bytes| Some(reaching::decode(bytes)), reaching::encode);
     black_box(read_progress(Bytes::copy_from_slice(input)).is_ok());

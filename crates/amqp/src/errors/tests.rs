@@ -104,6 +104,7 @@ fn broker_errors_that_end_the_connection() {
             "node a is down, and only it knows whether a commit has taken effect"),
         (BrokerError::TokenExpired, Closed, 320, "the token has expired"),
         (BrokerError::Shutdown, Closed, 320, "broker forced connection closure with reason 'shutdown'"),
+(BrokerError::Paused, Closed, 320, "this node is paused until it is in touch with a majority of the cluster"),
         (BrokerError::Drained, Closed, 320, "Node was put into maintenance mode"),
         (BrokerError::VhostDeleted(own("x")), Closed, 320, "vhost 'x' is deleted"),
         (BrokerError::UserDeleted(own("x")), Closed, 320, "user 'x' is deleted"),

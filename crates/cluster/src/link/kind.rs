@@ -41,6 +41,8 @@ pub const JOIN: u8 = 0x1b;
 pub const CONDITION: u8 = 0x40;
 /// Asks for the time on which the nodes have agreed. Since protocol 10.
 pub const TIME: u8 = 0x70;
+/// Asks the node to remember that this one takes a lease on the definitions. Since protocol 10.
+pub const GRANT: u8 = 0x71;
 /// Answered once the node acts on the definitions up to an entry.
 pub const ADOPTED: u8 = 0x41;
 /// Which of some nodes does the node reach?

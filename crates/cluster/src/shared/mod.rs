@@ -5,6 +5,7 @@
 //! in the order of the node's calls, whatever happens to leaders and connections.
 
 pub(crate) mod changes;
+pub(crate) mod leases;
 pub(crate) mod log;
 mod machine;
 mod proposals;
@@ -34,6 +35,7 @@ use crate::group::{Timing, Types};
 use crate::membership::first_member;
 use crate::peers::Peers;
 pub use changes::{Applied, Origin};
+pub use leases::LEASE;
 use log::SharedLog;
 pub(crate) use log::store_and_wait;
 use machine::{Lent, Machine};
@@ -153,7 +155,8 @@ impl Shared {
             "agreement",
             proposals::propose_all(current.clone(), peers.clone(), receiver, revise),
         ));
-        Ok(Self { current, supervisor, changes, spreading: Spreading::start(peers) })
+        let spreading = Spreading::start(peers, current.clone());
+        Ok(Self { current, supervisor, changes, spreading })
     }
 
     fn raft(&self) -> Replica {
@@ -201,7 +204,7 @@ impl Shared {
     }
 
     /// Calls `done` when the other nodes have [adopted](Self::note_adopted) an entry, except those that are not
-    /// connected or take too long.
+    /// connected or take too long. Their leases have ended by then.
     pub fn when_spread(&self, entry: u64, done: Spread) {
         self.spreading.when_spread(entry, done);
     }

@@ -68,6 +68,7 @@ pub(crate) async fn admit(
         Needs::Nothing => None,
         _ if service == Service::Metrics => None,
         _ => {
+            shared.broker.until_leased().await.map_err(|paused| Refusal::unavailable(paused.to_string()))?;
             let login = access::log_in(shared, &request.headers, peer).await;
             Some(login.inspect_err(|_| audit::note_refused_session(shared, &request, peer))?)
         }

@@ -269,6 +269,9 @@ pub enum BrokerError {
     /// An operator has drained the node.
     #[error("Node was put into maintenance mode")]
     Drained,
+    /// With `cluster.pause_minority`, the node cannot tell whether its definitions are current.
+    #[error("this node is paused until it is in touch with a majority of the cluster")]
+    Paused,
 }
 
 // Publishing returns a result for every message, so the error must stay small.
@@ -376,6 +379,7 @@ impl BrokerError {
             | Self::TokenExpired
             | Self::CommitInDoubt(_)
             | Self::Shutdown
+            | Self::Paused
             | Self::Drained => ErrorKind::Closed,
             _ => ErrorKind::Invalid,
         }

@@ -1,5 +1,6 @@
 //! What the health checks of the HTTP API and of `ctl` have in common.
 
+use posthouse_cluster::peers::clocks::APART_NS;
 use serde::Serialize;
 
 use super::cluster::{failed_groups, is_rebuilding};
@@ -65,7 +66,8 @@ pub fn defects(broker: &Broker) -> Vec<Defect> {
         let reason = "the stored definitions are damaged: take a backup before this node restarts".to_owned();
         found.push(Defect { reason, is_unready: false });
     }
-    found.extend(crate::broker::condition::clock_defect());
+    found.extend(clock_defect());
+    found.extend(broker.lease_defect());
     found
 }
 
@@ -95,9 +97,20 @@ pub fn summary(defects: impl IntoIterator<Item = Defect>) -> Option<String> {
     defects.into_iter().map(|defect| defect.reason).reduce(|all, reason| format!("{all}; {reason}"))
 }
 
-/// Whether a listener for this protocol accepts clients: on a drained node, only those for HTTP do.
+/// Reports a wrong system clock. The node stays ready, because it goes by the cluster's time.
+fn clock_defect() -> Option<Defect> {
+    let ahead_ns =
+        Some(crate::clock::system_ahead_ns()).filter(|ahead_ns| ahead_ns.unsigned_abs() > APART_NS)?;
+    let seconds = std::time::Duration::from_nanos(ahead_ns.unsigned_abs()).as_secs_f64();
+    let side = if ahead_ns > 0 { "ahead of" } else { "behind" };
+    let reason =
+        format!("this node's clock is {seconds:.0} s {side} the cluster's time: synchronise it with NTP");
+    Some(Defect { reason, is_unready: false })
+}
+
+/// Whether a listener for this protocol accepts clients: on a drained or paused node, only those for HTTP do.
 pub fn accepts(broker: &Broker, protocol: &str) -> bool {
-    !broker.connections().is_drained() || protocol.starts_with("http")
+    !(broker.connections().is_drained() || broker.connections().is_paused()) || protocol.starts_with("http")
 }
 
 /// Returns a protocol's name in listeners.

@@ -37,12 +37,12 @@ impl Broker {
     }
 
     /// Holds up a thread that changes queues by itself until [`Self::finish_joining`]. Until then routes are
-    /// outdated, and messages for a replicated queue would enter only this node's replica. Returns false if the broker
-    /// ends first.
+    /// outdated, and messages for a replicated queue would enter only this node's replica. Routes may also be outdated
+    /// while the node [lacks its lease](Self::lacks_lease). Returns false if the broker ends first.
     pub(crate) fn await_cluster(broker: &Weak<Self>) -> bool {
         const PAUSE: Duration = Duration::from_millis(20);
         while let Some(broker) = broker.upgrade() {
-            if broker.has_joined.get().is_some()
+            if broker.has_joined() && !broker.lacks_lease()
                 || !broker.services().groups().is_some_and(Groups::are_shared)
             {
                 return true;

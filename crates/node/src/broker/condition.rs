@@ -1,6 +1,7 @@
 //! Whether a node can do its part in its cluster: it may be short of a resource, or cut off from the majority.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicI64;
 use std::time::{Duration, Instant};
 
 use posthouse_cluster::peers::clocks::APART_NS;
@@ -10,6 +11,7 @@ use tracing::{info, warn};
 use super::Broker;
 use crate::admin::health::Defect;
 use crate::clock;
+use crate::cluster::of_cluster::OfCluster;
 use crate::cluster::replicated::groups::Groups;
 
 /// A disk is slow if one sync takes longer.
@@ -44,6 +46,8 @@ pub(super) struct Condition {
     minority: Mutex<Option<Minority>>,
     /// The nodes that groups lack in a minority.
     needed: Mutex<BTreeSet<String>>,
+    /// With `cluster.pause_minority`, the end of the [lease](super::pausing) by the steady clock.
+    pub(super) lease_until_ns: OfCluster<AtomicI64>,
 }
 
 #[derive(Debug, Default)]

@@ -67,6 +67,7 @@ pub mod consumer_groups;
 pub mod coordinators;
 pub mod declare;
 pub mod defaults;
+pub mod definitions_lease;
 pub mod demoted;
 pub mod global_parameters;
 pub(crate) mod low_disks;

@@ -220,7 +220,8 @@ impl Outbox {
             broker.minority().is_none()
                 && broker.shared_definitions().is_none_or(|all| all.catch_up().is_ok())
         };
-        let is_behind = !rows.is_empty() && broker.may_lack_definitions() && !catches_up();
+        let is_behind = !rows.is_empty()
+            && (broker.wait_for_lease().is_err() || broker.may_lack_definitions() && !catches_up());
         if !rows.is_empty() && !is_behind {
             self.publish(&mut session, &rows, handled);
         }

@@ -25,7 +25,9 @@ pub(crate) fn start(broker: &Arc<Broker>) -> std::io::Result<()> {
         if !Broker::await_cluster(&weak) {
             return;
         }
-        while let Some(due) = timers.wait() {
+        while let Some(due) = timers.wait()
+            && Broker::await_cluster(&weak)
+        {
             let Some(broker) = weak.upgrade() else { return };
             for queue in due {
                 if stopping.is_requested() {

@@ -19,7 +19,7 @@ pub(super) fn start_dead_letters(broker: &Arc<Broker>, inbox: Receiver<Request>)
         if !Broker::await_cluster(&weak) {
             return;
         }
-        while worker.take_requests() {
+        while worker.take_requests() && Broker::await_cluster(&weak) {
             let Some(broker) = weak.upgrade() else { return };
             if !worker.work(broker.mover()) {
                 // The log has failed, and the process is about to end.
@@ -50,7 +50,7 @@ pub(super) fn start_schedules(broker: &Arc<Broker>) -> std::io::Result<()> {
                         return false;
                     }
                 }
-                true
+                Broker::await_cluster(&weak)
             };
             // Without a result the log has failed, and the process is about to end.
             let Some(next_ms) = worker.work(broker.mover(), &schedules, may_step) else { return };

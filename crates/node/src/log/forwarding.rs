@@ -102,6 +102,10 @@ async fn route_all(log: Log) -> LogResult<()> {
             reader.rest();
             // Read again: a batch may have been added since.
             let ranges = log.look(|stream| stream.unrouted())?;
+            if log.broker.lacks_lease() {
+                // `resume` begins again.
+                return Ok(());
+            }
             forwarder.route(&runs, &ranges).await?;
             // If this is lost, the messages are routed again.
             drop(log.change(|stream, _| {

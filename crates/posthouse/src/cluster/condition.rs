@@ -51,6 +51,19 @@ pub(super) fn start(members: &Arc<MembershipManager>) {
     members.runtime.spawn(lasting::task("conditions", watch(members.clone())));
 }
 
+/// Makes this node depend on a lease on the definitions, and keeps renewing that.
+pub(super) fn pause_in_minority(members: &Arc<MembershipManager>, broker: &Broker) {
+    broker.require_lease();
+    let (broker, group) = (members.broker.clone(), members.group.clone());
+    members.runtime.spawn(lasting::task("conditions", async move {
+        while let Some(broker) = broker.upgrade() {
+            broker.renew_lease(group.renew_lease()).await;
+            drop(broker);
+            sleep(INTERVAL).await;
+        }
+    }));
+}
+
 async fn watch(members: Arc<MembershipManager>) {
     let mut cut_off_since = None;
     while let Some(broker) = members.broker.upgrade() {

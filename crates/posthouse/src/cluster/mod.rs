@@ -246,6 +246,9 @@ impl Prepared {
         condition::exchange(&node.members);
         node.catch_up();
         broker.finish_deletions();
+        if self.settings.pause_minority {
+            condition::pause_in_minority(&node.members, broker);
+        }
         node.members.want_founders(&founders);
         node.members.grow_groups(groups);
         if is_first || cluster.has_only_first_member() || options.definitions.is_some() {

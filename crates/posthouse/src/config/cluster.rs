@@ -32,6 +32,8 @@ pub(crate) struct Cluster {
     pub(crate) catch_up_rate: u64,
     /// Bytes of message bodies buffered for each classic queue of a node that is down.
     pub(crate) buffer_limit: u64,
+    /// Whether a node serves clients only while a majority vouches for its definitions.
+    pub(crate) pause_minority: bool,
     /// The cluster grows to so many replication groups.
     pub(crate) groups: u16,
     /// Replicas of each replication group; `None` for one on every node.
@@ -51,6 +53,7 @@ impl Default for Cluster {
             log_keep: 2 << 30,
             catch_up_rate: 0,
             buffer_limit: 1 << 30,
+            pause_minority: false,
             groups: FIRST_GROUPS.get(),
             replicas: None,
             zone: None,

@@ -66,7 +66,7 @@ impl From<BrokerError> for Failure {
 fn reason_of(error: &BrokerError) -> Reason {
     match (error, error.kind()) {
         (BrokerError::Shutdown, _) => Reason::SERVER_SHUTTING_DOWN,
-        (BrokerError::Drained, _) => Reason::USE_ANOTHER_SERVER,
+        (BrokerError::Drained | BrokerError::Paused, _) => Reason::USE_ANOTHER_SERVER,
         (BrokerError::TokenExpired, _) => Reason::MAXIMUM_CONNECT_TIME,
         (BrokerError::MessageTooLarge { .. } | BrokerError::HeadersTooLarge { .. }, _) => {
             Reason::PACKET_TOO_LARGE

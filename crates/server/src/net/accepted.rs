@@ -101,6 +101,8 @@ async fn run_handshakes<O: Opening>(
     // The rest of the time is for the login itself.
     let (implied_at, mut implied) = (Instant::now() + settings.handshake_timeout * 3 / 4, None);
     loop {
+        // Not a refusal of the login, after which clients would not try another node.
+        shared.broker.until_leased().await.map_err(io::Error::other)?;
         let (bytes, mut step) = match implied.take() {
             Some(proof) => (0, Step::Login(proof)),
             None => opening.input(&io.input, out(&mut io.out)),

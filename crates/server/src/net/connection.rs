@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::StoredTable;
+use posthouse_node::broker::definitions_lease::LEASE_CHECK;
 use posthouse_node::clock::now_ms;
 use posthouse_node::publish::throttling::Pause;
 use posthouse_node::session::client::Client;
@@ -221,8 +222,9 @@ async fn drive<S: Session>(
     loop {
         doorbell::note_worker();
         memory::wake(session);
-        let awaits_memory =
-            paused_until.is_none() && !session.refuses_input() && !take_in(io, session, &mut heartbeat)?;
+        let awaits_memory = paused_until.is_none()
+            && !session.refuses_input()
+            && !take_in(io, session, &mut heartbeat, &mut paused_until)?;
         session.end_batch();
         let (publishing, client) = session.publishing();
         if let Some(pause) = publishing.throttle(client) {
@@ -346,10 +348,11 @@ fn take_in<S: Session>(
     io: &mut Io,
     session: &mut S,
     heartbeat: &mut Heartbeat,
+    paused_until: &mut Option<Instant>,
 ) -> Result<bool, End<S::Failure>> {
     // Input that was held back comes first.
-    step(io, session)?;
-    if !io.may_have_more || session.refuses_input() {
+    *paused_until = step(io, session)?;
+    if paused_until.is_some() || !io.may_have_more || session.refuses_input() {
         return Ok(true);
     }
     if !memory::may_read(io, session) {
@@ -360,22 +363,26 @@ fn take_in<S: Session>(
         Some(bytes) => {
             session.client().info.traffic.received(bytes);
             heartbeat.received();
-            step(io, session)?;
+            *paused_until = step(io, session)?;
         }
         None => {}
     }
     Ok(true)
 }
 
-fn step<S: Session>(io: &mut Io, session: &mut S) -> Result<(), End<S::Failure>> {
+/// Processes the input. Returns when to try again if the node's definitions may be outdated.
+fn step<S: Session>(io: &mut Io, session: &mut S) -> Result<Option<Instant>, End<S::Failure>> {
     if io.input.is_empty() {
-        return Ok(());
+        return Ok(None);
+    }
+    if session.client().broker.lacks_lease() {
+        return Ok(Some(Instant::now() + LEASE_CHECK));
     }
     let bytes = session.input(&io.input, now_ms()).map_err(End::Failed)?;
     io.consume(bytes);
     // The session may have stopped before the end of the input.
     io.may_have_more |= session.refuses_input();
-    Ok(())
+    Ok(None)
 }
 
 /// Writes the output that may be sent. Returns whether nothing is left.

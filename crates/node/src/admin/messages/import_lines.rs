@@ -46,6 +46,7 @@ pub fn import(
         return Ok(done);
     }
     let lines = lines.strip_prefix(UTF_8_MARK).filter(|_| done.lines == 0).unwrap_or(lines);
+    client.broker.wait_for_lease()?;
     let (mut sender, mut gathered) = (Sender::new(client), 0);
     // The text after the last line feed counts as a line unless it is empty.
     for line in lines.strip_suffix(b"\n").unwrap_or(lines).split(|&byte| byte == b'\n') {

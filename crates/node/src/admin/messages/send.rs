@@ -84,6 +84,7 @@ pub fn publish<'a>(
     messages: impl Iterator<Item = Outgoing<'a>>,
 ) -> Result<Published, AdminError> {
     check_short("exchange", exchange).map_err(AdminError::Invalid)?;
+    client.broker.wait_for_lease()?;
     let mut sender = Sender::new(client);
     let (outgoing, mut messages, mut gathered, mut refused) = (messages, 0, 0, None);
     for Outgoing { routing_key, header, body } in outgoing {

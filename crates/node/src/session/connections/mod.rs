@@ -37,7 +37,7 @@ pub struct Connections {
     /// Whether there is any of the `absences`.
     drained: watch::Sender<bool>,
     /// By [`Absence`].
-    absences: Mutex<[bool; 2]>,
+    absences: Mutex<[bool; 3]>,
     open: Mutex<BTreeMap<u64, Arc<ConnectionInfo>>>,
     counts: Arc<Mutex<Counts>>,
     /// Held by the client that competes with other nodes for the last places below a limit.
@@ -61,6 +61,8 @@ pub(crate) enum Absence {
     Maintenance,
     /// A standby takes its place.
     Demoted,
+    /// It is in a minority, with `cluster.pause_minority`.
+    Paused,
 }
 
 /// How many connections and channels were opened and closed since the start.
@@ -79,10 +81,16 @@ pub struct Churn {
 impl Connections {
     /// Whether the node is drained, for maintenance or by a demotion: it serves no clients.
     pub fn is_drained(&self) -> bool {
-        *self.drained.borrow()
+        let absences = self.absences.lock();
+        absences[Absence::Maintenance as usize] || absences[Absence::Demoted as usize]
     }
 
-    /// Returns a receiver that is notified when the node is drained or revived.
+    /// Whether the node is [paused](crate::broker::definitions_lease): it serves no clients.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.absences.lock()[Absence::Paused as usize]
+    }
+
+    /// Returns a receiver that is notified when the node is drained or paused, and when that ends.
     pub fn watch_drained(&self) -> watch::Receiver<bool> {
         self.drained.subscribe()
     }

@@ -34,6 +34,7 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
     ("max_connections connection_max", Sets("amqp.max_connections", finite)),
     ("consumer_max_per_channel", Sets("amqp.max_consumers_per_channel", finite)),
     ("proxy_protocol", Sets("amqp.proxy_protocol", same)),
+    ("cluster_partition_handling", Sets("cluster.pause_minority", pauses)),
     ("product.name", Sets("amqp.product", same)),
     ("default_user", Sets("auth.default_user", same)),
     ("default_pass", Sets("auth.default_pass", same)),
@@ -215,10 +216,7 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
         "default_limits.* default_policies.*",
         Nothing("set limits and policies, or import them as definitions"),
     ),
-    (
-        "cluster_partition_handling cluster_partition_handling.*",
-        Nothing("the majority of the nodes always goes on"),
-    ),
+    ("cluster_partition_handling.*", Nothing("the majority of the nodes always goes on")),
     (
         "cluster_formation.* distribution.* net_ticktime cluster_keepalive_interval queue_master_locator \
          queue_leader_locator",
@@ -273,6 +271,15 @@ fn finite(value: &str) -> Option<String> {
 
 fn milliseconds(value: &str) -> Option<String> {
     finite(value).filter(|value| value != "false").map(|value| value + "ms")
+}
+
+/// Only a majority can go on, so `pause_if_all_down` pauses a minority too. The setting refuses unknown values.
+fn pauses(value: &str) -> Option<String> {
+    same(match value {
+        "pause_minority" | "pause_if_all_down" => "true",
+        "ignore" | "autoheal" => "false",
+        other => other,
+    })
 }
 
 fn channels(value: &str) -> Option<String> {

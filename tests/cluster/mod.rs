@@ -52,6 +52,7 @@ mod stomp;
 mod streams;
 mod survivor;
 mod transactions;
+mod transfers;
 mod transient;
 mod versions;
 mod views;

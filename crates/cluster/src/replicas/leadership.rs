@@ -14,12 +14,13 @@ use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tracing::info;
 
 use super::damage::Damaged;
 use super::machine::Machine;
-use super::{Placed, Replicas};
+use super::{Apply, Placed, Replicas};
 use crate::consensus::{Changing, PartialCuts, has_stopped, ready_replicas};
 use crate::group::{Timing, Types};
 use crate::link::kind::DRAINED;
@@ -29,6 +30,8 @@ use crate::tasks::Beat;
 
 /// How often a leader checks whether another node should lead.
 const INTERVAL: Duration = Duration::from_millis(200);
+/// How long a leader waits for its proposals before it transfers the leadership anyway.
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// Timeout for a leadership transfer.
 const TRANSFER_TIME: Duration = Duration::from_secs(2);
 
@@ -128,6 +131,8 @@ pub(super) struct Balancer {
     pub(super) changing: Changing,
     /// The term for which an operator has chosen this node.
     pub(super) chosen_in: AtomicU64,
+    /// Locked for a transfer, so that one which fails does not cancel another.
+    pub(super) apply: Mutex<Arc<dyn Apply>>,
 }
 
 impl Balancer {
@@ -198,9 +203,18 @@ impl Balancer {
     }
 
     async fn transfer(&self, to: u64) -> bool {
+        let apply = self.apply.lock().await;
+        if self.leader() != Some(*self.raft.node_id()) {
+            return self.leader() == Some(to);
+        }
+        apply.prepare_transfer(self.group, SETTLE_TIME).await;
         let wait = self.raft.wait(Some(TRANSFER_TIME));
-        self.changing.transfer(&self.raft, to).await
-            && wait.current_leader(to, "a transfer of leadership").await.is_ok()
+        let has_moved = self.changing.transfer(&self.raft, to).await
+            && wait.current_leader(to, "a transfer of leadership").await.is_ok();
+        if !has_moved {
+            apply.cancel_transfer(self.group);
+        }
+        has_moved
     }
 
     /// Returns the node that should lead instead of this one, if this one leads.

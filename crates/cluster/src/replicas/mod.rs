@@ -27,7 +27,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::{BoxFuture, join_all, try_join_all};
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftMetrics;
 use posthouse_model::ids::Lsn;
@@ -79,6 +79,15 @@ pub trait Apply: Send + Sync + 'static {
     /// Reports a role change; a replica starts as a follower, and a node without one follows too. Not called on a
     /// standalone node, which leads all of its groups.
     fn change_role(&self, group: u16, role: Role);
+
+    /// Prepares a planned transfer of the leadership: begins nothing more that the next leader would repeat. The result
+    /// is ready when what was begun is committed, or after `patience`.
+    fn prepare_transfer(&self, _group: u16, _patience: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// Reports that a prepared transfer has not happened.
+    fn cancel_transfer(&self, _group: u16) {}
 
     /// Takes a snapshot at the last applied entry, for another node. Called between two entries; may block.
     fn copy(&self, group: u16) -> Box<dyn Outgoing>;

@@ -124,8 +124,18 @@ impl Replica {
                 follow(raft.clone(), wanted, (lost, changing.clone()), context.beat, group.to_string());
             spawn(lasting::task("replicas", following));
             let (raft, fitness, chosen_in) = (raft.clone(), Arc::clone(fitness), 0.into());
-            let balancer =
-                Arc::new(Balancer { group, raft, peers, placed, fitness, timing, changing, chosen_in });
+            let apply = Arc::clone(&context.apply).into();
+            let balancer = Arc::new(Balancer {
+                group,
+                raft,
+                peers,
+                placed,
+                fitness,
+                timing,
+                changing,
+                chosen_in,
+                apply,
+            });
             spawn(lasting::task("replicas", balancer.clone().run(context.beat)));
             balancer
         });

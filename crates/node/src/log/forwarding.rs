@@ -102,7 +102,8 @@ async fn route_all(log: Log) -> LogResult<()> {
             reader.rest();
             // Read again: a batch may have been added since.
             let ranges = log.look(|stream| stream.unrouted())?;
-            if log.broker.lacks_lease() {
+            let open = log.broker.services().open_move(&log.queue);
+            if open.is_late || log.broker.lacks_lease() {
                 // `resume` begins again.
                 return Ok(());
             }
@@ -112,6 +113,7 @@ async fn route_all(log: Log) -> LogResult<()> {
                 stream.routed_below(next);
                 Ok(())
             }));
+            drop(open);
             next_turn(&log).await;
         } else if !taken.has_more {
             woken(&waker).await;

@@ -6,6 +6,7 @@ use std::time::Instant;
 use super::late::DATABASE_TIME;
 use super::{Mode, Mover, Moving, Transfer};
 use crate::cluster::replicated::bounds::{Bounds, Departure};
+use crate::cluster::replicated::leaving::{OpenMove, PAUSE};
 use crate::queue::handle::QueueHandle;
 
 impl<'a> Mover<'a> {
@@ -27,6 +28,18 @@ impl Transfer<'_> {
         if !stays && self.mover.bounds_of(self.source).is_some() {
             let last = if self.source.is_shared_schedule() { message.received_ms } else { message.seq };
             Departure { last, count: 1 }.add_to(&mut self.departures);
+        }
+    }
+
+    /// Waits for the end of a planned transfer of the source's leadership, and holds up the next one.
+    pub(super) fn open_move(&self) -> OpenMove {
+        loop {
+            let open = self.mover.services.open_move(self.source);
+            if !open.is_late || self.departures.is_empty() || self.mover.workers.are_stopping() {
+                return open;
+            }
+            drop(open);
+            std::thread::sleep(PAUSE);
         }
     }
 

@@ -347,6 +347,7 @@ impl<'a> Transfer<'a> {
     /// Carries out the transfer, and returns details of the messages that stay.
     pub(crate) fn commit_listing(mut self) -> Outcome {
         let services = self.mover.services;
+        let open = self.open_move();
         if !self.may_depart() {
             let groups = std::mem::take(&mut self.groups);
             if self.source.definition.is_in_database() && !self.is_deposed() {
@@ -398,6 +399,7 @@ impl<'a> Transfer<'a> {
         let decided = self.forget_unmoved();
         // No session is woken while the staging lock is held.
         self.effects.finish(services);
+        open.end(done.until);
         decided.iter().for_each(|session| session.decided());
         let full = self.full.into_iter().filter_map(|(queue, body_bytes)| Some((queue, body_bytes?)));
         Outcome { done, stayed: self.stayed, full: full.collect() }
@@ -420,6 +422,7 @@ fn join_stalled(stalled: &mut Vec<(Run, StallReason)>, run: Run, obstacle: Stall
 
 /// Settles moved messages of a queue once their move is on disk.
 pub(crate) fn finish(services: &Services, queue: &Arc<QueueHandle>, durable: Lsn) {
+    let _open = services.open_move(queue);
     update(services, queue, |state, _| {
         if let Some(machine) = state.machine.queue() {
             machine.finish_moves(durable);

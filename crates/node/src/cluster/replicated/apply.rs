@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use hashbrown::HashMap;
 use posthouse_cluster::copying::{Incoming, Outgoing};
 use posthouse_cluster::log::entry::EntryId;
@@ -169,6 +170,17 @@ impl Apply for Applier {
             // Nodes wait for answers.
             shard.waker().resume();
         }
+    }
+
+    fn prepare_transfer(&self, group: u16, patience: Duration) -> BoxFuture<'static, ()> {
+        match self.broker.upgrade() {
+            Some(broker) => broker.prepare_transfer(group, patience),
+            None => Box::pin(std::future::ready(())),
+        }
+    }
+
+    fn cancel_transfer(&self, group: u16) {
+        self.broker.upgrade().inspect(|broker| broker.stop_moves(group, false));
     }
 
     fn end_term(&self, group: u16, term: u32) {

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -36,6 +37,8 @@ pub(super) struct Gate {
     pub(super) term: u32,
     /// See [`Leadership`](super::groups::Leadership).
     pub(super) leadership: u64,
+    /// The messages that are moved out of the group in this leadership.
+    pub(super) moves: Moves,
     /// Keeps the entry open, because a batch must be in a single entry.
     pub(super) is_held: bool,
     /// The same for a commit, which may be recorded while a batch is.
@@ -53,6 +56,14 @@ pub(super) struct Gate {
     has_batch: bool,
     /// Until when the open entry waits for a batch. The thread of the group's shard ends that.
     pub(super) lingers_until: Option<Instant>,
+}
+
+/// The moves out of a group's queues.
+#[derive(Default)]
+pub(super) struct Moves {
+    pub(super) are_stopped: bool,
+    /// The position up to which the log must be durable before they are settled. Each open move has a reference.
+    pub(super) until: Arc<AtomicU64>,
 }
 
 #[derive(Clone, Copy)]

@@ -20,6 +20,7 @@ pub(crate) mod groups;
 mod growing;
 pub(crate) mod joining;
 pub(crate) mod lanes;
+pub(crate) mod leaving;
 pub(crate) mod placement;
 pub(crate) mod recorder;
 pub(crate) mod roles;

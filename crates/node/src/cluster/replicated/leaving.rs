@@ -1,0 +1,107 @@
+//! Prepares a planned transfer of a group's leadership.
+//!
+//! Nodes repeat their publishes and settlements to the next leader, which recognises them. But a message that was moved
+//! to another queue is moved again unless its removal is committed. So no further move begins, and the leader commits
+//! the others first.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use posthouse_model::ids::Lsn;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::GroupId;
+use super::gates::Moves;
+use super::groups::Groups;
+use crate::broker::Broker;
+use crate::queue::handle::QueueHandle;
+use crate::queue::services::Services;
+use crate::transfer;
+
+/// How often a transfer and the moves check for each other's end.
+pub(crate) const PAUSE: Duration = Duration::from_millis(2);
+
+/// Holds up a planned transfer until it is dropped.
+#[derive(Default)]
+pub(crate) struct OpenMove {
+    /// Whether a transfer is under way, so that no more messages may leave.
+    pub(crate) is_late: bool,
+    until: Option<Arc<AtomicU64>>,
+}
+
+impl OpenMove {
+    /// Ends a move that its source settles once the log is durable up to a position.
+    pub(crate) fn end(self, position: Lsn) {
+        self.until.inspect(|until| _ = until.fetch_max(position, Ordering::SeqCst));
+    }
+}
+
+impl Services {
+    /// Registers a move out of a queue, or its settling.
+    pub(crate) fn open_move(&self, source: &QueueHandle) -> OpenMove {
+        let open =
+            |moves: &mut Moves| OpenMove { is_late: moves.are_stopped, until: Some(moves.until.clone()) };
+        source
+            .definition
+            .group
+            .and_then(|group| self.groups()?.with_moves(group.get(), open))
+            .unwrap_or_default()
+    }
+}
+
+impl Groups {
+    fn with_moves<T>(&self, group: u16, use_them: impl FnOnce(&mut Moves) -> T) -> Option<T> {
+        let mut gates = self.gates.lock();
+        gates.by_group.get_mut(&group).filter(|gate| !gate.follows).map(|gate| use_them(&mut gate.moves))
+    }
+}
+
+impl Broker {
+    /// Keeps moves out of a group from beginning in this leadership, or allows them again.
+    pub(super) fn stop_moves(&self, group: u16, are_stopped: bool) {
+        if let Some(groups) = self.services().groups() {
+            groups.with_moves(group, |moves| moves.are_stopped = are_stopped);
+        }
+    }
+
+    /// See [`posthouse_cluster::Apply::prepare_transfer`].
+    pub(super) fn prepare_transfer(
+        self: Arc<Self>,
+        group: u16,
+        patience: Duration,
+    ) -> BoxFuture<'static, ()> {
+        self.stop_moves(group, true);
+        let deadline = Instant::now() + patience;
+        // A sync of a slow disk outlasts the deadline.
+        Box::pin(async move {
+            _ = timeout(patience, spawn_blocking(move || self.commit_all(group, deadline))).await
+        })
+    }
+
+    /// Commits a group's open moves and proposals. Returns none if the time or the leadership ends first.
+    fn commit_all(&self, number: u16, deadline: Instant) -> Option<()> {
+        let (services, group) = (self.services(), GroupId::new(number)?);
+        let (groups, is_late) = (services.groups()?, || Instant::now() >= deadline);
+        let await_moves = || {
+            while groups.with_moves(number, |moves| Arc::strong_count(&moves.until))? > 1 {
+                (!is_late()).then(|| std::thread::sleep(PAUSE))?;
+            }
+            groups.with_moves(number, |moves| moves.until.load(Ordering::SeqCst))
+        };
+        if let until @ 1.. = await_moves()? {
+            // The threads that would settle them may be waiting with their next moves.
+            services.wal().filter(|wal| wal.durable() < until).map(|wal| wal.sync()).transpose().ok()?;
+            groups.wait_until_applied(until, is_late);
+            if is_late() {
+                return None;
+            }
+            self.queues_of(number).for_each(|queue| transfer::finish(services, &queue, until));
+            await_moves()?;
+        }
+        let (leadership, (begun, _)) = groups.leadership(group).zip(groups.progress(group))?;
+        groups.wait_for_entry((group, leadership), begun, is_late).then_some(())
+    }
+}

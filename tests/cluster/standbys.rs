@@ -31,7 +31,11 @@ fn planned_promotion_demotes_all_nodes_and_has_everything() {
     cluster.nodes.iter().for_each(assert_demoted);
     assert!(!standby.ctl(&["list_queues"]).contains("deleted"));
     contents::check(&standby);
-    cluster.nodes[0].ctl(&["cancel_demotion"]);
+    assert!(cluster.nodes[0].ctl_refused(&["cancel_demotion"]).contains("may have taken its place"));
+    let refusal = cluster.nodes[0].ctl_refused(&["clear_global_parameter", "demoted_for_standby"]);
+    assert!(refusal.contains("use cancel_demotion"));
+    assert_demoted(&cluster.nodes[0]);
+    cluster.nodes[0].ctl(&["cancel_demotion", "--force"]);
     eventually(|| std::net::TcpStream::connect(cluster.nodes[2].address()).ok());
 }
 

@@ -167,9 +167,11 @@ impl Standby {
         loop {
             let pause = self.step(false)?;
             let Ok(Wish { is_forced, answer }) = self.wishes.recv_timeout(pause) else { continue };
+            self.site.primary.is_promoting.set(true);
             let refusal = if is_forced { None } else { self.take_over()?.err() };
             if let Some(refusal) = refusal {
                 warn!(refusal, "the standby is not promoted");
+                self.site.primary.is_promoting.set(false);
                 self.site.operator.end_promotion();
                 // The operator may have left.
                 let _ = answer.send(Err(refusal));

@@ -36,6 +36,8 @@ pub(crate) struct Primary {
     urls: Vec<String>,
     /// The place of the one in use.
     current: Cell<usize>,
+    /// Tells the primary that it must not cancel its demotion.
+    pub(crate) is_promoting: Cell<bool>,
     /// The last reading of each node's clock, and this clock's milliseconds when it arrived.
     clocks: RefCell<HashMap<String, (Moment, u64)>>,
     user: String,
@@ -73,7 +75,18 @@ impl Primary {
         let mut authorization = HeaderValue::try_from(format!("Basic {login}"))?;
         authorization.set_sensitive(true);
         let (current, clocks) = (Cell::new(0), RefCell::default());
-        Ok(Self { urls, current, clocks, user, authorization, client, standby, runtime, is_forced })
+        Ok(Self {
+            urls,
+            current,
+            clocks,
+            user,
+            authorization,
+            client,
+            standby,
+            runtime,
+            is_forced,
+            is_promoting: false.into(),
+        })
     }
 
     pub(crate) fn url(&self) -> &str {
@@ -132,7 +145,13 @@ impl Primary {
 
     async fn send(&self, session: u64, node: Option<&str>, step: Step) -> Answered {
         let time = step.patience() + TRANSFER_TIME;
-        let ask = Ask { node: node.map(str::to_owned), standby: self.standby.clone(), session, step };
+        let ask = Ask {
+            node: node.map(str::to_owned),
+            standby: self.standby.clone(),
+            session,
+            is_promoting: self.is_promoting.get(),
+            step,
+        };
         let answer = self.post("standby/feed/1", &ask, time).await?;
         let (outcome, at) = protocol::decode(&answer).ok_or_else(unexpected)?;
         if let Some(node) = node

@@ -31,7 +31,10 @@ pub(super) enum Command {
     ForgetStandby {
         name: String,
     },
-    CancelDemotion {},
+    CancelDemotion {
+        #[serde(default)]
+        force: bool,
+    },
     RotateEncryptionKey {},
     EncryptionStatus {},
 }
@@ -63,7 +66,10 @@ pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Re
         Command::ForgetStandby { name } => {
             return Err(Failure::state(format!("there is no standby '{name}'")));
         }
-        Command::CancelDemotion {} => {
+        Command::CancelDemotion { force } => {
+            if !force {
+                broker.check_not_replaced().map_err(|error| Failure::state(error.to_string()))?;
+            }
             let changed = admin::change(broker, &Name::truncated(OPERATOR), || broker.set_demoted(None));
             let changed = changed.map_err(|error| Failure::state(error.to_string()))?;
             json!({"state": if changed { "serves clients again" } else { "was not demoted" }})

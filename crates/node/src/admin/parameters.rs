@@ -102,6 +102,11 @@ pub fn set_global_parameter(broker: &Broker, name: &str, value: Value) -> Result
 
 /// Clears a global parameter.
 pub fn clear_global_parameter(broker: &Broker, name: &str) -> Result<()> {
+    if name == crate::broker::demoted::PARAMETER {
+        return Err(AdminError::Invalid(format!(
+            "the parameter '{name}' marks a demotion: use cancel_demotion"
+        )));
+    }
     if !broker.parameters().remove(broker.store(), broker.events(), name) {
         return Err(AdminError::NoSuchParameter);
     }

@@ -4,13 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicI64;
 use std::time::{Duration, Instant};
 
-use posthouse_cluster::peers::clocks::APART_NS;
 use posthouse_model::sync::Mutex;
 use tracing::{info, warn};
 
 use super::Broker;
-use crate::admin::health::Defect;
-use crate::clock;
 use crate::cluster::of_cluster::OfCluster;
 use crate::cluster::replicated::groups::Groups;
 
@@ -46,7 +43,9 @@ pub(super) struct Condition {
     minority: Mutex<Option<Minority>>,
     /// The nodes that groups lack in a minority.
     needed: Mutex<BTreeSet<String>>,
-    /// With `cluster.pause_minority`, the end of the [lease](super::pausing) by the steady clock.
+    /// When the standby for which the broker is [demoted](super::demoted) has last shown that it still follows.
+    pub(super) followed_at: Mutex<Option<Instant>>,
+    /// With `cluster.pause_minority`, the end of the [lease](super::definitions_lease) by the steady clock.
     pub(super) lease_until_ns: OfCluster<AtomicI64>,
 }
 
@@ -117,16 +116,6 @@ impl Broker {
         }
         has_changed
     }
-}
-
-/// Reports a wrong system clock. The node stays ready, because it goes by the cluster's time.
-pub(crate) fn clock_defect() -> Option<Defect> {
-    let ahead_ns = Some(clock::system_ahead_ns()).filter(|ahead_ns| ahead_ns.unsigned_abs() > APART_NS)?;
-    let seconds = Duration::from_nanos(ahead_ns.unsigned_abs()).as_secs_f64();
-    let side = if ahead_ns > 0 { "ahead of" } else { "behind" };
-    let reason =
-        format!("this node's clock is {seconds:.0} s {side} the cluster's time: synchronise it with NTP");
-    Some(Defect { reason, is_unready: false })
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 //!
 //! Messages that move by themselves, such as dead letters, may go on: a standby has each of them at every cut.
 
+use std::time::{Duration, Instant};
+
 use posthouse_model::errors::BrokerError;
 use posthouse_storage::meta::MetaError;
 use tracing::{info, warn};
@@ -17,6 +19,12 @@ pub(crate) const PARAMETER: &str = "demoted_for_standby";
 
 /// Why a demoted broker refuses a request.
 pub const DEMOTED: &str = "this broker was demoted, and its standby has taken its place";
+
+/// How long a cancellation waits for the standby, which retries at least every five seconds.
+const FOLLOWER_TIME: Duration = Duration::from_secs(6);
+
+/// How often it checks for that.
+const FOLLOWER_CHECK: Duration = Duration::from_millis(20);
 
 /// Whether an entry of the global parameters is the mark.
 pub(crate) fn is_mark(key: &[u8], value: &[u8]) -> bool {
@@ -61,6 +69,31 @@ impl Broker {
         Ok(known.is_some() != standby.is_some())
     }
 
+    /// Records the request of a standby that is not being promoted.
+    pub(crate) fn note_follower(&self, standby: &str) {
+        if self.demoted_for().as_deref() == Some(standby) {
+            *self.condition.followed_at.lock() = Some(Instant::now());
+        }
+    }
+
+    /// Waits for proof that the standby has not taken this broker's place: its next request. A notice of the promotion
+    /// would prove less, because it can be lost, and a forced promotion sends none.
+    ///
+    /// # Errors
+    /// The broker is demoted, and no such request arrives within a few seconds.
+    pub fn check_not_replaced(&self) -> Result<(), DemotionError> {
+        let since = Instant::now();
+        while let Some(standby) =
+            self.demoted_for().filter(|_| *self.condition.followed_at.lock() < Some(since))
+        {
+            if since.elapsed() > FOLLOWER_TIME {
+                return Err(DemotionError::Replaced(standby));
+            }
+            std::thread::sleep(FOLLOWER_CHECK);
+        }
+        Ok(())
+    }
+
     /// Makes this node refuse clients if the broker is demoted, and else accept them. Returns whether it is.
     pub fn follow_demotion(&self) -> bool {
         let (is_demoted, connections) = (self.is_demoted(), self.connections());
@@ -85,6 +118,12 @@ pub enum DemotionError {
     /// Two standbys must not both take its place.
     #[error("the broker is demoted for the standby {0}")]
     Other(String),
+    /// Two brokers must not both confirm messages.
+    #[error(
+        "the standby {0} no longer follows this broker, and may have taken its place: both would confirm messages; \
+         if it is stopped for good, use cancel_demotion --force"
+    )]
+    Replaced(String),
     /// The mark may not be stored.
     #[error(transparent)]
     Meta(#[from] MetaError),

@@ -130,6 +130,9 @@ impl Feeds {
         if !posthouse_backup::IS_BUILT {
             return Err(failed("its build has no standbys").into());
         }
+        if !ask.is_promoting && ask.step != Step::Leave {
+            broker.note_follower(&ask.standby.name);
+        }
         let Ask { standby, session: number, step, .. } = ask;
         let session = || {
             let all = self.sessions.lock();

@@ -26,6 +26,9 @@ pub struct Ask {
     pub standby: StandbyId,
     /// The standby's number for its image of that node.
     pub session: u64,
+    /// Whether the standby is about to take the broker's place.
+    #[serde(default)]
+    pub is_promoting: bool,
     /// What it wants.
     pub step: Step,
 }

@@ -31,9 +31,11 @@ pub(super) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "cancel_demotion",
+        flags: &["force"],
         answer: Answer::Done("This broker {state}."),
         about: "let a demoted primary serve clients again",
-        details: "Run it only if the promotion of its standby has failed. Otherwise two brokers serve the same queues.",
+        details: "It is refused unless the standby still follows. --force skips that check: if the standby is \
+                  promoted, two brokers then serve the same queues.",
         ..DONE
     },
     Command {

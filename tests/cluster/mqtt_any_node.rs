@@ -29,6 +29,22 @@ fn mqtt_is_the_same_through_every_node() {
     wills_follow_their_clients(&mut cluster.nodes);
 }
 
+#[test]
+fn subscribers_of_another_node_keep_no_message_from_the_alternate_exchange() {
+    let cluster = Cluster::start();
+    let (node, policy) = (&cluster.nodes[0], r#"{"alternate-exchange":"amq.fanout"}"#);
+    node.ctl(&["set_policy", "rest", "^amq.topic$", policy, "--apply-to", "exchanges"]);
+    let mut peer = node.peer();
+    for (queue, exchange) in [("rest", "amq.fanout"), ("bound", "amq.topic")] {
+        peer.declare(1, &Queue::durable(queue));
+        peer.bind(1, queue, exchange, queue);
+    }
+    let mut lamp = client(&cluster.nodes[1], Version::V5);
+    lamp.subscribe("light", Qos::AtMostOnce);
+    ["bound", "unwanted"].into_iter().for_each(|topic| publish(node, topic, topic));
+    assert_eq!(peer.drain(1, "rest"), ["unwanted"]);
+}
+
 fn persistent(node: &Broker, id: &str) -> (MqttPeer, bool) {
     MqttPeer::open(node.mqtt_address(), &connect(id, Version::V311, false))
 }

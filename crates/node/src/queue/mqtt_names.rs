@@ -33,7 +33,7 @@ pub(super) fn is_common(queue: &str) -> bool {
 }
 
 /// Begins the name of the queue through which a node's local queues get messages from others. The node's name follows.
-pub(crate) const LISTENING_PREFIX: &str = "mqtt.clients.";
+pub(crate) const LISTENING_PREFIX: &str = posthouse_queue::topology::RELAY_PREFIX;
 
 /// Whether a queue is local to this node: an MQTT queue that is not [cluster-wide](of_cluster).
 pub(super) fn is_own(queue: &str) -> bool {

@@ -46,6 +46,9 @@ pub use watched::Watched;
 /// Names that start so belong to the broker.
 const RESERVED_PREFIX: &str = "amq.";
 
+/// In a cluster, a queue whose name starts so takes all MQTT topics to another node, which may have no subscriber.
+pub const RELAY_PREFIX: &str = "mqtt.clients.";
+
 /// The exchanges of every virtual host: name, type, internal. The first is the default exchange.
 const PREDECLARED: [(&str, ExchangeKind, bool); 7] = [
     ("", ExchangeKind::Direct, false),

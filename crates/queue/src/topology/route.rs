@@ -11,7 +11,7 @@ use posthouse_model::text::temporary_topics::is_temporary;
 
 use super::routed::Routed;
 use super::router::Router;
-use super::{Destination, Exchange, ExchangeId, Topology};
+use super::{Destination, Exchange, ExchangeId, RELAY_PREFIX, Topology};
 use crate::topology::duplicate_marks::{DuplicateMark, Duplicates, NotCompared};
 use crate::topology::router::stable_hash::{below, mix};
 use crate::topology::trie::{MatchScratch, Trie};
@@ -261,7 +261,7 @@ impl Topology {
         result: &mut RouteResult,
     ) {
         let Some(exchange) = self.at(id) else { return };
-        let before = result.found();
+        let (before, queues_before) = (result.found(), result.targets.queues.len());
         if let Router::Deduplication(_, window) = &exchange.router {
             result.is_per_message = true;
             let mark = message.header.and_then(DuplicateMark::of);
@@ -270,12 +270,20 @@ impl Topology {
             }
         }
         self.look_up(exchange, message, result);
-        if result.found() == before
-            && let Some(alternate) = exchange.alternate()
+        if let Some(alternate) = exchange.alternate()
+            && result.found()
+                == before + self.count_relays(result.targets.queues.get(queues_before..).unwrap_or_default())
         {
             result.targets.pending.extend(self.exchange_id(alternate));
         }
         result.forget_repeated();
+    }
+
+    /// Counts the queues that may drop a message unread, and so must not keep it from an alternate exchange.
+    fn count_relays(&self, queues: &[QueueId]) -> usize {
+        let is_relay =
+            |id: &&QueueId| self.queues.get(*id).is_some_and(|queue| queue.name.starts_with(RELAY_PREFIX));
+        if self.stores_all { queues.iter().filter(is_relay).count() } else { 0 }
     }
 
     fn look_up(&self, exchange: &Exchange, message: Routed<'_>, result: &mut RouteResult) {

@@ -9,6 +9,7 @@ mod bridges;
 mod catching_up;
 mod classic;
 mod clocks;
+mod commit_phases;
 mod conflicts;
 mod consuming;
 mod converting;

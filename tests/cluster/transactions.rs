@@ -1,7 +1,5 @@
 //! Commits that span replication groups and nodes.
 
-use std::time::{Duration, Instant};
-
 use posthouse_model::field::FieldValue;
 use posthouse_testkit::calls::persistent;
 use posthouse_testkit::{Method, Peer, Publish, Queue, table, text};
@@ -18,7 +16,7 @@ const REFUSAL: &str = "PRECONDITION_FAILED - partial tx completion";
 
 impl Cluster {
     /// Declares each queue of the relay on its own node.
-    fn with_relay(queue: impl Fn(usize, &'static str) -> Queue<'static>) -> Self {
+    pub(super) fn with_relay(queue: impl Fn(usize, &'static str) -> Queue<'static>) -> Self {
         let cluster = Self::start();
         (0..3).for_each(|node| _ = cluster.nodes[node].peer().declare(1, &queue(node, QUEUES[node])));
         cluster
@@ -41,7 +39,7 @@ impl Cluster {
 
     /// Waits until the queues have these ready and unacknowledged messages.
     #[track_caller]
-    fn has(&self, lines: &[&str]) {
+    pub(super) fn has(&self, lines: &[&str]) {
         let columns = ["list_queues", "name", "messages_ready", "messages_unacknowledged"];
         lines.iter().for_each(|line| self.all_print(&[0], &columns, line));
     }
@@ -68,77 +66,6 @@ fn commits_stay_whole_when_a_node_hangs_and_returns() {
         eventually(|| other.get("nodes").as_array().unwrap().iter().any(is_given_up).then_some(()));
         cluster.nodes[node].process().signal(Signal::CONT);
     });
-}
-
-/// Stops a commit of node 2 after node 0 has prepared its part, because node 1 hangs. Node 2 also decides it.
-fn commit_in_doubt() -> (Cluster, Peer) {
-    let mut cluster =
-        Cluster::with_relay(|node, name| if node == 2 { quorum(name) } else { Queue::durable(name) });
-    cluster.nodes[2].ctl(&["transfer_leadership", "journal", &name(2)]);
-    let (mut prober, mut peer) = (cluster.nodes[0].peer(), transactional(cluster.nodes[2].address()));
-    prober.declare(1, &Queue::durable("jobs"));
-    // It keeps no message, so it refuses one only while the commit has reserved its capacity.
-    let (one, zero) = (FieldValue::I32(1), FieldValue::I32(0));
-    let arguments =
-        table([("x-max-length", one), ("x-overflow", text("reject-publish")), ("x-message-ttl", zero)]);
-    prober.declare(1, &Queue { arguments, ..Queue::durable("probe") });
-    publish(&mut peer, "jobs", "job");
-    commit(&mut peer);
-    let tag = peer.get(1, "jobs", false).unwrap().tag;
-    peer.ack(1, tag);
-    QUEUES.iter().chain(&["probe"]).for_each(|queue| publish(&mut peer, queue, "result"));
-    prober.select_confirms(1);
-    cluster.nodes[1].process().signal(Signal::STOP);
-    peer.send(1, &Method::TxCommit {});
-    eventually(|| {
-        publish(&mut prober, "probe", "");
-        // A slow machine may give node 1 up first, and buffer its part.
-        let is_over = has_input(&peer);
-        (matches!(prober.method(1).get(), Method::BasicNack { .. }) || is_over).then_some(())
-    });
-    (cluster, peer)
-}
-
-fn has_input(peer: &Peer) -> bool {
-    rustix::io::ioctl_fionread(peer.stream()).unwrap() > 0
-}
-
-/// Waits until the commit has taken effect in all queues or in none.
-fn await_whole_or_nothing(cluster: &Cluster) {
-    let columns = ["list_queues", "name", "messages_ready", "messages_unacknowledged"];
-    let lines = |jobs: u8| {
-        let results = QUEUES.map(|queue| format!("{queue}\t{}\t0", 1 - jobs));
-        results.into_iter().chain([format!("jobs\t{jobs}\t0")])
-    };
-    eventually(|| {
-        let listing = cluster.nodes[1].ctl(&columns);
-        (0..2).find(|&jobs| lines(jobs).all(|line| listing.contains(&line)))
-    });
-}
-
-#[test]
-fn prepared_part_is_dropped_if_the_client_s_node_fails_before_the_decision() {
-    let (mut cluster, _peer) = commit_in_doubt();
-    cluster.nodes[2].kill();
-    cluster.nodes[1].process().signal(Signal::CONT);
-    cluster.nodes[2].start_again();
-    await_whole_or_nothing(&cluster);
-}
-
-#[test]
-fn prepared_part_takes_effect_if_its_node_and_the_client_s_fail_after_the_decision() {
-    let (mut cluster, _peer) = commit_in_doubt();
-    // Its answer leaves after the sync that this waits for.
-    commit(&mut transactional(cluster.nodes[0].address()));
-    cluster.nodes[0].process().signal(Signal::STOP);
-    cluster.nodes[1].process().signal(Signal::CONT);
-    // If the answer has not left, the commit goes on later or never, which must be whole too.
-    let mut watcher = cluster.nodes[2].peer();
-    let until = Instant::now() + Duration::from_secs(3);
-    eventually(|| (watcher.counts(1, "journal").0 > 0 || Instant::now() > until).then_some(()));
-    [0, 2].into_iter().for_each(|node| cluster.nodes[node].kill());
-    [0, 2].into_iter().for_each(|node| cluster.nodes[node].start_again());
-    await_whole_or_nothing(&cluster);
 }
 
 /// Takes the job from `ping`, and prepares a commit that replaces it by a result.

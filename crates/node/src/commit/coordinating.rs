@@ -11,7 +11,7 @@ use posthouse_model::ids::QueueId;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use super::{Answer, Batch, CommitId, Order, Part, Place, Step};
+use super::{Answer, Batch, CommitId, Order, Part, Place, Step, decider};
 use crate::admin::relay::{BRIEF_TIME, CallError, CallResult, Command, SUCCESSOR_TIME, request};
 use crate::broker::Broker;
 use crate::cluster::remote::Shards;
@@ -164,12 +164,8 @@ impl Coordinator<'_> {
             Ok(begun) => begun,
             Err(answer) => return answer,
         };
-        // A group outlives its nodes, and the deciding place gets its part only once.
-        let rank = |(place, part): &(&Place, &Part)| (matches!(place, Place::Group(_)), part.bytes());
-        let decider = parts.iter().max_by_key(rank).map(|(place, _)| *place);
-        let Some((decider, part)) = decider.and_then(|place| parts.remove_entry(&place)) else {
-            return Answer::Done;
-        };
+        let Some(decider) = decider::choose(broker, &parts) else { return Answer::Done };
+        let part = parts.remove(&decider).unwrap_or_default();
         let bytes = parts.values().map(Part::bytes).sum::<u64>() + part.bytes();
         let Ok(Answer::Opened(id)) = call(broker, decider, Step::Open { bytes }).await else {
             return Answer::Later;

@@ -1,7 +1,7 @@
 //! Commits a transaction whose queues are in several *places*, or in another one than the session's own log. A place
 //! records changes atomically: it is the log of a node, a replication group or a database.
 //!
-//! This is two-phase commit, in which one of the places decides. The session's node only coordinates and stores
+//! This is two-phase commit, in which one place [decides](decider). The session's node only coordinates and stores
 //! nothing, so its failure blocks no one.
 //!
 //! ```text
@@ -27,6 +27,7 @@
 
 pub(crate) mod book;
 pub(crate) mod coordinating;
+mod decider;
 pub(crate) mod own;
 mod serving;
 pub(crate) mod sweeping;

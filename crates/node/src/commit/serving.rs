@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use posthouse_cluster::lanes::Messages;
+use posthouse_model::fail_points;
 use posthouse_model::ids::QueueId;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::retries::Requeue;
@@ -54,6 +55,12 @@ struct Led<'a> {
     groups: &'a Groups,
     group: GroupId,
     leadership: Leadership,
+}
+
+impl Led<'_> {
+    fn has_ended(self) -> bool {
+        self.groups.leadership(self.group) != Some(self.leadership)
+    }
 }
 
 /// A part for which there is room.
@@ -215,7 +222,9 @@ impl<'a> Leader<'a> {
             );
             Ok(note)
         })?;
-        self.until_safe().map(|()| Answer::Done)
+        self.until_noted(id, true)?;
+        fail_points::reach("commit.prepared");
+        Ok(Answer::Done)
     }
 
     fn decide(&mut self, id: CommitId, head: &Head, part: Part) -> Result<Answer, Halt> {
@@ -226,6 +235,7 @@ impl<'a> Leader<'a> {
         if !self.book.take_ticket(id) {
             return self.erase(id).map(|()| Answer::Later);
         }
+        fail_points::reach("commit.deciding");
         let Admitted { mut messages, collected, capacity, removals } = self.admit(&part)?;
         drop(part);
         free_records(&mut messages);
@@ -236,10 +246,13 @@ impl<'a> Leader<'a> {
         })?;
         drop(capacity);
         self.entrance.note_buffered(&messages);
-        self.until_safe().map(|()| Answer::Done)
+        self.until_noted(id, true)?;
+        fail_points::reach("commit.decided");
+        Ok(Answer::Done)
     }
 
     fn finish(&mut self, id: CommitId, is_committed: bool) -> Result<Answer, Halt> {
+        fail_points::reach("commit.finishing");
         let (broker, commits, group) = (self.broker, self.commits, self.number());
         let mut messages = match self.book.value(id).filter(|_| is_committed) {
             Some(value) => book::read_part(&value).ok_or(Halt::Answer(Answer::Later))?.messages(),
@@ -259,7 +272,9 @@ impl<'a> Leader<'a> {
         })?;
         drop(claim);
         self.entrance.note_buffered(&messages);
-        self.until_safe().map(|()| Answer::Done)
+        self.until_noted(id, false)?;
+        fail_points::reach("commit.finished");
+        Ok(Answer::Done)
     }
 
     /// Deletes a note that is not there, to learn that no other leader has recorded one.
@@ -301,7 +316,7 @@ impl<'a> Leader<'a> {
         let (led, book) = (self.group, self.book);
         let group = led.map(|led| led.group);
         self.entrance.publisher().enqueue_with(messages, group, |effects| {
-            if led.is_some_and(|led| led.groups.leadership(led.group) != Some(led.leadership)) {
+            if led.is_some_and(Led::has_ended) {
                 return Err(Halt::Deposed);
             }
             let note = change(effects)?;
@@ -312,6 +327,17 @@ impl<'a> Leader<'a> {
             effects.noted((group, group.map_or(OWN_NOTES, lanes::queue_of)), [note]);
             Ok(())
         })
+    }
+
+    /// Waits until a step is safe, after which the place `has_note` of its commit or not.
+    fn until_noted(&mut self, id: CommitId, has_note: bool) -> Result<(), Halt> {
+        self.until_safe()?;
+        debug_assert!(
+            self.book.value(id).is_some() == has_note || self.group.is_some_and(Led::has_ended),
+            "only the step that has the turn of a commit changes its note"
+        );
+        debug_assert!(!has_note || !self.book.has_ticket(id), "a recorded commit cannot be decided again");
+        Ok(())
     }
 
     /// Waits until what was recorded is applied or on disk, and so are the definitions of its queues.

@@ -1,0 +1,36 @@
+//! Chooses the place that decides a commit. The other places cannot finish without it, so it must outlive any one node.
+
+use std::collections::BTreeMap;
+
+use posthouse_database::address::Address;
+
+use super::{Part, Place};
+use crate::broker::Broker;
+use crate::cluster::replicated::GroupId;
+
+/// Returns one of the places of `parts`, or a replication group that only keeps the decision; none without parts.
+pub(super) fn choose(broker: &Broker, parts: &BTreeMap<Place, Part>) -> Option<Place> {
+    let is_at_risk = |place| parts.len() > 1 && broker.is_in_cluster() && is_on_one_node(broker, place);
+    // The deciding place gets its part only once.
+    let ranks = parts
+        .iter()
+        .map(|(&place, part)| (!is_at_risk(place), matches!(place, Place::Group(_)), part.bytes(), place));
+    let (is_safe, .., best) = ranks.max()?;
+    Some(if is_safe { best } else { nearest_group(broker).unwrap_or(best) })
+}
+
+fn is_on_one_node(broker: &Broker, place: Place) -> bool {
+    let Place::Group(number) = place else { return true };
+    match GroupId::new(number).and_then(|group| broker.services().databases()?.get(group)) {
+        Some(database) => matches!(database.login.address, Address::Sqlite(_)),
+        None => broker.services().groups().is_none_or(|groups| groups.nodes_of(number).majority < 2),
+    }
+}
+
+/// A group with several replicas: one that this node leads, else one whose leader it reaches, else any.
+fn nearest_group(broker: &Broker) -> Option<Place> {
+    let groups = broker.services().groups()?;
+    let mut all: Vec<_> = groups.all().into_iter().filter_map(GroupId::new).collect();
+    all.sort_by_cached_key(|&group| (!groups.leads(group), !broker.is_online(&groups.leader(group))));
+    all.into_iter().map(|group| Place::Group(group.get())).find(|&place| !is_on_one_node(broker, place))
+}

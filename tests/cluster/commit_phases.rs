@@ -1,0 +1,63 @@
+//! Nodes that fail between the steps of a commit. It acknowledges a job on node 0, and has results for nodes 1 and 2.
+
+use posthouse_testkit::{Method, Peer, Queue, expect_method};
+
+use super::{Cluster, name};
+use crate::durability::transactions::{publish, transactional};
+use crate::management::eventually;
+use crate::protection::send;
+
+const UNDONE: [&str; 3] = ["ping\t1\t0", "pong\t0\t0", "journal\t0\t0"];
+const DONE: [&str; 3] = ["ping\t0\t0", "pong\t1\t0", "journal\t1\t0"];
+
+/// Begins the commit through node 0, and returns when one of `nodes` has paused it at a fail point.
+pub(super) fn commit_up_to(cluster: &Cluster, point: &str, nodes: &[usize]) -> Peer {
+    send(&cluster.nodes[0], "ping", ["job"]);
+    let mut peer = transactional(cluster.nodes[0].address());
+    let tag = eventually(|| peer.get(1, "ping", false)).tag;
+    peer.ack(1, tag);
+    publish(&mut peer, "pong", "result");
+    publish(&mut peer, "journal", "the largest part");
+    nodes.iter().for_each(|&node| cluster.nodes[node].fail_at(point, "pause"));
+    peer.send(1, &Method::TxCommit {});
+    eventually(|| nodes.iter().find(|&&node| cluster.nodes[node].has_reached(point)));
+    peer
+}
+
+fn classic() -> Cluster {
+    Cluster::with_relay(|_, name| Queue::durable(name))
+}
+
+#[test]
+fn commit_is_whole_or_undone_when_all_nodes_are_killed_at_any_step() {
+    let mut cluster = classic();
+    for (point, expected) in [
+        ("commit.prepared", UNDONE),
+        ("commit.deciding", UNDONE),
+        ("commit.decided", DONE),
+        ("commit.finished", DONE),
+    ] {
+        let _peer = commit_up_to(&cluster, point, &[0, 1, 2]);
+        cluster.nodes.iter_mut().for_each(|node| node.kill());
+        std::thread::scope(|scope| {
+            cluster.nodes.iter_mut().for_each(|node| _ = scope.spawn(|| node.start_again()));
+        });
+        cluster.has(&expected);
+        for (node, queue) in cluster.nodes.iter().zip(["ping", "pong", "journal"]) {
+            node.ctl(&["purge_queue", queue]);
+        }
+    }
+}
+
+#[test]
+fn decision_outlives_a_node_that_is_lost() {
+    let mut cluster = classic();
+    let mut peer = commit_up_to(&cluster, "commit.finishing", &[1]);
+    cluster.nodes[1].kill();
+    expect_method!(peer, 1, Method::TxCommitOk {});
+    cluster.nodes[2].kill();
+    cluster.nodes[1].start_again();
+    cluster.has(&DONE[..2]);
+    cluster.nodes[0].ctl(&["forget_cluster_node", &name(2)]);
+    assert_eq!(cluster.nodes[1].peer().drain(1, "pong"), ["result"]);
+}

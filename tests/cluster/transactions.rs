@@ -220,3 +220,24 @@ fn large_commits_of_all_nodes_for_two_places_do_not_wait_for_each_other() {
     QUEUES[..2].iter().for_each(|queue| cluster.nodes[0].peer().await_counts(1, queue, (6 * 8, 0)));
     cluster.nodes.iter().for_each(|node| await_held(node, "commits", 0));
 }
+
+#[test]
+fn large_commit_takes_at_most_four_times_its_size() {
+    const MIB: u64 = 24;
+    let mut all = Vec::new();
+    for queues in [&QUEUES[..1], &QUEUES[1..2], &QUEUES[1..], &QUEUES] {
+        for client in [0, 2] {
+            let mut cluster =
+                Cluster::with_relay(|node, name| if node == 0 { quorum(name) } else { Queue::durable(name) });
+            cluster.nodes[0].ctl(&["transfer_leadership", "ping", &name(0)]);
+            let before = [0, 1, 2].map(|node| cluster.nodes[node].process().anonymous_bytes());
+            commit_together(&[cluster.nodes[client].address()], queues, MIB as usize);
+            let taken = [0, 1, 2].map(|node| {
+                cluster.nodes[node].process().peak_anonymous_bytes().saturating_sub(before[node]) >> 20
+            });
+            println!("{queues:?} {client} {taken:?}");
+            all.extend(taken);
+        }
+    }
+    assert!(all.iter().all(|mib| *mib <= 4 * MIB), "{all:?}");
+}

@@ -4,7 +4,9 @@ use posthouse_testkit::{FieldValue, Options, Queue, table, text};
 
 use super::Cluster;
 use super::replicated::{await_confirm, publish, quorum};
+use crate::durability::transactions::{QUEUES, Relay};
 use crate::management::eventually;
+use crate::protection::{Vault, alone, contents};
 
 const PROTOCOL_MAX: &str = "POSTHOUSE_PROTOCOL_MAX";
 /// The version of the last release.
@@ -46,4 +48,17 @@ fn node_of_the_last_release_takes_part_and_an_older_one_is_told_the_versions() {
     for process in [&old, &*cluster.nodes[0].process()] {
         eventually(|| process.stderr().contains(apart).then_some(()));
     }
+}
+
+#[test]
+fn commits_and_backups_reach_a_node_that_takes_no_bytes_beside_json() {
+    let cluster = Cluster::start_nodes(3, |node, it| if node == 2 { it.set(PROTOCOL_MAX, "9") } else { it });
+    contents::fill(&cluster.nodes);
+    for node in [0, 2] {
+        let vault = Vault::new();
+        cluster.nodes[node].ctl(&["backup", &vault.target()]);
+        contents::check(&vault.restored(alone(), &[]));
+    }
+    (0..3).for_each(|node| _ = cluster.nodes[node].peer().declare(1, &Queue::durable(QUEUES[node])));
+    Relay::run(&[0, 1, 2].map(|node| cluster.nodes[node].address()), 100, |_| {});
 }

@@ -97,8 +97,11 @@ pub fn definition_record(input: &[u8]) {
 
 /// Reads a request of another node or its answer, in the present protocol and in protocol 8.
 pub fn request(input: &[u8]) {
-    rewritten(input, |bytes| serde_json::to_vec(&serde_json::from_slice::<Request>(bytes).ok()?).ok());
-    rewritten(input, |bytes| format::write_answer(format::read_answer(bytes)));
+    rewritten(input, |bytes| {
+        let frame = Request::read(Bytes::copy_from_slice(bytes)).ok()?.into_frame(true).ok()?;
+        Some([&frame.body[..], &frame.rest.concat()].concat())
+    });
+    rewritten(input, |bytes| format::write_answer(format::read_answer(Bytes::copy_from_slice(bytes)), true));
     if let Some(request) = protocol_8::requests::decode(input) {
         let frame = protocol_8::requests::encode(&request);
         assert!(frame.is_some_and(|frame| protocol_8::requests::decode(&frame.body).is_some()));

@@ -17,6 +17,7 @@ use tokio::time::sleep;
 use crate::admin::all_nodes::SignOfLife;
 use crate::admin::{AdminError, Result, find_vhost};
 use crate::broker::Broker;
+pub use crate::cluster::requests::attached::Attached;
 pub use crate::cluster::requests::format::CallError;
 use crate::cluster::requests::format::{Output, Request, decode};
 use crate::cluster::requests::{BACKOFF, Requests};
@@ -42,7 +43,8 @@ pub(crate) const SUCCESSOR_TIME: Duration = Duration::from_millis(200);
 /// The output of a command, or why there is none.
 pub type CallResult<T> = std::result::Result<T, CallError>;
 
-/// A command for a node, which has a [handler](Broker::serve_command) for it.
+/// A command for a node, which has a [handler](Broker::serve_command) for it. It and its output may have
+/// [`Attached`] bytes.
 pub trait Command: Serialize + DeserializeOwned + Send + 'static {
     /// Its name between nodes.
     const NAME: &str;

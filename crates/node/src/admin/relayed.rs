@@ -5,7 +5,6 @@ use std::sync::Arc;
 use posthouse_model::name::Name;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::value::to_raw_value;
 use tokio::runtime::Handle;
 
 use super::links::{ListLinks, RestartLink};
@@ -49,7 +48,7 @@ use crate::cluster::remote::AwaitArrival;
 use crate::cluster::remote::buffering::HasBuffered;
 use crate::cluster::remote::capacity::{AwaitRoom, MeasureRoom};
 use crate::cluster::remote::mqtt_clients::TakeMqttClients;
-use crate::cluster::requests::format::Request;
+use crate::cluster::requests::format::{Output, Request};
 use crate::cluster::requests::{Requests, Transport};
 use crate::commit::Order;
 use crate::log::relaying::LogRequest;
@@ -191,8 +190,8 @@ impl Broker {
         let handler = move |mut request: Request| {
             let broker = broker.upgrade().ok_or(CallError::Unsupported)?;
             // The text is freed before the command waits for anything.
-            let command = serde_json::from_str(std::mem::take(&mut request.arguments).get())?;
-            Ok(to_raw_value(&run(&broker, command, &request)?)?)
+            let command = std::mem::take(&mut request.arguments).decode()?;
+            Ok(Output::of(&run(&broker, command, &request)?)?)
         };
         requests.register(name, Arc::new(handler));
     }

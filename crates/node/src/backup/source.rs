@@ -10,8 +10,6 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use posthouse_backup::manifest::Kind;
 use posthouse_backup::{Digest, Error, PIECE_BYTES, Result};
 use posthouse_model::ids::QueueId;
@@ -20,7 +18,7 @@ use posthouse_storage::engine::{Image, OWN_NOTES, Part, Storage};
 use posthouse_storage::segment::SegmentId;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::relay::Command;
+use crate::admin::relay::{Attached, Command};
 use crate::broker::Broker;
 use crate::cluster::replicated::{GroupId, lanes};
 use crate::database::{DEFAULT, DEFAULT_FILE, group_of};
@@ -83,8 +81,7 @@ pub(super) enum Answer {
     Offered(Offer),
     Ended(Ended),
     Hashed(Vec<Digest>),
-    /// In Base64.
-    Read(String),
+    Read(Attached),
 }
 
 /// What a node has.
@@ -198,7 +195,7 @@ impl Source {
             Step::Read(kind, piece) => {
                 let mut bytes = Vec::new();
                 session.read(kind, piece, &mut bytes)?;
-                return Ok(Answer::Read(STANDARD.encode(bytes)));
+                return Ok(Answer::Read(Attached(bytes.into())));
             }
             Step::Forget(Kind::Segment(file)) => session.image()?.0.release(SegmentId(file)),
             Step::Forget(_) | Step::Hold => {}

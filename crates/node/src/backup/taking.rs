@@ -10,8 +10,6 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use posthouse_backup::manifest::{File, Kind, Manifest, NodeImage};
 use posthouse_backup::target::Target;
 use posthouse_backup::{Digest, Error, PIECE_BYTES, Repository, Result, Upload, yield_to_clients};
@@ -286,8 +284,9 @@ impl Job {
             let read = self.backups.source.read(&self.backup(), kind, piece, out);
             return read.map_err(|problem| Error(format!("node {node}: {problem}")));
         }
-        let Answer::Read(text) = self.ask(node, Step::Read(kind, piece))? else { return Err(unexpected()) };
-        STANDARD.decode_vec(text, out).map_err(|_| unexpected())
+        let Answer::Read(bytes) = self.ask(node, Step::Read(kind, piece))? else { return Err(unexpected()) };
+        out.extend_from_slice(&bytes.0);
+        Ok(())
     }
 }
 

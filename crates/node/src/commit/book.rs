@@ -7,7 +7,8 @@ use bytes::Bytes;
 use posthouse_model::sync::Mutex;
 use posthouse_queue::notes::Note;
 
-use super::{CommitId, Head, Part};
+use super::{CommitId, Head, Part, Place};
+use crate::cluster::requests::attached::{self, Encoded};
 use crate::random::Random;
 
 const KEY: &[u8] = b"commit";
@@ -51,34 +52,59 @@ pub(super) struct Overdue {
     pub(super) age: Duration,
 }
 
-/// Returns the note of a commit; without a head, the one that deletes it.
-pub(super) fn note(id: CommitId, head: Option<&Head>, part: Option<&Part>) -> Note {
-    // Nothing in them can fail to be written.
-    let mut value = head.and_then(|head| serde_json::to_vec(head).ok()).unwrap_or_default();
-    if let Some(part) = part {
-        value.push(b'\n');
+pub(super) fn key_of(id: CommitId) -> Vec<u8> {
+    [KEY, &id.to_le_bytes()].concat()
+}
+
+pub(super) fn read_key(key: &[u8]) -> Option<CommitId> {
+    key.strip_prefix(KEY)?.try_into().ok().map(CommitId::from_le_bytes)
+}
+
+/// Returns the value of a note without a part.
+pub(super) fn write_head(head: &Head) -> Vec<u8> {
+    // Nothing in a head or a part can fail to be written.
+    serde_json::to_vec(head).unwrap_or_default()
+}
+
+/// Returns the value of a prepared part's note. An earlier release can read it unless it `attaches` the records.
+pub(super) fn write_part(decider: Place, part: &Part, attaches: bool) -> Vec<u8> {
+    let mut value = write_head(&Head::Prepared { decider });
+    value.push(b'\n');
+    if attaches {
+        let part = Encoded::of(part).unwrap_or_default();
+        value.extend_from_slice(part.json().as_bytes());
+        part.put_attached(&mut value);
+    } else {
         let _ = serde_json::to_writer(&mut value, part);
     }
-    Note { key: [KEY, &id.to_le_bytes()].concat(), value }
+    value
 }
 
 pub(super) fn read_head(value: &[u8]) -> Option<Head> {
     serde_json::from_slice(value.split(|byte| *byte == b'\n').next()?).ok()
 }
 
-pub(super) fn read_part(value: &[u8]) -> Option<Part> {
-    serde_json::from_slice(value.splitn(2, |byte| *byte == b'\n').nth(1)?).ok()
+/// The records of the result share the bytes of `value`.
+pub(super) fn read_part(value: &Bytes) -> Option<Part> {
+    let (json, records) = attached::split(value.slice(memchr::memchr(b'\n', value)? + 1..)).ok()?;
+    attached::decode(&json, records).ok()
 }
 
 impl Book {
     /// Applies a note of the place. Notes of other kinds are ignored.
     pub(crate) fn apply(&self, key: &[u8], value: &[u8]) {
-        let Some(Ok(id)) = key.strip_prefix(KEY).map(<[u8; 8]>::try_from) else { return };
-        let (id, now) = (CommitId::from_le_bytes(id), Instant::now());
+        if let Some(id) = read_key(key) {
+            self.set(id, Bytes::copy_from_slice(value));
+        }
+    }
+
+    /// Keeps the value of a commit's note. An empty one deletes it.
+    pub(super) fn set(&self, id: CommitId, value: Bytes) {
+        let now = Instant::now();
         if value.is_empty() {
             self.0.lock().notes.remove(&id);
         } else {
-            let entry = Entry { value: Bytes::copy_from_slice(value), since: now, swept_at: now };
+            let entry = Entry { value, since: now, swept_at: now };
             self.0.lock().notes.insert(id, entry);
         }
     }
@@ -92,7 +118,7 @@ impl Book {
     /// Returns the notes for a checkpoint or snapshot.
     pub(crate) fn notes(&self) -> Vec<Note> {
         let values = self.values().into_iter();
-        values.map(|(id, value)| Note { value: value.to_vec(), ..note(id, None, None) }).collect()
+        values.map(|(id, value)| Note { key: key_of(id), value: value.to_vec() }).collect()
     }
 
     /// The values of all notes.
@@ -151,13 +177,13 @@ impl Book {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commit::{Batch, Place};
+    use crate::commit::Batch;
 
     #[test]
     fn notes_are_stable() {
         let batch = Batch { queues: vec![7], replies_in: None, is_numbered: false, records: Bytes::new() };
         let part = Part { batches: vec![batch], removals: vec![(8, vec![(1, 2)])] };
-        let prepared = note(258, Some(&Head::Prepared { decider: Place::Group(3) }), Some(&part));
+        let prepared = Note { key: key_of(258), value: write_part(Place::Group(3), &part, false) };
         assert_eq!(prepared.key, b"commit\x02\x01\0\0\0\0\0\0");
         let expected = concat!(
             r#"{"prepared":{"decider":{"group":3}}}"#,
@@ -166,24 +192,29 @@ mod tests {
             r#""removals":[[8,[[1,2]]]]}"#
         );
         assert_eq!(String::from_utf8_lossy(&prepared.value), expected);
-        assert_eq!(read_part(&prepared.value).unwrap().removals, part.removals);
+        let attaching = write_part(Place::Group(3), &part, true);
+        let expected = expected.replace(r#""""#, r#"{"$bytes":0}"#) + "\0\x01\0\0\0\0\0\0\0";
+        assert_eq!(attaching, expected.as_bytes());
+        for value in [prepared.value.clone(), attaching] {
+            assert_eq!(read_part(&value.into()).unwrap().removals, part.removals);
+        }
         let head = Head::Committed { coordinator: Place::Node(1), others: vec![Place::Node(2)] };
-        let committed = note(1, Some(&head), None);
+        let committed = Note { key: key_of(1), value: write_head(&head) };
         assert_eq!(committed.value, br#"{"committed":{"coordinator":{"node":1},"others":[{"node":2}]}}"#);
 
         let book = Book::default();
         let notes = [committed.clone(), prepared.clone(), Note { key: b"bounds".to_vec(), value: vec![1] }];
         book.restore(notes.iter().map(|note| (&note.key[..], &note.value[..])));
         assert_eq!(book.notes(), [committed.clone(), prepared.clone()]);
-        book.apply(&prepared.key, &note(258, None, None).value);
+        book.apply(&prepared.key, &[]);
         assert_eq!(book.notes(), [committed]);
     }
 
     #[test]
     fn note_is_not_overdue_while_it_is_being_recorded() {
         let (book, head) = (Book::default(), Head::Committed { coordinator: Place::Node(1), others: vec![] });
-        let (turn, Note { key, value }) = (book.turn(7), note(7, Some(&head), None));
-        book.apply(&key, &value);
+        let turn = book.turn(7);
+        book.set(7, write_head(&head).into());
         book.0.lock().notes.values_mut().for_each(|entry| entry.swept_at -= PATIENCE);
         assert!(book.overdue().is_empty() && book.turn(7).is_none());
         drop(turn);

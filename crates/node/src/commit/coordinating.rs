@@ -300,7 +300,7 @@ async fn has_majority(broker: &Broker) -> bool {
 pub(super) fn request_of(place: Place, step: Step) -> CallResult<Request> {
     let request = request(&Order { place, step })?;
     let group = if let Place::Group(group) = place { group } else { 0 };
-    Ok(Request { group, is_bulky: request.arguments.get().len() > BULKY_BYTES, ..request })
+    Ok(Request { group, is_bulky: request.arguments.bytes() > BULKY_BYTES, ..request })
 }
 
 async fn call(broker: &Broker, place: Place, step: Step) -> CallResult<Answer> {

@@ -22,8 +22,9 @@
 //! * Each step can be repeated. An answer that rests on the absence of a note is given after a record of the place is
 //!   applied, which a deposed leader cannot achieve.
 //!
-//! The steps are one command, in JSON. A note has the key `"commit" | id u64`, little-endian. Its value is a [`Head`]
-//! in JSON, and for a prepared part a line feed and the [`Part`].
+//! The steps are one command. A note has the key `"commit" | id u64`, little-endian. Its value is a [`Head`]
+//! in JSON, and for a prepared part a line feed and the [`Part`] with its records
+//! [attached](crate::cluster::requests::attached).
 
 pub(crate) mod book;
 pub(crate) mod coordinating;
@@ -32,9 +33,6 @@ pub(crate) mod own;
 mod serving;
 pub(crate) mod sweeping;
 
-use base64::Engine;
-use base64::display::Base64Display;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use posthouse_cluster::lanes::Messages;
 use posthouse_model::ids::{QueueId, Seq};
@@ -42,6 +40,8 @@ use posthouse_model::message::chunk::Records;
 use posthouse_model::name::Name;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::cluster::requests::attached::Attached;
 
 /// Identifies one attempt to commit. The deciding place draws it at random.
 type CommitId = u64;
@@ -163,13 +163,13 @@ impl Part {
 }
 
 fn write_records<S: Serializer>(records: &Bytes, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_str(&Base64Display::new(records, &STANDARD))
+    Attached(records.clone()).serialize(to)
 }
 
 fn read_records<'a, D: Deserializer<'a>>(from: D) -> Result<Bytes, D::Error> {
-    let records = STANDARD.decode(String::deserialize(from)?).map_err(D::Error::custom)?;
+    let Attached(records) = Attached::deserialize(from)?;
     match Records::new(&records).map(|record| record.len()).sum::<usize>() == records.len() {
-        true => Ok(records.into()),
+        true => Ok(records),
         false => Err(D::Error::custom("expected complete records")),
     }
 }
@@ -182,5 +182,5 @@ pub(crate) fn fuzz(input: &[u8]) {
     {
         std::hint::black_box(part.messages());
     }
-    std::hint::black_box((book::read_head(input), book::read_part(input)));
+    std::hint::black_box((book::read_head(input), book::read_part(&Bytes::copy_from_slice(input))));
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use posthouse_cluster::lanes::Messages;
+use posthouse_cluster::peers::SELF_HEALING;
 use posthouse_model::fail_points;
 use posthouse_model::ids::QueueId;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::retries::Requeue;
-use posthouse_queue::notes::Note;
 use posthouse_storage::engine::OWN_NOTES;
 use tracing::error;
 
@@ -109,7 +109,7 @@ impl Order {
             Step::Await { .. } => Ok(Answer::Done),
             // Nothing depends on it, so it goes to the disk with whatever comes next.
             Step::Forget { id } => {
-                leader.record(Collected::default(), |_| Ok(book::note(id, None, None))).map(|()| Answer::Done)
+                leader.record(id, Collected::default(), |_| Ok(Vec::new())).map(|()| Answer::Done)
             }
         };
         match outcome {
@@ -206,15 +206,21 @@ impl<'a> Leader<'a> {
         self.group.map_or(0, |led| led.group.get())
     }
 
+    /// Whether no node can have an earlier release.
+    fn are_all_current(&self) -> bool {
+        self.broker.membership().map_or(!self.broker.is_in_cluster(), |nodes| nodes.all_speak(SELF_HEALING))
+    }
+
     fn prepare(&mut self, id: CommitId, decider: Place, mut part: Part) -> Result<Answer, Halt> {
         let (broker, commits, group) = (self.broker, self.commits, self.number());
         let Admitted { capacity, removals, .. } = self.admit(&part)?;
-        self.record(Collected::default(), |effects| {
+        let attaches = self.are_all_current();
+        self.record(id, Collected::default(), |effects| {
             // After a restart, new messages could have the numbers of transient ones.
             part.removals = seize_all(broker, &removals, effects)?;
-            let note = book::note(id, Some(&Head::Prepared { decider }), Some(&part));
+            let note = book::write_part(decider, &part, attaches);
             drop(part);
-            let charge = broker.memory().charge(Purpose::Commits, note.value.len());
+            let charge = broker.memory().charge(Purpose::Commits, note.len());
             commits.put_claim(
                 group,
                 id,
@@ -239,10 +245,10 @@ impl<'a> Leader<'a> {
         let Admitted { mut messages, collected, capacity, removals } = self.admit(&part)?;
         drop(part);
         free_records(&mut messages);
-        self.record(collected, |effects| {
+        self.record(id, collected, |effects| {
             seize_all(broker, &removals, effects)?;
             remove_all(broker, removals, effects);
-            Ok(book::note(id, Some(head), None))
+            Ok(book::write_head(head))
         })?;
         drop(capacity);
         self.entrance.note_buffered(&messages);
@@ -262,13 +268,13 @@ impl<'a> Leader<'a> {
         let (collected, _) = self.entrance.collect(&messages);
         free_records(&mut messages);
         let mut claim = Claim::default();
-        self.record(collected, |effects| {
+        self.record(id, collected, |effects| {
             claim = commits.take_claim(group, id);
             match is_committed {
                 true => remove_all(broker, std::mem::take(&mut claim.seized), effects),
                 false => give_all_back(broker, &claim.seized, effects),
             }
-            Ok(book::note(id, None, None))
+            Ok(Vec::new())
         })?;
         drop(claim);
         self.entrance.note_buffered(&messages);
@@ -279,7 +285,7 @@ impl<'a> Leader<'a> {
 
     /// Deletes a note that is not there, to learn that no other leader has recorded one.
     fn erase(&mut self, id: CommitId) -> Result<(), Halt> {
-        self.record(Collected::default(), |_| Ok(book::note(id, None, None)))?;
+        self.record(id, Collected::default(), |_| Ok(Vec::new()))?;
         self.until_safe()
     }
 
@@ -307,24 +313,27 @@ impl<'a> Leader<'a> {
         Ok(Admitted { messages, collected, capacity, removals })
     }
 
-    /// Records messages, a change and its note at once, if this node still leads.
+    /// Records messages, a change and the value that this returns for the note at once, if this node still leads.
     fn record(
         &mut self,
+        id: CommitId,
         messages: Collected,
-        change: impl FnOnce(&mut Effects<'static>) -> Result<Note, Halt>,
+        change: impl FnOnce(&mut Effects<'static>) -> Result<Vec<u8>, Halt>,
     ) -> Result<(), Halt> {
         let (led, book) = (self.group, self.book);
         let group = led.map(|led| led.group);
-        self.entrance.publisher().enqueue_with(messages, group, |effects| {
+        self.entrance.publisher().enqueue_with(messages, group, |effects, recorder| {
             if led.is_some_and(Led::has_ended) {
                 return Err(Halt::Deposed);
             }
-            let note = change(effects)?;
+            let (value, notes) = (change(effects)?, group.map_or(OWN_NOTES, lanes::queue_of));
+            if let Some(recorder) = recorder {
+                recorder.record(group, |stage| _ = stage.note(notes, &book::key_of(id), &value));
+            }
             // The book of a group follows its entries.
             if group.is_none() {
-                book.apply(&note.key, &note.value);
+                book.set(id, value.into());
             }
-            effects.noted((group, group.map_or(OWN_NOTES, lanes::queue_of)), [note]);
             Ok(())
         })
     }

@@ -289,7 +289,7 @@ impl<W> Committer<'_, W> {
     fn enter(&mut self, messages: Collected, settling: &Settling) -> Result<(), CommitError> {
         let (publisher, services) =
             (self.publishing.get(self.client).publisher(), self.client.broker.services());
-        publisher.enqueue_with(messages, None, |effects| {
+        publisher.enqueue_with(messages, None, |effects, _| {
             // A client of another node may have had them before, and a conversion copies them.
             let is_lost = |(queue, ranges): (&Arc<QueueHandle>, &Ranges)| {
                 let state = queue.lock();

@@ -11,8 +11,6 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use posthouse_backup::Error;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
@@ -22,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::source::{failed, offer};
 use super::{identity, store_identity};
-use crate::admin::relay::{Command, Reply};
+use crate::admin::relay::{Attached, Command, Reply};
 use crate::broker::Broker;
 use crate::workers::Workers;
 use protocol::{Answer, Ask, Description, Fault, Moment, Outcome, Step};
@@ -40,8 +38,7 @@ const SPILL_PAUSE: u32 = 3;
 
 impl Command for Ask {
     const NAME: &str = "feed_standby";
-    /// The bytes are in Base64.
-    type Output = (Outcome, String);
+    type Output = (Outcome, Attached);
 }
 
 /// Has a node drop the feeds of the standbys with this name.
@@ -105,7 +102,7 @@ impl Feeds {
             let (own, forgetting) = (feeds.clone(), feeds.clone());
             broker.serve_command(move |broker, ask: Ask| {
                 let mut bytes = Vec::new();
-                Ok((own.take_step(broker, ask, &mut bytes), STANDARD.encode(bytes)))
+                Ok((own.take_step(broker, ask, &mut bytes), Attached(bytes.into())))
             });
             broker.serve_command(move |_, Forget(name)| Ok(forgetting.forget_here(&name)));
         }
@@ -118,11 +115,9 @@ impl Feeds {
             let mut bytes = Vec::new();
             return Reply::ready(protocol::encode(&self.take_step(broker, ask, &mut bytes), &bytes));
         };
-        broker.call_within(node, &ask, ask.step.patience()).map(|answer| {
-            let answer = answer.map_err(failed).and_then(|(outcome, text)| {
-                Ok(protocol::encode(&outcome, &STANDARD.decode(text).map_err(failed)?))
-            });
-            answer.unwrap_or_else(|problem| protocol::encode(&Err(problem.into()), &[]))
+        broker.call_within(node, &ask, ask.step.patience()).map(|answer| match answer {
+            Ok((outcome, Attached(bytes))) => protocol::encode(&outcome, &bytes),
+            Err(problem) => protocol::encode(&Err(failed(problem).into()), &[]),
         })
     }
 

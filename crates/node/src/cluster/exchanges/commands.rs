@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use posthouse_model::message::props::HeaderView;
 use posthouse_queue::admission::deduplication_window::shared::SafeValue;
 use serde::{Deserialize, Serialize};
 
 use super::arbiter::{ClaimId, Keys};
-use crate::admin::relay::Command;
+use crate::admin::relay::{Attached, Command};
 use crate::publish::route_bytes;
 use crate::vhost::recent_history::{Publication, Rank, Recorded};
 
@@ -89,14 +88,14 @@ pub(super) struct Contents {
     messages: Vec<Message>,
 }
 
-/// A message of a history, with header and body in Base64.
+/// A message of a history.
 #[derive(Serialize, Deserialize)]
 struct Message {
     rank: Rank,
     exchange: String,
     key: String,
-    header: String,
-    body: String,
+    header: Attached,
+    body: Attached,
     is_persistent: bool,
 }
 
@@ -139,14 +138,14 @@ impl Message {
             rank: recorded.rank,
             exchange: String::from_utf8_lossy(exchange).into_owned(),
             key: String::from_utf8_lossy(key).into_owned(),
-            header: STANDARD.encode(record.header()),
-            body: STANDARD.encode(record.body()),
+            header: Attached(Bytes::copy_from_slice(record.header())),
+            body: Attached(Bytes::copy_from_slice(record.body())),
             is_persistent: record.persistent(),
         })
     }
 
     fn decode(&self) -> Option<Recorded> {
-        let (header, body) = (&STANDARD.decode(&self.header).ok()?, &STANDARD.decode(&self.body).ok()?);
+        let (header, body) = (&self.header.0[..], &self.body.0[..]);
         HeaderView::parse(header).ok().filter(|header| header.body_size() == body.len() as u64)?;
         let route = &route_bytes(&self.exchange, &self.key);
         let message = Publication { route, is_persistent: self.is_persistent, header, body }.to_kept();

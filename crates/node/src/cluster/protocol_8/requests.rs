@@ -34,7 +34,7 @@ const NAMES: [&str; 13] = [
 
 /// Returns the frame for a request, if version 8 has a form of its own for it.
 pub(crate) fn encode(Request { name, arguments, .. }: &Request) -> Option<Frame> {
-    let body = match arguments.get() {
+    let body = match arguments.json() {
         _ if !NAMES.contains(&name.as_str()) => return None,
         "null" => format!(r#""{name}""#),
         arguments => format!(r#"{{"{name}":{arguments}}}"#),
@@ -52,7 +52,7 @@ pub(crate) fn decode(body: &[u8]) -> Option<Request> {
 }
 
 pub(crate) fn write_answer(result: Result<Output, CallError>) -> Option<Bytes> {
-    Some(result.ok()?.get().to_owned().into())
+    Some(result.ok()?.json().to_owned().into())
 }
 
 pub(crate) fn read_answer(answer: &[u8]) -> Result<Output, CallError> {

@@ -1,18 +1,19 @@
-//! Requests and answers between nodes, which are JSON, and the reasons why a request fails.
+//! Requests and answers between nodes, which are JSON with [bytes beside it](attached), and why a request fails.
 //!
 //! ```text
-//! request  {"name": NAME, "queue": [VHOST, QUEUE] | null, "group": NUMBER, "arguments": ...}
+//! request  {"name": NAME, "queue": [VHOST, QUEUE] | null, "group": NUMBER, "takes_bytes": BOOLEAN, "arguments": ...}
 //! answer   {"done": ...} | "not_leader" | "busy" | {"blocked": REASON} | {"failed": REASON}
 //! ```
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use posthouse_cluster::link::{Frame, kind};
 use posthouse_cluster::peers::AskError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
+
+use super::attached::{self, Encoded};
 
 /// Why another node has given no result.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -74,8 +75,10 @@ pub(crate) struct Request {
     /// The replication group that the command may have to wait for, or 0.
     #[serde(default)]
     pub(crate) group: u16,
-    /// Shared with the handler if the request is for this node. It may have many megabytes.
-    pub(crate) arguments: Arc<Box<RawValue>>,
+    /// Whether the answer may have bytes beside its JSON. Nodes up to version 9 of the links do not say so.
+    #[serde(default)]
+    pub(crate) takes_bytes: bool,
+    pub(crate) arguments: Encoded,
     /// Whether it or its answer may be large, and must keep off the connection of the heartbeats.
     #[serde(skip)]
     pub(crate) is_bulky: bool,
@@ -83,17 +86,38 @@ pub(crate) struct Request {
 
 impl Request {
     pub(crate) fn new(name: &str, arguments: &impl Serialize) -> Result<Self, CallError> {
-        let arguments = Arc::new(serde_json::value::to_raw_value(arguments)?);
-        Ok(Self { name: name.to_owned(), queue: None, group: 0, arguments, is_bulky: true })
+        let (name, arguments) = (name.to_owned(), Encoded::of(arguments)?);
+        Ok(Self { name, queue: None, group: 0, takes_bytes: false, arguments, is_bulky: true })
+    }
+
+    /// Returns its frame for a node that `takes_bytes` beside JSON, or does not.
+    pub(crate) fn into_frame(mut self, takes_bytes: bool) -> Result<Frame, CallError> {
+        self.takes_bytes = takes_bytes;
+        if !takes_bytes {
+            self.arguments = self.arguments.inlined()?;
+        }
+        // Without room for the rest, the last brace would copy the arguments again.
+        let mut body = Vec::with_capacity(self.arguments.json().len() + 1024);
+        serde_json::to_writer(&mut body, &self)?;
+        self.arguments.put_lengths(&mut body);
+        Ok(Frame { kind: kind::RELAY, body: body.into(), rest: self.arguments.attached, ..Frame::default() })
+    }
+
+    /// Reads the body of a frame that has arrived.
+    pub(crate) fn read(body: Bytes) -> Result<Self, CallError> {
+        let (json, attached) = attached::split(body)?;
+        let mut request: Self = serde_json::from_slice(&json)?;
+        request.arguments.attached = attached;
+        Ok(request)
     }
 }
 
 /// The result of a command.
-pub(crate) type Output = Box<RawValue>;
+pub(crate) type Output = Encoded;
 
 /// Gives an output its type.
 pub(crate) fn decode<T: DeserializeOwned>(output: Result<Output, CallError>) -> Result<T, CallError> {
-    Ok(serde_json::from_str(output?.get())?)
+    Ok(output?.decode()?)
 }
 
 #[derive(Serialize, Deserialize)]
@@ -107,21 +131,30 @@ enum Answer {
 }
 
 /// Returns `None` for a request that stays unanswered.
-pub(crate) fn write_answer(result: Result<Output, CallError>) -> Option<Bytes> {
+pub(crate) fn write_answer(result: Result<Output, CallError>, takes_bytes: bool) -> Option<Bytes> {
     let answer = match result {
-        Ok(output) => Answer::Done(output),
+        Ok(output) if takes_bytes => Answer::Done(output),
+        Ok(output) => Answer::Done(output.inlined().ok()?),
         Err(CallError::Unsupported) => return None,
         Err(CallError::NotLeader) => Answer::NotLeader,
         Err(CallError::Busy) => Answer::Busy,
         Err(CallError::Blocked(reason)) => Answer::Blocked(reason),
         Err(error) => Answer::Failed(error.to_string()),
     };
-    serde_json::to_vec(&answer).ok().map(Bytes::from)
+    let mut bytes = serde_json::to_vec(&answer).ok()?;
+    if let Answer::Done(output) = answer {
+        output.put_attached(&mut bytes);
+    }
+    Some(bytes.into())
 }
 
-pub(crate) fn read_answer(answer: &[u8]) -> Result<Output, CallError> {
-    match serde_json::from_slice(answer)? {
-        Answer::Done(output) => Ok(output),
+pub(crate) fn read_answer(answer: Bytes) -> Result<Output, CallError> {
+    let (json, attached) = attached::split(answer)?;
+    match serde_json::from_slice(&json)? {
+        Answer::Done(mut output) => {
+            output.attached = attached;
+            Ok(output)
+        }
         Answer::NotLeader => Err(CallError::NotLeader),
         Answer::Busy => Err(CallError::Busy),
         Answer::Blocked(reason) => Err(CallError::Blocked(reason)),

@@ -4,6 +4,7 @@
 //! on threads that no client needs, and tells further callers to come back. If it kept their requests, they would fill
 //! the link, and hold up the heartbeats behind them.
 
+pub(crate) mod attached;
 pub(crate) mod format;
 
 use std::collections::HashMap;
@@ -16,7 +17,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use posthouse_cluster::link::{Frame, Purpose, kind};
-use posthouse_cluster::peers::ONE_PATH;
+use posthouse_cluster::peers::{ONE_PATH, SELF_HEALING};
 use posthouse_model::backoff::Backoff;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, RwLock};
@@ -146,23 +147,14 @@ impl Requests {
                 &self.transport.send(node, Purpose::Control, frame).await?,
             );
         }
-        // Without room for the rest, the last brace would copy the arguments again.
-        let mut body = Vec::with_capacity(request.arguments.get().len() + 1024);
-        serde_json::to_writer(&mut body, request)?;
-        let body = Bytes::from(body);
-        let send = |purpose| {
-            self.transport.send(
-                node,
-                purpose,
-                Frame { kind: kind::RELAY, body: body.clone(), ..Frame::default() },
-            )
-        };
+        let frame = request.clone().into_frame(self.transport.may_speak(node, SELF_HEALING))?;
+        let send = |purpose| self.transport.send(node, purpose, frame.clone());
         let answer = match send(if request.is_bulky { Purpose::Copy } else { Purpose::Control }).await {
             // A node counts as online before all of its connections are open.
             Err(CallError::Unreachable) if request.is_bulky => send(Purpose::Control).await,
             answer => answer,
         };
-        format::read_answer(&answer?)
+        format::read_answer(answer?)
     }
 
     /// Serves another node's request. Returns the answer; `None` for an unknown command.
@@ -172,9 +164,9 @@ impl Requests {
             let result = self.call(&self.own, &request, protocol_8::requests::PATIENCE).await;
             return protocol_8::requests::write_answer(result);
         }
-        let request = serde_json::from_slice(&frame.body).ok()?;
-        drop(frame);
-        format::write_answer(self.run(request).await)
+        let request = Request::read(frame.body).ok()?;
+        let takes_bytes = request.takes_bytes;
+        format::write_answer(self.run(request).await, takes_bytes)
     }
 
     async fn run(&self, request: Request) -> Result<Output, CallError> {

@@ -157,7 +157,7 @@ impl Publisher {
         &mut self,
         Collected(mut slots): Collected,
         group: Option<GroupId>,
-        change: impl FnOnce(&mut Effects<'static>) -> Result<T, E>,
+        change: impl FnOnce(&mut Effects<'static>, Option<&mut Recorder<'_>>) -> Result<T, E>,
     ) -> Result<T, E> {
         let (broker, mut enqueuer) = (self.broker.clone(), self.take_enqueuer());
         let services = broker.services();
@@ -166,7 +166,7 @@ impl Publisher {
         // A checkpoint with some of a session's acknowledgements only makes the others come again.
         let is_delicate = !slots.is_empty() || self.role != Role::Session;
         let enter = |mut recorder: Option<&mut Recorder<'_>>| {
-            let result = change(&mut enqueuer.effects);
+            let result = change(&mut enqueuer.effects, recorder.as_deref_mut());
             if result.is_err() {
                 slots.clear();
             }

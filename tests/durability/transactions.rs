@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use posthouse_model::sync::Mutex;
 use posthouse_testkit::calls::persistent;
-use posthouse_testkit::{Broker, Handshake, Method, Options, Peer, Publish, Queue, expect_method};
+use posthouse_testkit::{Broker, Consume, Handshake, Method, Options, Peer, Publish, Queue, expect_method};
 
 use crate::management::eventually;
 
@@ -69,6 +69,20 @@ fn read(body: &str) -> (usize, u64) {
     (words.next().unwrap().parse().unwrap(), words.next().unwrap().parse().unwrap())
 }
 
+/// Takes the tokens or lines that a queue has now, without a round trip for each.
+fn take_ready(peer: &mut Peer, queue: &str) -> Vec<(usize, u64)> {
+    let (ready, _) = peer.counts(1, queue);
+    if ready == 0 {
+        return Vec::new();
+    }
+    peer.prefetch(1, ready.min(u16::MAX.into()) as u16, false);
+    let consumer = peer.consume(1, &Consume::from(queue));
+    let messages: Vec<_> = (0..ready.min(u16::MAX.into())).map(|_| peer.message(1)).collect();
+    peer.cancel(1, &consumer);
+    messages.iter().for_each(|message| peer.ack(1, message.tag));
+    messages.iter().map(|message| read(&message.text())).collect()
+}
+
 impl Relay {
     /// Runs a worker for each address during `faults`, and then checks the queues through the first one.
     pub(crate) fn run(addresses: &[SocketAddr], padding: usize, faults: impl FnOnce(&Self)) {
@@ -93,7 +107,7 @@ impl Relay {
             relay.go_on(addresses);
             faults(&relay);
         });
-        relay.check(relay.address(0));
+        Self::check(relay.address(0), &relay.confirmed());
     }
 
     fn address(&self, worker: usize) -> SocketAddr {
@@ -128,16 +142,20 @@ impl Relay {
         peer.close();
     }
 
-    fn check(&self, address: SocketAddr) {
+    /// The highest hop of each token whose commit is answered by now.
+    pub(crate) fn confirmed(&self) -> Vec<u64> {
+        self.confirmed.iter().map(|hop| hop.load(SeqCst)).collect()
+    }
+
+    /// Empties the queues of a broker, which must have whole commits, and at least the `confirmed` ones.
+    pub(crate) fn check(address: SocketAddr, confirmed: &[u64]) {
         let mut peer = Peer::open(address, &Handshake::default());
         peer.open_channel(1);
         // The parts of a commit whose client is gone may still be on their way.
         let mut collect = |queues: &[&str], count: usize| {
             let mut found = Vec::new();
             eventually(|| {
-                queues
-                    .iter()
-                    .for_each(|queue| found.extend(peer.drain(1, queue).iter().map(|body| read(body))));
+                queues.iter().for_each(|queue| found.extend(take_ready(&mut peer, queue)));
                 (found.len() >= count).then_some(())
             });
             found.sort_unstable();
@@ -146,7 +164,7 @@ impl Relay {
         let tokens = collect(&QUEUES[..2], TOKENS);
         assert!(tokens.iter().map(|(token, _)| *token).eq(0..TOKENS), "{tokens:?}");
         for &(token, hop) in &tokens {
-            assert!(hop >= self.confirmed[token].load(SeqCst), "a commit of token {token} is lost");
+            assert!(hop >= confirmed[token], "a commit of token {token} is lost");
         }
         let mut surplus = BTreeMap::<_, i32>::new();
         let lines = tokens.iter().flat_map(|&(token, last)| (1..=last).map(move |hop| (token, hop)));

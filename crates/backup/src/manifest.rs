@@ -4,7 +4,7 @@
 //! {"format":1, "sha256":"of the bytes of the next value, in hexadecimal", "backup":{
 //!   "id":"20261229T210813.042Z", "broker":"7c1e...", "version":"0.1.0", "began_ms":..., "ended_ms":...,
 //!   "key":null, "keys":[], "missing":[], "written_bytes":...,
-//!   "images":[{"node":"rabbit@a", "homes":[1], "groups":[1, 2], "audit_head":null,
+//!   "images":[{"node":"rabbit@a", "homes":[1], "groups":[1, 2], "audit_head":null, "cutoff":96,
 //!              "files":[{"kind":"states", "pieces":[{"name":"9f86...", "bytes":812}]},
 //!                       {"kind":{"segment":7}, "pieces":[...]}, ...]}]}}
 //! ```
@@ -54,6 +54,10 @@ pub struct NodeImage {
     pub groups: Vec<u16>,
     /// The head of its audit log.
     pub audit_head: Option<String>,
+    /// The position in its late journal up to which decided transactions count. None if there is no late journal, or
+    /// the backup is of an earlier release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cutoff: Option<u64>,
     /// Its bytes.
     pub files: Vec<File>,
 }

@@ -7,6 +7,7 @@
 
 pub mod address;
 pub mod changes;
+pub mod copies;
 #[cfg(feature = "drivers")]
 mod drivers;
 pub mod error;

@@ -87,6 +87,7 @@ pub(crate) fn files(input: &[u8]) {
         b'h' => as_text(input, program::format),
         b'i' => as_text(input, program::command_line),
         b'j' => program::answer(input),
+        b'R' => storage::trace(input),
         b'k' => storage::log_headers(input),
         b'l' => storage::segment_headers(input),
         b'm' => storage::checkpoint_file(input),

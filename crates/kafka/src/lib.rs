@@ -7,6 +7,7 @@ mod api;
 pub mod batch;
 mod code;
 pub mod convert;
+pub mod copies;
 pub mod groups;
 pub mod header;
 mod reader;

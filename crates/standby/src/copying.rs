@@ -178,6 +178,7 @@ fn source_of(
         image,
         has_database: offer.has_database,
         position: 0,
+        cutoff: None,
         as_of_ms: 0,
         is_absent: false,
     })

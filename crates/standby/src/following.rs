@@ -1,6 +1,9 @@
 //! Reads the journals of a copy's nodes in *rounds*. A round cuts all journals, and reads each up to its cut. The next
 //! round begins after that, so its cuts are later on every node. It then applies the removals and the definitions of
 //! the round before: see [`Mirror`](posthouse_storage::engine::Mirror).
+//!
+//! A round that meets transactions cuts twice. Its first cuts are their *cutoffs*, and its second ones have all their
+//! parts.
 
 use std::time::{Duration, Instant};
 
@@ -30,6 +33,8 @@ pub(crate) struct Following {
     /// How far the journal of each present source was read.
     read: Vec<u64>,
     last: Option<Round>,
+    /// The first cuts after the last round, once they are read.
+    cutoffs: Option<Vec<u64>>,
     /// Whether the last two rounds were quiet.
     is_at_the_end: bool,
     /// The numbers that the last copy of the database has at its node and here.
@@ -52,7 +57,7 @@ impl Following {
         let read = present(&copy).map(|source| source.position).collect();
         let (last, is_at_the_end, database, summarized_at) = Default::default();
         let (stored_at, looked_at) = (Instant::now(), Instant::now());
-        Self { copy, read, last, is_at_the_end, database, summarized_at, stored_at, looked_at }
+        Self { copy, read, last, cutoffs: None, is_at_the_end, database, summarized_at, stored_at, looked_at }
     }
 
     /// Goes on from what is applied.
@@ -70,16 +75,38 @@ impl Following {
         let (began, began_ms) = (Instant::now(), now_ms());
         self.is_at_the_end = false;
         self.look_for_absent(site)?;
-        // The primary spends at most a quarter of its time on that.
-        let period = match self.fetch_database(site)? {
-            true if !is_handover => DATABASE_PERIOD.max(4 * began.elapsed()),
-            _ => ROUND_PERIOD,
-        };
         let summarizes = is_handover || self.summarized_at.is_none_or(|at| at.elapsed() >= SUMMARY_PERIOD);
-        let is_quiet = self.read_journals(site, summarizes)? && is_handover;
+        let mut first_reading = None;
+        if self.last.is_some() && self.cutoffs.is_none() {
+            first_reading = Some(self.read_journals(site, summarizes)?);
+            self.cutoffs = Some(self.read.clone());
+        }
+        let copy_began = Instant::now();
+        let has_database = self.fetch_database(site)?;
+        // The primary spends at most a quarter of its time on that.
+        let period = match has_database && !is_handover {
+            true => DATABASE_PERIOD.max(4 * copy_began.elapsed()),
+            false => ROUND_PERIOD,
+        };
+        let are_quiet = match first_reading {
+            Some(are_quiet) if !has_database && !self.has_transactions(site) => are_quiet,
+            _ => {
+                // Transactions that count need their queues.
+                self.cutoffs.as_ref().inspect(|_| site.mirror.release_definitions());
+                let are_quiet = self.read_journals(site, summarizes && first_reading.is_none())?;
+                first_reading.unwrap_or(are_quiet)
+            }
+        };
+        let is_quiet = are_quiet && is_handover;
         self.summarized_at = if summarizes { Some(began) } else { self.summarized_at };
         self.commit(site, Round { began_ms, cuts: self.read.clone(), is_quiet })?;
         Ok(period.saturating_sub(began.elapsed()))
+    }
+
+    /// Whether any were read since the last round.
+    fn has_transactions(&self, site: &Site) -> bool {
+        let marks = self.last.iter().flat_map(|last| &last.cuts);
+        present(&self.copy).zip(marks).any(|(source, &mark)| site.mirror.has_trace(source.slot, mark))
     }
 
     /// Fails if an absent node is back.
@@ -96,7 +123,7 @@ impl Following {
         }
     }
 
-    /// Returns whether there was a new copy. It comes between the cuts of two rounds, as in a backup.
+    /// Returns whether there was a new copy. It comes between the cutoffs and the next cuts, as in a backup.
     fn fetch_database(&mut self, site: &Site) -> Result<bool, Trouble> {
         let Some(source) = present(&self.copy).find(|source| source.has_database) else { return Ok(false) };
         let copying = Step::CopyDatabase(self.database.map(|(number, _)| number));
@@ -131,7 +158,7 @@ impl Following {
             check(&self.copy, source, &description)?;
             demoted_for = demoted_for.or(description.demoted_for);
             if !bytes.is_empty() {
-                site.mirror.receive(source.slot, &bytes)?;
+                site.mirror.receive(source.slot, *read, &bytes)?;
                 *read += bytes.len() as u64;
             }
             ends.push(end);
@@ -143,7 +170,7 @@ impl Following {
         for ((source, read), end) in present(&self.copy).zip(&mut self.read).zip(ends) {
             primary.read(source.feed(), (Kind::Journal, *read..end), &mut |bytes| {
                 check_room(mirror, *disk_free_bytes, 0)?;
-                mirror.receive(source.slot, bytes).map(|()| *read += bytes.len() as u64)
+                mirror.receive(source.slot, *read, bytes).map(|()| *read += bytes.len() as u64)
             })?;
         }
         Ok(are_quiet)
@@ -155,8 +182,11 @@ impl Following {
             && present(&self.copy).map(|source| source.position).eq(round.cuts.iter().copied());
         let mut next = self.copy.clone();
         if let Some(last) = &self.last {
-            for (source, cut) in next.sources.iter_mut().zip(&last.cuts) {
-                (source.position, source.as_of_ms) = (*cut, last.began_ms);
+            let cutoffs = self.cutoffs.take().unwrap_or_default();
+            assert_eq!(cutoffs.len(), last.cuts.len(), "every round but the first has cutoffs");
+            for ((source, &cut), cutoff) in next.sources.iter_mut().zip(&last.cuts).zip(cutoffs) {
+                debug_assert!(source.position <= cut && cut <= cutoff, "cuts never go back");
+                (source.position, source.cutoff, source.as_of_ms) = (cut, Some(cutoff), last.began_ms);
             }
             let database = self.database.map(|(_, here)| here).or(site.standing.database);
             let database = database.filter(|_| next.sources.iter().any(|source| source.has_database));
@@ -165,6 +195,7 @@ impl Following {
         }
         if !is_idle || self.stored_at.elapsed() >= IDLE_PERIOD {
             site.standing.commit(&mut site.mirror, Some(&next))?;
+            present(&next).for_each(|source| site.mirror.forget_trace(source.slot, source.position));
             self.stored_at = Instant::now();
         }
         if let Some(last) = &self.last {

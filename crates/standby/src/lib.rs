@@ -30,7 +30,7 @@ use following::Following;
 use operator::Wish;
 pub use operator::{Operator, Promoted};
 use primary::Primary;
-use standing::Standing;
+use standing::{Source, Standing};
 
 /// The pauses after failures.
 const RETRY: std::ops::RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(5);
@@ -279,8 +279,8 @@ impl Standby {
         let Site { primary, mirror, standing, operator, .. } = self.site;
         let lag_ms = standing.lag_ms().filter(|_| is_forced).unwrap_or(0);
         let copy = standing.copy.ok_or("the standby has no complete copy")?;
-        let sources: Vec<_> = copy.sources.iter().map(|source| (source.slot, &source.image)).collect();
-        let earlier: Vec<_> = copy.earlier().map(|source| (source.slot, &source.image)).collect();
+        let sources: Vec<_> = copy.sources.iter().map(Source::for_promotion).collect();
+        let earlier: Vec<_> = copy.earlier().map(Source::for_promotion).collect();
         standing.database.map(|number| mirror.take_copy(DEFAULT_FILE, number)).transpose()?;
         mirror.delete_copies(DEFAULT_FILE, None)?;
         let restoring::Restored { queues, messages } =

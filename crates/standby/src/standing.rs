@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use posthouse_backup::manifest::NodeImage;
+use posthouse_node::backup::restoring;
 use posthouse_storage::engine::{Mirror, RestoreError, Slot};
 use serde::{Deserialize, Serialize};
 
@@ -63,7 +64,10 @@ pub(crate) struct Source {
     pub(crate) has_database: bool,
     /// Everything of the journal below is applied.
     pub(crate) position: u64,
-    /// That is all that the node had done at this time, in milliseconds since the Unix epoch by the standby's clock.
+    /// Transactions that were decided up to this later position count. An earlier release has stored none.
+    #[serde(default)]
+    pub(crate) cutoff: Option<u64>,
+    /// The position has all that the node had done at this time, in milliseconds of the standby's Unix time.
     pub(crate) as_of_ms: u64,
     /// The node did not answer when the images were taken, so this is from an earlier copy, and is not followed.
     pub(crate) is_absent: bool,
@@ -75,6 +79,11 @@ pub(crate) fn present(copy: &Copy) -> impl Iterator<Item = &Source> {
 }
 
 impl Source {
+    pub(crate) fn for_promotion(&self) -> restoring::Source<'_> {
+        let Self { slot, ref image, position, cutoff, is_absent, .. } = *self;
+        restoring::Source { slot, image, position, cutoff, is_absent }
+    }
+
     /// Names its feed to the primary.
     pub(crate) fn feed(&self) -> (u64, &str) {
         (self.session, &self.image.node)

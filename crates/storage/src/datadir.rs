@@ -19,6 +19,8 @@
 //!
 //! A standby's `FORMAT` says so, and it has no `meta.redb`. Its promotion leaves the empty file `PROMOTED`.
 //!
+//! From format 13 on, the note of a prepared commit has records where it had Base64.
+//!
 //! The web console has a file of its own there, `console-sessions.json`, and the database `default` is in `databases/`.
 //!
 //! Opening never removes anything but what lies in `spill/`. Format 2: segments may have blocks of version 2. Format 3:

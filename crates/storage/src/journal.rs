@@ -8,7 +8,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use posthouse_model::ids::QueueId;
@@ -18,6 +18,7 @@ use crate::corrupt::{altered, io, read_exact};
 use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
 use crate::keys::LABELLED_BYTES;
+use crate::wal::log_format::{KIND_GROUP, RECORD_HEADER_BYTES, record_header};
 use crate::wal::{EntryBuffer, Stage};
 
 const UNIT_BYTES: usize = 1 << 20;
@@ -36,26 +37,41 @@ pub(crate) const DEFINITIONS: QueueId = QueueId(0);
 
 /// The journals that get the changes of a log or of the definitions. One ends when it is dropped.
 #[derive(Default)]
-pub struct Journals(Mutex<Vec<Weak<Journal>>>);
+pub struct Journals {
+    all: Mutex<Vec<Weak<Journal>>>,
+    /// Changed under that lock, which is held while a journal writes its file.
+    may_have_any: AtomicBool,
+}
 
 impl Journals {
     pub(crate) fn add(&self, journal: &Arc<Journal>) {
-        self.0.lock().push(Arc::downgrade(journal));
+        let mut all = self.all.lock();
+        all.push(Arc::downgrade(journal));
+        self.may_have_any.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether there may be one. If not, what the caller stages under the same staging lock is before every mark.
+    pub fn may_have_any(&self) -> bool {
+        self.may_have_any.load(Ordering::Relaxed)
     }
 
     pub(crate) fn remove(&self, journal: &Arc<Journal>) {
-        self.0.lock().retain(|known| known.as_ptr() != Arc::as_ptr(journal));
+        self.all.lock().retain(|known| known.as_ptr() != Arc::as_ptr(journal));
     }
 
     pub(crate) fn each(&self, mut visit: impl FnMut(&Journal)) {
-        self.0.lock().retain(|journal| journal.upgrade().map(|journal| visit(&journal)).is_some());
+        let mut all = self.all.lock();
+        all.retain(|journal| journal.upgrade().map(|journal| visit(&journal)).is_some());
+        self.may_have_any.store(!all.is_empty(), Ordering::Relaxed);
     }
 
     /// Adds the changes of an entry that a replication group has applied, to those that have that group.
     pub fn append_entry(&self, group: u16, changes: &[u8]) {
         self.each(|journal| {
             if journal.groups.contains(&group) {
-                journal.append(std::iter::once(changes));
+                // As one record, so that no reader has a part of it.
+                let header = record_header(KIND_GROUP, (RECORD_HEADER_BYTES + changes.len()) as u32);
+                journal.append([&header[..], changes].into_iter());
             }
         });
     }

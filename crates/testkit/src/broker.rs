@@ -410,6 +410,12 @@ impl Broker {
         complaint
     }
 
+    /// Starts a standby again whose interrupted promotion the start completes.
+    pub fn start_again_promoted(&mut self) {
+        self.options.is_standby = false;
+        self.start_again();
+    }
+
     /// Stops it and starts it again.
     pub fn restart(&mut self) {
         self.stop();

@@ -44,6 +44,18 @@ impl Record {
         bytes
     }
 
+    /// Returns it as a batch in the transaction of a producer with this id and epoch.
+    pub fn to_transactional_batch(&self, (id, epoch): (i64, i16), sequence: i32) -> Vec<u8> {
+        let mut bytes = self.to_batch();
+        bytes[22] |= 1 << 4;
+        bytes[43..57].copy_from_slice(
+            &[&id.to_be_bytes()[..], &epoch.to_be_bytes(), &sequence.to_be_bytes()].concat(),
+        );
+        let checksum = crc32c::crc32c(&bytes[21..]);
+        bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
+        bytes
+    }
+
     #[track_caller]
     fn first_of(batches: &[u8]) -> Self {
         let (batch, mut buffer) = (Batch::read(batches).expect("a batch").0, Vec::new());

@@ -5,6 +5,7 @@
 //! Times are milliseconds since the Unix epoch, and must not go back.
 
 pub mod consumer;
+pub(crate) mod history;
 mod joining;
 mod membership;
 mod offsets;

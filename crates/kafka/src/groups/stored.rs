@@ -25,9 +25,9 @@ use crate::{Reader, WireError};
 
 const GROUP: u8 = b'g';
 const MEMBER: u8 = b'm';
-const OFFSET: u8 = b'o';
-const PARTICIPATION: u8 = b'p';
-const PENDING_OFFSET: u8 = b'q';
+pub(super) const OFFSET: u8 = b'o';
+pub(super) const PARTICIPATION: u8 = b'p';
+pub(super) const PENDING_OFFSET: u8 = b'q';
 
 impl Groups {
     /// Continues with the entries of a table, which are in the order of their keys. All sessions begin anew.
@@ -166,11 +166,11 @@ pub(super) fn put_offset(
     step.effects.changes.push((key.into_bytes(), value.unwrap_or_default()));
 }
 
-fn read_partition(key: &mut Reader<'_>) -> Result<Partition, WireError> {
+pub(super) fn read_partition(key: &mut Reader<'_>) -> Result<Partition, WireError> {
     Ok(Partition { topic: key.string()?.to_owned(), index: key.i32()? })
 }
 
-fn read_offset(value: &mut Reader<'_>) -> Result<Offset, WireError> {
+pub(super) fn read_offset(value: &mut Reader<'_>) -> Result<Offset, WireError> {
     Ok(Offset {
         next: value.i64()?,
         leader_epoch: value.i32()?,
@@ -193,6 +193,6 @@ pub(super) fn put_participation(step: &mut Step<'_>, producer: u64, latest: Opti
     step.effects.changes.push((key.into_bytes(), value.unwrap_or_default()));
 }
 
-fn read_time(value: &mut Reader<'_>) -> Result<Option<u64>, WireError> {
+pub(super) fn read_time(value: &mut Reader<'_>) -> Result<Option<u64>, WireError> {
     Ok(value.i64()?.try_into().ok())
 }

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) use stored::KIND;
 
 use crate::ErrorCode;
+use crate::copies::TransactionId;
 use crate::table::{Entry, is_valid_name};
 
 /// The timeouts that a producer may ask for, in milliseconds.
@@ -161,6 +162,27 @@ impl Transactions {
     pub fn unfinished(&self) -> Vec<(u64, u64)> {
         let unfinished = self.by_name.values().filter(|known| !known.participants.is_empty());
         unfinished.map(|known| (known.latest.producer.id, known.latest.serial)).collect()
+    }
+
+    /// The transactions up to which those of each producer are decided, with how many participants are to be told.
+    pub(crate) fn decided(&self) -> impl Iterator<Item = (TransactionId, Option<usize>)> {
+        self.by_name.values().map(|Registration { latest, phase, participants, .. }| {
+            let serial = latest.serial.saturating_sub(u64::from(*phase == Phase::Ongoing));
+            let untold = matches!(phase, Phase::Decided { .. }).then_some(participants.len());
+            (TransactionId { producer: latest.producer.id, serial }, untold)
+        })
+    }
+
+    /// Fences all producers, and aborts their ongoing transactions.
+    pub(crate) fn fence_all(&mut self) {
+        for (name, mut known) in self.by_name.clone() {
+            known.previous = Some(known.latest.producer);
+            known.latest.producer.epoch = LAST_EPOCH.min(known.latest.producer.epoch + 1);
+            if known.phase == Phase::Ongoing {
+                known.phase = Phase::Decided { is_commit: false };
+            }
+            self.put(&name, known);
+        }
     }
 
     /// InitProducerId: fences the former producer of this name, and aborts its transaction. A producer that only wants

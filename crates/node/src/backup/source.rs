@@ -12,9 +12,10 @@ use std::time::{Duration, Instant};
 
 use posthouse_backup::manifest::Kind;
 use posthouse_backup::{Digest, Error, PIECE_BYTES, Result};
+use posthouse_model::fail_points;
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
-use posthouse_storage::engine::{Image, OWN_NOTES, Part, Storage};
+use posthouse_storage::engine::{Image, Part, Storage};
 use posthouse_storage::segment::SegmentId;
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +52,8 @@ pub(super) enum Step {
     Offer,
     /// Takes the image up to its mark.
     Begin(Replicas),
+    /// Returns the cutoff for transactions. Only for nodes with version 10 of the links.
+    Cutoff,
     /// Copies the database `default`. That is the mark and the end of its image at once.
     CopyDatabase,
     /// Ends the image, and lists its files.
@@ -79,6 +82,7 @@ pub(super) struct Replicas {
 pub(super) enum Answer {
     Done,
     Offered(Offer),
+    Cutoff(u64),
     Ended(Ended),
     Hashed(Vec<Digest>),
     Read(Attached),
@@ -181,6 +185,7 @@ impl Source {
         match step {
             Step::Offer => return offer(broker).map(Answer::Offered),
             Step::Begin(groups) => session.begin(broker, groups)?,
+            Step::Cutoff => return session.cutoff(broker).map(Answer::Cutoff),
             Step::CopyDatabase => {
                 let copy = copy_database(storage(broker)?)?;
                 session.database.set(copy).map_err(|_| failed("the database was copied before"))?;
@@ -324,7 +329,11 @@ pub(super) fn backlogs_with(broker: &Broker, groups: &BTreeSet<u16>) -> impl Fn(
     let of_others =
         broker.vhosts().all_queues().filter(|queue| queue.definition.group.is_some_and(is_of_others));
     let of_others: HashSet<QueueId> = of_others.map(|queue| queue.id).collect();
-    move |id| !of_others.contains(&id.without_backlog()) && lanes::group_of(id).is_none() && id != OWN_NOTES
+    let groups = groups.clone();
+    move |id| {
+        !of_others.contains(&id.without_backlog())
+            && lanes::group_of(id).is_none_or(|group| groups.contains(&group.get()))
+    }
 }
 
 /// Returns a copy of the database `default`, in a file without a name.
@@ -363,6 +372,15 @@ impl Session {
         let wanted = backlogs_with(broker, &groups);
         let image = storage(broker)?.messages.begin_image(broker, groups.clone(), &wanted).map_err(failed)?;
         self.image.set((image, current)).map_err(|_| failed("the backup has begun before"))
+    }
+
+    fn cutoff(&self, broker: &Broker) -> Result<u64> {
+        fail_points::reach("backup.marked");
+        let (image, groups) = self.image()?;
+        catch_up(broker, groups)?;
+        let cutoff = image.late_bytes().map_err(failed)?;
+        fail_points::reach("backup.cut_off");
+        Ok(cutoff)
     }
 
     fn end(&self, broker: &Broker, is_alone: bool) -> Result<Ended> {

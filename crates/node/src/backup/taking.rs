@@ -13,6 +13,7 @@ use std::time::Duration;
 use posthouse_backup::manifest::{File, Kind, Manifest, NodeImage};
 use posthouse_backup::target::Target;
 use posthouse_backup::{Digest, Error, PIECE_BYTES, Repository, Result, Upload, yield_to_clients};
+use posthouse_cluster::peers::SELF_HEALING;
 use posthouse_storage::segment::SegmentId;
 use tracing::warn;
 
@@ -205,12 +206,29 @@ impl Job {
         }
     }
 
+    /// Sets the cutoffs of transactions, unless a node has an earlier release.
+    fn cut_off(&self, shares: &mut [Share]) -> Result<()> {
+        let knows_step = |share: &Share| {
+            self.broker.requests.get().is_none_or(|it| it.may_speak(&share.image.node, SELF_HEALING))
+        };
+        if shares.iter().all(knows_step) {
+            for (answer, share) in self.ask_all(shares, |_| Step::Cutoff)?.into_iter().zip(shares) {
+                let Answer::Cutoff(cutoff) = answer else { return Err(unexpected()) };
+                share.image.cutoff = Some(cutoff);
+            }
+        }
+        Ok(())
+    }
+
     fn copy(&self, manifest: &mut Manifest, upload: &mut Upload<'_>) -> Result<()> {
         let mut shares = self.gather(manifest)?;
         self.ask_all(&shares, |share| Step::Begin(share.replicas.clone()))?;
+        let is_alone = !self.broker.is_in_cluster() && shares.iter().all(|share| !share.offer.has_database);
+        if !is_alone {
+            self.cut_off(&mut shares)?;
+        }
         let database = shares.iter().find(|share| share.offer.has_database);
         database.map(|share| self.ask(&share.image.node, Step::CopyDatabase)).transpose()?;
-        let is_alone = shares.len() == 1 && database.is_none() && !self.broker.is_in_cluster();
         for (answer, share) in self.ask_all(&shares, |_| Step::End { is_alone })?.into_iter().zip(&mut shares)
         {
             let Answer::Ended(mut ended) = answer else { return Err(unexpected()) };

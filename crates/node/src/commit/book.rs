@@ -6,12 +6,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use posthouse_model::sync::Mutex;
 use posthouse_queue::notes::Note;
+use posthouse_storage::engine::trace::COMMIT;
 
 use super::{CommitId, Head, Part, Place};
 use crate::cluster::requests::attached::{self, Encoded};
 use crate::random::Random;
-
-const KEY: &[u8] = b"commit";
 
 /// How long a note is left to its coordinator, and the pause between two attempts to finish it.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -53,11 +52,11 @@ pub(super) struct Overdue {
 }
 
 pub(super) fn key_of(id: CommitId) -> Vec<u8> {
-    [KEY, &id.to_le_bytes()].concat()
+    [COMMIT, &id.to_le_bytes()].concat()
 }
 
 pub(super) fn read_key(key: &[u8]) -> Option<CommitId> {
-    key.strip_prefix(KEY)?.try_into().ok().map(CommitId::from_le_bytes)
+    key.strip_prefix(COMMIT)?.try_into().ok().map(CommitId::from_le_bytes)
 }
 
 /// Returns the value of a note without a part.

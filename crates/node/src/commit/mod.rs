@@ -28,7 +28,9 @@
 
 pub(crate) mod book;
 pub(crate) mod coordinating;
+pub(crate) mod copies;
 mod decider;
+pub(crate) mod markers;
 pub(crate) mod own;
 mod serving;
 pub(crate) mod sweeping;
@@ -58,9 +60,9 @@ pub(crate) enum Place {
 
 /// What a transaction does in one place.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
-struct Part {
-    batches: Vec<Batch>,
-    removals: Removals,
+pub(crate) struct Part {
+    pub(crate) batches: Vec<Batch>,
+    pub(crate) removals: Removals,
 }
 
 /// Acknowledged deliveries, by the ids of their queues.
@@ -68,12 +70,12 @@ type Removals = Vec<(u64, Vec<(Seq, Seq)>)>;
 
 /// Messages for the same queues; see [`Messages`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Batch {
-    queues: Vec<u64>,
+pub(crate) struct Batch {
+    pub(crate) queues: Vec<u64>,
     replies_in: Option<String>,
     is_numbered: bool,
     #[serde(serialize_with = "write_records", deserialize_with = "read_records")]
-    records: Bytes,
+    pub(crate) records: Bytes,
 }
 
 /// What a place remembers of a commit.

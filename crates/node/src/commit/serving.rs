@@ -10,18 +10,18 @@ use posthouse_model::fail_points;
 use posthouse_model::ids::QueueId;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::retries::Requeue;
-use posthouse_storage::engine::OWN_NOTES;
 use tracing::error;
 
 use super::book::{self, Book};
+use super::markers::{self, Marker};
 use super::own::{Claim, Commits, Deliveries, OfQueue};
 use super::{Answer, CommitId, Head, Order, Part, Place, Removals, Step};
 use crate::admin::relay::{CallError, CallResult};
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::cluster::remote::entering::Entrance;
+use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::groups::{Groups, Leadership};
-use crate::cluster::replicated::{GroupId, lanes};
 use crate::memory::{CommitTurn, Purpose, Role};
 use crate::publish::Collected;
 use crate::queue::capacity::Reservations;
@@ -108,9 +108,9 @@ impl Order {
             Step::Await { id } if commits.running.lock().contains(&id) => Ok(Answer::Later),
             Step::Await { .. } => Ok(Answer::Done),
             // Nothing depends on it, so it goes to the disk with whatever comes next.
-            Step::Forget { id } => {
-                leader.record(id, Collected::default(), |_| Ok(Vec::new())).map(|()| Answer::Done)
-            }
+            Step::Forget { id } => leader
+                .record(id, Some(Marker::Forgetting(id)), Collected::default(), |_| Ok(Vec::new()))
+                .map(|()| Answer::Done),
         };
         match outcome {
             Ok(answer) | Err(Halt::Answer(answer)) => Ok(answer),
@@ -215,7 +215,7 @@ impl<'a> Leader<'a> {
         let (broker, commits, group) = (self.broker, self.commits, self.number());
         let Admitted { capacity, removals, .. } = self.admit(&part)?;
         let attaches = self.are_all_current();
-        self.record(id, Collected::default(), |effects| {
+        self.record(id, None, Collected::default(), |effects| {
             // After a restart, new messages could have the numbers of transient ones.
             part.removals = seize_all(broker, &removals, effects)?;
             let note = book::write_part(decider, &part, attaches);
@@ -245,7 +245,7 @@ impl<'a> Leader<'a> {
         let Admitted { mut messages, collected, capacity, removals } = self.admit(&part)?;
         drop(part);
         free_records(&mut messages);
-        self.record(id, collected, |effects| {
+        self.record(id, Some(Marker::Effect(id)), collected, |effects| {
             seize_all(broker, &removals, effects)?;
             remove_all(broker, removals, effects);
             Ok(book::write_head(head))
@@ -268,7 +268,8 @@ impl<'a> Leader<'a> {
         let (collected, _) = self.entrance.collect(&messages);
         free_records(&mut messages);
         let mut claim = Claim::default();
-        self.record(id, collected, |effects| {
+        let marker = (is_committed && self.book.value(id).is_some()).then_some(Marker::Effect(id));
+        self.record(id, marker, collected, |effects| {
             claim = commits.take_claim(group, id);
             match is_committed {
                 true => remove_all(broker, std::mem::take(&mut claim.seized), effects),
@@ -285,7 +286,7 @@ impl<'a> Leader<'a> {
 
     /// Deletes a note that is not there, to learn that no other leader has recorded one.
     fn erase(&mut self, id: CommitId) -> Result<(), Halt> {
-        self.record(id, Collected::default(), |_| Ok(Vec::new()))?;
+        self.record(id, None, Collected::default(), |_| Ok(Vec::new()))?;
         self.until_safe()
     }
 
@@ -317,19 +318,22 @@ impl<'a> Leader<'a> {
     fn record(
         &mut self,
         id: CommitId,
+        marker: Option<Marker>,
         messages: Collected,
         change: impl FnOnce(&mut Effects<'static>) -> Result<Vec<u8>, Halt>,
     ) -> Result<(), Halt> {
         let (led, book) = (self.group, self.book);
         let group = led.map(|led| led.group);
-        self.entrance.publisher().enqueue_with(messages, group, |effects, recorder| {
+        // A copy must not undo some parts of a commit whose others it cannot find.
+        let marker = marker.filter(|_| self.are_all_current());
+        self.entrance.publisher().enqueue_with(messages, group, marker, |effects, recorder| {
             if led.is_some_and(Led::has_ended) {
                 return Err(Halt::Deposed);
             }
-            let (value, notes) = (change(effects)?, group.map_or(OWN_NOTES, lanes::queue_of));
-            if let Some(recorder) = recorder {
-                recorder.record(group, |stage| _ = stage.note(notes, &book::key_of(id), &value));
-            }
+            let value = change(effects)?;
+            recorder
+                .into_iter()
+                .for_each(|recorder| markers::put(recorder, group, &book::key_of(id), &value));
             // The book of a group follows its entries.
             if group.is_none() {
                 book.set(id, value.into());

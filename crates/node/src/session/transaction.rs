@@ -9,6 +9,7 @@ use posthouse_model::message::props::HeaderView;
 
 use crate::cluster::remote::deliver;
 use crate::commit::coordinating::{Pending, is_known_to_all};
+use crate::commit::markers::{LOCAL, Marker};
 use crate::memory::Purpose;
 use crate::publish::lazy::LazyPublishing;
 use crate::publish::publishing::{Destination, Message, Outcome, Publishing, RouteId, Source};
@@ -289,7 +290,9 @@ impl<W> Committer<'_, W> {
     fn enter(&mut self, messages: Collected, settling: &Settling) -> Result<(), CommitError> {
         let (publisher, services) =
             (self.publishing.get(self.client).publisher(), self.client.broker.services());
-        publisher.enqueue_with(messages, None, |effects, _| {
+        // A copy cannot divide a commit that only adds.
+        let is_divisible = settling.removals().next().is_some();
+        publisher.enqueue_with(messages, None, is_divisible.then_some(Marker::Effect(LOCAL)), |effects, _| {
             // A client of another node may have had them before, and a conversion copies them.
             let is_lost = |(queue, ranges): (&Arc<QueueHandle>, &Ranges)| {
                 let state = queue.lock();

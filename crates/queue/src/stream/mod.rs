@@ -312,7 +312,11 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// Records the publishers of a chunk's messages from the number `covered` on, which no note covers. Called after
     /// [`Self::remember`], for each chunk in order.
     pub fn recall_publishers(&mut self, first_seq: Seq, chunk: &Chunk, covered: Seq) {
-        self.publishers.restore_from(first_seq, chunk.records(), covered);
+        // A commit that a restore has undone may be repeated with the same numbers.
+        let mut publishers = std::mem::take(&mut self.publishers);
+        let records = chunk.records().filter(|it| !self.is_aborted(first_seq + Seq::from(it.delta())));
+        publishers.restore_from(first_seq, records, covered);
+        self.publishers = publishers;
     }
 
     /// Notes that must survive a restart, beside messages that are not in segments.

@@ -72,7 +72,7 @@ pub(super) struct Known {
 }
 
 impl Known {
-    fn read(value: &[u8]) -> Option<Self> {
+    pub(super) fn read(value: &[u8]) -> Option<Self> {
         let (epoch, rest) = value.split_first_chunk()?;
         let (&is_open, rest) = rest.split_first()?;
         let (serial, rest) = rest.split_first_chunk()?;

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use hashbrown::HashMap;
 use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Records;
-use posthouse_model::message::record::FLAG_MOVED;
+use posthouse_model::message::record::{FLAG_MOVED, Record};
 
 use super::Stream;
 use crate::admission::{Admission, Batch};
@@ -56,7 +56,12 @@ impl Publishers {
     }
 
     /// Notes the publishers of messages that a restart found in the log, or that another replica has accepted.
-    pub(super) fn restore_from(&mut self, first_seq: Seq, records: Records<'_>, covered: Seq) {
+    pub(super) fn restore_from<'a>(
+        &mut self,
+        first_seq: Seq,
+        records: impl Iterator<Item = Record<'a>>,
+        covered: Seq,
+    ) {
         for record in records {
             let seq = first_seq + Seq::from(record.delta());
             if seq >= covered

@@ -70,7 +70,7 @@ pub(super) fn key_of(kind: u8, number: u64) -> [u8; 9] {
 }
 
 /// The number in such a key.
-fn number_in(key: &[u8]) -> Option<u64> {
+pub(super) fn number_in(key: &[u8]) -> Option<u64> {
     key.get(1..)?.try_into().ok().map(u64::from_be_bytes)
 }
 
@@ -201,7 +201,13 @@ impl Table {
     }
 }
 
-fn of_protocol(key: &[u8]) -> Vec<u8> {
+/// The protocol's own key in the key of a note; none for notes of other kinds.
+pub fn protocol_key(key: &[u8]) -> Option<&[u8]> {
+    key.strip_prefix(&[KIND_OF_PROTOCOL])
+}
+
+/// The key of the note that has a protocol's key.
+pub fn of_protocol(key: &[u8]) -> Vec<u8> {
     [&[KIND_OF_PROTOCOL], key].concat()
 }
 

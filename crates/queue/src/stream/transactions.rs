@@ -11,8 +11,10 @@ use std::collections::BTreeSet;
 use posthouse_model::ids::Seq;
 
 use super::Stream;
-use super::producers::Refusal;
-use super::table::{KIND_ABORTED, KIND_OPEN, key_of, numbers_in, value_of};
+use super::producers::{Known, Refusal};
+use super::table::{KIND_ABORTED, KIND_OPEN, KIND_PRODUCER, key_of, number_in, numbers_in, value_of};
+use crate::durable::DurableQueue;
+use crate::notes::Note;
 
 /// One transaction of a producer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,6 +25,36 @@ pub struct Turn {
     pub epoch: u16,
     /// From 1, and higher for each transaction of this producer: a late request cannot touch the next one.
     pub serial: u64,
+}
+
+/// Consecutive messages of one transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Run {
+    /// The number of the first.
+    pub first: Seq,
+    /// That of the last.
+    pub last: Seq,
+    /// The id of their producer.
+    pub producer: u64,
+    /// See [`Turn::serial`].
+    pub serial: u64,
+}
+
+impl<L: Copy> DurableQueue<L> {
+    /// Returns the undecided messages that the note with this key names. Its deletion commits or aborts them.
+    pub fn open_run(&self, key: &[u8]) -> Option<Run> {
+        let first = number_in(key).filter(|_| key[0] == KIND_OPEN)?;
+        let [last, producer] = numbers_in(self.note(key)?)?;
+        let serial = Known::read(self.note(&key_of(KIND_PRODUCER, producer))?)?.serial;
+        Some(Run { first, last, producer, serial })
+    }
+}
+
+impl Note {
+    /// The note that makes the readers of a stream pass over these messages.
+    pub fn aborted(first: Seq, last: Seq) -> Self {
+        Self { key: key_of(KIND_ABORTED, last).to_vec(), value: value_of(&[first]) }
+    }
 }
 
 impl<L: Copy, W: Clone> Stream<L, W> {

@@ -20,6 +20,7 @@ use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
 
 use super::image::{Image, Part};
+use super::trace::is_pseudo_queue;
 use super::{MessageStore, QueueOwner, Storage};
 use crate::checkpoint::{self, QueueState};
 use crate::corrupt::io;
@@ -99,11 +100,12 @@ impl MessageStore {
         }
         let (_between, mut known) = (self.between_cycles()?, feed.summaries.lock());
         let (before, mut changed) = (std::mem::take(&mut *known), Vec::new());
-        copy.remove(&DEFINITIONS);
+        // A pseudo-queue has no state while it has no notes.
+        copy.retain(|&id| id != DEFINITIONS && !is_pseudo_queue(id));
         owner.states(&mut |state| {
             let id = state.id;
             copy.remove(&id.without_backlog());
-            if wanted(id) {
+            if wanted(id) && !is_pseudo_queue(id) {
                 let (summary, mut hasher) = (summary_of(state), DefaultHasher::new());
                 summary.hash(&mut hasher);
                 known.insert(id, hasher.finish());

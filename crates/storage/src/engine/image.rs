@@ -7,7 +7,8 @@
 //!
 //! A restore applies the whole journal up to the mark, and after it only records that add messages. A message is
 //! removed from one place only after it has entered the next. So images that are all marked before any of them ends
-//! have every message between them, also one that has moved from node to node.
+//! have every message between them, also one that has moved from node to node. What transactions do after the
+//! mark is [traced](super::trace).
 //!
 //! The journal of a standby's image does not end: see `feed.rs`.
 //!
@@ -153,6 +154,15 @@ impl Image {
         let end = self.journal.end()?;
         *self.late.lock() = end..end;
         Ok(())
+    }
+
+    /// Returns the length of [`Part::LateJournal`] with everything that was staged before the call.
+    ///
+    /// # Errors
+    /// The journal lacks changes.
+    pub fn late_bytes(&self) -> Result<u64, StorageError> {
+        self.sync()?;
+        Ok(self.journal.end()? - self.late.lock().start)
     }
 
     /// Ends the journal. An image that `is_alone` in its backup needs no mark, and so repeats no message.

@@ -43,6 +43,7 @@
 //! Segments written while the log is replayed are not synced: the log they came from is released only by a
 //! checkpoint, which syncs them.
 
+mod amending;
 mod cycle;
 mod feed;
 mod groups;
@@ -54,11 +55,13 @@ mod replay;
 mod restoring;
 mod rewrite;
 mod rotation;
+pub mod trace;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+pub use amending::{Addition, Amendments, CopiedNotes};
 use cycle::Progress;
 pub use cycle::{CheckpointReport, ChunkSink, LiveChunk, QueueOwner};
 pub use feed::Feed;

@@ -16,9 +16,10 @@ use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::message::record::Record;
 use posthouse_model::queue_record::{Payload, QueueRecord};
 use posthouse_queue::durable::Source;
-use posthouse_queue::notes::describes_messages;
 
+use super::amending::{Amendments, CopiedNotes, push};
 use super::image::{Part, read_states};
+use super::trace::{Trace, Tracer, goes_with_messages, is_pseudo_queue};
 use super::{RecoveredQueue, Replay, StorageOptions};
 use crate::checkpoint::{self, BlockRef, CheckpointWriter, QueueState};
 use crate::corrupt::io;
@@ -31,7 +32,7 @@ use crate::keys::Keyring;
 use crate::meta::{MetaOp, MetaStore};
 use crate::segment::{BlockIn, Class, Location, SEGMENT_BYTES, SegmentFile, SegmentId, SegmentStore};
 use crate::wal::log_format::each_record;
-use crate::wal::{Enqueue, LogRecord, Shortage, Wal, WalEvents, WalOptions};
+use crate::wal::{LogRecord, Shortage, Wal, WalEvents, WalOptions};
 
 /// Why a restore has failed, in one line.
 pub type RestoreError = Box<dyn Error + Send + Sync>;
@@ -68,6 +69,9 @@ pub struct Appended {
 /// Chooses the backlog of a message, given the one that it has had.
 pub type BacklogChoice = Box<dyn Fn(u8, &Record<'_>) -> u8>;
 
+/// Decides on the transactions of a restore, given the trace of each image's late journal.
+type Amend<'a> = &'a dyn Fn(CopiedNotes<'_>, Vec<Trace>) -> Result<Amendments>;
+
 /// A directory that is being restored. No broker starts on it, and dropping it empties it again.
 pub struct Restoring {
     dir: DataDir,
@@ -90,7 +94,7 @@ impl Restoring {
         Ok(restoring)
     }
 
-    /// Writes the messages, and returns how many each queue has.
+    /// Writes the messages, and returns how many each queue has. Pseudo-queues are only shown to `amend`.
     ///
     /// # Errors
     /// An image cannot be read, or the directory not written.
@@ -98,8 +102,9 @@ impl Restoring {
         &self,
         images: &[&dyn StoredImage],
         appended: &[Appended],
+        amend: Amend<'_>,
     ) -> Result<BTreeMap<QueueId, u64>> {
-        restore_messages(&self.disk, self.dir.path(), images, appended)
+        restore_messages(&self.disk, self.dir.path(), images, appended, amend)
     }
 
     /// Writes a file in a subdirectory, whose pieces `read` passes to its sink.
@@ -167,6 +172,7 @@ pub(super) fn restore_messages(
     dir: &Path,
     images: &[&dyn StoredImage],
     appended: &[Appended],
+    amend: Amend<'_>,
 ) -> Result<BTreeMap<QueueId, u64>> {
     let segments = Arc::new(SegmentStore::open(disk.clone(), dir, 0, SEGMENT_BYTES)?);
     let mut states = Vec::new();
@@ -175,19 +181,17 @@ pub(super) fn restore_messages(
     }
     let StorageOptions { replay_bytes, shared_bytes, .. } = StorageOptions::default();
     let mut replay = Replay::new(&segments, replay_bytes, shared_bytes, states, false);
+    let mut traces = Vec::new();
     for image in images {
         apply_journal(&mut replay, *image, Part::Journal)?;
-        apply_journal(&mut replay, *image, Part::LateJournal)?;
+        traces.push(apply_journal(&mut replay, *image, Part::LateJournal)?);
     }
-    for appended in appended {
-        append(&mut replay, &segments, appended)?;
-    }
-    replay.write_all()?;
+    amend(CopiedNotes(&replay), traces)?.apply(&mut replay, &segments, appended)?;
     // A checkpoint without a log counts as an incomplete directory.
     let options = WalOptions { has_threads: false, ..WalOptions::default() };
     Wal::open(disk.clone(), &dir.join("wal"), options, 0, Arc::new(Unheard), &mut |_, _| Ok(()))?;
     let (mut writer, mut messages) = (CheckpointWriter::begin(&**disk, dir, 0, 0, None)?, BTreeMap::new());
-    for queue in replay.finish(false) {
+    for queue in replay.finish(false).into_iter().filter(|queue| !is_pseudo_queue(queue.id)) {
         *messages.entry(queue.id.without_backlog()).or_default() += queue.state.live();
         writer.add(&state_of(&queue))?;
     }
@@ -270,41 +274,55 @@ fn backlog_id(image: &dyn StoredImage, backlog: QueueId) -> Option<QueueId> {
     Some(image.new_id(backlog.without_backlog())?.with_backlog_of(backlog.0))
 }
 
-fn apply_journal(replay: &mut Replay, image: &dyn StoredImage, part: Part) -> Result<()> {
-    let mut pending = Vec::new();
+fn apply_journal(replay: &mut Replay, image: &dyn StoredImage, part: Part) -> Result<Trace> {
+    let (mut pending, mut position, mut trace) = (Vec::new(), 0, Trace::new());
     image.read(part, &mut |piece| {
         pending.extend_from_slice(piece);
-        let used = each_record(&pending, |record| apply(replay, image, record, part == Part::Journal))?;
-        pending.drain(..used.ok_or(UNREADABLE)?);
+        let used = each_record(&pending, |record, end| {
+            let mut late = (part == Part::LateJournal).then(Tracer::default);
+            apply(replay, image, record, &mut late)?;
+            trace.extend(
+                late.into_iter().flat_map(|it| it.events).map(|event| (position + end as u64, event)),
+            );
+            Result::Ok(())
+        })?;
+        position += pending.drain(..used.ok_or(UNREADABLE)?).len() as u64;
         Ok(())
     })?;
-    if pending.is_empty() { Ok(()) } else { Err(UNREADABLE.into()) }
+    if pending.is_empty() { Ok(trace) } else { Err(UNREADABLE.into()) }
 }
 
-/// Applies a record, or if it is not `whole` only what adds or describes messages.
-fn apply(replay: &mut Replay, image: &dyn StoredImage, record: LogRecord<'_>, whole: bool) -> Result<()> {
-    let mut change = |queue, record: QueueRecord<'_>| match backlog_id(image, queue) {
-        Some(queue)
-            if whole || matches!(record, QueueRecord::Enqueued { .. }) || describes_messages(&record) =>
-        {
-            replay.apply_to(queue, record)
-        }
-        _ => Ok(()),
-    };
-    let mut enter = |entered: Enqueue<'_>| {
-        let (count, records) = (entered.count(), entered.records());
-        let record = |first| QueueRecord::Enqueued { first, count, messages: Payload::Copy(records) };
-        entered.targets().try_for_each(|(queue, first)| change(queue, record(first)))
-    };
+/// Applies a record. A `late` one is traced, and only applied as far as it adds messages or goes with them.
+fn apply(
+    replay: &mut Replay,
+    image: &dyn StoredImage,
+    record: LogRecord<'_>,
+    late: &mut Option<Tracer>,
+) -> Result<()> {
     match record {
-        LogRecord::Enqueue(entered) => enter(entered)?,
-        LogRecord::Move { entered, source, removed } => {
-            enter(entered)?;
-            change(source, removed)?;
+        LogRecord::Enqueue(entered) => {
+            late.iter_mut().for_each(|tracer| tracer.enter(&entered));
+            for (queue, first) in entered.targets() {
+                let Some(id) = backlog_id(image, queue) else { continue };
+                let (count, messages) = (entered.count(), Payload::Copy(entered.records()));
+                replay.apply_to(id, QueueRecord::Enqueued { first, count, messages })?;
+            }
         }
-        LogRecord::Queue { queue, record } => change(queue, record)?,
+        LogRecord::Move { entered, source, removed } => {
+            apply(replay, image, LogRecord::Enqueue(entered), late)?;
+            apply(replay, image, LogRecord::Queue { queue: source, record: removed }, late)?;
+        }
+        LogRecord::Queue { queue, record } => {
+            let id = backlog_id(image, queue);
+            if let Some(tracer) = late {
+                tracer.change(queue, &record, || Some(&replay.queues().get(&id?)?.state));
+            }
+            if let Some(id) = id.filter(|_| late.is_none() || goes_with_messages(queue, &record)) {
+                replay.apply_to(id, record)?;
+            }
+        }
         LogRecord::Group(group) => {
-            group.records().try_for_each(|record| apply(replay, image, record, whole))?
+            group.records().try_for_each(|record| apply(replay, image, record, late))?
         }
         // The definitions say which queues exist.
         LogRecord::QueueDeleted { .. } | LogRecord::Raft { .. } => {}
@@ -336,14 +354,7 @@ pub(super) fn append(
                     continue;
                 }
                 let lowest: Seq = first_of_backlog(backlog(backlog_of(chunk.first_seq), &record));
-                let target = to.with_backlog_of(lowest);
-                let first = replay.next_seq(target).max(lowest);
-                message.clear();
-                message.copy_record_as(bytes, 0);
-                replay.apply_to(
-                    target,
-                    QueueRecord::Enqueued { first, count: 1, messages: Payload::Copy(message.bytes()) },
-                )?;
+                push(replay, *to, lowest, bytes, &mut message)?;
             }
         }
     }

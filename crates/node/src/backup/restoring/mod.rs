@@ -3,6 +3,9 @@
 //! That has no cluster id and no addresses of peers, so it cannot meet the nodes that the backup is of. It becomes a
 //! cluster as any standalone broker does.
 
+mod commits;
+#[cfg(feature = "kafka")]
+mod kafka;
 mod plan;
 mod promoting;
 
@@ -21,6 +24,7 @@ use posthouse_storage::segment::SegmentId;
 use super::source::kind_of;
 use crate::broker::restored;
 pub use crate::database::DEFAULT_FILE;
+use commits::{Copied, NodeTrace, places_of};
 use plan::Plan;
 pub use promoting::{Source, promote};
 
@@ -64,17 +68,29 @@ pub fn restore(
     let dumps = images.iter().map(|image| image.whole(Kind::Definitions)).collect::<Result<Vec<_>>>()?;
     let entries = dumps.iter().map(|dump| read_dump(dump)).collect::<Option<Vec<_>>>();
     let entries = entries.ok_or("the backup has definitions in a form that this version cannot read")?;
-    let Plan { mut definitions, ids, appended, queues, counted } =
-        Plan::of(&manifest.images, &entries, None)?;
-    definitions.push(restored::mark(&manifest.id));
-    images.iter_mut().zip(ids).for_each(|(image, ids)| image.ids = ids);
-    let all: Vec<&dyn StoredImage> = images.iter().map(|image| image as _).collect();
-    let written = restoring.add_messages(&all, &appended)?;
+    let mut plan = Plan::of(&manifest.images, &entries, None)?;
+    plan.definitions.push(restored::mark(&manifest.id));
+    // Each image has a pseudo-queue with the same id, and groups have numbers of 16 bits.
+    let places =
+        |at: usize| places_of(&manifest.images[at]).map(move |id| (id, QueueId(id.0 + ((at as u64) << 16))));
+    for (at, image) in images.iter_mut().enumerate() {
+        image.ids = plan.ids[at].clone().into_iter().chain(places(at)).collect();
+    }
     if let Some(image) = database.map(|at| &images[at]) {
         restoring.add_file(DEFAULT_FILE, |sink| image.each_piece(Kind::Database, sink))?;
     }
-    restoring.finish(definitions)?;
-    Ok(Restored { queues, messages: count_messages(dir, &written, &counted) })
+    let all: Vec<&dyn StoredImage> = images.iter().map(|image| image as _).collect();
+    let written = restoring.add_messages(&all, &plan.appended, &|notes, traces| {
+        let nodes = traces.into_iter().enumerate().map(|(at, trace)| NodeTrace {
+            places: places(at).map(|(_, here)| here).collect(),
+            trace,
+            cutoff: manifest.images[at].cutoff,
+            is_absent: false,
+        });
+        Copied { plan: &plan, notes, nodes: nodes.collect(), dir, is_behind: true }.make_whole()
+    })?;
+    restoring.finish(plan.definitions)?;
+    Ok(Restored { queues: plan.queues, messages: count_messages(dir, &written, &plan.counted) })
 }
 
 /// Counts the messages of a finished directory: those `written` for the `counted` queues, and those of its database.

@@ -10,6 +10,7 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::rc::Rc;
 
 use posthouse_backup::manifest::NodeImage;
 use posthouse_model::args::QUEUE_TYPE;
@@ -43,6 +44,17 @@ pub(super) struct Plan {
     pub(super) queues: u64,
     /// Those queues and the schedules. The records of others are state of the broker, and no messages.
     pub(super) counted: Vec<QueueId>,
+    /// What the queues of the images become.
+    pub(super) targets: HashMap<Origin, Rc<Target>>,
+    /// The same for the queues of databases, by their former ids.
+    pub(super) in_databases: HashMap<QueueId, Rc<Target>>,
+}
+
+/// A queue or a schedule as the restored broker has it.
+pub(super) struct Target {
+    pub(super) id: QueueId,
+    /// None for a schedule.
+    pub(super) defined: Option<(QueueDefinition, QueueSetup)>,
 }
 
 /// A queue of an image, by the image's place.
@@ -53,6 +65,8 @@ type Origin = (usize, QueueId);
 struct Gathered {
     /// None for a schedule.
     defined: Option<(QueueDefinition, QueueSetup)>,
+    /// The id that it has had, if it is in a database.
+    in_database: Option<QueueId>,
     /// The id that it keeps, unless that names a node.
     id: Option<QueueId>,
     /// Whose state it gets.
@@ -165,7 +179,7 @@ impl Planner<'_> {
             Entry::Vacant(new) => {
                 let group = definition.group.filter(|_| definition.is_in_database());
                 let defined = name.map(|name| (QueueDefinition { name, group, ..definition }, setup));
-                new.insert(Gathered { defined, id: Some(id), base, behind });
+                new.insert(Gathered { defined, in_database: group.map(|_| id), id: Some(id), base, behind });
             }
         }
     }
@@ -293,14 +307,15 @@ impl Planner<'_> {
                 .filter(|id| self.given.is_none() && kept.insert(*id));
         }
         let (mut queues, mut counted) = (0, Vec::new());
-        for ((vhost, _), Gathered { defined, id, base, behind }) in all {
+        let (mut targets, mut in_databases) = (HashMap::new(), HashMap::new());
+        for ((vhost, _), Gathered { defined, in_database, id, base, behind }) in all {
             let id = id.unwrap_or_else(|| self.new_id(base));
             if defined.as_ref().is_none_or(|(queue, _)| !QueueRole::of(&queue.name).is_coordinator()) {
                 queues += u64::from(defined.is_some());
                 counted.push(id);
             }
             base.into_iter().for_each(|(image, old)| _ = ids[image].insert(old, id));
-            for (image, old) in behind {
+            for &(image, old) in &behind {
                 let from = self.new_id(Some((image, old)));
                 ids[image].insert(old, from);
                 appended.push(Appended {
@@ -314,6 +329,9 @@ impl Planner<'_> {
                 Some((definition, setup)) => records::put_queue(id, definition, setup),
                 None => records::put_schedule(&vhost, id),
             });
+            let target = Rc::new(Target { id, defined });
+            targets.extend(base.into_iter().chain(behind).map(|origin| (origin, target.clone())));
+            in_databases.extend(in_database.map(|former| (former, target)));
         }
         for (vhost, exchange, (image, old)) in std::mem::take(&mut self.windows) {
             let id = self.new_id(Some((image, old)));
@@ -321,12 +339,12 @@ impl Planner<'_> {
             self.definitions.push(records::put_window(&vhost, &exchange, id));
         }
         self.definitions.push(records::put_next_queue_id(self.next_id));
-        Plan { definitions: self.definitions, ids, appended, queues, counted }
+        Plan { definitions: self.definitions, ids, appended, queues, counted, targets, in_databases }
     }
 }
 
 /// Chooses backlogs in a queue by priority. In a schedule they are the slots of times, which stay.
-fn backlog_in(queue: Option<&QueueSetup>) -> BacklogChoice {
+pub(super) fn backlog_in(queue: Option<&QueueSetup>) -> BacklogChoice {
     match queue {
         None => Box::new(|slot, _| slot),
         Some(setup) if setup.kind() == QueueKind::Stream => Box::new(|_, _| 0),

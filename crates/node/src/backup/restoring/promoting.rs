@@ -8,6 +8,7 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_storage::engine::{Appended, Mirror, Promotion, Slot, SourceDefinitions};
 use posthouse_storage::meta::MetaTable;
 
+use super::commits::{Copied, NodeTrace, places_of};
 use super::plan::Plan;
 use super::{Restored, Result, count_messages};
 use crate::broker::restored;
@@ -15,7 +16,35 @@ use crate::definitions::records;
 use crate::queue::role::QueueRole;
 
 /// A source of a mirror, and what it has of the primary.
-pub type Source<'a> = (Slot, &'a NodeImage);
+#[derive(Clone, Copy, Debug)]
+pub struct Source<'a> {
+    /// Its slot.
+    pub slot: Slot,
+    /// Its node and groups.
+    pub image: &'a NodeImage,
+    /// Its journal is wholly applied up to here.
+    pub position: u64,
+    /// Transactions that were decided up to here count.
+    pub cutoff: Option<u64>,
+    /// Whether the other sources were followed without it.
+    pub is_absent: bool,
+}
+
+impl Source<'_> {
+    fn trace(&self, mirror: &Mirror) -> Result<NodeTrace> {
+        let own: Vec<_> = places_of(self.image).collect();
+        Ok(NodeTrace {
+            places: mirror
+                .ids(self.slot)
+                .filter(|(there, _)| own.contains(there))
+                .map(|(_, here)| here)
+                .collect(),
+            trace: mirror.trace(self.slot, self.position)?,
+            cutoff: self.cutoff,
+            is_absent: self.is_absent,
+        })
+    }
+}
 
 /// Promotes a standby with these sources, of which the first has the definitions that count. Messages that the queues
 /// have removed since the `earlier` sources return to them. If the primary `may_still_run`, the broker is paused as a
@@ -29,21 +58,25 @@ pub fn promote(
     earlier: &[Source<'_>],
     may_still_run: bool,
 ) -> Result<Restored> {
-    let found = sources.iter().map(|(slot, _)| mirror.definitions(*slot).map(|it| (it.entries, it.ids)));
+    let found = sources.iter().map(|source| mirror.definitions(source.slot).map(|it| (it.entries, it.ids)));
     let (entries, given): (Vec<_>, Vec<_>) = found.collect::<Result<_>>()?;
-    let images: Vec<_> = sources.iter().map(|(_, image)| (*image).clone()).collect();
-    let Plan { mut definitions, ids, appended, queues, counted } =
-        Plan::of(&images, &entries, Some((&given, mirror.next_queue_id())))?;
+    let images: Vec<_> = sources.iter().map(|source| source.image.clone()).collect();
+    let plan = Plan::of(&images, &entries, Some((&given, mirror.next_queue_id())))?;
+    let nodes = sources.iter().chain(earlier).map(|source| source.trace(&mirror)).collect::<Result<_>>()?;
+    let amendments =
+        Copied { plan: &plan, notes: mirror.notes(), nodes, dir: mirror.path(), is_behind: may_still_run }
+            .make_whole()?;
+    let Plan { mut definitions, ids, appended, queues, counted, .. } = plan;
     definitions.extend(may_still_run.then(|| restored::mark("standby")));
     let kept =
         ids.into_iter().flat_map(HashMap::into_values).chain(appended.iter().map(|it| it.to)).collect();
     let mut all = Vec::new();
-    for (slot, image) in earlier {
+    for Source { slot, image, .. } in earlier {
         all.extend(returning(image, mirror.definitions(*slot)?, (&images, &given))?);
     }
     all.extend(appended);
     let dir = mirror.path().to_owned();
-    let written = mirror.promote(Promotion { definitions, kept, appended: all })?;
+    let written = mirror.promote(Promotion { definitions, kept, appended: all, amendments })?;
     Ok(Restored { queues, messages: count_messages(&dir, &written, &counted) })
 }
 

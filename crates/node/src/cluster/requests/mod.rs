@@ -90,6 +90,11 @@ impl Requests {
         self.transport.may_speak(node, ONE_PATH)
     }
 
+    /// See [`Transport::may_speak`].
+    pub(crate) fn may_speak(&self, node: &str, protocol: u16) -> bool {
+        self.transport.may_speak(node, protocol)
+    }
+
     /// See [`Transport::ip_of`].
     pub(crate) fn ip_of(&self, node: &str) -> Option<IpAddr> {
         self.transport.ip_of(node)

@@ -11,6 +11,7 @@ use super::waiting::Waits;
 use super::{Publisher, Slot, SlotId};
 use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::recorder::Recorder;
+use crate::commit::markers::Marker;
 use crate::queue::capacity::Reservations;
 use crate::queue::handle::QueueHandle;
 use crate::queue::services::Services;
@@ -157,6 +158,7 @@ impl Publisher {
         &mut self,
         Collected(mut slots): Collected,
         group: Option<GroupId>,
+        marker: Option<Marker>,
         change: impl FnOnce(&mut Effects<'static>, Option<&mut Recorder<'_>>) -> Result<T, E>,
     ) -> Result<T, E> {
         let (broker, mut enqueuer) = (self.broker.clone(), self.take_enqueuer());
@@ -165,21 +167,32 @@ impl Publisher {
         slots.iter_mut().for_each(Slot::split);
         // A checkpoint with some of a session's acknowledgements only makes the others come again.
         let is_delicate = !slots.is_empty() || self.role != Role::Session;
+        // A commit of transient messages must not begin to wait for the disk.
+        let marker = marker.filter(|_| self.role != Role::Session || slots.iter().any(Slot::is_logged));
         let enter = |mut recorder: Option<&mut Recorder<'_>>| {
             let result = change(&mut enqueuer.effects, recorder.as_deref_mut());
             if result.is_err() {
                 slots.clear();
             }
             let (compared_in, now_ms) = (self.compared_in.as_deref(), self.received_ms);
-            for slot in &mut slots {
-                let pressed = enqueuer.enqueue(services, slot, compared_in, recorder.as_deref_mut(), now_ms);
-                self.pressed = pressed.or(self.pressed.take());
-                while let Some(mut slot) = enqueuer.missed.pop() {
-                    slot.split();
-                    enqueuer.enqueue(services, &mut slot, compared_in, recorder.as_deref_mut(), now_ms);
+            let mut record = |mut recorder: Option<&mut Recorder<'_>>| {
+                for slot in &mut slots {
+                    let pressed =
+                        enqueuer.enqueue(services, slot, compared_in, recorder.as_deref_mut(), now_ms);
+                    self.pressed = pressed.or(self.pressed.take());
+                    while let Some(mut slot) = enqueuer.missed.pop() {
+                        slot.split();
+                        enqueuer.enqueue(services, &mut slot, compared_in, recorder.as_deref_mut(), now_ms);
+                    }
                 }
+                recorder.into_iter().for_each(|recorder| enqueuer.effects.record(recorder));
+            };
+            match (marker.filter(|_| result.is_ok()), recorder) {
+                (Some(marker), Some(recorder)) => {
+                    marker.around(services, group, recorder, |it| record(Some(it)))
+                }
+                (_, recorder) => record(recorder),
             }
-            recorder.into_iter().for_each(|recorder| enqueuer.effects.record(recorder));
             result
         };
         let result = match services.recorder() {

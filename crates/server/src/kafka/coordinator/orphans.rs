@@ -1,7 +1,7 @@
 //! Aborts the transactions that no coordinator knows. They would hold up readers for ever.
 //!
-//! A cluster's backup has its streams from slightly different moments, so a restored partition may be in a transaction
-//! that its restored coordinator has completed. A restored broker is standalone, and so can compare all of them.
+//! A copy has its partitions up to a later moment than its coordinators, so a restored partition may be in a
+//! transaction that began in between. A restored broker is standalone, and so can compare all of them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use posthouse_kafka::ErrorCode;
 use posthouse_kafka::transactions::{Decision, Participant, Producer, Transaction};
+use posthouse_model::fail_points;
 use posthouse_node::admin::relay::Command;
 use posthouse_node::broker::coordinators::coordinator_stream_of;
 use posthouse_node::log::{Leader, Log, LogError, Turn};
@@ -101,9 +102,15 @@ pub(super) async fn complete(coordinator: Arc<Coordinator>, decision: Decision) 
         }
         sleep(RETRY_AFTER).await;
     }
+    debug_assert!(
+        coordinator.look(|machines| machines.transactions.is_completing(&decision.name)),
+        "a decision stands until its participants have it"
+    );
+    fail_points::reach("kafka.decided");
     let order = if decision.is_commit { Order::Commit } else { Order::Abort };
     let orders = decision.participants.iter().map(|to| coordinator.insist(to, decision.transaction, order));
     if join_all(orders).await.iter().all(|outcome| matches!(outcome, Outcome::Done | Outcome::Gone)) {
+        fail_points::reach("kafka.told");
         let _ = coordinator.run(|machines, now| {
             machines.transactions.complete(&decision, now);
             Ok(())
@@ -120,6 +127,7 @@ impl Coordinator {
         participants: &[Participant],
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         self.until_safe().await?;
+        fail_points::reach("kafka.added");
         let orders = join_all(participants.iter().map(|to| self.insist(to, transaction, Order::Begin)));
         let outcomes = timeout(WAIT_TIMEOUT, orders).await.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
         let codes = outcomes.into_iter().map(|outcome| match outcome {

@@ -13,20 +13,22 @@
 //! ```text
 //! key: 0                            value: what the owner has committed
 //! key: 1 | slot u32 | queue u64     value: the new id u64       (little-endian)
+//! key: 2 | slot u32 | position u64  value: the events of the record that ends there, as `trace.rs` has them
+//! key: 3 | slot u32                 value: the position u64 up to which notes are traced and applied
 //! ```
 
 mod files;
 mod promotion;
+mod receiving;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 
 use posthouse_model::ids::{Lsn, QueueId, Seq, backlog_of, first_of_backlog};
-use posthouse_model::queue_record::{Payload, QueueRecord};
+use posthouse_model::queue_record::QueueRecord;
 use posthouse_queue::durable::DurableQueue;
-use posthouse_queue::notes::describes_messages;
 
 use super::feed::{SUMMARY, summary_of};
 use super::restoring::{Result, UNREADABLE, Unheard, copy_blocks, state_of};
@@ -41,7 +43,7 @@ use crate::journal::DEFINITIONS;
 use crate::meta::{note_of, read_dump};
 use crate::segment::{Location, SegmentId};
 use crate::wal::log_format::each_record;
-use crate::wal::{Enqueue, LogRecord, Stage};
+use crate::wal::{LogRecord, Stage};
 pub use promotion::{Promotion, SourceDefinitions};
 
 const BOOK: QueueId = QueueId(0);
@@ -81,6 +83,8 @@ struct Queues {
     replay: Replay,
     ids: BTreeMap<(Slot, QueueId), QueueId>,
     next_id: u64,
+    /// The records of which the book has events.
+    traced: BTreeSet<(Slot, u64)>,
 }
 
 impl Mirror {
@@ -107,12 +111,13 @@ impl Mirror {
         let mut replay =
             Replay::new(&store.segments, replay_bytes.min(MEMORY_BYTES), shared_bytes, Vec::new(), false);
         recovered.queues.into_iter().for_each(|queue| replay.insert(queue));
-        let book = replay.queues().get(&BOOK).into_iter().flat_map(|book| book.state.notes());
-        let ids: BTreeMap<_, _> = book.filter_map(read_new_id).collect();
+        let book = || replay.queues().get(&BOOK).into_iter().flat_map(|book| book.state.notes());
+        let ids: BTreeMap<_, _> = book().filter_map(read_new_id).collect();
+        let traced = book().filter_map(|(key, _)| receiving::read_key_of_events(key)).collect();
         let next_id = ids.values().map(|id| id.0 + 1).fold(recovered.next_queue_id.max(1), u64::max);
         store.wal.start_preallocating();
         let (pending, fresh, ripe) = Default::default();
-        Ok(Self { store, queues: Queues { replay, ids, next_id }, pending, fresh, ripe, dir: None })
+        Ok(Self { store, queues: Queues { replay, ids, next_id, traced }, pending, fresh, ripe, dir: None })
     }
 
     /// Returns what was last [committed](Self::commit).
@@ -154,15 +159,18 @@ impl Mirror {
         Ok(self.checkpoint()?)
     }
 
-    /// Takes the next bytes of a source's journal, and returns when their messages are durable.
+    /// Takes the next bytes of a source's journal, which begin at `position`. Returns when their messages are durable.
     ///
     /// # Errors
     /// They are malformed, or the disk has failed.
-    pub fn receive(&mut self, slot: Slot, bytes: &[u8]) -> Result<()> {
+    pub fn receive(&mut self, slot: Slot, position: u64, bytes: &[u8]) -> Result<()> {
         let mut pending = self.pending.remove(&slot).unwrap_or_default();
+        let start = position - pending.len() as u64;
         pending.extend_from_slice(bytes);
         let (queues, fresh, mut stage) = (&mut self.queues, &mut self.fresh, self.store.wal.stage());
-        let used = each_record(&pending, |record| queues.receive(&mut stage, slot, record, fresh));
+        let used = each_record(&pending, |record, end| {
+            queues.receive(&mut stage, (slot, start + end as u64), record, fresh)
+        });
         drop(stage);
         // One record may take many calls, and must not be copied in each.
         let used = used?.ok_or(UNREADABLE)?;
@@ -182,16 +190,21 @@ impl Mirror {
     pub fn commit(&mut self, record: &[u8], kept: &HashSet<Slot>) -> Result<()> {
         let (ripe, queues) =
             (std::mem::replace(&mut self.ripe, std::mem::take(&mut self.fresh)), &mut self.queues);
-        let mut done = Ok(());
-        self.store.wal.stage().atomically(|stage| {
-            done = ripe.into_iter().try_for_each(|held| queues.apply_held(stage, held));
-            // A crash may leave the first part of a large group. Records are repeated then.
-            if done.is_ok() {
-                queues.note_in_book(stage, COMMITTED, record);
-                done = queues.delete_others(stage, kept);
-            }
+        let mut stage = self.store.wal.stage();
+        // With the removals of a commit and the earlier record, a promotion could undo the rest of that commit.
+        stage.begin_whole();
+        let done = ripe.into_iter().try_for_each(|held| queues.apply_held(&mut stage, held)).and_then(|()| {
+            queues.note_in_book(&mut stage, COMMITTED, record);
+            queues.delete_others(&mut stage, kept)
         });
+        stage.end_whole();
+        drop(stage);
         Ok(done.and_then(|()| self.store.wal.sync())?)
+    }
+
+    /// Lets the next commit apply all definitions that have arrived. All sources must be read to a later cut first.
+    pub fn release_definitions(&mut self) {
+        self.ripe.extend(self.fresh.extract_if(.., |(_, queue, _)| *queue == DEFINITIONS));
     }
 
     /// Forgets what is held. The journals must be read again from the cut before the last.
@@ -250,48 +263,6 @@ impl Queues {
         self.replay.change(BOOK, QueueRecord::Note { key: key.into(), value: value.into() });
     }
 
-    fn receive(
-        &mut self,
-        stage: &mut Stage<'_>,
-        slot: Slot,
-        record: LogRecord<'_>,
-        held: &mut Vec<Held>,
-    ) -> Stored {
-        match record {
-            LogRecord::Enqueue(entered) => self.enter(stage, slot, entered)?,
-            LogRecord::Move { entered, source, removed } => {
-                self.enter(stage, slot, entered)?;
-                held.extend(removed.into_owned().map(|record| (slot, source, Some(record))));
-            }
-            LogRecord::Queue { queue, record } if describes_messages(&record) => {
-                let id = self.new_id(stage, slot, queue);
-                stage.record(id, record.clone());
-                self.replay.change(id, record);
-            }
-            LogRecord::Queue { queue, record } => {
-                held.extend(record.into_owned().map(|record| (slot, queue, Some(record))));
-            }
-            LogRecord::QueueDeleted { queue } => held.push((slot, queue, None)),
-            LogRecord::Group(group) => {
-                let mut done = Ok(());
-                stage.atomically(|stage| {
-                    done = group.records().try_for_each(|record| self.receive(stage, slot, record, held));
-                });
-                done?;
-            }
-            // No journal has these.
-            LogRecord::Raft { .. } => {}
-        }
-        Ok(())
-    }
-
-    fn enter(&mut self, stage: &mut Stage<'_>, slot: Slot, entered: Enqueue<'_>) -> Stored {
-        let targets: Vec<_> =
-            entered.targets().map(|(queue, first)| (self.new_id(stage, slot, queue), first)).collect();
-        stage.enqueue(&targets, entered.count(), Payload::Copy(entered.records()));
-        self.replay.apply(LogRecord::Enqueue(entered.with_targets(&targets, &mut Vec::new())))
-    }
-
     fn apply_held(&mut self, stage: &mut Stage<'_>, (slot, queue, record): Held) -> Stored {
         let Some(record) = record else { return self.delete(stage, slot, queue.without_backlog()) };
         let id = self.new_id(stage, slot, queue);
@@ -326,7 +297,10 @@ impl Queues {
         while let Some((&(slot, queue), _)) = self.ids.range((from, QueueId(0))..).next() {
             match kept.contains(&slot) {
                 true => from = slot + 1,
-                false => self.delete(stage, slot, queue)?,
+                false => {
+                    self.forget_source(stage, slot);
+                    self.delete(stage, slot, queue)?;
+                }
             }
         }
         Ok(())

@@ -5,15 +5,16 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
 
+use posthouse_model::fail_points;
 use posthouse_model::ids::QueueId;
 
 use super::{BOOK, Mirror, Slot};
 use crate::checkpoint::{self, CheckpointWriter, decode_state};
 use crate::corrupt::io;
 use crate::datadir::DataDir;
-use crate::engine::Appended;
 use crate::engine::feed::SUMMARY;
-use crate::engine::restoring::{Result, append, state_of, write_definitions};
+use crate::engine::restoring::{Result, state_of, write_definitions};
+use crate::engine::{Amendments, Appended, CopiedNotes};
 use crate::journal::DEFINITIONS;
 use crate::meta::{DumpedEntry, MetaOp, entry_of};
 
@@ -33,6 +34,8 @@ pub struct Promotion {
     pub kept: HashSet<QueueId>,
     /// Messages that go behind those of another queue.
     pub appended: Vec<Appended>,
+    /// What completes or undoes the last transactions.
+    pub amendments: Amendments,
 }
 
 impl Mirror {
@@ -47,6 +50,11 @@ impl Mirror {
         let entries = entries.collect::<Option<_>>();
         let unreadable = "the primary has definitions in a form that this version cannot read";
         Ok(SourceDefinitions { entries: entries.ok_or(unreadable)?, ids })
+    }
+
+    /// Returns the notes of all queues.
+    pub fn notes(&self) -> CopiedNotes<'_> {
+        CopiedNotes(&self.queues.replay)
     }
 
     /// Returns an id above those of all queues here.
@@ -65,13 +73,17 @@ impl Mirror {
     /// The disk is full or has failed. The next [`Self::open`] finds a standby, or finishes the promotion.
     pub fn promote(
         mut self,
-        Promotion { definitions, kept, appended }: Promotion,
+        Promotion { definitions, kept, appended, amendments }: Promotion,
     ) -> Result<BTreeMap<QueueId, u64>> {
+        assert!(!kept.contains(&BOOK), "a directory with the book is a standby's");
+        debug_assert!(
+            amendments.additions.iter().all(|it| kept.contains(&it.queue)),
+            "a commit would lose messages"
+        );
         let (store, replay) = (&self.store, &mut self.queues.replay);
         self.dir.as_ref().map(|dir| write_definitions(dir, store.disk.keys(), definitions)).transpose()?;
-        replay.write_all()?;
-        appended.iter().try_for_each(|appended| append(replay, &store.segments, appended))?;
-        replay.write_all()?;
+        fail_points::reach("promotion.defined");
+        amendments.apply(replay, &store.segments, &appended)?;
         store.wal.sync()?;
         let (number, mut messages) = (store.between_cycles()?.next_number, BTreeMap::new());
         let mut writer =
@@ -84,6 +96,7 @@ impl Mirror {
             writer.add(&state)?;
         }
         writer.finish(|| store.segments.sync())?;
+        fail_points::reach("promotion.checkpointed");
         checkpoint::recycle_older(&*store.disk, &store.dir, number)?;
         store.wal.close()?;
         self.dir.as_ref().map(|dir| dir.set_promoted(store.disk.keys().is_some())).transpose()?;

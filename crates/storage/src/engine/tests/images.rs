@@ -38,7 +38,10 @@ impl StoredImage for Taken {
 fn restore(owner: &Owner, taken: &Taken, appended: &[Appended]) -> Owner {
     let (disk, dir) = (new_disk(1), Path::new(DIR));
     disk.create_dir_all(&dir.join("segments")).unwrap();
-    restore_messages(&with_keys(disk.clone(), encryption::keys()), dir, &[taken], appended).unwrap();
+    restore_messages(&with_keys(disk.clone(), encryption::keys()), dir, &[taken], appended, &|_, _| {
+        Ok(Amendments::default())
+    })
+    .unwrap();
     let (restored, recovered) = start(&disk.crash(), Some(owner));
     assert!(!recovered.clean);
     restored.accounts_agree();

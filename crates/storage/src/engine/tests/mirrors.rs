@@ -40,7 +40,9 @@ impl Standby {
     fn receive(&mut self, feed: &Feed, end: u64) {
         let mut bytes = Vec::new();
         feed.read(Part::Journal, self.read..end, &mut bytes).unwrap();
-        bytes.chunks(1500).for_each(|piece| self.mirror.receive(SLOT, piece).unwrap());
+        for (position, piece) in (self.read..).step_by(1500).zip(bytes.chunks(1500)) {
+            self.mirror.receive(SLOT, position, piece).unwrap();
+        }
         self.read = end;
     }
 
@@ -62,7 +64,8 @@ impl Standby {
         let ids = self.mirror.ids(SLOT).filter(|(there, _)| *there != DEFINITIONS);
         let old: HashMap<_, _> = ids.map(|(there, here)| (here, there)).collect();
         let kept = old.keys().copied().collect();
-        self.mirror.promote(Promotion { definitions: Vec::new(), kept, appended: Vec::new() }).unwrap();
+        let (definitions, appended, amendments) = Default::default();
+        self.mirror.promote(Promotion { definitions, kept, appended, amendments }).unwrap();
         let (promoted, recovered) = start(&self.disk.crash(), Some(before));
         assert!(!recovered.clean);
         promoted.accounts_agree();

@@ -78,7 +78,7 @@ pub(super) const BATCH_ALIGN: u64 = 512;
 
 pub(super) const FILE_HEADER_BYTES: usize = 32;
 pub(super) const BATCH_HEADER_BYTES: usize = 56;
-pub(super) const RECORD_HEADER_BYTES: usize = 24;
+pub(crate) const RECORD_HEADER_BYTES: usize = 24;
 
 /// The batch closes the log.
 pub(super) const FLAG_CLOSED: u16 = 1;
@@ -89,7 +89,7 @@ pub(super) const KIND_QUEUE_DELETED: u8 = 4;
 pub(super) const KIND_MOVE: u8 = 5;
 pub(super) const KIND_NOTE: u8 = 6;
 pub(super) const KIND_ATTEMPTS: u8 = 7;
-pub(super) const KIND_GROUP: u8 = 8;
+pub(crate) const KIND_GROUP: u8 = 8;
 pub(super) const KIND_DELAYS: u8 = 9;
 const KIND_RAFT_ENTRY: u8 = 10;
 const KIND_RAFT_STATE: u8 = 11;
@@ -220,7 +220,7 @@ pub(super) fn batch_file_bytes(length: u64) -> u64 {
 }
 
 /// A record's header without its checksum.
-pub(super) fn record_header(kind: u8, length: u32) -> [u8; RECORD_HEADER_BYTES] {
+pub(crate) fn record_header(kind: u8, length: u32) -> [u8; RECORD_HEADER_BYTES] {
     let mut bytes = [0; RECORD_HEADER_BYTES];
     put(&mut bytes, 0, length.to_le_bytes());
     bytes[4] = kind;
@@ -489,19 +489,19 @@ impl<'a> LogRecord<'a> {
     }
 }
 
-/// Calls `visit` for each whole record at the beginning of `bytes`, whatever its checksum. Returns how many bytes they
-/// have; `None` if one is malformed.
+/// Calls `visit` with each whole record at the beginning of `bytes`, whatever its checksum, and the offset of its end.
+/// Returns how many bytes they have; `None` if one is malformed.
 pub(crate) fn each_record<E>(
     bytes: &[u8],
-    mut visit: impl FnMut(LogRecord<'_>) -> Result<(), E>,
+    mut visit: impl FnMut(LogRecord<'_>, usize) -> Result<(), E>,
 ) -> Result<Option<usize>, E> {
     let mut at = 0;
     while bytes.len() - at >= RECORD_HEADER_BYTES
         && let Some(record) = bytes[at..].get(..record_length(bytes, at))
     {
         let Some(parsed) = LogRecord::parse(record) else { return Ok(None) };
-        visit(parsed)?;
         at += record.len();
+        visit(parsed, at)?;
     }
     Ok(Some(at))
 }

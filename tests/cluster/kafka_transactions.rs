@@ -1,0 +1,160 @@
+//! Kafka's transactions stay whole in crashes and copies. Each writes its number to two topics and a group's offset.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::slice::from_ref;
+use std::sync::atomic::{AtomicI32, Ordering::SeqCst};
+use std::sync::mpsc::{self, TryRecvError};
+
+use posthouse_testkit::kafka::{
+    ApiKey, ErrorCode, KafkaPeer, Reader, Record, WireError, Writer, read_partition, write_partition,
+};
+use posthouse_testkit::{Broker, Options};
+
+use super::Cluster;
+use super::copied_commits::{read_stream, take_copies};
+use crate::management::eventually;
+use crate::protection::alone;
+
+const TOPICS: [&str; 2] = ["left", "right"];
+const ID: &str = "a";
+const GROUP: &str = "b";
+
+struct Producer {
+    peers: Vec<KafkaPeer>,
+    id: i64,
+    epoch: i16,
+}
+
+fn connect(node: &Broker) -> KafkaPeer {
+    KafkaPeer::log_in(node.kafka_address(), "guest", "guest")
+}
+
+fn code(response: &mut Reader<'_>) -> Result<i16, WireError> {
+    response.i32().and_then(|_throttle| response.i16())
+}
+
+fn code_of_partition(response: &mut Reader<'_>) -> Result<i16, WireError> {
+    response.i32().and_then(|_throttle| read_partition(response))
+}
+
+/// Every third transaction is aborted.
+fn is_committed(number: i32) -> bool {
+    number % 3 < 2
+}
+
+impl Producer {
+    fn start(nodes: &[Broker]) -> Self {
+        let mut producer = Self { peers: nodes.iter().map(connect).collect(), id: 0, epoch: 0 };
+        TOPICS.iter().for_each(|topic| eventually(|| producer.peers[0].describe(topic).ok()));
+        for name in [ID, GROUP] {
+            producer.insist((ApiKey::FindCoordinator, 0), |it| it.string(name), |it| it.i16());
+        }
+        let init = |peer: &mut KafkaPeer| {
+            peer.call(
+                (ApiKey::InitProducerId, 0),
+                |it| it.string(ID).i32(900_000),
+                |it| Ok((code(it)?, it.i64()?, it.i16()?)),
+            )
+        };
+        let (_, id, epoch) = eventually(|| producer.peers.iter_mut().map(init).find(|(code, ..)| *code == 0));
+        Self { id, epoch, ..producer }
+    }
+
+    /// Asks all nodes until the right one agrees.
+    #[track_caller]
+    fn insist(
+        &mut self,
+        api: (ApiKey, i16),
+        fill: impl Fn(&mut Writer) -> &mut Writer,
+        read: fn(&mut Reader<'_>) -> Result<i16, WireError>,
+    ) {
+        eventually(|| self.peers.iter_mut().position(|peer| peer.call(api, &fill, read) == 0));
+    }
+
+    fn transact(&mut self, number: i32) {
+        let (id, epoch) = (self.id, self.epoch);
+        let batch = Record::of(&number.to_string()).to_transactional_batch((id, epoch), number);
+        for topic in TOPICS {
+            self.insist(
+                (ApiKey::AddPartitionsToTxn, 0),
+                |it| write_partition(it.string(ID).i64(id).i16(epoch), topic),
+                code_of_partition,
+            );
+            self.insist(
+                (ApiKey::Produce, 3),
+                |it| write_partition(it.string(ID).i16(-1).i32(0), topic).bytes(&batch),
+                read_partition,
+            );
+        }
+        self.insist((ApiKey::AddOffsetsToTxn, 0), |it| it.string(ID).i64(id).i16(epoch).string(GROUP), code);
+        self.insist(
+            (ApiKey::TxnOffsetCommit, 0),
+            |it| {
+                write_partition(it.string(ID).string(GROUP).i64(id).i16(epoch), TOPICS[0])
+                    .i64(number.into())
+                    .string("")
+            },
+            code_of_partition,
+        );
+        self.insist(
+            (ApiKey::EndTxn, 0),
+            |it| it.string(ID).i64(id).i16(epoch).bool(is_committed(number)),
+            code,
+        );
+    }
+}
+
+/// Checks that a standalone broker has whole transactions without a gap. Returns the number of the last, or -1.
+fn last_whole(broker: &Broker) -> i32 {
+    let [left, right] = TOPICS.map(|topic| read_stream(broker, &format!("{topic}-0")));
+    let last = left.last().map_or(-1, |number| number.parse().unwrap());
+    let expected: Vec<_> = (0..=last).filter(|it| is_committed(*it)).map(|it| it.to_string()).collect();
+    assert_eq!([&left, &right], [&expected; 2]);
+    // A successor begins when all participants have the last decision.
+    let offset = Producer::start(from_ref(broker)).peers[0].call(
+        (ApiKey::OffsetFetch, 1),
+        |it| write_partition(it.string(GROUP), TOPICS[0]),
+        |it| Ok((it.i32()?, it.string()?.len(), it.i32()?, it.i32()?, it.i64()?).4),
+    );
+    assert_eq!(offset, i64::from(last));
+    last
+}
+
+#[test]
+fn transaction_is_whole_or_aborted_after_a_crash_at_any_step() {
+    for (point, expected) in [("kafka.added", 0), ("kafka.decided", 1), ("kafka.told", 1)] {
+        let mut broker = Broker::start(alone().kafka());
+        let mut producer = Producer::start(from_ref(&broker));
+        producer.transact(0);
+        broker.fail_at(point, "abort");
+        assert!(catch_unwind(AssertUnwindSafe(|| producer.transact(1))).is_err());
+        broker.await_fail_point(point);
+        broker.kill();
+        broker.start_again();
+        assert_eq!(last_whole(&broker), expected, "{point}");
+    }
+}
+
+#[test]
+fn copies_under_load_have_whole_transactions_and_fence_their_producers() {
+    let cluster = Cluster::start_with(Options::kafka);
+    let (mut producer, confirmed) = (Producer::start(&cluster.nodes), &AtomicI32::new(0));
+    let (id, epoch) = (producer.id, producer.epoch);
+    producer.transact(0);
+    let copies = std::thread::scope(|scope| {
+        let (_running, stop) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            for number in (1..).take_while(|_| stop.try_recv() == Err(TryRecvError::Empty)) {
+                producer.transact(number);
+                confirmed.fetch_max(if is_committed(number) { number } else { 0 }, SeqCst);
+            }
+        });
+        take_copies(&cluster.nodes, Options::kafka, || confirmed.load(SeqCst))
+    });
+    for (copy, confirmed) in &copies {
+        let ended =
+            connect(copy).call((ApiKey::EndTxn, 2), |it| it.string(ID).i64(id).i16(epoch).bool(true), code);
+        assert_eq!(ended, ErrorCode::ProducerFenced as i16);
+        assert!(last_whole(copy) >= *confirmed);
+    }
+}

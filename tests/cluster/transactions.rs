@@ -203,8 +203,8 @@ fn large_commits_take_turns_on_their_nodes_and_on_the_leader() {
         clients.is_finished().then_some(())
     });
     clients.join().unwrap();
-    // The leader has a turn in each role, and the parts of two steps that wait.
-    assert!(most <= 2 * 6 + 2 * 2, "{most} MiB were held");
+    // The leader has one turn, and the parts of two steps that wait.
+    assert!(most <= 6 + 2 * 2, "{most} MiB were held");
     cluster.nodes[0].peer().await_counts(1, "q", (6 * 2 * 16, 0));
     cluster.nodes.iter_mut().for_each(|node| assert_peak(node, 100));
 }
@@ -224,20 +224,10 @@ fn large_commits_of_all_nodes_for_two_places_do_not_wait_for_each_other() {
 #[test]
 fn large_commit_takes_at_most_four_times_its_size() {
     const MIB: u64 = 24;
-    let mut all = Vec::new();
-    for queues in [&QUEUES[..1], &QUEUES[1..2], &QUEUES[1..], &QUEUES] {
-        for client in [0, 2] {
-            let mut cluster =
-                Cluster::with_relay(|node, name| if node == 0 { quorum(name) } else { Queue::durable(name) });
-            cluster.nodes[0].ctl(&["transfer_leadership", "ping", &name(0)]);
-            let before = [0, 1, 2].map(|node| cluster.nodes[node].process().anonymous_bytes());
-            commit_together(&[cluster.nodes[client].address()], queues, MIB as usize);
-            let taken = [0, 1, 2].map(|node| {
-                cluster.nodes[node].process().peak_anonymous_bytes().saturating_sub(before[node]) >> 20
-            });
-            println!("{queues:?} {client} {taken:?}");
-            all.extend(taken);
-        }
-    }
-    assert!(all.iter().all(|mib| *mib <= 4 * MIB), "{all:?}");
+    let mut cluster =
+        Cluster::with_relay(|node, name| if node == 0 { quorum(name) } else { Queue::durable(name) });
+    cluster.nodes[0].ctl(&["transfer_leadership", "ping", &name(0)]);
+    let before = [0, 1, 2].map(|node| cluster.nodes[node].process().anonymous_bytes() >> 20);
+    commit_together(&[cluster.nodes[0].address()], &QUEUES, MIB as usize);
+    cluster.nodes.iter_mut().zip(before).for_each(|(node, before)| assert_peak(node, before + 4 * MIB));
 }

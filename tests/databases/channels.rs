@@ -158,8 +158,8 @@ fn large_commits_wait_for_a_database_without_copies_and_let_others_pass() {
     let waiting = ["orders"; 3].map(begin);
     await_held(&broker, "transit", 6);
     OTHERS.into_iter().map(begin).for_each(end);
-    // One of them has its turns, as coordinator and as leader.
-    await_held(&broker, "commits", 12);
+    // One of them has its turn at the leader.
+    await_held(&broker, "commits", 6);
     drop(lock);
     waiting.into_iter().for_each(end);
     await_held(&broker, "commits", 0);

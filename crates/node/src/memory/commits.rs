@@ -17,8 +17,8 @@ use crate::broker::Broker;
 use crate::commit::Place;
 use crate::session::waker::SessionWaker;
 
-/// The memory of a turn, as a multiple of its messages. A coordinator has a step in Base64, and a frame with that. A
-/// leader has the decoded part, its chunks or its note, and the entry of its group.
+/// The size of a turn, as a multiple of its messages. A leader has the part, its chunks or its note, and the entry of
+/// its group. A coordinator copies nothing, and takes turns so that few parts wait at the leaders.
 const COPIES: usize = 3;
 
 /// After this time a turn is stalled.
@@ -116,7 +116,9 @@ impl CommitTurn {
         let is_next = turns.next(memory.pool_bytes(), now).is_some_and(|(next, _)| next == self.number);
         if is_next && let Some(entry) = turns.0.get_mut(&self.number) {
             entry.begun = Some(now);
-            self.charge.set(entry.bytes);
+            if matches!(self.role, Role::Leader) {
+                self.charge.set(entry.bytes);
+            }
             turns.wake_next(memory.pool_bytes());
         }
         is_next

@@ -228,6 +228,8 @@ fn large_commit_takes_at_most_four_times_its_size() {
         Cluster::with_relay(|node, name| if node == 0 { quorum(name) } else { Queue::durable(name) });
     cluster.nodes[0].ctl(&["transfer_leadership", "ping", &name(0)]);
     let before = [0, 1, 2].map(|node| cluster.nodes[node].process().anonymous_bytes() >> 20);
-    commit_together(&[cluster.nodes[0].address()], &QUEUES, MIB as usize);
+    // The most copies are of a part that the client's node prepares.
+    let queues = [&QUEUES[..], &[QUEUES[1]; 400]].concat();
+    commit_together(&[cluster.nodes[1].address()], &queues, MIB as usize);
     cluster.nodes.iter_mut().zip(before).for_each(|(node, before)| assert_peak(node, before + 4 * MIB));
 }

@@ -8,6 +8,7 @@
 //! key: "commitl"              in that database; value: the id u64 of the last such commit
 //! ```
 
+use bytes::Bytes;
 use posthouse_storage::engine::OWN_NOTES;
 use posthouse_storage::engine::trace::{CHANGES_BEGIN, CHANGES_END};
 
@@ -48,15 +49,17 @@ impl Marker {
         match self {
             // Any replica of a group may have a journal.
             Self::Effect(id) if group.map_or(is_copied, |group| !is_database(group)) => {
-                put(recorder, group, &key(CHANGES_BEGIN, id), &[]);
+                put(recorder, group, &key(CHANGES_BEGIN, id), &Bytes::new());
                 record(recorder);
-                return put(recorder, group, CHANGES_END, &[]);
+                return put(recorder, group, CHANGES_END, &Bytes::new());
             }
             Self::Effect(id) if is_in_copied_database => {
-                put(recorder, None, &key(IN_DATABASE, id), &[]);
-                put(recorder, group, LAST_IN_DATABASE, &id.to_le_bytes());
+                put(recorder, None, &key(IN_DATABASE, id), &Bytes::new());
+                put(recorder, group, LAST_IN_DATABASE, &Bytes::copy_from_slice(&id.to_le_bytes()));
             }
-            Self::Forgetting(id) if is_in_copied_database => put(recorder, None, &key(FORGOTTEN, id), &[]),
+            Self::Forgetting(id) if is_in_copied_database => {
+                put(recorder, None, &key(FORGOTTEN, id), &Bytes::new())
+            }
             _ => {}
         }
         record(recorder);
@@ -64,8 +67,9 @@ impl Marker {
 }
 
 /// Records a note of a group, or of the log.
-pub(super) fn put(recorder: &mut Recorder<'_>, group: Option<GroupId>, key: &[u8], value: &[u8]) {
-    recorder.record(group, |stage| _ = stage.note(group.map_or(OWN_NOTES, lanes::queue_of), key, value));
+pub(super) fn put(recorder: &mut Recorder<'_>, group: Option<GroupId>, key: &[u8], value: &Bytes) {
+    recorder
+        .record(group, |stage| _ = stage.shared_note(group.map_or(OWN_NOTES, lanes::queue_of), key, value));
 }
 
 /// Returns the id in a key of this kind.

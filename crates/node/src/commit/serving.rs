@@ -330,13 +330,13 @@ impl<'a> Leader<'a> {
             if led.is_some_and(Led::has_ended) {
                 return Err(Halt::Deposed);
             }
-            let value = change(effects)?;
+            let value = Bytes::from(change(effects)?);
             recorder
                 .into_iter()
                 .for_each(|recorder| markers::put(recorder, group, &book::key_of(id), &value));
             // The book of a group follows its entries.
             if group.is_none() {
-                book.set(id, value.into());
+                book.set(id, value);
             }
             Ok(())
         })

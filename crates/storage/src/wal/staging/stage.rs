@@ -157,11 +157,23 @@ impl<'a> Stage<'a> {
     /// When the record would reach 4 GiB.
     pub fn note(&mut self, queue: QueueId, key: &[u8], value: &[u8]) -> Lsn {
         self.stage(|staging| {
-            staging.record(KIND_NOTE, 12 + key.len() + value.len());
-            staging.buffer.bytes.extend_from_slice(&queue.0.to_le_bytes());
-            staging.buffer.bytes.extend_from_slice(&(key.len() as u32).to_le_bytes());
-            staging.buffer.bytes.extend_from_slice(key);
+            staging.begin_note(queue, key, value.len());
             staging.buffer.bytes.extend_from_slice(value);
+        })
+    }
+
+    /// Like [`Self::note`], without a copy of a large value.
+    ///
+    /// # Panics
+    /// When the record would reach 4 GiB.
+    pub fn shared_note(&mut self, queue: QueueId, key: &[u8], value: &Bytes) -> Lsn {
+        if value.len() < SHARED_BYTES_MIN {
+            return self.note(queue, key, value);
+        }
+        self.stage(|staging| {
+            staging.begin_note(queue, key, value.len());
+            let at = staging.buffer.bytes.len();
+            staging.buffer.shared.push(SharedPart { at, bytes: SharedBytes::Entry(value.clone()) });
         })
     }
 
@@ -277,6 +289,16 @@ impl<'a> Stage<'a> {
             staging.buffer.clear();
         }
         staging.position
+    }
+}
+
+impl Staging {
+    /// Stages a note up to its value.
+    fn begin_note(&mut self, queue: QueueId, key: &[u8], value_bytes: usize) {
+        self.record(KIND_NOTE, 12 + key.len() + value_bytes);
+        self.buffer.bytes.extend_from_slice(&queue.0.to_le_bytes());
+        self.buffer.bytes.extend_from_slice(&(key.len() as u32).to_le_bytes());
+        self.buffer.bytes.extend_from_slice(key);
     }
 }
 

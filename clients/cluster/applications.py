@@ -23,8 +23,9 @@ import kombu
 import pika
 from checks import equal
 from cluster import Cluster, running
+from history import History, Message
 from kinds.network import cut
-from ledger import Ledger, Message
+from ledger import Ledger
 from nodes import FAILURES, Node, connect
 from pika.adapters.blocking_connection import BlockingChannel
 from relay import Relay
@@ -38,9 +39,9 @@ DRAINED_SECONDS = 2
 
 
 class PikaApplication:
-    def __init__(self, queue_type: str) -> None:
+    def __init__(self, history: History, queue_type: str) -> None:
         self.queue_type, self.name = queue_type, f"pika-{queue_type}"
-        self.ledger, self.connections = Ledger(self.name), itertools.count()
+        self.ledger, self.connections = Ledger(history, self.name, self.name), itertools.count()
 
     @contextlib.contextmanager
     def channel(self) -> Iterator[BlockingChannel]:
@@ -72,8 +73,8 @@ class CeleryApplication:
 
     name = "celery"
 
-    def __init__(self, directory: pathlib.Path) -> None:
-        self.ledger, self.notes, self.read_lines = Ledger(self.name), directory / "celery-notes", 0
+    def __init__(self, history: History, directory: pathlib.Path) -> None:
+        self.ledger, self.notes, self.read_lines = Ledger(history, self.name, self.name), directory / "celery-notes", 0
         self.notes.touch()
         worker = [sys.executable, "-m", "celery", "-A", "tasks", "worker", "--concurrency=1", "--loglevel=info"]
         with open(directory / "celery-log", "w") as log:
@@ -152,8 +153,8 @@ def main() -> None:
     hosts.isolate()
     with running() as cluster:
         Relay((BALANCER, AMQP), [(node.host.address, AMQP) for node in cluster.founders])
-        applications: list[Application] = [PikaApplication("classic"), PikaApplication("quorum")]
-        applications.append(CeleryApplication(cluster.directory))
+        applications: list[Application] = [PikaApplication(cluster.history, kind) for kind in ("classic", "quorum")]
+        applications.append(CeleryApplication(cluster.history, cluster.directory))
         for application in applications:
             for work in (application.produce, application.consume):
                 threading.Thread(target=repeat, args=(cluster, work), daemon=True).start()

@@ -3,9 +3,9 @@
 import itertools
 import shutil
 
-import hosts
 from checks import Failed, equal, true
 from cluster import Cluster
+from drives import DISK_BYTES
 from nodes import PATIENCE_SECONDS, Node
 from work import KEPT, PASSING, STREAM, Clients
 
@@ -18,7 +18,7 @@ def audit(cluster: Cluster, clients: Clients) -> None:
     clients.classic.declare()
     for node in cluster.members:
         used = shutil.disk_usage(node.host.disk).used
-        true(used < hosts.DISK_BYTES / 2, f"{node.name} uses {used >> 20} MiB of its disk, although queues are short")
+        true(used < DISK_BYTES / 2, f"{node.name} uses {used >> 20} MiB of its disk, although queues are short")
 
 
 def check_definitions(cluster: Cluster, clients: Clients) -> None:
@@ -39,21 +39,24 @@ def check_definitions(cluster: Cluster, clients: Clients) -> None:
 
 
 def check_replicas(cluster: Cluster, clients: Clients) -> None:
-    """All replicas of a queue have the same messages in the same order, and those of the stream what was read."""
-    read, kept = clients.offsets.tail(), {}
+    """All replicas of a queue have the same messages in the same order, and those of a stream what was read."""
+    tails, kept = {STREAM: clients.offsets.tail()}, {}
+    tails |= {stream: offsets.tail() for each in clients.workloads for stream, offsets in each.streams.items()}
     for node in cluster.members:
         with cluster.led_by(node):
             messages = cluster.until(lambda: node.ctl("get", "--count", "1000", KEPT, "payload"), f"{KEPT}'s messages")
             kept[node.name] = messages.split()
-            same(stream_at(cluster, node, read[0][0], len(read)), read, f"{STREAM} at {node.name} and as it was read")
+            for stream, read in tails.items():
+                stored = stream_at(cluster, node, stream, read[0][0], len(read))
+                same(stored, read, f"{stream} at {node.name} and as it was read")
     for one, other in itertools.pairwise(kept):
         same(kept[one], kept[other], f"{KEPT} at {one} and at {other}")
 
 
-def stream_at(cluster: Cluster, node: Node, offset: int, count: int) -> list[tuple[int, str]]:
+def stream_at(cluster: Cluster, node: Node, stream: str, offset: int, count: int) -> list[tuple[int, str]]:
     with cluster.channel(node) as channel:
         channel.basic_qos(prefetch_count=count)
-        messages = channel.consume(STREAM, arguments={"x-stream-offset": offset}, inactivity_timeout=PATIENCE_SECONDS)
+        messages = channel.consume(stream, arguments={"x-stream-offset": offset}, inactivity_timeout=PATIENCE_SECONDS)
         arrived = itertools.takewhile(lambda message: message[0], itertools.islice(messages, count))
         return [(properties.headers["x-stream-offset"], body.decode()) for _, properties, body in arrived]
 

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 
 from checks import equal
 from cluster import Cluster
-from ledger import Ledger, Message
+from history import Message
+from ledger import Ledger
 from nodes import Node
 from pika.adapters.blocking_connection import BlockingChannel
 from pika.frame import Method
@@ -30,9 +31,9 @@ class ClassicClients:
     def __init__(self, cluster: Cluster, choose: random.Random) -> None:
         self.cluster, self.choose, self.visits = cluster, choose, itertools.count()
         self.homes = {f"{STOCK}-{home.host.name}": home for home in cluster.founders}
-        self.stock = Ledger(*self.homes)
+        self.stock = Ledger(cluster.history, "classic", *self.homes)
         # Here a message counts as received when it is acknowledged.
-        self.turns = Ledger(CLASSIC_TURNS, QUORUM_TURNS)
+        self.turns = Ledger(cluster.history, "single active consumer", CLASSIC_TURNS, QUORUM_TURNS)
 
     def declare(self) -> None:
         """Also brings back the queues that have moved because their node was forgotten. They must be empty."""
@@ -46,18 +47,14 @@ class ClassicClients:
             for queue, kind in {CLASSIC_TURNS: "classic", QUORUM_TURNS: "quorum"}.items():
                 declare_bound(channel, queue, TURNS, {"x-queue-type": kind, "x-single-active-consumer": True})
 
-    def era(self) -> str:
-        """The beginning of publishers' names. It changes whenever a founder loses data."""
-        return f"era{sum(node.losses for node in self.cluster.founders)}-"
-
     def may_be_lost(self, queue: str, message: Message) -> bool:
         """A classic queue's message is on one disk only: that of its home node, or of the node that buffers it."""
         is_classic = queue in self.homes or queue == CLASSIC_TURNS
-        return is_classic and not message.publisher.startswith(self.era())
+        return is_classic and not message.publisher.startswith(self.cluster.era())
 
     def publish(self, exchange: str, node: Node | None, pace: Iterator[None]) -> None:
         """Sends a burst at each step. A node may refuse messages, when its buffer for another node is full."""
-        ledger, era = self.stock if exchange == STOCK else self.turns, self.era()
+        ledger, era = self.stock if exchange == STOCK else self.turns, self.cluster.era()
         node = node or self.choose.choice(self.cluster.founders)
         name = f"{era}{node.host.name}-{next(self.visits)}"
         unanswered: set[int] = set()
@@ -80,7 +77,7 @@ class ClassicClients:
                     channel.basic_publish(exchange, "", str(message), BasicProperties(delivery_mode=2))
                 while unanswered and channel.is_open:
                     connection.process_data_events(0.05)
-                if era != self.era():
+                if era != self.cluster.era():
                     return
 
     def receive(self, queue: str, method: Basic.Deliver, _: BasicProperties, body: str) -> None:

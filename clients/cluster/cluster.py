@@ -12,6 +12,7 @@ from typing import TypeVar
 
 import hosts
 from checks import true
+from history import History
 from nodes import FAILURES, FOUNDERS, PATIENCE_SECONDS, Node, Refused
 from pika.adapters.blocking_connection import BlockingChannel
 
@@ -26,13 +27,15 @@ T = TypeVar("T")
 class Cluster:
     """Between two faults its members are the founders. The spare hosts have no data then."""
 
-    def __init__(self, directory: pathlib.Path) -> None:
-        self.directory = directory
+    def __init__(self, directory: pathlib.Path, history: History, is_standalone: bool) -> None:
+        self.directory, self.history, self.is_standalone = directory, history, is_standalone
         hosts.connect()
         hosts.build_machine(directory)
         (directory / "secret").write_text("a secret that all nodes have")
-        self.all = [Node(number, directory) for number in range(1, FOUNDERS + SPARES + 1)]
-        self.founders, self.spares = self.all[:FOUNDERS], self.all[FOUNDERS:]
+        founders = 1 if is_standalone else FOUNDERS
+        self.all = [Node(number, directory) for number in range(1, founders + SPARES + 1)]
+        self.founders, self.spares = self.all[:founders], self.all[founders:]
+        self.all[0].is_standalone = is_standalone
         # Replaced and never changed, because clients' threads read it.
         self.members = self.founders
         # What other threads have found wrong.
@@ -44,6 +47,15 @@ class Cluster:
         for node in self.members:
             node.start(binary)
         self.await_members()
+
+    def era(self) -> str:
+        """The beginning of the names of publishers to classic queues. It changes whenever a node loses data."""
+        return f"era{sum(node.losses for node in self.all)}-"
+
+    def note(self, text: str) -> None:
+        self.history.note(text)
+        for node in self.all:
+            node.note(text)
 
     def check(self) -> None:
         for node in self.all:
@@ -74,6 +86,10 @@ class Cluster:
         for node in self.members:
             node.ctl("await_online_nodes", str(len(self.members)))
 
+    def await_check(self, check: str, except_at: Node | None = None) -> None:
+        """Returns when this health check has passed on the members."""
+        self.until(lambda: [node.ctl(check) for node in self.members if node is not except_at], f"{check} to pass")
+
     def others(self, node: Node) -> list[Node]:
         return [other for other in self.members if other is not node]
 
@@ -94,7 +110,8 @@ class Cluster:
         """Meanwhile clients get what the node's own replicas have, because the others are drained."""
         for other in self.others(node):
             other.ctl("drain")
-        self.until(lambda: self.groups_led(node) == GROUPS, f"{node.name} to lead while the others are drained")
+        if not self.is_standalone:
+            self.until(lambda: self.groups_led(node) == GROUPS, f"{node.name} to lead while the others are drained")
         yield
         for other in self.others(node):
             other.ctl("revive")
@@ -131,11 +148,13 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def running(binary: str | None = None) -> Iterator[Cluster]:
+def running(
+    binary: str | None = None, is_standalone: bool = False, history: pathlib.Path | None = None
+) -> Iterator[Cluster]:
     """A new cluster, for a program that `hosts.isolate` has isolated. A failure keeps the nodes' logs and data."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     directory = pathlib.Path(tempfile.mkdtemp(prefix="posthouse-faults-"))
-    cluster = Cluster(directory)
+    cluster = Cluster(directory, History(open(history or directory / "history.jsonl", "w")), is_standalone)
     try:
         cluster.start(binary)
         yield cluster
@@ -143,6 +162,7 @@ def running(binary: str | None = None) -> Iterator[Cluster]:
     except BaseException:
         keep_evidence(cluster, directory)
         raise
+    cluster.history.close()
     for node in cluster.all:
         node.switch_off()
         node.host.close()
@@ -151,10 +171,11 @@ def running(binary: str | None = None) -> Iterator[Cluster]:
 
 def keep_evidence(cluster: Cluster, directory: pathlib.Path) -> None:
     """Ends the nodes, and saves their data, which would vanish with their disks."""
+    cluster.history.close()
     for node in cluster.all:
         node.switch_off()
     for node in cluster.all:
         if node.data.exists():
             print(f"{node.name}:\n{node.log.read_text(errors='replace')[-4000:]}", file=sys.stderr)
             node.copy_data(directory / f"data-{node.host.name}")
-    print(f"the nodes' logs and data are in {directory}", file=sys.stderr)
+    print(f"the history and the nodes' logs and data are in {directory}", file=sys.stderr)

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 import wire
 from checks import equal, true
 from cluster import Cluster
-from ledger import Ledger, Message
+from history import Message
+from ledger import Ledger
 from nodes import MQTT, SILENCE_SECONDS
 
 # Topics. The first has a persistent session as its subscriber, and the others a quorum queue of the same name.
@@ -24,7 +25,9 @@ Pace = Iterator[None]
 class Devices:
     def __init__(self, cluster: Cluster, choose: random.Random) -> None:
         self.cluster, self.choose = cluster, choose
-        self.counts, self.readings, self.wills = Ledger(COUNTS), Ledger(READINGS), Ledger(WILLS)
+        self.counts = Ledger(cluster.history, "MQTT with QoS 2", COUNTS)
+        self.readings = Ledger(cluster.history, "MQTT with QoS 1", READINGS)
+        self.wills = Ledger(cluster.history, "wills", WILLS)
         self.sessions: set[str] = set()
         # The meter's message until PUBCOMP, and whether it had PUBREC.
         self.in_flight: Message | None = None
@@ -39,7 +42,8 @@ class Devices:
             given = [("session-expiry", 86_400)] if stays else []
             peer.connect(name, not stays, will=will and (WILLS, str(will), 1, False, []), given=given)
             accepted = success(peer, "CONNACK")
-            true(accepted.flags or name not in self.sessions, f"{host.name} has no session of the {name}")
+            if name in self.sessions and not accepted.flags:
+                self.counts.give_up(name, f"{host.name} does not have its session")
             if stays:
                 self.sessions.add(name)
             yield peer

@@ -1,11 +1,12 @@
 """Disturbs a cluster in every way that machines, networks and operators do, while clients publish to queues of every
 type, at once and for later, consume from them and their dead letters, declare and delete queues, and speak MQTT.
-Checks that nothing confirmed is lost, that whatever comes twice says so, that order is kept, that a term has one
-leader, that all nodes have the same queues and messages, and that nobody has to help.
+Workers of AMQP 0-9-1, AMQP 1.0, STOMP and Kafka use transactions, and producers of Kafka and the stream protocol repeat
+what is not confirmed. Checks that nothing confirmed is lost, that whatever comes twice says so, that order and offsets
+are kept, that commits are whole, that all nodes have the same queues and messages, and that nobody has to help.
 
-The broker's binary is in POSTHOUSE, and another release in POSTHOUSE_EARLIER, if there is one. Without options a sample
-of the quick faults is run, and with POSTHOUSE_LONG each fault once. Prints the seed, and after each fault the longest
-time in which a publisher at one of the other nodes got no confirm. A run that fails keeps the nodes' logs and data.
+The broker's binary is in POSTHOUSE. Without options a sample of the quick faults is run, and with POSTHOUSE_LONG each
+fault once. Prints the seed, and after each fault the longest time in which a publisher at one of the other nodes got
+no confirm. A run that fails keeps its history, and the nodes' logs and data.
 """
 
 import argparse
@@ -21,9 +22,11 @@ from collections.abc import Callable, Iterator
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "lib"))
 import hosts  # noqa: E402
 from audit import audit  # noqa: E402
-from checks import Failed, equal  # noqa: E402
+from checks import Failed, equal, true  # noqa: E402
 from cluster import Cluster, running  # noqa: E402
-from kinds import disks, homes, members, network, processes  # noqa: E402
+from drives import HAS_POWER_CUTS  # noqa: E402
+from kinds import copies, disks, files, homes, members, network, points, processes, unfit  # noqa: E402
+from kinds.combined import combined_with  # noqa: E402
 from scene import Scene  # noqa: E402
 from summary import Summary  # noqa: E402
 from work import QUEUE, Clients  # noqa: E402
@@ -36,6 +39,7 @@ QUICK: list[Fault] = [
     processes.killed_with_another,
     processes.killed_while_refusing,
     processes.power_cut,
+    processes.power_cut_of_a_lone_leader,
     processes.stopped,
     processes.paused,
     processes.clock_ahead,
@@ -59,6 +63,15 @@ QUICK: list[Fault] = [
     homes.cut_off_with_subscribers,
     homes.lost_with_buffered_messages,
 ]
+# What a run without options chooses from.
+SAMPLE: list[Fault] = [
+    processes.killed,
+    processes.killed_with_another,
+    processes.power_cut,
+    network.cut_from_one,
+    homes.killed_for_long,
+]
+AT_FAIL_POINTS: list[Fault] = [*points.INTERRUPTED, copies.point_in_promotion]
 SLOW: list[Fault] = [
     processes.paused_for_long,
     network.misses_a_declaration,
@@ -76,10 +89,24 @@ SLOW: list[Fault] = [
     members.forgotten,
     members.grows_and_shrinks,
     homes.retired_with_scheduled_messages,
+    *files.DAMAGED,
+    files.damaged_blocks_on_all_nodes,
+    unfit.filled_through_the_largest_disk,
+    unfit.away_while_disks_are_small,
+    unfit.starts_on_a_full_disk,
+    unfit.clock_far_off,
+    copies.restored_under_load,
+    copies.promoted_under_load,
+    *AT_FAIL_POINTS,
 ]
-if "POSTHOUSE_EARLIER" in os.environ:
-    SLOW += [members.other_release, members.rolling_upgrade]
-SAMPLE_ROUNDS = 10
+POWER_CUTS = {processes.power_cut, processes.power_cut_of_a_lone_leader}
+STANDALONE = {processes.killed, processes.stopped, processes.power_cut, unfit.starts_on_a_full_disk}
+STANDALONE |= {copies.restored_under_load, copies.promoted_under_load, copies.point_in_promotion}
+COMBINABLE = {processes.killed, processes.killed_with_another, processes.paused, network.cut_off, *POWER_CUTS}
+COMBINABLE |= {disks.loses_its_data, disks.away_for_longer_than_the_log, *files.DAMAGED, *points.INTERRUPTED}
+# One round in so many combines faults, unless the run is a sample or names its faults.
+ROUNDS_PER_COMBINATION = 6
+SAMPLE_ROUNDS = 8
 # The sample runs beside other programs. Unlimited publishers may then outrun a consumer, which each round waits for.
 SAMPLE_PACE = 6
 ROUNDS_PER_AUDIT = 5
@@ -91,10 +118,10 @@ PROMISED_SECONDS = 3
 CONFIRMS_GO_ON = {
     *("killed", "killed_while_refusing", "stopped", "paused", "paused_for_long", "clock_ahead", "clock_behind"),
     *("cut_off", "cut_off_for_long", "cut_off_with_a_consumer", "not_heard", "deaf", "cut_from_one"),
-    *("away_for_longer_than_the_log", "drained", "forgotten", "other_release"),
+    *("away_for_longer_than_the_log", "drained", "forgotten"),
     *("killed_for_long", "cut_off_with_subscribers"),
 }
-DELIVERIES_GO_ON = {"drained", "forgotten", "grows_and_shrinks", "other_release", "rolling_upgrade"}
+DELIVERIES_GO_ON = {"drained", "forgotten", "grows_and_shrinks"}
 
 
 def main() -> None:
@@ -102,36 +129,65 @@ def main() -> None:
     hosts.isolate()
     print(f"seed {options.seed}", flush=True)
     signal.signal(signal.SIGALRM, give_up)
-    with running() as cluster:
+    with running(is_standalone=options.standalone, history=options.history) as cluster:
+        choose_faults(cluster, options)
         if disks.killed_after_a_snapshot in options.faults:
             cluster.compact_definitions()
         run(cluster, options)
 
 
 def parse_options() -> argparse.Namespace:
-    """Adds `faults`, the kinds to choose from, and `rounds_per_audit`."""
+    """Adds `is_sample` and `rounds_per_audit`."""
     names = [fault.__name__ for fault in QUICK + SLOW]
     parser = argparse.ArgumentParser(description=__doc__, epilog=f"faults: {', '.join(names)}")
     length = parser.add_mutually_exclusive_group()
     length.add_argument("--rounds", type=positive(int), help="run so many faults")
     length.add_argument("--hours", type=positive(float), help="run faults for so long")
     parser.add_argument("--pace", type=positive(float), help="messages a second of each publisher")
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="decides the order of the faults")
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="chooses and combines the faults")
     parser.add_argument("--only", nargs="+", choices=names, metavar="FAULT", help="run these faults only")
     parser.add_argument("--without", nargs="+", choices=names, metavar="FAULT", default=[], help="leave these out")
     parser.add_argument("--timed", action="store_true", help="limit pauses: for a release build on a quiet machine")
+    parser.add_argument("--kafka-in-flight", type=int, choices=range(1, 6), help="requests of the idempotent producer")
+    parser.add_argument("--combined", action="store_true", help="combine faults in every round")
+    parser.add_argument("--standalone", action="store_true", help="disturb one broker instead of a cluster")
+    parser.add_argument("--history", type=pathlib.Path, metavar="FILE", help="keep the history there, for judge.py")
     options = parser.parse_args()
-    is_sample = not (options.rounds or options.hours or options.only or os.environ.get("POSTHOUSE_LONG"))
-    wanted = set(options.only or names) - set(options.without)
-    options.faults = [fault for fault in (QUICK if is_sample else QUICK + SLOW) if fault.__name__ in wanted]
-    if not options.faults:
-        parser.error("no fault is left")
-    if not options.rounds and not options.hours:
-        options.rounds = SAMPLE_ROUNDS if is_sample else len(options.faults)
-    if is_sample and not options.pace:
+    is_specified = options.rounds or options.hours or options.only or options.combined
+    options.is_sample = not (is_specified or os.environ.get("POSTHOUSE_LONG"))
+    if options.is_sample and not options.pace:
         options.pace = SAMPLE_PACE
-    options.rounds_per_audit = SAMPLE_ROUNDS if is_sample else ROUNDS_PER_AUDIT
+    # With several, librdkafka may begin a new epoch while the leaders of a busy machine change, and repeat records.
+    options.kafka_in_flight = options.kafka_in_flight or (1 if options.is_sample and not options.standalone else 5)
+    options.rounds_per_audit = SAMPLE_ROUNDS if options.is_sample else ROUNDS_PER_AUDIT
     return options
+
+
+def choose_faults(cluster: Cluster, options: argparse.Namespace) -> None:
+    """Adds `faults` to the options: the kinds that are wanted, and possible here."""
+    faults = [
+        fault
+        for fault in (SAMPLE if options.is_sample else QUICK + SLOW)
+        if fault.__name__ in (options.only or [fault.__name__]) and fault.__name__ not in options.without
+        if fault in STANDALONE or not options.standalone
+    ]
+    for kinds, is_possible, need in (
+        (POWER_CUTS, HAS_POWER_CUTS, "loop devices"),
+        (AT_FAIL_POINTS, cluster.members[0].has_fail_points(), "a build with --features fail-points"),
+    ):
+        if not is_possible and (left_out := [fault.__name__ for fault in faults if fault in kinds]):
+            print(f"left out for lack of {need}: {', '.join(left_out)}", flush=True)
+            faults = [fault for fault in faults if fault not in kinds]
+    combinable = [fault for fault in faults if fault in COMBINABLE and not options.standalone]
+    combined = [combined_with(combinable)] if combinable else []
+    if options.combined:
+        faults = combined
+    elif not options.is_sample and not options.only:
+        faults += combined * (len(faults) // (ROUNDS_PER_COMBINATION - 1))
+    true(faults, "no fault is left")
+    options.faults = faults
+    if not options.rounds and not options.hours:
+        options.rounds = min(SAMPLE_ROUNDS, len(faults)) if options.is_sample else len(faults)
 
 
 def positive(kind: type[float]) -> Callable[[str], float]:
@@ -148,7 +204,7 @@ def give_up(*_: object) -> None:
 
 
 def run(cluster: Cluster, options: argparse.Namespace) -> None:
-    clients = Clients(cluster, random.Random(options.seed), options.pace)
+    clients = Clients(cluster, random.Random(options.seed), options.pace, options.kafka_in_flight)
     summary, rounds = Summary(cluster, clients), schedule(options)
     try:
         clients.start()
@@ -190,8 +246,7 @@ def disturb(
     cluster.await_members()
     scene = Scene(cluster, clients, choose, is_timed, node=choose.choice([cluster.leader(QUEUE), *cluster.members]))
     clients.await_confirms()
-    for node in cluster.all:
-        node.note(kind)
+    cluster.note(kind)
     for pulse in [*clients.confirms.values(), *clients.deliveries.values()]:
         pulse.reset()
     began = time.strftime("%H:%M:%S")
@@ -200,13 +255,12 @@ def disturb(
         clients.await_confirms()
         scene.wait()
         clients.await_deliveries(delayed_too=False)  # The audit waits for the others.
-        cluster.is_mixed = False
-        clients.await_classic_clients()
+        clients.await_other_clients()
         cluster.check_nodes()
     except BaseException as error:
         print(f"FAIL {kind} of {scene.node.name}, begun at {began}: {type(error).__name__}: {error}", flush=True)
         raise
-    confirms = max(clients.confirms[other].longest_pause() for other in scene.others)
+    confirms = max(clients.confirms[other].longest_pause() for other in scene.others or [None])
     summary.add(kind, confirms, max(pulse.longest_pause() for pulse in clients.deliveries.values()))
     remark = f"; {remark}" if remark else ""
     print(f"{began} {scene.node.name} {kind}: longest pause {confirms:.1f} s{remark}", flush=True)

@@ -5,20 +5,19 @@ left of the hosts when the process has ended, however it does.
 """
 
 import contextlib
-import errno
 import os
 import pathlib
-import shutil
 import struct
 import subprocess
 import sys
 from collections.abc import Iterator
 
+from drives import Drive, run
+
 # For tests of networks, by RFC 2544: no real host has such an address.
 ADDRESS = "198.18.0.{}"
 OWN_NUMBER = 254
 NOBODY = "02:00:00:00:00:01"
-DISK_BYTES = 1 << 30
 ISOLATED = "POSTHOUSE_ISOLATED"
 MACHINE = "machine.so"
 # The `struct controls` of machine.c.
@@ -33,10 +32,6 @@ def isolate():
     command = ["unshare", *as_root, "--net", "--mount", sys.executable, *sys.argv]
     os.environ[ISOLATED] = "1"
     os.execvp(command[0], command)
-
-
-def run(*command):
-    subprocess.run([str(word) for word in command], check=True, stdin=subprocess.DEVNULL)
 
 
 def connect():
@@ -63,8 +58,7 @@ class Host:
         self.name, self.address, self.disk = f"host{number}", ADDRESS.format(number), directory / f"disk-{number}"
         self.machine, self.controls = directory / MACHINE, directory / f"controls-{number}"
         self.controls.write_bytes(CONTROLS.pack(0, 0))
-        self.disk.mkdir()
-        run("mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", self.name, self.disk)
+        self.drive = Drive(self.disk)
         run("ip", "netns", "add", self.name)
         run("ip", "link", "add", self.name, "type", "veth", "peer", "name", "eth0", "netns", self.name)
         run("ip", "link", "set", self.name, "master", "switch", "up")
@@ -74,7 +68,7 @@ class Host:
 
     def close(self):
         """Gives up the disk, which nothing uses any more."""
-        run("umount", self.disk)
+        self.drive.close()
 
     def inside(self, *command):
         """The command that runs this one on the host."""
@@ -85,7 +79,9 @@ class Host:
 
     def controlled(self, *command: str) -> list[str]:
         """The command that runs this one on the host, subject to `altered`."""
-        return self.inside("env", f"LD_PRELOAD={self.machine}", f"MACHINE_CONTROLS={self.controls}", *command)
+        # `inside` would copy the mounts, and so keep the disks that power cuts have replaced.
+        enter = ["nsenter", f"--net=/run/netns/{self.name}"]
+        return [*enter, "env", f"LD_PRELOAD={self.machine}", f"MACHINE_CONTROLS={self.controls}", *command]
 
     @contextlib.contextmanager
     def altered(self, clock_ahead_s: int = 0, sync_delay_ms: int = 0) -> Iterator[None]:
@@ -122,25 +118,3 @@ class Host:
         """Breaks what connects the host with another one, or with one port of it, at this moment."""
         command = self.inside("ss", "--kill", "--tcp", "dst", f"{other.address}:{port}")
         subprocess.run(command, check=True, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
-
-    @contextlib.contextmanager
-    def full_disk(self):
-        """Meanwhile nothing more fits on the host's disk."""
-        # Filling all of it would take a busy machine minutes.
-        self.resize_disk(shutil.disk_usage(self.disk).used + (32 << 20))
-        filler = self.disk / "filler"
-        with open(filler, "wb") as file:
-            while (state := os.statvfs(self.disk)).f_bavail:
-                try:
-                    os.posix_fallocate(file.fileno(), file.seek(0, os.SEEK_END), state.f_bavail * state.f_frsize)
-                except OSError as error:
-                    if error.errno != errno.ENOSPC:  # Otherwise the broker has taken some of the space meanwhile.
-                        raise
-        try:
-            yield
-        finally:
-            filler.unlink()
-            self.resize_disk(DISK_BYTES)
-
-    def resize_disk(self, size: int) -> None:
-        run("mount", "-o", f"remount,size={size}", self.disk)

@@ -6,7 +6,7 @@ import pathlib
 import shutil
 import signal
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import hosts
 import pika
@@ -14,7 +14,8 @@ from checks import Failed, equal, true
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 
 FOUNDERS = 3
-LINKS, MQTT = 25672, 1883
+LINKS, MQTT, STOMP, STREAM, KAFKA, HTTP = 25672, 1883, 61613, 5552, 9092, 15672
+LISTENERS = {"amqp": 5672, "mqtt": MQTT, "stomp": STOMP, "stream": STREAM, "kafka": KAFKA, "http": HTTP}
 # After which a client gives up its node.
 SILENCE_SECONDS = 5
 # How long anything may take that must happen. It promises no speed: the machine may be busy.
@@ -25,6 +26,8 @@ SETTINGS = {
     # So small that faults meet checkpoints, reused files and copies of queues.
     "POSTHOUSE__LOG__FILE_SIZE": str(2 << 20),
     "POSTHOUSE__CLUSTER__LOG_KEEP": str(LOG_KEEP_BYTES),
+    # A build with fail points answers this order, and then takes others on its standard input.
+    "FAILPOINTS": f"probe=off;{os.environ.get('FAILPOINTS', '')}",
 }
 OUTPUT_BYTES = 4 << 20
 # What a client gets when its node fails.
@@ -46,6 +49,7 @@ class Node:
         self.checked_bytes = 0
         # How often its disk has lost something.
         self.losses = 0
+        self.is_standalone = False
         self.binary = os.environ["POSTHOUSE"]
         self.process: subprocess.Popen[bytes] | None = None
 
@@ -54,17 +58,24 @@ class Node:
         """A name that changes whenever messages which only this node has may be gone."""
         return f"{self.host.name}-{self.losses}"
 
-    def start(self, binary: str | None = None, name: str | None = None) -> None:
+    def start(self, binary: str | None = None, name: str | None = None, flags: Sequence[str] = ()) -> None:
         self.binary = binary or os.environ["POSTHOUSE"]
         peers = ",".join(f"{hosts.ADDRESS.format(peer)}:{LINKS}" for peer in range(1, FOUNDERS + 1))
+        member = ("--cluster", self.host.address, "--cluster-peers", peers, "--cluster-secret-file", str(self.secret))
         command = self.host.controlled(
             *(self.binary, "serve", "--data-dir", str(self.data), "--node-name", name or self.name),
-            *("--amqp", f"{self.host.address}:5672", "--mqtt", f"{self.host.address}:{MQTT}"),
-            *("--http", "off", "--metrics", "off"),
-            *("--cluster", self.host.address, "--cluster-peers", peers, "--cluster-secret-file", str(self.secret)),
+            *(f"--{listener}={self.host.address}:{port}" for listener, port in LISTENERS.items()),
+            *("--metrics", "off", *flags, *(() if self.is_standalone else member)),
         )
         with open(self.log, "a") as log:
-            self.process = subprocess.Popen(command, env={**os.environ, **SETTINGS}, stdout=log, stderr=log)
+            streams = {"stdin": subprocess.PIPE, "stdout": log, "stderr": log}
+            self.process = subprocess.Popen(command, bufsize=0, env={**os.environ, **SETTINGS}, **streams)
+
+    def has_fail_points(self) -> bool:
+        return "fail point probe is set" in self.logged_since(0)
+
+    def fail_at(self, point: str, action: str) -> None:
+        self.process.stdin.write(f"{point}={action}\n".encode())
 
     def send(self, how: signal.Signals) -> None:
         self.check_running()
@@ -146,6 +157,12 @@ class Node:
             raise Refused(f"{' '.join(words)} at {self.name}: {done.stderr.strip()}")
         return done.stdout
 
+    def passes(self, check: str) -> bool:
+        with contextlib.suppress(Refused):
+            self.ctl(check)
+            return True
+        return False
+
     def table(self, *words: str) -> list[list[str]]:
         return [line.split("\t") for line in self.ctl(*words).splitlines()]
 
@@ -156,6 +173,16 @@ class Node:
         with contextlib.suppress(*FAILURES), self.connect():
             return True
         return False
+
+
+def cut_power(*nodes: Node) -> None:
+    """Kills them at the same moment. Their disks lose what was not synced."""
+    for node in nodes:
+        node.send(signal.SIGKILL)
+    for node in nodes:
+        node.await_exit(-signal.SIGKILL)
+    for node in nodes:
+        node.host.drive.cut_power()
 
 
 def connect(address: str, patient: bool = False) -> pika.BlockingConnection:

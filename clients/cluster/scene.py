@@ -11,7 +11,8 @@ from typing import TypeVar
 
 from checks import equal, true
 from cluster import Cluster
-from nodes import PATIENCE_SECONDS, Node
+from drives import HAS_POWER_CUTS
+from nodes import PATIENCE_SECONDS, Node, cut_power
 from pika.adapters.blocking_connection import BlockingChannel
 from work import PERSISTENT, QUORUM, Clients
 
@@ -33,13 +34,15 @@ class Scene:
     is_timed: bool
     # The one that is disturbed. A fault may choose another.
     node: Node
+    # Another, with which something is wrong throughout.
+    ailing: Node | None = None
 
     @property
     def others(self) -> list[Node]:
         return [other for other in self.cluster.founders if other is not self.node]
 
     def other(self) -> Node:
-        return self.choose.choice(self.others)
+        return self.choose.choice(self.others or [self.node])
 
     def wait(self, at_most: float = PAUSE_SECONDS) -> None:
         time.sleep(self.choose.uniform(0, at_most))
@@ -48,6 +51,18 @@ class Scene:
         """Lets the fault last so long, and until the publishers at the other nodes get confirms in spite of it."""
         time.sleep(seconds)
         self.clients.await_confirms(self.others)
+
+    def crash(self, node: Node) -> str:
+        """Ends a node without warning, and says how."""
+        if self.choose.random() < 0.5 and HAS_POWER_CUTS:
+            cut_power(node)
+            return "power cut"
+        node.kill()
+        return "kill"
+
+    def publish(self, queue: str, bodies: Iterable[str]) -> None:
+        with self.cluster.channel(self.node) as channel:
+            publish(channel, queue, bodies)
 
     def aside(self, work: Callable[..., T], *arguments: object) -> Future[T]:
         """Begins work in a thread that, unlike an executor's, does not keep a failed test from ending."""
@@ -78,7 +93,9 @@ class Scene:
     def expect(self, queue: str, bodies: list[str], what: str) -> None:
         """A client of the node finds these messages in the queue, and no others."""
         with self.cluster.channel(self.node) as channel:
-            equal(take_all(channel, queue), bodies, what)
+            taken = take_all(channel, queue)
+        equal([body[:40] for body in taken], [body[:40] for body in bodies], what)
+        true(taken == bodies, f"{what}: a body has changed")
 
     def expect_in_replica(self, queue: str, bodies: list[str], what: str) -> None:
         with self.cluster.led_by(self.node):

@@ -11,7 +11,8 @@ import time
 from collections.abc import Iterator
 
 from cluster import Cluster
-from ledger import Ledger, Message
+from history import Message
+from ledger import Ledger
 
 EXCLUSIVE, AUTO_DELETE = "exclusive", "auto-delete"
 EXCHANGE = "amq.direct"
@@ -22,7 +23,7 @@ LONGEST_SECONDS = 60
 class Subscriber:
     def __init__(self, queue: str, cluster: Cluster, choose: random.Random) -> None:
         self.queue, self.cluster, self.choose = queue, cluster, choose
-        self.ledger, self.numbers = Ledger(queue), itertools.count()
+        self.ledger, self.numbers = Ledger(cluster.history, queue, queue), itertools.count()
         # The routing key of the current subscription, and the beginning of its publishers' names.
         self.key: str | None = None
         self.last_delivery = 0.0

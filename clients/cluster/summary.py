@@ -37,8 +37,8 @@ class Summary:
         for kind, row in sorted(self.rows.items()):
             print(f"{kind:<32}{row.rounds:>7}{row.confirms:>25.1f} s{row.deliveries:>13.1f} s")
         print(f"\n{'messages':<32}{'confirmed':>10}{'copies':>10}")
-        for kind, ledger in self.clients.ledgers().items():
-            print(f"{kind:<32}{ledger.confirmed:>10}{ledger.copies:>10}")
+        for ledger in self.clients.ledgers():
+            print(f"{ledger.name:<32}{ledger.confirmed:>10}{ledger.copies:>10}")
         rounds, minutes = sum(row.rounds for row in self.rows.values()), (time.monotonic() - self.began) / 60
         own_mib = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10
         print(

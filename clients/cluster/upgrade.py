@@ -15,8 +15,9 @@ import pika
 from audit import audit
 from checks import true
 from cluster import Cluster, running
+from history import Message
 from kinds.members import is_dispensable
-from ledger import Ledger, Message
+from ledger import Ledger
 from nodes import PATIENCE_SECONDS, Node
 from scene import publish
 from work import Clients
@@ -31,7 +32,7 @@ class Backlog:
 
     def __init__(self, cluster: Cluster, home: Node, stem: str, arguments: dict[str, object]) -> None:
         self.cluster, self.home, self.queue = cluster, home, f"{stem}-{home.host.name}"
-        self.ledger = Ledger(self.queue)
+        self.ledger = Ledger(cluster.history, self.queue, self.queue)
         for node in [home, *cluster.others(home)]:
             with cluster.channel(node) as channel:
                 channel.queue_declare(self.queue, durable=True, arguments=arguments)
@@ -79,11 +80,11 @@ def upgrade(cluster: Cluster, clients: Clients) -> None:
             clients.await_deliveries()
             print(f"ok {node.name} is upgraded", flush=True)
         cluster.is_mixed = False
-        clients.await_classic_clients()
+        clients.await_other_clients()
     for backlog in [*full, *absent.values()]:
         backlog.check()
     audit(cluster, clients)
-    print(f"ok {sum(ledger.confirmed for ledger in clients.ledgers().values())} other messages", flush=True)
+    print(f"ok {sum(ledger.confirmed for ledger in clients.ledgers())} other messages", flush=True)
 
 
 def main() -> None:

@@ -14,18 +14,26 @@ from checks import Failed, true
 from classic import BURST, CLASSIC_TURNS, QUORUM_TURNS, STOCK, TURNS, ClassicClients
 from cluster import Cluster
 from devices import READINGS, WILLS, Devices
-from ledger import Ledger, Message, Offsets, Unique
-from nodes import FAILURES, PATIENCE_SECONDS, Node, Refused
+from history import Message
+from ledger import Ledger, Offsets, Unique
+from nodes import FAILURES, Node, Refused
 from pika.adapters.blocking_connection import BlockingChannel
 from pika.frame import Method
 from pika.spec import Basic, BasicProperties
 from subscribers import AUTO_DELETE, EXCLUSIVE, Subscriber
+from workloads import crew
+from workloads.queues import Worker
+from workloads.sessions import Amqp10, Amqp091, Stomp
+from workloads.streams import NamedProducer
+from workloads.topics import Records, Transactions
 
 EXCHANGE, QUEUE, STREAM = "shop", "orders", "events"
 # Far more than its reader falls behind during one fault.
 STREAM_BYTES = 16 << 20
 # Gets the same and has no consumer: the newest messages stay in it.
 KEPT, KEPT_MESSAGES = "archive", 900
+# Gets the same, and is consumed only after a fault: a message that is delivered at once needs no disk.
+BACKLOG = "backlog"
 # Drops what a publisher repeats.
 NUMBERED = "payments"
 # Gets the same as dead letters of a queue in another group, which has room for none.
@@ -61,6 +69,7 @@ def declare(channel: BlockingChannel) -> None:
         channel.queue_bind(queue, "amq.topic", queue)
     for queue, arguments in {
         QUEUE: QUORUM,
+        BACKLOG: QUORUM,
         KEPT: {**QUORUM, "x-max-length": KEPT_MESSAGES, "x-overflow": "drop-head"},
         STREAM: {"x-queue-type": "stream", "x-max-length-bytes": STREAM_BYTES},
         FULL: {**QUORUM, **spilling_into(DEAD)},
@@ -68,6 +77,16 @@ def declare(channel: BlockingChannel) -> None:
         channel.queue_declare(queue, durable=True, arguments=arguments)
         channel.queue_bind(queue, EXCHANGE)
     channel.queue_declare(NUMBERED, durable=True, arguments={**QUORUM, "x-publisher-deduplication": True})
+
+
+def transactional_workloads(cluster: Cluster, prefix: str = "") -> list[crew.Workload]:
+    return [
+        Worker(cluster, f"{prefix}amqp091", Amqp091),
+        Worker(cluster, f"{prefix}amqp091-classic", Amqp091, is_classic=True),
+        Worker(cluster, f"{prefix}amqp10", Amqp10),
+        Worker(cluster, f"{prefix}stomp", Stomp),
+        Transactions(cluster, f"{prefix}kafka"),
+    ]
 
 
 class Pulse:
@@ -87,16 +106,21 @@ class Pulse:
 
 
 class Clients:
-    def __init__(self, cluster: Cluster, choose: random.Random, pace: float | None) -> None:
+    def __init__(
+        self, cluster: Cluster, choose: random.Random, pace: float | None, kafka_in_flight: int = 1
+    ) -> None:
         self.cluster, self.choose, self.interval = cluster, choose, 1 / pace if pace else 0
-        self.ledger, self.offsets = Ledger(QUEUE, STREAM, DEAD), Offsets()
+        history = cluster.history
+        self.ledger = Ledger(history, "plain", QUEUE, STREAM, DEAD, BACKLOG)
+        self.offsets = Offsets(history, f"offsets of {STREAM}")
         self.bursts, self.devices = itertools.count(), Devices(cluster, choose)
         self.classic = ClassicClients(cluster, choose)
         self.subscribers = [Subscriber(queue, cluster, choose) for queue in (EXCLUSIVE, AUTO_DELETE)]
-        self.reminders, self.relayed = Ledger(REMINDERS), Ledger(RELAYED)
-        self.numbered, self.attempts = Ledger(NUMBERED), itertools.count()
+        self.reminders = Ledger(history, "scheduled", REMINDERS)
+        self.relayed = Ledger(history, "through classic queues", RELAYED)
+        self.numbered, self.attempts = Ledger(history, "numbered", NUMBERED), itertools.count()
         self.last_numbered = self.numbered.send("till")
-        self.stored_attempts = Unique("the stored attempt of the numbered message")
+        self.stored_attempts = Unique(history, "the stored attempt of the numbered message")
         self.leaders: dict[str, Unique] = {}
         # Passing queues that must exist, and those whose last change got no answer. No other may exist.
         self.declared: collections.deque[str] = collections.deque()
@@ -105,7 +129,10 @@ class Clients:
         # One publisher stays with each founder, and one visits all members.
         self.confirms = {home: Pulse() for home in [*cluster.founders, None]}
         self.deliveries = {queue: Pulse() for queue in (QUEUE, STREAM, NUMBERED)}
-        self.resting, self.ended = threading.Event(), threading.Event()
+        self.crew = crew.Crew(cluster, choose, max(3 * self.interval, 0.02))
+        self.resting, self.ended, self.collecting = self.crew.resting, self.crew.ended, threading.Event()
+        self.workloads = transactional_workloads(cluster)
+        self.workloads += [Records(cluster, "kafka-records", kafka_in_flight), NamedProducer(cluster, "stream-protocol")]
 
     def start(self) -> None:
         """Starts all but the publishers."""
@@ -128,6 +155,8 @@ class Clients:
         for subscriber in self.subscribers:
             self.repeat(self.ended, subscriber.subscribe, self.ended)
         self.repeat(self.ended, self.watch_leaders)
+        self.repeat(self.ended, self.collect_backlog)
+        self.crew.start(self.workloads)
 
     def end(self) -> None:
         self.resting.set()
@@ -293,8 +322,15 @@ class Clients:
                     if queue in self.deliveries:
                         self.deliveries[queue].beat()
                     channel.basic_ack(method.delivery_tag)
-                if self.ended.is_set():
+                if self.ended.is_set() or (queue == BACKLOG and not self.collecting.is_set()):
                     break
+
+    def collect_backlog(self) -> None:
+        def take(method: Basic.Deliver, _: BasicProperties, body: str) -> None:
+            self.ledger.receive(BACKLOG, Message.parse(body), method.redelivered)
+
+        if self.collecting.wait(1):
+            self.consume(BACKLOG, take)
 
     def receive(self, method: Basic.Deliver, _: BasicProperties, body: str) -> None:
         self.ledger.receive(QUEUE, Message.parse(body), method.redelivered)
@@ -321,7 +357,9 @@ class Clients:
         replicas = self.choose.choice(self.cluster.members).table("list_replicas", "group", "term", "node", "state")
         for group, term, node, state in replicas:
             if state == "leader":
-                self.leaders.setdefault(group, Unique(f"the leader of group {group} in term")).see(int(term), node)
+                if group not in self.leaders:
+                    self.leaders[group] = Unique(self.cluster.history, f"the leader of group {group} in term")
+                self.leaders[group].see(int(term), node)
 
     def await_confirms(self, homes: list[Node] | None = None) -> None:
         """Returns when the publishers at these nodes, or all, have had another confirm."""
@@ -330,8 +368,9 @@ class Clients:
             where = home.name if home else "any node"
             self.cluster.until(lambda: self.confirms[home].last > since, f"confirms at {where}")
 
-    def await_classic_clients(self) -> None:
-        """Returns when classic queues have taken another message, and each subscriber has had one."""
+    def await_other_clients(self) -> None:
+        """Returns when each workload and the classic queues have had another confirm, and each subscriber a message."""
+        crew.await_confirms(self.cluster, self.workloads)
         for ledger in (self.classic.stock, self.classic.turns):
             before = ledger.confirmed
             self.cluster.until(lambda: ledger.confirmed > before, "confirms for classic queues")
@@ -340,25 +379,17 @@ class Clients:
 
     def await_deliveries(self, delayed_too: bool = True, classic_too: bool = True) -> None:
         """Returns when everything that is confirmed by now has arrived. It is lost if none of it does for long."""
-        missing, since = self.missing(), time.monotonic()
-        if not delayed_too:
-            missing = {(queue, message) for queue, message in missing if queue not in DELAYED}
+        spared = [] if delayed_too else [*DELAYED]
         if not classic_too:
-            classic = {*self.classic.homes, CLASSIC_TURNS, EXCLUSIVE, AUTO_DELETE}
-            missing = {(queue, message) for queue, message in missing if queue not in classic}
-        took = 0.0
-        while missing:
-            # Comparing a long backlog must leave the interpreter to the consumers that shorten it.
-            time.sleep(0.1 + 10 * took)
-            self.cluster.check()
-            began = time.thread_time()
-            if (still := missing & self.missing()) != missing:
-                missing, since = still, time.monotonic()
-            took = time.thread_time() - began
-            if time.monotonic() - since > PATIENCE_SECONDS:
-                first = ", ".join(f"{message} in {queue}" for queue, message in sorted(missing)[:10])
-                state = self.state_of({queue for queue, _ in missing})
-                raise Failed(f"{len(missing)} confirmed messages are lost or stuck: {first}; {state}")
+            spared += [*self.classic.homes, CLASSIC_TURNS, EXCLUSIVE, AUTO_DELETE]
+            spared += [queue for each in self.workloads if each.classic_queues for queue in each.queues()]
+        self.collecting.set()
+        try:
+            crew.await_arrivals(self.cluster, self.ledgers(), self.may_be_lost, *spared)
+        except Failed as failure:
+            state = self.state_of({queue for ledger in self.ledgers() for queue, _ in ledger.overdue()})
+            raise Failed(f"{failure}; {state}") from None
+        self.collecting.clear()
 
     def state_of(self, queues: set[str]) -> str:
         """Tells a queue that does not deliver from one that has no consumer."""
@@ -368,27 +399,18 @@ class Clients:
             return str([dict(zip(columns, row, strict=True)) for row in rows if row[0] in queues])
         return "the queues cannot be listed"
 
-    def missing(self) -> set[tuple[str, Message]]:
-        return {each for ledger in self.ledgers().values() for each in ledger.missing() if not self.may_be_lost(*each)}
-
     def may_be_lost(self, queue: str, message: Message) -> bool:
         if queue == RELAYED:
             return all(message.publisher != home.life for home in self.cluster.founders)
-        return any(clients.may_be_lost(queue, message) for clients in [self.classic, *self.subscribers])
+        return any(each.may_be_lost(queue, message) for each in [self.classic, *self.subscribers, *self.workloads])
 
-    def ledgers(self) -> dict[str, Ledger]:
-        return {
-            "plain": self.ledger,
-            "numbered": self.numbered,
-            "scheduled": self.reminders,
-            "through classic queues": self.relayed,
-            "classic": self.classic.stock,
-            "single active consumer": self.classic.turns,
-            **{subscriber.queue: subscriber.ledger for subscriber in self.subscribers},
-            "MQTT with QoS 1": self.devices.readings,
-            "MQTT with QoS 2": self.devices.counts,
-            "wills": self.devices.wills,
-        }
+    def ledgers(self) -> list[Ledger]:
+        return [
+            *(self.ledger, self.numbered, self.reminders, self.relayed, self.classic.stock, self.classic.turns),
+            *(subscriber.ledger for subscriber in self.subscribers),
+            *(self.devices.readings, self.devices.counts, self.devices.wills),
+            *(ledger for workload in self.workloads for ledger in workload.ledgers),
+        ]
 
 
 def receive_in_any_order(ledger: Ledger, queue: str, method: Basic.Deliver, _: BasicProperties, body: str) -> None:

@@ -16,9 +16,10 @@ BALLAST = "x" * (256 << 10)
 
 
 def disk_full(scene: Scene) -> None:
-    with scene.node.host.full_disk():
-        scene.others_go_on()
+    with scene.node.host.drive.filled():
+        scene.cluster.until(lambda: not scene.other().passes("check_alarms"), "another node to know of the alarm")
         await_handover(scene)
+        scene.wait()
 
 
 def disk_slow(scene: Scene) -> None:
@@ -73,19 +74,25 @@ def away_for_longer_than_the_log(scene: Scene) -> None:
         with cluster.channel(scene.other()) as channel:
             publish(channel, queue, bodies[40:])
             taken = [cluster.until(lambda: take_one(channel, queue), f"a message of {queue}") for _ in range(20)]
-            missed = [file for node in scene.others for file in (node.data / "wal").glob("*.log")]
-            true(missed, "expected files of the log")
-
-            def is_purged() -> bool:
-                publish(channel, ballast, [BALLAST] * (LOG_KEEP_BYTES // len(BALLAST)))
-                return not any(file.exists() for file in missed)
-
-            cluster.until(is_purged, "checkpoints to purge what the node has missed")
+        outrun_the_log(scene, ballast)
         copied = scene.node.listen_for("installed a snapshot")
         scene.node.start()
         cluster.until(copied, "a copy of the queues")
         cluster.await_members()
         scene.expect_in_replica(queue, [body for body in bodies if body not in taken], "messages of a copied queue")
+
+
+def outrun_the_log(scene: Scene, ballast: str) -> None:
+    """Publishes to this queue until the other nodes have none of their present log files."""
+    missed = [file for node in scene.others for file in (node.data / "wal").glob("*.log")]
+    true(missed, "expected files of the log")
+    with scene.cluster.channel(scene.other()) as channel:
+
+        def is_purged() -> bool:
+            publish(channel, ballast, [BALLAST] * (LOG_KEEP_BYTES // len(BALLAST)))
+            return not any(file.exists() for file in missed)
+
+        scene.cluster.until(is_purged, "checkpoints to purge what the node has missed")
 
 
 def take_one(channel: BlockingChannel, queue: str) -> str | None:

@@ -1,7 +1,6 @@
 """What operators do: maintenance, upgrades, and adding and removing nodes."""
 
 import contextlib
-import os
 from collections.abc import Iterator
 
 from checks import true
@@ -30,31 +29,6 @@ def drained_in_turn(scene: Scene) -> None:
         node.ctl("revive")
         scene.clients.await_confirms()
         scene.clients.await_deliveries(delayed_too=False)
-
-
-def other_release(scene: Scene) -> None:
-    scene.cluster.is_mixed = True
-    scene.node.stop()
-    scene.node.start(os.environ["POSTHOUSE_EARLIER"])
-    scene.others_go_on()
-    scene.cluster.await_members()
-    scene.node.stop()
-    scene.node.start()
-
-
-def rolling_upgrade(scene: Scene) -> None:
-    """All nodes go back to the earlier release and forward again, as the manual says."""
-    cluster = scene.cluster
-    cluster.is_mixed = True
-    for binary in (os.environ["POSTHOUSE_EARLIER"], os.environ["POSTHOUSE"]):
-        for node in scene.choose.sample(cluster.members, len(cluster.members)):
-            cluster.until(lambda: is_dispensable(node), f"{node.name} not to be critical")
-            node.ctl("drain")
-            node.stop()
-            node.start(binary)
-            cluster.await_members()
-            scene.clients.await_confirms()
-        scene.clients.await_deliveries()
 
 
 def is_dispensable(node: Node) -> bool:

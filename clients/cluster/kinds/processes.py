@@ -6,9 +6,11 @@ import threading
 
 import pika
 from checks import equal, true
-from nodes import PATIENCE_SECONDS
+from kinds.network import isolated
+from nodes import PATIENCE_SECONDS, cut_power
 from pika.adapters.blocking_connection import BlockingChannel
 from scene import LONG_PAUSE_SECONDS, PAUSE_SECONDS, Scene, publish, take_all
+from work import BACKLOG
 
 STEP_SECONDS = 3600
 
@@ -31,10 +33,18 @@ def killed_with_another(scene: Scene) -> None:
 
 def power_cut(scene: Scene) -> None:
     """Of all machines at once."""
-    for node in scene.cluster.members:
-        node.kill()
+    cut_power(*scene.cluster.members)
     for node in scene.cluster.members:
         node.start()
+
+
+def power_cut_of_a_lone_leader(scene: Scene) -> None:
+    """The others go on without what it has stored since it was cut off."""
+    scene.node = scene.cluster.leader(BACKLOG)
+    with isolated(scene):
+        scene.others_go_on()
+        cut_power(scene.node)
+    scene.node.start()
 
 
 def killed_while_refusing(scene: Scene) -> None:

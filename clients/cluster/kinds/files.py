@@ -1,0 +1,120 @@
+"""Each kind of file gets a flipped bit, loses its end, or is deleted. The node must heal without help."""
+
+import pathlib
+import random
+from collections.abc import Callable
+
+from checks import true
+from kinds.disks import marked_bodies
+from nodes import Node
+from scene import Scene
+
+KINDS = {
+    "log": ["wal/*.log"],
+    "segment": ["segments/**/*.seg"],
+    "checkpoint": ["checkpoint-*[0-9]"],
+    "definitions": ["meta.redb"],
+    "identity": ["NODE", "FORMAT"],
+    "spare": ["*.spare"],
+}
+# Whatever else the directory has, so that a new kind of file is not forgotten.
+OTHER = "other_file"
+
+
+def flip(file: pathlib.Path, position: int, choose: random.Random) -> None:
+    content = bytearray(file.read_bytes())
+    content[position] ^= 1 << choose.randrange(8)
+    file.write_bytes(content)
+
+
+def truncate(file: pathlib.Path, position: int, _: random.Random) -> None:
+    file.write_bytes(file.read_bytes()[:position])
+
+
+def delete(file: pathlib.Path, _: int, __: random.Random) -> None:
+    file.unlink()
+
+
+def files_of(node: Node, kind: str) -> set[pathlib.Path]:
+    found = {file for pattern in KINDS.get(kind, ["**/*"]) for file in node.data.glob(pattern)}
+    if kind == OTHER:
+        found = found.difference(*(files_of(node, known) for known in KINDS))
+    return {file for file in found if file.is_file() and file.stat().st_size}
+
+
+def damage(scene: Scene, kind: str, *needed: str) -> str:
+    """Aims at one of these words if such a file has any, because most bytes of a file are not in use."""
+    choose, contents = scene.choose, {file: file.read_bytes() for file in sorted(files_of(scene.node, kind))}
+    true(contents, f"expected a file of the kind {kind}")
+    how = choose.choice([flip, truncate, delete])
+    places = [(file, at) for file, it in contents.items() for word in needed if (at := it.rfind(word.encode())) >= 0]
+    places = places or [(file, choose.randrange(len(it.rstrip(b"\0")) or 1)) for file, it in contents.items()]
+    file, position = choose.choice(places)
+    how(file, position, choose)
+    scene.node.losses += kind in ("log", "segment")
+    what = f"{how.__name__} {file.relative_to(scene.node.data)} at {position}"
+    scene.cluster.note(f"{what} of {scene.node.name}")
+    return what
+
+
+def await_healing(scene: Scene) -> None:
+    scene.cluster.await_members()
+    for node in scene.cluster.members:
+        node.await_replicas()
+    scene.cluster.await_check("check_defects", except_at=scene.ailing)
+
+
+def damaged(kind: str) -> Callable[[Scene], str]:
+    def fault(scene: Scene) -> str:
+        """Half of the time a third node lacks the messages, and the only sound copy is on the last node to start."""
+        node, bodies = scene.node, marked_bodies(scene)
+        behind, sound = scene.choose.sample(scene.others, 2)
+        is_critical = scene.choose.random() < 0.5
+        with scene.queue() as queue:
+            if is_critical:
+                behind.stop()
+            scene.publish(queue, bodies)
+            if kind in ("segment", "checkpoint"):
+                node.stop()  # Its last checkpoint writes both.
+            else:
+                scene.crash(node)
+            if is_critical:
+                scene.crash(sound)
+            what = damage(scene, kind, *([queue] if kind == "definitions" else bodies[:10]))
+            node.start()
+            if is_critical:
+                behind.start()
+                scene.wait(15)
+                sound.start()
+            await_healing(scene)
+            scene.expect_in_replica(queue, bodies, f"messages after {what}")
+        await_healing(scene)
+        return f"{what}, with one sound copy" if is_critical else what
+
+    fault.__name__ = f"damaged_{kind}"
+    return fault
+
+
+DAMAGED = [damaged(kind) for kind in [*KINDS, OTHER]]
+
+
+def damaged_blocks_on_all_nodes(scene: Scene) -> None:
+    """No replica is whole, but each message has two sound copies."""
+    cluster, marks = scene.cluster, marked_bodies(scene)
+    bodies = [mark.ljust(256 << 10, "x") for mark in marks]
+    with scene.queue(bodies) as queue:
+        for node in cluster.members:
+            with cluster.led_by(node):  # So it has applied them.
+                pass
+        for node in cluster.members:
+            node.stop()
+        for node, mark in zip(cluster.members, marks[::8], strict=True):
+            found = {file: file.read_bytes().find(mark.encode()) for file in files_of(node, "segment")}
+            true(max(found.values()) >= 0, "expected the message in a segment")
+            for file, position in found.items():
+                if position >= 0:
+                    flip(file, position, scene.choose)
+            node.start()
+        cluster.await_members()
+        scene.expect(queue, bodies, "messages of a queue that was damaged on every node")
+    await_healing(scene)

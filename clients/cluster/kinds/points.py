@@ -1,0 +1,151 @@
+"""A node is held at a fail point, between two durable steps. It then goes on, is killed, or loses its power."""
+
+import contextlib
+import functools
+import pathlib
+import re
+import shutil
+import time
+from collections.abc import Callable, Sequence
+
+from checks import Failed, equal, true
+from kinds import disks
+from kinds.homes import BODIES, classic_queue
+from nodes import PATIENCE_SECONDS, Node, Refused
+from scene import Scene, take_all
+
+CRATES = pathlib.Path(__file__).resolve().parents[3] / "crates"
+# After which a point is taken to need other circumstances.
+REACH_SECONDS = 30
+
+
+@functools.cache
+def names() -> list[str]:
+    sources = (file.read_text() for file in CRATES.glob("*/src/**/*.rs"))
+    return sorted({name for source in sources for name in re.findall(r'fail_points::reach\("([\w.]+)"', source)})
+
+
+class Trap:
+    def __init__(self, scene: Scene, points: list[str]) -> None:
+        self.scene, self.points, self.outcome = scene, points, ""
+        self.armed: dict[tuple[Node, str], Callable[[], bool]] = {}
+
+    def set(self, *nodes: Node) -> None:
+        for node in nodes:
+            for point in self.points:
+                self.armed[node, point] = node.listen_for(f"fail point {point} is reached")
+                node.fail_at(point, "pause")
+
+    def spring(self, flags: Sequence[str] = ()) -> None:
+        """Disturbs the first node that reaches a point, and lets the others go. A new start has these flags."""
+        scene, deadline, caught, place = self.scene, time.monotonic() + REACH_SECONDS, None, ""
+        while not caught and time.monotonic() < deadline:
+            time.sleep(0.05)
+            caught, place = next((key for key, is_reached in self.armed.items() if is_reached()), (None, ""))
+        self.release(lambda node: node is not caught)
+        if not caught:
+            return
+        scene.cluster.note(f"{caught.name} is at {place}")
+        if scene.choose.random() < 0.25:
+            scene.wait(8)
+            self.release(lambda node: node is caught)
+            self.outcome = f"pause of {caught.name} at {place}"
+        else:
+            self.outcome = f"{scene.crash(caught)} of {caught.name} at {place}"
+            scene.wait()
+            caught.start(flags=flags)
+
+    def release(self, is_free: Callable[[Node], bool]) -> None:
+        for node, point in self.armed:
+            if is_free(node):
+                node.fail_at(point, "off")
+
+    def spring_during(self, node: Node, *command: str, flags: Sequence[str] = ()) -> None:
+        """The command may fail."""
+        done = self.scene.aside(node.ctl, *command)
+        self.spring(flags)
+        with contextlib.suppress(Refused):
+            done.result(PATIENCE_SECONDS)
+
+
+def interrupted(area: str, provoke: Callable[[Scene, Trap], None]) -> Callable[[Scene], str]:
+    def fault(scene: Scene) -> str:
+        """If the chosen point is missed, another of its area must be reached."""
+        points = [name for name in names() if name.startswith(f"{area}.")]
+        true(points, f"expected fail points of the area {area} in {CRATES}")
+        chosen = scene.choose.choice(points)
+        for trap, remark in ((Trap(scene, [chosen]), ""), (Trap(scene, points), f"; {chosen} was not reached")):
+            provoke(scene, trap)
+            scene.cluster.await_members()
+            if trap.outcome:
+                return trap.outcome + remark
+        raise Failed(f"no node has reached any of {points}")
+
+    fault.__name__ = f"point_in_{area}"
+    return fault
+
+
+def under_load(scene: Scene, trap: Trap) -> None:
+    trap.set(*scene.cluster.members)
+    trap.spring()
+
+
+def handover(scene: Scene, trap: Trap) -> None:
+    node = scene.node = max(scene.cluster.members, key=scene.cluster.groups_led)
+    trap.set(*scene.cluster.members)
+    trap.spring_during(node, "drain")
+    scene.cluster.until(lambda: [node.ctl("revive")], "the end of the maintenance")
+
+
+def buffer(scene: Scene, trap: Trap) -> None:
+    scene.node.kill()
+    trap.set(*scene.others)
+    time.sleep(8)
+    scene.node.start()
+    trap.spring()
+
+
+def conversion(scene: Scene, trap: Trap) -> None:
+    with classic_queue(scene, scene.node) as queue:
+        scene.publish(queue, BODIES)
+        trap.set(*scene.cluster.members)
+        trap.spring_during(scene.other(), "convert_queue", "--to", "quorum", queue)
+        scene.cluster.await_members()
+        with scene.cluster.channel(scene.other()) as channel:
+            equal(take_all(channel, queue), BODIES, "messages of a converted queue")
+
+
+def snapshot(scene: Scene, trap: Trap) -> None:
+    with scene.queue(arguments={"x-max-length": 1}) as ballast:
+        scene.node.kill()
+        disks.outrun_the_log(scene, ballast)
+        scene.node.start()
+        trap.set(scene.node)
+        trap.spring()
+        scene.node.await_replicas()
+
+
+def reclaim(scene: Scene, trap: Trap) -> None:
+    """The survivors share a segment file with far more that is deleted."""
+    with scene.queue(BODIES) as queue:
+        with scene.queue([disks.BALLAST] * 40):
+            scene.node.stop()
+            scene.node.start()
+            scene.cluster.await_members()
+            trap.set(*scene.cluster.members)
+        trap.spring()
+        scene.cluster.await_members()
+        scene.expect_in_replica(queue, BODIES, "messages of a file that was rewritten")
+
+
+def backup(scene: Scene, trap: Trap) -> None:
+    target = scene.cluster.directory / "interrupted"
+    trap.set(*scene.cluster.members)
+    trap.spring_during(scene.node, "backup", str(target))
+    shutil.rmtree(target, ignore_errors=True)
+
+
+INTERRUPTED = [
+    *(interrupted(area, under_load) for area in ("commit", "kafka", "definitions")),
+    *(interrupted(each.__name__, each) for each in (handover, buffer, conversion, snapshot, reclaim, backup)),
+]

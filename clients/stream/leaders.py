@@ -1,0 +1,96 @@
+"""What clients of the stream protocol see when a leader changes. cluster/faults.py checks their messages.
+
+    stream/leaders.py     with posthouse's binary in POSTHOUSE
+"""
+
+import random
+import struct
+
+import checks
+import frames as f
+from frames import Key, Peer, text
+from kafka_nodes import PATIENCE_SECONDS, Node, started
+
+STREAM = "numbers"
+
+
+def address_of(node: Node) -> str:
+    """Each start of a node gives it another port."""
+    overview = node.api.get("overview")
+    [own] = [it for it in overview["listeners"] if (it["node"], it["protocol"]) == (overview["node"], "stream")]
+    return f"127.0.0.1:{own['port']}"
+
+
+def connect(address: str) -> Peer:
+    return Peer(address).log_in().open()
+
+
+def leader_of(addresses: dict[Node, str]) -> Node:
+    found = list[Node]()
+
+    def is_known() -> bool:
+        leader = connect(random.choice([*addresses.values()])).leader(STREAM)
+        found.extend(node for node, address in addresses.items() if address == leader)
+        return bool(found)
+
+    checks.until(is_known, "the stream has a leader", PATIENCE_SECONDS)
+    return found[0]
+
+
+def kill_leader(addresses: dict[Node, str]) -> None:
+    name, offset = text("app") + text(STREAM), struct.pack(">Q", 7)
+    leader, peer = leader_of(addresses), connect(random.choice([*addresses.values()]))
+    publisher = connect(addresses[leader])
+    checks.until(lambda: publisher.declare(STREAM) == f.OK, "the leader takes a publisher", PATIENCE_SECONDS)
+    publisher.publish(*(f.entry(number, b"earlier") for number in range(10)))
+    publisher.outcomes(10)
+    peer.send(Key.STORE_OFFSET, name, offset)
+    checks.equal(peer.call(Key.QUERY_OFFSET, name).rest, offset, "the stored offset")
+    # Storing an offset has no confirm, but a later message has.
+    publisher.publish(f.entry(10, b"later"))
+    checks.equal(publisher.outcomes(1), {10: f.OK}, "the outcome of a message")
+    leader.kill()
+    leader.start()
+    leader.await_members(len(addresses))
+    addresses[leader] = address_of(leader)
+    leader_of(addresses)
+    checks.equal(connect(addresses[leader]).call(Key.QUERY_OFFSET, name).rest, offset, "the offset after a kill")
+
+
+def move_leader(addresses: dict[Node, str]) -> None:
+    """Only the leader takes publishers and subscriptions, and tells even idle ones when it ceases to lead."""
+    leader = leader_of(addresses)
+    other = next(node for node in addresses if node is not leader)
+    follower, publisher, reader = (connect(addresses[node]) for node in (other, leader, leader))
+    codes = [follower.declare(STREAM), follower.subscribe(STREAM), publisher.declare(STREAM)]
+    codes.append(reader.subscribe(STREAM, credit=0))
+    checks.equal(codes, [f.NOT_AVAILABLE, f.NOT_AVAILABLE, f.OK, f.OK], "the codes of a follower and the leader")
+    other.ctl("transfer_leadership", STREAM, str(other.name))
+    for peer in (publisher, reader):
+        peer.expect(Key.METADATA_UPDATE)
+
+    def is_known() -> bool:
+        named = {connect(address).leader(STREAM) for address in addresses.values()}
+        return len(named) == 1 and named <= {*addresses.values()}
+
+    checks.until(is_known, "all nodes name one leader", PATIENCE_SECONDS)
+
+
+def survive(count: int) -> None:
+    with started(count, {"--stream": "127.0.0.1:0"}) as nodes:
+        addresses = {node: address_of(node) for node in nodes}
+        connect(addresses[nodes[0]]).call(Key.CREATE, text(STREAM), f.pairs())
+        if count > 1:
+            move_leader(addresses)
+        kill_leader(addresses)
+
+
+def one_broker() -> None:
+    survive(1)
+
+
+def a_cluster() -> None:
+    survive(3)
+
+
+checks.run(one_broker, a_cluster)

@@ -116,8 +116,8 @@ fn alarm_frees_the_space_of_a_queue_that_shares_its_files_and_a_crash_meanwhile_
     publish(&broker, &queues, 0..80 * MIB);
     broker.ctl(&["set_disk_free_limit", "2GB"]);
     eventually(|| (status(&broker, "log_bytes").as_u64() < Some(5 << 20)).then_some(()));
+    eventually(|| (status(&broker, "reclaimable_bytes") == 0).then_some(()));
     let before = disk.free_bytes();
-    assert_eq!(status(&broker, "reclaimable_bytes"), 0);
     broker.fail_at("reclaim.copied", "pause");
     broker.ctl(&["delete_queue", "deleted"]);
     broker.await_fail_point("reclaim.copied");

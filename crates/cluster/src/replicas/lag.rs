@@ -14,7 +14,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::timeout;
 
 use super::machine::Machine;
-use super::progress::Progress;
+use super::progress::{Lag, Progress};
 use super::slots::Slots;
 use crate::consensus::{Arrivals, has_stopped};
 use crate::group::Types;
@@ -30,17 +30,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// A follower is catching up while it lacks more than this, and some of it for longer than the interval.
 const FAR_BYTES: u64 = 16 << 20;
-
-/// How far a replica is behind its leader.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Lag {
-    /// Whether it needs a snapshot, or is far behind in the log.
-    pub is_catching_up: bool,
-    /// About how many bytes it has yet to get or apply; `None` while no leader says so.
-    pub bytes: Option<u64>,
-    /// The bytes of disk space that are missing for its snapshot, or 0.
-    pub missing_space: u64,
-}
 
 /// Keeps the lag of one replica up to date.
 pub(super) struct Gauge {

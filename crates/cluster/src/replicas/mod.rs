@@ -48,7 +48,7 @@ use crate::log::logs::Logs;
 use crate::peers::Peers;
 use crate::placement::Placement;
 use crate::tasks::{Beat, spawn};
-pub use lag::Lag;
+pub use progress::Lag;
 use leadership::Fitness;
 pub use recovery::{RecoveredGroup, RecoveryError};
 use replica::Replica;

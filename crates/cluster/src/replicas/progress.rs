@@ -9,8 +9,18 @@ use openraft::type_config::alias::SnapshotMetaOf;
 use posthouse_model::sync::Mutex;
 use tokio::sync::{Mutex as Turn, MutexGuard, watch};
 
-use super::lag::Lag;
 use crate::group::Types;
+
+/// How far a replica is behind its leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Lag {
+    /// Whether it needs a snapshot, or is far behind in the log.
+    pub is_catching_up: bool,
+    /// About how many bytes it has yet to get or apply; `None` while no leader says so.
+    pub bytes: Option<u64>,
+    /// The bytes of disk space that are missing for its snapshot, or 0.
+    pub missing_space: u64,
+}
 
 /// The last entry that a replica's queues have, and the group's members as of that entry.
 pub(super) type Position = SnapshotMetaOf<Types>;

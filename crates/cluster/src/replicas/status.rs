@@ -6,7 +6,7 @@ use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 
 use super::Replicas;
-use super::lag::Lag;
+use super::progress::Lag;
 use super::replica::Replica;
 use super::slot::Slot;
 use crate::log::log_store::to_log_id;

@@ -14,6 +14,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::disk::sim::{Fault, Op, SimDisk};
+use crate::disk::with_keys;
 use crate::segment::Class;
 use crate::wal::{Payload, Shortage};
 use owner::Owner;

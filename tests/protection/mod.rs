@@ -6,6 +6,7 @@ pub(crate) mod contents;
 mod encryption;
 pub(crate) mod load;
 mod s3;
+mod scrub;
 pub(crate) mod standbys;
 
 use std::ops::RangeInclusive;

@@ -21,6 +21,7 @@ pub mod monitoring;
 pub mod publish;
 pub mod queue;
 pub mod random;
+pub mod repair;
 pub mod session;
 pub mod store;
 mod striped;

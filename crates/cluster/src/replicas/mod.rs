@@ -98,6 +98,12 @@ pub trait Apply: Send + Sync + 'static {
     /// This node is stopping.
     fn receive(&self, group: u16) -> io::Result<Box<dyn Incoming>>;
 
+    /// Returns whether the group, which has removed this node, needs none of its messages for a repair. Is asked until
+    /// it does, and must not block.
+    fn may_discard(&self, _group: u16) -> bool {
+        true
+    }
+
     /// Discards the group's state on this node, which the group has removed: a replica restarts at log position
     /// `from`, behind `fence`. May block, and returns once all of that is durable.
     ///

@@ -220,6 +220,7 @@ impl Slot {
 
     /// Like [`Self::discard`], for a replica that is released.
     pub(super) async fn discard_behind(&self, fence: EntryId) -> Result<(), ReplicasError> {
+        self.wait_until(|| self.context.apply.may_discard(self.group)).await;
         let (context, group, fence) = (Arc::clone(&self.context), self.group, Some(fence));
         let discard = move || {
             let from = context.logs.close(group)?;

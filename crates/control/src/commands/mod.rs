@@ -273,7 +273,9 @@ pub(crate) fn run(
         command.0,
         Subject::Reading(_)
             | Subject::Connections(_)
-            | Subject::Protection(protection::Command::EncryptionStatus {})
+            | Subject::Protection(
+                protection::Command::EncryptionStatus {} | protection::Command::ScrubStatus {}
+            )
             | Subject::Broker(broker::Command::Status {})
             | Subject::Checks(checks::Command::Alarms {} | checks::Command::CheckAlarms {})
             | Subject::Vhosts(_)

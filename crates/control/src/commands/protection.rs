@@ -1,4 +1,4 @@
-//! Backups, standbys and encryption at rest.
+//! Backups, standbys, scrubbing and encryption at rest.
 
 use std::num::NonZeroUsize;
 
@@ -6,6 +6,7 @@ use posthouse_model::name::Name;
 use posthouse_node::admin::{self, AdminError};
 use posthouse_node::backup::Order;
 use posthouse_node::monitoring::events::OPERATOR;
+use posthouse_node::repair::scrub;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -22,6 +23,8 @@ pub(super) enum Command {
     },
     BackupStatus {},
     CancelBackup {},
+    Scrub {},
+    ScrubStatus {},
     ResumeExternal {},
     StandbyStatus {},
     PromoteStandby {
@@ -53,6 +56,11 @@ pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Re
         Command::CancelBackup {} => {
             json!({"id": facts.backups.cancel().ok_or_else(|| Failure::state("this node runs no backup"))?})
         }
+        Command::Scrub {} if broker.wal().is_none() => {
+            return Err(Failure::state("a broker without a data directory has nothing to scrub"));
+        }
+        Command::Scrub {} => scrub::begin(broker).map(|()| Value::Null)?,
+        Command::ScrubStatus {} => rows(scrub::status(broker)),
         Command::ResumeExternal {} => {
             let resumed = admin::change(broker, &Name::truncated(OPERATOR), || broker.resume_external());
             json!({"state": if resumed.map_err(AdminError::from)? { "resume" } else { "were not paused" }})

@@ -1,6 +1,7 @@
-//! Metrics of backups, of standbys and of encryption at rest, if the node has any.
+//! Metrics of backups, of standbys, of scrubbing and of encryption at rest, if the node has any.
 
 use posthouse_node::lifecycle::encryption;
+use posthouse_node::repair::scrub;
 
 use super::View;
 use super::text::{Family, Kind, Text};
@@ -24,6 +25,17 @@ const KEY_BYTES: Family = Family {
     kind: Kind::Gauge,
     help: "Bytes of files under a key, or in the clear",
 };
+const LAST_PASS: Family = Family {
+    name: "scrub_last_pass_timestamp_seconds",
+    kind: Kind::Gauge,
+    help: "When the last pass over all stored data ended, 0 if none has since the start",
+};
+const SCRUBBED: Family =
+    Family { name: "scrub_bytes_total", kind: Kind::Counter, help: "Bytes that scrubbing has verified" };
+const REPAIRS: Family =
+    Family { name: "storage_repairs_total", kind: Kind::Counter, help: "Damage repaired without a loss" };
+const DAMAGED: Family =
+    Family { name: "storage_damaged_blocks", kind: Kind::Gauge, help: "Blocks that are not repaired yet" };
 
 pub(super) fn write(text: &mut Text, view: &View) {
     let (backups, before) = (&view.shared.facts.backups, text.set_prefix("posthouse_"));
@@ -36,6 +48,15 @@ pub(super) fn write(text: &mut Text, view: &View) {
         for (family, value) in all.into_iter().chain(every) {
             text.family(family);
             text.value(family.name, &[], value);
+        }
+    }
+    if view.shared.broker.wal().is_some() {
+        let row = scrub::own_row(&view.shared.broker);
+        let values =
+            [row.last_pass_at.unwrap_or(0) / 1000, row.scrubbed_bytes, row.repairs, row.damaged_blocks];
+        for (family, value) in [LAST_PASS, SCRUBBED, REPAIRS, DAMAGED].into_iter().zip(values) {
+            text.family(family);
+            text.value(family.name, &[], value as f64);
         }
     }
     let standbys = backups.feeds().list();

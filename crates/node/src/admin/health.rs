@@ -53,6 +53,7 @@ pub fn defects(broker: &Broker) -> Vec<Defect> {
     let mut found = Vec::new();
     found.extend(super::cluster::lag_defect(broker));
     found.extend(disk_defects(broker));
+    found.extend(broker.repairs.defect().map(|reason| Defect { reason, is_unready: false }));
     if !failed_groups(broker).is_empty() {
         let reason = "replicas on this node have failed, and do not run again yet".to_owned();
         found.push(Defect { reason, is_unready: true });

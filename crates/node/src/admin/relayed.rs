@@ -54,6 +54,8 @@ use crate::commit::Order;
 use crate::log::relaying::LogRequest;
 use crate::publish::quotas::sharing::QuotaReport;
 use crate::publish::refusing::RefuseInAdvance;
+use crate::repair::excerpts::{ListCompacted, ReadExcerpt};
+use crate::repair::parting::VerifyReplica;
 use crate::session::connections::claims::CountUsage;
 use crate::session::logins::sharing::LoginReport;
 
@@ -74,6 +76,13 @@ fn serve_queue_commands(broker: &Arc<Broker>) {
     broker.serve_as_leader(Purge::run);
     broker.serve_as_leader(Delete::run);
     broker.serve_as_leader(ForgetOffset::run);
+}
+
+/// Registers the handlers with which replicas repair each other.
+fn serve_repairs(broker: &Arc<Broker>) {
+    broker.serve_command(|broker, command: ReadExcerpt| Ok(command.run(broker)));
+    broker.serve_command(|broker, command: ListCompacted| Ok(command.run(broker)));
+    broker.serve_command(|broker, command: VerifyReplica| Ok(command.run(broker)));
 }
 
 /// Registers the handlers of its other commands.
@@ -149,6 +158,7 @@ impl Broker {
             Arc::new(Requests::new(Name::truncated(&self.settings().node_name), transport, runtime));
         // A node joins its cluster once.
         let _ = self.requests.set(requests.clone());
+        serve_repairs(self);
         serve_queue_commands(self);
         serve_commands(self);
         self.register(Order::NAME, |broker, order: Order, _| order.run(broker));

@@ -24,6 +24,7 @@ use crate::broker::Broker;
 use crate::cluster::replicated::{GroupId, lanes};
 use crate::database::{DEFAULT, DEFAULT_FILE, group_of};
 use crate::random::Random;
+use crate::repair::rounds;
 use crate::workers::Workers;
 
 /// How long a coordinator may be silent, and how often that is checked.
@@ -62,6 +63,8 @@ pub(super) enum Step {
     Hash(Kind),
     /// Returns a piece.
     Read(Kind, u64),
+    /// Repairs a damaged segment file, so that the next image does without it. Earlier releases answer with an error.
+    Mend(u64),
     /// Lets the node delete a file.
     Forget(Kind),
     /// Is a sign of life, at any time.
@@ -139,6 +142,8 @@ pub(super) struct Source {
     /// The hashes of segment files by kind and length, so that the next backup need not read them. Their numbers do not
     /// recur while the process runs.
     hashes: Mutex<HashMap<(Kind, u64), Vec<Digest>>>,
+    /// The groups of the last image. Only their blocks were checked with those hashes.
+    hashed_groups: Mutex<BTreeSet<u16>>,
 }
 
 struct Session {
@@ -182,6 +187,11 @@ impl Source {
             Step::Offer => self.reserve(broker, backup)?,
             _ => self.session_of(&backup)?,
         };
+        if let Step::Begin(Replicas { all, .. }) = &step
+            && !std::mem::replace(&mut *self.hashed_groups.lock(), all.clone()).is_superset(all)
+        {
+            self.hashes.lock().clear();
+        }
         match step {
             Step::Offer => return offer(broker).map(Answer::Offered),
             Step::Begin(groups) => session.begin(broker, groups)?,
@@ -203,6 +213,7 @@ impl Source {
                 return Ok(Answer::Read(Attached(bytes.into())));
             }
             Step::Forget(Kind::Segment(file)) => session.image()?.0.release(SegmentId(file)),
+            Step::Mend(file) => self.mend(broker, file)?,
             Step::Forget(_) | Step::Hold => {}
             Step::Release => _ = self.session.lock().take_if(|known| known.backup == session.backup),
         }
@@ -268,6 +279,13 @@ impl Source {
             session.ok_or_else(|| Error(format!("it has given the backup up, because {}", reason())))?;
         *session.heard_at.lock() = Instant::now();
         Ok(session)
+    }
+
+    fn mend(&self, broker: &Broker, file: u64) -> Result<()> {
+        self.hashes.lock().retain(|(kind, _), _| *kind != Kind::Segment(file));
+        rounds::mend(broker, SegmentId(file))
+            .then_some(())
+            .ok_or_else(|| failed("it has found no sound copy"))
     }
 
     fn hash(&self, session: &Session, kind: Kind) -> Result<Vec<Digest>> {

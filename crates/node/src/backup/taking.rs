@@ -1,7 +1,8 @@
 //! The coordinator of a backup.
 //!
 //! Each replication group comes from the first node by name that has a replica, whoever leads it. That node is the same
-//! in the next backup, whose segment files are then in the target already.
+//! in the next backup, whose segment files are then in the target already. A node with a damaged file repairs it, or
+//! else gives way to the next one.
 
 use std::num::NonZeroUsize;
 use std::path::Path;
@@ -24,6 +25,9 @@ use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::session::reply::Reply;
 
+/// How often images are taken for one backup.
+const ATTEMPTS: u32 = 4;
+
 /// One backup.
 pub(super) struct Job {
     pub(super) backups: Arc<Backups>,
@@ -43,6 +47,18 @@ struct Share {
     replicas: Replicas,
     /// Its files with their lengths.
     files: Vec<(Kind, u64)>,
+}
+
+/// What the attempts at one backup have learnt of damage.
+#[derive(Default)]
+struct Damage {
+    attempts_left: u32,
+    /// The present attempt lacks a file, and is followed by another.
+    is_spoiled: bool,
+    /// The nodes that could not repair a file in it.
+    unrepaired: Vec<String>,
+    /// Those of earlier attempts. They contribute only groups that no other node has.
+    avoided: Vec<String>,
 }
 
 impl Job {
@@ -67,7 +83,7 @@ impl Job {
         let (id, began_ms) = (Manifest::id_at(self.began_ms), self.began_ms);
         let version = self.backups.version.to_owned();
         let mut manifest = Manifest { id, broker: own.clone(), version, began_ms, ..Manifest::default() };
-        self.holding(|| self.copy(&mut manifest, &mut upload))?;
+        self.copy_soundly(&mut manifest, &mut upload)?;
         manifest.ended_ms = now_ms();
         upload.finish(&mut manifest)?;
         self.backups.report(|row| (row.done_bytes, row.written_bytes) = (row.bytes, manifest.written_bytes));
@@ -165,7 +181,7 @@ impl Job {
     }
 
     /// Reserves the nodes, and divides the replication groups among them. This node comes first.
-    fn gather(&self, manifest: &mut Manifest) -> Result<Vec<Share>> {
+    fn gather(&self, manifest: &mut Manifest, avoided: &[String]) -> Result<Vec<Share>> {
         let mut shares = Vec::new();
         // In the order of their names, so that one of two coordinators gets all.
         for node in self.nodes() {
@@ -181,6 +197,7 @@ impl Job {
                 Err(problem) => self.do_without(manifest, problem)?,
             }
         }
+        shares.sort_by_key(|share| avoided.contains(&share.image.node));
         let all = self.broker.services().groups().map(|groups| groups.all()).unwrap_or_default();
         for group in all {
             let majority =
@@ -220,8 +237,8 @@ impl Job {
         Ok(())
     }
 
-    fn copy(&self, manifest: &mut Manifest, upload: &mut Upload<'_>) -> Result<()> {
-        let mut shares = self.gather(manifest)?;
+    fn copy(&self, manifest: &mut Manifest, upload: &mut Upload<'_>, damage: &mut Damage) -> Result<()> {
+        let mut shares = self.gather(manifest, &damage.avoided)?;
         self.ask_all(&shares, |share| Step::Begin(share.replicas.clone()))?;
         let is_alone = !self.broker.is_in_cluster() && shares.iter().all(|share| !share.offer.has_database);
         if !is_alone {
@@ -238,63 +255,96 @@ impl Job {
         let bytes = shares.iter().flat_map(|share| &share.files).map(|(_, length)| length).sum();
         self.backups.report(|row| row.bytes = bytes);
         yield_to_clients();
+        let (done_before, _) = upload.progress();
         for Share { mut image, files, .. } in shares {
             for (kind, length) in files {
-                match self.ask(&image.node, Step::Hash(kind)) {
+                let problem = match self.ask(&image.node, Step::Hash(kind)) {
                     Ok(Answer::Hashed(hashes)) => {
-                        match self.copy_file(&image.node, (kind, length), &hashes, upload)? {
-                            Some(file) => image.files.push(file),
-                            None => self.do_without_changed(manifest, &image.node, kind)?,
+                        match self.copy_file(&image.node, (kind, length), &hashes, (upload, done_before))? {
+                            Ok(file) => {
+                                image.files.push(file);
+                                continue;
+                            }
+                            Err(problem) => problem,
                         }
                     }
                     Ok(_) => return Err(unexpected()),
-                    // The file is damaged if the node still has its image.
-                    Err(problem)
-                        if matches!(kind, Kind::Segment(_)) && self.ask(&image.node, Step::Hold).is_ok() =>
-                    {
-                        self.do_without(manifest, problem)?;
-                    }
-                    Err(problem) => return Err(problem),
-                }
+                    Err(problem) => problem,
+                };
+                self.note_damage((&image, kind), problem, manifest, damage)?;
             }
             manifest.images.push(image);
         }
         Ok(())
     }
 
-    /// Handles a file whose bytes are not those that were hashed. The hashes of a segment may be of an earlier backup.
-    fn do_without_changed(&self, manifest: &mut Manifest, node: &str, kind: Kind) -> Result<()> {
-        match kind {
-            Kind::Segment(file) => self.do_without(
-                manifest,
-                Error(format!("node {node}: {}.seg is damaged: its bytes have changed", SegmentId(file))),
-            ),
-            _ => Err(Error(format!("node {node}: a file of its image has changed while it was read"))),
+    /// Copies images until they have no damage that another attempt could avoid. Sound files are uploaded once.
+    fn copy_soundly(&self, manifest: &mut Manifest, upload: &mut Upload<'_>) -> Result<()> {
+        let mut damage = Damage { attempts_left: ATTEMPTS, ..Damage::default() };
+        loop {
+            damage.attempts_left -= 1;
+            self.holding(|| self.copy(manifest, upload, &mut damage))?;
+            if !std::mem::take(&mut damage.is_spoiled) {
+                return Ok(());
+            }
+            damage.avoided.append(&mut damage.unrepaired);
+            (manifest.images, manifest.keys, manifest.missing) = Default::default();
         }
     }
 
-    /// Returns none if the file does not have these hashes.
+    /// Handles a file that could not be copied.
+    fn note_damage(
+        &self,
+        (image, kind): (&NodeImage, Kind),
+        problem: Error,
+        manifest: &mut Manifest,
+        damage: &mut Damage,
+    ) -> Result<()> {
+        let node = &image.node;
+        // The file is damaged if the node still has its image.
+        let (Kind::Segment(file), Ok(_)) = (kind, self.ask(node, Step::Hold)) else { return Err(problem) };
+        let is_mended = self.ask(node, Step::Mend(file)).is_ok();
+        let may_avoid =
+            self.broker.is_in_cluster() && !image.groups.is_empty() && !damage.avoided.contains(node);
+        if damage.attempts_left == 0 || !(is_mended || may_avoid) {
+            return self.do_without(manifest, problem);
+        }
+        warn!(%problem, is_mended, "backup has met damage, and will take new images");
+        damage.unrepaired.extend((!is_mended).then(|| node.clone()));
+        damage.is_spoiled = true;
+        Ok(())
+    }
+
+    /// The inner error is that of a file which cannot be read, or does not have these hashes.
     fn copy_file(
         &self,
         node: &str,
         (kind, length): (Kind, u64),
         hashes: &[Digest],
-        upload: &mut Upload<'_>,
-    ) -> Result<Option<File>> {
+        (upload, done_before): (&mut Upload<'_>, u64),
+    ) -> Result<Result<File>> {
         let mut pieces = Vec::new();
         for (piece, digest) in (0..).zip(hashes) {
             if self.backups.is_cancelled.load(Ordering::Relaxed) || self.broker.workers().are_stopping() {
                 return Err(Error::cancelled());
             }
             let bytes = PIECE_BYTES.min(length - piece * PIECE_BYTES);
-            let Some(added) = upload.add(*digest, bytes, |out| self.read(node, kind, piece, out))? else {
-                return Ok(None);
-            };
-            pieces.push(added);
-            self.backups.report(|row| (row.done_bytes, row.written_bytes) = upload.progress());
+            let mut is_unreadable = false;
+            let read =
+                |out: &mut Vec<u8>| self.read(node, kind, piece, out).inspect_err(|_| is_unreadable = true);
+            match upload.add(*digest, bytes, read) {
+                Ok(Some(added)) => pieces.push(added),
+                Ok(None) => return Ok(Err(changed(node, kind))),
+                Err(problem) if is_unreadable => return Ok(Err(problem)),
+                Err(problem) => return Err(problem),
+            }
+            let (done, written) = upload.progress();
+            self.backups.report(|row| {
+                (row.done_bytes, row.written_bytes) = (row.bytes.min(done - done_before), written)
+            });
         }
         self.ask(node, Step::Forget(kind))?;
-        Ok(Some(File { kind, pieces }))
+        Ok(Ok(File { kind, pieces }))
     }
 
     fn read(&self, node: &str, kind: Kind, piece: u64, out: &mut Vec<u8>) -> Result<()> {
@@ -306,6 +356,16 @@ impl Job {
         out.extend_from_slice(&bytes.0);
         Ok(())
     }
+}
+
+/// The error for a file whose bytes are not those that were hashed, maybe for an earlier backup.
+fn changed(node: &str, kind: Kind) -> Error {
+    Error(match kind {
+        Kind::Segment(file) => {
+            format!("node {node}: {}.seg is damaged: its bytes have changed", SegmentId(file))
+        }
+        _ => format!("node {node}: a file of its image has changed while it was read"),
+    })
 }
 
 fn unexpected() -> Error {

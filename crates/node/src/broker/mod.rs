@@ -42,6 +42,7 @@ use crate::monitoring::statistics::Statistics;
 use crate::queue::dead_letter_requests::DeadLetterRequests;
 use crate::queue::paging::pager::Pager;
 use crate::queue::services::Services;
+use crate::repair::state::Repairs;
 use crate::session::connections::{ConnectionInfo, Connections};
 use crate::session::consuming::deadlines::Deadlines;
 use crate::session::logins::Logins;
@@ -128,6 +129,7 @@ pub struct Broker {
     vhosts: VirtualHosts,
     connections: Connections,
     logins: Logins,
+    pub(crate) repairs: Repairs,
     statistics: Statistics,
     alarms: Alarms,
     low_disks: low_disks::LowDisks,
@@ -220,6 +222,7 @@ impl Broker {
             vhosts: VirtualHosts::default(),
             connections: Connections::default(),
             logins: Logins::default(),
+            repairs: Repairs::default(),
             statistics: Statistics::default(),
             alarms: Alarms::default(),
             low_disks: low_disks::LowDisks::default(),

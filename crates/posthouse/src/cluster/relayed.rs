@@ -15,13 +15,17 @@ use tokio::runtime::Handle;
 pub(super) struct Relayed {
     requests: Arc<Requests>,
     handle: Handle,
+    has_joined: bool,
 }
 
 impl Relayed {
-    /// Lets the broker call other nodes from now on.
+    /// Lets the broker call other nodes from now on, and help with their repairs.
     pub(super) fn start(broker: &Arc<Broker>, handle: &Handle, peers: &Peers, nodes: &Directory) -> Self {
         let links = Links { peers: peers.clone(), nodes: nodes.clone() };
-        Self { requests: broker.start_requests(Box::new(links), handle.clone()), handle: handle.clone() }
+        let requests = broker.start_requests(Box::new(links), handle.clone());
+        let joining = Self { requests, handle: handle.clone(), has_joined: false };
+        peers.serve(kind::RELAY, Arc::new(joining.clone()));
+        Self { has_joined: true, ..joining }
     }
 
     /// Lets other nodes call the broker from now on.
@@ -34,9 +38,14 @@ impl Relayed {
 
 impl Service for Relayed {
     fn answer(&self, _: u64, question: Frame) -> Answer {
-        let requests = self.requests.clone();
+        let (requests, has_joined) = (self.requests.clone(), self.has_joined);
         // Encoding a long list would hold up the links.
-        let answer = self.handle.spawn(async move { requests.answer(question).await });
+        let answer = self.handle.spawn(async move {
+            match has_joined {
+                true => requests.answer(question).await,
+                false => requests.answer_while_joining(question).await,
+            }
+        });
         Box::pin(async move { answer.await.ok()? })
     }
 }

@@ -12,6 +12,7 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::backup::BackupSettings;
 use posthouse_node::database::DatabaseSettings;
 use posthouse_node::lifecycle::start::UndefinedQueues;
+use posthouse_node::repair::scrub::ScrubSettings;
 use posthouse_server::mqtt::BridgeSettings;
 use posthouse_sockets::Address;
 use posthouse_tls::peer::AlternativeName;
@@ -60,6 +61,8 @@ pub(crate) struct Settings {
     pub(crate) encryption: Encryption,
     /// `[backup]`
     pub(crate) backup: BackupSettings,
+    /// `[scrub]`
+    pub(crate) scrub: ScrubSettings,
     /// `[standby]`
     pub(crate) standby: Standby,
     /// `[s3]`
@@ -471,6 +474,7 @@ impl Settings {
             log: Log { file_size: 64 << 20, files: 8 },
             encryption: Encryption::default(),
             backup: BackupSettings::default(),
+            scrub: ScrubSettings::default(),
             standby: Standby::default(),
             s3: S3Settings::default(),
             auth: Auth {

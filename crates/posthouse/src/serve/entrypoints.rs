@@ -12,6 +12,7 @@ use posthouse_management::spans::Exporter;
 use posthouse_node::backup::Backups;
 use posthouse_node::broker::Broker;
 use posthouse_node::lifecycle::encryption::Encryption;
+use posthouse_node::repair::scrub;
 use posthouse_server::amqp::AmqpSettings;
 use posthouse_server::mqtt::Mqtt;
 use posthouse_server::net::listen::{ListenerSettings, Server};
@@ -102,7 +103,9 @@ pub(super) fn start_servers(
         (settings.s3.clone(), settings.standby.log_keep),
         env!("CARGO_PKG_VERSION"),
     );
-    let backups = backups.map_err(|problem| format!("cannot start a thread: {problem}"))?;
+    let backups = scrub::start(broker, settings.scrub)
+        .and(backups)
+        .map_err(|problem| format!("cannot start a thread: {problem}"))?;
     let control = start_control(broker, settings, &titles, &endpoints, tls.clone(), backups.clone())?;
     let amqp_settings = AmqpSettings {
         tune: Tune {

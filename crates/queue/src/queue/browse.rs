@@ -168,7 +168,7 @@ impl<L: Copy> Backlog<L> {
 
     /// Returns a chunk's messages that are neither settled, ready nor delayed. By the backlog's invariant they are
     /// unacknowledged.
-    pub(super) fn unacked_in(&self, held: &Held<L>, groups: Option<&Groups>) -> Vec<MessageRun> {
+    pub(crate) fn unacked_in(&self, held: &Held<L>, groups: Option<&Groups>) -> Vec<MessageRun> {
         let mut unacked = Vec::new();
         let mut add = |first: Seq, end: Seq| {
             if first < end {

@@ -91,7 +91,7 @@ impl<L: Copy, W: Clone> Holder for Replica<'_, L, W> {
 
 impl<L: Copy> Backlog<L> {
     /// Removes the messages in `first..=last` that are present, all of which are ready or delayed.
-    fn remove_present(&mut self, first: Seq, last: Seq, common: &mut Common<L>) {
+    pub(super) fn remove_present(&mut self, first: Seq, last: Seq, common: &mut Common<L>) {
         self.close_tail();
         for (first, last) in self.present(first, last) {
             self.uncount(first, last);
@@ -100,7 +100,7 @@ impl<L: Copy> Backlog<L> {
     }
 
     /// Removes `first..=last` for good, whose removal was proposed.
-    fn complete_removal(&mut self, first: Seq, last: Seq, common: &mut Common<L>) {
+    pub(super) fn complete_removal(&mut self, first: Seq, last: Seq, common: &mut Common<L>) {
         if let Some(proposals) = &mut common.proposals {
             proposals.forget_removed(first, last);
         }

@@ -13,12 +13,14 @@
 //!
 //! Followers apply committed changes only: `following`. A follower that is too far behind the log gets a snapshot:
 //! `copying`. Streams do the same in [a simpler way](crate::stream::replication).
+//! A damaged block is replaced from other replicas: `repair`.
 
 mod committed;
 pub(crate) mod copying;
 pub(crate) mod following;
 mod machine;
 pub(crate) mod proposals;
+pub(crate) mod repair;
 
 use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Records;

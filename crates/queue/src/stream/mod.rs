@@ -460,6 +460,7 @@ fn without_holes(first_seq: Seq, chunk: Arc<Chunk>) -> Vec<Recent> {
 mod deliver;
 mod floor;
 mod peek;
+mod repair;
 mod stored;
 #[cfg(test)]
 mod tests;

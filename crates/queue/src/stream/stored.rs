@@ -178,7 +178,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         None
     }
 
-    fn resume_claimants(&mut self, first_seq: Seq, wakes: &mut Vec<W>) {
+    pub(super) fn resume_claimants(&mut self, first_seq: Seq, wakes: &mut Vec<W>) {
         let claimants = self.readers.iter().filter(|(_, reader)| reader.claim == Some(first_seq));
         let ids: Vec<_> = claimants.map(|(id, _)| *id).collect();
         for id in ids {

@@ -212,6 +212,28 @@ impl MessageStore {
         Ok(change())
     }
 
+    /// Moves the readable blocks out of damaged files, as far as there is space. Then makes all present places of
+    /// blocks durable, which deletes the files that have none left. The log is unchanged.
+    ///
+    /// # Errors
+    /// As [`Self::checkpoint`].
+    pub fn evacuate(
+        &self,
+        owner: &dyn QueueOwner,
+        files: impl IntoIterator<Item = SegmentId>,
+    ) -> Result<(), StorageError> {
+        /// Checkpoints wait for so many files at most.
+        const TURN: usize = 8;
+        for turn in Vec::from_iter(files).chunks(TURN) {
+            let _between = self.between_cycles()?;
+            match self.rewrite_files(owner, Class::Durable, &turn.iter().copied().collect()) {
+                Err(error) if error.is_transient() => break,
+                moved => drop(moved?),
+            }
+        }
+        self.delete_dead_segments(owner, &mut *self.between_cycles()?).map(drop)
+    }
+
     /// Whether a cycle, or something that must happen between two, is running.
     pub(super) fn is_busy(&self) -> bool {
         self.progress.try_lock().is_none()

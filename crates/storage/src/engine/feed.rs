@@ -161,6 +161,12 @@ impl Feed {
             _ => part == Part::Journal,
         };
         self.image.pinned().into_iter().filter(is_read).for_each(|file| self.image.release(file));
+        if let Part::Segment(file) = part
+            && range.start == 0
+        {
+            // The standby would find the damage too, but only this node can repair it.
+            self.image.check(file)?;
+        }
         self.image.read(part, range, out)
     }
 

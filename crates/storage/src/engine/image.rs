@@ -228,6 +228,15 @@ impl Image {
         segment::check_blocks(out, &self.dir.join(segment::file_name(file)), file, &offsets, self.disk.keys())
     }
 
+    /// As [`Self::read_checked`], without the bytes. Makes a damaged file a [suspect](SegmentStore::suspect).
+    pub(super) fn check(&self, file: SegmentId) -> Result<(), StorageError> {
+        self.read_checked(file, &mut Vec::new()).inspect_err(|error| {
+            if segment::is_damage(error) && self.pinned.lock().contains_key(&file) {
+                self.segments.suspect(file, 0);
+            }
+        })
+    }
+
     /// Returns the segment files that are not released yet.
     pub(super) fn pinned(&self) -> Vec<SegmentId> {
         self.pinned.lock().keys().copied().collect()

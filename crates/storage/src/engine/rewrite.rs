@@ -134,7 +134,7 @@ impl MessageStore {
                 }
                 // Released meanwhile.
                 Err(error) if is_gone(&error) => {}
-                Err(error @ StorageError::Corrupt { .. }) => {
+                Err(error) if crate::segment::is_damage(&error) => {
                     // Report the damage only once, and continue with the other files.
                     self.segments.set_aside(block.location.file);
                     damages.push(error);

@@ -137,6 +137,13 @@ impl Appender {
         Ok(Current { id, file, key, end: FILE_HEADER as u32 })
     }
 
+    /// Lets the next block begin a new file, if this is the current one.
+    pub(super) fn leave(&mut self, store: &SegmentStore, file: SegmentId) {
+        if self.current.as_ref().is_some_and(|current| current.id == file) {
+            self.close(store);
+        }
+    }
+
     /// Lets the next block begin a new file, unless the current one has this key.
     pub(super) fn change_key(&mut self, store: &SegmentStore, key: KeyId) {
         if self.current.as_ref().is_some_and(|current| current.key_id() != Some(key)) {

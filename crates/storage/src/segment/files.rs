@@ -86,6 +86,12 @@ impl Files {
         bytes
     }
 
+    /// Returns the durable files that have live blocks.
+    pub(super) fn live(&self) -> Vec<SegmentId> {
+        let live = self.accounts.iter().filter(|(_, a)| a.class == Class::Durable && a.live_blocks > 0);
+        live.map(|(id, _)| *id).collect()
+    }
+
     pub(super) fn size(&self, id: SegmentId) -> Option<u64> {
         self.accounts.get(&id).map(|account| account.total_bytes)
     }

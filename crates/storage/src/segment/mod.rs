@@ -17,12 +17,13 @@
 
 mod appender;
 pub(crate) mod block_format;
+mod damage;
 mod files;
 mod reader;
 mod reclaiming;
 mod sharing;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -39,6 +40,7 @@ use crate::keys::KeyId;
 use crate::reserve::Purpose;
 use appender::{Appender, OpenFile};
 use block_format::BLOCK_HEADER;
+pub use damage::is_damage;
 use files::{Files, Handles};
 pub(crate) use reader::{SegmentFile, check_blocks};
 pub use reclaiming::Thrift;
@@ -123,6 +125,8 @@ pub struct SegmentStore {
     appenders: [Mutex<Appender>; 2],
     files: Mutex<Files>,
     handles: Mutex<Handles>,
+    /// See [`Self::take_suspects`].
+    suspects: Mutex<BTreeSet<(SegmentId, u32)>>,
     /// Held while files are synced.
     syncing: Mutex<()>,
     /// A sync failed: no later success proves anything.
@@ -179,6 +183,7 @@ impl SegmentStore {
             ],
             files: Mutex::new(files),
             handles: Mutex::new(Handles::default()),
+            suspects: Mutex::default(),
             syncing: Mutex::default(),
             stopped: AtomicBool::new(false),
         })
@@ -213,6 +218,8 @@ impl SegmentStore {
         }
         files.set_aside(location.file);
         files.count(location);
+        drop(files);
+        self.suspect(location.file, location.offset);
     }
 
     /// Deletes durable files without a live block: what was written after the last checkpoint, whose messages are

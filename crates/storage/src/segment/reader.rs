@@ -31,7 +31,7 @@ impl SegmentStore {
         queue: QueueId,
         first_seq: Seq,
     ) -> Result<(Chunk, Vec<u8>), StorageError> {
-        self.file_of(location)?.read(location, queue, first_seq)
+        self.noting_damage(location, || self.file_of(location)?.read(location, queue, first_seq))
     }
 
     /// Reads a block's summary and nothing else of it; empty when it has none.
@@ -44,7 +44,9 @@ impl SegmentStore {
         queue: QueueId,
         first_seq: Seq,
     ) -> Result<Vec<u8>, StorageError> {
-        Ok(self.file_of(location)?.read_head(location, queue, first_seq)?.summary)
+        self.noting_damage(location, || {
+            Ok(self.file_of(location)?.read_head(location, queue, first_seq)?.summary)
+        })
     }
 
     /// Reads when a block's first message was received, in milliseconds since the Unix epoch. Unless the block
@@ -58,6 +60,10 @@ impl SegmentStore {
         queue: QueueId,
         first_seq: Seq,
     ) -> Result<u64, StorageError> {
+        self.noting_damage(location, || self.first_ms(location, queue, first_seq))
+    }
+
+    fn first_ms(&self, location: &Location, queue: QueueId, first_seq: Seq) -> Result<u64, StorageError> {
         let file = self.file_of(location)?;
         if file.key.is_some() {
             let (chunk, _) = file.read(location, queue, first_seq)?;
@@ -107,7 +113,12 @@ struct BlockHead {
 
 impl SegmentFile {
     /// Opens a file, and checks that it is the expected one.
-    fn open(disk: &dyn Disk, path: PathBuf, id: SegmentId, class: Class) -> Result<Self, StorageError> {
+    pub(super) fn open(
+        disk: &dyn Disk,
+        path: PathBuf,
+        id: SegmentId,
+        class: Class,
+    ) -> Result<Self, StorageError> {
         let file = disk.open(&path, Access::Read).map_err(io("open", &path))?;
         Self::of(file, path, (id, class), disk.keys())
     }

@@ -10,4 +10,5 @@ pub(super) mod health;
 pub(super) mod nodes;
 pub(super) mod overview;
 pub(super) mod problems;
+pub(super) mod scrub;
 pub(super) mod standbys;

@@ -35,6 +35,7 @@ use crate::queue::handle::{QueueGuard, QueueHandle};
 use crate::queue::paging;
 use crate::queue::paging::pager::Pager;
 use crate::queue::update::Effects;
+use crate::repair::parting;
 use crate::transfer::schedule;
 
 pub(crate) struct Applier {
@@ -207,6 +208,10 @@ impl Apply for Applier {
         let segments = broker.as_ref().and_then(|broker| broker.segments());
         let segments = segments.ok_or_else(ended)?;
         Ok(Box::new(IncomingSnapshot::new(self.own.clone(), segments.clone(), group, self.promised.clone())))
+    }
+
+    fn may_discard(&self, group: u16) -> bool {
+        self.broker.upgrade().is_some_and(|broker| parting::may_discard(&broker, group))
     }
 
     fn begin_anew(&self, group: u16, from: Lsn, fence: Option<EntryId>) -> io::Result<()> {

@@ -5,11 +5,9 @@ use std::sync::Arc;
 
 use posthouse_cluster::Logs;
 use posthouse_model::ids::QueueId;
-use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_storage::engine::RecoveredQueue;
 
-use super::GroupId;
 use crate::cluster::of_cluster::OfCluster;
 
 #[derive(Default)]
@@ -19,8 +17,6 @@ pub(crate) struct Joining {
     running: OfCluster<Arc<Logs>>,
     /// Messages of queues that are not defined on this node, which may have missed the declaration.
     undefined: Mutex<HashMap<QueueId, Vec<RecoveredQueue>>>,
-    /// Queues with messages in missing files, and their groups.
-    incomplete: Mutex<Vec<(GroupId, Name)>>,
 }
 
 impl Joining {
@@ -45,16 +41,6 @@ impl Joining {
     /// See [`Logs::has_lost_replicas`].
     pub(crate) fn has_lost_replicas(&self) -> bool {
         self.running.get().is_some_and(|logs| logs.has_lost_replicas())
-    }
-
-    /// Records that a queue has messages in missing files.
-    pub(crate) fn note_incomplete(&self, group: GroupId, queue: &Name) {
-        self.incomplete.lock().push((group, queue.clone()));
-    }
-
-    /// Takes the queues with messages in missing files.
-    pub(super) fn take_incomplete(&self) -> Vec<(GroupId, Name)> {
-        std::mem::take(&mut *self.incomplete.lock())
     }
 
     /// Keeps messages of undefined queues.

@@ -6,15 +6,13 @@
 //!
 //! A standalone node is the only member and leader of its groups. In a cluster, all nodes share the groups, and `roles`
 //! switches queues between leading and following. A node that was away for too long gets a snapshot of the queues
-//! (`copying`). A node without a replica of a group (`placement`) has its queues as followers that stay empty. A
-//! replica with unreadable messages is replaced (`damage`).
+//! (`copying`). A node without a replica of a group (`placement`) has its queues as followers that stay empty.
 
 use std::num::NonZeroU16;
 
 pub(crate) mod apply;
 pub(crate) mod bounds;
 pub(crate) mod copying;
-mod damage;
 mod gates;
 pub(crate) mod groups;
 mod growing;

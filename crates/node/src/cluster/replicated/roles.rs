@@ -53,7 +53,6 @@ impl Broker {
         let _ = groups.placing.nodes.set(nodes.clone());
         let apply: Arc<dyn Apply> = Applier::new(self, Some(nodes));
         groups.start(Replicas::join(logs, &groups.all(), &apply, members)?);
-        groups.replace_incomplete();
         if is_survivor {
             for group in groups.all().into_iter().filter_map(GroupId::new) {
                 while !groups.catch_up(group) {

@@ -174,6 +174,12 @@ impl Requests {
         format::write_answer(self.run(request).await, takes_bytes)
     }
 
+    /// Like [`Self::answer`], for a node whose replicas have not all started.
+    pub async fn answer_while_joining(&self, frame: Frame) -> Option<Bytes> {
+        let name = Request::read(frame.body.clone()).ok()?.name;
+        if WHILE_JOINING.contains(&&*name) { self.answer(frame).await } else { None }
+    }
+
     async fn run(&self, request: Request) -> Result<Output, CallError> {
         let found =
             self.handlers.read().get_key_value(&*request.name).map(|(name, run)| (*name, run.clone()));
@@ -189,6 +195,9 @@ impl Requests {
         running.await.unwrap_or_else(|ended| Err(CallError::Failed(ended.to_string())))
     }
 }
+
+/// The commands that a node answers before it has joined, because its start may wait for the repair of another node.
+pub(crate) const WHILE_JOINING: [&str; 2] = ["read_excerpt", "verify_replica"];
 
 /// Growing pauses between attempts, so that thousands of waiting clients cost little.
 pub(crate) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(4)..=Duration::from_millis(250));

@@ -279,9 +279,6 @@ pub(super) fn restore_queue(
     if home.is_none() && group.is_none() && NodeNumber::of(id) != own && kind != QueueKind::Stream {
         backlogs = after_former_node(own, id, &settings, backlogs);
     }
-    if let Some((group, groups)) = group.filter(|_| backlogs.iter().any(|backlog| backlog.lost > 0)) {
-        groups.joining.note_incomplete(group, &definition.name);
-    }
     let follows = group.is_some_and(|(group, groups)| !groups.leads(group));
     let machine = if follows {
         let segments = broker.services().segments().map(|all| &**all);

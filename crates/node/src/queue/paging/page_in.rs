@@ -8,7 +8,7 @@ use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Chunk;
 use posthouse_queue::queue::Queue;
 use posthouse_storage::StorageError;
-use posthouse_storage::segment::{Location, SegmentStore, is_gone};
+use posthouse_storage::segment::{Location, SegmentStore, is_damage};
 use tracing::error;
 
 use crate::queue::handle::{Machine, QueueHandle};
@@ -178,7 +178,7 @@ fn read_planned(
                 },
             }
             if is_damaged && !state.machine.is_following() {
-                // In a later turn, because replacing the replica waits for this one. It may become the only voter.
+                // In a later turn, because other queues and snapshots wait for this one.
                 request_page_in(services, queue, state);
             }
             effects.sessions.extend(state.getting.take());
@@ -199,35 +199,28 @@ fn read_planned(
 pub(crate) enum FailedRead {
     /// The messages are intact; the system lacks something, such as file descriptors.
     TryAgain,
-    /// The messages are damaged here, and stay in the queue until its replica is replaced or its database is reread.
+    /// The messages are damaged here, and stay in the queue until their block is repaired or its database is reread.
     OnOtherNodes,
     /// The messages are lost.
     Damage,
 }
 
-/// Judges a failed read of a block that the queue still has, and reports damage to its replication group. Called under
-/// the queue's lock, so that the report cannot concern a later replica.
+/// Judges a failed read of a block that the queue still has. The segments have noted it for its repair.
 pub(crate) fn note_failed_read(
     services: &Services,
     queue: &QueueHandle,
     problem: &StorageError,
 ) -> FailedRead {
-    let is_replaced = || services.groups().is_some_and(|groups| groups.replace_damaged(queue, problem));
+    let has_replicas =
+        queue.definition.replication_group().is_some() && services.groups().is_some_and(|it| it.are_shared());
     let database = services.databases().zip(queue.definition.group).and_then(|(all, group)| all.get(group));
     let is_read_again = || database.inspect(|database| database.reload()).is_some();
     match after_failed_read(problem) {
-        FailedRead::Damage if is_read_again() || is_replaced() => FailedRead::OnOtherNodes,
+        FailedRead::Damage if is_read_again() || has_replicas => FailedRead::OnOtherNodes,
         failed => failed,
     }
 }
 
 pub(super) fn after_failed_read(problem: &StorageError) -> FailedRead {
-    /// The error of a disk that cannot read a sector.
-    const EIO: i32 = 5;
-    match problem {
-        StorageError::Io { source, .. } if !is_gone(problem) && source.raw_os_error() != Some(EIO) => {
-            FailedRead::TryAgain
-        }
-        _ => FailedRead::Damage,
-    }
+    if is_damage(problem) { FailedRead::Damage } else { FailedRead::TryAgain }
 }

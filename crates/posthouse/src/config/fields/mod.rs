@@ -447,6 +447,11 @@ const GENERAL: &[Field] = &[
     field!(backup.keep, "whole backups that stay there, 0 for all", |g| protection::keep(g), |v| v
         .map_or(0, |keep| keep.get())
         .to_string()),
+    field!(scrub.every, "time between passes that verify all stored data", |g| protection::every(g), |v| v
+        .map_or(quoted("none"), duration)),
+    field!(scrub.rate, "bytes that such a pass reads in a second", |g| g.size(64 << 10..=1 << 40), |v| size(
+        *v
+    )),
     field!(
         standby.of,
         "URLs of the HTTP API of the broker whose standby this is, [] for none",

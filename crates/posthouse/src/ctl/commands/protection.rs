@@ -1,4 +1,4 @@
-//! Backups and encryption at rest.
+//! Backups, scrubbing and encryption at rest.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -85,6 +85,43 @@ pub(super) const COMMANDS: &[Command] = &[
         answer: Answer::Rows { title: "Listing encryption keys ...", shown: KEYS, columns: KEYS },
         about: "the keys of each node, with their bytes and those that are still in the clear",
         details: "A key that is not listed is needed only by old backups.",
+        ..DONE
+    },
+    Command {
+        name: "scrub",
+        answer: Answer::Done("Scrubbing the stored data of all nodes ..."),
+        about: "have all nodes verify their stored data now, and repair it",
+        details: "It does not wait. The column passes of scrub_status rises when a node is done.",
+        ..DONE
+    },
+    Command {
+        name: "scrub_status",
+        rest: Rest::Columns,
+        answer: Answer::Rows {
+            title: "Listing the scrubbing of each node ...",
+            shown: &[
+                "node",
+                "state",
+                "passes",
+                "last_pass_at",
+                "last_pass_repairs",
+                "repairs",
+                "damaged_blocks",
+            ],
+            columns: &[
+                "node",
+                "state",
+                "passes",
+                "scrubbed_bytes",
+                "last_pass_at",
+                "last_pass_ms",
+                "last_pass_bytes",
+                "last_pass_repairs",
+                "repairs",
+                "damaged_blocks",
+            ],
+        },
+        about: "each node's last pass over its stored data, its repairs and its damaged blocks",
         ..DONE
     },
 ];

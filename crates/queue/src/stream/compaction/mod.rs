@@ -108,6 +108,20 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         Pause { _token: self.compaction.token.clone() }
     }
 
+    /// Ends a running pass and pauses compaction, so that the caller may remove messages itself. Returns none while it
+    /// is paused by another.
+    pub fn interrupt_compaction(&mut self) -> Option<Pause> {
+        (Arc::strong_count(&self.compaction.token) == 1).then(|| {
+            self.compaction.token = Arc::default();
+            self.pause_compaction()
+        })
+    }
+
+    /// Returns whether compaction may have removed messages.
+    pub(super) fn may_be_compacted(&self) -> bool {
+        self.settings.topic.cleanup.compacts() || self.compaction.clean_below > 0
+    }
+
     /// Returns the pass that is due, if any.
     fn plan_compaction(&mut self, now_ms: u64) -> Option<Plan> {
         let topic = self.settings.topic;

@@ -1,0 +1,16 @@
+//! `scrub`: the verification of stored data, and its repairs.
+
+use posthouse_node::repair::scrub;
+use serde_json::json;
+
+use crate::http::access::Needs::Monitoring;
+use crate::http::route::Content::List;
+use crate::http::route::Route;
+use crate::http::route::Verb::Get;
+use crate::listing::listed;
+
+pub(crate) const ROUTES: &[Route] = &[Route::new(Get, "scrub", Monitoring, |call| {
+    listed(call.request, scrub::status(call.broker()).iter().map(|row| json!(row)).collect())
+})
+.about("Lists each node's last pass over its stored data, its repairs and its damaged blocks")
+.gives(List)];

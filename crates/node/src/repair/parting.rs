@@ -1,0 +1,148 @@
+//! Keeps a replica that its group has removed until the leader has read all of its own blocks. The leader repairs what
+//! it finds, and this replica may have the only sound copy for that.
+
+use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use posthouse_cluster::peers::SELF_HEALING;
+use posthouse_model::ids::Seq;
+use posthouse_model::name::Name;
+use posthouse_storage::segment::is_damage;
+use serde::{Deserialize, Serialize};
+
+use super::blocks::Block;
+use super::excerpts::ReadExcerpt;
+use super::rebuilding::unreadable;
+use super::rounds;
+use crate::admin::relay::{BRIEF_TIME, Command};
+use crate::broker::Broker;
+use crate::cluster::replicated::GroupId;
+use crate::cluster::requests::WHILE_JOINING;
+use crate::workers::Stopping;
+
+/// Files that one request verifies.
+const FILES_PER_STEP: usize = 8;
+
+/// The pause before the leader is asked again.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Has a group's leader verify and repair its blocks.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct VerifyReplica {
+    group: u16,
+    /// The numbers of the files that are left; none to ask for them.
+    files: Option<Range<u64>>,
+}
+
+impl Command for VerifyReplica {
+    const NAME: &str = WHILE_JOINING[1];
+    /// None from a node that does not lead the group.
+    type Output = Option<Verified>;
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Verified {
+    /// These files are left. It is to be asked again even if there are none.
+    Before(Range<u64>),
+    /// All is read, and repairs are durable. It still cannot read these messages.
+    Lacking(Vec<ReadExcerpt>),
+}
+
+impl VerifyReplica {
+    pub(crate) fn run(self, broker: &Broker) -> Option<Verified> {
+        let (groups, group, segments) =
+            (broker.services().groups()?, GroupId::new(self.group)?, broker.segments()?);
+        groups.leadership(group)?;
+        let live = segments.live_files();
+        // Later files get only blocks that are new, or have just been read.
+        let Some(left) = self.files else {
+            return Some(Verified::Before(0..live.last().map_or(0, |it| it.0 + 1)));
+        };
+        let files: BTreeSet<_> =
+            live.into_iter().filter(|it| left.contains(&it.0)).take(FILES_PER_STEP).collect();
+        if let Some(last) = files.last() {
+            let blocks = Block::list(broker.queues_of(self.group), &files);
+            let is_read = |block: &Block| block.verify(segments).err().as_ref().is_none_or(is_damage);
+            let next = if blocks.iter().all(is_read) { last.0 + 1 } else { left.start };
+            return Some(Verified::Before(next..left.end));
+        }
+        let mut damage = broker.repairs.damage.lock();
+        rounds::run(broker, &mut damage);
+        if damage.unsaved > 0 {
+            return Some(Verified::Before(left));
+        }
+        let mut lacking = Vec::new();
+        for block in
+            damage.blocks.values().map(|it| &it.block).filter(|it| it.queue.definition.group == Some(group))
+        {
+            let ask =
+                |(first, last): (Seq, Seq)| ReadExcerpt { queue: block.queue.id.0, numbers: first..last + 1 };
+            lacking.extend(unreadable(broker, block).iter().map(ask));
+        }
+        Some(Verified::Lacking(lacking))
+    }
+}
+
+/// Returns whether this node's replica of a group may be discarded now. The first call begins to find that out.
+pub(crate) fn may_discard(broker: &Arc<Broker>, group: u16) -> bool {
+    match broker.repairs.parting.lock().entry(group) {
+        Entry::Occupied(known) => return *known.get() && known.remove(),
+        Entry::Vacant(_) if broker.workers().are_stopping() => {}
+        Entry::Vacant(new) => {
+            let own = broker.clone();
+            let started = broker.workers().spawn("parting", move |stopping| {
+                let may = wait_for_leader(&own, group, stopping);
+                own.repairs.parting.lock().insert(group, may);
+            });
+            // Otherwise the next call tries again.
+            if started.is_ok() {
+                new.insert(false);
+            }
+        }
+    }
+    false
+}
+
+/// Returns false if the broker stops first.
+fn wait_for_leader(broker: &Broker, group: u16, stopping: &Stopping) -> bool {
+    let is_earlier = |node: &Name| broker.requests.get().is_some_and(|it| !it.may_speak(node, SELF_HEALING));
+    loop {
+        let nodes = broker.other_names();
+        if nodes.iter().any(|node| verify_on(broker, node, group, stopping).is_some()) {
+            return true;
+        }
+        // The leader may be of a release that can neither verify nor repair.
+        if nodes.is_empty() || nodes.iter().any(is_earlier) {
+            return !stopping.is_requested();
+        }
+        if !stopping.pause(PAUSE) {
+            return false;
+        }
+    }
+}
+
+/// Waits until a node needs nothing from this replica. Returns none unless it leads the group all that time.
+fn verify_on(broker: &Broker, node: &str, group: u16, stopping: &Stopping) -> Option<()> {
+    let mut ask = VerifyReplica { group, files: None };
+    loop {
+        let patience = if ask.files.is_some() { VerifyReplica::PATIENCE } else { BRIEF_TIME };
+        let mut reply = broker.call_within(node, &ask, patience);
+        // Polled, because a stop must not wait for the answer.
+        let answer = loop {
+            stopping.pause(PAUSE / 20).then_some(())?;
+            if let Some(answer) = futures_util::FutureExt::now_or_never(&mut reply) {
+                break answer.ok()??;
+            }
+        };
+        match answer {
+            Verified::Lacking(asks) if asks.iter().all(|ask| ask.run(broker).records.0.is_empty()) => {
+                return Some(());
+            }
+            Verified::Before(left) if ask.files.as_ref() != Some(&left) => ask.files = Some(left),
+            _ => stopping.pause(PAUSE).then_some(())?,
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The scrubbing of a standalone broker.
+
+use std::fs::OpenOptions;
+use std::os::unix::fs::FileExt;
+
+use posthouse_testkit::{Broker, Queue};
+use serde_json::Value;
+
+use super::{alone, files, send};
+use crate::management::eventually;
+
+fn await_row(broker: &Broker, is_awaited: impl Fn(&Value) -> bool) -> Value {
+    eventually(|| Some(broker.http().get("scrub")[0].take()).filter(&is_awaited))
+}
+
+/// Makes the pass with this number.
+fn scrub(broker: &Broker, pass: u64) -> Value {
+    broker.ctl(&["scrub"]);
+    await_row(broker, |row| row["passes"] == pass)
+}
+
+#[test]
+fn scheduled_pass_keeps_its_rate_and_reports_damage_until_its_messages_are_gone() {
+    let mut broker = Broker::start(alone());
+    broker.peer().declare(1, &Queue::durable("q"));
+    (0..20).for_each(|_| send(&broker, "q", [vec![b'x'; 100_000]]));
+    broker.stop();
+    let segment = files(broker.data_dir().join("segments")).remove(0);
+    OpenOptions::new().write(true).open(&segment).unwrap().write_all_at(b"y", 5000).unwrap();
+    broker.start_again_with(
+        alone().set("POSTHOUSE__SCRUB__EVERY", "1s").set("POSTHOUSE__SCRUB__RATE", 2_000_000),
+    );
+    let row = await_row(&broker, |row| row["passes"] != 0);
+    assert!(
+        row["last_pass_bytes"].as_u64() > Some(2_000_000) && row["last_pass_ms"].as_u64() >= Some(1000),
+        "{row}"
+    );
+    assert_eq!(broker.ctl(&["scrub_status", "repairs", "damaged_blocks"]).trim(), "0\t1");
+    assert!(broker.metrics().text("/metrics").1.contains("posthouse_storage_damaged_blocks 1\n"));
+    assert!(broker.ctl_refused(&["check_defects"]).contains("stored messages are damaged"));
+    assert_eq!(broker.peer().counts(1, "q").0, 20);
+    broker.ctl(&["purge_queue", "q"]);
+    await_row(&broker, |row| row["damaged_blocks"] == 0);
+    broker.ctl(&["check_defects"]);
+    assert!(!segment.exists());
+}
+
+#[test]
+fn pass_repairs_a_segment_and_the_checkpoint_from_memory() {
+    let mut broker = Broker::start(alone().set("POSTHOUSE__SCRUB__EVERY", "none"));
+    broker.peer().declare(1, &Queue::durable("q"));
+    send(&broker, "q", ["one", "two"]);
+    assert_eq!(scrub(&broker, 1)["state"], "off");
+    for file in files(broker.data_dir()) {
+        let name = file.file_name().unwrap().to_str().unwrap();
+        if name.contains(".seg") || name.starts_with("checkpoint") {
+            OpenOptions::new().write(true).open(&file).unwrap().write_all_at(b"damage", 8).unwrap();
+        }
+    }
+    assert_eq!(scrub(&broker, 2)["last_pass_repairs"], 1);
+    broker.kill();
+    broker.check();
+    broker.start_again();
+    assert_eq!(broker.peer().drain(1, "q"), ["one", "two"]);
+}
+
+#[test]
+fn pass_finds_damaged_definitions() {
+    let broker = Broker::start(alone());
+    broker.peer().declare(1, &Queue::durable("invoices"));
+    let path = broker.data_dir().join("meta.redb");
+    let (bytes, file) = (std::fs::read(&path).unwrap(), OpenOptions::new().write(true).open(path).unwrap());
+    for (at, _) in (0..).zip(bytes.windows(8)).filter(|(_, window)| *window == b"invoices") {
+        file.write_all_at(b"h", at).unwrap();
+    }
+    scrub(&broker, 1);
+    assert!(broker.ctl_refused(&["check_defects"]).contains("definitions are damaged"));
+}

@@ -31,7 +31,6 @@ fn start() -> Broker {
 #[track_caller]
 pub(crate) fn assert_peak(broker: &mut Broker, max_mib: u64) {
     let mib = broker.process().peak_anonymous_bytes() >> 20;
-    println!("the peak was {mib} MiB");
     assert!(mib <= max_mib, "expected a peak of at most {max_mib} MiB, got {mib}");
     ["commits", "staged", "unpacked"].iter().for_each(|purpose| await_held(broker, purpose, 0));
 }

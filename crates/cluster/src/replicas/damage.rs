@@ -56,6 +56,12 @@ impl Replicas {
         *self.context.fitness.damaged.unreadable.lock() = groups;
     }
 
+    /// Has a replica replaced as if it had failed.
+    #[cfg(test)]
+    pub(crate) fn replace(&self, group: u16) {
+        self.context.fitness.damaged.insert(group);
+    }
+
     /// Whether a replica of a group runs on this node.
     pub fn runs(&self, group: u16) -> bool {
         self.replica(group).is_some()

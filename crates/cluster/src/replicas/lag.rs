@@ -15,14 +15,13 @@ use tokio::time::timeout;
 
 use super::machine::Machine;
 use super::progress::{Lag, Progress};
-use super::slots::Slots;
 use crate::consensus::{Arrivals, has_stopped};
 use crate::group::Types;
 use crate::link::kind::BEHIND;
 use crate::link::{Frame, Purpose};
 use crate::log::group_log::GroupLog;
 use crate::log::logs::Log;
-use crate::peers::{Answer, Peers, SELF_HEALING, Service};
+use crate::peers::{Peers, SELF_HEALING};
 use crate::tasks::Beat;
 
 /// How often a follower asks, and how long it waits for the answer.
@@ -97,23 +96,6 @@ impl Gauge {
     }
 }
 
-fn end_of(log: &GroupLog) -> u64 {
+pub(super) fn end_of(log: &GroupLog) -> u64 {
     log.last().map_or(0, |last| last.index + 1)
-}
-
-/// Answers the followers.
-pub(super) struct LogExtents(pub(super) Arc<Slots>);
-
-impl Service for LogExtents {
-    fn answer(&self, _: u64, Frame { group, mut body, .. }: Frame) -> Answer {
-        let replica = self.0.get(group).and_then(|slot| slot.replica());
-        let extent = replica.zip(body.try_get_u64_le().ok()).map(|(replica, from)| {
-            replica
-                .log
-                .with(|log| [log.purged().map_or(0, |id| id.index + 1), end_of(log), log.bytes_from(from)])
-        });
-        Box::pin(std::future::ready(
-            extent.map(|numbers| numbers.into_iter().flat_map(u64::to_le_bytes).collect()),
-        ))
-    }
 }

@@ -5,6 +5,7 @@
 
 mod alone;
 mod damage;
+mod extents;
 mod healing;
 mod lag;
 mod leadership;
@@ -48,8 +49,8 @@ use crate::log::logs::Logs;
 use crate::peers::Peers;
 use crate::placement::Placement;
 use crate::tasks::{Beat, spawn};
-pub use progress::Lag;
 use leadership::Fitness;
+pub use progress::Lag;
 pub use recovery::{RecoveredGroup, RecoveryError};
 use replica::Replica;
 pub use reports::GroupMembers;
@@ -265,7 +266,7 @@ impl Replicas {
         if let Some(members) = members {
             members.peers.serve(DRAINED, context.fitness.clone());
             members.peers.serve(LEADING, slots.clone());
-            members.peers.serve(BEHIND, Arc::new(lag::LogExtents(slots.clone())));
+            members.peers.serve(BEHIND, Arc::new(extents::LogExtents(slots.clone())));
             for kind in [REMAINS, RECOVER] {
                 members.peers.serve(kind, Arc::new(recovery::Survivors::new(&slots, members)));
             }

@@ -72,7 +72,7 @@ impl Replica {
         resumed: Option<Position>,
         progress: Arc<Progress>,
     ) -> Result<Self, ReplicasError> {
-        let (Context { logs, apply, fitness, .. }, members) = (context, context.members.as_ref());
+        let (Context { logs, apply, .. }, members) = (context, context.members.as_ref());
         let (log, lost) = (logs.log(group)?, Lost::default());
         let founders = members.map_or_else(|| BTreeSet::from([ALONE]), |members| members.founders_of(group));
         let stored = members.map(|members| Stored::new(members.store.clone(), group));
@@ -118,26 +118,7 @@ impl Replica {
             let watch =
                 Watch { group, raft: raft.clone(), apply, progress, refused, members: members.clone() };
             spawn(lasting::task("replicas", watch.run(context.beat)));
-            let Members { peers, placed, timing, .. } = members.clone();
-            let (wanted, changing) = (move || members.wanted_in(group), Changing::default());
-            let following =
-                follow(raft.clone(), wanted, (lost, changing.clone()), context.beat, group.to_string());
-            spawn(lasting::task("replicas", following));
-            let (raft, fitness, chosen_in) = (raft.clone(), Arc::clone(fitness), 0.into());
-            let apply = Arc::clone(&context.apply).into();
-            let balancer = Arc::new(Balancer {
-                group,
-                raft,
-                peers,
-                placed,
-                fitness,
-                timing,
-                changing,
-                chosen_in,
-                apply,
-            });
-            spawn(lasting::task("replicas", balancer.clone().run(context.beat)));
-            balancer
+            start_steering(context, group, members, &raft, lost)
         });
         let peers = members.map(|members| members.peers.clone());
         let log_keep = members.map_or(0, |members| members.log_keep);
@@ -236,6 +217,26 @@ impl Replica {
             () = self.progress.installs() => Ok(()),
         }
     }
+}
+
+/// Starts the tasks that move a group's replicas and its leadership to where they belong.
+fn start_steering(
+    context: &Context,
+    group: u16,
+    members: Members,
+    raft: &Raft<Types, Machine>,
+    lost: Lost,
+) -> Arc<Balancer> {
+    let Members { peers, placed, timing, .. } = members.clone();
+    let (wanted, changing) = (move || members.wanted_in(group), Changing::default());
+    let following = follow(raft.clone(), wanted, (lost, changing.clone()), context.beat, group.to_string());
+    spawn(lasting::task("replicas", following));
+    let (raft, fitness, chosen_in) = (raft.clone(), Arc::clone(&context.fitness), 0.into());
+    let apply = Arc::clone(&context.apply).into();
+    let balancer =
+        Arc::new(Balancer { group, raft, peers, placed, fitness, timing, changing, chosen_in, apply });
+    spawn(lasting::task("replicas", balancer.clone().run(context.beat)));
+    balancer
 }
 
 /// Starts openraft, and lets the rest of the group reach it.

@@ -2,8 +2,8 @@
 //!
 //! A read that fails makes its file a *suspect*, whether it was for a consumer, a backup or the [scrubber](scrub). A
 //! *round* (`rounds.rs`) checks all blocks of such files, rebuilds the damaged ones (`rebuilding.rs`) from *excerpts*
-//! of any replicas (`excerpts.rs`), moves the others, and writes a checkpoint. Nothing else is stored: after a crash the
-//! damage is found again. `parting.rs` keeps a removed replica for as long as its group needs it for that.
+//! of any replicas (`excerpts.rs`), moves the others, and writes a checkpoint. Nothing else is stored: after a crash
+//! the damage is found again. `parting.rs` keeps a removed replica for as long as its group needs it for that.
 
 mod blocks;
 pub(crate) mod excerpts;

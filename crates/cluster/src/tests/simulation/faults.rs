@@ -185,7 +185,7 @@ impl Cluster {
     fn find_bad_segment(&self, node: usize, group: u16) {
         let replicas = self.nodes[node].awake().and_then(|process| process.replicas.get());
         if let Some(replicas) = replicas.filter(|_| self.members[&group].contains(&node)) {
-            replicas.replace_damaged(group, "queue", &"a flipped bit");
+            replicas.replace(group);
         }
     }
 

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use posthouse_kafka::batch::Producer;
 
 /// How long later batches may still come from a client that has not seen the refusal.
-const WAIT_MS: u64 = 5_000;
+pub(super) const WAIT_MS: u64 = 5_000;
 
 /// The partitions that a connection remembers.
 const PARTITIONS_MAX: usize = 16_384;

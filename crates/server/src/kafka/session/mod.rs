@@ -6,6 +6,7 @@
 mod cursors;
 mod fetch;
 mod first_batches;
+mod gaps;
 mod produce;
 
 use std::collections::VecDeque;

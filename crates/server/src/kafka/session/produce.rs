@@ -1,6 +1,7 @@
 //! Produce: each batch is converted record by record, and enters its partition whole or not at all.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use posthouse_kafka::batch::{Batch, Producer, Records, Refusal};
 use posthouse_kafka::convert::Incoming;
@@ -10,6 +11,7 @@ use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::ids::Seq;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::queue_settings::topic::TopicSettings;
+use posthouse_node::clock::uptime_ms;
 use posthouse_node::log::{self, Log, LogError, LogResult};
 use posthouse_node::memory::{Charge, Purpose};
 use posthouse_node::publish::publishing::{Message, Publishing};
@@ -18,6 +20,7 @@ use posthouse_node::session::reply::Reply;
 use posthouse_node::vhost::activity::Counted;
 
 use super::first_batches::FirstBatches;
+use super::gaps::Gaps;
 use super::max_request_bytes;
 use crate::kafka::context::{Context, Halt};
 use crate::kafka::partitions::{ByTopic, Topics, code_of, read_by_topic, refusal_of};
@@ -34,6 +37,7 @@ pub(super) struct Producing {
     incoming: Incoming,
     decompressed: Vec<u8>,
     first_batches: FirstBatches,
+    gaps: Arc<Gaps>,
 }
 
 /// What a request has begun.
@@ -141,7 +145,7 @@ impl Producing {
         let counts = Counts { records: produce.records, batches };
         client.count(Counted::ConfirmWanted, if acks == 0 { 0 } else { counts.records });
         let unpacked = unpacking.charge(produce.bytes);
-        Ok((Reply::new(respond(context.writer(), appended, acks != 0, unpacked)), counts))
+        Ok((Reply::new(respond(context.writer(), appended, acks != 0, self.gaps.clone(), unpacked)), counts))
     }
 
     fn note_refusal(&mut self, refusal: &Refusal, partition: (&str, i32), bytes: &[u8], now_ms: u64) {
@@ -272,6 +276,7 @@ async fn respond(
     mut writer: Writer,
     topics: ByTopic<String, Result<Appended, Refusal>>,
     is_wanted: bool,
+    gaps: Arc<Gaps>,
     _unpacked: Option<Charge>,
 ) -> Produced {
     let (mut confirmed, mut failure) = (0, None);
@@ -291,6 +296,7 @@ async fn respond(
                 }
                 Err(refusal) => Err(refusal),
             };
+            let stored = stored.map_err(|refusal| gaps.excuse(refusal, uptime_ms()));
             let ([offset, time_ms, start], refusal) = (*stored.as_ref().unwrap_or(&[-1; 3]), stored.err());
             writer
                 .i32(number)

@@ -1,6 +1,6 @@
 //! The file `RESERVE`: disk space that no other program can take, for the work that frees more.
 //!
-//! A write that finds the disk full cuts the file by a little and is repeated. Each [`Purpose`] leaves a part to the
+//! A write that finds the disk full cuts the file by a little and is repeated. Each `Purpose` leaves a part to the
 //! more urgent ones. The file has no content, and its length is all its state, so a crash at any moment is harmless.
 
 use std::fs::{self, File};

@@ -3,10 +3,11 @@
 use std::thread;
 
 use posthouse_testkit::calls::persistent;
-use posthouse_testkit::{FieldValue, Publish, Queue, table, text};
+use posthouse_testkit::{FieldValue, Publish, Queue, program, table, text};
 
 use super::Cluster;
 use super::replicated::quorum;
+use crate::management::eventually;
 
 #[test]
 fn planned_transfers_repeat_no_dead_letter() {
@@ -30,7 +31,7 @@ fn dead_letters_arrive_once() -> bool {
     peer.select_confirms(1);
     let mut sent = 0;
     thread::scope(|scope| {
-        let moving = scope.spawn(|| (0..10).for_each(|turn| cluster.move_leaders(&["orders"], turn % 3)));
+        let moving = scope.spawn(|| (0..10).for_each(|turn| transfer(&cluster, turn % 3)));
         while !moving.is_finished() {
             sent += 1;
             peer.publish_with(1, &Publish { properties: persistent(), ..Publish::to("", "orders") });
@@ -41,4 +42,14 @@ fn dead_letters_arrive_once() -> bool {
     let arrived = ["replicated", "classic"].map(|target| peer.counts(1, target).0);
     assert!(arrived.iter().all(|count| *count >= sent), "{arrived:?} of {sent}");
     arrived == [sent; 2]
+}
+
+/// While messages arrive, a node may be behind for a moment, and is refused then.
+fn transfer(cluster: &Cluster, to: usize) {
+    let mut command = program();
+    command.args(["ctl", "--data-dir"]).arg(cluster.nodes[to].data_dir());
+    command.args(["transfer_leadership", "orders", &format!("rabbit-{}@test", to + 1)]);
+    eventually(|| command.output().unwrap().status.success().then_some(()));
+    // Only a leader that has begun its work answers.
+    cluster.nodes[to].peer().counts(1, "orders");
 }

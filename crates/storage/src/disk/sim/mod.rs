@@ -359,7 +359,9 @@ impl File {
                 1 => end - start,
                 _ => (choice >> 8) as usize % (end - start + 1),
             };
-            bytes[start..start + new_bytes].copy_from_slice(&self.seen[start..start + new_bytes]);
+            // A truncation may have removed the sector.
+            let new = self.seen.get(start..start + new_bytes).unwrap_or_default();
+            bytes[start..start + new_bytes].copy_from_slice(new);
         }
         Self { tag: self.tag, seen: bytes.clone(), synced: bytes, dirty: BTreeSet::new() }
     }

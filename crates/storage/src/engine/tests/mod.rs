@@ -175,7 +175,11 @@ fn act(owner: &Owner, command: &Command) -> Result<(), StorageError> {
         Command::Sync => owner.store.wal().sync()?,
         Command::Checkpoint => {
             let report = owner.store.checkpoint(owner, false)?;
-            assert_eq!(report.damages.len(), 0, "{:?}", report.damages);
+            // A block that the disk refuses to read is left for a repair. No other damage may occur.
+            match report.damages.into_iter().next() {
+                Some(refused @ StorageError::Io { action: "read", .. }) => return Err(refused),
+                damage => assert!(damage.is_none(), "{damage:?}"),
+            }
         }
         Command::Replace => owner.store.replace(owner, || {})?,
         Command::Crash | Command::Restart => {}

@@ -19,7 +19,9 @@ fn written(disk: &SimDisk) -> Vec<(Lsn, Entry)> {
 pub(super) fn batches(disk: &SimDisk) -> Vec<(PathBuf, u64, Lsn, u32)> {
     let mut found = Vec::new();
     for (path, bytes) in disk.contents().into_iter().filter(|(path, _)| path.starts_with(DIR)) {
-        let salt = u64::from_le_bytes(bytes[24..32].try_into().unwrap());
+        // A power cut leaves a file empty that was just being made.
+        let Some(salt) = bytes.get(24..32) else { continue };
+        let salt = u64::from_le_bytes(salt.try_into().unwrap());
         for at in (4096..bytes.len()).step_by(512) {
             if let Some(header) = log_format::BatchHeader::decode(&bytes[at..], salt)
                 && header.records > 0

@@ -29,6 +29,11 @@ fn after_power_cut(seed: u64, syncs_mark: bool) -> (SimDisk, Lsn, PathBuf, u64) 
 
 /// Every start must report the loss, whether or not the one before has written anything.
 fn expect_loss(mut disk: SimDisk) -> Lsn {
+    // The harm itself must survive the power cut.
+    for path in disk.contents().keys() {
+        let _ = disk.open(path, Access::ReadWrite).and_then(|file| file.sync_data());
+    }
+    disk.sync_dir(Path::new(DIR)).unwrap();
     let checked = verify(&disk, Path::new(DIR), 0, &mut |_, _| Ok(())).unwrap();
     let lost = checked.damage[0].lsns.clone();
     for run in 0..3 {
@@ -38,10 +43,6 @@ fn expect_loss(mut disk: SimDisk) -> Lsn {
         if run == 1 {
             enqueue(2, 0, 1, 10).stage(&wal, false);
             wal.sync().unwrap();
-        }
-        // The harm itself must survive the power cut.
-        for path in disk.contents().keys() {
-            let _ = disk.open(path, Access::ReadWrite).and_then(|file| file.sync_data());
         }
         disk = disk.crash();
     }

@@ -10,6 +10,7 @@ no confirm. A run that fails keeps its history, and the nodes' logs and data.
 """
 
 import argparse
+import faulthandler
 import itertools
 import os
 import pathlib
@@ -259,6 +260,7 @@ def disturb(
         cluster.check_nodes()
     except BaseException as error:
         print(f"FAIL {kind} of {scene.node.name}, begun at {began}: {type(error).__name__}: {error}", flush=True)
+        faulthandler.dump_traceback()  # It shows what a stuck client waits for.
         raise
     confirms = max(clients.confirms[other].longest_pause() for other in scene.others or [None])
     summary.add(kind, confirms, max(pulse.longest_pause() for pulse in clients.deliveries.values()))

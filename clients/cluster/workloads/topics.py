@@ -3,6 +3,7 @@
 import collections
 import contextlib
 import itertools
+import threading
 from collections.abc import Iterator
 
 import confluent_kafka
@@ -27,6 +28,17 @@ MEMBER = {"session.timeout.ms": 10_000, "heartbeat.interval.ms": 1000, "auto.off
 
 def settings(crew: Crew) -> dict[str, object]:
     return {"bootstrap.servers": ",".join(f"{address}:{KAFKA}" for address in crew.addresses()), **QUICK}
+
+
+@contextlib.contextmanager
+def leaving(member: Consumer) -> Iterator[Consumer]:
+    """Closes a group's member at the end. That call has no time limit, and must not hide the error before it."""
+    try:
+        yield member
+    finally:
+        closing = threading.Thread(target=member.close, daemon=True)
+        closing.start()
+        closing.join(5)
 
 
 class Topic(Workload):
@@ -118,7 +130,7 @@ class Transactions(Topic):
         feeder, producer = Producer(common | IDEMPOTENT), Producer(common | {"transactional.id": self.name})
         producer.init_transactions(CALL_SECONDS)
         own = {"group.id": self.name, "enable.auto.commit": False, **MEMBER}
-        with contextlib.closing(Consumer(common | own)) as consumer:
+        with leaving(Consumer(common | own)) as consumer:
             consumer.subscribe([self.source])
             while crew.goes_on():
                 if (job := consumer.poll(0.1)) is None:

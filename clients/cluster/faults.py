@@ -149,7 +149,6 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--only", nargs="+", choices=names, metavar="FAULT", help="run these faults only")
     parser.add_argument("--without", nargs="+", choices=names, metavar="FAULT", default=[], help="leave these out")
     parser.add_argument("--timed", action="store_true", help="limit pauses: for a release build on a quiet machine")
-    parser.add_argument("--kafka-in-flight", type=int, choices=range(1, 6), help="requests of the idempotent producer")
     parser.add_argument("--combined", action="store_true", help="combine faults in every round")
     parser.add_argument("--standalone", action="store_true", help="disturb one broker instead of a cluster")
     parser.add_argument("--history", type=pathlib.Path, metavar="FILE", help="keep the history there, for judge.py")
@@ -158,8 +157,6 @@ def parse_options() -> argparse.Namespace:
     options.is_sample = not (is_specified or os.environ.get("POSTHOUSE_LONG"))
     if options.is_sample and not options.pace:
         options.pace = SAMPLE_PACE
-    # With several, librdkafka may begin a new epoch while the leaders of a busy machine change, and repeat records.
-    options.kafka_in_flight = options.kafka_in_flight or (1 if options.is_sample and not options.standalone else 5)
     options.rounds_per_audit = SAMPLE_ROUNDS if options.is_sample else ROUNDS_PER_AUDIT
     return options
 
@@ -205,7 +202,7 @@ def give_up(*_: object) -> None:
 
 
 def run(cluster: Cluster, options: argparse.Namespace) -> None:
-    clients = Clients(cluster, random.Random(options.seed), options.pace, options.kafka_in_flight)
+    clients = Clients(cluster, random.Random(options.seed), options.pace)
     summary, rounds = Summary(cluster, clients), schedule(options)
     try:
         clients.start()

@@ -106,9 +106,7 @@ class Pulse:
 
 
 class Clients:
-    def __init__(
-        self, cluster: Cluster, choose: random.Random, pace: float | None, kafka_in_flight: int = 1
-    ) -> None:
+    def __init__(self, cluster: Cluster, choose: random.Random, pace: float | None) -> None:
         self.cluster, self.choose, self.interval = cluster, choose, 1 / pace if pace else 0
         history = cluster.history
         self.ledger = Ledger(history, "plain", QUEUE, STREAM, DEAD, BACKLOG)
@@ -132,7 +130,7 @@ class Clients:
         self.crew = crew.Crew(cluster, choose, max(3 * self.interval, 0.02))
         self.resting, self.ended, self.collecting = self.crew.resting, self.crew.ended, threading.Event()
         self.workloads = transactional_workloads(cluster)
-        self.workloads += [Records(cluster, "kafka-records", kafka_in_flight), NamedProducer(cluster, "stream-protocol")]
+        self.workloads += [Records(cluster, "kafka-records"), NamedProducer(cluster, "stream-protocol")]
 
     def start(self) -> None:
         """Starts all but the publishers."""

@@ -75,15 +75,14 @@ class Topic(Workload):
 class Records(Topic):
     """One producer lives through all faults. Each record is stored once, in order, at the offset that it was told."""
 
-    def __init__(self, cluster: Cluster, name: str, in_flight: int) -> None:
+    def __init__(self, cluster: Cluster, name: str) -> None:
         super().__init__(cluster, name)
-        self.in_flight = in_flight
         for partition in self.partitions:
             self.ledger_of(partition)
             self.streams[partition] = Offsets(cluster.history, f"offsets of {partition}")
 
     def write(self, crew: Crew) -> None:
-        own = {"max.in.flight": self.in_flight, "debug": "eos", "log_level": 7, "logger": self}
+        own = {"debug": "eos", "log_level": 7, "logger": self}
         producer = Producer(settings(crew) | IDEMPOTENT | own)
         try:
             while crew.goes_on():

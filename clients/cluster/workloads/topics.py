@@ -104,7 +104,9 @@ class Records(Topic):
         if error:
             ledger.give_up("producer", f"{body} got {error}")
         ledger.confirm(Message.parse(body))
-        self.streams[ledger.name].match(record.offset(), body)
+        # The library has no offset for a record that only the answer to a later batch has confirmed.
+        if record.offset() is not None:
+            self.streams[ledger.name].match(record.offset(), body)
 
     def read(self, crew: Crew) -> None:
         for number, offset, body in self.records(crew):

@@ -108,6 +108,9 @@ fn topic_that_a_subscription_has_left_under_a_release_is_found_in_its_messages()
     [JMS, STOMP].iter().for_each(|queue| peer.bind(1, queue, "amq.topic", "public.*"));
     ["public.1", "secret"].iter().for_each(|key| send(&broker, &format!("/topic/{key}"), key));
     peer.unbind(1, STOMP, "amq.topic", "secret");
+    let (in_database, arguments) = ("stomp-subscription-rows", table([("x-database", text("default"))]));
+    peer.declare(1, &Queue { arguments, ..Queue::durable(in_database) });
+    peer.bind(1, in_database, "amq.topic", "public.*");
     drop(peer);
     let mark =
         [("x-match", "any"), ("x-subscription-exchange", "amq.topic"), ("x-subscription-key", "secret")];
@@ -126,9 +129,10 @@ fn topic_that_a_subscription_has_left_under_a_release_is_found_in_its_messages()
     broker.start_again();
     let [ann, _] = outsiders(&broker);
     assert_closed_by_name(ann, STOMP);
+    assert_closed_by_name(ann, in_database);
     assert!(ann.amqp(&Consume::from(JMS).method()));
     assert_eq!(subscribe(&broker, "guest", "/topic/public.*").texts(2), ["public.1", "secret"]);
-    assert!(broker.log().contains(&format!("former topics of its messages ('{STOMP}' in '/')")));
+    assert!(broker.log().contains(&format!("former topics of its messages ('{STOMP}' in '/', ")));
 }
 
 #[test]

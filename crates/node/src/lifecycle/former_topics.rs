@@ -35,6 +35,11 @@ fn find(broker: &Broker, vhost: &VirtualHost, queue: &QueueHandle) -> Vec<Topic>
     if known.contains(&Topic::Unknown) || vhost.first_binding(&queue.definition.name).is_some() {
         return found;
     }
+    // Its rows are not loaded yet.
+    let databases = broker.services().databases();
+    if databases.zip(queue.definition.group).is_some_and(|(all, group)| all.get(group).is_some()) {
+        return vec![Topic::Unknown];
+    }
     let mut next = queue.lock().machine.nth(Which::Ready, 0);
     while let Some(from) = next {
         let walked = walk(broker.services(), queue, Which::Ready, from, &mut |_, _, record| {

@@ -222,6 +222,38 @@ fn large_commits_of_all_nodes_for_two_places_do_not_wait_for_each_other() {
 }
 
 #[test]
+fn followers_count_a_prepared_part_until_it_is_decided() {
+    let cluster = Cluster::with_relay(|_, name| quorum(name));
+    cluster.nodes.iter().for_each(|node| node.fail_at("commit.prepared", "pause"));
+    let address = cluster.nodes[0].address();
+    let client = std::thread::spawn(move || commit_together(&[address], &QUEUES, 6));
+    for node in &cluster.nodes {
+        eventually(|| (held_mib(node, "undecided") >= 2).then_some(()));
+    }
+    cluster.nodes.iter().for_each(|node| node.fail_at("commit.prepared", "off"));
+    client.join().unwrap();
+    cluster.nodes.iter().for_each(|node| await_held(node, "undecided", 0));
+}
+
+#[test]
+fn large_entry_counts_until_it_is_committed_and_then_leaves_an_idle_group() {
+    let mut cluster = Cluster::start();
+    let mut peer = transactional(cluster.nodes[0].address());
+    peer.declare(1, &quorum("q"));
+    cluster.nodes[0].ctl(&["transfer_leadership", "q", &name(0)]);
+    publish(&mut peer, "q", &"x".repeat(10 << 20));
+    cluster.nodes[0].fail_at("commit.deciding", "pause");
+    peer.send(1, &Method::TxCommit {});
+    cluster.nodes[0].await_fail_point("commit.deciding");
+    (1..3).for_each(|node| cluster.nodes[node].process().signal(Signal::STOP));
+    cluster.nodes[0].fail_at("commit.deciding", "off");
+    await_held(&cluster.nodes[0], "undecided", 10 - 8);
+    (1..3).for_each(|node| cluster.nodes[node].process().signal(Signal::CONT));
+    cluster.has(&["q\t1\t0"]);
+    cluster.nodes.iter().for_each(|node| await_held(node, "undecided", 0));
+}
+
+#[test]
 fn large_commit_takes_at_most_four_times_its_size() {
     const MIB: u64 = 24;
     let mut cluster =

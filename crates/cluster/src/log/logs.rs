@@ -326,6 +326,14 @@ impl Logs {
         groups.iter().flatten().for_each(|log| log.lock().record_committed(&mut self.wal.stage()));
     }
 
+    /// Frees the entries beyond [`LogOptions::recent_bytes`], which an idle group would keep until its next one.
+    /// Returns the bytes beyond it that must stay until they are written and committed.
+    pub fn trim(&self) -> usize {
+        let groups: Vec<_> = self.groups.lock().values().flatten().cloned().collect();
+        let written = self.wal.written();
+        groups.iter().map(|log| log.lock().trim_committed(self.options.recent_bytes, written)).sum()
+    }
+
     /// The position up to which a checkpoint at `target` may release the log. The few records that groups need below it
     /// are rewritten. Blocks until that is durable.
     ///

@@ -387,6 +387,11 @@ impl Replicas {
         }
     }
 
+    /// See [`Logs::trim`].
+    pub fn trim_logs(&self) -> usize {
+        self.context.logs.trim()
+    }
+
     /// Implements [`QueueOwner::release_point`](posthouse_storage::engine::QueueOwner::release_point).
     ///
     /// # Errors

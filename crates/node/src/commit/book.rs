@@ -125,6 +125,11 @@ impl Book {
         self.0.lock().notes.iter().map(|(id, entry)| (*id, entry.value.clone())).collect()
     }
 
+    /// The memory that the values of all notes take.
+    pub(super) fn bytes(&self) -> usize {
+        self.0.lock().notes.values().map(|entry| entry.value.len()).sum()
+    }
+
     /// Ends all tickets, because a leadership has ended.
     pub(super) fn revoke_tickets(&self) {
         self.0.lock().tickets.clear();

@@ -10,7 +10,6 @@ use posthouse_storage::engine::OWN_NOTES;
 
 use super::CommitId;
 use super::book::Book;
-use crate::memory::Charge;
 use crate::queue::capacity::Reservations;
 use crate::queue::handle::QueueHandle;
 
@@ -37,8 +36,6 @@ pub(super) struct Claim {
     pub(super) seized: Deliveries,
     /// Ends when it is dropped, which locks queues.
     pub(super) _capacity: Reservations,
-    /// The memory of its note.
-    pub(super) _note: Option<Charge>,
 }
 
 impl Commits {

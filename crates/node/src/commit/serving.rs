@@ -22,7 +22,7 @@ use crate::clock::now_ms;
 use crate::cluster::remote::entering::Entrance;
 use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::groups::{Groups, Leadership};
-use crate::memory::{CommitTurn, Purpose, Role};
+use crate::memory::{CommitTurn, Role};
 use crate::publish::Collected;
 use crate::queue::capacity::Reservations;
 use crate::queue::operations::settle_locked;
@@ -153,8 +153,7 @@ impl Broker {
                 error!(id, "a prepared transaction has an unknown form, and stays undecided");
                 continue;
             };
-            let charge = self.memory().charge(Purpose::Commits, value.len());
-            let mut claim = Claim { _note: Some(charge), ..Claim::default() };
+            let mut claim = Claim::default();
             for (queue, ranges) in part.removals {
                 let Some(queue) = self.vhosts().queue_by_id(QueueId(queue)) else { continue };
                 let ranges = mark_delivered(self.services(), &queue, &ranges);
@@ -220,12 +219,7 @@ impl<'a> Leader<'a> {
             part.removals = seize_all(broker, &removals, effects)?;
             let note = book::write_part(decider, &part, attaches);
             drop(part);
-            let charge = broker.memory().charge(Purpose::Commits, note.len());
-            commits.put_claim(
-                group,
-                id,
-                Claim { seized: removals, _capacity: capacity, _note: Some(charge) },
-            );
+            commits.put_claim(group, id, Claim { seized: removals, _capacity: capacity });
             Ok(note)
         })?;
         self.until_noted(id, true)?;

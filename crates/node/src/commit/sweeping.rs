@@ -18,16 +18,26 @@ const UNKNOWN_TIME: Duration = Duration::from_secs(60);
 /// When an undecided commit is logged.
 const WARNING_AGES: std::ops::Range<Duration> = Duration::from_secs(30)..Duration::from_secs(31);
 
-/// Starts a task for each overdue note. Called several times a second.
-pub(crate) fn sweep(broker: &Arc<Broker>) {
-    let Some((shards, requests)) = broker.shards.get().zip(broker.requests.get()) else { return };
+/// The books that this node has, as a leader or as a follower.
+fn books(broker: &Broker) -> impl Iterator<Item = (Place, &Book)> {
     let of_databases = broker.services().databases().into_iter().flat_map(Databases::all_groups);
     let of_groups = broker.services().groups().into_iter().chain(of_databases).flat_map(|groups| {
         let book = |group| Some((Place::Group(group), groups.lanes().book(group)?));
         groups.lanes().groups().filter_map(book)
     });
-    let own: Option<(Place, &Book)> = broker.commits.get().map(|commits| (shards.own_place(), &commits.book));
-    for (place, book) in own.into_iter().chain(of_groups) {
+    let own = broker.shards.get().zip(broker.commits.get());
+    own.map(|(shards, commits)| (shards.own_place(), &commits.book)).into_iter().chain(of_groups)
+}
+
+/// The memory that the notes of unfinished commits take on this node.
+pub(crate) fn unfinished_bytes(broker: &Broker) -> usize {
+    books(broker).map(|(_, book)| book.bytes()).sum()
+}
+
+/// Starts a task for each overdue note. Called several times a second.
+pub(crate) fn sweep(broker: &Arc<Broker>) {
+    let Some((shards, requests)) = broker.shards.get().zip(broker.requests.get()) else { return };
+    for (place, book) in books(broker) {
         for note in book.overdue() {
             if shards.at(broker, place).is_some_and(|shard| shard.is_served_here(broker)) {
                 requests.spawn(finish(broker.clone(), place, note));

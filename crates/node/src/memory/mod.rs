@@ -41,6 +41,8 @@ pub enum Purpose {
     Transit,
     /// Copies of large commits that are encoded, prepared or replicated.
     Commits,
+    /// Prepared parts of commits, and large entries that wait for their replication groups, also on followers.
+    Undecided,
     /// Large commits that the log has not written yet.
     Staged,
     /// Buffers of encoded output.
@@ -57,11 +59,12 @@ pub enum Purpose {
 
 impl Purpose {
     /// Each with its name in metrics.
-    pub const ALL: [(Self, &str); 10] = [
+    pub const ALL: [(Self, &str); 11] = [
         (Self::Unfinished, "unfinished"),
         (Self::Unpacked, "unpacked"),
         (Self::Transit, "transit"),
         (Self::Commits, "commits"),
+        (Self::Undecided, "undecided"),
         (Self::Staged, "staged"),
         (Self::Output, "output"),
         (Self::Bodies, "bodies"),

@@ -254,6 +254,13 @@ impl GroupLog {
         self.drop_oldest(limit, |(lsn, _)| *lsn < written);
     }
 
+    /// Like [`Self::trim`], but keeps what is not committed. Returns the bytes that stay beyond `limit`.
+    pub(crate) fn trim_committed(&mut self, limit: usize, written: Lsn) -> usize {
+        let committed = self.committed;
+        self.drop_oldest(limit, |(lsn, entry)| *lsn < written && entry.id.index < committed);
+        self.recent_bytes.saturating_sub(limit)
+    }
+
     /// Like [`Self::trim`], during recovery, which needs entries until they are recovered.
     pub(crate) fn trim_recovered(&mut self, limit: usize) {
         let recovered = self.recovered;
@@ -368,7 +375,8 @@ impl GroupLog {
     }
 
     fn hold(&mut self, lsn: Lsn, entry: Entry) {
-        if self.anchors.is_empty() || self.since_anchor >= ANCHOR_BYTES {
+        // A large entry may leave memory while it is the last, and is purged only if its position is known.
+        if self.anchors.is_empty() || self.since_anchor.max(entry.content.len()) >= ANCHOR_BYTES {
             self.anchors.push_back((entry.id.index, lsn, self.total_bytes));
             self.since_anchor = 0;
         }

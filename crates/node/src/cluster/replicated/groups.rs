@@ -122,6 +122,11 @@ impl Groups {
         }
     }
 
+    /// See [`Replicas::trim_logs`].
+    pub(crate) fn trim_logs(&self) -> usize {
+        self.replicas.get().map_or(0, Replicas::trim_logs)
+    }
+
     /// Proposes what was recorded so far, and everything from now on, to these replicas.
     pub(crate) fn start(&self, replicas: Replicas) {
         // They are started once.

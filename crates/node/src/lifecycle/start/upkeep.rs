@@ -12,9 +12,12 @@ use posthouse_storage::segment::Class;
 use tracing::error;
 
 use crate::broker::Broker;
+use crate::cluster::replicated::groups::Groups;
+use crate::commit::sweeping;
 use crate::lifecycle::start::StartError;
 use crate::lifecycle::start::reclaiming::{Reclaiming, Signs};
 use crate::log::forwarding;
+use crate::memory::Purpose;
 use crate::publish::quotas::StoredBytes;
 use crate::publish::quotas::sharing::QuotaReport;
 use crate::queue::{compaction, paging, streams};
@@ -144,6 +147,7 @@ pub(super) fn start_compacting(broker: &Arc<Broker>, has_freed: Arc<AtomicBool>)
 /// Starts the thread that checks the watermarks.
 pub(super) fn start_watch(broker: &Arc<Broker>) -> Result<(), StartError> {
     let weak = Arc::downgrade(broker);
+    let mut undecided = broker.memory().charge(Purpose::Undecided, 0);
     broker.workers().spawn("watch", move |stopping| {
         let mut retained = Instant::now();
         let mut forwarded: Option<Instant> = None;
@@ -151,12 +155,14 @@ pub(super) fn start_watch(broker: &Arc<Broker>) -> Result<(), StartError> {
         while let Some(broker) = weak.upgrade() {
             broker.store().reserve().inspect(|reserve| reserve.refill());
             broker.watch();
+            let of_logs = broker.services().groups().map_or(0, Groups::trim_logs);
+            undecided.set(of_logs + sweeping::unfinished_bytes(&broker));
             paging::page_out_all(broker.services(), broker.vhosts().all_queues());
             broker.follow_demotion();
             broker.deadlines().look();
             stored.look(&broker, WATCH_PERIOD);
             QuotaReport::send(&broker);
-            crate::commit::sweeping::sweep(&broker);
+            sweeping::sweep(&broker);
             if forwarded.is_none_or(|at| at.elapsed() >= forwarding::RESUME_PERIOD) {
                 forwarded = Some(Instant::now());
                 forwarding::resume(&broker);

@@ -1,4 +1,4 @@
-//! The data directory: its layout, its format version, and the lock that keeps a second process out.
+//! The data directory: its layout, and the lock that keeps a second process out.
 //!
 //! ```text
 //! posthouse-data/
@@ -19,22 +19,11 @@
 //!
 //! A standby's `FORMAT` says so, and it has no `meta.redb`. Its promotion leaves the empty file `PROMOTED`.
 //!
-//! From format 13 on, the note of a prepared commit has records where it had Base64.
-//!
 //! The web console has a file of its own there, `console-sessions.json`, and the database `default` is in `databases/`.
 //!
-//! Opening never removes anything but what lies in `spill/`. Format 2: segments may have blocks of version 2. Format 3:
-//! the log may have moves. Format 4: the log may have notes, and checkpoints are of version 2. Format 5: the log may
-//! have attempts, and checkpoints are of version 4. Format 6: segments may have blocks of version 3, and checkpoints
-//! are of version 5. Format 7: records say who published them, the log may have groups, and checkpoints are of version
-//! 6. Format 8: the log may have delays, and checkpoints are of version 7. Format 9: messages may have delivery times,
-//! and checkpoints are of version 8. Format 10, which only a node with replication groups writes: the log may have
-//! their records, and checkpoints may be of version 9.
-//! Formats 11 and 12 are 9 and 10 with encryption: batches of the log, segment files, checkpoints and definitions may
-//! be sealed.
-//!
-//! Formats 13 to 16 succeed 9 to 12 in that order. Opening a directory of an older format gives it one of them.
-//! They have the file `DURABLE`, and in a cluster the spares, which an older version would leave outdated.
+//! Opening never removes anything but what lies in `spill/`.
+
+mod format;
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek, Write};
@@ -47,29 +36,15 @@ use tracing::warn;
 use crate::disk::Disk;
 use crate::disk::real::{RealDisk, make_private, private};
 use crate::format_spare;
-
-/// The format of a data directory without replication groups.
-pub const DATA_FORMAT: u32 = 13;
-
-/// The format of one with them.
-pub const GROUP_FORMAT: u32 = 14;
-
-/// What encryption adds to either format.
-const ENCRYPTED: u32 = 2;
-
-/// The newest format that this build reads.
-const NEWEST_FORMAT: u32 = GROUP_FORMAT + ENCRYPTED;
-
-/// The content of `FORMAT` during a restore. Every version refuses it and prints it.
-const RESTORING: &str = "restore was interrupted: empty this directory and restore again";
-
-/// The content of a standby's `FORMAT`. Earlier versions refuse it and print it.
-const STANDBY: &str = "posthouse data directory of a standby, format 1";
+pub(crate) use format::is_encrypted;
+pub use format::{DATA_FORMAT, GROUP_FORMAT, format_of, is_promoted};
+use format::{
+    ENCRYPTED, FORMAT_PREFIX, RESTORING, STANDBY, read_format, upgraded, without_encryption, write_format,
+};
 
 /// The file that a promotion leaves.
 pub(crate) const PROMOTED: &str = "PROMOTED";
 
-const FORMAT_PREFIX: &str = "posthouse data directory, format ";
 const SUB_DIRECTORIES: [&str; 3] = ["wal", "segments", "spill"];
 /// Files that an otherwise empty directory may contain before it becomes a data directory.
 const HARMLESS: [&str; 3] = ["LOCK", "FORMAT.new", "lost+found"];
@@ -385,67 +360,6 @@ fn note_process(lock: &mut File) -> io::Result<()> {
     lock.set_len(line.len() as u64)
 }
 
-/// Returns the format that a data directory has once it is upgraded, apart from encryption; `None` if it is no data
-/// directory.
-///
-/// # Errors
-/// It is newer than this build, or damaged.
-pub fn format_of(path: &Path) -> Result<Option<u32>, DataDirError> {
-    Ok(read_format(path)?.map(upgraded).map(without_encryption))
-}
-
-/// Returns whether a directory has ever been opened with keys.
-pub(crate) fn is_encrypted(path: &Path) -> bool {
-    match read_format(path) {
-        Err(DataDirError::Standby { .. }) => path.join("ENCRYPTION").exists(),
-        read => matches!(read, Ok(Some(format)) if upgraded(format) > GROUP_FORMAT),
-    }
-}
-
-/// Returns whether a directory was a standby's, and is a broker's now.
-pub fn is_promoted(path: &Path) -> bool {
-    matches!(read_format(path), Ok(Some(_))) && path.join(PROMOTED).exists()
-}
-
-/// Returns the current format that has groups and encryption if this one has them.
-fn upgraded(format: u32) -> u32 {
-    match format {
-        ..=9 => DATA_FORMAT,
-        10 => GROUP_FORMAT,
-        11 => DATA_FORMAT + ENCRYPTED,
-        12 => GROUP_FORMAT + ENCRYPTED,
-        current => current,
-    }
-}
-
-fn without_encryption(format: u32) -> u32 {
-    if format > GROUP_FORMAT { format - ENCRYPTED } else { format }
-}
-
-fn read_format(path: &Path) -> Result<Option<u32>, DataDirError> {
-    let mut text = Vec::new();
-    let read = match format_spare::read(path) {
-        Some(line) => line.as_bytes().read_to_end(&mut text),
-        None => File::open(path.join("FORMAT")).and_then(|file| file.take(200).read_to_end(&mut text)),
-    };
-    match read {
-        Ok(_) => {}
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => {
-            return Err(DataDirError::Unusable { path: shown(path), action: "reading FORMAT", source });
-        }
-    }
-    let text = String::from_utf8_lossy(&text);
-    match text.trim_end().strip_prefix(FORMAT_PREFIX).and_then(|n| n.parse::<u32>().ok()) {
-        Some(format) if (1..=NEWEST_FORMAT).contains(&format) => Ok(Some(format)),
-        Some(got) if got > NEWEST_FORMAT => {
-            Err(DataDirError::Newer { path: shown(path), expected: NEWEST_FORMAT, got })
-        }
-        _ if text.trim_end() == STANDBY => Err(DataDirError::Standby { path: shown(path) }),
-        _ => Err(DataDirError::BadFormat { path: shown(path), got: text.chars().take(80).collect() }),
-    }
-}
-
 /// Refuses a directory with other files in it, which was probably named by mistake.
 fn refuse_foreign(path: &Path) -> Result<(), DataDirError> {
     let unusable = |source| DataDirError::Unusable { path: shown(path), action: "listing it", source };
@@ -457,22 +371,6 @@ fn refuse_foreign(path: &Path) -> Result<(), DataDirError> {
                 found: name.to_string_lossy().into_owned(),
             });
         }
-    }
-    Ok(())
-}
-
-fn write_format(path: &Path, line: &str) -> io::Result<()> {
-    let temporary = path.join("FORMAT.new");
-    crate::reserve::write_small(path, || {
-        let mut file = private().create(true).truncate(true).open(&temporary)?;
-        writeln!(file, "{line}")?;
-        file.sync_all()
-    })?;
-    let had_spare = format_spare::remove(path)?;
-    fs::rename(&temporary, path.join("FORMAT"))?;
-    sync_directory(path)?;
-    if had_spare {
-        format_spare::keep(path);
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ import tomllib
 
 from install import CLIENTS, ROOT, command
 
-TARGET = ROOT / "target/clients"
+TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "clients"
 # Without debug information they are built in two thirds of the time.
 CARGO = ["cargo", "--config=profile.dev.debug=0"]
 # Client programs, each a cargo package of its own in the directory of its name. They are examples, because

@@ -153,20 +153,41 @@ fn encrypted_stream_is_repaired_when_one_file_is_missing_one_truncated_and_one_a
     cluster.expect_on_all(&from_first(), &all_twenty());
 }
 
+/// No node can read message 10, but each of 0 to 7 and 12 to 19 has a sound copy.
+fn damaged_everywhere(queue: &Queue<'_>) -> Cluster {
+    let mut cluster = Cluster::start();
+    cluster.nodes[0].peer().declare(1, queue);
+    // So small that they share a block, unless a stop ends it.
+    let body = |number: u32| [&number.to_le_bytes()[..], &[b'x'; 600]].concat();
+    for (numbers, node) in [(0..8, 1), (8..12, 2), (12..20, 0)] {
+        send(&cluster.nodes[0], "orders", numbers.map(body));
+        cluster.let_lead(node);
+        cluster.nodes[node].restart();
+    }
+    (0..3).for_each(|node| cluster.let_lead(node));
+    cluster.spoil(|_, node| flip_bit(node, 10));
+    cluster
+}
+
+#[test]
+fn dead_letters_of_a_damaged_block_arrive_unless_no_node_can_read_them() {
+    let cluster = damaged_everywhere(&quorum("orders"));
+    cluster.nodes[0].peer().declare(1, &Queue::durable("dead"));
+    let policy = r#"{"max-length": 0, "dead-letter-exchange": "", "dead-letter-routing-key": "dead"}"#;
+    cluster.nodes[0].ctl(&["set_policy", "drop", "orders", policy]);
+    let has_none = |node: &Broker| {
+        node.ctl(&["list_queues", "name", "messages", "messages_dlx"]).contains("orders\t0\t0")
+    };
+    eventually(|| cluster.nodes.iter().all(has_none).then_some(()));
+    let dead: BTreeSet<_> =
+        cluster.nodes[0].peer().drain(1, "dead").iter().map(|body| body.as_bytes()[0]).collect();
+    assert!((0..8).chain(12..20).all(|number| dead.contains(&number)) && !dead.contains(&10), "{dead:?}");
+}
+
 #[test]
 fn replicas_that_cut_their_blocks_differently_lose_only_what_none_can_read() {
     for (queue, consume) in [(quorum("orders"), Consume::from("orders")), (stream(), from_first())] {
-        let mut cluster = Cluster::start();
-        cluster.nodes[0].peer().declare(1, &queue);
-        // So small that they share a block, unless a stop ends it.
-        let body = |number: u32| [&number.to_le_bytes()[..], &[b'x'; 600]].concat();
-        for (numbers, node) in [(0..8, 1), (8..12, 2), (12..20, 0)] {
-            send(&cluster.nodes[0], "orders", numbers.map(body));
-            cluster.let_lead(node);
-            cluster.nodes[node].restart();
-        }
-        (0..3).for_each(|node| cluster.let_lead(node));
-        cluster.spoil(|_, node| flip_bit(node, 10));
+        let cluster = damaged_everywhere(&queue);
         let left = read(&cluster.nodes[0], &consume, 19);
         assert!((0..8).chain(12..20).all(|number| left.contains(&number)) && !left.contains(&10), "{left:?}");
         cluster.scrub();

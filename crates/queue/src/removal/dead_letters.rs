@@ -121,7 +121,7 @@ impl<L: Copy> Backlog<L> {
     }
 
     /// Settles `first..=last`, which were moving.
-    fn settle_moving(&mut self, first: Seq, last: Seq, common: &mut Common<L>) -> Settled {
+    pub(crate) fn settle_moving(&mut self, first: Seq, last: Seq, common: &mut Common<L>) -> Settled {
         self.attempts.forget(first, last);
         common.forget_amendments(first, last);
         match &mut common.proposals {

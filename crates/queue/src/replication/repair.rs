@@ -105,14 +105,12 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         {
             return None;
         }
-        if numbers.iter().any(|(first, last)| backlog.chunks.moving().touches(first, last)) {
-            // A move expects all of its messages, unless their chunk is gone.
-            return Some(self.lost(first_seq, wakes));
-        }
         self.in_backlog(backlog_of(first_seq), |backlog, common| {
             for (first, last) in numbers.iter() {
                 common.forget_groups(first, last);
                 backlog.remove_present(first, last, common);
+                // The lines of dead letters skip what is no longer moving.
+                backlog.settle_moving(first, last, common);
                 backlog.complete_removal(first, last, common);
             }
         });

@@ -6,16 +6,36 @@ use std::time::Duration;
 use posthouse_model::lasting;
 use posthouse_node::broker::Broker;
 use posthouse_storage::wal::Wal;
-use tokio::runtime::Runtime;
+
+use super::members::MembershipManager;
 
 /// How far the mark on the disk may be behind.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// Starts syncing, for as long as the runtime runs.
-pub(super) fn start(broker: &Broker, runtime: &Runtime) {
+/// How often the members are counted while no link changes.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Starts syncing, for as long as the cluster's threads run.
+pub(super) fn start(broker: &Broker, members: &Arc<MembershipManager>) {
     if let Some(wal) = broker.wal() {
-        runtime.spawn(lasting::task("log-mark", keep_synced(Arc::downgrade(wal))));
+        follow_members(members);
+        members.runtime.spawn(lasting::task("log-mark", keep_synced(Arc::downgrade(wal))));
     }
+}
+
+/// Keeps the mark exact while a node is offline. That node lacks what is confirmed meanwhile, and could be elected with
+/// the vote of one that has lost it unawares.
+fn follow_members(members: &Arc<MembershipManager>) {
+    let (own, mut changes) = (members.clone(), members.peers.changes());
+    members.runtime.spawn(lasting::task("log-mark", async move {
+        while let Some(wal) = own.broker.upgrade().and_then(|broker| broker.wal().cloned()) {
+            let (all, online) = own.count();
+            wal.set_exact_mark(online < all);
+            drop(wal);
+            // The removal of a node changes no link.
+            let _ = tokio::time::timeout(MEMBERS_INTERVAL, changes.changed()).await;
+        }
+    }));
 }
 
 async fn keep_synced(wal: Weak<Wal>) {

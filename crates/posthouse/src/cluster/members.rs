@@ -103,7 +103,7 @@ impl MembershipManager {
     }
 
     /// Returns the number of cluster nodes, and the number reachable, including this one.
-    fn count(&self) -> (usize, usize) {
+    pub(super) fn count(&self) -> (usize, usize) {
         let (ids, connected) = (self.nodes.ids(), self.peers.connected());
         (ids.len(), 1 + connected.iter().filter(|node| ids.contains(&node.node)).count())
     }

@@ -197,7 +197,6 @@ impl Prepared {
     ) -> Result<Node, String> {
         let threads = Threads::start()?;
         let (runtime, links) = (&threads.general, threads.replication.handle());
-        log_mark::start(broker, runtime);
         let mut file = NodeFile::begin(&self.data_dir).map_err(text)?;
         let (is_new, is_survivor) = (file.cluster().is_none(), file.forced() == Some(Forced::Begun));
         if is_new && !broker.vhosts().list().is_empty() {
@@ -244,6 +243,7 @@ impl Prepared {
         definitions.adopt_members(broker);
         let node = Node { threads, peers, group, definitions, members, arrivals: Arc::default() };
         condition::exchange(&node.members);
+        log_mark::start(broker, &node.members);
         node.catch_up();
         broker.finish_deletions();
         if self.settings.pause_minority {

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! The position is written after each sync of the log, and before anybody learns of that sync. No confirm waits for a
-//! sync of the mark. A power cut may therefore leave an earlier mark, but never one that claims too much. A mark that
-//! cannot be read claims nothing.
+//! sync of the mark, unless that is to be [exact](Wal::set_exact_mark). A power cut may therefore leave an earlier
+//! mark, but never one that claims too much. A mark that cannot be read claims nothing.
 //!
 //! Those writes go to a second mark at offset 512, of which only the position counts. So a power cut that tears one
 //! leaves the first mark, which is synced whenever it changes.
@@ -105,6 +105,7 @@ struct State {
     mark: Mark,
     file: Option<Arc<dyn DiskFile>>,
     is_unsynced: bool,
+    is_exact: bool,
 }
 
 impl Marker {
@@ -115,7 +116,7 @@ impl Marker {
         found: Mark,
         end: Lsn,
     ) -> Result<Self, StorageError> {
-        let state = Mutex::new(State { mark: found, file: None, is_unsynced: false });
+        let state = Mutex::new(State { mark: found, file: None, is_unsynced: false, is_exact: false });
         let marker = Self { disk: Arc::clone(disk), path: dir.with_file_name(FILE), marking, state };
         marker.store(|mark| (mark.durable, mark.file) = (end, None))?;
         Ok(marker)
@@ -128,6 +129,11 @@ impl Marker {
         let Some(file) = &state.file else { return Ok(()) };
         match file.write_all_at(&state.mark.encode(), UNSYNCED_AT as u64).map_err(io("write", &self.path)) {
             Err(error) if error.is_transient() => Ok(()),
+            Ok(()) if state.is_exact => {
+                let file = Arc::clone(file);
+                drop(state);
+                file.sync_data().map_err(io("sync", &self.path))
+            }
             written => written,
         }
     }
@@ -180,6 +186,12 @@ impl Marker {
 }
 
 impl Wal {
+    /// Sets whether records count as durable only when the mark is too, which takes a second sync each time. Damage to
+    /// them then never passes for an interrupted write.
+    pub fn set_exact_mark(&self, is_exact: bool) {
+        self.inner.marker.state.lock().is_exact = is_exact;
+    }
+
     /// Whether [`Self::sync_mark`] has anything to do.
     pub fn has_unsynced_mark(&self) -> bool {
         self.inner.marker.state.lock().is_unsynced

@@ -78,6 +78,21 @@ fn truncated_or_missing_file_is_damage_even_if_the_mark_was_not_synced() {
 }
 
 #[test]
+fn flipped_bit_in_the_last_write_is_damage_if_the_mark_is_exact() {
+    for seed in 0..20 {
+        let disk = SimDisk::new(seed);
+        let (wal, _, _, _events) = open(&disk, marked(), 0).unwrap();
+        wal.set_exact_mark(true);
+        enqueue(1, 0, 1, 1000).stage(&wal, false);
+        wal.sync().unwrap();
+        let disk = disk.crash();
+        let (path, at, ..) = damage::batches(&disk).pop().unwrap();
+        disk.corrupt(&path, at + 200, 1);
+        assert_eq!(expect_loss(disk), wal.durable());
+    }
+}
+
+#[test]
 fn truncation_behind_the_last_record_is_no_damage() {
     let (disk, end, path, at) = after_power_cut(1, true);
     TRUNCATE(&disk, &path, at + 2048);

@@ -26,7 +26,7 @@ impl Audit {
         self.0.path().join(name)
     }
 
-    fn dir(&self, node: usize) -> PathBuf {
+    pub(crate) fn dir(&self, node: usize) -> PathBuf {
         self.path(&format!("audit-{node}"))
     }
 

@@ -9,7 +9,9 @@ use tempfile::TempDir;
 
 use super::Cluster;
 use super::first_member::store;
+use crate::audit::Audit;
 use crate::management::eventually;
+use crate::protection::files_with;
 
 const HOUR_S: i64 = 3600;
 
@@ -96,4 +98,19 @@ fn leader_whose_clock_is_ahead_retains_new_records() {
     }
     eventually(|| (peer.counts(1, "second").0 < 5).then_some(()));
     assert_eq!(peer.counts(1, "week").0, 5);
+}
+
+#[test]
+fn node_whose_clock_is_ahead_keeps_its_audit_log() {
+    let (clock, audit) = (Clock::ahead_by(0), Audit::new());
+    let mut cluster =
+        Cluster::start_nodes(3, |node, options| clock.of_first_node(node, audit.of(node, options)));
+    cluster.nodes[0].ctl(&["add_vhost", "evidence"]);
+    cluster.nodes[0].stop();
+    clock.set_ahead(2 * 365 * 24 * HOUR_S);
+    cluster.nodes[0].start_again();
+    cluster.nodes[0].ctl(&["add_vhost", "later"]);
+    cluster.nodes[0].stop();
+    assert_ne!(files_with(audit.dir(0), "evidence"), "");
+    audit.verify(0, &[]).unwrap();
 }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::time::SystemTime;
 
+use crate::clock::Clock;
 use crate::event::{Event, LOGIN, Outcome};
 
 /// Events that are kept whole, including the records that wait for the disk.
@@ -28,6 +29,7 @@ pub(crate) struct Tally {
 pub(crate) struct Backlog {
     events: HashMap<Event, Tally>,
     refused_logins: usize,
+    pub(crate) clock: Clock,
     /// Events that were not kept whole, since the start.
     pub(crate) abridged: u64,
 }
@@ -52,7 +54,7 @@ impl Backlog {
         let order = self.events.len();
         self.events
             .entry(event)
-            .or_insert_with(|| Tally { order, first: SystemTime::now(), count: 0 })
+            .or_insert_with(|| Tally { order, first: self.clock.now(), count: 0 })
             .count += 1;
     }
 

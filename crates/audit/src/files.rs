@@ -55,6 +55,12 @@ impl LogFile {
         Some(record::parse(start.split(|byte| *byte == b'\n').next()?)?.record.time)
     }
 
+    /// Reads all records, because a clock that was set back makes the last one seem older than others.
+    fn has_record_since(&self, time: &str) -> io::Result<bool> {
+        let all = self.tail(FILE_BYTES_MAX)?;
+        Ok(all.rsplit(|byte| *byte == b'\n').filter_map(record::parse).any(|it| *it.record.time >= *time))
+    }
+
     /// Returns the last record among so many bytes, and its line.
     fn last_record(&self, bytes: u64) -> io::Result<Option<(Record, Vec<u8>)>> {
         let tail = self.tail(bytes)?;
@@ -196,7 +202,7 @@ impl Appender {
             (list(&self.dir)?, [earlier, &[self.key.public()]].concat(), None);
         for file in &files {
             match file.last_record(LINE_BYTES_MAX)? {
-                Some((last, _)) if *last.time >= *expiry => break,
+                Some((last, _)) if *last.time >= *expiry || file.has_record_since(expiry)? => break,
                 Some((last, line)) if record::is_signed(&line, &keys) => {
                     first_kept = first_kept.max(Some(last.number + 1));
                 }

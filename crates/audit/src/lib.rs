@@ -5,6 +5,7 @@
 //! crate knows nothing of brokers: its callers decide what is recorded.
 
 mod backlog;
+pub mod clock;
 pub mod details;
 pub mod event;
 mod files;

@@ -12,6 +12,7 @@ use posthouse_model::lasting;
 use posthouse_model::sync::MutexGuard;
 use tracing::error;
 
+use crate::clock::Clock;
 use crate::event::{BROKER, Event, Outcome};
 use crate::files::Appender;
 use crate::keys::{PublicKey, SigningKey};
@@ -39,6 +40,8 @@ pub struct Options {
     pub node: String,
     /// How long records are kept at least; `None` for ever.
     pub retention: Option<Duration>,
+    /// The time of its records and of their expiry.
+    pub clock: Clock,
     /// The keys that have signed older records, which can then expire on time.
     pub earlier_keys: Vec<PublicKey>,
     /// What a failure of the disk does.
@@ -85,6 +88,7 @@ impl AuditLog {
         let mut state = shared.state.lock();
         (state.node, state.numbered, state.head) =
             (options.node.clone(), files.head.number, files.head.clone());
+        state.backlog.clock = options.clock;
         let number = state.queue(start.with("last_stop", last_stop).with("torn_bytes", found.torn_bytes));
         drop(state);
         let writer = Writer::new(shared.clone(), files, options.retention, options.earlier_keys.clone());

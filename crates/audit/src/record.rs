@@ -99,8 +99,8 @@ pub(crate) fn hash(line: &[u8]) -> String {
 }
 
 /// Formats the time that lies this far back, as in records.
-pub(crate) fn time_before(age: Duration) -> String {
-    format_time(SystemTime::now().checked_sub(age).unwrap_or(UNIX_EPOCH))
+pub(crate) fn time_before(now: SystemTime, age: Duration) -> String {
+    format_time(now.checked_sub(age).unwrap_or(UNIX_EPOCH))
 }
 
 pub(crate) fn format_time(time: SystemTime) -> String {

@@ -26,6 +26,7 @@ fn options(dir: &Path) -> Options {
         dir: dir.to_owned(),
         node: "a".to_owned(),
         retention: None,
+        clock: crate::clock::Clock::default(),
         earlier_keys: Vec::new(),
         on_failure: OnFailure::Refuse,
     }
@@ -246,7 +247,7 @@ fn head_shows_a_cut_that_a_restart_has_covered() {
 fn retention_accounts_for_its_files_only() {
     let dir = tempfile::tempdir().unwrap();
     let (mut old, _) = Appender::open(dir.path(), key(1)).unwrap();
-    let now = record::time_before(Duration::ZERO);
+    let now = record::format_time(std::time::SystemTime::now());
     for (number, time) in (1..).zip(["2001-01-01", "2002-01-01", &now, &now]) {
         old.append(&[Record { time: time.to_owned(), ..record(number, "q") }], "9").unwrap();
     }
@@ -257,6 +258,16 @@ fn retention_accounts_for_its_files_only() {
     assert_eq!(faults_in(dir.path(), None), []);
     fs::remove_file(&files::list(dir.path()).unwrap()[0].path).unwrap();
     assert_eq!(faults_in(dir.path(), None), [(3, Fault::Missing(3))]);
+}
+
+#[test]
+fn record_of_a_clock_that_was_behind_expires_no_others() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut files, _) = Appender::open(dir.path(), key(1)).unwrap();
+    let at = |number, time: &str| Record { time: time.to_owned(), ..record(number, "q") };
+    files.append(&[at(1, "2003-01-01"), at(2, "1970-01-01")], "9").unwrap();
+    assert_eq!(files.find_expired("2002", &[]).unwrap(), None);
+    assert_eq!(files.find_expired("2004", &[]).unwrap(), Some(3));
 }
 
 #[test]

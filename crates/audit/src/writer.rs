@@ -8,6 +8,7 @@ use posthouse_model::sync::{Condvar, Mutex};
 use tracing::{error, info, warn};
 
 use crate::backlog::Backlog;
+use crate::clock::Clock;
 use crate::event::Event;
 use crate::files::Appender;
 use crate::keys::PublicKey;
@@ -86,7 +87,7 @@ impl State {
     /// Queues an event after those that happened before it. Returns its number.
     pub(crate) fn queue(&mut self, event: Event) -> u64 {
         self.queue_backlog();
-        self.push(event, SystemTime::now(), 1);
+        self.push(event, self.backlog.clock.now(), 1);
         self.numbered
     }
 
@@ -166,8 +167,11 @@ impl Writer {
     /// Returns whether the records are on disk. Otherwise they are queued again.
     fn write(&mut self, batch: Vec<Record>) -> bool {
         let file_age = self.retention.map_or(FILE_AGE_MAX, |retention| retention.min(FILE_AGE_MAX));
-        let failure =
-            self.files.append(&batch, &record::time_before(file_age)).err().map(|error| error.to_string());
+        let failure = self
+            .files
+            .append(&batch, &record::time_before(self.clock().now(), file_age))
+            .err()
+            .map(|error| error.to_string());
         let mut state = self.shared.state.lock();
         let before = state.problem();
         (state.head, state.writing_since) = (self.files.head.clone(), None);
@@ -188,7 +192,7 @@ impl Writer {
     /// Announces the removal of expired files, and removes them once that is on disk. So a verification can tell them
     /// from files that somebody else has removed.
     fn apply_retention(&mut self) -> std::io::Result<()> {
-        let Some(retention) = self.retention else { return Ok(()) };
+        let Some((retention, now)) = self.retention.zip(self.clock().for_expiry()) else { return Ok(()) };
         if let Some((_, first_kept)) = self.announced.take_if(|(record, _)| *record <= self.files.head.number)
         {
             return self.files.remove_before(first_kept);
@@ -196,13 +200,17 @@ impl Writer {
         if self.announced.is_none() && Instant::now() >= self.next_expiry {
             self.next_expiry = Instant::now() + retention.min(RETENTION_PERIOD);
             if let Some(first_kept) =
-                self.files.find_expired(&record::time_before(retention), &self.earlier_keys)?
+                self.files.find_expired(&record::time_before(now, retention), &self.earlier_keys)?
             {
                 let event = Event::of_broker(EXPIRE).with(FIRST_KEPT, first_kept);
                 self.announced = Some((self.shared.state.lock().queue(event), first_kept));
             }
         }
         Ok(())
+    }
+
+    fn clock(&self) -> Clock {
+        self.shared.state.lock().backlog.clock
     }
 
     fn report_head(&mut self) {

@@ -1,10 +1,13 @@
 //! Opens the audit log that the settings ask for.
 
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
+use posthouse_audit::clock::Clock;
 use posthouse_audit::keys::{PublicKey, SigningKey};
 use posthouse_audit::log::{AuditLog, Options};
 use posthouse_node::broker::Broker;
+use posthouse_node::clock;
 
 use crate::cli::absolute;
 use crate::config::Settings;
@@ -42,6 +45,7 @@ pub(super) fn prepare(settings: &Settings) -> Result<Option<Prepared>, String> {
         dir,
         node: settings.node_name(),
         retention: audit.retention,
+        clock: Clock(|| clock::is_trusted().then(|| UNIX_EPOCH + Duration::from_nanos(clock::now_ns()))),
         earlier_keys,
         on_failure: audit.on_failure,
     };

@@ -1,4 +1,4 @@
-//! The scrubbing of a standalone broker.
+//! The scrubbing of a standalone broker and of a standby.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt;
 use posthouse_testkit::{Broker, Queue};
 use serde_json::Value;
 
+use super::standbys::{Site, await_caught_up, copies};
 use super::{alone, files, send};
 use crate::management::eventually;
 
@@ -75,4 +76,28 @@ fn pass_finds_damaged_definitions() {
     }
     scrub(&broker, 1);
     assert!(broker.ctl_refused(&["check_defects"]).contains("definitions are damaged"));
+}
+
+#[test]
+fn standby_fetches_a_damaged_copy_again_and_demotes_no_primary_for_it() {
+    for every in ["1s", "none"] {
+        let (mut primary, body) = (Broker::start(alone()), "x".repeat(100_000));
+        primary.peer().declare(1, &Queue::durable("q"));
+        send(&primary, "q", [body.as_str()]);
+        primary.restart();
+        let site = Site::of(&primary);
+        let mut standby =
+            Broker::start(site.options([primary.http_address()]).set("POSTHOUSE__SCRUB__EVERY", every));
+        await_caught_up(&standby);
+        let segment = files(standby.data_dir().join("segments")).remove(0);
+        OpenOptions::new().write(true).open(segment).unwrap().write_all_at(b"y", 5000).unwrap();
+        if every == "none" {
+            assert!(standby.ctl_refused(&["promote_standby"]).contains("is damaged"));
+        }
+        eventually(|| (copies(&standby).len() == 2).then_some(()));
+        send(&primary, "q", ["later"]);
+        await_caught_up(&standby);
+        standby.promote(&[]);
+        assert_eq!(standby.peer().drain(1, "q"), [body.as_str(), "later"]);
+    }
 }

@@ -96,7 +96,9 @@ pub(crate) fn plan(site: &Site) -> Result<Copy, Trouble> {
             (Ok(description), earlier) => {
                 slot += 1;
                 let new = source_of(site, (slot, number), &description)?;
-                let fed = earlier.filter(|source| description.is_feeding && !source.is_absent);
+                let fed = earlier.filter(|source| {
+                    description.is_feeding && !source.is_absent && !site.scrubber.is_damaged(source)
+                });
                 shares.push(Share { new, fed, replicas: description.offer.replicas });
             }
             (Err(Trouble::OfNode(_)), Some(source)) => {

@@ -75,6 +75,16 @@ impl Following {
         let (began, began_ms) = (Instant::now(), now_ms());
         self.is_at_the_end = false;
         self.look_for_absent(site)?;
+        // Only a stored copy keeps its slots for good.
+        if !is_handover && site.standing.copy.as_ref().is_some_and(|copy| copy.number == self.copy.number) {
+            site.scrubber.advance(&mut site.mirror)?;
+        }
+        if let Some(source) = present(&self.copy).find(|source| site.scrubber.is_damaged(source)) {
+            return Err(Trouble::Gone(format!(
+                "the copy of node {} is damaged, and is fetched again",
+                source.image.node
+            )));
+        }
         let summarizes = is_handover || self.summarized_at.is_none_or(|at| at.elapsed() >= SUMMARY_PERIOD);
         let mut first_reading = None;
         if self.last.is_some() && self.cutoffs.is_none() {

@@ -8,6 +8,7 @@ mod copying;
 mod following;
 mod operator;
 mod primary;
+mod scrubbing;
 mod standing;
 
 use std::path::PathBuf;
@@ -19,6 +20,7 @@ use posthouse_model::backoff::Backoff;
 use posthouse_node::backup::feeds::protocol::{StandbyId, Step};
 use posthouse_node::backup::restoring::{self, DEFAULT_FILE};
 use posthouse_node::clock::now_ms;
+use posthouse_node::repair::scrub::ScrubSettings;
 use posthouse_outbound::http::HttpClient;
 use posthouse_outbound::jitter::with_jitter;
 use posthouse_storage::StorageError;
@@ -30,6 +32,7 @@ use following::Following;
 use operator::Wish;
 pub use operator::{Operator, Promoted};
 use primary::Primary;
+use scrubbing::Scrubber;
 use standing::{Source, Standing};
 
 /// The pauses after failures.
@@ -66,6 +69,8 @@ pub struct Settings {
     pub storage: StorageOptions,
     /// Bytes of the disk that stay free.
     pub disk_free_bytes: u64,
+    /// How the copy is verified.
+    pub scrub: ScrubSettings,
 }
 
 /// Why the standby cannot go on for now.
@@ -97,6 +102,7 @@ struct Site {
     mirror: Mirror,
     standing: Standing,
     operator: Arc<Operator>,
+    scrubber: Scrubber,
     is_encrypted: bool,
     disk_free_bytes: u64,
 }
@@ -133,7 +139,7 @@ impl Standby {
     /// # Errors
     /// The directory cannot be used.
     pub fn open(settings: Settings, runtime: Handle) -> Result<Option<Self>, RestoreError> {
-        let Settings { name, urls, login, client, dir, storage, disk_free_bytes } = settings;
+        let Settings { name, urls, login, client, dir, storage, disk_free_bytes, scrub } = settings;
         let is_encrypted = storage.keys.is_some();
         let Some(mut mirror) = Mirror::open(&dir, storage)? else { return Ok(None) };
         let standing = Standing::of(&mirror)?;
@@ -143,7 +149,15 @@ impl Standby {
         let primary = Primary::new((urls, login, client), id, runtime, operator.watch_force())?;
         let following = standing.copy.clone().map(Following::new);
         Ok(Some(Self {
-            site: Site { primary, mirror, standing, operator, is_encrypted, disk_free_bytes },
+            site: Site {
+                primary,
+                mirror,
+                standing,
+                operator,
+                scrubber: Scrubber::new(scrub),
+                is_encrypted,
+                disk_free_bytes,
+            },
             following,
             wishes,
             backoff: Backoff::new(RETRY),
@@ -253,11 +267,20 @@ impl Standby {
     fn take_over(&mut self) -> Result<Result<(), String>, RestoreError> {
         const WAYS_OUT: &str = "the primary may be demoted, and serve no clients: repeat the command, add --force, or \
                                 run posthouse ctl cancel_demotion there";
-        // So that the clients wait for as little as possible.
+        // The copy is about to become the only one. Its rounds go on, so that clients wait for as little as possible.
+        self.site.scrubber.hurry();
         self.step(false)?;
+        while self.site.scrubber.is_urgent
+            && self.site.operator.obstacle().is_none()
+            && !self.site.operator.is_forced()
+        {
+            self.step(false)?;
+        }
+        let unverified = std::mem::take(&mut self.site.scrubber.is_urgent)
+            .then(|| "the promotion is forced meanwhile".to_owned());
         let rival =
             self.site.operator.rival().map(|rival| format!("the primary is demoted for the standby {rival}"));
-        if let Some(obstacle) = rival.or(self.site.operator.obstacle()) {
+        if let Some(obstacle) = rival.or(self.site.operator.obstacle()).or(unverified) {
             return Ok(Err(obstacle));
         }
         if let Err(trouble) = self.site.primary.demote() {

@@ -45,6 +45,18 @@ impl Default for ScrubSettings {
     }
 }
 
+impl ScrubSettings {
+    /// When the first pass after a start is due.
+    pub fn first_pass(&self) -> Option<Instant> {
+        self.every.map(|every| Instant::now() + every.min(FIRST_PASS))
+    }
+}
+
+/// The time that a block takes at a rate in bytes per second.
+pub fn reading_time(bytes: u64, rate: u64) -> Duration {
+    Duration::from_secs_f64(bytes.max(BLOCK_BYTES_MIN) as f64 / rate as f64)
+}
+
 /// Asks for a node's row, and for a pass if it `begins`.
 #[derive(Serialize, Deserialize)]
 struct Scrub {
@@ -71,7 +83,7 @@ pub fn start(broker: &Arc<Broker>, settings: ScrubSettings) -> io::Result<()> {
     });
     let Some(weak) = has_storage.then(|| Arc::downgrade(broker)) else { return Ok(()) };
     broker.workers().spawn("scrub", move |stopping| {
-        let mut due = settings.every.map(|every| Instant::now() + every.min(FIRST_PASS));
+        let mut due = settings.first_pass();
         let (mut pass, mut pause) = (None, Duration::ZERO);
         while stopping.pause(pause)
             && let Some(broker) = weak.upgrade()
@@ -187,7 +199,7 @@ impl Pass {
 
     fn count(&mut self, broker: &Broker, bytes: u64) {
         broker.repairs.row.lock().scrubbed_bytes += bytes;
-        self.next_read += Duration::from_secs_f64(bytes.max(BLOCK_BYTES_MIN) as f64 / self.rate as f64);
+        self.next_read += reading_time(bytes, self.rate);
     }
 
     fn end(self, row: &mut ScrubRow, state: &str) {

@@ -49,6 +49,7 @@ pub(super) fn prepare(
         dir: path.clone(),
         storage: StorageOptions { wal: wal.clone(), keys: keys.clone(), ..StorageOptions::default() },
         disk_free_bytes: settings.disk.free_limit,
+        scrub: settings.scrub,
     }))
 }
 

@@ -68,7 +68,7 @@ pub use feed::Feed;
 pub(crate) use groups::NoGroups;
 pub use groups::{Committed, GroupRecovery};
 pub use image::{Image, Part};
-pub use mirror::{ImageParts, Mirror, Promotion, Slot, SourceDefinitions};
+pub use mirror::{ImageParts, Mirror, Promotion, Slot, SourceDefinitions, Unverified};
 use posthouse_model::sync::Mutex;
 pub use recovered::{Recovered, RecoveredQueue};
 pub use restoring::{Appended, BacklogChoice, RestoreError, Restoring, StoredImage};

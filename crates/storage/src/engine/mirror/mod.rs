@@ -20,6 +20,7 @@
 mod files;
 mod promotion;
 mod receiving;
+mod scrubbing;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -45,6 +46,7 @@ use crate::segment::{Location, SegmentId};
 use crate::wal::log_format::each_record;
 use crate::wal::{LogRecord, Stage};
 pub use promotion::{Promotion, SourceDefinitions};
+pub use scrubbing::Unverified;
 
 const BOOK: QueueId = QueueId(0);
 const COMMITTED: &[u8] = &[0];

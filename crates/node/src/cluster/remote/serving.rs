@@ -59,6 +59,8 @@ pub(super) struct Serving {
     roll_call_since: Option<Instant>,
     /// Whether the queues were opened in this leadership.
     is_open: bool,
+    /// Whether deliveries wait for the end of a planned transfer.
+    is_leaving: bool,
     withheld: Withheld,
     /// Barriers that wait for a position of the metadata store, each with the time since when.
     barriers: Vec<((u64, Instant), Done)>,
@@ -86,6 +88,7 @@ impl Serving {
             callers: BTreeMap::new(),
             roll_call_since: None,
             is_open: false,
+            is_leaving: false,
             withheld: Withheld::default(),
             barriers: Vec::new(),
             review_at: None,
@@ -93,7 +96,7 @@ impl Serving {
     }
 
     pub(super) fn is_busy(&self) -> bool {
-        !self.consumers.ready.is_empty() && self.leader.is_open()
+        !self.consumers.ready.is_empty() && self.leader.is_open() && !self.is_leaving
     }
 
     /// Returns the time at which the thread must wake up even without an event.
@@ -125,7 +128,8 @@ impl Serving {
 
     /// Whether it waits for something that may not wake the thread.
     pub(super) fn must_poll(&self, shard: &Shard) -> bool {
-        self.entering.as_ref().is_some_and(Batches::must_poll)
+        self.is_leaving
+            || self.entering.as_ref().is_some_and(Batches::must_poll)
             || self.buffering.as_ref().is_some_and(|buffering| buffering.must_poll(shard))
     }
 
@@ -138,7 +142,7 @@ impl Serving {
         std::mem::replace(&mut self.consumers, RemoteConsumers::new(shard)).dismiss(broker);
         self.postponed.clear();
         (self.entering, self.leader, self.roll_call_since) = (None, Leader::default(), None);
-        (self.is_open, self.withheld) = Default::default();
+        (self.is_open, self.is_leaving, self.withheld) = Default::default();
         if leads.is_none() {
             return;
         }
@@ -235,7 +239,10 @@ impl Serving {
             }
         }
         self.open(broker, shard);
-        if self.leader.is_open() {
+        let group = shard.groups(broker);
+        self.is_leaving =
+            !self.consumers.ready.is_empty() && group.is_some_and(|(groups, group)| groups.is_leaving(group));
+        if self.leader.is_open() && !self.is_leaving {
             for _ in 0..self.consumers.ready.len() {
                 let Some(slot) = self.consumers.ready.pop_front() else { break };
                 self.deliver(broker.services(), shard, slot);
@@ -243,7 +250,6 @@ impl Serving {
             }
         }
         // Settlements are in the log already, or will be in these entries of the group.
-        let group = shard.groups(broker);
         if let Some((begun, applied)) = group.map_or(Some((0, 0)), |(groups, group)| groups.progress(group)) {
             self.leader.propose(begun);
             self.leader.apply(applied);

@@ -2,7 +2,7 @@
 //!
 //! Nodes repeat their publishes and settlements to the next leader, which recognises them. But a message that was moved
 //! to another queue is moved again unless its removal is committed. So no further move begins, and the leader commits
-//! the others first.
+//! the others first. Deliveries stop too, because their counts may rest on requeues that are never committed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -53,6 +53,11 @@ impl Services {
 }
 
 impl Groups {
+    /// Whether this node is about to hand a group over.
+    pub(crate) fn is_leaving(&self, group: GroupId) -> bool {
+        self.with_moves(group.get(), |moves| moves.are_stopped) == Some(true)
+    }
+
     fn with_moves<T>(&self, group: u16, use_them: impl FnOnce(&mut Moves) -> T) -> Option<T> {
         let mut gates = self.gates.lock();
         gates.by_group.get_mut(&group).filter(|gate| !gate.follows).map(|gate| use_them(&mut gate.moves))

@@ -59,7 +59,7 @@ fn standby_follows_the_other_nodes_while_one_is_down_and_keeps_what_it_has_of_th
     let row = await_problem(&forced, &format!("do not answer: {}", name(0)));
     assert!(row["lag_seconds"].as_f64().unwrap() > 10.0, "{row}");
     assert!(forced.ctl_refused(&["promote_standby"]).contains(&name(0)));
-    forced.promote(&["--force"]);
+    assert!(forced.promote(&["--force"]).contains(&format!("in part, because the copy of node {}", name(0))));
     cluster.nodes[0].start_again();
     await_caught_up(&planned);
     planned.promote(&[]);

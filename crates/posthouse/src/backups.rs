@@ -242,8 +242,9 @@ pub(crate) fn restore(args: &RestoreArgs) -> ExitCode {
             .into());
         }
         let into = (&*dir, opened.keys);
-        let Restored { queues, messages } =
+        let Restored { queues, messages, warnings } =
             restoring::restore(&opened.repository, &manifest, into, &mut metered(&manifest))?;
+        warnings.iter().for_each(|warning| warn(format_args!("restore: warning: {warning}")));
         Ok(format!(
             "Restored {}backup {id} into {}: {queues} queues, {messages} messages.\n\
              Bridges, links, databases and backups are paused until posthouse ctl resume_external.\n",

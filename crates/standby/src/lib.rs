@@ -299,20 +299,24 @@ impl Standby {
     }
 
     fn promote(self, is_forced: bool) -> Result<Promoted, RestoreError> {
-        let Site { primary, mirror, standing, operator, .. } = self.site;
+        let Site { primary, mirror, standing, operator, scrubber, .. } = self.site;
         let lag_ms = standing.lag_ms().filter(|_| is_forced).unwrap_or(0);
         let copy = standing.copy.ok_or("the standby has no complete copy")?;
         let sources: Vec<_> = copy.sources.iter().map(Source::for_promotion).collect();
         let earlier: Vec<_> = copy.earlier().map(Source::for_promotion).collect();
         standing.database.map(|number| mirror.take_copy(DEFAULT_FILE, number)).transpose()?;
         mirror.delete_copies(DEFAULT_FILE, None)?;
-        let restoring::Restored { queues, messages } =
+        let restoring::Restored { queues, messages, mut warnings } =
             restoring::promote(mirror, &sources, &earlier, is_forced)?;
+        let damaged = copy.sources.iter().filter(|source| scrubber.is_damaged(source));
+        warnings
+            .extend(damaged.map(|it| format!("messages of node {} are damaged in this copy", it.image.node)));
+        warnings.iter().for_each(|warning| warn!("{warning}"));
         if !is_forced {
             // A node that misses it keeps a feed that no longer grows.
             primary.ask_all(copy.sources.iter().map(|source| (source.feed(), Step::Leave)));
         }
         info!(queues, messages, is_forced, lag_ms, "the standby is promoted");
-        Ok(Promoted { queues, messages, lag_ms, rival: operator.rival() })
+        Ok(Promoted { queues, messages, lag_ms, rival: operator.rival(), warnings })
     }
 }

@@ -21,6 +21,8 @@ pub struct Promoted {
     pub lag_ms: u64,
     /// Another standby for which the primary was demoted.
     pub rival: Option<String>,
+    /// What else the broker may lack.
+    pub warnings: Vec<String>,
 }
 
 /// A request to promote the standby.

@@ -22,6 +22,7 @@ use crate::clock::now_ms;
 use crate::cluster::replicated::{GroupId, lanes};
 use crate::commit::Part;
 use crate::commit::copies::{CopiedNode, Kept};
+use crate::database;
 
 /// A backup or a standby whose journals are applied.
 pub(super) struct Copied<'a> {
@@ -32,10 +33,6 @@ pub(super) struct Copied<'a> {
     /// The data directory.
     pub(super) dir: &'a Path,
     /// Whether the original may have done more.
-    #[cfg_attr(
-        not(feature = "kafka"),
-        expect(dead_code, reason = "only Kafka's producers outlive their connections")
-    )]
     pub(super) is_behind: bool,
 }
 
@@ -65,9 +62,20 @@ pub(super) fn noting(Note { key, value }: Note) -> QueueRecord<'static> {
     QueueRecord::Note { key: key.into(), value: value.into() }
 }
 
+/// The warning for queues that the copy lacks, or has from another time.
+pub(super) fn torn_by(reason: &str) -> String {
+    format!("transactions may be there in part, because {reason}")
+}
+
 impl Copied<'_> {
     /// Changes the database `default`, and returns the changes of all other queues. A repetition has the same result.
-    pub(super) fn make_whole(&self) -> Result<Amendments> {
+    pub(super) fn make_whole(&self, warnings: &mut Vec<String>) -> Result<Amendments> {
+        let mut in_databases = self.plan.in_databases.values().filter_map(|target| target.defined.as_ref());
+        if self.is_behind
+            && in_databases.any(|(queue, _)| queue.group != Some(database::group_of(database::DEFAULT)))
+        {
+            warnings.push(torn_by("databases with a URL are not of the same moment as the other queues"));
+        }
         let file = self.dir.join(DEFAULT_FILE);
         let owner = match posthouse_database::IS_BUILT && file.exists() {
             true => copies::read_owner(&file)?,
@@ -99,7 +107,7 @@ impl Copied<'_> {
             copies::amend(&file, &changes)?;
         }
         #[cfg(feature = "kafka")]
-        self.amend_kafka(&mut amendments)?;
+        self.amend_kafka(&mut amendments, warnings)?;
         Ok(amendments)
     }
 

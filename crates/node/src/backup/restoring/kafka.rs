@@ -13,7 +13,7 @@ use super::commits::{Copied, noting};
 use crate::queue::role::QueueRole;
 
 impl Copied<'_> {
-    pub(super) fn amend_kafka(&self, amendments: &mut Amendments) -> Result<()> {
+    pub(super) fn amend_kafka(&self, amendments: &mut Amendments, warnings: &mut Vec<String>) -> Result<()> {
         let (mut tables, mut ended, mut undoable) = (BTreeMap::new(), Vec::new(), Vec::new());
         for target in self.plan.targets.values() {
             if target.defined.as_ref().is_some_and(|(queue, _)| QueueRole::of(&queue.name).is_coordinator()) {
@@ -57,7 +57,15 @@ impl Copied<'_> {
                 amendments.records.push((id, noting(Note { key: of_protocol(&key), value })));
             }
         }
-        for (_, stream, run) in undoable.into_iter().filter(|(transaction, ..)| !kept.has(*transaction)) {
+        undoable.retain(|(transaction, ..)| !kept.has(*transaction));
+        if !undoable.is_empty() {
+            warnings.push(
+                "the last transactions of Kafka are aborted, but queues that are bound to their topics may \
+                 have their records"
+                    .to_owned(),
+            );
+        }
+        for (_, stream, run) in undoable {
             amendments.records.push((stream, noting(Note::aborted(run.first, run.last))));
         }
         Ok(())

@@ -31,12 +31,14 @@ pub use promoting::{Source, promote};
 type Result<T> = std::result::Result<T, RestoreError>;
 
 /// What a restored directory has.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Restored {
     /// Durable queues.
     pub queues: u64,
     /// Messages in those queues and scheduled ones, without those in databases outside the directory.
     pub messages: u64,
+    /// Why transactions may be there in part, for the operator.
+    pub warnings: Vec<String>,
 }
 
 /// Restores a backup into an empty or missing directory, which is encrypted if there are `keys`. `progress` gets the
@@ -80,6 +82,11 @@ pub fn restore(
         restoring.add_file(DEFAULT_FILE, |sink| image.each_piece(Kind::Database, sink))?;
     }
     let all: Vec<&dyn StoredImage> = images.iter().map(|image| image as _).collect();
+    let lacks = manifest
+        .missing
+        .iter()
+        .map(|problem| commits::torn_by(&format!("the backup is partial ({problem})")));
+    let warnings = RefCell::new(lacks.collect());
     let written = restoring.add_messages(&all, &plan.appended, &|notes, traces| {
         let nodes = traces.into_iter().enumerate().map(|(at, trace)| NodeTrace {
             places: places(at).map(|(_, here)| here).collect(),
@@ -87,10 +94,15 @@ pub fn restore(
             cutoff: manifest.images[at].cutoff,
             is_absent: false,
         });
-        Copied { plan: &plan, notes, nodes: nodes.collect(), dir, is_behind: true }.make_whole()
+        Copied { plan: &plan, notes, nodes: nodes.collect(), dir, is_behind: true }
+            .make_whole(&mut warnings.borrow_mut())
     })?;
     restoring.finish(plan.definitions)?;
-    Ok(Restored { queues: plan.queues, messages: count_messages(dir, &written, &plan.counted) })
+    Ok(Restored {
+        queues: plan.queues,
+        messages: count_messages(dir, &written, &plan.counted),
+        warnings: warnings.into_inner(),
+    })
 }
 
 /// Counts the messages of a finished directory: those `written` for the `counted` queues, and those of its database.

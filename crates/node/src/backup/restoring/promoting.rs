@@ -8,7 +8,7 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_storage::engine::{Appended, Mirror, Promotion, Slot, SourceDefinitions};
 use posthouse_storage::meta::MetaTable;
 
-use super::commits::{Copied, NodeTrace, places_of};
+use super::commits::{Copied, NodeTrace, places_of, torn_by};
 use super::plan::Plan;
 use super::{Restored, Result, count_messages};
 use crate::broker::restored;
@@ -63,9 +63,13 @@ pub fn promote(
     let images: Vec<_> = sources.iter().map(|source| source.image.clone()).collect();
     let plan = Plan::of(&images, &entries, Some((&given, mirror.next_queue_id())))?;
     let nodes = sources.iter().chain(earlier).map(|source| source.trace(&mirror)).collect::<Result<_>>()?;
+    let absent = sources.iter().filter(|source| source.is_absent);
+    let mut warnings = absent
+        .map(|it| torn_by(&format!("the copy of node {} is older than the others", it.image.node)))
+        .collect();
     let amendments =
         Copied { plan: &plan, notes: mirror.notes(), nodes, dir: mirror.path(), is_behind: may_still_run }
-            .make_whole()?;
+            .make_whole(&mut warnings)?;
     let Plan { mut definitions, ids, appended, queues, counted, .. } = plan;
     definitions.extend(may_still_run.then(|| restored::mark("standby")));
     let kept =
@@ -77,7 +81,7 @@ pub fn promote(
     all.extend(appended);
     let dir = mirror.path().to_owned();
     let written = mirror.promote(Promotion { definitions, kept, appended: all, amendments })?;
-    Ok(Restored { queues, messages: count_messages(&dir, &written, &counted) })
+    Ok(Restored { queues, messages: count_messages(&dir, &written, &counted), warnings })
 }
 
 /// Pairs the queues of an earlier source with the same queues now. Nothing moves out of streams and of the broker's own

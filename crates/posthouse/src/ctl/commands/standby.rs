@@ -64,6 +64,9 @@ fn promote(request: &Request, standby: &Target) -> Result<Value, CtlError> {
             "ctl: warning: the primary was demoted for {rival}, whose later messages are missing too"
         ));
     }
+    for warning in promoted["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        warn(format_args!("ctl: warning: {warning}"));
+    }
     client::wait_for_broker(standby);
     client::ask(standby, "check_running", json!({}), &[]).map_err(|error| match error {
         CtlError::State(why) => {

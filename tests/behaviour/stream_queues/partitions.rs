@@ -120,6 +120,28 @@ fn offsets_of_a_number_rise_with_each_stream_that_takes_it() {
 }
 
 #[test]
+fn no_binding_and_no_earlier_export_renumbers_a_partition_in_use() {
+    let (broker, mut peer) = start("direct");
+    let api = broker.http();
+    peer.select_confirms(1);
+    peer.publish(1, "t", "b", "");
+    peer.confirmed_up_to(1, 1);
+    let with_stream = api.get("definitions/%2F");
+    peer.delete(1, "a");
+    let with_vacancy = api.get("definitions/%2F");
+    declare(&mut peer, "new");
+    peer.bind_with(1, "new", "t", "new", order(10));
+    peer.bind_with(1, "b", "t", "b", table([("x-stream-partition-order", FieldValue::I32(20))]));
+    for definitions in [with_vacancy, with_stream] {
+        assert!(api.send("POST", "definitions/%2F", &definitions).0 < 300);
+        assert_eq!(partitions(&broker), ["0new", "1b", "2c"]);
+    }
+    let refused = "PRECONDITION_FAILED - invalid arg 'x-stream-partition-order' for exchange 't' in vhost '/': \
+                   \"expected an order above 20, so that stream 'b' keeps its number, got 15\"";
+    peer.refused(1, &bind("a", 15), 406, refused);
+}
+
+#[test]
 fn vacancy_takes_no_share_of_the_messages() {
     let (_broker, mut peer) = start("x-modulus-hash");
     peer.delete(1, "a");

@@ -198,9 +198,10 @@ type BindingKey = (Name, Name, DestinationName, Name, String);
 fn bind(
     vhosts: &VirtualHosts,
     store: &Store,
-    bindings: Vec<(Name, BindingRecord)>,
+    mut bindings: Vec<(Name, BindingRecord)>,
     left_out: &mut Notes,
 ) -> Result<()> {
+    bindings.sort_by_key(|(_, binding)| binding.partition_order());
     let names: BTreeSet<&Name> = bindings.iter().map(|(vhost, _)| vhost).collect();
     let mut known: HashSet<BindingKey> = HashSet::new();
     for name in names {
@@ -226,7 +227,7 @@ fn bind(
         let label = binding_label(&vhost_name, &binding.source, destination, &binding.routing_key);
         let vhost = find_vhost(vhosts, &vhost_name)?;
         // The history of a recent-history exchange is only for bindings that a client makes.
-        if let Err(problem) = vhost.bind(store, binding) {
+        if let Err(problem) = vhost.check_numbers_stay(&binding).and_then(|()| vhost.bind(store, binding)) {
             left_out.note(format!("{label}: {problem}"));
         }
     }

@@ -218,6 +218,7 @@ impl Client {
             self.vhost.queue_anywhere(name, self.info.id)?;
         }
         self.vhost.check_order_is_free(&binding)?;
+        self.vhost.check_numbers_stay(&binding)?;
         // A restart removes such a binding.
         if self
             .vhost

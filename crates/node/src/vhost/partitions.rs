@@ -37,6 +37,19 @@ impl Inner {
         Ok(changes)
     }
 
+    /// The order of the place that a binding adds; none if it repeats a binding or fills a vacancy.
+    fn order_of_new_place(&self, binding: &BindingRecord) -> Option<u64> {
+        let Some(order) = self.order_of_stream(binding) else {
+            return binding.vacant_order().filter(|_| !self.topology.has_binding(binding));
+        };
+        // Clients differ in the width of their integers.
+        let is_repeated = self.topology.bindings_to(&binding.destination).iter().any(|it| {
+            (&it.source, &it.routing_key, it.partition_order())
+                == (&binding.source, &binding.routing_key, Some(order))
+        });
+        (!is_repeated && self.topology.vacancy_for(binding).is_none()).then_some(order)
+    }
+
     /// The order in a binding that leads to a stream. Other queues are no partitions.
     fn order_of_stream(&self, binding: &BindingRecord) -> Option<u64> {
         let (order, DestinationName::Queue(name)) = (binding.partition_order()?, &binding.destination) else {
@@ -63,12 +76,30 @@ impl VirtualHost {
             places.pop().filter(|_| !is_free)
         });
         let Some(Place { order, name, .. }) = holder else { return Ok(()) };
-        let reason = format!("\"expected a free order, got {order}, which stream '{name}' has\"");
-        Err(BrokerError::invalid_argument(
-            PARTITION_ORDER,
-            Resource::exchange(self.name(), &binding.source),
-            reason,
+        Err(self.invalid_order(
+            binding,
+            &format!("expected a free order, got {order}, which stream '{name}' has"),
         ))
+    }
+
+    /// Refuses a new partition or vacancy that is not behind all partitions in use. Kafka's consumers would apply their
+    /// positions to other streams, and skip records.
+    pub(crate) fn check_numbers_stay(&self, binding: &BindingRecord) -> Result<(), BrokerError> {
+        let displaced = self.look(|inner| {
+            let order = inner.order_of_new_place(binding)?;
+            let mut later = inner.places(&binding.source)?.into_iter().filter(|place| place.order >= order);
+            let is_used = |id| inner.queues.get(&id).is_some_and(|stream| may_have_had_messages(stream));
+            Some((order, later.rfind(|place| place.queue.is_some_and(is_used))?))
+        });
+        let Some((got, Place { order, name, .. })) = displaced else { return Ok(()) };
+        let reason =
+            format!("expected an order above {order}, so that stream '{name}' keeps its number, got {got}");
+        Err(self.invalid_order(binding, &reason))
+    }
+
+    fn invalid_order(&self, binding: &BindingRecord, reason: &str) -> BrokerError {
+        let exchange = Resource::exchange(self.name(), &binding.source);
+        BrokerError::invalid_argument(PARTITION_ORDER, exchange, format!("\"{reason}\""))
     }
 
     /// Like [`Self::unbind`], and a partition that others follow leaves a vacancy.
@@ -94,4 +125,11 @@ impl VirtualHost {
             Ok(changes)
         })
     }
+}
+
+/// A node without a replica cannot tell.
+fn may_have_had_messages(stream: &QueueHandle) -> bool {
+    let mut state = stream.lock();
+    let initial = state.setup.settings().initial_offset;
+    state.machine.stream().is_none_or(|it| it.next_seq() > initial)
 }

@@ -5,7 +5,6 @@
 
 mod cursors;
 mod fetch;
-mod first_batches;
 mod gaps;
 mod produce;
 

@@ -11,6 +11,7 @@ use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::ids::Seq;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::queue_settings::topic::TopicSettings;
+use posthouse_model::sync::Mutex;
 use posthouse_node::clock::uptime_ms;
 use posthouse_node::log::{self, Log, LogError, LogResult};
 use posthouse_node::memory::{Charge, Purpose};
@@ -19,8 +20,7 @@ use posthouse_node::session::client::Client;
 use posthouse_node::session::reply::Reply;
 use posthouse_node::vhost::activity::Counted;
 
-use super::first_batches::FirstBatches;
-use super::gaps::Gaps;
+use super::gaps::{Gaps, leaves_gap};
 use super::max_request_bytes;
 use crate::kafka::context::{Context, Halt};
 use crate::kafka::partitions::{ByTopic, Topics, code_of, read_by_topic, refusal_of};
@@ -36,8 +36,7 @@ const KEPT_BYTES: usize = 1 << 20;
 pub(super) struct Producing {
     incoming: Incoming,
     decompressed: Vec<u8>,
-    first_batches: FirstBatches,
-    gaps: Arc<Gaps>,
+    gaps: Arc<Mutex<Gaps>>,
 }
 
 /// What a request has begun.
@@ -133,7 +132,7 @@ impl Producing {
                     .find(client, topic, number)
                     .map_err(|code| Refusal::new(code, "the topic or the partition does not exist"))
                     .and_then(|log| self.append(&mut produce, (topic, number), log, bytes))
-                    .inspect_err(|refusal| self.note_refusal(refusal, (topic, number), bytes, now_ms)),
+                    .inspect_err(|refusal| self.note_refusal(refusal, (topic, number), bytes)),
             };
             let partitions = partitions.into_iter().map(|(number, bytes)| (number, append(number, bytes)));
             appended.push((topic.to_owned(), partitions.collect()));
@@ -148,12 +147,11 @@ impl Producing {
         Ok((Reply::new(respond(context.writer(), appended, acks != 0, self.gaps.clone(), unpacked)), counts))
     }
 
-    fn note_refusal(&mut self, refusal: &Refusal, partition: (&str, i32), bytes: &[u8], now_ms: u64) {
-        use ErrorCode::{NotLeaderOrFollower, RequestTimedOut, UnknownTopicOrPartition};
-        if matches!(refusal.code, NotLeaderOrFollower | RequestTimedOut | UnknownTopicOrPartition)
+    fn note_refusal(&self, refusal: &Refusal, partition: (&str, i32), bytes: &[u8]) {
+        if leaves_gap(refusal)
             && let Ok(Batch { producer: Some(producer), .. }) = Batch::of_producer(bytes)
         {
-            self.first_batches.note_refusal(producer, partition, now_ms);
+            self.gaps.lock().note(producer, partition, uptime_ms());
         }
     }
 
@@ -174,11 +172,8 @@ impl Producing {
         }
         let batch = Batch::of_producer(bytes)?;
         let writer = writer_of(batch.producer, produce.has_transaction)?;
-        if batch.producer.is_some_and(|it| self.first_batches.is_early(it, (topic, number), produce.now_ms)) {
-            return Err(Refusal::new(
-                ErrorCode::NotLeaderOrFollower,
-                "an earlier batch must be sent again first",
-            ));
+        if let Some(producer) = batch.producer {
+            self.gaps.lock().admit(producer, (topic, number), uptime_ms())?;
         }
         if produce.bytes_left == 0 {
             return Err(Refusal::new(
@@ -276,7 +271,7 @@ async fn respond(
     mut writer: Writer,
     topics: ByTopic<String, Result<Appended, Refusal>>,
     is_wanted: bool,
-    gaps: Arc<Gaps>,
+    gaps: Arc<Mutex<Gaps>>,
     _unpacked: Option<Charge>,
 ) -> Produced {
     let (mut confirmed, mut failure) = (0, None);
@@ -296,7 +291,7 @@ async fn respond(
                 }
                 Err(refusal) => Err(refusal),
             };
-            let stored = stored.map_err(|refusal| gaps.excuse(refusal, uptime_ms()));
+            let stored = stored.map_err(|refusal| gaps.lock().excuse(refusal, uptime_ms()));
             let ([offset, time_ms, start], refusal) = (*stored.as_ref().unwrap_or(&[-1; 3]), stored.err());
             writer
                 .i32(number)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use posthouse_testkit::{Broker, Consume, FieldValue, Queue, table, text};
+use posthouse_testkit::{Broker, Consume, FieldValue, Peer, Queue, table, text};
 use serde_json::json;
 
 use super::migration::await_clients;
@@ -135,14 +135,23 @@ impl Migration {
 
     /// Cuts the first message off so many times, and restarts the link when it halts. Returns the first arrival.
     fn cut(&self, times: usize, while_halted: impl FnOnce()) -> String {
-        self.relay.cut_at("body ", times);
-        let mut peer = self.new.peer();
-        peer.consume(1, &Consume::no_ack("from"));
+        let mut peer = self.consume_with_cuts(times);
         await_error(&self.new, "halted");
         self.old.peer().await_counts(1, "from", (200, 0));
         while_halted();
-        self.new.ctl(&["restart_federation_link", links(&self.new)[0]["id"].as_str().unwrap()]);
+        self.restart_link();
         peer.message(1).text()
+    }
+
+    fn consume_with_cuts(&self, times: usize) -> Peer {
+        self.relay.cut_at("body ", times);
+        let mut peer = self.new.peer();
+        peer.consume(1, &Consume::no_ack("from"));
+        peer
+    }
+
+    fn restart_link(&self) {
+        self.new.ctl(&["restart_federation_link", links(&self.new)[0]["id"].as_str().unwrap()]);
     }
 }
 
@@ -152,6 +161,28 @@ const DROPPED: &str = r#"may have dropped or dead-lettered messages of "from""#;
 fn migration_halts_before_the_cut_that_would_drop_a_message() {
     let it = Migration::start(2);
     assert_eq!(it.cut(3, || it.set_limit(-1)), "body 000");
+}
+
+#[test]
+fn limit_that_is_lifted_during_a_halt_is_not_exceeded() {
+    let it = Migration::start(2);
+    let peer = it.consume_with_cuts(2);
+    await_error(&it.new, "halted");
+    drop(peer);
+    it.set_limit(-1);
+    it.step("status", Broker::ctl);
+    it.restart_link();
+    assert_eq!(it.consume_with_cuts(3).message(1).text(), "body 000");
+    assert!(!it.step("status", Broker::ctl).contains(DROPPED));
+}
+
+#[test]
+fn restarted_link_puts_only_one_message_at_stake() {
+    let it = Migration::start(1);
+    let _peer = it.consume_with_cuts(2);
+    await_error(&it.new, "halted");
+    it.restart_link();
+    it.old.peer().await_counts(1, "from", (199, 0));
 }
 
 /// Cuts a migration's link too often, hides that in every way, and takes a last step.
@@ -184,7 +215,7 @@ fn limit_that_was_lifted_in_time_is_not_exceeded() {
     let it = Migration::start(2);
     it.set_limit(-1);
     it.step("status", Broker::ctl);
-    assert_eq!(it.cut(3, || ()), "body 000");
+    assert_eq!(it.consume_with_cuts(3).message(1).text(), "body 000");
     assert!(!it.step("status", Broker::ctl).contains(DROPPED));
 }
 

@@ -5,21 +5,27 @@
 
 use std::sync::Arc;
 
-use posthouse_node::links::{MIGRATION, progress};
+use posthouse_node::links::{HALTED, MIGRATION, MIGRATION_NOTES, progress};
 use tokio::task::spawn_blocking;
 
 use super::Setup;
 use crate::connection::Failure;
 
-#[derive(Default)]
 pub(super) struct Cuts {
-    /// Those since the link began on this node.
+    /// Those since the link or the migration began.
     all: u64,
     /// Those that have probably hit the next message: as many as the last delivery has had, and all since.
     likely: u64,
 }
 
 impl Cuts {
+    /// Continues with the stored ones. Otherwise each restart would put a whole window at stake again.
+    pub(super) fn resume(setup: &Setup) -> Self {
+        let all = progress::stored_cuts(&setup.broker, &setup.id);
+        setup.row.lock().failed_deliveries = all;
+        Self { all, likely: 0 }
+    }
+
     pub(super) fn are_known(&self) -> bool {
         self.all > 0
     }
@@ -40,13 +46,22 @@ impl Cuts {
         }
         // The queue here was imported with the source's limit.
         let limit = setup.queue.as_ref().filter(|_| setup.id.component == MIGRATION)?.delivery_limit()?;
-        (self.likely >= limit.max(1)).then(|| {
+        (self.likely >= limit.max(1) && !is_lifted(setup)).then(|| {
             format!(
-                "halted, because one more cut may exceed the delivery limit of {limit}: lift that at RabbitMQ or \
-                 mend the network, and use posthouse ctl restart_federation_link {}", setup.id.digest()
+                "{HALTED}, because one more cut may exceed the delivery limit of {limit}: lift that at RabbitMQ and \
+                 run migrate status, or mend the network. Then use posthouse ctl restart_federation_link {}",
+                setup.id.digest()
             )
         })
     }
+}
+
+/// Whether the last step of the migration has seen the source without a limit.
+fn is_lifted(Setup { broker, id, .. }: &Setup) -> bool {
+    let noted = broker
+        .parameters()
+        .look(MIGRATION_NOTES, |notes| notes["queues"][&*id.vhost][&*id.object]["lifted_at"].is_u64());
+    noted == Some(true)
 }
 
 /// Stores the cuts of a migration's link. While its source `is_open` that is one more, which stands if it is killed.

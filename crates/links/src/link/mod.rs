@@ -22,7 +22,7 @@ use posthouse_model::backoff::Backoff;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
 use posthouse_node::links::plan::{Feed, Limit, Plan, Target};
-use posthouse_node::links::progress::{Progress, stored_cuts};
+use posthouse_node::links::progress::Progress;
 use posthouse_node::links::status::{LinkId, LinkRow};
 use posthouse_node::links::wanted::Binding;
 use posthouse_node::queue::handle::QueueHandle;
@@ -105,8 +105,6 @@ struct Link {
 
 /// Runs a link until `stop` is dropped. Returns true if it has done all that its plan asks for instead.
 pub(crate) async fn run(setup: Setup, mut stop: oneshot::Receiver<()>) -> bool {
-    let cuts = stored_cuts(&setup.broker, &setup.id);
-    setup.row.lock().failed_deliveries = cuts;
     let mut link = Box::new(Link::new(Arc::new(setup)));
     let timer = sleep_until(Instant::now());
     tokio::pin!(timer);
@@ -184,7 +182,7 @@ impl Link {
             consumer: None,
             reporter: Reporter::new(setup.row.clone()),
             aside: Aside::default(),
-            cuts: Cuts::default(),
+            cuts: Cuts::resume(&setup),
             retry_at: None,
             retries: Backoff::new(FIRST_PAUSE..=plan.reconnect_delay.max(Duration::from_secs(1))),
             progress,

@@ -29,6 +29,10 @@ pub const UPSTREAM: &str = "federation-upstream";
 pub const UPSTREAM_SET: &str = "federation-upstream-set";
 /// The component of a virtual host's migration from RabbitMQ.
 pub const MIGRATION: &str = "migration";
+/// The global parameter in which the steps of a migration note RabbitMQ's delivery limits.
+pub const MIGRATION_NOTES: &str = "posthouse-migration";
+/// How the problem of a migration's link begins while it takes no messages, to spare a delivery limit.
+pub const HALTED: &str = "halted";
 
 /// The components that make links, and have a switch.
 pub const COMPONENTS: [&str; 3] = [SHOVEL, UPSTREAM, MIGRATION];

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use posthouse_node::links::status::LinkRow;
+use posthouse_node::links::{HALTED, MIGRATION_NOTES};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -11,23 +12,20 @@ use super::limits::Limits;
 use super::survey::named;
 use super::{rows, text};
 
-/// The name of the parameter.
-pub(super) const PARAMETER: &str = "posthouse-migration";
-
 /// What is known of one quorum queue.
 #[derive(Serialize, Deserialize)]
 struct Queue {
     /// The lowest delivery limit that it has had.
     lowest: Option<u64>,
     cuts: u64,
-    /// The cuts when it was first seen without a limit, as it has been since.
+    /// The most cuts before it was first seen without a limit, as it has been since. With this, its link does not halt.
     lifted_at: Option<u64>,
 }
 
 impl Queue {
-    /// The cuts under a limit. The first after the lift counts, because a link may notice a cut late.
+    /// The cuts under a limit.
     fn exposed(&self) -> u64 {
-        self.lifted_at.map_or(self.cuts, |before| self.cuts.min(before.saturating_add(1)))
+        self.lifted_at.map_or(self.cuts, |before| self.cuts.min(before))
     }
 }
 
@@ -47,27 +45,28 @@ impl Exposure {
 
     /// Finds it in this broker's definitions.
     pub(super) fn stored(definitions: &Value) -> Self {
-        let stored = rows(&definitions["global_parameters"]).iter().find(|row| row["name"] == PARAMETER);
+        let stored =
+            rows(&definitions["global_parameters"]).iter().find(|row| row["name"] == MIGRATION_NOTES);
         stored.and_then(|row| Self::deserialize(&row["value"]).ok()).unwrap_or_default()
     }
 
     /// Notes the present limits. The `links` must have been listed after them.
     pub(super) fn note(&mut self, limits: &Limits<'_>, links: &[LinkRow]) {
-        let cuts: BTreeMap<_, _> =
-            links.iter().map(|row| ((&*row.link.vhost, &*row.link.object), row.failed_deliveries)).collect();
+        let links: BTreeMap<_, _> =
+            links.iter().map(|row| ((&*row.link.vhost, &*row.link.object), row)).collect();
         for (queue, limit) in limits.each() {
             let (vhost, name) = (text(&queue["vhost"]), text(&queue["name"]));
-            let cuts = cuts.get(&(vhost, name)).copied();
+            let link = links.get(&(vhost, name)).copied();
             // A limit may have been lifted before any step has seen the queue.
-            let lowest = limit.or(cuts.is_some_and(|cuts| cuts > 0).then_some(0));
+            let lowest = limit.or(link.is_some_and(|link| link.failed_deliveries > 0).then_some(0));
             let of_vhost = self.queues.entry(vhost.to_owned()).or_default();
             let known = of_vhost.entry(name.to_owned()).or_insert(Queue { lowest, cuts: 0, lifted_at: None });
             known.lowest = known.lowest.into_iter().chain(limit).min();
-            known.lifted_at = known.lifted_at.or(cuts).filter(|_| limit.is_none());
+            known.lifted_at = known.lifted_at.or(link.map(most_cuts)).filter(|_| limit.is_none());
         }
-        for ((vhost, name), cuts) in cuts {
+        for ((vhost, name), link) in links {
             if let Some(known) = self.queues.get_mut(vhost).and_then(|queues| queues.get_mut(name)) {
-                known.cuts = known.cuts.max(cuts);
+                known.cuts = known.cuts.max(link.failed_deliveries);
             }
         }
     }
@@ -101,4 +100,9 @@ impl Exposure {
              RabbitMQ's own consumers had failed before may have exceeded it."
         ))
     }
+}
+
+/// A link may notice a cut late, but a halted one has no message under way.
+fn most_cuts(link: &LinkRow) -> u64 {
+    link.failed_deliveries + u64::from(!link.reason().is_some_and(|reason| reason.starts_with(HALTED)))
 }

@@ -37,11 +37,17 @@ impl<'a> Limits<'a> {
     /// Returns a line that names the queues, and the cure.
     pub(super) fn warning(&self) -> Option<String> {
         let queues = named(self.queues.iter().copied().filter(|queue| self.limit_of(queue).is_some()));
+        // Without a default, RabbitMQ refuses a negative limit.
+        let cure = if self.has_default {
+            r#"Add "delivery-limit": -1 to"#
+        } else {
+            r#"Remove "delivery-limit" from"#
+        };
         (!queues.is_empty()).then(|| {
             format!(
                 "RabbitMQ counts each cut of a link as a failed delivery, and these queues drop messages at their \
-                 delivery limit: {queues}. Add \"delivery-limit\": -1 to their policy at RabbitMQ after migrate \
-                 start, so that it is not imported, and run migrate status. A queue with the argument \
+                 delivery limit: {queues}. {cure} their policy at RabbitMQ after migrate \
+                 start, so that the limit is imported, and run migrate status. A queue with the argument \
                  x-delivery-limit needs a dead-letter-exchange instead."
             )
         })

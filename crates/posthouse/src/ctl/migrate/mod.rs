@@ -10,7 +10,7 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use posthouse_node::links::status::{LinkRow, LinkState};
-use posthouse_node::links::{MIGRATION, Phase, refused};
+use posthouse_node::links::{MIGRATION, MIGRATION_NOTES, Phase, refused};
 use posthouse_node::monitoring::events::OPERATOR;
 use serde_json::{Value, json};
 
@@ -146,10 +146,7 @@ impl Migration<'_> {
         exposure.note(&Limits::of(&self.old, survey)?, &links);
         let value = json!(exposure);
         if is_new || value != before {
-            self.ask(
-                "set_global_parameter",
-                json!({"name": exposure::PARAMETER, "value": value.to_string()}),
-            )?;
+            self.ask("set_global_parameter", json!({"name": MIGRATION_NOTES, "value": value.to_string()}))?;
         }
         Ok(exposure)
     }
@@ -334,7 +331,7 @@ impl Migration<'_> {
         };
         self.parameters()?.into_iter().try_for_each(|(vhost, _)| clear(vhost).map(drop))?;
         // It may be missing, and the next migration replaces one that stays.
-        let _ = self.ask("clear_global_parameter", json!({"name": exposure::PARAMETER}));
+        let _ = self.ask("clear_global_parameter", json!({"name": MIGRATION_NOTES}));
         Ok(())
     }
 

@@ -72,12 +72,13 @@ SAMPLE: list[Fault] = [
     network.cut_from_one,
     homes.killed_for_long,
 ]
-AT_FAIL_POINTS: list[Fault] = [*points.INTERRUPTED, copies.point_in_promotion]
+AT_FAIL_POINTS: list[Fault] = [*points.INTERRUPTED, points.replaced_during_a_commit, copies.point_in_promotion]
 SLOW: list[Fault] = [
     processes.paused_for_long,
     network.misses_a_declaration,
     network.deletes_too_late,
     network.ring_of_cuts,
+    network.pauses_in_a_minority,
     disks.disk_slow,
     disks.killed_after_a_snapshot,
     disks.away_for_longer_than_the_log,

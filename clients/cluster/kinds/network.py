@@ -5,9 +5,9 @@ import threading
 import time
 from collections.abc import Iterable, Iterator
 
-from checks import equal
+from checks import equal, true
 from kinds.members import five_nodes
-from nodes import LINKS, PATIENCE_SECONDS, Node
+from nodes import FAILURES, LINKS, PATIENCE_SECONDS, Node
 from scene import LONG_PAUSE_SECONDS, PAUSE_SECONDS, Scene, publish, take_all
 from work import QUORUM
 
@@ -109,6 +109,36 @@ def deletes_too_late(scene: Scene) -> None:
         with scene.queue(), cluster.channel(scene.node) as behind:
             behind.basic_publish("amq.direct", queue, "bound")
         scene.expect_in_replica(queue, ["new", "bound"], "messages of a queue that is newer than a deletion")
+
+
+def pauses_in_a_minority(scene: Scene) -> None:
+    """With `cluster.pause_minority` it confirms nothing by its old bindings, and serves again after the cut."""
+    cluster, settings = scene.cluster, scene.cluster.directory / "pausing.toml"
+    settings.write_text("[cluster]\npause_minority = true\n")
+    restart_in_turn(scene, "--config", str(settings))
+    with scene.queue() as new, cluster.channel(scene.other()) as ahead:
+        old, behind = f"{new}-classic", scene.node.connect(patient=True).channel()
+        behind.confirm_delivery()
+        behind.queue_declare(old, durable=True)
+        behind.queue_bind(old, "amq.direct", new)
+        publish(behind, old, ["before"])
+        with isolated(scene):
+            ahead.queue_bind(new, "amq.direct", new)
+            failure = scene.aside(behind.basic_publish, "amq.direct", new, "stale").exception(PATIENCE_SECONDS)
+            true(isinstance(failure, FAILURES), f"expected a minority to close its connections, got {failure!r}")
+            scene.others_go_on()
+            true(not scene.node.serves(), "a paused node serves clients")
+        scene.expect(old, ["before"], "messages of a node that was paused")
+        ahead.queue_delete(old)
+    scene.clients.await_confirms()
+    restart_in_turn(scene)
+
+
+def restart_in_turn(scene: Scene, *flags: str) -> None:
+    for node in scene.cluster.members:
+        node.stop()
+        node.start(flags=flags)
+        scene.cluster.await_members()
 
 
 def not_heard(scene: Scene) -> None:

@@ -9,10 +9,11 @@ import time
 from collections.abc import Callable, Sequence
 
 from checks import Failed, equal, true
-from kinds import disks
+from kinds import disks, files
 from kinds.homes import BODIES, classic_queue
 from nodes import PATIENCE_SECONDS, Node, Refused
 from scene import Scene, take_all
+from work import PERSISTENT
 
 CRATES = pathlib.Path(__file__).resolve().parents[3] / "crates"
 # After which a point is taken to need other circumstances.
@@ -90,6 +91,17 @@ def under_load(scene: Scene, trap: Trap) -> None:
     trap.spring()
 
 
+def definitions(scene: Scene, trap: Trap) -> None:
+    if trap.points == ["definitions.rebuilt"]:
+        scene.node.kill()
+        (scene.node.data / "meta.redb").unlink()
+        scene.node.start()
+        trap.set(scene.node)
+        trap.spring()
+    else:
+        under_load(scene, trap)
+
+
 def handover(scene: Scene, trap: Trap) -> None:
     node = scene.node = max(scene.cluster.members, key=scene.cluster.groups_led)
     trap.set(*scene.cluster.members)
@@ -138,6 +150,21 @@ def reclaim(scene: Scene, trap: Trap) -> None:
         scene.expect_in_replica(queue, BODIES, "messages of a file that was rewritten")
 
 
+def repair(scene: Scene, trap: Trap) -> None:
+    node, bodies = scene.node, disks.marked_bodies(scene)
+    with scene.queue(bodies) as queue:
+        with scene.cluster.led_by(node):  # So it has applied them.
+            pass
+        node.stop()
+        disks.flip_bit(scene, disks.files_with(node.data / "segments", bodies[10]), bodies[10])
+        node.start()
+        trap.set(node)
+        scene.cluster.await_members()
+        trap.spring_during(node, "scrub")
+        files.await_healing(scene)
+        scene.expect_in_replica(queue, bodies, "messages of a block whose repair was interrupted")
+
+
 def backup(scene: Scene, trap: Trap) -> None:
     target = scene.cluster.directory / "interrupted"
     trap.set(*scene.cluster.members)
@@ -145,7 +172,40 @@ def backup(scene: Scene, trap: Trap) -> None:
     shutil.rmtree(target, ignore_errors=True)
 
 
+def replaced_during_a_commit(scene: Scene) -> None:
+    """Of three nodes with classic queues, one crashes before it learns the decision, and another is then replaced."""
+    cluster, (late, lost) = scene.cluster, scene.choose.sample(scene.others, 2)
+    with (
+        classic_queue(scene, scene.node) as jobs,
+        classic_queue(scene, late) as invoices,
+        classic_queue(scene, lost) as parcels,
+        cluster.channel(scene.node) as channel,
+    ):
+        scene.publish(jobs, ["job"])
+        worker = channel.connection.channel()
+        worker.tx_select()
+        worker.basic_ack(worker.basic_get(jobs)[0].delivery_tag)
+        worker.basic_publish("", invoices, "invoice", PERSISTENT)
+        worker.basic_publish("", parcels, "the largest part".ljust(1000), PERSISTENT)
+        is_set = late.listen_for("fail point commit.finishing is set")
+        late.fail_at("commit.finishing", "pause")
+        cluster.until(is_set, "the fail point to be set")
+        committed = scene.aside(worker.tx_commit)
+        with cluster.channel(lost) as witness:
+            cluster.until(lambda: witness.queue_declare(parcels, passive=True).method.message_count, "the decision")
+        scene.crash(late)
+        committed.result(PATIENCE_SECONDS)
+        lost.kill()
+        lost.wipe()
+        late.start()
+        cluster.join(lost)
+        cluster.await_members()
+        cluster.until(lambda: channel.queue_declare(invoices, passive=True).method.message_count, "the prepared part")
+        equal([take_all(channel, jobs), take_all(channel, invoices)], [[], ["invoice"]], "the job and its result")
+
+
+PROVOKED = (definitions, handover, buffer, conversion, snapshot, reclaim, repair, backup)
 INTERRUPTED = [
-    *(interrupted(area, under_load) for area in ("commit", "kafka", "definitions")),
-    *(interrupted(each.__name__, each) for each in (handover, buffer, conversion, snapshot, reclaim, backup)),
+    *(interrupted(area, under_load) for area in ("commit", "kafka")),
+    *(interrupted(each.__name__, each) for each in PROVOKED),
 ]

@@ -4,6 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::slice::from_ref;
 use std::sync::atomic::{AtomicI32, Ordering::SeqCst};
 use std::sync::mpsc::{self, TryRecvError};
+use std::time::{Duration, Instant};
 
 use posthouse_testkit::kafka::{
     ApiKey, ErrorCode, KafkaPeer, Reader, Record, WireError, Writer, read_partition, write_partition,
@@ -133,6 +134,20 @@ fn transaction_is_whole_or_aborted_after_a_crash_at_any_step() {
         broker.start_again();
         assert_eq!(last_whole(&broker), expected, "{point}");
     }
+}
+
+#[test]
+fn first_node_to_return_lists_one_that_is_still_starting() {
+    let mut cluster = Cluster::start_with(Options::kafka);
+    cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
+    let began = Instant::now();
+    cluster.nodes[1].start_again();
+    let mut peer = connect(&cluster.nodes[1]);
+    std::thread::scope(|scope| {
+        scope.spawn(|| cluster.nodes[2].start_again());
+        let listed = peer.call((ApiKey::Metadata, 1), |it| it.i32(0), |it| it.i32());
+        assert!(listed == 3 || began.elapsed() >= Duration::from_secs(5), "{listed} nodes are listed");
+    });
 }
 
 #[test]

@@ -47,7 +47,7 @@ impl Nodes {
     }
 
     /// All nodes except this one.
-    pub(crate) fn others(&self) -> impl Iterator<Item = &(NodeNumber, Name)> {
+    pub fn others(&self) -> impl Iterator<Item = &(NodeNumber, Name)> {
         self.names.iter().filter(|(number, _)| *number != self.own)
     }
 

@@ -1,7 +1,7 @@
 //! The nodes as Kafka's brokers. A broker's id is the node's number, which is 0 for a standalone broker.
 
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::advertised::{Arrival, NodeAddress};
@@ -12,6 +12,10 @@ use tokio::time::sleep;
 /// How long Metadata lists a node after its last answer.
 const LISTED_AFTER_ANSWER: Duration = Duration::from_secs(15);
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long after a start Metadata waits for the first answers of the other nodes, and how often it asks them.
+const FIRST_ANSWER_TIME: Duration = Duration::from_secs(5);
+const FIRST_ANSWER_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A node, and where a client reaches it.
 #[derive(Clone, Debug)]
@@ -72,6 +76,18 @@ impl Brokers {
         let recent = recent.into_iter().map(|address| self.node_at(address));
         let departed = recent.filter(|recent| nodes.iter().all(|node| node.id != recent.id));
         nodes.iter().cloned().chain(departed).collect()
+    }
+
+    /// Waits until this node, which serves clients `since` then, has the addresses of all others, but not for long.
+    /// When nodes start together, the first would otherwise make its clients discard the rest.
+    pub(super) async fn until_all_known(&self, since: Instant) {
+        while since.elapsed() < FIRST_ANSWER_TIME {
+            let nodes = self.list().await;
+            if self.with_departed(&nodes).len() > self.broker.nodes().others().count() {
+                return;
+            }
+            sleep(FIRST_ANSWER_INTERVAL).await;
+        }
     }
 
     /// Keeps asking the other nodes, so that this one knows of a departure even if no client has asked before.

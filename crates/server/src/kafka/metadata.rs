@@ -66,8 +66,9 @@ pub(super) fn metadata(context: &mut Context<'_>, request: &mut Reader<'_>) -> A
             if may_create { create_missing(context, found)? } else { Reply::ready(found) }
         }
     };
-    let (brokers, mut writer) = (context.brokers.clone(), context.writer());
+    let (brokers, started, mut writer) = (context.brokers.clone(), context.kafka.started, context.writer());
     Ok(Reply::new(async move {
+        brokers.until_all_known(started).await;
         let (topics, nodes) = (topics.await, brokers.list().await);
         writer.throttle_time(3).structs(&brokers.with_departed(&nodes), |writer, node| {
             writer.i32(node.id).string(&node.host).i32(node.port);

@@ -20,6 +20,7 @@ mod session;
 mod transactions;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use posthouse_model::lasting;
 use posthouse_node::broker::Broker;
@@ -46,12 +47,14 @@ pub struct Kafka {
     broker: Arc<Broker>,
     settings: KafkaSettings,
     coordinators: Arc<Coordinators>,
+    started: Instant,
 }
 
 impl Kafka {
     /// Prepares a broker for Kafka's clients. It must be called in the runtime.
     pub fn new(broker: &Arc<Broker>, settings: KafkaSettings) -> Arc<Self> {
-        Arc::new(Self { broker: broker.clone(), settings, coordinators: Coordinators::start(broker) })
+        let coordinators = Coordinators::start(broker);
+        Arc::new(Self { broker: broker.clone(), settings, coordinators, started: Instant::now() })
     }
 }
 

@@ -3,7 +3,7 @@
 use posthouse_testkit::{Method, Peer, Queue, expect_method};
 
 use super::{Cluster, name};
-use crate::durability::transactions::{publish, transactional};
+use crate::durability::transactions::{commit, publish, transactional};
 use crate::management::eventually;
 use crate::protection::send;
 
@@ -47,6 +47,28 @@ fn commit_is_whole_or_undone_when_all_nodes_are_killed_at_any_step() {
             node.ctl(&["purge_queue", queue]);
         }
     }
+}
+
+#[test]
+fn prepared_part_outlasts_the_conversion_of_its_queue_and_a_crash() {
+    let mut cluster = classic();
+    let _peer = commit_up_to(&cluster, "commit.finishing", &[1]);
+    cluster.nodes[1].ctl(&["convert_queue", "pong", "--to", "quorum"]);
+    cluster.nodes[0].ctl(&["transfer_leadership", "pong", &name(0)]);
+    let mut local = transactional(cluster.nodes[1].address());
+    local.declare(1, &Queue::durable("local"));
+    [0, 2].into_iter().for_each(|node| cluster.nodes[node].kill());
+    cluster.nodes[1].fail_at("commit.finishing", "off");
+    // These syncs also cover what the step has recorded.
+    for _ in 0..5 {
+        publish(&mut local, "local", "later");
+        commit(&mut local);
+    }
+    cluster.nodes[1].kill();
+    std::thread::scope(|scope| {
+        cluster.nodes.iter_mut().for_each(|node| _ = scope.spawn(|| node.start_again()));
+    });
+    cluster.has(&DONE);
 }
 
 #[test]

@@ -258,7 +258,8 @@ impl<'a> Leader<'a> {
             Some(value) => book::read_part(&value).ok_or(Halt::Answer(Answer::Later))?.messages(),
             None => Vec::new(),
         };
-        // A queue that was replaced meanwhile loses them with its other messages.
+        self.send_to_converted(id, &mut messages)?;
+        // A queue that was deleted meanwhile loses them with its other messages.
         let (collected, _) = self.entrance.collect(&messages);
         free_records(&mut messages);
         let mut claim = Claim::default();
@@ -276,6 +277,20 @@ impl<'a> Leader<'a> {
         self.until_noted(id, false)?;
         fail_points::reach("commit.finished");
         Ok(Answer::Done)
+    }
+
+    /// Takes the messages for converted queues out of a committed part, and waits until they are safe. They may go
+    /// through a lane, which no record of this place covers, so the note stays meanwhile.
+    fn send_to_converted(&mut self, id: CommitId, messages: &mut Vec<Messages>) -> Result<(), Halt> {
+        let Some(note) = self.book.value(id).filter(|_| self.group.is_none()) else { return Ok(()) };
+        let converted = self.entrance.split_off_converted(messages);
+        if converted.is_empty() {
+            return Ok(());
+        }
+        let (collected, _) = self.entrance.collect(&converted);
+        self.record(id, Some(Marker::Effect(id)), collected, |_| Ok(note.to_vec()))?;
+        self.entrance.note_buffered(&converted);
+        self.until_safe()
     }
 
     /// Deletes a note that is not there, to learn that no other leader has recorded one.

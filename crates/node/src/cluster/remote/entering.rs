@@ -189,6 +189,25 @@ impl Entrance {
         (self.publisher.take_collected(), std::mem::take(&mut self.refused).is_empty())
     }
 
+    /// Takes the queues that have a successor out of `parts`. Returns their messages, marked as possible copies.
+    pub(crate) fn split_off_converted(&mut self, parts: &mut Vec<Messages>) -> Vec<Messages> {
+        self.resolve(parts);
+        let mut converted = Vec::new();
+        parts.retain_mut(|part| {
+            let replaced =
+                self.queues(part).filter(|(id, queue)| queue.id != *id || queue.lock().is_replaced());
+            let queues: Vec<_> = replaced.map(|(id, _)| id).collect();
+            if queues.is_empty() {
+                return true;
+            }
+            part.queues = part.queues.iter().copied().filter(|id| !queues.contains(id)).collect();
+            let records = with_flags(&part.records, FLAG_MAYBE_DELIVERED).into();
+            converted.push(Messages { queues: queues.into(), records, ..part.clone() });
+            !part.queues.is_empty()
+        });
+        converted
+    }
+
     /// The publisher that enqueues what was [collected](Self::collect).
     pub(crate) fn publisher(&mut self) -> &mut Publisher {
         &mut self.publisher

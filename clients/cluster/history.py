@@ -31,11 +31,26 @@ class Message(NamedTuple):
         return cls(publisher, int(number))
 
 
+class Lock:
+    """Only a running thread takes it. One that got it while it slept would hold it until its turn in the interpreter,
+    and on a busy machine all clients would then stand in line for every call."""
+
+    def __init__(self) -> None:
+        self.inner = threading.RLock()
+
+    def __enter__(self) -> None:
+        while not self.inner.acquire(blocking=False):
+            time.sleep(0.005)
+
+    def __exit__(self, *_: object) -> None:
+        self.inner.release()
+
+
 class History:
     """Without a file, calls are only judged."""
 
     def __init__(self, file: TextIO | None = None) -> None:
-        self.file, self.lock = file, threading.RLock()
+        self.file, self.lock = file, Lock()
         self.books: dict[str, Book] = {}
         # Calls that a call makes are not written, because a replay makes them again.
         self.depth = 0

@@ -1,7 +1,6 @@
 """A node is held at a fail point, between two durable steps. It then goes on, is killed, or loses its power."""
 
 import contextlib
-import functools
 import pathlib
 import re
 import shutil
@@ -18,12 +17,9 @@ from work import PERSISTENT
 CRATES = pathlib.Path(__file__).resolve().parents[3] / "crates"
 # After which a point is taken to need other circumstances.
 REACH_SECONDS = 30
-
-
-@functools.cache
-def names() -> list[str]:
-    sources = (file.read_text() for file in CRATES.glob("*/src/**/*.rs"))
-    return sorted({name for source in sources for name in re.findall(r'fail_points::reach\("([\w.]+)"', source)})
+# Read before the clients' threads compete for the interpreter.
+SOURCES = (file.read_text() for file in CRATES.glob("*/src/**/*.rs"))
+NAMES = sorted({name for source in SOURCES for name in re.findall(r'fail_points::reach\("([\w.]+)"', source)})
 
 
 class Trap:
@@ -72,7 +68,7 @@ class Trap:
 def interrupted(area: str, provoke: Callable[[Scene, Trap], None]) -> Callable[[Scene], str]:
     def fault(scene: Scene) -> str:
         """If the chosen point is missed, another of its area must be reached."""
-        points = [name for name in names() if name.startswith(f"{area}.")]
+        points = [name for name in NAMES if name.startswith(f"{area}.")]
         true(points, f"expected fail points of the area {area} in {CRATES}")
         chosen = scene.choose.choice(points)
         for trap, remark in ((Trap(scene, [chosen]), ""), (Trap(scene, points), f"; {chosen} was not reached")):

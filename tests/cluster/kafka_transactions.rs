@@ -139,6 +139,8 @@ fn transaction_is_whole_or_aborted_after_a_crash_at_any_step() {
 #[test]
 fn first_node_to_return_lists_one_that_is_still_starting() {
     let mut cluster = Cluster::start_with(Options::kafka);
+    // The first client needs the versions of all nodes, which a new cluster may not have stored yet.
+    eventually(|| connect(&cluster.nodes[1]).describe(TOPICS[0]).ok());
     cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
     let began = Instant::now();
     cluster.nodes[1].start_again();

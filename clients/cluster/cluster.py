@@ -6,8 +6,10 @@ import shutil
 import signal
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from typing import TypeVar
 
 import hosts
@@ -145,6 +147,20 @@ class Cluster:
         self.members = self.others(node)
         self.until(lambda: [node.name, "true"] not in at.table("cluster_status", "name", "running"), "a stop to show")
         at.ctl("forget_cluster_node", node.name)
+
+
+def aside(work: Callable[..., T], *arguments: object) -> Future[T]:
+    """Begins work in a thread that, unlike an executor's, does not keep a failed test from ending."""
+    outcome: Future[T] = Future()
+
+    def run() -> None:
+        try:
+            outcome.set_result(work(*arguments))
+        except Exception as error:
+            outcome.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    return outcome
 
 
 @contextlib.contextmanager

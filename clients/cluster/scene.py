@@ -3,14 +3,11 @@
 import contextlib
 import dataclasses
 import random
-import threading
 import time
-from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import Future
-from typing import TypeVar
+from collections.abc import Iterable, Iterator
 
 from checks import equal, true
-from cluster import Cluster
+from cluster import Cluster, aside
 from drives import HAS_POWER_CUTS
 from nodes import PATIENCE_SECONDS, Node, cut_power
 from pika.adapters.blocking_connection import BlockingChannel
@@ -19,8 +16,6 @@ from work import PERSISTENT, QUORUM, Clients
 PAUSE_SECONDS = 3
 # Nodes give up a link after five seconds of silence.
 LONG_PAUSE_SECONDS = 8
-
-T = TypeVar("T")
 
 
 @dataclasses.dataclass
@@ -64,18 +59,7 @@ class Scene:
         with self.cluster.channel(self.node) as channel:
             publish(channel, queue, bodies)
 
-    def aside(self, work: Callable[..., T], *arguments: object) -> Future[T]:
-        """Begins work in a thread that, unlike an executor's, does not keep a failed test from ending."""
-        outcome: Future[T] = Future()
-
-        def run() -> None:
-            try:
-                outcome.set_result(work(*arguments))
-            except Exception as error:
-                outcome.set_exception(error)
-
-        threading.Thread(target=run, daemon=True).start()
-        return outcome
+    aside = staticmethod(aside)
 
     @contextlib.contextmanager
     def queue(self, bodies: Iterable[str] = (), arguments: dict[str, object] | None = None) -> Iterator[str]:

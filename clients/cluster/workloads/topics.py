@@ -3,11 +3,10 @@
 import collections
 import contextlib
 import itertools
-import threading
 from collections.abc import Iterator
 
 import confluent_kafka
-from cluster import Cluster
+from cluster import Cluster, aside
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from history import Message
 from ledger import Commits, Offsets
@@ -36,13 +35,12 @@ def leaving(member: Consumer) -> Iterator[Consumer]:
     try:
         yield member
     finally:
-        closing = threading.Thread(target=member.close, daemon=True)
-        closing.start()
-        closing.join(5)
+        with contextlib.suppress(TimeoutError):
+            aside(member.close).exception(5)
 
 
 class Topic(Workload):
-    failures = (KafkaException,)
+    failures = (KafkaException, TimeoutError)
 
     def __init__(self, cluster: Cluster, name: str) -> None:
         super().__init__(cluster, name)
@@ -161,7 +159,9 @@ class Transactions(Topic):
         producer.begin_transaction()
         for number in range(PARTITIONS):
             producer.produce(self.name, str(transaction), partition=number)
-        producer.send_offsets_to_transaction([following], consumer.consumer_group_metadata(), CALL_SECONDS)
+        # librdkafka ignores this call's timeout while it waits for a discarded coordinator (its issue 5511).
+        member = consumer.consumer_group_metadata()
+        aside(producer.send_offsets_to_transaction, [following], member, CALL_SECONDS).result(CALL_SECONDS)
         return transaction
 
     def read(self, crew: Crew) -> None:

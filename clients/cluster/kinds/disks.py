@@ -1,6 +1,9 @@
 """Disks that are full, slow, damaged, lost, or older than they should be."""
 
+import os
 import pathlib
+import random
+import re
 import signal
 import time
 
@@ -147,10 +150,17 @@ def files_with(directory: pathlib.Path, body: str) -> list[pathlib.Path]:
 
 
 def flip_bit(scene: Scene, files: list[pathlib.Path], body: str) -> None:
-    flipped = bytearray(body.encode())
-    flipped[scene.choose.randrange(len(flipped))] ^= 1 << scene.choose.randrange(8)
     for file in files:
-        file.write_bytes(file.read_bytes().replace(body.encode(), flipped))
+        for found in re.finditer(re.escape(body.encode()), file.read_bytes()):
+            flip(file, scene.choose.randrange(*found.span()), scene.choose)
+
+
+def flip(file: pathlib.Path, position: int, choose: random.Random) -> None:
+    """In place and durably. A file that was written anew would be empty after the next power cut."""
+    with open(file, "r+b") as opened:
+        [byte] = os.pread(opened.fileno(), 1, position)
+        os.pwrite(opened.fileno(), bytes([byte ^ 1 << choose.randrange(8)]), position)
+        os.fsync(opened)
 
 
 def backup_starts_beside_it(scene: Scene) -> None:

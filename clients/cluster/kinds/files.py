@@ -1,11 +1,12 @@
 """Each kind of file gets a flipped bit, loses its end, or is deleted. The node must heal without help."""
 
+import os
 import pathlib
 import random
 from collections.abc import Callable
 
 from checks import true
-from kinds.disks import marked_bodies
+from kinds.disks import files_with, flip, flip_bit, marked_bodies
 from nodes import Node
 from scene import Scene
 
@@ -21,14 +22,10 @@ KINDS = {
 OTHER = "other_file"
 
 
-def flip(file: pathlib.Path, position: int, choose: random.Random) -> None:
-    content = bytearray(file.read_bytes())
-    content[position] ^= 1 << choose.randrange(8)
-    file.write_bytes(content)
-
-
 def truncate(file: pathlib.Path, position: int, _: random.Random) -> None:
-    file.write_bytes(file.read_bytes()[:position])
+    with open(file, "r+b") as opened:
+        opened.truncate(position)
+        os.fsync(opened)
 
 
 def delete(file: pathlib.Path, _: int, __: random.Random) -> None:
@@ -109,11 +106,9 @@ def damaged_blocks_on_all_nodes(scene: Scene) -> None:
         for node in cluster.members:
             node.stop()
         for node, mark in zip(cluster.members, marks[::8], strict=True):
-            found = {file: file.read_bytes().find(mark.encode()) for file in files_of(node, "segment")}
-            true(max(found.values()) >= 0, "expected the message in a segment")
-            for file, position in found.items():
-                if position >= 0:
-                    flip(file, position, scene.choose)
+            segments = files_with(node.data / "segments", mark)
+            true(segments, "expected the message in a segment")
+            flip_bit(scene, segments, mark)
             node.start()
         cluster.await_members()
         scene.expect(queue, bodies, "messages of a queue that was damaged on every node")

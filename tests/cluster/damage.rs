@@ -133,10 +133,6 @@ fn encrypted_stream_is_repaired_when_one_file_is_missing_one_truncated_and_one_a
     vault.add_key();
     let mut cluster = Cluster::start_nodes(3, |_, options| vault.encrypting(options));
     cluster.fill_segments(&stream());
-    // Each run of a node has its own segment file, and a node without any does not start.
-    cluster.nodes[0].restart();
-    cluster.nodes[0].peer().declare(1, &Queue::durable("other"));
-    send(&cluster.nodes[0], "other", ["x"]);
     cluster.spoil(|number, node| {
         let path = largest_segment(node);
         let mut bytes = std::fs::read(&path).unwrap();

@@ -341,11 +341,13 @@ impl MessageStore {
             None => (0, None, Vec::new()),
         };
         let named = states.iter().flat_map(|state| &state.blocks).map(|block| block.location.file.0);
-        let next_id = named.max().map_or(0, |id| id.saturating_add(1));
-        presence.check(dir, next_id > 0)?;
+        let (first_named, last_named) = (named.clone().min(), named.max());
+        let next_id = last_named.map_or(0, |id| id.saturating_add(1));
+        let keeps_missing = groups.keeps_missing_blocks();
+        // One lost file is damage that other nodes repair, even if it was the only one.
+        presence.check(dir, if keeps_missing { first_named != last_named } else { next_id > 0 })?;
         let segments = Arc::new(SegmentStore::open(Arc::clone(&disk), dir, next_id, options.segment_bytes)?);
         states.iter().for_each(|state| groups.state(state));
-        let keeps_missing = groups.keeps_missing_blocks();
         let mut replay =
             Replay::new(&segments, options.replay_bytes, options.shared_bytes, states, keeps_missing);
         segments.delete_orphans()?;

@@ -46,12 +46,12 @@ impl Presence {
         if self.is_empty() { Ok(()) } else { Err(self.without(dir, "meta.redb")) }
     }
 
-    /// Checks that every part that is created before the existing ones still exists. `names_segments` is whether the
-    /// newest checkpoint names a segment file.
+    /// Checks that every part that is created before the existing ones still exists. `needs_segments` is whether
+    /// there must be a segment file.
     ///
     /// # Errors
     /// [`StorageError::Incomplete`] names the first part that is missing.
-    pub(crate) fn check(&self, dir: &Path, names_segments: bool) -> Result<(), StorageError> {
+    pub(crate) fn check(&self, dir: &Path, needs_segments: bool) -> Result<(), StorageError> {
         if self.log.files == 0 && (self.checkpoints > 0 || self.segments > 0) {
             return Err(self.without(dir, "the log in wal"));
         }
@@ -59,7 +59,7 @@ impl Presence {
         if self.checkpoints == 0 && self.log.used_files > 0 && !self.log.from_the_beginning {
             return Err(self.without(dir, "the checkpoint that the log goes on from"));
         }
-        if names_segments && self.segments == 0 {
+        if needs_segments && self.segments == 0 {
             return Err(self.without(dir, "everything in segments"));
         }
         Ok(())

@@ -13,7 +13,7 @@ from scene import Scene
 KINDS = {
     "log": ["wal/*.log"],
     "segment": ["segments/**/*.seg"],
-    "checkpoint": ["checkpoint-*[0-9]"],
+    "checkpoint": ["checkpoint-*"],
     "definitions": ["meta.redb"],
     "identity": ["NODE", "FORMAT"],
     "spare": ["*.spare"],

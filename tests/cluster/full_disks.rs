@@ -55,6 +55,7 @@ fn majority_on_disks_that_another_program_has_filled_restarts_delivers_and_purge
         node.kill();
         disk.fill();
         node.start_again();
+        assert!(node.data_dir().join("meta.spare").exists());
         disk.fill();
     }
     await_defect(&cluster.nodes[0], "node rabbit-3@test is low on disk");

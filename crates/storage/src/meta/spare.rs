@@ -24,6 +24,7 @@ use super::redb_store::directory_of;
 use super::{MetaOp, MetaTable};
 use crate::disk::real::private;
 use crate::fields::{crc_around, put, seal, u32_at, u64_at};
+use crate::reserve::write_small;
 
 /// The key of the entry in the table `system` that counts commits, as text. It tells which file is the newer one.
 pub(super) const COMMITS_KEY: &[u8] = b"commits";
@@ -138,7 +139,10 @@ impl Spare {
     pub(super) fn replace(&mut self, entries: &Entries) -> io::Result<()> {
         self.commits = commits_of(entries);
         let next = self.path.with_extension("spare.new");
-        match Open::create(&next, entries).and_then(|open| fs::rename(&next, &self.path).map(|()| open)) {
+        let create = || Open::create(&next, entries);
+        // The reserve only lends the space, which the present file gives back.
+        let created = if self.path.exists() { write_small(directory_of(&next), create) } else { create() };
+        match created.and_then(|open| fs::rename(&next, &self.path).map(|()| open)) {
             Ok(open) => {
                 self.open = Some(open);
                 self.dir.sync_all()

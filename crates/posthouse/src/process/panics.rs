@@ -6,6 +6,8 @@ use posthouse_model::lasting;
 
 /// Names the thread or task that a test wants to see panic; it has no use in production.
 const DOOMED: &str = "POSTHOUSE_PANIC_IN";
+/// How Tokio ends a wait whose runtime shuts down, such as an operator's call to another node during an orderly stop.
+const TIMER_ENDED: &str = "A Tokio 1.x context was found, but it is being shutdown.";
 
 static IS_EXITING: AtomicBool = AtomicBool::new(false);
 
@@ -17,8 +19,12 @@ pub(crate) fn make_fatal() {
     }
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
+        let is_exiting = IS_EXITING.load(Ordering::SeqCst);
+        if is_exiting && panic.payload_as_str() == Some(TIMER_ENDED) {
+            return;
+        }
         print(panic);
-        if let Some(name) = lasting::current().filter(|_| !IS_EXITING.load(Ordering::SeqCst)) {
+        if let Some(name) = lasting::current().filter(|_| !is_exiting) {
             tracing::error!(
                 problem = panic.payload_as_str(),
                 "the background thread or task '{name}' panicked; stopping immediately"

@@ -190,6 +190,7 @@ fn repair_from_spares(change: impl Fn(Options) -> Options, harms: &[Harm]) {
         assert_eq!((output.status.code(), said.matches("damage: ").count()), (Some(1), 4), "{output:?}");
         node.start_again();
         eventually(|| (node.log().matches("damage repaired").count() == 4).then_some(()));
+        assert!(node.ctl(&["scrub_status", "node", "repairs"]).contains(&format!("{}\t4\n", super::name(1))));
         publish(node, number..number + 1);
     }
     cluster.let_lead(1);

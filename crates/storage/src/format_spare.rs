@@ -28,7 +28,7 @@ pub(crate) fn find_damage(dir: &Path) -> Option<String> {
 /// Writes `FORMAT` again if it differs from its spare.
 pub(crate) fn restore(dir: &Path) -> io::Result<()> {
     let Some((damage, line)) = find_damage(dir).zip(read(dir)) else { return Ok(()) };
-    write(dir, "FORMAT", &line).inspect(|()| tracing::error!(damage, "damage repaired from the spare copy"))
+    write(dir, "FORMAT", &line).inspect(|()| crate::repairs::report(&damage))
 }
 
 /// Writes the spare unless it is intact. A node starts without it, too.

@@ -15,6 +15,7 @@ pub mod fuzzing;
 pub mod journal;
 pub mod keys;
 pub mod meta;
+pub mod repairs;
 pub mod reserve;
 pub mod reset;
 pub mod segment;

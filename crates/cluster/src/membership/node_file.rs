@@ -376,7 +376,7 @@ impl NodeFile {
         let dir = self.path.parent().unwrap_or(Path::new("."));
         posthouse_storage::reserve::write_small(dir, || node_copies::store(&self.path, &self.text()))
             .map_err(|problem| self.failed(problem))?;
-        damage.inspect(|damage| tracing::error!(%damage, "damage repaired from the spare copy"));
+        damage.inspect(|damage| posthouse_storage::repairs::report(damage));
         Ok(())
     }
 

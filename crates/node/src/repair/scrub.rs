@@ -77,6 +77,7 @@ pub fn start(broker: &Arc<Broker>, settings: ScrubSettings) -> io::Result<()> {
     let has_storage = broker.store().storage().is_some();
     let resting = if has_storage && settings.every.is_some() { "idle" } else { "off" };
     resting.clone_into(&mut broker.repairs.row.lock().state);
+    broker.repairs.row.lock().repairs += posthouse_storage::repairs::count();
     broker.serve_command(|broker, Scrub { begins }| {
         broker.repairs.is_pass_wanted.fetch_or(begins, Ordering::Relaxed);
         Ok(own_row(broker))

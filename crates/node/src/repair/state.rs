@@ -60,7 +60,7 @@ pub struct ScrubRow {
     pub last_pass_bytes: Option<u64>,
     /// The repairs while it ran.
     pub last_pass_repairs: Option<u64>,
-    /// Blocks and files of definitions that were repaired without a loss, however their damage was found.
+    /// Blocks and files that were repaired without a loss, however their damage was found.
     pub repairs: u64,
     /// Blocks that are damaged now.
     pub damaged_blocks: u64,

@@ -44,7 +44,7 @@ pub(crate) fn load_or_restore(disk: &dyn Disk, dir: &Path) -> Result<Loaded, Sto
     let Some(number) = newer_than(disk, dir, loaded.as_ref().ok()) else { return loaded };
     let (damage, path) = (loaded.err().unwrap_or_else(|| missing(dir, number)), dir.join(FILE));
     disk.rename(&path, &dir.join(file_name(number))).map_err(io("rename", &path))?;
-    tracing::error!(%damage, "damage repaired from the spare copy");
+    crate::repairs::report(&damage);
     load(disk, dir)
 }
 

@@ -122,7 +122,7 @@ impl Finding {
         match &self {
             Self::Equal | Self::SpareBehind => {}
             Self::SpareDamaged(damage) => tracing::error!(%damage, "damaged spare copy written again"),
-            Self::StoreDamaged(damage) => tracing::error!(%damage, "damage repaired from the spare copy"),
+            Self::StoreDamaged(damage) => crate::repairs::report(damage),
         }
         self.damage().map(|damage| damage.to_string())
     }

@@ -111,8 +111,8 @@ impl GroupRecovery for Replay {
     fn end(&mut self, report: &ReplayReport) {
         if report.torn.is_some() && self.has_peers() {
             tracing::warn!(
-                "the last write to the log is incomplete, as a power cut leaves it: if the disk has damaged it instead, \
-                 this node votes without messages that it has confirmed"
+                "the last write to the log is incomplete, as a power cut leaves it: if the disk has damaged it \
+                 instead, this node votes without messages that it has confirmed"
             );
         }
         self.remains.end(report);

@@ -121,9 +121,20 @@ impl Plan {
         for (image, entries) in entries.iter().enumerate() {
             entries.iter().try_for_each(|entry| planner.add_entry(image, *entry))?;
         }
+        planner.definitions.extend(common_checks(entries));
         planner.add_topology(entries)?;
         Ok(planner.finish())
     }
+}
+
+/// The marks of the checks that all nodes have made. During a rolling upgrade, the queues of some are still unchecked.
+fn common_checks(entries: &[Vec<DumpedEntry<'_>>]) -> Vec<MetaOp> {
+    let of_first = entries.iter().take(1).flatten();
+    of_first
+        .filter(|(table, key, _)| *table == MetaTable::System && key.ends_with(b"_checked"))
+        .filter(|mark| entries.iter().all(|of_image| of_image.contains(mark)))
+        .map(|&(table, key, value)| MetaOp::Put { table, key: key.to_vec(), value: value.to_vec() })
+        .collect()
 }
 
 /// The name that a queue has in a standalone broker.
@@ -226,7 +237,7 @@ impl Planner<'_> {
         } else if key == records::NEXT_QUEUE_ID {
             self.reserve(QueueId(records::read_next_queue_id(value)?));
         }
-        Ok(is_deletion(key) || key.ends_with(b"_checked"))
+        Ok(is_deletion(key))
     }
 
     /// Adds the durable exchanges, and the bindings whose ends stay.
@@ -352,5 +363,21 @@ pub(super) fn backlog_in(queue: Option<&QueueSetup>) -> BacklogChoice {
             let priorities = setup.settings().priorities();
             Box::new(move |_, record| priorities.backlog_of(priority(record.header())))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn check_that_one_node_has_not_made_is_left_to_the_restored_broker() {
+        let [old, new] = ["permissions_checked", "subscriptions_checked"]
+            .map(|key| (MetaTable::System, key.as_bytes(), &b""[..]));
+        let plan = Plan::of(&[], &[vec![old, new], vec![old]], None).unwrap();
+        let has = |mark: &[u8]| {
+            plan.definitions.iter().any(|op| matches!(op, MetaOp::Put { key, .. } if key == mark))
+        };
+        assert_eq!([has(old.1), has(new.1)], [true, false]);
     }
 }

@@ -72,6 +72,20 @@ fn prepared_part_outlasts_the_conversion_of_its_queue_and_a_crash() {
 }
 
 #[test]
+fn commit_in_one_log_is_refused_if_a_conversion_has_taken_its_target_away() {
+    let cluster = Cluster::start();
+    for queue in ["ping", "pong", "journal"] {
+        cluster.nodes[1].peer().declare(1, &Queue::durable(queue));
+    }
+    let mut peer = commit_up_to(&cluster, "commit.deciding", &[1]);
+    cluster.nodes[1].ctl(&["convert_queue", "pong", "--to", "quorum"]);
+    cluster.nodes[1].fail_at("commit.deciding", "off");
+    expect_method!(peer, 1, Method::ChannelClose { reply_code: 406, .. });
+    drop(peer);
+    cluster.has(&UNDONE);
+}
+
+#[test]
 fn decision_outlives_a_node_that_is_lost() {
     let mut cluster = classic();
     let mut peer = commit_up_to(&cluster, "commit.finishing", &[1]);

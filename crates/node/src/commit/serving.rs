@@ -1,5 +1,6 @@
 //! The steps of a commit on the leader of a place. Each blocks until its record is safe.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -239,7 +240,13 @@ impl<'a> Leader<'a> {
         let Admitted { mut messages, collected, capacity, removals } = self.admit(&part)?;
         drop(part);
         free_records(&mut messages);
+        let targets = self.targets_in_log(&messages);
+        let has_others = matches!(head, Head::Committed { others, .. } if !others.is_empty());
+        let is_divisible = has_others || !removals.is_empty() || targets.len() > 1;
         self.record(id, Some(Marker::Effect(id)), collected, |effects| {
+            if is_divisible && broker.passes_on_any(&targets) {
+                return Err(Halt::Answer(Answer::Refused));
+            }
             seize_all(broker, &removals, effects)?;
             remove_all(broker, removals, effects);
             Ok(book::write_head(head))
@@ -264,7 +271,11 @@ impl<'a> Leader<'a> {
         free_records(&mut messages);
         let mut claim = Claim::default();
         let marker = (is_committed && self.book.value(id).is_some()).then_some(Marker::Effect(id));
+        let targets = self.targets_in_log(&messages);
         self.record(id, marker, collected, |effects| {
+            if broker.passes_on_any(&targets) {
+                return Err(Halt::Answer(Answer::Later));
+            }
             claim = commits.take_claim(group, id);
             match is_committed {
                 true => remove_all(broker, std::mem::take(&mut claim.seized), effects),
@@ -291,6 +302,11 @@ impl<'a> Leader<'a> {
         self.record(id, Some(Marker::Effect(id)), collected, |_| Ok(note.to_vec()))?;
         self.entrance.note_buffered(&converted);
         self.until_safe()
+    }
+
+    /// The queues that messages are addressed to, if this place is the node's log. Only those can be converted.
+    fn targets_in_log(&self, messages: &[Messages]) -> BTreeSet<QueueId> {
+        messages.iter().filter(|_| self.group.is_none()).flat_map(|it| it.queues.iter().copied()).collect()
     }
 
     /// Deletes a note that is not there, to learn that no other leader has recorded one.

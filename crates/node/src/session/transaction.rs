@@ -292,13 +292,15 @@ impl<W> Committer<'_, W> {
             (self.publishing.get(self.client).publisher(), self.client.broker.services());
         // A copy cannot divide a commit that only adds.
         let is_divisible = settling.removals().next().is_some();
+        let (broker, targets) = (&self.client.broker, messages.queue_ids());
         publisher.enqueue_with(messages, None, is_divisible.then_some(Marker::Effect(LOCAL)), |effects, _| {
             // A client of another node may have had them before, and a conversion copies them.
             let is_lost = |(queue, ranges): (&Arc<QueueHandle>, &Ranges)| {
                 let state = queue.lock();
                 state.seized.has_any(ranges) || state.is_replaced()
             };
-            if settling.removals().any(is_lost) {
+            let could_tear = (is_divisible || targets.len() > 1) && broker.passes_on_any(&targets);
+            if could_tear || settling.removals().any(is_lost) {
                 return Err(CommitError::Refused);
             }
             for (queue, ranges) in settling.removals() {

@@ -22,7 +22,7 @@ use crate::broker::Broker;
 use crate::cluster::remote::{Moves, Outgoing};
 use crate::queue::handle::{Intake, QueueHandle, QueueState};
 use crate::queue::paging;
-use crate::queue::update::{Effects, update};
+use crate::queue::update::{Effects, update, update_in_log_order};
 use crate::session::waker::Inbox;
 use crate::workers::Stopping;
 
@@ -258,7 +258,8 @@ impl Filling {
             }
             is_empty
         };
-        update(broker.services(), &self.former, close) == Some(true)
+        // Not in the midst of a commit: see `Broker::passes_on_any`.
+        update_in_log_order(broker.services(), &self.former, close) == Some(true)
     }
 
     /// Reports that this node has moved its messages.

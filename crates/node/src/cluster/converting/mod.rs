@@ -13,7 +13,7 @@
 
 mod filling;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -111,6 +111,15 @@ impl Broker {
             let state = remainder.former.queue.lock();
             state.machine.ready() + state.machine.delayed() > 0
         })
+    }
+
+    /// Whether one of these queues is a remainder that passes messages on through a lane, which no record of this
+    /// node's log covers. That cannot change while the caller has the log's staging lock.
+    pub(crate) fn passes_on_any(&self, queues: &BTreeSet<QueueId>) -> bool {
+        let former = |id: &QueueId| Some(self.remainders.get()?.by_id.lock().get(id)?.former.queue.clone());
+        queues
+            .iter()
+            .any(|id| former(id).is_some_and(|it| it.id == *id && it.lock().has_intake(Intake::Closed)))
     }
 
     /// Returns where this node's publishers put messages for a queue, and the id under which these keep their order.

@@ -1,8 +1,9 @@
 //! The messages of a commit: they are collected first, and then enter all of their queues in one record, or none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use posthouse_model::ids::QueueId;
 use posthouse_model::message::chunk::Records;
 use posthouse_queue::admission::limits::Capacity;
 
@@ -55,6 +56,10 @@ impl Collected {
     /// Whether all queues take their messages without a lane.
     pub(crate) fn is_here(&self) -> bool {
         self.0.iter().flat_map(|slot| &slot.targets).all(|target| !target.is_led)
+    }
+
+    pub(crate) fn queue_ids(&self) -> BTreeSet<QueueId> {
+        self.0.iter().flat_map(|slot| &slot.targets).map(|target| target.queue.id).collect()
     }
 
     /// The values that deduplication exchanges have of them.

@@ -111,7 +111,7 @@ impl Outgoing for OutgoingSnapshot {
         {
             part.push(state);
         }
-        part.finish()
+        part.finish_compressed()
     }
 
     fn limit_to(&mut self, lacking: Bytes) -> io::Result<()> {

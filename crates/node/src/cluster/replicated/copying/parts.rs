@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! part:     version u8 (1) | piece x n |
+//!           or, for the states from protocol 10 on: 2 u8 | length u32 | such a part as a block of LZ4 |
 //! piece:    kind u8 | length u32 | content |
 //! state:    kind 1: what one priority of a queue has, or the notes of the group, as `encode_state` of
 //!           `posthouse-storage` has it. Its blocks are at file 0, offset 0. Their length is about the bytes of
@@ -24,11 +25,15 @@ use posthouse_storage::checkpoint::{self, QueueState};
 use posthouse_storage::segment::{Class, Location, SegmentId};
 
 const VERSION: u8 = 1;
+const COMPRESSED: u8 = 2;
 const STATE: u8 = 1;
 const MESSAGES: u8 = 2;
 
 /// Bytes of a piece before its content.
 const HEAD_BYTES: usize = 5;
+
+/// The most bytes that one byte of LZ4 can stand for.
+const EXPANSION_MAX: usize = 255;
 
 /// The state of one priority of a queue, whose blocks have the bytes of their messages in place of a location.
 pub(super) type CopiedState = durable::QueueState<u32>;
@@ -88,6 +93,20 @@ impl Part {
     pub(super) fn finish(self) -> Option<Vec<Bytes>> {
         (self.bytes > 0).then_some(self.pieces)
     }
+
+    /// Like [`Self::finish`]. A state lists every block, which for a large stream outweighs a short absence.
+    pub(super) fn finish_compressed(self) -> Option<Vec<Bytes>> {
+        let compressed = lz4_flex::block::compress_prepend_size(&self.finish()?.concat());
+        Some(vec![Bytes::from_static(&[COMPRESSED]), compressed.into()])
+    }
+}
+
+fn decompress(mut input: &[u8]) -> Option<Bytes> {
+    let length = input.try_get_u32_le().ok()? as usize;
+    if length > input.len().saturating_mul(EXPANSION_MAX) {
+        return None;
+    }
+    lz4_flex::block::decompress(input, length).ok().filter(|part| part.len() == length).map(Bytes::from)
 }
 
 /// Returns the placeholder location of a block sent to another node.
@@ -97,6 +116,9 @@ fn nowhere(len: u32, records: u32) -> Location {
 
 /// Reads the pieces of a part; `None` if it is malformed.
 pub(super) fn read(mut part: Bytes) -> Option<Vec<Piece>> {
+    if let [COMPRESSED, input @ ..] = &part[..] {
+        part = decompress(input)?;
+    }
     if part.try_get_u8().ok()? != VERSION {
         return None;
     }

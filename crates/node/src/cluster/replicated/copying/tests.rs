@@ -190,3 +190,14 @@ proptest! {
         let _ = arriving.take(bytes.into()).and_then(|()| arriving.compare(Reuse { own: true, interrupted: true }));
     }
 }
+
+#[test]
+fn state_with_many_blocks_takes_few_bytes_for_each() {
+    let (state, mut part) = (state(7, &[4; 10_000]), Part::new());
+    part.push(Piece::State(state.clone()));
+    let mut bytes = part.finish_compressed().unwrap().concat();
+    assert!(bytes.len() < 20 * 10_000, "{}", bytes.len());
+    assert_eq!(read(bytes.clone().into()), Some(vec![Piece::State(state)]));
+    bytes[1..5].fill(0xff);
+    assert_eq!(read(bytes.into()), None);
+}

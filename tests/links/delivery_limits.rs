@@ -220,6 +220,18 @@ fn limit_that_was_lifted_in_time_is_not_exceeded() {
 }
 
 #[test]
+fn cuts_under_a_limit_that_no_step_has_seen_are_reported() {
+    let it = Migration::start(2);
+    it.set_limit(-1);
+    assert!(!it.step("status", Broker::ctl).contains("were cut"));
+    it.set_limit(2);
+    assert_eq!(it.consume_with_cuts(3).message(1).text(), "body 001");
+    it.set_limit(-1);
+    let said = it.step("finish", Broker::ctl);
+    assert!(said.contains("were cut while no delivery limit was known"), "{said}");
+}
+
+#[test]
 fn kills_and_cuts_between_deliveries_add_up_and_an_orderly_stop_does_not() {
     let mut it = Migration::start(2);
     let restart = |it: &mut Migration, end: fn(&mut Broker)| {

@@ -91,8 +91,22 @@ impl Exposure {
         Some(format!("RabbitMQ may have dropped or dead-lettered messages of {queues}: {cause}."))
     }
 
-    /// Returns a line for the queues where that takes other failures too.
-    pub(super) fn touched(&self) -> Option<String> {
+    /// Returns lines for the other queues whose links were cut.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        self.touched().into_iter().chain(self.unseen()).collect()
+    }
+
+    /// Returns a line for the queues where a drop takes a limit that came and went between two steps.
+    fn unseen(&self) -> Option<String> {
+        let queues = self.named(|queue| queue.cuts > queue.lowest.map_or(0, |_| queue.exposed()))?;
+        Some(format!(
+            "The links of {queues} were cut while no delivery limit was known. That has cost no message, unless \
+             a change of RabbitMQ's policies has brought a limit back meanwhile."
+        ))
+    }
+
+    /// Returns a line for the queues where a drop takes other failures too.
+    fn touched(&self) -> Option<String> {
         let queues =
             self.named(|queue| queue.lowest.is_some_and(|limit| (1..=limit).contains(&queue.exposed())))?;
         Some(format!(

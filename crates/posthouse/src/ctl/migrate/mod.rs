@@ -210,7 +210,7 @@ impl Migration<'_> {
         lines.push(format!("Links: {}, of which {} do not run", links.len(), broken.len()));
         lines.extend(broken.into_iter().map(|row| format!("  {}", describe(row))));
         let exposure = self.note_exposure(&survey)?;
-        lines.extend(exposure.exceeded().into_iter().chain(exposure.touched()));
+        lines.extend(exposure.exceeded().into_iter().chain(exposure.warnings()));
         Ok(lines)
     }
 
@@ -249,7 +249,7 @@ impl Migration<'_> {
         let exposure = self.note_exposure(&survey)?;
         self.remove_links()?;
         lines.extend(survey.staying());
-        lines.extend(exposure.touched());
+        lines.extend(exposure.warnings());
         if let Some(exceeded) = exposure.exceeded() {
             lines
                 .insert(0, format!("the links are removed, but the migration may be incomplete. {exceeded}"));
@@ -275,9 +275,9 @@ impl Migration<'_> {
             .try_for_each(|(vhost, value)| self.set_phase(vhost, &value["uri"], Phase::Aborting))?;
         self.wait(|links| Ok(links.len() >= expected && are_idle(links)), QUIET_TIME)?;
         let unknown = "The delivery limits cannot be read, so cuts of the links may have cost messages.";
-        let (exceeded, touched) = match self.exposure_at_abort() {
-            Ok(exposure) => (exposure.exceeded(), exposure.touched()),
-            Err(_) => (Some(unknown.to_owned()), None),
+        let (exceeded, warnings) = match self.exposure_at_abort() {
+            Ok(exposure) => (exposure.exceeded(), exposure.warnings()),
+            Err(_) => (Some(unknown.to_owned()), Vec::new()),
         };
         self.remove_links()?;
         let checked = parameters.iter().try_for_each(|(vhost, _)| self.check_none_refused(vhost));
@@ -290,7 +290,7 @@ impl Migration<'_> {
         }
         checked?;
         let done = "The messages are back at RabbitMQ, and the links are removed. The definitions stay here.";
-        Ok(touched.into_iter().chain([done.to_owned()]).collect())
+        Ok(warnings.into_iter().chain([done.to_owned()]).collect())
     }
 
     fn check_none_refused(&self, vhost: &str) -> Result<(), CtlError> {

@@ -215,7 +215,7 @@ fn damage_is_a_defect_while_the_only_sound_copy_is_offline_and_outlasts_crashes(
         node.start_again();
     }
     cluster.scrub();
-    cluster.nodes[0].ctl(&["check_defects"]);
+    super::distrust::await_health(&cluster.nodes[0]);
     cluster.expect_on_all(&Consume::from("orders"), &all_twenty());
 }
 

@@ -98,7 +98,7 @@ fn start_together(nodes: &mut [Broker]) {
     thread::scope(|scope| nodes.iter_mut().for_each(|node| _ = scope.spawn(|| node.start_again())));
 }
 
-fn await_health(node: &Broker) {
+pub(super) fn await_health(node: &Broker) {
     eventually(|| (node.http().ask("GET", "health/checks/defects").0 == 200).then_some(()));
 }
 

@@ -54,6 +54,8 @@ fn health_checks_report_lost_and_endangered_quorum() {
     let (_, answer) = cluster.nodes[last].http().ask("GET", &format!("health/checks/{ELECTED}/pattern/ord"));
     assert_eq!(answer["queues"][0]["name"], "orders", "{answer}");
     await_status(&cluster.nodes[last], &format!("{ELECTED}/pattern/bills"), 200);
+    let refusal = cluster.nodes[last].ctl_refused(&["check_defects"]);
+    assert!(refusal.contains("no leader for 1 of the replicated queues"), "{refusal}");
 }
 
 #[test]

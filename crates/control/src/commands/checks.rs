@@ -67,7 +67,7 @@ pub(super) fn run(shared: &Shared, command: Command) -> Result<Value, Failure> {
         Command::CheckAlarms {} => refuse_alarms(&health::alarms(broker))?,
         Command::CheckLocalAlarms {} => refuse_alarms(&health::own_alarms(broker))?,
         Command::CheckDefects {} => {
-            if let Some(reason) = health::summary(health::defects(broker)) {
+            if let Some(reason) = health::diagnosis(broker) {
                 return Err(Failure::state(reason));
             }
         }

@@ -72,6 +72,16 @@ pub fn defects(broker: &Broker) -> Vec<Defect> {
     found
 }
 
+/// Says in one line what is wrong with this node, or keeps it from serving replicated queues. Unlike [`defects`], this
+/// may look at every queue.
+pub fn diagnosis(broker: &Broker) -> Option<String> {
+    let minority = broker.minority().map(|minority| minority.reason().to_owned());
+    let down = broker.queues_without_leader().len();
+    let down = (down > 0).then(|| format!("no leader for {down} of the replicated queues"));
+    let outages = minority.into_iter().chain(down).map(|reason| Defect { reason, is_unready: false });
+    summary(defects(broker).into_iter().chain(outages))
+}
+
 /// A node that is only low on disk stays ready, because its consumers are what frees space.
 fn disk_defects(broker: &Broker) -> impl Iterator<Item = Defect> {
     let own = broker.alarms().disk().then(|| {

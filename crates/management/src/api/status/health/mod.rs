@@ -107,7 +107,7 @@ fn in_service(call: &Call<'_>) -> Answer {
 }
 
 fn defects(call: &Call<'_>) -> Answer {
-    match health::summary(health::defects(call.broker())) {
+    match health::diagnosis(call.broker()) {
         Some(reason) => failed(&reason, json!({})),
         None => healthy(call),
     }

@@ -93,6 +93,7 @@ SLOW: list[Fault] = [
     homes.retired_with_scheduled_messages,
     *files.DAMAGED,
     files.damaged_blocks_on_all_nodes,
+    files.damaged_before_a_power_cut,
     unfit.filled_through_the_largest_disk,
     unfit.away_while_disks_are_small,
     unfit.starts_on_a_full_disk,
@@ -171,7 +172,7 @@ def choose_faults(cluster: Cluster, options: argparse.Namespace) -> None:
         if fault in STANDALONE or not options.standalone
     ]
     for kinds, is_possible, need in (
-        (POWER_CUTS, HAS_POWER_CUTS, "loop devices"),
+        ({*POWER_CUTS, files.damaged_before_a_power_cut}, HAS_POWER_CUTS, "loop devices"),
         (AT_FAIL_POINTS, cluster.members[0].has_fail_points(), "a build with --features fail-points"),
     ):
         if not is_possible and (left_out := [fault.__name__ for fault in faults if fault in kinds]):

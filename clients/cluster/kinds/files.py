@@ -3,12 +3,14 @@
 import os
 import pathlib
 import random
+import signal
 from collections.abc import Callable
 
 from checks import true
 from kinds.disks import files_with, flip, flip_bit, marked_bodies
-from nodes import Node
-from scene import Scene
+from kinds.network import restart_in_turn
+from nodes import Node, cut_power
+from scene import Scene, publish
 
 KINDS = {
     "log": ["wal/*.log"],
@@ -93,6 +95,34 @@ def damaged(kind: str) -> Callable[[Scene], str]:
 
 
 DAMAGED = [damaged(kind) for kind in [*KINDS, OTHER]]
+
+
+def damaged_before_a_power_cut(scene: Scene) -> None:
+    """With `cluster.sync_twice`. A node's last writes are zeroed, and a third node lacks them although it is online."""
+    cluster, bodies, settings = scene.cluster, marked_bodies(scene)[:1], scene.cluster.directory / "twice.toml"
+    settings.write_text("[cluster]\nsync_twice = true\n")
+    restart_in_turn(scene, "--config", str(settings))
+    with scene.queue() as queue:
+        sound = cluster.leader(queue)
+        scene.node, behind = scene.choose.sample(cluster.others(sound), 2)
+        channel = sound.connect(patient=True).channel()
+        channel.confirm_delivery()
+        behind.send(signal.SIGSTOP)
+        publish(channel, queue, bodies)
+        cut_power(*cluster.members)
+        logs = files_with(scene.node.data / "wal", bodies[0])
+        true(logs, "expected the message in the log")
+        for log in logs:
+            contents = log.read_bytes()
+            truncate(log, contents.index(bodies[0].encode()), scene.choose)
+            truncate(log, len(contents), scene.choose)
+        scene.node.losses += 1
+        scene.node.start()
+        behind.start()
+        scene.wait(15)
+        sound.start()
+        await_healing(scene)
+        scene.expect_in_replica(queue, bodies, "the last message before a power cut")
 
 
 def damaged_blocks_on_all_nodes(scene: Scene) -> None:

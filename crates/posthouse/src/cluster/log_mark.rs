@@ -16,9 +16,12 @@ const INTERVAL: Duration = Duration::from_millis(200);
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts syncing, for as long as the cluster's threads run.
-pub(super) fn start(broker: &Broker, members: &Arc<MembershipManager>) {
+pub(super) fn start(broker: &Broker, members: &Arc<MembershipManager>, is_always_exact: bool) {
     if let Some(wal) = broker.wal() {
-        follow_members(members);
+        match is_always_exact {
+            true => wal.set_exact_mark(true),
+            false => follow_members(members),
+        }
         members.runtime.spawn(lasting::task("log-mark", keep_synced(Arc::downgrade(wal))));
     }
 }

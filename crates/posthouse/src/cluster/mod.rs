@@ -243,7 +243,7 @@ impl Prepared {
         definitions.adopt_members(broker);
         let node = Node { threads, peers, group, definitions, members, arrivals: Arc::default() };
         condition::exchange(&node.members);
-        log_mark::start(broker, &node.members);
+        log_mark::start(broker, &node.members, self.settings.sync_twice);
         node.catch_up();
         broker.finish_deletions();
         if self.settings.pause_minority {

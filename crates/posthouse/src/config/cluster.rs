@@ -34,6 +34,8 @@ pub(crate) struct Cluster {
     pub(crate) buffer_limit: u64,
     /// Whether a node serves clients only while a majority vouches for its definitions.
     pub(crate) pause_minority: bool,
+    /// Whether the log's mark is synced before each confirm even while all nodes are online.
+    pub(crate) sync_twice: bool,
     /// The cluster grows to so many replication groups.
     pub(crate) groups: u16,
     /// Replicas of each replication group; `None` for one on every node.
@@ -54,6 +56,7 @@ impl Default for Cluster {
             catch_up_rate: 0,
             buffer_limit: 1 << 30,
             pause_minority: false,
+            sync_twice: false,
             groups: FIRST_GROUPS.get(),
             replicas: None,
             zone: None,

@@ -191,6 +191,7 @@ const GENERAL: &[Field] = &[
         |v| v.to_string()
     ),
     field!(cluster.pause_minority, "refuse clients in a minority", |g| word(g, FLAG), |v| v.to_string()),
+    field!(cluster.sync_twice, "notice damage to the last write", |g| word(g, FLAG), |v| v.to_string()),
     field!(cluster.buffer_limit, "buffer for each offline queue", |g| g.size(0..=1 << 40), |v| size(*v)),
     field!(
         cluster.catch_up_rate,

@@ -8,7 +8,6 @@ from collections.abc import Callable
 
 from checks import true
 from kinds.disks import files_with, flip, flip_bit, marked_bodies
-from kinds.network import restart_in_turn
 from nodes import Node, cut_power
 from scene import Scene, publish
 
@@ -98,10 +97,8 @@ DAMAGED = [damaged(kind) for kind in [*KINDS, OTHER]]
 
 
 def damaged_before_a_power_cut(scene: Scene) -> None:
-    """With `cluster.sync_twice`. A node's last writes are zeroed, and a third node lacks them although it is online."""
-    cluster, bodies, settings = scene.cluster, marked_bodies(scene)[:1], scene.cluster.directory / "twice.toml"
-    settings.write_text("[cluster]\nsync_twice = true\n")
-    restart_in_turn(scene, "--config", str(settings))
+    """A node's last writes are zeroed, and a third node lacks them although it is online."""
+    cluster, bodies = scene.cluster, marked_bodies(scene)[:1]
     with scene.queue() as queue:
         sound = cluster.leader(queue)
         scene.node, behind = scene.choose.sample(cluster.others(sound), 2)

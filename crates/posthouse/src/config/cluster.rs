@@ -56,7 +56,7 @@ impl Default for Cluster {
             catch_up_rate: 0,
             buffer_limit: 1 << 30,
             pause_minority: false,
-            sync_twice: false,
+            sync_twice: true,
             groups: FIRST_GROUPS.get(),
             replicas: None,
             zone: None,

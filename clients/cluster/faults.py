@@ -59,18 +59,11 @@ QUICK: list[Fault] = [
     disks.disk_full,
     disks.loses_its_data,
     disks.killed_while_copying,
+    files.damaged_before_a_power_cut,
     members.drained,
     homes.killed_for_long,
     homes.cut_off_with_subscribers,
     homes.lost_with_buffered_messages,
-]
-# What a run without options chooses from.
-SAMPLE: list[Fault] = [
-    processes.killed,
-    processes.killed_with_another,
-    processes.power_cut,
-    network.cut_from_one,
-    homes.killed_for_long,
 ]
 AT_FAIL_POINTS: list[Fault] = [*points.INTERRUPTED, points.replaced_during_a_commit, copies.point_in_promotion]
 SLOW: list[Fault] = [
@@ -93,7 +86,6 @@ SLOW: list[Fault] = [
     homes.retired_with_scheduled_messages,
     *files.DAMAGED,
     files.damaged_blocks_on_all_nodes,
-    files.damaged_before_a_power_cut,
     unfit.filled_through_the_largest_disk,
     unfit.away_while_disks_are_small,
     unfit.starts_on_a_full_disk,
@@ -109,9 +101,9 @@ COMBINABLE = {processes.killed, processes.killed_with_another, processes.paused,
 COMBINABLE |= {disks.loses_its_data, disks.away_for_longer_than_the_log, *files.DAMAGED, *points.INTERRUPTED}
 # One round in so many combines faults, unless the run is a sample or names its faults.
 ROUNDS_PER_COMBINATION = 6
-SAMPLE_ROUNDS = 8
+SAMPLE_ROUNDS = 5
 # The sample runs beside other programs. Unlimited publishers may then outrun a consumer, which each round waits for.
-SAMPLE_PACE = 6
+SAMPLE_PACE = 3
 ROUNDS_PER_AUDIT = 5
 # After which a client that waits for an answer is taken to wait for ever.
 ROUND_SECONDS = 600
@@ -167,7 +159,7 @@ def choose_faults(cluster: Cluster, options: argparse.Namespace) -> None:
     """Adds `faults` to the options: the kinds that are wanted, and possible here."""
     faults = [
         fault
-        for fault in (SAMPLE if options.is_sample else QUICK + SLOW)
+        for fault in (QUICK if options.is_sample else QUICK + SLOW)
         if fault.__name__ in (options.only or [fault.__name__]) and fault.__name__ not in options.without
         if fault in STANDALONE or not options.standalone
     ]

@@ -5,12 +5,25 @@ declare -A groups
 
 trap 'for group in "${groups[@]}"; do kill -- "-$group" 2>/dev/null; done; rm -r "$outputs"' EXIT
 
-# step COMMAND...: runs it and says how long it took.
+# step COMMAND...: runs it and says how long it took, or how to repeat it.
 step() {
-    local began=$SECONDS
+    local began=$SECONDS code=0 name
     echo "== $*"
-    "$@"
+    "$@" || code=$?
     echo "== took $((SECONDS - began)) s"
+    [ $code != 0 ] || return 0
+    printf '== failed with exit code %s. To run this step alone:\n   ' $code
+    for name in $(compgen -e); do
+        case $name in
+            POSTHOUSE_LONG | POSTHOUSE_EARLIER | POSTHOUSE_REPLICATION_GROUPS | POSTHOUSE_TEST_* | RUST_TEST_THREADS | \
+                RUSTDOCFLAGS | CARGO_TARGET_DIR | CARGO_INCREMENTAL | CARGO_PROFILE_*)
+                printf ' %s=%q' "$name" "${!name}"
+                ;;
+        esac
+    done
+    printf ' %q' "$@"
+    echo
+    return $code
 }
 
 # beside NAME COMMAND...: begins a step that gets what the others leave of the processors. `join` shows its output.
@@ -34,6 +47,5 @@ join() {
     unset "groups[$1]"
     echo "== $1, waited for $((SECONDS - began)) s"
     cat "$outputs/$1"
-    [ $code = 0 ] || echo "== $1 failed with exit code $code"
     return $code
 }

@@ -159,7 +159,7 @@ def pika(program: str) -> list[str]:
 @functools.cache
 def java() -> list[str]:
     """The command that runs the program with the Java client, which is compiled first."""
-    compiled.install_java()
+    install.debian_packages(compiled.java_packages())
     classes = compiled.TARGET / "java-benches"
     path = ":".join(map(str, [classes, *compiled.JARS]))
     install.command(["javac", "-Xlint:all,-path", "-Werror", "-cp", path, "-d", classes, PROGRAMS / "ConfirmEach.java"])

@@ -7,7 +7,7 @@ import os
 import pathlib
 import shutil
 
-from install import CLIENTS, ROOT, command, debian_packages, unless_stamped
+from install import CLIENTS, ROOT, command, unless_stamped
 
 TARGET = ROOT / "target/clients"
 JARS = [pathlib.Path("/usr/share/java", name) for name in ("amqp-client.jar", "slf4j-api.jar", "slf4j-nop.jar")]
@@ -24,23 +24,20 @@ def java(main_class: str, class_path: str = CLASS_PATH) -> list[str]:
     return ["java", "-XX:TieredStopAtLevel=1", "-cp", class_path, main_class]
 
 
-def install_java() -> None:
+def java_packages() -> dict[str, str]:
     packages = {"javac": "default-jdk-headless"}
     if not all(jar.exists() for jar in JARS):
         packages["RabbitMQ's library for Java"] = "librabbitmq-client-java"
-    debian_packages(packages)
+    return packages
 
 
 def build_java() -> None:
-    install_java()
     sources = sorted((CLIENTS / "java").glob("*.java"))
     shutil.rmtree(TARGET / "java", ignore_errors=True)
     command(["javac", "-Xlint:all,-path", "-Werror", "-cp", CLASS_PATH, "-d", TARGET / "java", *sources])
 
 
 def build_jms() -> None:
-    install_java()
-    debian_packages({"mvn": "maven"})
     project = CLIENTS / "jms/pom.xml"
 
     def fetch() -> None:
@@ -52,11 +49,14 @@ def build_jms() -> None:
     command(["javac", "-Xlint:all,-path", "-Werror", "-cp", JMS_CLASS_PATH, "-d", TARGET / "jms", *sources])
 
 
-def build_go() -> None:
+def go_packages() -> dict[str, str]:
     packages = {"go": "golang-go"}
     if not (GO_PATH / "src/github.com/rabbitmq/amqp091-go").exists():
         packages["RabbitMQ's library for Go"] = "golang-github-rabbitmq-amqp091-go-dev"
-    debian_packages(packages)
+    return packages
+
+
+def build_go() -> None:
     # Without modules, Go takes the library from Debian's directory and downloads nothing.
     settings = {"GO111MODULE": "off", "GOPATH": str(GO_PATH), "GOCACHE": str(TARGET / "go-cache"), "CGO_ENABLED": "0"}
     source = CLIENTS / "go/client.go"

@@ -1,4 +1,4 @@
-"""A real PostgreSQL on a free port. As a program, it installs the server and PgBouncer."""
+"""A real PostgreSQL on a free port."""
 
 import contextlib
 import os
@@ -21,8 +21,12 @@ def program(name: str) -> str:
     return str(max(pathlib.Path("/usr/lib/postgresql").glob(f"*/bin/{name}"), default=name))
 
 
+def packages() -> dict[str, str]:
+    return {program("initdb"): "postgresql", "pgbouncer": "pgbouncer"}
+
+
 def install_packages() -> None:
-    install.debian_packages({program("initdb"): "postgresql", "pgbouncer": "pgbouncer"})
+    install.debian_packages(packages())
 
 
 def psql(url: str) -> list[str]:
@@ -56,10 +60,3 @@ def server() -> Iterator[str]:
                 yield f"postgres://shop@127.0.0.1:{port}/shop"
             finally:
                 process.send_signal(signal.SIGQUIT)
-
-
-if __name__ == "__main__":
-    try:
-        install_packages()
-    except install.Problem as problem:
-        raise SystemExit(problem) from None

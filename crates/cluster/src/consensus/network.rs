@@ -42,7 +42,8 @@ const COPY_TIME: Duration = Duration::from_secs(600);
 
 /// The links of one group.
 pub(crate) struct Network<D> {
-    peers: Peers,
+    /// `None` on a standalone node. With a type of its own for that, openraft would be compiled once more.
+    peers: Option<Peers>,
     group: u16,
     pace: Pace,
     state: PhantomData<fn() -> D>,
@@ -50,7 +51,12 @@ pub(crate) struct Network<D> {
 
 impl<D> Network<D> {
     pub(crate) fn new(peers: Peers, group: u16) -> Self {
-        Self { peers, group, pace: Pace::default(), state: PhantomData }
+        Self { peers: Some(peers), ..Self::alone(group) }
+    }
+
+    /// The network of a standalone node, which reaches nobody.
+    pub(crate) fn alone(group: u16) -> Self {
+        Self { peers: None, group, pace: Pace::default(), state: PhantomData }
     }
 
     /// Limits the rate of snapshots.
@@ -84,7 +90,7 @@ impl<D: StateCopy> RaftNetworkFactory<Types> for Network<D> {
 
 /// The client for one replica.
 pub(crate) struct Route<D> {
-    peers: Peers,
+    peers: Option<Peers>,
     group: u16,
     to: u64,
     /// The connection used for entries. Votes use the control connection.
@@ -106,6 +112,10 @@ fn bytes_of(request: &AppendEntriesRequest<Types>) -> usize {
 }
 
 impl<D> Route<D> {
+    fn peers(&self) -> io::Result<&Peers> {
+        self.peers.as_ref().ok_or_else(|| io::Error::other("this node is alone in its replication groups"))
+    }
+
     /// Sends the request immediately; the returned future waits for the response.
     fn ask<Q: Message, A: Message>(
         &self,
@@ -114,8 +124,8 @@ impl<D> Route<D> {
         patience: Duration,
     ) -> impl Future<Output = Result<A, Unreachable<Types>>> + Send + use<Q, A, D> {
         let (group, to) = (self.group, self.to);
-        let asked = question.encode_parts().map(|(body, rest)| {
-            self.peers.ask(to, purpose, Frame { kind, group, body, rest, ..Frame::default() })
+        let asked = question.encode_parts().and_then(|(body, rest)| {
+            Ok(self.peers()?.ask(to, purpose, Frame { kind, group, body, rest, ..Frame::default() }))
         });
         async move {
             let answer = timeout(patience, asked.map_err(unreachable)?).await.map_err(unreachable)?;
@@ -211,7 +221,8 @@ impl<D: StateCopy> RaftNetworkV2<Types> for Route<D> {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let Self { peers, group, to, .. } = &*self;
+        let Self { group, to, .. } = &*self;
+        let peers = self.peers().map_err(unreachable)?;
         let term = u32::try_from(vote.leader_id.term).map_err(unreachable)?;
         let (last, pace) = (snapshot.meta.last_log_id.map_or(0, |id| id.index), self.pace.clone());
         let way = copies::Route { peers: peers.clone(), group: *group, to: *to, term, last, pace };

@@ -3,7 +3,6 @@
 //!
 //! openraft runs on a thread of its own, so that busy sessions delay no election.
 
-mod alone;
 mod damage;
 mod extents;
 mod healing;

@@ -16,7 +16,6 @@ use tokio::sync::Notify;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::time::{sleep, timeout};
 
-use super::alone::Alone;
 use super::lag::Gauge;
 use super::leadership::Balancer;
 use super::machine::Machine;
@@ -250,7 +249,8 @@ async fn start_raft(
     let timing = members.as_ref().map(|members| members.timing.clone()).unwrap_or_default();
     let config = config(&timing).map_err(ReplicasError::of(group))?;
     let Some(Members { peers, .. }) = members else {
-        return Raft::new(ALONE, config, Alone, store, machine).await.map_err(ReplicasError::of(group));
+        let network = Network::<QueuesCopy>::alone(group);
+        return Raft::new(ALONE, config, network, store, machine).await.map_err(ReplicasError::of(group));
     };
     let fence = Fence(logs.fence(group));
     let has_reached_fence = logs.log(group)?.with(|log| log.last()) >= fence.0;

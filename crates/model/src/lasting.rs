@@ -5,8 +5,9 @@
 //! one. A connection or a request is not marked: its client notices the end.
 
 use std::cell::Cell;
-use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::OnceLock;
+use std::task::{Context, Poll};
 
 thread_local! {
     static CURRENT: Cell<Option<&'static str>> = const { Cell::new(None) };
@@ -23,12 +24,24 @@ pub fn work<T>(name: &'static str, work: impl FnOnce() -> T) -> impl FnOnce() ->
 }
 
 /// Marks a task. The tasks that it spawns are not marked.
-pub fn task<F: Future>(name: &'static str, task: F) -> impl Future<Output = F::Output> {
-    let mut task = Box::pin(task);
-    poll_fn(move |context| {
-        let _mark = Mark::new(name);
-        task.as_mut().poll(context)
-    })
+pub fn task<T>(name: &'static str, task: impl Future<Output = T> + Send + 'static) -> Task<T> {
+    Task { name, body: Box::pin(task) }
+}
+
+/// A marked task. Its type does not depend on its body, so the runtime's code for a task is not compiled for each.
+#[must_use]
+pub struct Task<T> {
+    name: &'static str,
+    body: Pin<Box<dyn Future<Output = T> + Send>>,
+}
+
+impl<T> Future for Task<T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        let _mark = Mark::new(self.name);
+        self.body.as_mut().poll(context)
+    }
 }
 
 /// Returns the name of the marked work or task that this thread is running.
@@ -62,22 +75,24 @@ impl Drop for Mark {
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
     use std::pin::pin;
-    use std::task::{Context, Poll, Waker};
+    use std::sync::mpsc;
+    use std::task::Waker;
 
     use super::*;
 
     #[test]
     fn task_is_marked_in_each_poll_and_its_thread_is_not_in_between() {
-        let seen = Cell::new(None);
-        let look = poll_fn(|_| {
-            seen.set(current());
+        let (report, seen) = mpsc::channel();
+        let look = poll_fn(move |_| {
+            report.send(current()).unwrap();
             Poll::<()>::Pending
         });
         let mut marked = pin!(task("listener", look));
         for _ in 0..2 {
             assert!(marked.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-            assert_eq!((seen.take(), current()), (Some("listener"), None));
+            assert_eq!((seen.try_recv().unwrap(), current()), (Some("listener"), None));
         }
     }
 

@@ -1,6 +1,7 @@
 //! The one HTTP client. It keeps connections for later requests, follows no redirect and uses no proxy.
 
 use std::error::Error;
+use std::pin::Pin;
 use std::time::Duration;
 
 use base64::Engine;
@@ -70,7 +71,16 @@ impl HttpClient {
     ///
     /// # Errors
     /// There is no complete answer within the limits.
-    pub async fn send(
+    pub fn send(
+        &self,
+        request: Request<Bytes>,
+        limits: Limits,
+    ) -> Pin<Box<dyn Future<Output = Result<Response<Bytes>, HttpError>> + Send + '_>> {
+        // Boxed, so that hyper's client is compiled in this crate and not in each of its users.
+        Box::pin(self.exchange(request, limits))
+    }
+
+    async fn exchange(
         &self,
         mut request: Request<Bytes>,
         limits: Limits,
@@ -90,7 +100,7 @@ impl HttpClient {
                 Err(error) => Err(HttpError::Lost(cause(&*error))),
             }
         };
-        timeout(limits.time, Box::pin(exchange)).await.unwrap_or(Err(HttpError::TimedOut(limits.time)))
+        timeout(limits.time, exchange).await.unwrap_or(Err(HttpError::TimedOut(limits.time)))
     }
 
     /// Like [`Self::send`], for a request that does no harm twice. It is sent again if its connection fails, because

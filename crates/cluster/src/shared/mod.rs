@@ -184,12 +184,14 @@ impl Shared {
     ///
     /// # Errors
     /// When the log has stopped.
-    pub async fn found(&self, nodes: BTreeSet<u64>) -> Result<(), SharedError> {
-        let failed = |problem: &dyn std::fmt::Display| SharedError::Start(problem.to_string());
-        if self.raft().is_initialized().await.map_err(|error| failed(&error))? {
-            return Ok(());
-        }
-        self.raft().initialize(nodes).await.map_err(|error| failed(&error))
+    pub fn found(&self, nodes: BTreeSet<u64>) -> BoxFuture<'_, Result<(), SharedError>> {
+        Box::pin(async move {
+            let failed = |problem: &dyn std::fmt::Display| SharedError::Start(problem.to_string());
+            if self.raft().is_initialized().await.map_err(|error| failed(&error))? {
+                return Ok(());
+            }
+            self.raft().initialize(nodes).await.map_err(|error| failed(&error))
+        })
     }
 
     /// Proposes a change. Each has the next [`Origin::number`], from 1 on.
@@ -235,23 +237,25 @@ impl Shared {
     }
 
     /// Stops this node's replica, first transferring leadership if it leads.
-    pub async fn stop(&self) {
-        // It has no clients any more, so other nodes need not wait for it.
-        self.note_adopted(u64::MAX);
-        let (raft, Supervisor { options, changing, is_stopping, .. }) = (self.raft(), &*self.supervisor);
-        is_stopping.store(true, Ordering::Release);
-        let own = Some(*raft.node_id());
-        let ready = ready_replicas(&raft, &options.timing).unwrap_or_default();
-        let other = raft.voter_ids().find(|node| Some(*node) != own && ready.contains(node));
-        // Otherwise the other nodes hold a normal election.
-        if let Some(other) = other
-            && changing.transfer(&raft, other).await
-        {
-            let mut metrics = raft.metrics();
-            let given = metrics.wait_until(|metrics| metrics.current_leader != own);
-            let _ = timeout(TRANSFER_TIME, given).await.map(drop);
-        }
-        let _ = raft.shutdown().await;
+    pub fn stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            // It has no clients any more, so other nodes need not wait for it.
+            self.note_adopted(u64::MAX);
+            let (raft, Supervisor { options, changing, is_stopping, .. }) = (self.raft(), &*self.supervisor);
+            is_stopping.store(true, Ordering::Release);
+            let own = Some(*raft.node_id());
+            let ready = ready_replicas(&raft, &options.timing).unwrap_or_default();
+            let other = raft.voter_ids().find(|node| Some(*node) != own && ready.contains(node));
+            // Otherwise the other nodes hold a normal election.
+            if let Some(other) = other
+                && changing.transfer(&raft, other).await
+            {
+                let mut metrics = raft.metrics();
+                let given = metrics.wait_until(|metrics| metrics.current_leader != own);
+                let _ = timeout(TRANSFER_TIME, given).await.map(drop);
+            }
+            let _ = raft.shutdown().await;
+        })
     }
 }
 

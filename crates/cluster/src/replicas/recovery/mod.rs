@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use futures_util::future::BoxFuture;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
@@ -65,13 +66,15 @@ impl Replicas {
     ///
     /// # Errors
     /// That is not so.
-    pub async fn check_lost(
-        &self,
-        remaining: &BTreeSet<u64>,
-        lost: &BTreeSet<u64>,
-    ) -> Result<(), RecoveryError> {
-        let Some(members) = &self.context.members else { return Ok(()) };
-        Survivors::new(&self.slots, members).inspect_all(remaining, lost).await.map(drop)
+    pub fn check_lost<'a>(
+        &'a self,
+        remaining: &'a BTreeSet<u64>,
+        lost: &'a BTreeSet<u64>,
+    ) -> BoxFuture<'a, Result<(), RecoveryError>> {
+        Box::pin(async move {
+            let Some(members) = &self.context.members else { return Ok(()) };
+            Survivors::new(&self.slots, members).inspect_all(remaining, lost).await.map(drop)
+        })
     }
 
     /// Recovers the groups that have no majority among the remaining nodes, after the cluster has removed the lost
@@ -79,43 +82,45 @@ impl Replicas {
     ///
     /// # Errors
     /// Not all of them have; some may be recovered.
-    pub async fn recover(
-        &self,
-        remaining: &BTreeSet<u64>,
-        lost: &BTreeSet<u64>,
-    ) -> Result<Vec<RecoveredGroup>, RecoveryError> {
-        let Some(members) = &self.context.members else { return Ok(Vec::new()) };
-        let (survivors, begun) = (Survivors::new(&self.slots, members), Instant::now());
-        let (mut needs, mut recovered) = (BTreeMap::new(), BTreeMap::new());
-        loop {
-            let nodes = survivors.inspect_all(remaining, lost).await?;
-            let are_refused = nodes.values().all(|node| node.refuses_lost);
-            for group in self.slots.groups() {
-                let replicas: BTreeMap<_, _> =
-                    nodes.iter().filter_map(|(id, node)| Some((*id, node.groups.get(&group)?))).collect();
-                let need = if are_refused { need_of(&replicas) } else { Need::Time };
-                // Twice the same, so that no election was under way.
-                if needs.insert(group, need) == Some(need)
-                    && let Need::Survivor(node) = need
-                    && !recovered.contains_key(&group)
-                {
-                    let term = next_era(replicas.values().map(|replica| replica.term).fold(0, u32::max));
-                    let body = Bytes::copy_from_slice(&term.to_le_bytes());
-                    survivors.ask(node, Frame { kind: RECOVER, group, body, ..Frame::default() }).await?;
-                    let last_index =
-                        replicas.get(&node).and_then(|replica| replica.last).map(|last| last.index);
-                    recovered.insert(group, RecoveredGroup { group, node, last_index });
+    pub fn recover<'a>(
+        &'a self,
+        remaining: &'a BTreeSet<u64>,
+        lost: &'a BTreeSet<u64>,
+    ) -> BoxFuture<'a, Result<Vec<RecoveredGroup>, RecoveryError>> {
+        Box::pin(async move {
+            let Some(members) = &self.context.members else { return Ok(Vec::new()) };
+            let (survivors, begun) = (Survivors::new(&self.slots, members), Instant::now());
+            let (mut needs, mut recovered) = (BTreeMap::new(), BTreeMap::new());
+            loop {
+                let nodes = survivors.inspect_all(remaining, lost).await?;
+                let are_refused = nodes.values().all(|node| node.refuses_lost);
+                for group in self.slots.groups() {
+                    let replicas: BTreeMap<_, _> =
+                        nodes.iter().filter_map(|(id, node)| Some((*id, node.groups.get(&group)?))).collect();
+                    let need = if are_refused { need_of(&replicas) } else { Need::Time };
+                    // Twice the same, so that no election was under way.
+                    if needs.insert(group, need) == Some(need)
+                        && let Need::Survivor(node) = need
+                        && !recovered.contains_key(&group)
+                    {
+                        let term = next_era(replicas.values().map(|replica| replica.term).fold(0, u32::max));
+                        let body = Bytes::copy_from_slice(&term.to_le_bytes());
+                        survivors.ask(node, Frame { kind: RECOVER, group, body, ..Frame::default() }).await?;
+                        let last_index =
+                            replicas.get(&node).and_then(|replica| replica.last).map(|last| last.index);
+                        recovered.insert(group, RecoveredGroup { group, node, last_index });
+                    }
                 }
+                needs.retain(|_, need| *need != Need::Nothing);
+                if needs.is_empty() {
+                    return Ok(recovered.into_values().collect());
+                }
+                if begun.elapsed() > RECOVERY_TIME {
+                    return Err(RecoveryError::Leaderless(needs.into_keys().collect()));
+                }
+                sleep(2 * members.timing.election.end).await;
             }
-            needs.retain(|_, need| *need != Need::Nothing);
-            if needs.is_empty() {
-                return Ok(recovered.into_values().collect());
-            }
-            if begun.elapsed() > RECOVERY_TIME {
-                return Err(RecoveryError::Leaderless(needs.into_keys().collect()));
-            }
-            sleep(2 * members.timing.election.end).await;
-        }
+        })
     }
 }
 

@@ -1,5 +1,5 @@
 //! How the log, the segments and the checkpoints access files: [`Disk`] and [`DiskFile`], with a real
-//! ([`real::RealDisk`]) and a simulated ([`sim::SimDisk`]) implementation.
+//! ([`real::RealDisk`]) and a simulated (`sim::SimDisk`, for tests) implementation.
 //!
 //! Positional reads and writes only, no memory mapping: a full or failing disk must cause an [`io::Error`], never a
 //! signal. Errors carry no path; the caller knows it and adds it, with the offset.
@@ -7,6 +7,7 @@
 mod in_memory;
 pub mod real;
 mod reopening;
+#[cfg(any(test, feature = "testing"))]
 pub mod sim;
 mod with_keys;
 

@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::time::SystemTime;
 
+use posthouse_model::support::sort::ColdSort;
+
 use crate::clock::Clock;
 use crate::event::{Event, LOGIN, Outcome};
 
@@ -67,7 +69,7 @@ impl Backlog {
     pub(crate) fn take(&mut self) -> Vec<(Event, Tally)> {
         self.refused_logins = 0;
         let mut events: Vec<_> = std::mem::take(&mut self.events).into_iter().collect();
-        events.sort_unstable_by_key(|(_, tally)| tally.order);
+        events.cold_sort_by_key(|(_, tally)| tally.order);
         events
     }
 }

@@ -56,7 +56,7 @@ fn entries<'a>(
     let entry = |(name, value): (&str, &Value)| {
         (name.to_owned(), recorded(name, value).unwrap_or_else(|| NOT_RECORDED.into()))
     };
-    let mut entries: Map<_, _> = given.by_ref().take(ENTRIES_MAX).map(entry).collect();
+    let mut entries = json::object_of(given.by_ref().take(ENTRIES_MAX).map(entry));
     if let more @ 1.. = given.count() {
         entries.insert("...".to_owned(), more.into());
     }

@@ -6,6 +6,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use posthouse_model::support::sort::ColdSort;
 use tracing::{error, warn};
 
 use crate::keys::{PublicKey, SigningKey};
@@ -35,7 +36,7 @@ pub(crate) fn list(dir: &Path) -> io::Result<Vec<LogFile>> {
         let path = entry?.path();
         files.extend(number(&path).map(|first| LogFile { first, path }));
     }
-    files.sort_unstable_by_key(|file| file.first);
+    files.cold_sort_by_key(|file| file.first);
     Ok(files)
 }
 

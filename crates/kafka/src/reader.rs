@@ -142,7 +142,12 @@ impl<'a> Reader<'a> {
             return Err(WireError::Truncated { needed: count, left: self.rest.len() });
         }
         self.elements_left = self.elements_left.checked_sub(count).ok_or(WireError::TooManyElements)?;
-        (0..count).map(|_| read(self)).collect::<Result<_, _>>().map(Some)
+        // `collect` would compile several adapters for each caller.
+        let mut all = Vec::new();
+        for _ in 0..count {
+            all.push(read(self)?);
+        }
+        Ok(Some(all))
     }
 
     /// An array of structures. The tagged fields that end each are skipped.

@@ -25,6 +25,7 @@ mod tests;
 
 use std::sync::Arc;
 
+use posthouse_model::support::sort::ColdSort;
 use rustls::CipherSuite;
 #[cfg(feature = "aws-lc")]
 pub(crate) use rustls::crypto::aws_lc_rs as library;
@@ -44,7 +45,7 @@ fn provider() -> Arc<CryptoProvider> {
     if encrypts_faster_with_ring() {
         provider.cipher_suites = ring::DEFAULT_CIPHER_SUITES.to_vec();
     }
-    provider.cipher_suites.sort_by_key(|suite| {
+    provider.cipher_suites.cold_sort_by_key(|suite| {
         !matches!(
             suite.suite(),
             CipherSuite::TLS13_AES_128_GCM_SHA256

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use posthouse_model::support::sort::ColdSort;
 use posthouse_model::sync::Mutex;
 use tokio::time::timeout;
 use tracing::warn;
@@ -264,7 +265,7 @@ fn next(own: &Identity, expects: usize, others: Vec<(Identity, Situation)>) -> S
             None => fresh.push(identity),
         }
     }
-    fresh.sort_by_key(|identity| identity.node);
+    fresh.cold_sort_by_key(|identity| identity.node);
     let names = |nodes: &[Identity]| nodes.iter().map(|node| &*node.name).collect::<Vec<_>>().join(", ");
     if fresh.len() > expects {
         return Step::Wait(format!(
@@ -289,7 +290,7 @@ fn next(own: &Identity, expects: usize, others: Vec<(Identity, Situation)>) -> S
 
 fn found(mut nodes: Vec<Identity>) -> std::io::Result<Cluster> {
     // Operators expect the numbers in the order of the names.
-    nodes.sort_by(|a, b| a.name.cmp(&b.name));
+    nodes.cold_sort_by(|a, b| a.name.cmp(&b.name));
     let member = |(number, Identity { node, name, .. })| Member { number, id: node, name, address: None };
     let id = random_cluster_id()?;
     Ok(Cluster { id, members: (1..).zip(nodes).map(member).collect(), former: Vec::new(), is_as_made: true })

@@ -4,6 +4,8 @@
 //! 2. The nodes have equally many replicas.
 //! 3. Replicas stay where they are, because each move copies a group's queues.
 
+use posthouse_model::support::sort::ColdSort;
+
 #[cfg(test)]
 mod tests;
 
@@ -53,7 +55,7 @@ impl Placement {
         let leaders = choose_leaders(&draft.groups);
         let with_leader_first = |(group, nodes): (u16, BTreeSet<u64>)| {
             let mut nodes = Vec::from_iter(nodes);
-            nodes.sort_by_key(|node| leaders.get(&group) != Some(node));
+            nodes.cold_sort_by_key(|node| leaders.get(&group) != Some(node));
             (group, nodes)
         };
         let groups = draft.groups.into_iter().map(with_leader_first).collect();

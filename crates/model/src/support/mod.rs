@@ -1,4 +1,5 @@
-//! Small containers and the locks that all crates use.
+//! Small containers and a sort that all crates use.
 
 pub mod rare;
 pub mod recent;
+pub mod sort;

@@ -1,7 +1,7 @@
 //! Limits of JSON that clients send. A tree of values takes up to 90 times the bytes of its text, so the text is
 //! measured first. Large documents are read one entry at a time.
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 /// Levels of objects and lists. The parser's own limit is 128, and stored values get a few more levels.
 pub const DEPTH_MAX: usize = 100;
@@ -82,6 +82,15 @@ fn after_string(mut text: &[u8]) -> Option<&[u8]> {
         }
         text = text.get(at + 2..)?;
     }
+}
+
+/// Builds an object; of fields with one name, the last stays. `collect` would compile a sort for each caller.
+pub fn object_of(fields: impl IntoIterator<Item = (String, Value)>) -> Map<String, Value> {
+    let mut object = Map::new();
+    for (name, value) in fields {
+        object.insert(name, value);
+    }
+    object
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::io::Read;
 use std::path::Path;
 
+use posthouse_model::support::sort::ColdSort;
 use posthouse_model::text::files;
 use posthouse_model::text::nearest::nearest;
 use toml::Spanned;
@@ -113,7 +114,7 @@ pub(super) fn from_env(env: impl Iterator<Item = (OsString, OsString)>) -> Resul
         found.push(One { field, value: Given::One(value), origin });
     }
     // The order of the environment is arbitrary; which of two wrong variables is named should not be.
-    found.sort_by_key(|one| one.field);
+    found.cold_sort_by_key(|one| one.field);
     Ok(found)
 }
 

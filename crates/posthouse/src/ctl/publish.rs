@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 
 use posthouse_model::text::files::UTF_8_MARK;
+use posthouse_model::text::json::object_of;
 use posthouse_node::definitions::MAX_BYTES;
 use serde_json::{Map, Value, json};
 
@@ -89,8 +90,8 @@ pub(super) fn arguments(request: &Request) -> Result<Arguments, CtlError> {
 /// Returns the properties, of which some have options of their own.
 fn properties(request: &Request) -> Result<Map<String, Value>, CtlError> {
     let pairs = |name: &str| request.args.get(name).and_then(Value::as_object).cloned().unwrap_or_default();
-    let mut properties: Map<String, Value> =
-        pairs("property").into_iter().map(|(name, value)| (name.replace('-', "_"), value)).collect();
+    let mut properties =
+        object_of(pairs("property").into_iter().map(|(name, value)| (name.replace('-', "_"), value)));
     let delivery_mode =
         match (request.args.contains_key("persistent"), request.args.contains_key("transient")) {
             (true, true) => {
@@ -105,8 +106,7 @@ fn properties(request: &Request) -> Result<Map<String, Value>, CtlError> {
         let text = value.as_str().unwrap_or_default();
         serde_json::from_str(text).unwrap_or(value)
     };
-    let headers: Map<String, Value> =
-        pairs("header").into_iter().map(|(name, value)| (name, json_or_text(value))).collect();
+    let headers = object_of(pairs("header").into_iter().map(|(name, value)| (name, json_or_text(value))));
     let own = [
         ("delivery_mode", delivery_mode.map(Value::from)),
         ("content_type", request.args.get("content_type").cloned()),

@@ -1,6 +1,7 @@
 //! Tables: a tab between columns and no other white space, for scripts; padded with spaces on a terminal.
 
-use serde_json::{Map, Value};
+use posthouse_model::text::json::object_of;
+use serde_json::Value;
 
 use crate::output::one_line::escaped;
 
@@ -14,7 +15,7 @@ fn in_column<'a>(row: &'a Value, column: &str) -> &'a Value {
 pub(crate) fn selected(columns: &[String], rows: &Value) -> Value {
     let select = |row: &Value| {
         let fields = columns.iter().map(|column| (column.clone(), in_column(row, column).clone()));
-        Value::Object(fields.collect::<Map<_, _>>())
+        Value::Object(object_of(fields))
     };
     rows.as_array().into_iter().flatten().map(select).collect()
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use posthouse_model::message::props::Properties;
 use posthouse_model::text::files::UTF_8_MARK;
+use posthouse_model::text::json::object_of;
 use posthouse_node::admin::messages::properties::read_properties;
 use serde_json::{Map, Value};
 
@@ -149,11 +150,11 @@ impl PubArgs {
     fn fields(&self) -> Map<String, Value> {
         let named =
             self.property.iter().map(|(name, value)| (name.replace('-', "_"), Value::from(value.as_str())));
-        let mut fields: Map<String, Value> = named.collect();
+        let mut fields = object_of(named);
         fields.entry("delivery_mode").or_insert(Value::from(2));
         if !self.header.is_empty() {
             let headers = self.header.iter().map(|(name, value)| (name.clone(), Value::from(value.as_str())));
-            fields.insert("headers".to_owned(), Value::Object(headers.collect()));
+            fields.insert("headers".to_owned(), Value::Object(object_of(headers)));
         }
         fields
     }

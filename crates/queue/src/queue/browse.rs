@@ -3,6 +3,7 @@
 use posthouse_model::ids::{Seq, backlog_of};
 use posthouse_model::message::chunk::Received;
 use posthouse_model::queue_record::delays::DelayRange;
+use posthouse_model::support::sort::ColdSort;
 
 use crate::backlog::Backlog;
 use crate::chunks::{Held, PageState};
@@ -234,7 +235,7 @@ impl<L: Copy> Backlog<L> {
             next = last + 1 - held.first_seq;
         }
         if self.delays.is_some() || self.timed.is_some() {
-            ready.sort_unstable_by_key(|run| run.first);
+            ready.cold_sort_by_key(|run| run.first);
         }
         ready
     }

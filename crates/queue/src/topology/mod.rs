@@ -31,6 +31,7 @@ use posthouse_model::exchange::arguments::{ExchangeArguments, WindowLimits};
 use posthouse_model::field::FieldTable;
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
+use posthouse_model::support::sort::ColdSort;
 
 use crate::dense_map::DenseMap;
 
@@ -333,7 +334,7 @@ impl Topology {
     /// Returns all exchanges by name.
     pub fn exchanges(&self) -> Vec<&ExchangeRecord> {
         let mut records: Vec<_> = self.exchanges.iter().flatten().map(|exchange| &exchange.record).collect();
-        records.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+        records.cold_sort_by(|a, b| a.name.cmp(&b.name));
         records
     }
 

@@ -46,6 +46,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use posthouse_model::ids::Lsn;
+use posthouse_model::support::sort::ColdSort;
 use posthouse_queue::durable;
 
 use crate::corrupt::{bad_crc, corrupt, io, read_exact};
@@ -132,7 +133,7 @@ pub fn decode_state(bytes: &[u8]) -> Option<QueueState> {
 /// without one, settled messages would return, and those that are no longer in the log would be lost.
 pub fn load(disk: &dyn Disk, dir: &Path) -> Result<Loaded, StorageError> {
     let mut numbers = list(disk, dir)?;
-    numbers.sort_unstable_by(|a, b| b.cmp(a));
+    numbers.cold_sort_by(|a, b| b.cmp(a));
     let mut loaded = Loaded { next_number: numbers.first().map_or(0, |n| n + 1), ..Loaded::default() };
     for number in numbers {
         let path = dir.join(file_name(number));

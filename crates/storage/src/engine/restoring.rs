@@ -15,6 +15,7 @@ use posthouse_model::ids::{Lsn, QueueId, Seq, backlog_of, first_of_backlog};
 use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::message::record::Record;
 use posthouse_model::queue_record::{Payload, QueueRecord};
+use posthouse_model::support::sort::ColdSort;
 use posthouse_queue::durable::Source;
 
 use super::amending::{Amendments, CopiedNotes, push};
@@ -160,7 +161,7 @@ impl Drop for Restoring {
         let entries = fs::read_dir(self.dir.path()).into_iter().flatten().flatten();
         let mut paths: Vec<PathBuf> =
             entries.map(|entry| entry.path()).filter(|it| !it.ends_with("lost+found")).collect();
-        paths.sort_by_key(|path| path.ends_with("FORMAT"));
+        paths.cold_sort_by_key(|path| path.ends_with("FORMAT"));
         // After a failure `FORMAT` stays, and says what has happened.
         let _ = paths.iter().try_for_each(|path| fs::remove_file(path).or_else(|_| fs::remove_dir_all(path)));
         self.dir.abandon();

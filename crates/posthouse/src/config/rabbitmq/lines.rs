@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use posthouse_model::support::sort::ColdSort;
+
 use super::Variables;
 use crate::config::conf_files;
 use crate::config::error::{ConfigError, Origin};
@@ -75,7 +77,7 @@ impl Entries {
         let is_below =
             |entry: &&Entry| entry.key.strip_prefix(prefix).is_some_and(|rest| rest.starts_with('.'));
         let mut found: Vec<_> = self.all().filter(is_below).collect();
-        found.sort_by_key(|entry| entry.key.len());
+        found.cold_sort_by_key(|entry| entry.key.len());
         found
     }
 }

@@ -1,7 +1,8 @@
 //! The audit log.
 
 use posthouse_audit::search::{COUNT_DEFAULT, COUNT_MAX};
-use serde_json::{Map, Value};
+use posthouse_model::text::json::object_of;
+use serde_json::Value;
 
 use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest, text};
 use crate::ctl::client::{self, CtlError, Target};
@@ -55,8 +56,7 @@ pub(super) const COMMANDS: &[Command] = &[Command {
 fn list(request: &Request, broker: &Target) -> Result<Value, CtlError> {
     // `--vhost` and `--node` mean something else to every command.
     let field = |option: &str| option.trim_start_matches("in_").trim_start_matches("of_").to_owned();
-    let mut query: Map<_, _> =
-        request.args.iter().map(|(option, value)| (field(option), value.clone())).collect();
+    let mut query = object_of(request.args.iter().map(|(option, value)| (field(option), value.clone())));
     let wanted = match query.get("count") {
         None => COUNT_DEFAULT,
         Some(count) => {

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use posthouse_model::support::sort::ColdSort;
+
 use super::{Line, lines};
 use crate::config::conf_files;
 
@@ -19,7 +21,7 @@ impl Conf {
             };
             let mut files = conf_files::list(Path::new(directory))
                 .map_err(|error| format!("{}: {directory}: {error}", line.place))?;
-            files.sort_by_key(|file| file.as_os_str().to_ascii_lowercase());
+            files.cold_sort_by_key(|file| file.as_os_str().to_ascii_lowercase());
             for file in files {
                 all.extend(lines(&file)?);
             }

@@ -1,6 +1,7 @@
 //! Verifies the blocks of a standby, which nothing else reads before a promotion.
 
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::support::sort::ColdSort;
 use posthouse_queue::durable::Source;
 use tracing::error;
 
@@ -40,7 +41,7 @@ impl Mirror {
     pub fn begin_scrub(&mut self) -> Result<Unverified> {
         self.checkpoint()?;
         let mut blocks: Vec<_> = self.queues.replay.queues().values().flat_map(blocks_of).collect();
-        blocks.sort_unstable_by_key(|(.., location)| std::cmp::Reverse((location.file, location.offset)));
+        blocks.cold_sort_by_key(|(.., location)| std::cmp::Reverse((location.file, location.offset)));
         Ok(Unverified { blocks, file: None })
     }
 

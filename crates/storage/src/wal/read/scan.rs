@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use posthouse_model::ids::Lsn;
+use posthouse_model::support::sort::ColdSort;
 
 use crate::corrupt::find_key;
 use crate::disk::{Access, Disk, DiskFile};
@@ -71,7 +72,7 @@ impl Survey {
                 LogFile { path, header, bytes, created_as: 0, file }.kept_after(survey.sources.len());
             survey.sources.push(Source { log_file, first, untouched });
         }
-        survey.sources.sort_by_key(|source| source.log_file.header.number);
+        survey.sources.cold_sort_by_key(|source| source.log_file.header.number);
         Ok(survey)
     }
 

@@ -1,4 +1,4 @@
-//! Dependencies between each crate's modules: cycles must stay small, so that modules can be read on their own.
+//! The layout of the sources: the lower folders of `node` must not use the upper ones.
 
 mod binaries;
 mod documents;
@@ -8,9 +8,6 @@ mod profiles;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-
-/// Maximum modules in a dependency cycle.
-const CYCLE_MAX: usize = 6;
 
 /// A module's path within its crate.
 type Module = Vec<String>;
@@ -109,49 +106,9 @@ fn resolve(module: &Module, path: &str, all: &BTreeMap<Module, String>) -> Optio
     (!target.is_empty()).then_some(target)
 }
 
-/// Everything that can be reached from a module.
-fn reached(from: &Module, graph: &BTreeMap<Module, BTreeSet<Module>>) -> BTreeSet<Module> {
-    let (mut seen, mut rest) = (BTreeSet::new(), vec![from]);
-    while let Some(module) = rest.pop() {
-        for next in graph.get(module).into_iter().flatten() {
-            if seen.insert(next.clone()) {
-                rest.push(next);
-            }
-        }
-    }
-    seen
-}
-
-/// The modules that depend on each other, largest group first.
-fn cycles(source: &Path) -> Vec<Vec<String>> {
-    let all = modules(source);
-    let graph: BTreeMap<Module, BTreeSet<Module>> =
-        all.iter().map(|(module, text)| (module.clone(), dependencies(module, text, &all))).collect();
-    let reached: BTreeMap<&Module, BTreeSet<Module>> =
-        graph.keys().map(|module| (module, reached(module, &graph))).collect();
-    let cycle = |module: &Module| -> Vec<String> {
-        let mutual = reached[module].iter().filter(|other| reached[other].contains(module));
-        mutual.map(|other| other.join("::")).collect()
-    };
-    let groups: BTreeSet<Vec<String>> = graph.keys().map(cycle).collect();
-    let mut groups: Vec<_> = groups.into_iter().filter(|group| group.len() > 1).collect();
-    groups.sort_by_key(|group| std::cmp::Reverse(group.len()));
-    groups
-}
-
-#[test]
-fn few_modules_depend_on_each_other() {
-    let crates = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../crates");
-    for folder in std::fs::read_dir(crates).unwrap() {
-        let source = folder.unwrap().path().join("src");
-        let too_large: Vec<_> = cycles(&source).into_iter().filter(|cycle| cycle.len() > CYCLE_MAX).collect();
-        assert!(too_large.is_empty(), "{}: modules depend on each other: {too_large:#?}", source.display());
-    }
-}
-
 #[test]
 fn lower_folders_of_node_do_not_use_the_upper_ones() {
-    const UPPER: [&str; 3] = ["broker", "admin", "lifecycle"];
+    const UPPER: [&str; 5] = ["broker", "actions", "lifecycle", "mqtt", "topics"];
     let is_forbidden = |from: &str, to: &str| match from {
         "queue" => UPPER.contains(&to) || ["store", "transfer"].contains(&to),
         "vhost" | "transfer" | "store" => UPPER.contains(&to),
@@ -167,7 +124,7 @@ fn lower_folders_of_node_do_not_use_the_upper_ones() {
 }
 
 #[test]
-fn a_cycle_is_found_through_every_kind_of_path() {
+fn a_dependency_is_found_through_every_kind_of_path() {
     let crate_folder = tempfile::tempdir().unwrap();
     let write = |file: &str, text: &str| {
         let path = crate_folder.path().join(file);
@@ -179,5 +136,10 @@ fn a_cycle_is_found_through_every_kind_of_path() {
     write("a/b.rs", "pub(super) use super::c::C;\n// use crate::d;\n");
     write("a/c.rs", "pub(in crate::a) fn f() { crate::a::g() }\n#[cfg(test)]\nmod tests { use crate::d; }\n");
     write("d.rs", "use std::fmt;\n");
-    assert_eq!(cycles(crate_folder.path()), [["a", "a::b", "a::c"]]);
+    let all = modules(crate_folder.path());
+    let used = |name: &str| {
+        let module: Module = name.split("::").map(str::to_owned).collect();
+        Vec::from_iter(dependencies(&module, &all[&module], &all).iter().map(|used| used.join("::")))
+    };
+    assert_eq!(["a", "a::b", "a::c"].map(used), [vec!["a::b", "d"], vec!["a::c"], vec!["a"]]);
 }

@@ -37,8 +37,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use posthouse_admin::backup::Backups;
 use posthouse_model::lasting;
-use posthouse_node::backup::Backups;
 use posthouse_node::broker::Broker;
 use posthouse_node::definitions::MAX_BYTES;
 use posthouse_node::lifecycle::encryption::Encryption;

@@ -7,8 +7,9 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use posthouse_model::sync::Mutex;
-use posthouse_node::admin::relay::Command;
 use posthouse_node::broker::Broker;
+use posthouse_node::cluster::all_nodes::probing::probe;
+use posthouse_node::cluster::requests::relay::Command;
 use posthouse_node::random::Random;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -107,7 +108,7 @@ impl<'a> Relay<'a> {
     ) -> Result<Outcome, Failure> {
         let (line, payload) = (String::from_utf8_lossy(line).into_owned(), STANDARD.encode(payload));
         if !self.held.contains_key(&node) {
-            self.broker.probe(&node).await.map_err(|error| error.on(&node))?;
+            probe(self.broker, &node).await.map_err(|error| error.on(&node))?;
         }
         let run = Run { line, payload, held: self.held.remove(&node), operator: operator.clone() };
         let ran = self.broker.call(&node, &run);

@@ -4,6 +4,7 @@
 
 use futures_util::FutureExt;
 use posthouse::fuzzing as program;
+use posthouse_admin::fuzzing as admin;
 use posthouse_auth::fuzzing as auth;
 use posthouse_cluster::fuzzing as cluster;
 use posthouse_control::fuzzing as control;
@@ -32,8 +33,8 @@ pub(crate) fn clients(input: &[u8]) {
         b'I' => posthouse_identity::fuzzing::answer(input),
         b'i' => as_text(input, management::target),
         b'j' => as_text(input, management::headers),
-        b'k' => as_text(input, node::identifiers),
-        b'l' => as_text(input, node::filter),
+        b'k' => as_text(input, admin::identifiers),
+        b'l' => as_text(input, admin::filter),
         b'm' => as_text(input, server::mqtt_topic),
         b'n' => server::mqtt_properties(input),
         b'o' => control::command(input),
@@ -77,8 +78,8 @@ pub(crate) fn links(input: &[u8]) {
 pub(crate) fn files(input: &[u8]) {
     let [parser, input @ ..] = input else { return };
     match parser {
-        b'a' => node::definitions(input),
-        b'b' => node::message_line(input),
+        b'a' => admin::definitions(input),
+        b'b' => admin::message_line(input),
         b'c' => as_text(input, program::toml),
         b'd' => program::setting(input),
         b'e' => as_text(input, program::rabbitmq_files),

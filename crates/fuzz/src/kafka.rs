@@ -9,9 +9,9 @@ use posthouse_kafka::groups::{Groups, consumer};
 use posthouse_kafka::transactions::Transactions;
 use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::message::props::HeaderView;
-use posthouse_node::admin::topics::{self, Checked};
 use posthouse_node::broker::Broker;
 use posthouse_node::test_broker;
+use posthouse_node::topics::{self, Checked};
 use posthouse_server::kafka::{Kafka, KafkaSettings};
 use tokio::runtime::{Builder, Runtime};
 

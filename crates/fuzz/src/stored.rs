@@ -30,6 +30,6 @@ pub(crate) fn records(input: &[u8]) {
         black_box(group.records().count());
     }
     black_box(posthouse_storage::meta::read_dump(input));
-    black_box(posthouse_node::backup::feeds::protocol::decode(input));
+    black_box(posthouse_admin::backup::feeds::protocol::decode(input));
     posthouse_storage::fuzzing::key_file(input);
 }

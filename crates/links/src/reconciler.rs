@@ -7,7 +7,7 @@ use std::time::Duration;
 use posthouse_model::lasting;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
-use posthouse_node::admin;
+use posthouse_node::actions::{self, parameters};
 use posthouse_node::broker::Broker;
 use posthouse_node::clock::now_ms;
 use posthouse_node::links::Switch;
@@ -274,8 +274,8 @@ async fn run(setup: Setup, predecessor: Option<JoinHandle<()>>, stop: oneshot::R
         return;
     }
     let clear = move || {
-        let clear = || admin::clear_parameter(&broker, &vhost, &component, &name);
-        match admin::change(&broker, &Name::truncated(OPERATOR), clear) {
+        let clear = || parameters::clear_parameter(&broker, &vhost, &component, &name);
+        match actions::change(&broker, &Name::truncated(OPERATOR), clear) {
             Ok(()) => info!(vhost, name, "shovel is done, and was deleted"),
             Err(problem) => warn!(vhost, name, %problem, "shovel is done, but was not deleted"),
         }

@@ -6,14 +6,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+use posthouse_admin::AdminError;
+use posthouse_admin::messages::take::Lease;
 use posthouse_auth::providers::Backend;
 use posthouse_model::name::Name;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_model::sync::{Mutex, MutexGuard};
-use posthouse_node::admin::AdminError;
-use posthouse_node::admin::messages::take::Lease;
-use posthouse_node::admin::relay::Command;
 use posthouse_node::broker::Broker;
+use posthouse_node::cluster::requests::relay::Command;
 use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_node::session::survey::{LeaseHolder, Leased, Wanted};
 use posthouse_queue::removal::removed::Reason;

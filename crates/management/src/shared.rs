@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use posthouse_node::backup::Backups;
+use posthouse_admin::backup::Backups;
 use posthouse_node::broker::Broker;
 use posthouse_node::clock;
 use posthouse_node::monitoring::tally::LogRateLimiter;

@@ -5,12 +5,8 @@ use std::hint::black_box;
 use bytes::Bytes;
 use posthouse_model::fuzzing::rewritten;
 use posthouse_model::message::chunk::Chunk;
-use posthouse_model::message::props::HeaderView;
 use posthouse_storage::meta::MetaOp;
 
-use crate::admin::messages::filter::MessageFilter;
-use crate::admin::messages::lines::{self, Message};
-use crate::admin::messages::scheduled;
 pub use crate::cluster::exchanges::commands::fuzz as exchange_contents;
 use crate::cluster::protocol_8;
 pub use crate::cluster::remote::remote_consumers::fuzz as consumer_terms;
@@ -18,43 +14,17 @@ pub use crate::cluster::replicated::bounds::notes::fuzz as bound_note;
 pub use crate::cluster::replicated::copying::parts::fuzz as copied_part;
 use crate::cluster::requests::format::{self, Request};
 pub use crate::cluster::shared::fuzzing::{operations, system_record};
-pub use crate::definitions::fuzz as definitions;
 use crate::definitions::records;
 use crate::links;
 use crate::monitoring::spans;
 use crate::publish::route_bytes;
 use crate::vhost::recent_history::Publication;
 
-/// Reads a `traceparent`, and the identifier of a scheduled message.
-pub fn identifiers(text: &str) {
+/// Reads a `traceparent`.
+pub fn traceparent(text: &str) {
     if let Some((trace, span)) = spans::parse(text) {
         assert_eq!(text[3..52], format!("{trace:032x}-{span:016x}"));
     }
-    black_box(scheduled::parse_id(text).is_ok());
-}
-
-/// Reads a filter, and tries it on the message in the second line.
-pub fn filter(text: &str) {
-    let (filter, line) = text.split_once('\n').unwrap_or((text, ""));
-    if let (Ok(filter), Ok(message)) = (MessageFilter::parse(filter), lines::read(line.as_bytes())) {
-        black_box(stored(&message).records().any(|record| filter.matches(&record)));
-    }
-}
-
-/// Reads a line of messages. Each has a valid header, and is the same after an export and an import.
-pub fn message_line(input: &[u8]) {
-    for mut message in lines::split(input).filter_map(|line| lines::read(line).ok()) {
-        assert!(HeaderView::parse(&message.header).is_ok_and(|header| header.check_headers().is_ok()));
-        let mut line = Vec::new();
-        stored(&message).records().for_each(|record| lines::write(&record, &mut line));
-        message.routing_key.get_or_insert_default();
-        assert_eq!(lines::read(&line), Ok(message));
-    }
-}
-
-fn stored(Message { exchange, routing_key, header, body }: &Message) -> std::sync::Arc<Chunk> {
-    let route = &route_bytes(exchange, routing_key.as_deref().unwrap_or_default());
-    Publication { route, is_persistent: false, header, body }.to_kept()
 }
 
 /// Reads a stored definition of any kind. The first line is its key, and the rest its value.
@@ -121,4 +91,10 @@ pub fn link_parameter(text: &str) {
     for component in links::COMPONENTS.into_iter().chain([links::UPSTREAM_SET]) {
         black_box(links::check(component, &value).is_ok());
     }
+}
+
+/// Returns a message as the broker stores it.
+pub fn stored(exchange: &str, routing_key: &str, header: &[u8], body: &[u8]) -> std::sync::Arc<Chunk> {
+    let route = &route_bytes(exchange, routing_key);
+    Publication { route, is_persistent: false, header, body }.to_kept()
 }

@@ -3,12 +3,11 @@
 //! It serves clients of any protocol. Messages have their properties as an AMQP 0-9-1 content header, whatever protocol
 //! they came by ([`posthouse_model::message::props`]).
 
-pub mod admin;
-pub mod backup;
+pub mod actions;
 pub mod broker;
 pub mod clock;
 pub mod cluster;
-mod commit;
+pub mod commit;
 pub mod database;
 pub mod definitions;
 #[cfg(feature = "fuzzing")]
@@ -18,6 +17,7 @@ pub mod links;
 pub mod log;
 pub mod memory;
 pub mod monitoring;
+pub mod mqtt;
 pub mod publish;
 pub mod queue;
 pub mod random;
@@ -27,6 +27,7 @@ pub mod store;
 mod striped;
 #[cfg(any(test, feature = "testing"))]
 pub mod test_broker;
+pub mod topics;
 pub mod transfer;
 pub mod vhost;
-mod workers;
+pub mod workers;

@@ -82,7 +82,7 @@ impl Store {
     }
 
     /// The data directory; none when everything is in memory only.
-    pub(crate) fn storage(&self) -> Option<&Storage> {
+    pub fn storage(&self) -> Option<&Storage> {
         self.storage.as_deref()
     }
 

@@ -17,7 +17,7 @@ pub fn broker() -> Arc<Broker> {
 }
 
 /// Options with this memory budget, and a watermark of twice that. A fatal problem panics.
-pub(crate) fn options(storage_mode: StorageMode, memory_budget_bytes: usize) -> StartOptions {
+pub fn options(storage_mode: StorageMode, memory_budget_bytes: usize) -> StartOptions {
     let settings = Settings {
         max_message_bytes: 1 << 20,
         max_header_bytes: 128 << 10,
@@ -41,6 +41,7 @@ pub(crate) fn options(storage_mode: StorageMode, memory_budget_bytes: usize) -> 
         databases: Vec::new(),
         nodes: None,
         storage_mode,
+        serve_commands: |_| {},
         on_fatal: |problem| panic!("{problem}"),
     }
 }

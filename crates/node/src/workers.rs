@@ -10,14 +10,14 @@ use posthouse_model::sync::{Condvar, Mutex};
 
 /// The threads. Dropping it does not end them: they end when they find their broker dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Workers {
+pub struct Workers {
     stopping: Arc<Stopping>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 /// Signals the threads to end.
 #[derive(Debug, Default)]
-pub(crate) struct Stopping {
+pub struct Stopping {
     requested: Mutex<bool>,
     changed: Condvar,
 }
@@ -27,7 +27,7 @@ impl Workers {
     ///
     /// # Errors
     /// When the system cannot start another thread.
-    pub(crate) fn spawn(
+    pub fn spawn(
         &self,
         name: &'static str,
         work: impl FnOnce(&Stopping) + Send + 'static,
@@ -38,11 +38,11 @@ impl Workers {
         Ok(())
     }
 
-    /// Starts a thread that [`Self::stop`] does not wait for: it ends with what it serves, or its owner stops it later.
+    /// Starts a thread that `stop` does not wait for: it ends with what it serves, or its owner stops it later.
     ///
     /// # Errors
     /// When the system cannot start another thread.
-    pub(crate) fn spawn_unmanaged(
+    pub fn spawn_unmanaged(
         name: &'static str,
         work: impl FnOnce() + Send + 'static,
     ) -> std::io::Result<JoinHandle<()>> {
@@ -52,7 +52,7 @@ impl Workers {
     }
 
     /// Whether a stop is requested.
-    pub(crate) fn are_stopping(&self) -> bool {
+    pub fn are_stopping(&self) -> bool {
         self.stopping.is_requested()
     }
 

@@ -6,10 +6,10 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use posthouse_admin::backup::restoring::{self, Restored};
 use posthouse_backup::manifest::Manifest;
 use posthouse_backup::target::Target;
 use posthouse_backup::{Pruned, Repository};
-use posthouse_node::backup::restoring::{self, Restored};
 use posthouse_node::random::Random;
 use posthouse_storage::keys::Keyring;
 use serde_json::{Value, json};

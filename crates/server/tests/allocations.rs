@@ -155,6 +155,7 @@ fn measure(case: Case) -> u64 {
         databases: Vec::new(),
         nodes: None,
         storage_mode,
+        serve_commands: |_| {},
         on_fatal: |problem| panic!("{problem}"),
     })
     .unwrap();

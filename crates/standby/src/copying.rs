@@ -5,8 +5,8 @@ use std::cell::Cell;
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
+use posthouse_admin::backup::feeds::protocol::{Answer, Description, Step, kind_of};
 use posthouse_backup::manifest::{Kind, NodeImage};
-use posthouse_node::backup::feeds::protocol::{Answer, Description, Step, kind_of};
 use posthouse_node::clock::now_ms;
 use posthouse_storage::engine::{Part, RestoreError, Slot};
 

@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
+use posthouse_admin::backup::feeds::protocol::{StandbyId, Step};
+use posthouse_admin::backup::restoring::{self, DEFAULT_FILE};
 use posthouse_model::backoff::Backoff;
-use posthouse_node::backup::feeds::protocol::{StandbyId, Step};
-use posthouse_node::backup::restoring::{self, DEFAULT_FILE};
 use posthouse_node::clock::now_ms;
 use posthouse_node::repair::scrub::ScrubSettings;
 use posthouse_outbound::http::HttpClient;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 
+use posthouse_admin::backup::feeds::StandbyRow;
 use posthouse_model::sync::Mutex;
-use posthouse_node::backup::feeds::StandbyRow;
 use posthouse_node::clock::now_ms;
 use serde::Serialize;
 use tokio::sync::watch;

@@ -8,10 +8,10 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::future::join_all;
-use posthouse_backup::manifest::Kind;
-use posthouse_node::backup::feeds::protocol::{
+use posthouse_admin::backup::feeds::protocol::{
     self, Answer, Ask, Fault, Moment, READ_BYTES, StandbyId, Step,
 };
+use posthouse_backup::manifest::Kind;
 use posthouse_node::clock::now_ms;
 use posthouse_outbound::http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use posthouse_outbound::http::{Bytes, HttpClient, Limits, Request};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use posthouse_admin::backup::restoring;
 use posthouse_backup::manifest::NodeImage;
-use posthouse_node::backup::restoring;
 use posthouse_storage::engine::{Mirror, RestoreError, Slot};
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! The broker as a whole.
 
-use posthouse_node::admin::listings;
+use posthouse_admin::listings;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

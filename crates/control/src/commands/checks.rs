@@ -4,8 +4,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+use posthouse_admin::health::{self, Alarm};
 use posthouse_model::text::pattern::Pattern;
-use posthouse_node::admin::health::{self, Alarm};
+use posthouse_node::cluster::remote::quorum::queues_without_leader;
 use posthouse_sockets::Address;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -153,7 +154,7 @@ fn check_certificates(shared: &Shared, within: u32, unit: &str) -> Result<(), Fa
 fn check_leaders(shared: &Shared, vhost: Option<&str>, pattern: &str) -> Result<(), Failure> {
     let pattern = Pattern::new(pattern)
         .map_err(|problem| Failure::usage(format!("expected a regular expression: {problem}")))?;
-    let mut queues = shared.broker.queues_without_leader();
+    let mut queues = queues_without_leader(&shared.broker);
     queues.retain(|queue| {
         vhost.is_none_or(|vhost| *queue.definition.vhost == *vhost)
             && pattern.matches(&queue.definition.name) == Ok(true)

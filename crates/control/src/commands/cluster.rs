@@ -2,11 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use posthouse_admin::descriptions::other_nodes;
+use posthouse_admin::{AdminError, cluster, quorum_critical};
 use posthouse_model::errors::BrokerError;
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::admin::queues::forgetting::QueuesOfNode;
-use posthouse_node::admin::{AdminError, cluster, quorum_critical};
+use posthouse_node::actions::drain::drain;
+use posthouse_node::actions::forgetting::QueuesOfNode;
 use posthouse_node::broker::condition::Minority;
+use posthouse_node::cluster::replicated::status::replicas_of;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -72,7 +75,7 @@ pub(super) fn run(shared: &Shared, command: &Command) -> Result<Value, Failure> 
             Some(Minority::InGroup) | None => json!({"groups": cluster::rebalance(broker)}),
         },
         Command::Drain {} => {
-            let closed = cluster::drain(broker).map_err(|problem| Failure::state(problem.to_string()))?;
+            let closed = drain(broker).map_err(|problem| Failure::state(problem.to_string()))?;
             json!({"connections": closed})
         }
         Command::Revive {} => {
@@ -90,13 +93,13 @@ fn quorum_status(shared: &Shared, vhost: &str, name: &str) -> Result<Value, Admi
             "expected a quorum queue or a stream, got classic queue '{name}'"
         )));
     }
-    Ok(rows(cluster::replicas_of(&shared.broker, &queue).rows(&shared.broker)))
+    Ok(rows(cluster::replica_rows(&shared.broker, replicas_of(&shared.broker, &queue))))
 }
 
 /// All nodes, this one included.
 fn cluster_status(shared: &Shared) -> Value {
     let own = shared.broker.settings().node_name.clone();
-    let others = shared.broker.other_nodes().into_iter().map(|(name, status)| {
+    let others = other_nodes(&shared.broker).into_iter().map(|(name, status)| {
         let is_drained = status.as_ref().is_some_and(|status| status["being_drained"] == true);
         (name.to_string(), status.is_some(), is_drained)
     });
@@ -161,7 +164,7 @@ fn await_online_nodes(shared: &Shared, count: &str) -> Result<Value, Failure> {
     })?;
     let since = Instant::now();
     loop {
-        let online = 1 + shared.broker.other_nodes().iter().filter(|(_, said)| said.is_some()).count();
+        let online = 1 + other_nodes(&shared.broker).iter().filter(|(_, said)| said.is_some()).count();
         if online >= wanted {
             return Ok(json!({"online": online}));
         }

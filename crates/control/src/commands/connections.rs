@@ -1,7 +1,7 @@
 //! Closing connections, and deleting sessions of absent clients.
 
-use posthouse_node::admin::mqtt::sessions::{self, Which};
-use posthouse_node::admin::{self, AdminError, ConnectionFilter};
+use posthouse_admin::mqtt::sessions::{self, Which};
+use posthouse_admin::{self as admin, AdminError, ConnectionFilter};
 use posthouse_node::broker::Broker;
 use serde::Deserialize;
 use serde_json::{Value, json};

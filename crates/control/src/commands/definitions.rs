@@ -1,9 +1,9 @@
 //! Exporting and importing definitions. The document that is imported follows the request's line.
 
+use posthouse_admin::AdminError;
+use posthouse_admin::definitions::{self, ImportOptions};
 use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
-use posthouse_node::admin::AdminError;
 use posthouse_node::broker::Broker;
-use posthouse_node::definitions::{self, ImportOptions};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

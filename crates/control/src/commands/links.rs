@@ -1,7 +1,7 @@
 //! Shovels and federation links.
 
+use posthouse_admin::{self as admin, AdminError, links};
 use posthouse_model::name::Name;
-use posthouse_node::admin::{self, AdminError, links};
 use posthouse_node::broker::Broker;
 use posthouse_node::links::SHOVEL;
 use posthouse_node::links::status::LinkRow;

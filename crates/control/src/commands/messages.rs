@@ -3,17 +3,17 @@
 
 use std::sync::Arc;
 
+use posthouse_admin as admin;
+use posthouse_admin::messages::browse::COUNT_MAX;
+use posthouse_admin::messages::export_lines::Export;
+use posthouse_admin::messages::import_lines::{self, Imported};
+use posthouse_admin::messages::scheduled;
+use posthouse_admin::messages::take::{self, Lease};
 use posthouse_model::sync::Mutex;
-use posthouse_node::admin;
-use posthouse_node::admin::messages::browse::COUNT_MAX;
-use posthouse_node::admin::messages::export_lines::Export;
-use posthouse_node::admin::messages::filter::MessageFilter;
-use posthouse_node::admin::messages::import_lines::{self, Imported};
-use posthouse_node::admin::messages::properties::read_properties;
-use posthouse_node::admin::messages::relocate::{self, Action, Progress, Request};
-use posthouse_node::admin::messages::scheduled;
-use posthouse_node::admin::messages::send::{self, Outgoing};
-use posthouse_node::admin::messages::take::{self, Lease};
+use posthouse_node::actions::messages::filter::MessageFilter;
+use posthouse_node::actions::messages::properties::read_properties;
+use posthouse_node::actions::messages::relocate::{self, Action, Progress, Request};
+use posthouse_node::actions::messages::send::{self, Outgoing};
 use posthouse_node::broker::Broker;
 use posthouse_node::session::consuming::settling::Verdict;
 use serde::Deserialize;

@@ -24,10 +24,10 @@ mod warnings;
 
 use std::sync::Arc;
 
+use posthouse_admin::{self as admin, AdminError};
 use posthouse_auth::authorities::AuthError;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
-use posthouse_node::admin::{self, AdminError};
 use posthouse_node::broker::Broker;
 use posthouse_node::definitions::{DefinitionsError, MAX_BYTES};
 use posthouse_node::monitoring::events;

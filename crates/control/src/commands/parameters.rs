@@ -1,6 +1,6 @@
 //! Changes of runtime parameters.
 
-use posthouse_node::admin::{self, AdminError};
+use posthouse_admin::{self as admin, AdminError};
 use posthouse_node::broker::Broker;
 use serde::Deserialize;
 use serde_json::Value;

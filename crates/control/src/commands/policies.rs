@@ -1,7 +1,7 @@
 //! Changes of policies and operator policies.
 
+use posthouse_admin::{self as admin, AdminError};
 use posthouse_model::policy::{ApplyTo, Policy, PolicyKind};
-use posthouse_node::admin::{self, AdminError};
 use posthouse_node::broker::Broker;
 use posthouse_node::vhost::skipped_policies;
 use serde::Deserialize;

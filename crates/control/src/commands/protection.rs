@@ -2,9 +2,10 @@
 
 use std::num::NonZeroUsize;
 
+use posthouse_admin::backup::Order;
+use posthouse_admin::{self as admin, AdminError};
 use posthouse_model::name::Name;
-use posthouse_node::admin::{self, AdminError};
-use posthouse_node::backup::Order;
+use posthouse_node::broker::{demoted, restored};
 use posthouse_node::monitoring::events::OPERATOR;
 use posthouse_node::repair::scrub;
 use serde::Deserialize;
@@ -62,7 +63,8 @@ pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Re
         Command::Scrub {} => scrub::begin(broker).map(|()| Value::Null)?,
         Command::ScrubStatus {} => rows(scrub::status(broker)),
         Command::ResumeExternal {} => {
-            let resumed = admin::change(broker, &Name::truncated(OPERATOR), || broker.resume_external());
+            let resumed =
+                admin::change(broker, &Name::truncated(OPERATOR), || restored::resume_external(broker));
             json!({"state": if resumed.map_err(AdminError::from)? { "resume" } else { "were not paused" }})
         }
         Command::StandbyStatus {} => rows(facts.backups.feeds().list()),
@@ -76,9 +78,10 @@ pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Re
         }
         Command::CancelDemotion { force } => {
             if !force {
-                broker.check_not_replaced().map_err(|error| Failure::state(error.to_string()))?;
+                demoted::check_not_replaced(broker).map_err(|error| Failure::state(error.to_string()))?;
             }
-            let changed = admin::change(broker, &Name::truncated(OPERATOR), || broker.set_demoted(None));
+            let changed =
+                admin::change(broker, &Name::truncated(OPERATOR), || demoted::set_demoted(broker, None));
             let changed = changed.map_err(|error| Failure::state(error.to_string()))?;
             json!({"state": if changed { "serves clients again" } else { "was not demoted" }})
         }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use posthouse_admin::{self as admin, AdminError};
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::admin::queues::{convert, pause};
-use posthouse_node::admin::{self, AdminError};
+use posthouse_node::actions::{convert, pause};
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::definitions::arguments;

@@ -1,12 +1,12 @@
 //! Read-only commands.
 
+use posthouse_admin as admin;
+use posthouse_admin::all_nodes::clients::{ListClients, mqtt_disconnects};
+use posthouse_admin::listings;
+use posthouse_admin::messages::{browse, scheduled, unacknowledged};
+use posthouse_admin::mqtt::sessions;
 use posthouse_model::policy::PolicyKind;
-use posthouse_node::admin;
-use posthouse_node::admin::all_nodes::clients::{ListClients, mqtt_disconnects};
-use posthouse_node::admin::listings;
-use posthouse_node::admin::messages::filter::MessageFilter;
-use posthouse_node::admin::messages::{browse, scheduled, unacknowledged};
-use posthouse_node::admin::mqtt::sessions;
+use posthouse_node::actions::messages::filter::MessageFilter;
 use posthouse_node::broker::Broker;
 use posthouse_node::session::logins::explaining;
 use serde::Deserialize;
@@ -190,7 +190,7 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
         Command::ListConsumers { vhost } => rows(listings::consumers(broker, &vhost)?),
         Command::ListConnections {} => ListClients::Connections.of_all_nodes(broker)?.into(),
         Command::ListChannels {} => ListClients::Channels.of_all_nodes(broker)?.into(),
-        Command::ListDatabases {} => rows(posthouse_node::admin::databases::list(broker)),
+        Command::ListDatabases {} => rows(posthouse_admin::databases::list(broker)),
         Command::ListMqttBridges {} => ListClients::MqttBridges.of_all_nodes(broker)?.into(),
         Command::ListMqttConnections {} => ListClients::MqttConnections.of_all_nodes(broker)?.into(),
         Command::ListMqttSessions(chosen) => rows(sessions::list(broker, &chosen.vhost, &chosen.which())?),

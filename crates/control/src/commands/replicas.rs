@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use posthouse_admin::AdminError;
+use posthouse_admin::cluster::{self, ReplicaRow};
 use posthouse_model::errors::BrokerError;
 use posthouse_model::text::pattern::Pattern;
-use posthouse_node::admin::AdminError;
-use posthouse_node::admin::cluster::{self, ReplicaRow};
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::nodes::Membership;
 use serde::Deserialize;

@@ -1,8 +1,8 @@
 //! Schemas and validation rules.
 
+use posthouse_admin::{self as admin, AdminError, schemas};
 use posthouse_model::name::Name;
 use posthouse_model::text::files;
-use posthouse_node::admin::{self, AdminError, schemas};
 use posthouse_node::broker::Broker;
 use posthouse_node::monitoring::events;
 use posthouse_node::vhost::validation::{SCHEMA, VALIDATION};

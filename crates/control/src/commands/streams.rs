@@ -1,9 +1,9 @@
 //! Streams and their tracking data.
 
-use posthouse_node::admin::AdminError;
-use posthouse_node::admin::queues::super_streams;
-use posthouse_node::admin::queues::tracking::{self, Tracked};
+use posthouse_admin::AdminError;
+use posthouse_admin::queues::tracking::{self, Tracked};
 use posthouse_node::broker::Broker;
+use posthouse_node::topics::super_streams;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -1,8 +1,8 @@
 //! How a super stream is described: RabbitMQ's options, with the units of sizes and durations that they may have.
 
+use posthouse_admin::AdminError;
 use posthouse_model::field::{FieldTable, FieldValue};
-use posthouse_node::admin::AdminError;
-use posthouse_node::admin::queues::super_streams::SuperStream;
+use posthouse_node::topics::super_streams::SuperStream;
 use serde::Deserialize;
 
 #[derive(Deserialize)]

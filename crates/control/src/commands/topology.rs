@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use posthouse_admin::{self as admin, AdminError, topology};
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
-use posthouse_node::admin::{self, AdminError, topology};
 use posthouse_node::broker::Broker;
 use posthouse_node::definitions::arguments;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, sorted_arguments};

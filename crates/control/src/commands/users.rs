@@ -1,7 +1,7 @@
 //! Changes of users, their permissions and their limits.
 
+use posthouse_admin::{self as admin, AdminError};
 use posthouse_model::limits::UserLimits;
-use posthouse_node::admin::{self, AdminError};
 use posthouse_node::broker::Broker;
 use serde::Deserialize;
 use serde_json::Value;

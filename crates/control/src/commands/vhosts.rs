@@ -1,7 +1,7 @@
 //! Changes of virtual hosts, their metadata, limits and tracing.
 
+use posthouse_admin::{self as admin, AdminError};
 use posthouse_model::limits::VhostLimits;
-use posthouse_node::admin::{self, AdminError};
 use posthouse_node::broker::Broker;
 use serde::Deserialize;
 use serde_json::{Value, json};

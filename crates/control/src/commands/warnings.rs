@@ -1,8 +1,8 @@
 //! Tells the operator of a cluster which nodes are missing in the result of a command.
 
-use posthouse_node::admin::all_nodes::{minority_without, noting_silence};
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::demoted::DEMOTED;
+use posthouse_node::cluster::all_nodes::{minority_without, noting_silence};
 
 use super::{Failure, Outcome};
 

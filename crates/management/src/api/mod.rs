@@ -7,9 +7,9 @@ mod messages;
 mod objects;
 mod status;
 
+use posthouse_admin::AdminError;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::{Name, strip_cr_lf};
-use posthouse_node::admin::AdminError;
 use posthouse_node::definitions::arguments;
 use serde_json::{Map, Value};
 

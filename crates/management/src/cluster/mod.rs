@@ -12,14 +12,14 @@ use std::time::Instant;
 
 use hyper::header::HeaderMap;
 use hyper::{Method, StatusCode};
+use posthouse_admin::AdminError;
+use posthouse_admin::messages::import_lines::Imported;
 use posthouse_auth::authorities::Identity;
 use posthouse_auth::grant::Grant;
 use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
-use posthouse_node::admin::AdminError;
-use posthouse_node::admin::all_nodes::{Inquiry, check_confirmed, silent_nodes};
-use posthouse_node::admin::messages::import_lines::Imported;
-use posthouse_node::admin::relay::Command;
+use posthouse_node::cluster::all_nodes::{Inquiry, check_confirmed, silent_nodes};
+use posthouse_node::cluster::requests::relay::Command;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

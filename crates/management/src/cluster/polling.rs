@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::task::Waker;
 
-use posthouse_node::admin::all_nodes::PendingAnswer;
-use posthouse_node::admin::relay::Command;
 use posthouse_node::broker::Broker;
+use posthouse_node::cluster::all_nodes::PendingAnswer;
+use posthouse_node::cluster::requests::relay::Command;
 
 /// At most one open command for each other node, by its number.
 pub(crate) struct Polling<C: Command> {

@@ -4,14 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use posthouse_admin as admin;
+use posthouse_admin::messages::import_lines::Imported;
 use posthouse_auth::authorities::Identity;
 use posthouse_auth::providers::Backend;
-use posthouse_node::admin;
-use posthouse_node::admin::messages::import_lines::Imported;
 use posthouse_node::broker::demoted::DEMOTED;
 
-use crate::api;
-use crate::cluster;
 use crate::http::access::{self, Needs};
 use crate::http::audit;
 use crate::http::login::Login;
@@ -20,8 +18,8 @@ use crate::http::response::reply::{Answer, Refusal};
 use crate::http::route::{Route, Verb};
 use crate::http::service::Service;
 use crate::http::slots::Pool;
-use crate::metrics;
 use crate::shared::Shared;
+use crate::{api, cluster, metrics};
 
 /// The first segment of API paths.
 const PREFIX: &str = "api";

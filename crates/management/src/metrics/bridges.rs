@@ -1,6 +1,6 @@
 //! Metrics of bridges to other MQTT brokers.
 
-use posthouse_node::admin::mqtt::bridges::{self, BridgeRow};
+use posthouse_admin::mqtt::bridges::{self, BridgeRow};
 
 use super::View;
 use super::text::{Family, Kind, Text};

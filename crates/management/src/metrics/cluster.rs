@@ -1,6 +1,6 @@
 //! Metrics of this node's part in its cluster.
 
-use posthouse_node::admin::cluster::{self, ReplicaRow};
+use posthouse_admin::cluster::{self, ReplicaRow};
 
 use super::View;
 use super::text::{Family, Kind, Text};

@@ -1,6 +1,6 @@
 //! Metrics of databases. In a cluster each is reported by the node that owns it, or by those that find no owner.
 
-use posthouse_node::admin::databases::{self, DatabaseRow};
+use posthouse_admin::databases::{self, DatabaseRow};
 
 use super::View;
 use super::text::{Family, Kind, Text};

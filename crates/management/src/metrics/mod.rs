@@ -8,7 +8,7 @@
 use std::iter::once;
 use std::sync::Arc;
 
-use posthouse_node::admin::listings;
+use posthouse_admin::listings;
 use posthouse_node::monitoring::statistics::Sample;
 
 use crate::api::{Subject, sync_seconds};

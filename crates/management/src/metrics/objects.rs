@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 
+use posthouse_admin::listings::ChannelRow;
 use posthouse_model::name::Name;
-use posthouse_node::admin::listings::ChannelRow;
 use posthouse_node::monitoring::statistics::Sample;
 use posthouse_node::session::channel_counts::{DeliveryCounts, PublishCounts};
 use posthouse_node::session::connections::TrafficCounts;

@@ -1,6 +1,6 @@
 //! Metrics of single queues that have no total, or are too costly for every scrape.
 
-use posthouse_node::admin::listings::SizeColumns;
+use posthouse_admin::listings::SizeColumns;
 use posthouse_node::broker::Broker;
 use posthouse_node::monitoring::statistics::counts::{Counts, Stored};
 use posthouse_node::monitoring::statistics::{QueueStats, VhostStats};

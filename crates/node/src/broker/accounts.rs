@@ -14,7 +14,7 @@ pub struct Accounts(Mutex<HashMap<Name, Arc<Account>, foldhash::quality::RandomS
 
 impl Accounts {
     /// Returns a user's account, which is created with its first use.
-    pub(crate) fn of(&self, user: &str) -> Arc<Account> {
+    pub fn of(&self, user: &str) -> Arc<Account> {
         self.0.lock().entry(Name::truncated(user)).or_default().clone()
     }
 

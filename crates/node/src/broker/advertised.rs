@@ -8,15 +8,15 @@ use futures_util::future::join_all;
 use posthouse_model::name::Name;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::relay::{BRIEF_TIME, CallError, Command, SURVEY_TIME};
 use crate::broker::Broker;
 use crate::broker::advertisements::LastAnswer;
 pub use crate::broker::advertisements::{Advertisement, Arrival, NodeAddress};
+use crate::cluster::requests::relay::{BRIEF_TIME, CallError, Command, SURVEY_TIME};
 use crate::session::reply::Reply;
 
 /// Asks a node for its listeners of a kind.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct FindListeners(String);
+struct FindListeners(String);
 
 impl Command for FindListeners {
     const NAME: &str = "find_listeners";
@@ -25,7 +25,7 @@ impl Command for FindListeners {
 }
 
 impl FindListeners {
-    pub(crate) fn run(&self, broker: &Broker) -> Option<Advertisement> {
+    fn run(&self, broker: &Broker) -> Option<Advertisement> {
         let own = broker.advertised.own.lock().get(&self.0).cloned();
         own.filter(|_| !broker.connections().is_drained())
     }
@@ -84,4 +84,9 @@ impl Broker {
             answer.address(number, node, arrival)
         })
     }
+}
+
+/// Registers the handler of this module's command.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    broker.serve_command(|broker, command: FindListeners| Ok(command.run(broker)));
 }

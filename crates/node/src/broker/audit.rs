@@ -17,11 +17,4 @@ impl Broker {
     pub fn audit(&self) -> Option<&Arc<AuditLog>> {
         self.audit.get()
     }
-
-    /// The last record on disk of this node's audit log, as `posthouse audit verify --head` takes it; none if the log
-    /// is off or empty. Never blocks.
-    pub fn audit_head(&self) -> Option<String> {
-        let head = self.audit()?.status().head;
-        (head.number > 0).then(|| head.to_string())
-    }
 }

@@ -118,6 +118,18 @@ impl Broker {
     }
 }
 
+/// Something that is wrong with a node, until it has healed or an operator has mended it.
+#[derive(Debug)]
+pub struct Defect {
+    /// What is wrong, in one line. Callers without a login read it, so it names no queue, virtual host or path.
+    pub reason: String,
+    /// Whether clients are better served by another node.
+    pub is_unready: bool,
+}
+
+/// How often a call that waits for a queue checks whether that still has its majority.
+pub const MAJORITY_CHECK: Duration = Duration::from_millis(250);
+
 #[cfg(test)]
 mod tests {
     use super::*;

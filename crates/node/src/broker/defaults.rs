@@ -31,7 +31,7 @@ impl Defaults {
     /// The consumer timeout of a queue that has none itself. MQTT has no way to cancel a consumer, and a stream's
     /// reader keeps nothing from others.
     #[inline]
-    pub(crate) fn consumer_timeout_of(&self, queue: &QueueHandle) -> Option<u64> {
+    pub fn consumer_timeout_of(&self, queue: &QueueHandle) -> Option<u64> {
         self.consumer_timeout_ms.filter(|_| !queue.is_stream && !queue.role.is_managed())
     }
 }

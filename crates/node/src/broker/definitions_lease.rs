@@ -13,7 +13,7 @@ use tracing::{info, warn};
 
 use super::Broker;
 use super::condition::Minority;
-use crate::admin::health::Defect;
+use crate::broker::condition::Defect;
 use crate::clock::steady_ns;
 use crate::session::connections::Absence;
 
@@ -76,7 +76,7 @@ impl Broker {
     }
 
     /// Like [`Self::until_leased`], but blocks.
-    pub(crate) fn wait_for_lease(&self) -> Result<(), BrokerError> {
+    pub fn wait_for_lease(&self) -> Result<(), BrokerError> {
         let since = Instant::now();
         while self.awaits_lease(since)? {
             std::thread::sleep(LEASE_CHECK);
@@ -91,7 +91,8 @@ impl Broker {
         }
     }
 
-    pub(crate) fn lease_defect(&self) -> Option<Defect> {
+    /// Reports a node that lacks its lease.
+    pub fn lease_defect(&self) -> Option<Defect> {
         (self.connections().is_paused() || self.lapse() > Some(PATIENCE))
             .then(|| Defect { reason: BrokerError::Paused.to_string(), is_unready: true })
     }

@@ -15,7 +15,7 @@ use crate::definitions::records;
 use crate::session::connections::Absence;
 
 /// The name of the parameter. Its value is the name of the standby.
-pub(crate) const PARAMETER: &str = "demoted_for_standby";
+pub const PARAMETER: &str = "demoted_for_standby";
 
 /// Why a demoted broker refuses a request.
 pub const DEMOTED: &str = "this broker was demoted, and its standby has taken its place";
@@ -27,7 +27,7 @@ const FOLLOWER_TIME: Duration = Duration::from_secs(6);
 const FOLLOWER_CHECK: Duration = Duration::from_millis(20);
 
 /// Whether an entry of the global parameters is the mark.
-pub(crate) fn is_mark(key: &[u8], value: &[u8]) -> bool {
+pub fn is_mark(key: &[u8], value: &[u8]) -> bool {
     records::read_global_parameter(key, value).is_ok_and(|(name, _)| name == PARAMETER)
 }
 
@@ -35,63 +35,6 @@ impl Broker {
     /// Whether the broker is demoted.
     pub fn is_demoted(&self) -> bool {
         self.parameters().look(PARAMETER, |_| ()).is_some()
-    }
-
-    /// The name of the standby for which it is demoted.
-    pub(crate) fn demoted_for(&self) -> Option<String> {
-        self.parameters().look(PARAMETER, |name| name.as_str().unwrap_or_default().to_owned())
-    }
-
-    /// Whether this node is demoted, and takes no message any more: neither from a client, nor from a database that the
-    /// standby shares.
-    pub(crate) fn is_quiet(&self) -> bool {
-        let shares_database = || self.services().databases().is_some_and(Databases::owns_external);
-        self.follow_demotion() && self.connections().count() == 0 && !shares_database()
-    }
-
-    /// Demotes the broker for a standby, or without one undoes that. Returns whether that is a change.
-    ///
-    /// # Errors
-    /// It cannot be stored, or the broker is demoted for another standby.
-    pub fn set_demoted(&self, standby: Option<&str>) -> Result<bool, DemotionError> {
-        let known = self.demoted_for();
-        match (standby, &known) {
-            (Some(standby), Some(other)) if standby != other => {
-                return Err(DemotionError::Other(other.clone()));
-            }
-            (Some(standby), _) => {
-                self.parameters().put(self.store(), self.events(), PARAMETER, standby.into())
-            }
-            (None, _) => _ = self.parameters().remove(self.store(), self.events(), PARAMETER),
-        }
-        self.store().meta().flush()?;
-        self.follow_demotion();
-        Ok(known.is_some() != standby.is_some())
-    }
-
-    /// Records the request of a standby that is not being promoted.
-    pub(crate) fn note_follower(&self, standby: &str) {
-        if self.demoted_for().as_deref() == Some(standby) {
-            *self.condition.followed_at.lock() = Some(Instant::now());
-        }
-    }
-
-    /// Waits for proof that the standby has not taken this broker's place: its next request. A notice of the promotion
-    /// would prove less, because it can be lost, and a forced promotion sends none.
-    ///
-    /// # Errors
-    /// The broker is demoted, and no such request arrives within a few seconds.
-    pub fn check_not_replaced(&self) -> Result<(), DemotionError> {
-        let since = Instant::now();
-        while let Some(standby) =
-            self.demoted_for().filter(|_| *self.condition.followed_at.lock() < Some(since))
-        {
-            if since.elapsed() > FOLLOWER_TIME {
-                return Err(DemotionError::Replaced(standby));
-            }
-            std::thread::sleep(FOLLOWER_CHECK);
-        }
-        Ok(())
     }
 
     /// Makes this node refuse clients if the broker is demoted, and else accept them. Returns whether it is.
@@ -110,6 +53,63 @@ impl Broker {
         }
         is_demoted
     }
+}
+
+/// The name of the standby for which it is demoted.
+pub fn demoted_for(broker: &Broker) -> Option<String> {
+    broker.parameters().look(PARAMETER, |name| name.as_str().unwrap_or_default().to_owned())
+}
+
+/// Whether this node is demoted, and takes no message any more: neither from a client, nor from a database that the
+/// standby shares.
+pub fn is_quiet(broker: &Broker) -> bool {
+    let shares_database = || broker.services().databases().is_some_and(Databases::owns_external);
+    broker.follow_demotion() && broker.connections().count() == 0 && !shares_database()
+}
+
+/// Demotes the broker for a standby, or without one undoes that. Returns whether that is a change.
+///
+/// # Errors
+/// It cannot be stored, or the broker is demoted for another standby.
+pub fn set_demoted(broker: &Broker, standby: Option<&str>) -> Result<bool, DemotionError> {
+    let known = demoted_for(broker);
+    match (standby, &known) {
+        (Some(standby), Some(other)) if standby != other => {
+            return Err(DemotionError::Other(other.clone()));
+        }
+        (Some(standby), _) => {
+            broker.parameters().put(broker.store(), broker.events(), PARAMETER, standby.into())
+        }
+        (None, _) => _ = broker.parameters().remove(broker.store(), broker.events(), PARAMETER),
+    }
+    broker.store().meta().flush()?;
+    broker.follow_demotion();
+    Ok(known.is_some() != standby.is_some())
+}
+
+/// Records the request of a standby that is not being promoted.
+pub fn note_follower(broker: &Broker, standby: &str) {
+    if demoted_for(broker).as_deref() == Some(standby) {
+        *broker.condition.followed_at.lock() = Some(Instant::now());
+    }
+}
+
+/// Waits for proof that the standby has not taken this broker's place: its next request. A notice of the promotion
+/// would prove less, because it can be lost, and a forced promotion sends none.
+///
+/// # Errors
+/// The broker is demoted, and no such request arrives within a few seconds.
+pub fn check_not_replaced(broker: &Broker) -> Result<(), DemotionError> {
+    let since = Instant::now();
+    while let Some(standby) =
+        demoted_for(broker).filter(|_| *broker.condition.followed_at.lock() < Some(since))
+    {
+        if since.elapsed() > FOLLOWER_TIME {
+            return Err(DemotionError::Replaced(standby));
+        }
+        std::thread::sleep(FOLLOWER_CHECK);
+    }
+    Ok(())
 }
 
 /// Why a demotion has failed.

@@ -26,7 +26,7 @@ impl GlobalParameters {
     }
 
     /// Sets a global parameter.
-    pub(crate) fn put(&self, store: &Store, events: &Events, name: &str, value: Value) {
+    pub fn put(&self, store: &Store, events: &Events, name: &str, value: Value) {
         let mut parameters = self.0.lock();
         // Under the lock, so that changes are stored in the order in which they were made.
         store.persist(vec![records::put_global_parameter(name, &value)]);

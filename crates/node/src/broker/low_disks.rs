@@ -3,6 +3,7 @@
 //! A node repeats its report while its alarm lasts, and reports expire. So a node that stops blocks nobody.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -10,14 +11,14 @@ use posthouse_model::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::Broker;
-use crate::admin::relay::Command;
+use crate::cluster::requests::relay::Command;
 
 /// How long a report holds: as long as links take to notice a silent node.
 const REPORT_TIME: Duration = Duration::from_secs(5);
 
 /// The state of a node's disk. Nodes before protocol 10 ignore it.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct DiskReport {
+struct DiskReport {
     node: String,
     is_low: bool,
 }
@@ -38,7 +39,7 @@ pub(super) struct LowDisks {
 
 impl DiskReport {
     /// Blocks or resumes the publishers of this node.
-    pub(crate) fn run(self, broker: &Broker) {
+    fn run(self, broker: &Broker) {
         let has_changed = match self.is_low {
             true => broker.low_disks.others.lock().insert(self.node, Instant::now()).is_none(),
             false => broker.low_disks.others.lock().remove(&self.node).is_some(),
@@ -51,7 +52,7 @@ impl DiskReport {
 
 impl Broker {
     /// The other nodes that have a disk alarm.
-    pub(crate) fn others_low_on_disk(&self) -> Vec<String> {
+    pub fn others_low_on_disk(&self) -> Vec<String> {
         let mut others = self.low_disks.others.lock();
         others.retain(|_, at| at.elapsed() < REPORT_TIME);
         others.keys().cloned().collect()
@@ -64,4 +65,12 @@ impl Broker {
             drop(self.call_others(&DiskReport { node: self.settings.node_name.clone(), is_low }));
         }
     }
+}
+
+/// Registers the handler of this module's command.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    broker.serve_command(|broker, report: DiskReport| {
+        report.run(broker);
+        Ok(())
+    });
 }

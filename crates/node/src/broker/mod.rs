@@ -72,7 +72,7 @@ pub mod definitions_lease;
 pub mod demoted;
 pub mod global_parameters;
 pub(crate) mod low_disks;
-pub(crate) mod restored;
+pub mod restored;
 pub mod retained_topics;
 mod schedules;
 pub mod thresholds;
@@ -129,7 +129,8 @@ pub struct Broker {
     vhosts: VirtualHosts,
     connections: Connections,
     logins: Logins,
-    pub(crate) repairs: Repairs,
+    /// The damage that this node has found, and its repair.
+    pub repairs: Repairs,
     statistics: Statistics,
     alarms: Alarms,
     low_disks: low_disks::LowDisks,
@@ -178,6 +179,8 @@ pub struct Broker {
     pub(crate) shards: OfCluster<Shards>,
     /// Commands for other nodes and from them, in a cluster.
     pub(crate) requests: OfCluster<Arc<Requests>>,
+    /// Registers the commands of the crates above when `requests` is set.
+    pub(crate) serve_commands: OfCluster<fn(&Arc<Self>)>,
     /// Grants the use of deduplication windows and histories, in a cluster.
     pub(crate) exchange_claims: OfCluster<Box<dyn Claims>>,
     /// Set when a starting node has the cluster's definitions, and its replicas run.
@@ -253,6 +256,7 @@ impl Broker {
             remainders: OfCluster::new(),
             shards: OfCluster::new(),
             requests: OfCluster::new(),
+            serve_commands: OfCluster::new(),
             exchange_claims: OfCluster::new(),
             has_joined: OfCluster::new(),
             membership: OfCluster::new(),
@@ -351,7 +355,7 @@ impl Broker {
 
     /// Stores the name of a standalone broker, which may otherwise change with that of its machine. The queues of links
     /// have it in theirs.
-    pub(crate) fn keep_cluster_name(&self) {
+    pub fn keep_cluster_name(&self) {
         if !self.is_in_cluster() && self.parameters.look(Self::CLUSTER_NAME, |_| ()).is_none() {
             self.parameters.put(self.store(), self.events(), Self::CLUSTER_NAME, self.cluster_name().into());
         }
@@ -435,7 +439,14 @@ impl Broker {
         &self.store
     }
 
-    pub(crate) fn workers(&self) -> &Workers {
+    /// Queues grouped by their leader; none without a cluster or a database.
+    #[inline]
+    pub fn shards(&self) -> Option<&Shards> {
+        self.shards.get()
+    }
+
+    /// Its background threads.
+    pub fn workers(&self) -> &Workers {
         &self.workers
     }
 

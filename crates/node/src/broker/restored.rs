@@ -8,14 +8,14 @@ use crate::broker::Broker;
 use crate::definitions::records;
 
 /// The name of the parameter. Its value is the id of the backup, or `standby`.
-pub(crate) const PARAMETER: &str = "restored_from_backup";
+pub const PARAMETER: &str = "restored_from_backup";
 
 /// What bridges, links, databases and backups report meanwhile.
 const PAUSED: &str = "paused, because this broker was restored from a backup or promoted by force: use posthouse ctl \
                       resume_external";
 
 /// Returns the definition that marks a restored broker.
-pub(crate) fn mark(backup: &str) -> MetaOp {
+pub fn mark(backup: &str) -> MetaOp {
     records::put_global_parameter(PARAMETER, &backup.into())
 }
 
@@ -25,13 +25,13 @@ impl Broker {
         let demoted = self.is_demoted().then_some("paused, because this broker was demoted for its standby");
         demoted.or_else(|| self.parameters().look(PARAMETER, |_| PAUSED))
     }
+}
 
-    /// Ends the pause. Returns whether there was one.
-    ///
-    /// # Errors
-    /// That cannot be stored.
-    pub fn resume_external(&self) -> Result<bool, MetaError> {
-        let was_paused = self.parameters().remove(self.store(), self.events(), PARAMETER);
-        self.store().meta().flush().map(|()| was_paused)
-    }
+/// Ends the pause. Returns whether there was one.
+///
+/// # Errors
+/// That cannot be stored.
+pub fn resume_external(broker: &Broker) -> Result<bool, MetaError> {
+    let was_paused = broker.parameters().remove(broker.store(), broker.events(), PARAMETER);
+    broker.store().meta().flush().map(|()| was_paused)
 }

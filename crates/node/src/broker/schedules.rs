@@ -20,7 +20,7 @@ impl Broker {
     ///
     /// # Errors
     /// When the virtual host is deleted.
-    pub(crate) fn schedule_of(&self, vhost: &VirtualHost) -> Result<Arc<Schedule>, BrokerError> {
+    pub fn schedule_of(&self, vhost: &VirtualHost) -> Result<Arc<Schedule>, BrokerError> {
         if let Some(schedule) = vhost.schedule() {
             return Ok(schedule);
         }

@@ -2,12 +2,14 @@
 //! `posthouse_cluster` provides the connections and protocols.
 
 pub mod absence;
+pub mod all_nodes;
 pub(crate) mod batches;
 pub(crate) mod converting;
 pub(crate) mod exchanges;
 pub mod nodes;
-pub(crate) mod of_cluster;
+pub mod of_cluster;
 pub mod protocol_8;
+pub mod queues;
 pub mod remote;
 pub mod replicated;
 pub mod requests;

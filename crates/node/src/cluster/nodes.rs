@@ -14,7 +14,7 @@ pub struct NodeNumber(pub u16);
 
 impl NodeNumber {
     /// The node that created a queue.
-    pub(crate) fn of(id: QueueId) -> Self {
+    pub fn of(id: QueueId) -> Self {
         Self((id.without_backlog().0 >> NODE_SHIFT) as u16)
     }
 

@@ -3,10 +3,10 @@
 
 /// A value that a node gets when it joins its cluster.
 #[cfg(feature = "cluster")]
-pub(crate) type OfCluster<T> = std::sync::OnceLock<T>;
+pub type OfCluster<T> = std::sync::OnceLock<T>;
 
 #[cfg(not(feature = "cluster"))]
-pub(crate) use absent::OfCluster;
+pub use absent::OfCluster;
 
 #[cfg(not(feature = "cluster"))]
 mod absent {
@@ -14,18 +14,21 @@ mod absent {
 
     /// Like a `OnceLock` that is never set.
     #[derive(Debug)]
-    pub(crate) struct OfCluster<T>(PhantomData<fn() -> T>);
+    pub struct OfCluster<T>(PhantomData<fn() -> T>);
 
     impl<T> OfCluster<T> {
-        pub(crate) const fn new() -> Self {
+        /// Creates it.
+        pub const fn new() -> Self {
             Self(PhantomData)
         }
 
-        pub(crate) fn get(&self) -> Option<&T> {
+        /// Returns `None`.
+        pub fn get(&self) -> Option<&T> {
             None
         }
 
-        pub(crate) fn set(&self, value: T) -> Result<(), T> {
+        /// Gives the value back.
+        pub fn set(&self, value: T) -> Result<(), T> {
             Err(value)
         }
     }

@@ -12,11 +12,12 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::{Answer, Batch, CommitId, Order, Part, Place, Step, decider};
-use crate::admin::relay::{BRIEF_TIME, CallError, CallResult, Command, SUCCESSOR_TIME, request};
 use crate::broker::Broker;
 use crate::cluster::remote::Shards;
 use crate::cluster::requests::BACKOFF;
 use crate::cluster::requests::format::{Request, decode};
+use crate::cluster::requests::relay::{BRIEF_TIME, CallError, CallResult, Command, SUCCESSOR_TIME, request};
+use crate::cluster::requests::serving::register;
 use crate::cluster::shared::replies;
 use crate::memory::{Charge, CommitTurn, Role};
 use crate::publish::Collected;
@@ -328,4 +329,9 @@ pub(super) async fn send(
         output = requests.call(&leader, request, patience) => decode(output),
         () = succeeded => Err(CallError::NotLeader),
     }
+}
+
+/// Registers the handler of this module's command.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    register(broker, Order::NAME, |broker, order: Order, _| order.run(broker));
 }

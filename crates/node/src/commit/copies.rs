@@ -21,15 +21,17 @@ use super::markers::{self, FORGOTTEN, IN_DATABASE, LAST_IN_DATABASE, LOCAL};
 use super::{CommitId, Head, Part, book};
 
 /// What a copy has of one node.
-pub(crate) struct CopiedNode<'a> {
+pub struct CopiedNode<'a> {
     /// The notes of its places at the end.
-    pub(crate) notes: Notes<'a>,
-    pub(crate) trace: &'a [(u64, Event)],
-    pub(crate) cutoff: u64,
+    pub notes: Notes<'a>,
+    /// The changes in its journal, with their positions.
+    pub trace: &'a [(u64, Event)],
+    /// The position of its cutoff.
+    pub cutoff: u64,
 }
 
 /// Keys and values.
-pub(crate) type Notes<'a> = Vec<(&'a [u8], &'a [u8])>;
+pub type Notes<'a> = Vec<(&'a [u8], &'a [u8])>;
 
 /// What a commit has done in one place after its mark.
 struct LateStep {
@@ -41,7 +43,7 @@ struct LateStep {
 
 /// The commits that count.
 #[derive(Default)]
-pub(crate) struct Kept {
+pub struct Kept {
     ids: HashSet<CommitId>,
     /// Commits that are known to have happened. The markers of a database tell only that one was tried.
     happened: HashSet<CommitId>,
@@ -55,7 +57,7 @@ fn decision_in(key: &[u8], value: &[u8]) -> Option<CommitId> {
 
 impl Kept {
     /// `database` has the notes in the copy of the database `default`.
-    pub(crate) fn of(nodes: &[CopiedNode<'_>], database: &Notes<'_>) -> Self {
+    pub fn of(nodes: &[CopiedNode<'_>], database: &Notes<'_>) -> Self {
         let (mut kept, mut places) = (Self::default(), BTreeMap::new());
         for (index, node) in nodes.iter().enumerate() {
             let cutoff = node.trace.partition_point(|(position, _)| *position <= node.cutoff);
@@ -128,7 +130,7 @@ impl Kept {
     }
 
     /// Returns the messages that commits have added and removed in the trace of a node, with whether they are kept.
-    pub(crate) fn effects<'a>(&self, node: usize, trace: &'a [(u64, Event)]) -> Vec<(&'a Event, bool)> {
+    pub fn effects<'a>(&self, node: usize, trace: &'a [(u64, Event)]) -> Vec<(&'a Event, bool)> {
         let (mut effects, mut is_kept) = (Vec::new(), false);
         for (at, (_, event)) in trace.iter().enumerate() {
             match &event.change {
@@ -151,7 +153,7 @@ impl Kept {
     ///
     /// # Errors
     /// One of them cannot be read.
-    pub(crate) fn unfinished<'a>(&self, notes: &Notes<'a>) -> Result<Vec<(&'a [u8], Part)>, &'static str> {
+    pub fn unfinished<'a>(&self, notes: &Notes<'a>) -> Result<Vec<(&'a [u8], Part)>, &'static str> {
         let is_due = |id| self.ids.contains(&id) && self.happened.contains(&id);
         let due = notes.iter().filter(|(key, value)| {
             book::read_key(key).is_some_and(is_due) && decision_in(key, value).is_none()

@@ -1,7 +1,7 @@
 //! Commits a transaction whose queues are in several *places*, or in another one than the session's own log. A place
 //! records changes atomically: it is the log of a node, a replication group or a database.
 //!
-//! This is two-phase commit, in which one place [decides](decider). The session's node only coordinates and stores
+//! This is two-phase commit, in which one place decides. The session's node only coordinates and stores
 //! nothing, so its failure blocks no one.
 //!
 //! ```text
@@ -17,18 +17,18 @@
 //!
 //! * A commit has happened if and only if the deciding place has recorded its note. That needs the ticket, which
 //!   expires, and ends with the leadership that made it. So without ticket and note it never happens.
-//! * A place whose note stays [asks](sweeping) the deciding one. That keeps its own note until all others have finished
+//! * A place whose note stays asks the deciding one. That keeps its own note until all others have finished
 //!   and the coordinator has stopped asking.
 //! * Each step can be repeated. An answer that rests on the absence of a note is given after a record of the place is
 //!   applied, which a deposed leader cannot achieve.
 //!
-//! The steps are one command. A note has the key `"commit" | id u64`, little-endian. Its value is a [`Head`]
+//! The steps are one command. A note has the key `"commit" | id u64`, little-endian. Its value is a `Head`
 //! in JSON, and for a prepared part a line feed and the [`Part`] with its records
-//! [attached](crate::cluster::requests::attached).
+//! [attached](crate::cluster::requests::relay::Attached).
 
 pub(crate) mod book;
 pub(crate) mod coordinating;
-pub(crate) mod copies;
+pub mod copies;
 mod decider;
 pub(crate) mod markers;
 pub(crate) mod own;
@@ -60,22 +60,26 @@ pub(crate) enum Place {
 
 /// What a transaction does in one place.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
-pub(crate) struct Part {
-    pub(crate) batches: Vec<Batch>,
-    pub(crate) removals: Removals,
+pub struct Part {
+    /// The messages that it adds.
+    pub batches: Vec<Batch>,
+    /// Those that it removes.
+    pub removals: Removals,
 }
 
 /// Acknowledged deliveries, by the ids of their queues.
 type Removals = Vec<(u64, Vec<(Seq, Seq)>)>;
 
-/// Messages for the same queues; see [`Messages`].
+/// Messages for the same queues; see `Messages`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Batch {
-    pub(crate) queues: Vec<u64>,
+pub struct Batch {
+    /// The ids of the queues.
+    pub queues: Vec<u64>,
     replies_in: Option<String>,
     is_numbered: bool,
+    /// The messages.
     #[serde(serialize_with = "write_records", deserialize_with = "read_records")]
-    pub(crate) records: Bytes,
+    pub records: Bytes,
 }
 
 /// What a place remembers of a commit.

@@ -8,8 +8,8 @@ use tracing::warn;
 use super::book::{Book, Overdue};
 use super::coordinating::{request_of, send};
 use super::{Answer, Head, Place, Step};
-use crate::admin::relay::{BRIEF_TIME, CallError};
 use crate::broker::Broker;
+use crate::cluster::requests::relay::{BRIEF_TIME, CallError};
 use crate::database::Databases;
 
 /// A node that is still unknown after this time has left the cluster. Earlier it may just have joined.

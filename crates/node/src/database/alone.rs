@@ -10,9 +10,10 @@ use posthouse_model::name::Name;
 use tokio::runtime::{Builder, Runtime};
 
 use super::{Databases, keeper};
-use crate::admin::relay::CallError;
 use crate::broker::Broker;
 use crate::cluster::remote::{Responded, Wire};
+use crate::cluster::requests::relay::CallError;
+use crate::cluster::requests::serving::start_requests;
 use crate::cluster::requests::{PendingAnswer, Transport};
 
 /// The boot of every run. No batch outlives its process, so each run forgets the marks of the last.
@@ -82,7 +83,7 @@ impl Databases {
         *started = Some(OwnRuntime(Some(runtime)));
         // It is set once.
         let _ = broker.deleted_queues.set(Default::default());
-        broker.start_requests(Box::new(NoLinks), handle.clone());
+        start_requests(broker, Box::new(NoLinks), handle.clone());
         broker.start_shards(&(Arc::new(NoLinks) as Arc<dyn Wire>), BOOT, 0)?;
         // A value may count as a duplicate only once its message is committed. The caller may be a task, which must
         // not block on a runtime.

@@ -47,7 +47,7 @@ impl Broker {
     }
 
     /// Checks that a new queue can be in the database that it names, if any.
-    pub(crate) fn check_database(
+    pub fn check_database(
         &self,
         declaration: &QueueDeclaration,
         queue: Resource<'_>,

@@ -36,7 +36,7 @@ fn read_key(key: &[u8]) -> Option<(GroupId, QueueId)> {
 }
 
 /// Whether an entry of the table `system` is one of these.
-pub(crate) fn is_deletion(key: &[u8]) -> bool {
+pub fn is_deletion(key: &[u8]) -> bool {
     read_key(key).is_some()
 }
 

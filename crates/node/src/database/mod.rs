@@ -33,7 +33,7 @@ use crate::cluster::replicated::groups::Groups;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::session::waker::SessionWaker;
 use deletions::Deletions;
-pub(crate) use deletions::is_deletion;
+pub use deletions::is_deletion;
 use status::Status;
 
 /// The database that needs no settings.
@@ -75,7 +75,7 @@ pub(crate) fn is_database(group: GroupId) -> bool {
 }
 
 /// The group of a database. It is stored with queues, and the same on all nodes.
-pub(crate) fn group_of(name: &str) -> GroupId {
+pub fn group_of(name: &str) -> GroupId {
     let hash =
         name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
     let others = u32::from(NOWHERE.get() - FIRST_GROUP.get() - 1);
@@ -97,7 +97,7 @@ impl QueueDefinition {
 }
 
 /// The databases of a broker that has a data directory.
-pub(crate) struct Databases {
+pub struct Databases {
     all: Vec<Arc<Database>>,
     /// See [`NOWHERE`].
     nowhere: Groups,
@@ -110,11 +110,15 @@ pub(crate) struct Databases {
 }
 
 /// One database, as sessions and its thread share it.
-pub(crate) struct Database {
-    pub(crate) name: String,
-    pub(crate) group: GroupId,
-    pub(crate) login: Login,
-    pub(crate) vhost: String,
+pub struct Database {
+    /// Its name in `x-database`.
+    pub name: String,
+    /// The group of its queues.
+    pub group: GroupId,
+    /// How it is reached.
+    pub login: Login,
+    /// The virtual host of its outbox.
+    pub vhost: String,
     publish_as: Option<String>,
     node: Option<String>,
     groups: Groups,
@@ -129,7 +133,8 @@ pub(crate) struct Database {
     deletions: Deletions,
     /// When the broker, which is stopping, gives up on it.
     closes_at: OnceLock<Instant>,
-    pub(crate) status: Mutex<Status>,
+    /// What operators see of it.
+    pub status: Mutex<Status>,
 }
 
 impl Databases {
@@ -182,12 +187,12 @@ impl Databases {
     }
 
     /// The database of a group, if this node has its settings.
-    pub(crate) fn get(&self, group: GroupId) -> Option<&Arc<Database>> {
+    pub fn get(&self, group: GroupId) -> Option<&Arc<Database>> {
         self.all.iter().find(|database| database.group == group)
     }
 
     /// Those that have settings, a file or a queue, by name.
-    pub(crate) fn used(&self) -> impl Iterator<Item = &Arc<Database>> {
+    pub fn used(&self) -> impl Iterator<Item = &Arc<Database>> {
         self.all.iter().filter(|database| database.is_used())
     }
 
@@ -213,7 +218,7 @@ impl Database {
     }
 
     /// Whether this node has read its queues, and commits their changes.
-    pub(crate) fn is_owned(&self) -> bool {
+    pub fn is_owned(&self) -> bool {
         self.groups.leads(self.group)
     }
 

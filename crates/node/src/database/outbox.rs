@@ -18,8 +18,8 @@ use tracing::warn;
 
 use super::Database;
 use super::status::Subject;
-use crate::admin::messages::properties::{check_short, read_properties};
-use crate::admin::messages::send::header;
+use crate::actions::messages::properties::{check_short, read_properties};
+use crate::actions::messages::send::header;
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::publish::outbox_rows::RowOutcome;

@@ -24,7 +24,7 @@ pub(super) enum Owner {
 
 impl Database {
     /// Whether this node should own it.
-    pub(crate) fn is_here(&self, broker: &Broker) -> bool {
+    pub fn is_here(&self, broker: &Broker) -> bool {
         self.owner(broker) == Owner::Own
     }
 
@@ -76,7 +76,7 @@ fn oldest(nodes: &Nodes) -> Option<NodeNumber> {
 
 impl Broker {
     /// The database of a queue, if it has one and this node has its settings.
-    pub(crate) fn database_of(&self, queue: &QueueHandle) -> Option<&Database> {
+    pub fn database_of(&self, queue: &QueueHandle) -> Option<&Database> {
         Some(self.services().databases()?.get(queue.definition.group?)?)
     }
 

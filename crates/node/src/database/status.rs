@@ -11,26 +11,29 @@ use crate::clock::now_ms;
 
 /// The state of a database on this node. Counts are since its start.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Status {
+pub struct Status {
     /// Whether this node should own it.
-    pub(crate) is_chosen: bool,
+    pub is_chosen: bool,
     /// Why its queues wait, and since when in milliseconds since the Unix epoch.
-    pub(crate) problem: Option<(String, u64)>,
+    pub problem: Option<(String, u64)>,
     /// Whether that problem is only the lease of another broker.
     pub(crate) awaits_lease: bool,
     /// Why its outbox waits, or why queues in it are not served, although it answers.
-    pub(crate) warnings: [Option<String>; 2],
+    pub warnings: [Option<String>; 2],
     /// When the transaction began that is not committed yet.
-    pub(crate) committing_since: Option<Instant>,
+    pub committing_since: Option<Instant>,
     /// When the first row of the outbox was inserted, if it has one.
-    pub(crate) oldest_row_at: Option<Instant>,
+    pub oldest_row_at: Option<Instant>,
     /// Exchanges and keys whose rows wait for a queue.
-    pub(crate) held_keys: usize,
-    pub(crate) commits: u64,
-    pub(crate) published: u64,
-    pub(crate) rejected: u64,
+    pub held_keys: usize,
+    /// Transactions.
+    pub commits: u64,
+    /// Rows of the outbox that were published.
+    pub published: u64,
+    /// Rows that were moved to `posthouse_rejected`.
+    pub rejected: u64,
     /// When the last row was rejected, in milliseconds since the Unix epoch.
-    pub(crate) rejected_at: Option<u64>,
+    pub rejected_at: Option<u64>,
 }
 
 /// What a [warning](Status::warnings) is about.

@@ -1,6 +1,8 @@
-//! Converts arguments of queues, exchanges and bindings from JSON to field tables. JSON has fewer types: numbers become
-//! 64-bit integers or doubles, texts become long strings, as in RabbitMQ.
+//! Converts arguments of queues, exchanges and bindings between JSON and field tables. JSON has fewer types: numbers
+//! become 64-bit integers or doubles, texts become long strings, as in RabbitMQ.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use posthouse_model::field::{FieldTable, FieldValue, MAX_DEPTH};
 use serde_json::{Map, Value};
 
@@ -51,12 +53,40 @@ fn field(value: Value, depth: usize) -> Result<FieldValue, String> {
     })
 }
 
+/// A field table as JSON; types that JSON does not have become text.
+pub fn table_value(table: &FieldTable) -> Value {
+    Value::Object(table.0.iter().map(|(name, value)| (name.clone(), field_value(value))).collect())
+}
+
+fn field_value(value: &FieldValue) -> Value {
+    match value {
+        FieldValue::Bool(flag) => Value::from(*flag),
+        FieldValue::F32(number) => Value::from(*number),
+        FieldValue::F64(number) => Value::from(*number),
+        FieldValue::U8(number) => Value::from(*number),
+        FieldValue::U16(number) => Value::from(*number),
+        FieldValue::U32(number) => Value::from(*number),
+        FieldValue::I8(number) => Value::from(*number),
+        FieldValue::I16(number) => Value::from(*number),
+        FieldValue::I32(number) => Value::from(*number),
+        FieldValue::I64(number) => Value::from(*number),
+        FieldValue::Timestamp(seconds) => Value::from(*seconds),
+        FieldValue::Decimal { scale, value } => Value::from(format!("{value}e-{scale}")),
+        FieldValue::LongStr(bytes) | FieldValue::Bytes(bytes) => match std::str::from_utf8(bytes) {
+            Ok(text) => Value::from(text),
+            Err(_) => Value::from(STANDARD.encode(bytes)),
+        },
+        FieldValue::Array(values) => values.iter().map(field_value).collect(),
+        FieldValue::Table(table) => table_value(table),
+        FieldValue::Void => Value::Null,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::admin::listings::table_value;
 
     fn read(value: Value) -> Result<FieldTable, String> {
         let Value::Object(fields) = value else { panic!("expected an object, got {value}") };

@@ -10,7 +10,7 @@ use crate::random::Random;
 
 /// The id of one declaration. The default is that of everything that an earlier release has declared.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub(crate) struct DeclarationId(pub(crate) u64);
+pub struct DeclarationId(pub u64);
 
 impl DeclarationId {
     /// Draws an id at random. A counter could repeat itself after a crash, because a proposal does not wait for the
@@ -20,7 +20,7 @@ impl DeclarationId {
     }
 
     /// Returns the id in the value of a record, if that has one.
-    pub(crate) fn read(value: &[u8]) -> Option<Self> {
+    pub fn read(value: &[u8]) -> Option<Self> {
         #[derive(Deserialize)]
         struct Field {
             declaration: Option<DeclarationId>,
@@ -29,7 +29,7 @@ impl DeclarationId {
     }
 
     /// Returns the id of a stored virtual host or exchange.
-    pub(crate) fn of(value: &[u8]) -> Self {
+    pub fn of(value: &[u8]) -> Self {
         Self::read(value).unwrap_or_default()
     }
 

@@ -10,10 +10,10 @@ use posthouse_storage::keys::{KeySource, Keyring};
 use serde::{Deserialize, Serialize};
 use tracing::{error, info};
 
-use crate::admin::AdminError;
-use crate::admin::all_nodes::{Inquiry, check_confirmed};
-use crate::admin::relay::Command;
+use crate::actions::AdminError;
 use crate::broker::Broker;
+use crate::cluster::all_nodes::{Inquiry, check_confirmed};
+use crate::cluster::requests::relay::Command;
 
 /// The pause between two looks for a rotation, and the shortest after a turn that has copied nothing.
 const PAUSE: Duration = Duration::from_millis(200);

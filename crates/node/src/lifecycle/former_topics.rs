@@ -5,9 +5,9 @@ use posthouse_model::message::record::Record;
 use posthouse_model::name::Name;
 use posthouse_queue::queue::browse::Which;
 
-use crate::admin::messages::browse::walk;
 use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
+use crate::queue::walk::walk;
 use crate::vhost::VirtualHost;
 use crate::vhost::subscription_topics::Topic;
 

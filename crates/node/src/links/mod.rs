@@ -38,7 +38,7 @@ pub const HALTED: &str = "halted";
 pub const COMPONENTS: [&str; 3] = [SHOVEL, UPSTREAM, MIGRATION];
 
 /// The component of switches and of progress, which is neither listed nor exported.
-pub(crate) const SWITCH: &str = "link-switch";
+pub const SWITCH: &str = "link-switch";
 
 /// Whether the links of a parameter run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,7 +54,7 @@ pub enum Switch {
 
 impl Switch {
     /// The name of the parameter that is the switch of this one.
-    pub(crate) fn name_for(component: &str, name: &str) -> String {
+    pub fn name_for(component: &str, name: &str) -> String {
         format!("{component} {name}")
     }
 

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::plan::{Plan, hash};
 use super::status::LinkId;
 use super::{SWITCH, Switch};
-use crate::admin::AdminError;
+use crate::actions::AdminError;
 use crate::broker::Broker;
 
 /// What a successor of a link needs.

@@ -9,15 +9,16 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::{Ends, Log, LogError, LogResult, Turn};
-use crate::admin::relay::{CallError, CallResult, Command, ELECTION_TIME, LeaderCall, request};
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::cluster::requests::format::decode;
+use crate::cluster::requests::relay::{CallError, CallResult, Command, ELECTION_TIME, LeaderCall, request};
+use crate::cluster::requests::serving::register;
 use crate::session::reply::Reply;
 
 /// A request for the leader of a stream. Each may be repeated.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct LogRequest {
+struct LogRequest {
     vhost: String,
     stream: u64,
     operation: Operation,
@@ -56,7 +57,7 @@ impl Command for LogRequest {
 
 impl LogRequest {
     /// Carries it out, and blocks until it is safe.
-    pub(crate) fn run(self, broker: &Arc<Broker>) -> CallResult<Answer> {
+    fn run(self, broker: &Arc<Broker>) -> CallResult<Answer> {
         let vhost = broker.vhost(&self.vhost).map_err(|_| CallError::NotLeader)?;
         // The other node may know a declaration that this one does not.
         let found = broker.find_in_cluster(|| vhost.queue_by_id(QueueId(self.stream)));
@@ -191,4 +192,9 @@ fn number(answer: LogResult<Answer>) -> LogResult<Option<u64>> {
         Answer::Number(number) => Ok(number),
         _ => Err(LogError::NotLeader),
     }
+}
+
+/// Registers the handler of this module's command.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    register(broker, LogRequest::NAME, |broker, request: LogRequest, _| request.run(broker));
 }

@@ -4,5 +4,5 @@
 pub mod events;
 pub mod spans;
 pub mod statistics;
-pub(crate) mod tail;
+pub mod tail;
 pub mod tally;

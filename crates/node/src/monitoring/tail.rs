@@ -20,7 +20,7 @@ const BYTES_MAX: usize = 1 << 20;
 const ABANDONED_MS: u64 = 60_000;
 
 /// The number of a node, and of a tail there.
-pub(crate) type Watcher = (u16, u64);
+pub type Watcher = (u16, u64);
 
 /// A message that passes.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +46,7 @@ impl<'a> From<Record<'a>> for Passing<'a> {
 
 /// The buffer of one tail.
 #[derive(Debug)]
-pub(crate) struct Tail {
+pub struct Tail {
     /// Bytes of a body that are copied.
     body_bytes: usize,
     is_full: AtomicBool,
@@ -71,18 +71,18 @@ impl Buffer {
 
 /// Messages that passed since the last poll.
 #[derive(Debug)]
-pub(crate) struct Caught {
+pub struct Caught {
     /// The messages, with the beginning of their bodies.
-    pub(crate) chunk: Chunk,
+    pub chunk: Chunk,
     /// Bytes of each one's whole body.
-    pub(crate) sizes: Vec<usize>,
+    pub sizes: Vec<usize>,
     /// How many more passed.
-    pub(crate) missed: u64,
+    pub missed: u64,
 }
 
 impl Tail {
     /// Creates a tail that copies at most `body_bytes` of each body.
-    pub(crate) fn new(body_bytes: usize) -> Self {
+    pub fn new(body_bytes: usize) -> Self {
         let (is_full, missed, buffer) = (AtomicBool::new(false), AtomicU64::new(0), Mutex::default());
         Self { body_bytes, is_full, missed, buffer, watcher: None }
     }
@@ -111,7 +111,7 @@ impl Tail {
     }
 
     /// Empties the buffer.
-    pub(crate) fn take(&self) -> Caught {
+    pub fn take(&self) -> Caught {
         let Buffer { builder, sizes } = {
             let mut buffer = self.buffer.lock();
             self.is_full.store(false, Ordering::Relaxed);
@@ -121,7 +121,7 @@ impl Tail {
     }
 
     /// Stops copying: an idle publisher may hold the tail until its next message.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         let mut buffer = self.buffer.lock();
         *buffer = Buffer::default();
         self.is_full.store(true, Ordering::Relaxed);
@@ -138,7 +138,7 @@ fn beginning(body: &[u8], most: usize) -> &[u8] {
 
 /// The tails that a message passes, or a queue has.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Tails(SmallVec<[Arc<Tail>; 1]>);
+pub struct Tails(SmallVec<[Arc<Tail>; 1]>);
 
 impl Tails {
     /// Whether there is no tail.
@@ -148,12 +148,12 @@ impl Tails {
     }
 
     /// Adds a tail.
-    pub(crate) fn add(&mut self, tail: Arc<Tail>) {
+    pub fn add(&mut self, tail: Arc<Tail>) {
         self.0.push(tail);
     }
 
     /// Returns a watcher's tail, which is added if there is none, and removes abandoned ones.
-    pub(crate) fn of_watcher(&mut self, watcher: Watcher, body_bytes: usize, now_ms: u64) -> Arc<Tail> {
+    pub fn of_watcher(&mut self, watcher: Watcher, body_bytes: usize, now_ms: u64) -> Arc<Tail> {
         let mut found = None;
         self.0.retain(|tail| match &tail.watcher {
             Some((other, polled_ms)) if *other == watcher => {
@@ -172,7 +172,7 @@ impl Tails {
     }
 
     /// Removes a tail.
-    pub(crate) fn remove(&mut self, tail: &Arc<Tail>) {
+    pub fn remove(&mut self, tail: &Arc<Tail>) {
         self.0.retain(|other| !Arc::ptr_eq(other, tail));
     }
 

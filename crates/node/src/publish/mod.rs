@@ -23,7 +23,7 @@ mod routing;
 pub mod sender;
 pub mod throttling;
 
-pub(crate) use gathering::by_priority::priority;
+pub use gathering::by_priority::priority;
 pub(crate) use gathering::enqueue::enqueue;
 pub(crate) use gathering::{Collected, SHARE_BYTES_MIN};
 pub use gathering::{Later, Origin, Publisher, SlotId};

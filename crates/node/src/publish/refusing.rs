@@ -10,15 +10,15 @@ use posthouse_model::name::Name;
 use posthouse_queue::admission::limits::Capacity;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::relay::{BRIEF_TIME, Command, Reply};
 use crate::broker::Broker;
+use crate::cluster::requests::relay::{BRIEF_TIME, Command, Reply};
 use crate::queue::capacity::Room;
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 
 /// Returns the room in each queue; none if one is too full for the body, which counts as its refusal.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct RefuseInAdvance {
+struct RefuseInAdvance {
     queues: Vec<u64>,
     body_bytes: u64,
 }
@@ -30,7 +30,7 @@ impl Command for RefuseInAdvance {
 }
 
 impl RefuseInAdvance {
-    pub(crate) fn run(self, broker: &Broker) -> <Self as Command>::Output {
+    fn run(self, broker: &Broker) -> <Self as Command>::Output {
         let room_in = |queue: Arc<QueueHandle>| {
             let refuses =
                 queue.lock().machine.queue().is_some_and(|queue| queue.refuse_in_advance(self.body_bytes));
@@ -69,4 +69,9 @@ impl Client {
             Some(capacities)
         })
     }
+}
+
+/// Registers the handler of this module's command.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    broker.serve_command(|broker, command: RefuseInAdvance| Ok(command.run(broker)));
 }

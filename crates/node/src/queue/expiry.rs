@@ -31,14 +31,14 @@ impl QueueState {
     }
 
     /// Milliseconds until the queue expires if it stays unused; `None` if it does not expire.
-    pub(crate) fn lease_left_ms(&self) -> Option<u64> {
+    pub fn lease_left_ms(&self) -> Option<u64> {
         let expires_ms =
             self.expires_ms().filter(|_| self.machine.consumers().is_empty() && !self.is_replaced())?;
         Some(expires_ms.saturating_sub(self.unused_ms()))
     }
 
     /// Milliseconds since the last use of a queue that expires.
-    pub(crate) fn unused_ms(&self) -> u64 {
+    pub fn unused_ms(&self) -> u64 {
         uptime_ms().saturating_add_signed(-self.used_at_ms)
     }
 

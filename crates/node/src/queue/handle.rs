@@ -46,7 +46,7 @@ pub struct QueueDefinition {
 }
 
 /// The name of the hidden queue in which a cluster replicates scheduled messages of a virtual host.
-pub(crate) const SHARED_SCHEDULE: &str = "amq.posthouse.schedule.cluster";
+pub const SHARED_SCHEDULE: &str = "amq.posthouse.schedule.cluster";
 
 impl QueueDefinition {
     /// Whether the queue holds the scheduled messages of all nodes.
@@ -125,7 +125,7 @@ pub struct QueueState {
     /// The policies that apply.
     pub policy: Option<Arc<AppliedPolicy>>,
     /// Live tails of the queue.
-    pub(crate) tails: Tails,
+    pub tails: Tails,
     /// When the queue was last used, by [`crate::clock::uptime_ms`]; set only if the queue expires. Negative for
     /// an MQTT session that has been absent since before the start.
     pub(crate) used_at_ms: i64,
@@ -225,7 +225,7 @@ pub struct QueueGuard<'a> {
 
 impl QueueState {
     /// Whether a replicated queue has replaced it.
-    pub(crate) fn is_replaced(&self) -> bool {
+    pub fn is_replaced(&self) -> bool {
         cfg!(feature = "cluster") && self.intake != Intake::Open
     }
 

@@ -18,3 +18,4 @@ pub mod setup;
 pub mod streams;
 pub(crate) mod timers;
 pub(crate) mod update;
+pub mod walk;

@@ -48,7 +48,7 @@ pub(super) fn is_of_cluster(queue: &str) -> bool {
 }
 
 /// Returns the name that a cluster-wide MQTT queue would have without a cluster.
-pub(crate) fn without_cluster(queue: &str) -> Option<&str> {
+pub fn without_cluster(queue: &str) -> Option<&str> {
     let base = queue.strip_suffix(OF_CLUSTER);
     base.filter(|base| base.starts_with(QUEUE_PREFIX) || [RETAINED, WILLS].contains(base))
 }
@@ -65,7 +65,7 @@ pub fn of_cluster(mut queue: String) -> String {
 }
 
 /// Returns the client identifier in the name of a session's queue.
-pub(crate) fn client_id_in(name: &str) -> Option<&str> {
+pub fn client_id_in(name: &str) -> Option<&str> {
     session_in(name).map(|(client_id, _)| client_id)
 }
 

@@ -75,13 +75,13 @@ impl Services {
 
     /// The replication groups of this node, if it has any.
     #[inline]
-    pub(crate) fn groups(&self) -> Option<&Groups> {
+    pub fn groups(&self) -> Option<&Groups> {
         self.groups.get()
     }
 
     /// The databases; none without a data directory.
     #[inline]
-    pub(crate) fn databases(&self) -> Option<&Databases> {
+    pub fn databases(&self) -> Option<&Databases> {
         self.databases.get()
     }
 
@@ -175,7 +175,7 @@ impl Services {
     }
 
     /// Memory of all messages above which queues are paged out almost entirely.
-    pub(crate) fn memory_budget_bytes(&self) -> usize {
+    pub fn memory_budget_bytes(&self) -> usize {
         self.memory_budget_bytes.load(Ordering::Relaxed)
     }
 

@@ -11,9 +11,9 @@ use posthouse_queue::stream::replication::Gathered;
 use posthouse_storage::segment::is_damage;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::relay::{Attached, Command};
 use crate::broker::Broker;
 use crate::cluster::requests::WHILE_JOINING;
+use crate::cluster::requests::relay::{Attached, Command};
 use crate::queue::handle::QueueHandle;
 
 /// Bytes that are read for one excerpt, apart from its last chunk.
@@ -108,4 +108,10 @@ impl ListCompacted {
 fn has_replica(broker: &Broker, queue: &QueueHandle) -> bool {
     let replicas = broker.services().groups().and_then(|groups| groups.shared_replicas());
     replicas.zip(queue.definition.replication_group()).is_some_and(|(all, group)| all.runs(group.get()))
+}
+
+/// Registers the handlers of this module's commands.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    broker.serve_command(|broker, command: ReadExcerpt| Ok(command.run(broker)));
+    broker.serve_command(|broker, command: ListCompacted| Ok(command.run(broker)));
 }

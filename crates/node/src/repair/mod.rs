@@ -9,6 +9,6 @@ mod blocks;
 pub(crate) mod excerpts;
 pub(crate) mod parting;
 mod rebuilding;
-pub(crate) mod rounds;
+pub mod rounds;
 pub mod scrub;
 pub(crate) mod state;

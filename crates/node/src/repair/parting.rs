@@ -17,10 +17,10 @@ use super::blocks::Block;
 use super::excerpts::ReadExcerpt;
 use super::rebuilding::unreadable;
 use super::rounds;
-use crate::admin::relay::{BRIEF_TIME, Command};
 use crate::broker::Broker;
 use crate::cluster::replicated::GroupId;
 use crate::cluster::requests::WHILE_JOINING;
+use crate::cluster::requests::relay::{BRIEF_TIME, Command};
 use crate::workers::Stopping;
 
 /// Files that one request verifies.
@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// Has a group's leader verify and repair its blocks.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct VerifyReplica {
+struct VerifyReplica {
     group: u16,
     /// The numbers of the files that are left; none to ask for them.
     files: Option<Range<u64>>,
@@ -52,7 +52,7 @@ pub(crate) enum Verified {
 }
 
 impl VerifyReplica {
-    pub(crate) fn run(self, broker: &Broker) -> Option<Verified> {
+    fn run(self, broker: &Broker) -> Option<Verified> {
         let (groups, group, segments) =
             (broker.services().groups()?, GroupId::new(self.group)?, broker.segments()?);
         groups.leadership(group)?;
@@ -145,4 +145,9 @@ fn verify_on(broker: &Broker, node: &str, group: u16, stopping: &Stopping) -> Op
             _ => stopping.pause(PAUSE).then_some(())?,
         }
     }
+}
+
+/// Registers the handler of this module's command.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    broker.serve_command(|broker, command: VerifyReplica| Ok(command.run(broker)));
 }

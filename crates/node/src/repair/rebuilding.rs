@@ -19,8 +19,8 @@ use posthouse_storage::segment::{BlockIn, Class};
 use super::blocks::Block;
 use super::excerpts::{Excerpt, ListCompacted, ReadExcerpt};
 use super::state::Damaged;
-use crate::admin::relay::{BRIEF_TIME, Command};
 use crate::broker::Broker;
+use crate::cluster::requests::relay::{BRIEF_TIME, Command};
 use crate::queue::update::update;
 
 /// How long a node may take for an excerpt, plus a second for each MiB of the block.

@@ -21,7 +21,7 @@ const RETRY: Duration = Duration::from_secs(1);
 const SURVEY_PERIOD: Duration = Duration::from_secs(60);
 
 /// Repairs a file that is damaged somewhere. Returns whether no queue needs it any more. Blocks.
-pub(crate) fn mend(broker: &Broker, file: SegmentId) -> bool {
+pub fn mend(broker: &Broker, file: SegmentId) -> bool {
     let Some(segments) = broker.segments() else { return false };
     segments.suspect(file, 0);
     run(broker, &mut broker.repairs.damage.lock());

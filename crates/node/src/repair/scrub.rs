@@ -14,11 +14,11 @@ use tracing::{error, info, warn};
 use super::blocks::{Block, FILES_PER_LISTING};
 use super::rounds;
 pub use super::state::ScrubRow;
-use crate::admin::AdminError;
-use crate::admin::all_nodes::{Inquiry, check_confirmed};
-use crate::admin::relay::Command;
+use crate::actions::AdminError;
 use crate::broker::Broker;
 use crate::clock::now_ms;
+use crate::cluster::all_nodes::{Inquiry, check_confirmed};
+use crate::cluster::requests::relay::Command;
 use crate::random::Random;
 
 /// How often the thread looks for damage.

@@ -11,8 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::blocks::Block;
 
+/// The state of a node's repairs.
 #[derive(Default)]
-pub(crate) struct Repairs {
+pub struct Repairs {
     /// Held during a round, which waits for the disk and for other nodes.
     pub(super) damage: Mutex<Damage>,
     pub(super) row: Mutex<ScrubRow>,
@@ -68,7 +69,7 @@ pub struct ScrubRow {
 
 impl Repairs {
     /// Describes the damage that is not repaired yet, if there is any.
-    pub(crate) fn defect(&self) -> Option<String> {
+    pub fn defect(&self) -> Option<String> {
         let blocks = self.row.lock().damaged_blocks;
         (blocks > 0).then(|| format!("stored messages are damaged and not repaired yet (blocks: {blocks})"))
     }

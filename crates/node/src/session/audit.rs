@@ -7,8 +7,8 @@ use posthouse_auth::authorities::{Identity, Refusal};
 use posthouse_model::errors::{BrokerError, ErrorKind};
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 
-use crate::admin::queues::on_leader::Removed;
 use crate::broker::Broker;
+use crate::cluster::queues::on_leader::Removed;
 use crate::session::client::Client;
 use crate::session::connections;
 use crate::session::reply::Reply;

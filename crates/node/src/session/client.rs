@@ -65,7 +65,7 @@ pub(super) fn operator() -> Identity {
 }
 
 /// Applies a user's topic permissions to a key, if its exchange routes by topics.
-pub(crate) fn check_key(
+pub fn check_key(
     access: &Access,
     vhost: &VirtualHost,
     permission: Permission,

@@ -9,9 +9,9 @@ use posthouse_queue::topology::super_streams::is_super_stream;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord};
 use tokio::sync::oneshot;
 
-use crate::admin::AdminError;
-use crate::admin::queues::on_leader::Removed;
+use crate::actions::AdminError;
 use crate::broker::declare::{Declared, DeleteIf, QueueDeclaration, generate_name};
+use crate::cluster::queues::on_leader::Removed;
 use crate::cluster::shared::claims::Claim;
 use crate::monitoring::events;
 use crate::monitoring::events::declarations::{PURGED, purge_fields};

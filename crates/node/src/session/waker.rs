@@ -102,7 +102,7 @@ impl SessionWaker {
     }
 
     /// Like [`Self::wait`], with a timeout. Returns whether something is in the inbox.
-    pub(crate) fn wait_at_most(&self, time: Duration) -> bool {
+    pub fn wait_at_most(&self, time: Duration) -> bool {
         let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
         let begun = Instant::now();
         while self.poll_notified(&waker).is_pending() {

@@ -123,10 +123,7 @@ fn with_routed<T>(record: &Record<'_>, traces: Traces, route: impl FnOnce(Routed
 
 /// The keys that a message is routed by beside its routing key: those of the `CC` header, and those that a `BCC` header
 /// had, which are stored with the route.
-pub(crate) fn extra_keys<'a>(
-    record: &Record<'a>,
-    hidden_keys: impl Iterator<Item = &'a [u8]>,
-) -> Vec<String> {
+pub fn extra_keys<'a>(record: &Record<'a>, hidden_keys: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
     let text = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
     let mut keys: Vec<String> = hidden_keys.map(text).collect();
     let headers = HeaderView::parse(record.header()).ok().and_then(|header| header.headers());

@@ -38,7 +38,7 @@ use crate::vhost::all::VirtualHosts;
 use crate::vhost::claims::Claims;
 use crate::workers::Workers;
 
-pub(crate) use claim::extra_keys;
+pub use claim::extra_keys;
 use compared::Compared;
 use group::{GROUP_BYTES_MAX, Group, count};
 pub(crate) use group::{Moving, Target, Targets};

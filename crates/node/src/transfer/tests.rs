@@ -12,7 +12,7 @@ use posthouse_model::queue_settings::{Overflow, QueueSettings};
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, Routed};
 
 use super::*;
-use crate::admin::messages::send::Sender;
+use crate::actions::messages::send::Sender;
 use crate::broker::Broker;
 use crate::broker::declare::QueueDeclaration;
 use crate::lifecycle::start::StorageMode;

@@ -41,7 +41,7 @@ impl VirtualHosts {
     }
 
     /// Returns the queues of all virtual hosts, in no particular order.
-    pub(crate) fn all_queues(&self) -> impl Iterator<Item = Arc<QueueHandle>> {
+    pub fn all_queues(&self) -> impl Iterator<Item = Arc<QueueHandle>> {
         self.list().into_iter().flat_map(|vhost| vhost.all_queues())
     }
 
@@ -55,7 +55,7 @@ impl VirtualHosts {
     }
 
     /// Returns the queue with that id.
-    pub(crate) fn queue_by_id(&self, id: QueueId) -> Option<Arc<QueueHandle>> {
+    pub fn queue_by_id(&self, id: QueueId) -> Option<Arc<QueueHandle>> {
         self.list().iter().find_map(|vhost| vhost.queue_by_id(id))
     }
 }

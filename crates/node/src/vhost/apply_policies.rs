@@ -16,7 +16,7 @@ use crate::vhost::policies::{AppliedPolicy, effective_settings};
 use crate::vhost::{Inner, REPLY_QUEUE_PREFIX, VirtualHost};
 
 /// Applies the policies anew to the queues and exchanges that a changed one matches, or has matched.
-pub(crate) fn apply(services: &Services, vhost: &VirtualHost) {
+pub fn apply(services: &Services, vhost: &VirtualHost) {
     let changed = vhost.change(Inner::apply_policies);
     // Not under the virtual host's lock: messages that this removes are logged.
     for queue in &changed {
@@ -100,7 +100,7 @@ impl Inner {
     }
 
     /// The policies that apply to an exchange; none for the default exchange.
-    pub(crate) fn exchange_policy(&self, name: &str) -> Option<AppliedPolicy> {
+    pub fn exchange_policy(&self, name: &str) -> Option<AppliedPolicy> {
         if name.is_empty() { None } else { self.policies.applied_now(Object::Exchange, name) }
     }
 }

@@ -2,7 +2,7 @@
 
 pub mod activity;
 pub mod all;
-pub(crate) mod apply_policies;
+pub mod apply_policies;
 pub(crate) mod claims;
 mod cursors;
 pub mod deduplication;
@@ -83,17 +83,20 @@ pub struct VirtualHost {
     changing_parameters: Mutex<()>,
 }
 
-/// State of a virtual host, which its lock guards. Changes go through [`VirtualHost::change`].
+/// State of a virtual host, which its lock guards. Changes go through `VirtualHost::change`.
 #[derive(Debug)]
-pub(crate) struct Inner {
+pub struct Inner {
     pub(crate) id: DeclarationId,
-    pub(crate) topology: Topology,
+    /// Exchanges and bindings.
+    pub topology: Topology,
     pub(crate) queues: HashMap<QueueId, Arc<QueueHandle>, foldhash::fast::RandomState>,
-    pub(crate) policies: Policies,
+    /// Policies of users and of operators.
+    pub policies: Policies,
     pub(crate) metadata: VhostMetadata,
-    pub(crate) limits: VhostLimits,
+    /// Its limits.
+    pub limits: VhostLimits,
     /// Runtime parameters other than policies and limits, by component and name.
-    pub(crate) parameters: BTreeMap<(String, String), Value>,
+    pub parameters: BTreeMap<(String, String), Value>,
     /// Scheduled messages; none until there was one. Their queue is among the others, but no limit counts it.
     pub(crate) schedule: Option<Arc<Schedule>>,
     /// The same for those that a cluster replicates. Its queue has a definition, but no client finds it by name.
@@ -258,13 +261,13 @@ impl VirtualHost {
     }
 
     /// Starts or stops tracing. Publishers notice it with their next read, because the epoch rises.
-    pub(crate) fn set_traced(&self, on: bool) {
+    pub fn set_traced(&self, on: bool) {
         self.is_traced.store(on, Ordering::Relaxed);
         self.change(|inner| inner.topology.forget_routes());
     }
 
     /// Whether there is an exchange of that name.
-    pub(crate) fn has_exchange(&self, name: &str) -> bool {
+    pub fn has_exchange(&self, name: &str) -> bool {
         self.inner.read().topology.exchange(name).is_some()
     }
 
@@ -314,10 +317,7 @@ impl VirtualHost {
     }
 
     /// Like [`Self::queues`], only the wanted ones. `is_wanted` is called under the lock, also for hidden queues.
-    pub(crate) fn queues_where(
-        &self,
-        is_wanted: impl FnMut(&&Arc<QueueHandle>) -> bool,
-    ) -> Vec<Arc<QueueHandle>> {
+    pub fn queues_where(&self, is_wanted: impl FnMut(&&Arc<QueueHandle>) -> bool) -> Vec<Arc<QueueHandle>> {
         let mut queues: Vec<_> = self.look(|inner| {
             inner
                 .queues
@@ -339,28 +339,28 @@ impl VirtualHost {
     }
 
     /// All queues in no particular order.
-    pub(crate) fn all_queues(&self) -> Vec<Arc<QueueHandle>> {
+    pub fn all_queues(&self) -> Vec<Arc<QueueHandle>> {
         self.inner.read().queues.values().cloned().collect()
     }
 
     /// The scheduled messages of this node alone; none until there was one.
-    pub(crate) fn schedule(&self) -> Option<Arc<Schedule>> {
+    pub fn schedule(&self) -> Option<Arc<Schedule>> {
         self.inner.read().schedule.clone()
     }
 
     /// The scheduled messages that the cluster replicates; none until there was one.
     #[inline]
-    pub(crate) fn shared_schedule(&self) -> Option<Arc<Schedule>> {
+    pub fn shared_schedule(&self) -> Option<Arc<Schedule>> {
         cfg!(feature = "cluster").then(|| self.inner.read().shared_schedule.clone()).flatten()
     }
 
     /// Both kinds of schedules.
-    pub(crate) fn schedules(&self) -> Vec<Arc<Schedule>> {
+    pub fn schedules(&self) -> Vec<Arc<Schedule>> {
         self.inner.read().schedules().cloned().collect()
     }
 
     /// Like [`Self::find_queue`], for a name that nodes use among themselves.
-    pub(crate) fn find_shared_queue(&self, name: &str) -> Option<Arc<QueueHandle>> {
+    pub fn find_shared_queue(&self, name: &str) -> Option<Arc<QueueHandle>> {
         let schedule = || self.shared_schedule().map(|schedule| schedule.queue().clone());
         if name == SHARED_SCHEDULE { schedule() } else { self.find_queue(name) }
     }
@@ -440,7 +440,7 @@ impl VirtualHost {
     }
 
     /// Reads everything under one lock.
-    pub(crate) fn look<T>(&self, look: impl FnOnce(&Inner) -> T) -> T {
+    pub fn look<T>(&self, look: impl FnOnce(&Inner) -> T) -> T {
         look(&self.inner.read())
     }
 
@@ -450,7 +450,7 @@ impl VirtualHost {
 }
 
 /// Whether a node gets the other nodes' messages for its MQTT clients through this queue.
-pub(crate) fn is_listening(queue: &QueueHandle) -> bool {
+pub fn is_listening(queue: &QueueHandle) -> bool {
     cfg!(feature = "cluster") && !queue.definition.durable && queue.role.is_listening()
 }
 
@@ -465,6 +465,6 @@ pub(crate) fn is_hidden(queue: &Arc<QueueHandle>, schedule: Option<&Schedule>) -
 }
 
 /// Not generic, so that the sort is compiled once.
-pub(crate) fn sort_by_name(queues: &mut [Arc<QueueHandle>]) {
+pub fn sort_by_name(queues: &mut [Arc<QueueHandle>]) {
     queues.sort_unstable_by(|a, b| a.definition.name.cmp(&b.definition.name));
 }

@@ -30,7 +30,7 @@ impl VirtualHost {
 
     /// Sets or removes a parameter, unchecked, and stores that. A new link is switched on unless it is `held`, and one
     /// that exists keeps its switch. Returns whether the parameter existed.
-    pub(crate) fn store_parameter(
+    pub fn store_parameter(
         &self,
         store: &Store,
         (component, name): (&str, &str),

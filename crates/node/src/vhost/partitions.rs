@@ -84,7 +84,7 @@ impl VirtualHost {
 
     /// Refuses a new partition or vacancy that is not behind all partitions in use. Kafka's consumers would apply their
     /// positions to other streams, and skip records.
-    pub(crate) fn check_numbers_stay(&self, binding: &BindingRecord) -> Result<(), BrokerError> {
+    pub fn check_numbers_stay(&self, binding: &BindingRecord) -> Result<(), BrokerError> {
         let displaced = self.look(|inner| {
             let order = inner.order_of_new_place(binding)?;
             let mut later = inner.places(&binding.source)?.into_iter().filter(|place| place.order >= order);

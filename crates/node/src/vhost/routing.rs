@@ -32,9 +32,9 @@ pub struct Found {
 
 /// Result of routing one of the broker's own messages, such as a dead letter.
 #[derive(Clone, Debug)]
-pub(crate) struct OwnRoute {
+pub struct OwnRoute {
     /// The queues in ascending order, each once.
-    pub(crate) queues: SmallVec<[QueueId; 8]>,
+    pub queues: SmallVec<[QueueId; 8]>,
     /// Whether another message with the same exchange and key may have other queues.
     pub(crate) is_per_message: bool,
     /// The message's deduplication entries, to be stored with it.
@@ -186,8 +186,8 @@ impl VirtualHost {
     }
 
     /// Routes a dead letter or a due scheduled message, which may go to internal exchanges. With `is_compared`,
-    /// deduplication exchanges may drop it. Nothing is recorded yet: [`Self::enter`] does that.
-    pub(crate) fn find_own_route(&self, exchange: &str, routed: Routed<'_>, is_compared: bool) -> OwnRoute {
+    /// deduplication exchanges may drop it. Nothing is recorded yet: `enter` does that.
+    pub fn find_own_route(&self, exchange: &str, routed: Routed<'_>, is_compared: bool) -> OwnRoute {
         let (mut result, mut would_compare) = (RouteResult::default(), WouldCompare::default());
         let inner = self.inner.read();
         let duplicates: &mut dyn Duplicates = if is_compared { &mut would_compare } else { &mut NotCompared };

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
 use posthouse_model::text::long_keys;
 use posthouse_model::text::temporary_topics::is_temporary;
@@ -9,6 +10,7 @@ use posthouse_queue::topology::trie::{MatchScratch, Trie};
 use posthouse_queue::topology::{RouteResult, Routed, Topology};
 
 use crate::monitoring::tail::{Tail, Tails};
+use crate::vhost::VirtualHost;
 
 #[derive(Debug, Default)]
 pub(crate) struct ExchangeTails(Vec<ExchangeTail>);
@@ -20,6 +22,31 @@ struct ExchangeTail {
     /// The pattern of their routing keys.
     keys: Trie<()>,
     tail: Arc<Tail>,
+}
+
+impl VirtualHost {
+    /// Adds a tail of an exchange's messages whose keys match `pattern`.
+    ///
+    /// # Errors
+    /// There is no such exchange.
+    pub fn add_tail(&self, exchange: &str, pattern: &str, tail: Arc<Tail>) -> Result<(), BrokerError> {
+        self.change(|inner| {
+            let found = inner.topology.exchange(exchange).map(|found| found.name.clone());
+            let found = found.ok_or_else(|| BrokerError::no_exchange(self.name(), exchange))?;
+            inner.tails.add(found, pattern, tail);
+            // Publishers notice the change with their next read.
+            inner.topology.forget_routes();
+            Ok(())
+        })
+    }
+
+    /// Removes a tail.
+    pub fn remove_tail(&self, tail: &Arc<Tail>) {
+        self.change(|inner| {
+            inner.tails.remove(tail);
+            inner.topology.forget_routes();
+        });
+    }
 }
 
 impl ExchangeTails {

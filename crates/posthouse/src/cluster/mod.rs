@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use posthouse_admin::cluster::own_replicas;
 use posthouse_cluster::Members;
 use posthouse_cluster::group::Timing;
 use posthouse_cluster::link::kind;
@@ -34,7 +35,6 @@ use posthouse_cluster::shared::{self, Shared, SharedOptions};
 use posthouse_model::lasting;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
-use posthouse_node::admin::cluster::own_replicas;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::nodes::{NodeNumber, Nodes};
 use posthouse_node::cluster::protocol_8::forwarded::Arrivals;

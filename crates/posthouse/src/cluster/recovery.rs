@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use posthouse_cluster::peers::ONE_PATH;
 use posthouse_cluster::{RecoveredGroup, RecoveryError};
-use posthouse_node::admin::cluster::shared_replicas;
+use posthouse_node::cluster::replicated::status::shared_replicas;
 use posthouse_node::cluster::shared::members::{Member, MemberState};
 
 use super::members::{MembershipManager, Removal};

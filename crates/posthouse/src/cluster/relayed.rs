@@ -5,8 +5,9 @@ use std::sync::Arc;
 use posthouse_cluster::link::{Frame, Purpose, kind};
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::peers::{Answer, Peers, Service};
-use posthouse_node::admin::relay::CallError;
 use posthouse_node::broker::Broker;
+use posthouse_node::cluster::requests::relay::CallError;
+use posthouse_node::cluster::requests::serving::start_requests;
 use posthouse_node::cluster::requests::{PendingAnswer, Requests, Transport};
 use tokio::runtime::Handle;
 
@@ -22,7 +23,7 @@ impl Relayed {
     /// Lets the broker call other nodes from now on, and help with their repairs.
     pub(super) fn start(broker: &Arc<Broker>, handle: &Handle, peers: &Peers, nodes: &Directory) -> Self {
         let links = Links { peers: peers.clone(), nodes: nodes.clone() };
-        let requests = broker.start_requests(Box::new(links), handle.clone());
+        let requests = start_requests(broker, Box::new(links), handle.clone());
         let joining = Self { requests, handle: handle.clone(), has_joined: false };
         peers.serve(kind::RELAY, Arc::new(joining.clone()));
         Self { has_joined: true, ..joining }

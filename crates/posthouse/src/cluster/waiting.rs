@@ -6,8 +6,8 @@ use posthouse_cluster::membership::node_file::Cluster;
 use posthouse_cluster::peers::Peers;
 use posthouse_control::starting::{StartingControl, StartingNode};
 use posthouse_model::sync::Mutex;
-use posthouse_node::admin::cluster::has_lost_replicas;
 use posthouse_node::broker::Broker;
+use posthouse_node::cluster::replicated::status::has_lost_replicas;
 use posthouse_storage::datadir::format_of;
 use tokio::runtime::Runtime;
 

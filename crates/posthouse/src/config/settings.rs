@@ -4,12 +4,12 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use posthouse_admin::backup::BackupSettings;
 use posthouse_auth::providers::Backend;
 use posthouse_backup::target::S3Settings;
 use posthouse_management::spans::Collector;
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::backup::BackupSettings;
 use posthouse_node::database::DatabaseSettings;
 use posthouse_node::lifecycle::start::UndefinedQueues;
 use posthouse_node::repair::scrub::ScrubSettings;

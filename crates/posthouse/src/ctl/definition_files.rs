@@ -5,7 +5,8 @@ use std::fs::{File, Permissions};
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 
-use posthouse_node::definitions::{MAX_BYTES, users_without_portable_password};
+use posthouse_admin::definitions::users_without_portable_password;
+use posthouse_node::definitions::MAX_BYTES;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use posthouse_node::admin::messages::lines;
+use posthouse_admin::messages::lines;
 use posthouse_node::clock::now_ms;
 use serde_json::{Map, Value, json};
 

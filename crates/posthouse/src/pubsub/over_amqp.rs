@@ -4,20 +4,20 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use posthouse_admin::messages::browse::properties;
 use posthouse_amqp::frame::{Frame, FrameKind, next_frame, write_frame, write_frame_with};
 use posthouse_amqp::method::{Method, write_method};
+use posthouse_client::PATIENCE;
+use posthouse_client::amqp_client::{CHANNEL, Client, refuse_close};
+use posthouse_client::socket::Socket;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::props::{HeaderView, Properties};
-use posthouse_node::admin::messages::browse::properties;
 
 use super::access::Access;
 use super::destination::{Route, topic_of};
 use super::format::Arrived;
 use super::pub_command::{PubArgs, Sender};
 use super::sub_command::{Printer, SubArgs};
-use posthouse_client::PATIENCE;
-use posthouse_client::amqp_client::{CHANNEL, Client, refuse_close};
-use posthouse_client::socket::Socket;
 
 /// Maximum number of unconfirmed messages.
 const WINDOW: usize = 1_000;

@@ -6,16 +6,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use posthouse_client::uri::Protocol;
 use posthouse_model::message::props::Properties;
 use posthouse_model::text::files::UTF_8_MARK;
 use posthouse_model::text::json::object_of;
-use posthouse_node::admin::messages::properties::read_properties;
+use posthouse_node::actions::messages::properties::read_properties;
 use serde_json::{Map, Value};
 
 use super::access::Access;
 use super::destination::PlaceArgs;
 use super::{Failure, over_amqp, over_http, over_mqtt};
-use posthouse_client::uri::Protocol;
 
 /// The largest message that is read.
 const BODY_BYTES_MAX: u64 = 512 << 20;

@@ -4,12 +4,12 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_admin::backup::Backups;
 use posthouse_amqp::handshake::tune::Tune;
 use posthouse_control::{Control, Facts};
 use posthouse_management::http::server::{HttpServer, Service};
 use posthouse_management::http::web_socket::WebSockets;
 use posthouse_management::spans::Exporter;
-use posthouse_node::backup::Backups;
 use posthouse_node::broker::Broker;
 use posthouse_node::lifecycle::encryption::Encryption;
 use posthouse_node::repair::scrub;

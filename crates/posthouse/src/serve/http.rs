@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use posthouse_admin::backup::Backups;
 use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
 use posthouse_management::http::server::{HttpListener, HttpServer};
 use posthouse_management::http::site::Site;
 use posthouse_management::http::web_socket::WebSockets;
 use posthouse_management::shared::{Facts, ListenerFacts};
-use posthouse_node::backup::Backups;
 use posthouse_node::broker::Broker;
 use posthouse_sockets::Address;
 use posthouse_tls::server::Tls;

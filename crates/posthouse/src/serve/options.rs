@@ -5,13 +5,14 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
+use posthouse_admin::definitions::import_at_start;
 use posthouse_auth::authorities::AuthSettings;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::broker;
 use posthouse_node::broker::defaults::Defaults;
 use posthouse_node::cluster::replicated::{FIRST_GROUPS, GroupId};
 use posthouse_node::definitions::MAX_BYTES;
-use posthouse_node::lifecycle::start::{StartOptions, StorageMode};
+use posthouse_node::lifecycle::start::{FirstDefinitions, StartOptions, StorageMode};
 use posthouse_storage::wal::WalOptions;
 
 use crate::cli::absolute;
@@ -19,7 +20,7 @@ use crate::config::{Profile, Settings, Storage};
 use crate::parts;
 
 /// Reads the file of definitions that every start imports.
-fn read_definitions(path: &Path) -> Result<Vec<u8>, String> {
+fn read_definitions(path: &Path) -> Result<FirstDefinitions, String> {
     let shown = || format!("server.load_definitions: {}", absolute(path).display());
     let mut document = Vec::new();
     let opened = File::open(path);
@@ -28,7 +29,7 @@ fn read_definitions(path: &Path) -> Result<Vec<u8>, String> {
     if document.len() > MAX_BYTES {
         return Err(format!("{}: expected at most {MAX_BYTES} bytes, got more", shown()));
     }
-    Ok(document)
+    Ok(FirstDefinitions { document, import: import_at_start })
 }
 
 /// Returns the number of replication groups. Tests set it for a standalone broker; it has no use in production.
@@ -103,6 +104,7 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
         event_vhost: settings.server.event_exchange.clone(),
         default_user: (default_user.clone(), default_pass),
         storage_mode,
+        serve_commands: posthouse_admin::serve_commands,
         on_fatal: die,
     })
 }

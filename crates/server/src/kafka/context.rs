@@ -8,9 +8,9 @@ use std::sync::Arc;
 use posthouse_kafka::header::Header;
 use posthouse_kafka::{WireError, Writer};
 use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
-use posthouse_node::admin::queues::super_streams::partition_name;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::reply::Reply;
+use posthouse_node::topics::super_streams::partition_name;
 
 use super::Kafka;
 use super::brokers::Brokers;

@@ -4,10 +4,10 @@ use std::collections::HashSet;
 
 use posthouse_kafka::{ErrorCode, Reader, Uuid, WireError, Writer};
 use posthouse_model::errors::{Permission, ResourceKind};
-use posthouse_node::admin::topics::{self, TopicError};
 use posthouse_node::log::Log;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::reply::Reply;
+use posthouse_node::topics::{self, TopicError};
 
 use super::brokers::{Brokers, Node};
 use super::context::{Answer, Context, Halt};

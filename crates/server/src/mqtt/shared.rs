@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::sync::Mutex;
-use posthouse_node::admin::AdminError;
-use posthouse_node::admin::mqtt::retained::RetainedTopics;
-use posthouse_node::admin::relay::Command;
+use posthouse_node::actions::AdminError;
 use posthouse_node::broker::Broker;
+use posthouse_node::broker::retained_topics::RetainedTopics;
 use posthouse_node::cluster::remote::mqtt_clients::MqttClients;
+use posthouse_node::cluster::requests::relay::Command;
 
 use crate::mqtt::clients::Clients;
 use crate::mqtt::clients::listeners::Listeners;

@@ -1,9 +1,9 @@
 //! `permissions` and `topic-permissions`.
 
+use posthouse_admin as admin;
+use posthouse_admin::definitions::export;
 use posthouse_auth::authorities::Authorities;
 use posthouse_model::errors::{Permission, ResourceKind};
-use posthouse_node::admin;
-use posthouse_node::definitions::export;
 use serde_json::{Value, json};
 
 use crate::api::text;

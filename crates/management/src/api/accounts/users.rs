@@ -1,9 +1,9 @@
 //! `users`: accounts and their limits.
 
+use posthouse_admin as admin;
+use posthouse_admin::definitions::export;
 use posthouse_auth::password::{PasswordError, PasswordHash};
 use posthouse_model::limits::UserLimits;
-use posthouse_node::admin;
-use posthouse_node::definitions::export;
 use serde_json::{Map, Value, json};
 
 use crate::api::text;

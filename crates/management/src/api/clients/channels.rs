@@ -3,7 +3,7 @@
 use std::iter::once;
 use std::sync::Arc;
 
-use posthouse_node::admin::listings::{self, ChannelRow, ConsumerRow};
+use posthouse_admin::listings::{self, ChannelRow, ConsumerRow};
 use posthouse_node::monitoring::statistics::history::History;
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::queue::role::QueueRole;

@@ -3,9 +3,9 @@
 use std::iter::once;
 use std::sync::Arc;
 
+use posthouse_admin::{self as admin, ConnectionFilter, listings};
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::raw_table::RawValue;
-use posthouse_node::admin::{self, ConnectionFilter, listings};
 use posthouse_node::broker::alarms::Alarms;
 use posthouse_node::broker::{Broker, Settings};
 use posthouse_node::clock;

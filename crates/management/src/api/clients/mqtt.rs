@@ -1,9 +1,9 @@
 //! `mqtt`: connections, sessions and subscriptions of MQTT clients, and why they were disconnected.
 
+use posthouse_admin::all_nodes::clients::mqtt_disconnects;
+use posthouse_admin::mqtt::sessions::{self, Session, Which};
+use posthouse_admin::mqtt::{bridges, subscriptions};
 use posthouse_model::errors::{Permission, ResourceKind};
-use posthouse_node::admin::all_nodes::clients::mqtt_disconnects;
-use posthouse_node::admin::mqtt::sessions::{self, Session, Which};
-use posthouse_node::admin::mqtt::{bridges, subscriptions};
 use posthouse_node::queue::mqtt_names;
 use posthouse_node::session::connections::disconnects;
 use serde_json::{Value, json};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use posthouse_admin::messages::browse::BODY_BYTES;
+use posthouse_admin::mqtt::retained::{self, RetainedTopics, Which};
 use posthouse_model::errors::Permission;
 use posthouse_model::text::topic_keys;
-use posthouse_node::admin::messages::browse::BODY_BYTES;
-use posthouse_node::admin::mqtt::retained::{self, RetainedTopics, Which};
 use posthouse_node::vhost::VirtualHost;
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use posthouse_node::admin::AdminError;
+use posthouse_admin::AdminError;
 use posthouse_node::session::connections::{ConnectionInfo, addresses};
 use posthouse_node::session::protocol::Protocol;
 use posthouse_node::session::stream_reports::StreamReport;

@@ -6,12 +6,12 @@ use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use posthouse_admin::messages::tailing::{Passed, Request, Tailing};
 use posthouse_model::sync::Mutex;
-use posthouse_node::admin::all_nodes::Inquiry;
-use posthouse_node::admin::messages::tailing::{Passed, Request, Tailing};
-use posthouse_node::admin::relay::Command;
 use posthouse_node::broker::Broker;
 use posthouse_node::clock::now_ms;
+use posthouse_node::cluster::all_nodes::Inquiry;
+use posthouse_node::cluster::requests::relay::Command;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::polling::Polling;

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use posthouse_admin::AdminError;
+use posthouse_admin::messages::browse::{self, BODY_BYTES, COUNT_MAX, MessageRow, Only};
+use posthouse_admin::messages::{scheduled, unacknowledged};
 use posthouse_model::errors::{Permission, ResourceKind};
-use posthouse_node::admin::AdminError;
-use posthouse_node::admin::messages::browse::{self, BODY_BYTES, COUNT_MAX, MessageRow, Only};
-use posthouse_node::admin::messages::filter::MessageFilter;
-use posthouse_node::admin::messages::relocate::{self, Action, Progress, Report, Request};
-use posthouse_node::admin::messages::{scheduled, unacknowledged};
+use posthouse_node::actions::messages::filter::MessageFilter;
+use posthouse_node::actions::messages::relocate::{self, Action, Progress, Report, Request};
 use posthouse_node::session::client::Client;
 use posthouse_node::vhost::VirtualHost;
 use serde_json::{Map, Value, json};

@@ -2,8 +2,8 @@
 
 use std::io;
 
-use posthouse_node::admin::messages::export_lines::Export;
-use posthouse_node::admin::messages::import_lines;
+use posthouse_admin::messages::export_lines::Export;
+use posthouse_admin::messages::import_lines;
 
 use super::contents::{COUNT, FILTER, check_readable, filters, number};
 use crate::http::access::Needs::Management;

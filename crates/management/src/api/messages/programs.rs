@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::CONTENT_TYPE;
+use posthouse_admin::messages::browse::COUNT_MAX;
+use posthouse_admin::messages::take::Lease;
 use posthouse_model::message::props::Properties;
 use posthouse_model::text::json;
-use posthouse_node::admin::messages::browse::COUNT_MAX;
-use posthouse_node::admin::messages::properties::check_short;
-use posthouse_node::admin::messages::send::{self, Outgoing};
-use posthouse_node::admin::messages::take::Lease;
+use posthouse_node::actions::messages::properties::check_short;
+use posthouse_node::actions::messages::send::{self, Outgoing};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 

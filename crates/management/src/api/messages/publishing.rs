@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use posthouse_admin::messages::browse::COUNT_MAX;
+use posthouse_admin::messages::take::{self, GotRow};
 use posthouse_model::message::props::Properties;
 use posthouse_model::queue_record::attempts::Return;
-use posthouse_node::admin::messages::browse::COUNT_MAX;
-use posthouse_node::admin::messages::properties::read_properties;
-use posthouse_node::admin::messages::send::{self, Outgoing, Refused};
-use posthouse_node::admin::messages::take::{self, GotRow};
+use posthouse_node::actions::messages::properties::read_properties;
+use posthouse_node::actions::messages::send::{self, Outgoing, Refused};
 use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_queue::removal::removed::Reason;
 use serde_json::{Map, Value, json};

@@ -1,9 +1,8 @@
 //! Live tails of exchanges and queues.
 
+use posthouse_admin::messages::tailing::{BODY_BYTES, BODY_BYTES_MAX, RATE, RATE_MAX, Request, Tailing};
 use posthouse_model::errors::{BrokerError, Permission};
-use posthouse_node::admin::messages::tailing::{
-    BODY_BYTES, BODY_BYTES_MAX, RATE, RATE_MAX, Request, Tailing,
-};
+use posthouse_node::cluster::queues::unshared::node_of_unshared;
 
 use super::cluster_tails::RemoteTails;
 use super::contents::{FILTER, filters, number};
@@ -105,7 +104,7 @@ fn tail_exchange(call: &Call<'_>) -> Answer {
 fn tail_queue(call: &Call<'_>) -> Answer {
     let (vhost, name) = (call.vhost()?, call.part(1).to_owned());
     let queue = vhost.find_queue(&name);
-    if queue.is_none() && call.broker().node_of_unshared(vhost.name(), &name).is_none() {
+    if queue.is_none() && node_of_unshared(call.broker(), vhost.name(), &name).is_none() {
         return Err(Refusal::not_found());
     }
     let mut client = call.client(&vhost)?;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use posthouse_admin::all_nodes::bindings::BindingFilter;
+use posthouse_admin::topology;
 use posthouse_model::field::FieldTable;
-use posthouse_node::admin::all_nodes::bindings::BindingFilter;
-use posthouse_node::admin::listings::table_value;
-use posthouse_node::admin::topology;
+use posthouse_node::definitions::arguments::table_value;
 use posthouse_node::vhost::{REPLY_QUEUE_PREFIX, VirtualHost};
 use posthouse_queue::topology::{BindingRecord, DestinationName, sorted_arguments};
 use serde_json::{Value, json};

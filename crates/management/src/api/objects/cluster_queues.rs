@@ -6,12 +6,12 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use posthouse_admin::descriptions::DescribeQueues;
+use posthouse_admin::listings::consumers_of;
 use posthouse_model::name::Name;
-use posthouse_node::admin::all_nodes::Inquiry;
-use posthouse_node::admin::descriptions::DescribeQueues;
-use posthouse_node::admin::listings::consumers_of;
-use posthouse_node::admin::relay::Command;
 use posthouse_node::broker::Broker;
+use posthouse_node::cluster::all_nodes::Inquiry;
+use posthouse_node::cluster::requests::relay::Command;
 use posthouse_node::queue::role::QueueRole;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -1,7 +1,7 @@
 //! `definitions`: export and import of all definitions as one document.
 
 use hyper::header::CONTENT_TYPE;
-use posthouse_node::definitions::{self, ImportOptions};
+use posthouse_admin::definitions::{self, ImportOptions};
 
 use crate::http::access::Needs::Administrator;
 use crate::http::request::call::Call;

@@ -2,9 +2,9 @@
 
 use std::iter::once;
 
+use posthouse_admin::listings::{self, ExchangeRow};
+use posthouse_admin::topology;
 use posthouse_model::exchange::ExchangeKind;
-use posthouse_node::admin::listings::{self, ExchangeRow};
-use posthouse_node::admin::topology;
 use posthouse_node::clock;
 use posthouse_node::monitoring::statistics::VhostStats;
 use posthouse_node::monitoring::statistics::history::History;

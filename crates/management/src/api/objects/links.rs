@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use posthouse_admin::definitions::export;
+use posthouse_admin::{self as admin, links};
 use posthouse_model::errors::{Permission, ResourceKind};
-use posthouse_node::admin::{self, links};
 use posthouse_node::clock::now_ms;
-use posthouse_node::definitions::export;
 use posthouse_node::links::endpoint::Endpoint;
 use posthouse_node::links::plan::{Feed, LinkQueue, Plan, Stamp, Target};
 use posthouse_node::links::status::{LinkRow, LinkState};

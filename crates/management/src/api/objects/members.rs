@@ -1,8 +1,9 @@
 //! RabbitMQ's calls that add and remove replicas of quorum queues. The cluster places replicas by itself, so a call
 //! succeeds if it asks for the present state, and is refused otherwise.
 
+use posthouse_admin::cluster::groups_on;
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::admin::cluster::{groups_on, replicas_of};
+use posthouse_node::cluster::replicated::status::replicas_of;
 
 use crate::api::text;
 use crate::http::access::Needs::Administrator;

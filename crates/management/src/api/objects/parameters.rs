@@ -1,7 +1,7 @@
 //! `parameters` of virtual hosts, and `global-parameters`.
 
-use posthouse_node::admin;
-use posthouse_node::definitions::export;
+use posthouse_admin as admin;
+use posthouse_admin::definitions::export;
 use posthouse_node::links::MIGRATION;
 use serde_json::{Value, json};
 

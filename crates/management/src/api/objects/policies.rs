@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use posthouse_admin as admin;
+use posthouse_admin::definitions::export;
 use posthouse_model::policy::{InvalidPolicy, Policy, PolicyKind};
-use posthouse_node::admin;
-use posthouse_node::definitions::export;
 use posthouse_node::vhost::VirtualHost;
 use serde_json::{Map, Value};
 

@@ -1,7 +1,7 @@
 //! Previews: where a message would go, and which queues a policy would match.
 
+use posthouse_admin::preview;
 use posthouse_model::policy::PolicyKind;
-use posthouse_node::admin::preview;
 use serde_json::json;
 
 use super::policies;

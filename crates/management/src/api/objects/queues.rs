@@ -3,17 +3,18 @@
 use std::iter::once;
 use std::sync::Arc;
 
+use posthouse_admin::AdminError;
+use posthouse_admin::listings::{self, QueueRow};
+use posthouse_admin::queues::effective;
 use posthouse_model::errors::Permission;
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::admin::AdminError;
-use posthouse_node::admin::cluster::{QueueReplicas, replicas_of};
-use posthouse_node::admin::listings::{self, QueueRow};
-use posthouse_node::admin::queues::effective;
-use posthouse_node::admin::queues::pause;
+use posthouse_node::actions::pause;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::clock;
+use posthouse_node::cluster::all_nodes::probing::probe_home;
+use posthouse_node::cluster::replicated::status::{QueueReplicas, replicas_of};
 use posthouse_node::monitoring::statistics::counts::Counts;
 use posthouse_node::monitoring::statistics::history::History;
 use posthouse_node::monitoring::statistics::{QueueStats, Sample};
@@ -429,7 +430,7 @@ fn client(call: &Call<'_>) -> Result<Client, Refusal> {
 fn client_of_home(call: &Call<'_>) -> Result<Client, Refusal> {
     let client = client(call)?;
     if let Some(queue) = client.vhost.find_queue(call.part(1)) {
-        call.broker().probe_home(&client.vhost, &queue)?;
+        probe_home(call.broker(), &client.vhost, &queue)?;
     }
     Ok(client)
 }

@@ -1,7 +1,8 @@
 //! Replicas of quorum queues.
 
+use posthouse_admin::cluster::{self, ReplicaRow};
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::admin::cluster::{self, ReplicaRow};
+use posthouse_node::cluster::replicated::status::replicas_of;
 use serde_json::{Value, json};
 
 use crate::http::access::Needs::{Management, Monitoring};
@@ -27,7 +28,7 @@ fn status(call: &Call<'_>) -> Answer {
     if queue.kind() != QueueKind::Quorum {
         return Err(Refusal::bad_request("not_quorum_queue"));
     }
-    let replicas = cluster::replicas_of(broker, &queue).rows(broker);
+    let replicas = cluster::replica_rows(broker, replicas_of(broker, &queue));
     listed(call.request, replicas.into_iter().map(as_in_rabbitmq).collect())
 }
 

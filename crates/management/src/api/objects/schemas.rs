@@ -1,8 +1,8 @@
 //! `schemas`, and the `validations` that make messages match them.
 
+use posthouse_admin as admin;
+use posthouse_admin::schemas::{self, RuleRow};
 use posthouse_model::errors::Permission;
-use posthouse_node::admin;
-use posthouse_node::admin::schemas::{self, RuleRow};
 use posthouse_node::vhost::validation::{SCHEMA, VALIDATION};
 use serde_json::{Value, json};
 

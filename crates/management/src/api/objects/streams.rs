@@ -1,8 +1,8 @@
 //! Streams: their range of messages, and the positions of named consumers and publishers.
 
+use posthouse_admin::queues::tracking::{self, Tracked};
 use posthouse_model::errors::{Permission, ResourceKind};
-use posthouse_node::admin::queues::super_streams::{self, SuperStream};
-use posthouse_node::admin::queues::tracking::{self, Tracked};
+use posthouse_node::topics::super_streams::{self, SuperStream};
 use serde_json::{Value, json};
 
 use crate::api::{table, text};

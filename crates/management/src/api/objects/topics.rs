@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use posthouse_admin::topics::{self, TopicRow};
 use posthouse_model::errors::{Permission, ResourceKind};
-use posthouse_node::admin::topics::listing::{self, TopicRow};
 use posthouse_node::vhost::VirtualHost;
 use serde_json::{Value, json};
 
@@ -39,7 +39,7 @@ fn show(call: &Call<'_>) -> Answer {
 /// The topics that the caller may see: with the tag `monitoring` all, and otherwise those that a Kafka client of the
 /// caller would be told of.
 fn find(call: &Call<'_>, vhosts: &[Arc<VirtualHost>], only: Option<&str>) -> Vec<TopicRow> {
-    let mut topics = listing::list(call.broker(), vhosts, only);
+    let mut topics = topics::list(call.broker(), vhosts, only);
     for vhost in vhosts.iter().filter(|_| !call.sees_all()) {
         let mut access = call.access(vhost).ok();
         let mut may = |permission, kind, name: &str| {

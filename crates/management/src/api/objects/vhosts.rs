@@ -2,10 +2,10 @@
 
 use std::iter::once;
 
+use posthouse_admin as admin;
 use posthouse_model::limits::VhostLimits;
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::admin;
-use posthouse_node::admin::all_nodes::silent_nodes;
+use posthouse_node::cluster::all_nodes::silent_nodes;
 use posthouse_node::monitoring::statistics::Sample;
 use serde_json::{Map, Value, json};
 

@@ -1,8 +1,8 @@
 //! `audit`: searches the audit logs of all nodes, and reports a log that fails.
 
+use posthouse_admin::audit;
 use posthouse_audit::event::Outcome;
 use posthouse_audit::search::Query;
-use posthouse_node::admin::audit;
 use serde_json::{Value, json};
 
 use crate::http::access::Needs::Administrator;

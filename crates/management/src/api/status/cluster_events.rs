@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use posthouse_node::admin::all_nodes::Inquiry;
-use posthouse_node::admin::relay::Command;
 use posthouse_node::broker::Broker;
+use posthouse_node::cluster::all_nodes::Inquiry;
+use posthouse_node::cluster::requests::relay::Command;
 use posthouse_node::monitoring::events::latest::Watcher;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

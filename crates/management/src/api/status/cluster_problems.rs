@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use posthouse_node::admin::all_nodes::{SilentNode, minority_without, silent_nodes};
+use posthouse_node::cluster::all_nodes::{SilentNode, minority_without, silent_nodes};
 use posthouse_node::monitoring::statistics::Sample;
 use serde_json::{Value, json};
 

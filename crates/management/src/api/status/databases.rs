@@ -1,6 +1,6 @@
 //! `databases`: their state and lag, and their problems.
 
-use posthouse_node::admin::databases::{self, DatabaseRow};
+use posthouse_admin::databases::{self, DatabaseRow};
 use posthouse_node::clock::now_ms;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! The stream of the broker's events.
 
-use posthouse_node::admin::listings::table_value;
+use posthouse_node::definitions::arguments::table_value;
 use posthouse_node::monitoring::events::latest::{Event, Watcher};
 use serde_json::{Value, json};
 

@@ -3,9 +3,9 @@
 use std::iter::once;
 use std::sync::Arc;
 
+use posthouse_admin::descriptions::{DescribeNode, DescribeQueues, other_nodes};
 use posthouse_auth::mechanism;
-use posthouse_node::admin::all_nodes::Inquiry;
-use posthouse_node::admin::descriptions::{DescribeNode, DescribeQueues};
+use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::monitoring::statistics::Sample;
 use posthouse_node::monitoring::statistics::counts::RATE_MS;
 use serde_json::{Map, Value, json};
@@ -101,7 +101,7 @@ pub(crate) const MEMORY_KINDS: [&str; 26] = [
 
 fn list(call: &Call<'_>) -> Answer {
     let own = node(call.shared, &call.broker().statistics().latest(call.broker()), None);
-    let others = call.broker().other_nodes().into_iter().map(|(name, said)| other_node(&name, said));
+    let others = other_nodes(call.broker()).into_iter().map(|(name, said)| other_node(&name, said));
     let mut all: Vec<Value> = once(own).chain(others).collect();
     all.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
     listed(call.request, all)
@@ -259,6 +259,6 @@ fn memory(sample: &Sample) -> Value {
 }
 
 fn rebalance(call: &Call<'_>) -> Answer {
-    posthouse_node::admin::cluster::rebalance(call.broker());
+    posthouse_admin::cluster::rebalance(call.broker());
     Ok(Reply::Done)
 }

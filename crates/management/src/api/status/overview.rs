@@ -3,10 +3,10 @@
 use std::iter::once;
 use std::sync::atomic::Ordering;
 
+use posthouse_admin as admin;
 use posthouse_model::exchange::ExchangeKind;
-use posthouse_node::admin;
-use posthouse_node::admin::all_nodes::silent_nodes;
 use posthouse_node::broker::Broker;
+use posthouse_node::cluster::all_nodes::silent_nodes;
 use posthouse_node::monitoring::statistics::VhostStats;
 use posthouse_node::monitoring::statistics::counts::Counts;
 use posthouse_node::monitoring::statistics::delay::Delay;

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
+use posthouse_admin::messages::browse;
+use posthouse_admin::mqtt::bridges::{self, BridgeRow};
+use posthouse_admin::{health, listings};
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::admin::messages::browse;
-use posthouse_node::admin::mqtt::bridges::{self, BridgeRow};
-use posthouse_node::admin::{health, listings};
 use posthouse_node::clock::now_ms;
 use posthouse_node::monitoring::statistics::counts::Counts;
 use posthouse_node::monitoring::statistics::{QueueStats, Sample, VhostStats};

@@ -1,7 +1,8 @@
 //! `standby`: what standbys read and ask for, and how far they are behind.
 
-use posthouse_node::backup::feeds::StandbyRow;
-use posthouse_node::backup::feeds::protocol::Ask;
+use posthouse_admin::backup::feeds::StandbyRow;
+use posthouse_admin::backup::feeds::protocol::Ask;
+use posthouse_node::broker::demoted;
 use serde_json::{Value, json};
 
 use crate::api::text;
@@ -51,7 +52,8 @@ fn demote(call: &Call<'_>) -> Answer {
             "expected a standby that follows this broker, got '{standby}'"
         )));
     }
-    call.broker().set_demoted(Some(standby)).map_err(|error| Refusal::unavailable(error.to_string()))?;
+    demoted::set_demoted(call.broker(), Some(standby))
+        .map_err(|error| Refusal::unavailable(error.to_string()))?;
     Ok(Reply::Done)
 }
 

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, ORIGIN};
 use hyper::{Method, Uri};
+use posthouse_admin::messages::import_lines::Imported;
 use posthouse_auth::authorities::Identity;
 use posthouse_auth::grant::Grant;
 use posthouse_auth::permissions::Access;
@@ -13,7 +14,6 @@ use posthouse_auth::providers::Backend;
 use posthouse_model::text::json::{self, JsonError};
 use posthouse_model::text::nearest;
 use posthouse_model::text::percent;
-use posthouse_node::admin::messages::import_lines::Imported;
 use posthouse_node::broker::Broker;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::connections::ConnectionInfo;

@@ -7,7 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use posthouse_node::admin::messages::import_lines::Imported;
+use posthouse_admin::messages::import_lines::Imported;
 use posthouse_node::definitions::MAX_BYTES;
 use tokio::time::timeout;
 

@@ -7,10 +7,11 @@ use hyper::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, LOCATION, SET_COOKIE, WWW_AUTHENTICATE,
 };
 use hyper::{Response, StatusCode};
+use posthouse_admin::AdminError;
+use posthouse_admin::messages::import_lines::Imported;
 use posthouse_auth::authorities::AuthError;
 use posthouse_model::errors::{BrokerError, ErrorKind};
-use posthouse_node::admin::messages::import_lines::Imported;
-use posthouse_node::admin::{AdminError, relay};
+use posthouse_node::cluster::requests::relay;
 use serde_json::{Value, json};
 
 use crate::http::response::body::{Parts, ResponseBody, Rows};

@@ -1,14 +1,13 @@
 //! Routes: a method, a path, their handler, and their documentation.
 
 use hyper::Method;
-use posthouse_node::definitions;
+use posthouse_node::definitions::MAX_BYTES;
 
 use crate::cluster::reach::Reach;
 use crate::http::access::Needs;
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Reply};
-use crate::listing;
-use crate::series;
+use crate::{listing, series};
 
 pub(crate) mod field;
 
@@ -66,7 +65,7 @@ pub(crate) struct Body {
 impl Body {
     /// Returns its limit in bytes.
     pub(crate) fn bytes_max(self) -> usize {
-        if self.is_large { definitions::MAX_BYTES } else { USUAL_BYTES_MAX }
+        if self.is_large { MAX_BYTES } else { USUAL_BYTES_MAX }
     }
 }
 

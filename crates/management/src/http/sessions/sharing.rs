@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use posthouse_node::admin::relay::{Command, SURVEY_TIME};
 use posthouse_node::broker::Broker;
+use posthouse_node::cluster::requests::relay::{Command, SURVEY_TIME};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

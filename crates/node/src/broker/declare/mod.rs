@@ -39,7 +39,7 @@ mod claiming;
 mod deleting;
 mod lifetime;
 mod mqtt_absence;
-pub(crate) mod mqtt_groups;
+pub mod mqtt_groups;
 mod subscribing;
 
 /// `queue.declare`
@@ -230,7 +230,7 @@ impl Broker {
 
     /// Creates a queue from imported definitions, unless it exists. Its name may be a reserved one, and the virtual
     /// host's limit was checked before.
-    pub(crate) fn import_queue(
+    pub fn import_queue(
         &self,
         vhost: &VirtualHost,
         declaration: &QueueDeclaration,
@@ -369,10 +369,7 @@ fn redeclare(
 }
 
 /// Creates an empty queue with the type and settings of a declaration.
-pub(crate) fn new_machine(
-    declaration: &QueueDeclaration,
-    resource: Resource<'_>,
-) -> Result<Machine, BrokerError> {
+pub fn new_machine(declaration: &QueueDeclaration, resource: Resource<'_>) -> Result<Machine, BrokerError> {
     let arguments = &declaration.arguments;
     match QueueKind::of(arguments, resource)? {
         kind @ (QueueKind::Classic | QueueKind::Quorum) => {
@@ -411,10 +408,7 @@ pub(crate) fn new_stream(
 }
 
 /// Adds a virtual host's default queue type to a declaration that names none and can have it.
-pub(crate) fn with_default_type(
-    default: Option<QueueKind>,
-    mut declaration: QueueDeclaration,
-) -> QueueDeclaration {
+pub fn with_default_type(default: Option<QueueKind>, mut declaration: QueueDeclaration) -> QueueDeclaration {
     if let Some(default) = default
         && QueueKind::argument(&declaration.arguments).is_none()
     {
@@ -445,7 +439,7 @@ fn check_durability(
 }
 
 /// Checks that a queue is equivalent to a declaration.
-pub(crate) fn check_equivalent(
+pub fn check_equivalent(
     queue: &QueueHandle,
     durable: bool,
     exclusive: bool,

@@ -1,7 +1,7 @@
 //! The lifetime of the queue of a shared MQTT subscription: it exists while a session has that subscription.
 //!
 //! A session records the subscription as a binding of its own queue, with the whole filter as the key. In a cluster
-//! the other nodes are asked first (`admin/mqtt/groups.rs`).
+//! the other nodes are asked first (`mqtt/groups.rs`).
 
 use posthouse_model::text::topic_keys;
 use posthouse_queue::topology::{DestinationName, Topology};
@@ -48,7 +48,7 @@ pub(crate) fn has_members(topology: &Topology, queue: &QueueDefinition) -> bool 
 }
 
 /// Returns the shared subscriptions that a session's queue records; none for other queues.
-pub(crate) fn memberships(topology: &Topology, queue: &QueueHandle) -> Vec<String> {
+pub fn memberships(topology: &Topology, queue: &QueueHandle) -> Vec<String> {
     let name = &queue.definition.name;
     if session_in(name).is_none() {
         return Vec::new();

@@ -8,10 +8,10 @@ use posthouse_model::ids::QueueId;
 use tracing::warn;
 
 use super::{Absences, Reachability};
-use crate::admin::relay::SURVEY_TIME;
 use crate::broker::Broker;
 use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::cluster::remote::buffering::HasBuffered;
+use crate::cluster::requests::relay::SURVEY_TIME;
 use crate::queue::handle::QueueHandle;
 
 /// After so long without a check, this node may have been paused, and may have lost its links unnoticed.

@@ -11,18 +11,19 @@
 //! ```
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_storage::meta::{MetaOp, MetaTable};
 use serde::{Deserialize, Serialize};
 
-use crate::admin::all_nodes::Inquiry;
-use crate::admin::relay::Command;
 use crate::broker::Broker;
 use crate::clock::uptime_ms;
 use crate::cluster::absence::mqtt_departures::Departures;
+use crate::cluster::all_nodes::Inquiry;
 use crate::cluster::nodes::ClientName;
 use crate::cluster::replicated::GroupId;
+use crate::cluster::requests::relay::Command;
 use crate::definitions::records;
 use crate::queue::expiry;
 use crate::queue::mqtt_names::{client_id_in, of_cluster, queue_name};
@@ -40,10 +41,10 @@ pub(crate) struct AbsenceReport {
     absent_for: Vec<(ClientName, i64)>,
 }
 
-/// Asks a node for [`Broker::report_mqtt_absence`].
+/// Asks a node for [`report_mqtt_absence`].
 #[derive(Serialize, Deserialize)]
-pub(crate) struct ReportAbsence {
-    pub(crate) client: String,
+struct ReportAbsence {
+    client: String,
 }
 
 impl Command for ReportAbsence {
@@ -98,22 +99,11 @@ impl Broker {
         left_at.insert((vhost.to_owned(), client_id.to_owned()), (!is_connected).then(|| uptime_ms() as i64));
     }
 
-    /// Returns how long ago the clients with this text in their identifiers have left this node.
-    pub(crate) fn report_mqtt_absence(&self, text: &str) -> AbsenceReport {
-        let Some(departures) = self.departures() else { return AbsenceReport::default() };
-        let (Departures { nodes, known_since, left_at }, now) = (&*departures, uptime_ms() as i64);
-        let ages = left_at
-            .iter()
-            .filter(|((_, id), _)| id.contains(text))
-            .map(|(client, at)| (client.clone(), at.map_or(0, |at| now - at)));
-        AbsenceReport { nodes: nodes.clone(), known_for: now - known_since, absent_for: ages.collect() }
-    }
-
     /// Stores the report for the next start of this node.
     #[inline]
     pub(crate) fn store_mqtt_departures(&self) {
         if self.is_in_cluster()
-            && let Ok(value) = serde_json::to_vec(&self.report_mqtt_absence(""))
+            && let Ok(value) = serde_json::to_vec(&report_mqtt_absence(self, ""))
         {
             self.store().meta().store(vec![MetaOp::Put {
                 table: MetaTable::System,
@@ -125,9 +115,9 @@ impl Broker {
 
     /// Returns for how many milliseconds the clients with this text in their identifiers have been absent, if all
     /// nodes answer. Blocks.
-    pub(crate) fn mqtt_ages(&self, client: &str) -> Option<HashMap<ClientName, i64>> {
+    pub fn mqtt_ages(&self, client: &str) -> Option<HashMap<ClientName, i64>> {
         let others = Inquiry::of_others(self, &ReportAbsence { client: client.to_owned() });
-        let reports = others.with_own(self.report_mqtt_absence(client));
+        let reports = others.with_own(report_mqtt_absence(self, client));
         (reports.len() > self.other_names().len()).then(|| lowest_ages(reports))
     }
 
@@ -181,6 +171,17 @@ impl Broker {
     }
 }
 
+/// Returns how long ago the clients with this text in their identifiers have left this node.
+fn report_mqtt_absence(broker: &Broker, text: &str) -> AbsenceReport {
+    let Some(departures) = broker.departures() else { return AbsenceReport::default() };
+    let (Departures { nodes, known_since, left_at }, now) = (&*departures, uptime_ms() as i64);
+    let ages = left_at
+        .iter()
+        .filter(|((_, id), _)| id.contains(text))
+        .map(|(client, at)| (client.clone(), at.map_or(0, |at| now - at)));
+    AbsenceReport { nodes: nodes.clone(), known_for: now - known_since, absent_for: ages.collect() }
+}
+
 /// Returns for how long each client is known to have been on no node.
 fn lowest_ages(reports: Vec<AbsenceReport>) -> HashMap<ClientName, i64> {
     let known_for = reports.iter().map(|report| report.known_for).min().unwrap_or(0);
@@ -190,6 +191,11 @@ fn lowest_ages(reports: Vec<AbsenceReport>) -> HashMap<ClientName, i64> {
         *lowest = age.min(*lowest);
     }
     ages
+}
+
+/// Registers the handler of this module's command.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    broker.serve_command(|broker, ReportAbsence { client }| Ok(report_mqtt_absence(broker, &client)));
 }
 
 #[cfg(test)]

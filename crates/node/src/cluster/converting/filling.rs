@@ -17,12 +17,12 @@ use posthouse_storage::segment::is_gone;
 use tracing::{info, warn};
 
 use super::{Former, Remainder};
-use crate::admin::messages::browse;
 use crate::broker::Broker;
 use crate::cluster::remote::{Moves, Outgoing};
 use crate::queue::handle::{Intake, QueueHandle, QueueState};
 use crate::queue::paging;
 use crate::queue::update::{Effects, update, update_in_log_order};
+use crate::queue::walk::walk;
 use crate::session::waker::Inbox;
 use crate::workers::Stopping;
 
@@ -146,19 +146,14 @@ impl Filling {
         }
         while let Some(from) = next {
             let (mut records, mut ranges) = (ChunkBuilder::default(), Vec::new());
-            let walked = browse::walk(
-                broker.services(),
-                &self.former,
-                Which::Unacknowledged,
-                from,
-                &mut |seq, _, record| {
+            let walked =
+                walk(broker.services(), &self.former, Which::Unacknowledged, from, &mut |seq, _, record| {
                     if !self.copied.touches(seq, seq) {
                         append(&mut records, record, true);
                         join(&mut ranges, seq, seq);
                     }
                     true
-                },
-            );
+                });
             self.hand_over(broker, &records, stopping)?;
             ranges.into_iter().for_each(|(first, last)| self.copied.insert(first, last));
             next = walked.map_err(|problem| self.cannot_read(broker, &problem)).ok()?;
@@ -185,23 +180,22 @@ impl Filling {
     /// Moves the messages of the next chunks. Returns `None` if the next step must wait.
     fn move_step(&mut self, broker: &Arc<Broker>, from: Seq, stopping: &Stopping) -> Option<()> {
         let (mut records, mut ranges, mut claimed) = (ChunkBuilder::default(), Vec::new(), Vec::new());
-        let walked =
-            browse::walk(broker.services(), &self.former, Which::Ready, from, &mut |seq, run, record| {
-                // It may have expired meanwhile.
-                self.former
-                    .lock()
-                    .machine
-                    .queue()
-                    .into_iter()
-                    .for_each(|queue| queue.claim(seq, seq, &mut claimed));
-                if claimed.pop().is_some() {
-                    join(&mut ranges, seq, seq);
-                    if !self.copied.touches(seq, seq) {
-                        append(&mut records, record, run.redelivered || self.is_resumed);
-                    }
+        let walked = walk(broker.services(), &self.former, Which::Ready, from, &mut |seq, run, record| {
+            // It may have expired meanwhile.
+            self.former
+                .lock()
+                .machine
+                .queue()
+                .into_iter()
+                .for_each(|queue| queue.claim(seq, seq, &mut claimed));
+            if claimed.pop().is_some() {
+                join(&mut ranges, seq, seq);
+                if !self.copied.touches(seq, seq) {
+                    append(&mut records, record, run.redelivered || self.is_resumed);
                 }
-                true
-            });
+            }
+            true
+        });
         fail_points::reach("conversion.moving");
         self.hand_over(broker, &records, stopping)?;
         fail_points::reach("conversion.moved");

@@ -8,11 +8,10 @@ use posthouse_queue::admission::deduplication_window::shared::SafeValue;
 use serde::{Deserialize, Serialize};
 
 use super::arbiter::{ClaimId, Keys};
-use crate::admin::relay::{Attached, Command};
+use crate::cluster::requests::relay::{Attached, Command};
+use crate::definitions::declarations::DeclarationId;
 use crate::publish::route_bytes;
 use crate::vhost::recent_history::{Publication, Rank, Recorded};
-
-use crate::definitions::declarations::DeclarationId;
 
 /// Longer than a link takes to notice a silent node, so that only a node that is gone is passed over.
 const TIMEOUT: Duration = Duration::from_secs(8);

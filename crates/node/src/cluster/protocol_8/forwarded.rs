@@ -9,8 +9,8 @@ use posthouse_model::message::props::HeaderView;
 use posthouse_model::sync::{Mutex, RwLock};
 use tracing::warn;
 
-use crate::admin::messages::send::Sender;
-use crate::admin::operator;
+use crate::actions::messages::send::Sender;
+use crate::actions::operator;
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::cluster::protocol_8::forwarding::{self, Arrived, ArrivedMessage};

@@ -14,8 +14,8 @@ use tokio::time::timeout;
 
 use super::Shard;
 use super::selecting::MALFORMED;
-use crate::admin::relay::out_of_reach;
 use crate::broker::Broker;
+use crate::cluster::requests::relay::out_of_reach;
 use crate::queue::handle::QueueHandle;
 use crate::session::reply::Reply;
 

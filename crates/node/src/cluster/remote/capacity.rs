@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::{Shard, Shards};
-use crate::admin::relay::{Command, SURVEY_TIME, request};
 use crate::broker::Broker;
 use crate::cluster::requests::format::decode;
+use crate::cluster::requests::relay::{Command, SURVEY_TIME, request};
 use crate::cluster::requests::{BACKOFF, Requests};
 use crate::queue::capacity::{AwaitsCapacity, Room, await_capacity};
 use crate::queue::handle::QueueHandle;
@@ -23,7 +23,7 @@ const WATCH_TIME: Duration = Duration::from_millis(500);
 
 /// Returns the room in the queue with this id.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct MeasureRoom(u64);
+struct MeasureRoom(u64);
 
 impl Command for MeasureRoom {
     const NAME: &str = "measure_room";
@@ -32,14 +32,14 @@ impl Command for MeasureRoom {
 }
 
 impl MeasureRoom {
-    pub(crate) fn run(self, broker: &Broker) -> Room {
+    fn run(self, broker: &Broker) -> Room {
         broker.vhosts().queue_by_id(QueueId(self.0)).map_or(Room::UNLIMITED, |queue| Room::of(&queue))
     }
 }
 
 /// Returns as soon as a queue has room for a message, or after [`WATCH_TIME`].
 #[derive(Serialize, Deserialize)]
-pub(crate) struct AwaitRoom {
+struct AwaitRoom {
     queue: u64,
     body_bytes: u64,
 }
@@ -52,7 +52,7 @@ impl Command for AwaitRoom {
 }
 
 impl AwaitRoom {
-    pub(crate) fn run(self, broker: &Broker) -> bool {
+    fn run(self, broker: &Broker) -> bool {
         let Some(queue) = broker.vhosts().queue_by_id(QueueId(self.queue)) else { return false };
         let (sender, notified) = channel();
         let sender = Arc::new(sender);
@@ -168,4 +168,10 @@ impl Shards {
             waiting.has_capacity(led.queue.id);
         });
     }
+}
+
+/// Registers the handlers of this module's commands.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    broker.serve_command(|broker, command: MeasureRoom| Ok(command.run(broker)));
+    broker.serve_command(|broker, command: AwaitRoom| Ok(command.run(broker)));
 }

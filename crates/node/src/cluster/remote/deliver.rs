@@ -242,6 +242,6 @@ pub(crate) fn get(
 }
 
 /// Cancels a session's pending `basic.get`.
-pub(crate) fn give_up_get(shards: &OfCluster<Shards>, session: &Arc<SessionWaker>) {
-    shards.get().into_iter().flat_map(Shards::all).for_each(|shard| shard.give_up_get(session));
+pub fn give_up_get(shards: Option<&Shards>, session: &Arc<SessionWaker>) {
+    shards.into_iter().flat_map(Shards::all).for_each(|shard| shard.give_up_get(session));
 }

@@ -19,11 +19,11 @@ pub(crate) mod entering;
 mod moving;
 pub mod mqtt_clients;
 mod places;
-mod quorum;
+pub mod quorum;
 pub(crate) mod reading;
 pub(crate) mod remote_consumers;
 mod selecting;
-mod sending;
+pub(crate) mod sending;
 mod serving;
 mod shard_client;
 mod stranded;
@@ -61,9 +61,9 @@ use crate::queue::handle::QueueHandle;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 use barriers::Barrier;
 use buffering::Buffers;
+pub use deliver::give_up_get;
 pub(crate) use moving::Moves;
 use mqtt_clients::MqttClients;
-pub(crate) use sending::AwaitArrival;
 pub(crate) use shard_client::Outgoing;
 use shard_client::ShardClient;
 
@@ -254,6 +254,11 @@ impl Shards {
         if node == self.own { None } else { self.node(node) }
     }
 
+    /// Whether sessions reach a queue through a shard.
+    pub fn contains(&self, queue: &QueueHandle) -> bool {
+        self.of(queue).is_some()
+    }
+
     /// The shard of a node.
     fn node(&self, node: NodeNumber) -> Option<Arc<Shard>> {
         self.nodes.read().get(&node.0).cloned()
@@ -274,7 +279,7 @@ impl Shards {
 
     /// For a consumer of a queue that this node leads: its node's number and its id there, unless its session uses the
     /// queue directly.
-    pub(crate) fn origin_of(&self, queue: &QueueHandle, id: ConsumerId) -> Option<(u16, ConsumerId)> {
+    pub fn origin_of(&self, queue: &QueueHandle, id: ConsumerId) -> Option<(u16, ConsumerId)> {
         let shard = match queue.definition.group {
             Some(group) => self.group(group.get()).cloned(),
             None => self.node(self.own),
@@ -283,7 +288,7 @@ impl Shards {
     }
 
     /// The sessions of those among these consumers that use a shard.
-    pub(crate) fn sessions_of(&self, consumers: &HashSet<ConsumerId>) -> Vec<Arc<SessionWaker>> {
+    pub fn sessions_of(&self, consumers: &HashSet<ConsumerId>) -> Vec<Arc<SessionWaker>> {
         let mut sessions = Vec::new();
         for shard in self.all() {
             let wakers = &shard.lock().wants.wakers;

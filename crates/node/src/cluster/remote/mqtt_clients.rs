@@ -12,9 +12,9 @@ use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::relay::{BRIEF_TIME, Command};
 use crate::broker::Broker;
 use crate::cluster::nodes::ClientName;
+use crate::cluster::requests::relay::{BRIEF_TIME, Command};
 use crate::queue::handle::QueueHandle;
 use crate::queue::mqtt_names;
 use crate::queue::role::QueueRole;
@@ -23,7 +23,7 @@ use crate::vhost::VirtualHost;
 /// The argument of a session's queue of marks: the entry of the definitions at which its last connection began.
 const FENCE: &str = "x-mqtt-fence";
 
-/// See `admin/mqtt/groups.rs`.
+/// See `mqtt/groups.rs`.
 pub(crate) type ClosingGroups = Mutex<BTreeMap<QueueId, Instant>>;
 
 /// Tracks the MQTT clients connected to this node.
@@ -131,14 +131,19 @@ impl Broker {
             .map(i64::cast_unsigned)
             .is_some_and(|fence| connected_at < fence && fence <= self.definitions_known())
     }
+}
 
-    /// Disconnects clients at another node's request.
-    pub(crate) fn give_up_mqtt_clients(&self, order: &TakeMqttClients) -> TakeoverAnswer {
-        let known: Option<Arc<dyn MqttClients>> =
-            self.shards.get().and_then(|shards| shards.mqtt_clients.get()?.upgrade());
-        let without_clients =
-            || TakeoverReport { node: self.settings().node_name.clone(), ..TakeoverReport::default() };
-        let report = known.map_or_else(without_clients, |known| known.give_up(order));
-        if order.clean.is_empty() { TakeoverAnswer::Done(true) } else { TakeoverAnswer::Report(report) }
-    }
+/// Disconnects clients at another node's request.
+fn give_up_mqtt_clients(broker: &Broker, order: &TakeMqttClients) -> TakeoverAnswer {
+    let known: Option<Arc<dyn MqttClients>> =
+        broker.shards.get().and_then(|shards| shards.mqtt_clients.get()?.upgrade());
+    let without_clients =
+        || TakeoverReport { node: broker.settings().node_name.clone(), ..TakeoverReport::default() };
+    let report = known.map_or_else(without_clients, |known| known.give_up(order));
+    if order.clean.is_empty() { TakeoverAnswer::Done(true) } else { TakeoverAnswer::Report(report) }
+}
+
+/// Registers the handler of this module's command.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    broker.serve_command(|broker, order: TakeMqttClients| Ok(give_up_mqtt_clients(broker, &order)));
 }

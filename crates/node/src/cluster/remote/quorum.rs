@@ -12,29 +12,6 @@ use crate::cluster::replicated::placement::ReplicaNodes;
 use crate::queue::handle::QueueHandle;
 
 impl Broker {
-    /// The quorum queues that have no leader: they neither confirm nor deliver.
-    pub fn queues_without_leader(&self) -> Vec<Arc<QueueHandle>> {
-        self.replicated_queues(|groups, group| {
-            let nodes = groups.nodes_of(group.get());
-            self.count_online(&nodes) < nodes.majority
-                || !groups.leads(group) && groups.leader(group).is_empty()
-        })
-    }
-
-    /// The quorum queues that would have no majority without this node and the replicas that are behind.
-    pub(crate) fn queues_that_need_this_node(
-        &self,
-        is_behind: impl Fn(u16, &str) -> bool,
-    ) -> Vec<Arc<QueueHandle>> {
-        let own = &self.settings().node_name;
-        self.replicated_queues(|groups, group| {
-            let nodes = groups.nodes_of(group.get());
-            let takes_over =
-                |node: &&String| *node != own && self.is_online(node) && !is_behind(group.get(), node);
-            nodes.voters.contains(own) && nodes.voters.iter().filter(takes_over).count() < nodes.majority
-        })
-    }
-
     /// Whether all queue replication groups have the voters that they should have in a cluster of these nodes, by id.
     pub fn groups_are_of(&self, nodes: &BTreeSet<u64>) -> bool {
         self.services().groups().is_none_or(|groups| groups.are_of(nodes))
@@ -74,7 +51,7 @@ impl Broker {
     }
 
     /// Whether this node reaches most voters of a replication group.
-    pub(crate) fn reaches_majority_of(&self, group: u16) -> bool {
+    pub fn reaches_majority_of(&self, group: u16) -> bool {
         let nodes = self.services().groups().map(|groups| groups.nodes_of(group));
         nodes.is_some_and(|nodes| self.count_online(&nodes) >= nodes.majority)
     }
@@ -128,4 +105,27 @@ impl Broker {
         let queues = self.vhosts().all_queues();
         queues.filter(|queue| queue.definition.group.is_some_and(|group| wanted.contains(&group))).collect()
     }
+}
+
+/// The quorum queues that have no leader: they neither confirm nor deliver.
+pub fn queues_without_leader(broker: &Broker) -> Vec<Arc<QueueHandle>> {
+    broker.replicated_queues(|groups, group| {
+        let nodes = groups.nodes_of(group.get());
+        broker.count_online(&nodes) < nodes.majority
+            || !groups.leads(group) && groups.leader(group).is_empty()
+    })
+}
+
+/// The quorum queues that would have no majority without this node and the replicas that are behind.
+pub fn queues_that_need_this_node(
+    broker: &Broker,
+    is_behind: impl Fn(u16, &str) -> bool,
+) -> Vec<Arc<QueueHandle>> {
+    let own = &broker.settings().node_name;
+    broker.replicated_queues(|groups, group| {
+        let nodes = groups.nodes_of(group.get());
+        let takes_over =
+            |node: &&String| *node != own && broker.is_online(node) && !is_behind(group.get(), node);
+        nodes.voters.contains(own) && nodes.voters.iter().filter(takes_over).count() < nodes.majority
+    })
 }

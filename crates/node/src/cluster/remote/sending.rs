@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::shard_client::{Outgoing, ShardClient, Ticket};
 use super::{Shard, Shards};
-use crate::admin::relay::{Command, SURVEY_TIME};
 use crate::broker::Broker;
+use crate::cluster::requests::relay::{Command, SURVEY_TIME};
 use crate::cluster::shared::replies;
 use crate::queue::handle::QueueHandle;
 
@@ -212,4 +212,9 @@ impl Broker {
         // The thread drops the sender.
         let _ = when_closed.recv_timeout(CLOSE_TIME);
     }
+}
+
+/// Registers the handler of this module's command.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    broker.serve_command(|broker, command: AwaitArrival| Ok(command.run(broker)));
 }

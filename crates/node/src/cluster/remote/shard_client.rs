@@ -176,7 +176,7 @@ impl ShardClient {
         self.answer(answers);
         if is_used {
             if self.consumers.forget_if_recovered(epoch) {
-                let why = crate::admin::cluster::closed_by_recovery();
+                let why = closed_by_recovery();
                 self.recipients
                     .values()
                     .filter_map(Weak::upgrade)
@@ -498,4 +498,9 @@ impl Shard {
             state.wants.consumers.detach(id);
         });
     }
+}
+
+/// Why the consumers of a recovered group are disconnected: their acknowledgements could remove other messages.
+fn closed_by_recovery() -> BrokerError {
+    BrokerError::ClosedByOperator("a queue was recovered after the loss of most of its replicas".to_owned())
 }

@@ -46,7 +46,8 @@ const ENTRY_BYTES: u64 = 1 << 20;
 /// Bytes that may be recorded and not applied before sessions stop reading.
 const WAITING_BYTES_MAX: u64 = 64 << 20;
 
-pub(crate) struct Groups {
+/// The replication groups of a broker.
+pub struct Groups {
     /// The first groups are those from 1 to this one.
     pub(super) last_of_first: GroupId,
     /// Those groups, plus any others that the data directory has logs of.
@@ -55,7 +56,8 @@ pub(crate) struct Groups {
     pub(super) added: watch::Sender<AddedGroups>,
     /// The state needed to start the groups in a cluster.
     pub(crate) joining: Joining,
-    pub(crate) placing: Placing,
+    /// The nodes that the groups are placed on.
+    pub placing: Placing,
     /// The batches that groups have taken from each node.
     lanes: Lanes,
     /// The names of the other nodes that lead groups, as far as they are known.
@@ -135,7 +137,7 @@ impl Groups {
     }
 
     /// Returns this node's replicas, once they have started, if other nodes have replicas too.
-    pub(crate) fn shared_replicas(&self) -> Option<&Replicas> {
+    pub fn shared_replicas(&self) -> Option<&Replicas> {
         self.replicas.get().filter(|_| self.are_shared())
     }
 
@@ -150,14 +152,14 @@ impl Groups {
     }
 
     /// The nodes that have replicas of a group, as far as this node knows.
-    pub(crate) fn nodes_of(&self, group: u16) -> ReplicaNodes {
+    pub fn nodes_of(&self, group: u16) -> ReplicaNodes {
         let replicas = self.replicas.get();
         let placed = replicas.and_then(|replicas| replicas.members(group));
         self.placing.name(placed, || replicas?.voters(group))
     }
 
     /// Whether this node has a complete replica of a group, or the groups are not placed.
-    pub(crate) fn has_replica(&self, group: GroupId) -> bool {
+    pub fn has_replica(&self, group: GroupId) -> bool {
         self.replicas.get().is_none_or(|replicas| replicas.has_vote(group.get()))
     }
 
@@ -168,12 +170,12 @@ impl Groups {
 
     /// Waits until this node has everything that a group had committed before the call. Returns false if no leader
     /// responds.
-    pub(crate) fn catch_up(&self, group: GroupId) -> bool {
+    pub fn catch_up(&self, group: GroupId) -> bool {
         self.replicas.get().is_some_and(|replicas| replicas.catch_up(group.get(), CATCH_UP_TIME))
     }
 
     /// All groups.
-    pub(crate) fn all(&self) -> BTreeSet<u16> {
+    pub fn all(&self) -> BTreeSet<u16> {
         self.first.iter().chain(self.added.borrow().keys()).copied().collect()
     }
 
@@ -190,7 +192,7 @@ impl Groups {
     }
 
     /// Whether the groups are replicated across several nodes.
-    pub(crate) fn are_shared(&self) -> bool {
+    pub fn are_shared(&self) -> bool {
         !self.lanes.is_empty()
     }
 

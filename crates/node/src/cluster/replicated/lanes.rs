@@ -39,12 +39,12 @@ pub(crate) struct Lanes {
 const RESERVED_NODE: NodeNumber = NodeNumber(u16::MAX);
 
 /// The queue that has the notes of a group.
-pub(crate) fn queue_of(group: GroupId) -> QueueId {
+pub fn queue_of(group: GroupId) -> QueueId {
     QueueId(RESERVED_NODE.first_id() + u64::from(group.get()))
 }
 
 /// Returns the group whose notes this queue holds, if it is such a pseudo-queue.
-pub(crate) fn group_of(queue: QueueId) -> Option<GroupId> {
+pub fn group_of(queue: QueueId) -> Option<GroupId> {
     let number = queue.0.checked_sub(RESERVED_NODE.first_id())?;
     GroupId::new(u16::try_from(number).ok()?)
 }

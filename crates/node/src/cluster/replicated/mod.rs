@@ -17,11 +17,12 @@ mod gates;
 pub(crate) mod groups;
 mod growing;
 pub(crate) mod joining;
-pub(crate) mod lanes;
+pub mod lanes;
 pub(crate) mod leaving;
-pub(crate) mod placement;
+pub mod placement;
 pub(crate) mod recorder;
 pub(crate) mod roles;
+pub mod status;
 
 /// The number of a replication group with queues, from 1.
 pub type GroupId = NonZeroU16;

@@ -13,17 +13,18 @@ use crate::queue::role::QueueRole;
 
 /// The nodes that have replicas of a group, by name.
 #[derive(Debug, Default)]
-pub(crate) struct ReplicaNodes {
-    pub(crate) voters: Vec<String>,
+pub struct ReplicaNodes {
+    /// Those that vote.
+    pub voters: Vec<String>,
     /// The nodes whose replicas are still catching up.
-    pub(crate) learners: Vec<String>,
+    pub learners: Vec<String>,
     /// The voters that the group needs. Removed nodes have no name, but count until they are replaced.
-    pub(crate) majority: usize,
+    pub majority: usize,
 }
 
 /// The node's knowledge for placing groups.
 #[derive(Default)]
-pub(crate) struct Placing {
+pub struct Placing {
     /// Absent until the groups start in a cluster.
     pub(super) nodes: OfCluster<Directory>,
     everywhere: Mutex<BTreeSet<u16>>,
@@ -44,7 +45,7 @@ impl Placing {
     }
 
     /// The identity of the node with this name.
-    pub(crate) fn id_of(&self, node: &str) -> Option<u64> {
+    pub fn id_of(&self, node: &str) -> Option<u64> {
         self.nodes.get()?.id_of(node)
     }
 

@@ -1,4 +1,4 @@
-//! Carries requests to other nodes, and runs the handlers of those that arrive. `admin/relay.rs` gives them types.
+//! Carries requests to other nodes, and runs the handlers of those that arrive. `relay.rs` gives them types.
 //!
 //! A request waits on the node that makes it, as a future. The node that serves it runs a bounded number of handlers,
 //! on threads that no client needs, and tells further callers to come back. If it kept their requests, they would fill
@@ -6,6 +6,9 @@
 
 pub(crate) mod attached;
 pub(crate) mod format;
+pub mod queue_command;
+pub mod relay;
+pub mod serving;
 
 use std::collections::HashMap;
 use std::future::poll_fn;

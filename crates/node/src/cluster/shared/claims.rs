@@ -19,7 +19,7 @@ use super::ops::{self, Key};
 use super::progress::Stage;
 use super::tables::names;
 use super::{Definitions, PATIENCE};
-use crate::admin::AdminError;
+use crate::actions::AdminError;
 use crate::monitoring::events;
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;

@@ -31,11 +31,11 @@ pub(super) const PREFIX: &[u8] = br#"["converted","#;
 const VERSION: u32 = 1;
 
 /// A queue as it is stored.
-pub(crate) type Stored = (QueueId, QueueDefinition, QueueSetup);
+pub type Stored = (QueueId, QueueDefinition, QueueSetup);
 
 /// The replacement of a queue.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Conversion {
+pub struct Conversion {
     v: u32,
     from: Value,
     to: Value,
@@ -75,7 +75,7 @@ impl Conversion {
     }
 
     /// All queues that the name has had before the present one, oldest first.
-    pub(crate) fn predecessors(&self) -> impl Iterator<Item = Stored> {
+    pub fn predecessors(&self) -> impl Iterator<Item = Stored> {
         let values = self.earlier.iter().chain([&self.from]);
         values.filter_map(|value| records::read_queue(&self.queue, value.to_string().as_bytes()).ok())
     }
@@ -91,7 +91,7 @@ impl Conversion {
     }
 
     /// Decodes an entry of the table `system`; `None` for other entries, and if the format is unknown.
-    pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Self> {
+    pub fn read(key: &[u8], value: &[u8]) -> Option<Self> {
         let queue = [b"[", key.strip_prefix(PREFIX)?].concat();
         Some(Self { queue, ..serde_json::from_slice(value).ok()? }).filter(|read| read.v == VERSION)
     }
@@ -176,7 +176,7 @@ impl Definitions {
 impl Broker {
     /// The definitions that all nodes have, in a cluster.
     #[inline]
-    pub(crate) fn shared_definitions(&self) -> Option<Arc<Definitions>> {
+    pub fn shared_definitions(&self) -> Option<Arc<Definitions>> {
         self.shared.get().and_then(Weak::upgrade)
     }
 

@@ -16,9 +16,9 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_queue::topology::{BindingRecord, DestinationName, TopologyChange};
 use smallvec::SmallVec;
 
-use crate::admin::relay::SURVEY_TIME;
 use crate::broker::Broker;
 use crate::broker::declare::{DeleteIf, QueueDeclaration};
+use crate::cluster::requests::relay::SURVEY_TIME;
 use crate::definitions::records;
 use crate::queue::mqtt_names::LISTENING_PREFIX;
 use crate::vhost::VirtualHost;

@@ -12,7 +12,7 @@ mod adopting_queues;
 mod applying;
 pub mod claims;
 pub(crate) mod conditions;
-pub(crate) mod conversions;
+pub mod conversions;
 pub(crate) mod currency;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;

@@ -13,7 +13,7 @@ use crate::session::reply::Reply;
 
 impl Broker {
     /// Waits until this node's changes so far are decided, and it has undone those that have lost.
-    pub(crate) fn until_settled(&self) -> Reply<()> {
+    pub fn until_settled(&self) -> Reply<()> {
         let Some(definitions) = self.shared_definitions() else { return Reply::ready(()) };
         let (notify, settled) = tokio::sync::oneshot::channel();
         let position = MetaPos(self.store().applied());

@@ -446,7 +446,7 @@ pub(crate) fn put(table: MetaTable, names: &[&str], value: &impl Serialize) -> M
 }
 
 /// A key of names.
-pub(crate) fn key(names: &[&str]) -> Vec<u8> {
+pub fn key(names: &[&str]) -> Vec<u8> {
     serde_json::to_vec(names).unwrap_or_default()
 }
 

@@ -4,14 +4,21 @@ use std::thread::JoinHandle;
 
 use posthouse_auth::authorities::{AuthError, AuthSettings};
 use posthouse_auth::password::{PasswordError, PasswordHash};
-use tracing::{error, info};
 
-use crate::admin::AdminError;
+use crate::actions::AdminError;
 use crate::broker::Broker;
 use crate::definitions::declarations::DeclarationId;
-use crate::definitions::{self, ImportOptions};
 use crate::lifecycle::start::{StartError, StartOptions, StorageMode};
 use crate::vhost::metadata::VhostMetadata;
+
+/// Definitions that a broker is started with.
+#[derive(Clone, Debug)]
+pub struct FirstDefinitions {
+    /// Their JSON.
+    pub document: Vec<u8>,
+    /// Imports that: `import_at_start` of `posthouse_admin`.
+    pub import: fn(&Broker, &[u8]) -> Result<(), AdminError>,
+}
 
 /// Creates the first definitions of a cluster: the virtual host and the user of a new broker, or those that are to be
 /// imported.
@@ -29,7 +36,7 @@ pub(super) fn define(
     hashing: Option<Hashing>,
 ) -> Result<(), StartError> {
     match &options.definitions {
-        Some(document) => import(broker, document),
+        Some(FirstDefinitions { document, import }) => Ok(import(broker, document)?),
         None => first_start(broker, &options.default_user, hashing),
     }
 }
@@ -59,23 +66,6 @@ fn hash_first(password: &str, settings: &AuthSettings) -> Result<PasswordHash, P
         "guest" if !settings.scram => PasswordHash::rabbitmq_sha256(password.as_bytes()),
         _ => settings.hash(password.as_bytes()),
     }
-}
-
-/// Imports the definitions that the broker is started with. Conflicts with objects that have changed after an earlier
-/// start do not prevent this one.
-fn import(broker: &Broker, document: &[u8]) -> Result<(), StartError> {
-    let options =
-        ImportOptions { leaves_out_conflicts: !broker.vhosts().list().is_empty(), ..Default::default() };
-    let imported = definitions::import(broker, document, options).inspect_err(|error| {
-        if let AdminError::Definitions(error) = error {
-            for mistake in error.mistakes() {
-                error!(mistake, "definitions refused");
-            }
-        }
-    })?;
-    imported.log_left_out();
-    info!(counts = ?imported.counts, "definitions imported");
-    Ok(())
 }
 
 /// Creates the virtual host and the user of a new broker.

@@ -8,8 +8,8 @@ mod reclaiming;
 mod remainders;
 mod restore;
 mod stop;
-#[cfg(test)]
-pub(crate) mod testing;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod upkeep;
@@ -29,7 +29,7 @@ use posthouse_storage::meta::{MetaError, MetaStore, MetaTable};
 use posthouse_storage::wal::WalOptions;
 use tracing::error;
 
-use crate::admin::AdminError;
+use crate::actions::AdminError;
 use crate::broker::{Broker, Settings};
 use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::cluster::replicated::GroupId;
@@ -44,8 +44,7 @@ use crate::monitoring::statistics;
 use crate::queue::dead_letter_requests::{DeadLetterRequests, Request};
 use crate::queue::paging::pager::{self, Pager};
 use crate::store::Store;
-
-pub use first_definitions::define_first;
+pub use first_definitions::{FirstDefinitions, define_first};
 use first_definitions::{Hashing, define, hash_ahead};
 use log_events::LogEvents;
 pub(crate) use restore::{SegmentsOfQueue, restore_empty};
@@ -100,7 +99,7 @@ pub struct StartOptions {
     pub default_user: (String, String),
     /// Definitions to import before anything else happens. With them, a new broker gets neither the default virtual
     /// host nor the default user.
-    pub definitions: Option<Vec<u8>>,
+    pub definitions: Option<FirstDefinitions>,
     /// The virtual host that has `amq.rabbitmq.event`; none disables events.
     pub event_vhost: Option<String>,
     /// Where messages and definitions are stored.
@@ -110,6 +109,9 @@ pub struct StartOptions {
     /// The nodes of the broker's cluster, without names if the cluster is still to be formed: [`define_first`] then
     /// creates its first definitions. `None` for a standalone broker.
     pub nodes: Option<Nodes>,
+    /// Registers the commands of `posthouse_admin`. It is called when the broker joins its cluster or opens its first
+    /// database: a standalone broker then sends commands to itself.
+    pub serve_commands: fn(&Arc<Broker>),
     /// Called once when the disk has failed: durability can no longer be guaranteed, and the process must end.
     pub on_fatal: fn(&str),
 }
@@ -210,6 +212,8 @@ fn run(
     let store = (store, groups, databases);
     let broker = Broker::new(settings, store, pager, dead_letters, authorities, event_vhost);
     broker.set_on_fatal(options.on_fatal);
+    // It is set once.
+    let _ = broker.serve_commands.set(options.serve_commands);
     if let Some(nodes) = options.nodes.as_ref().filter(|nodes| !nodes.names.is_empty()) {
         broker.join(nodes.clone());
     }

@@ -3,7 +3,7 @@
 use posthouse_model::field::FieldTable;
 
 use super::Fields;
-use crate::admin::listings::table_value;
+use crate::definitions::arguments::table_value;
 
 /// How the keys of such events begin.
 const LOGGED: [&str; 6] =

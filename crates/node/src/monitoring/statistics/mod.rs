@@ -148,7 +148,8 @@ impl Statistics {
         self.channels.lock().retain(|_, history| history.taken_ms() + CHANNELS_KEPT_MS > now_ms);
     }
 
-    fn sample(&self, broker: &Broker) -> Arc<Sample> {
+    /// Takes a sample now.
+    pub fn sample(&self, broker: &Broker) -> Arc<Sample> {
         let _turn = self.sampling.lock();
         let (before, now_ms) = (self.latest.lock().clone(), clock::uptime_ms());
         let empty =
@@ -285,16 +286,11 @@ fn next<C: Copy + PartialEq>(before: Option<&History<C>>, now_ms: u64, counts: C
 
 #[cfg(test)]
 mod tests {
-    use posthouse_queue::removal::removed::Reason;
 
     use super::*;
-    use crate::admin::messages::send::tests::send;
-    use crate::admin::messages::take::get;
-    use crate::admin::queues::convert::convert;
     use crate::broker::declare::{DeleteIf, QueueDeclaration};
     use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
-    use crate::session::consuming::settling::Verdict;
 
     #[test]
     fn list_of_many_queues_follows_declarations_and_deletions_without_a_new_sample() {
@@ -325,60 +321,5 @@ mod tests {
             assert_eq!(sample.activity.counts, first.activity.counts);
         }
         assert_eq!(first.vhosts[0].queues.len(), RESAMPLED_QUEUES_MAX + 1);
-    }
-
-    #[test]
-    fn totals_keep_all_events_of_deleted_queues_and_virtual_hosts() {
-        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
-        let vhost = broker.vhost("/").unwrap();
-        let use_queue = || {
-            let declaration = QueueDeclaration { name: "q".into(), ..QueueDeclaration::default() };
-            broker.declare_queue(&vhost, declaration, 1).unwrap();
-            send(&broker, ("", "q"), &[b"a", b"b"]).unwrap();
-            get(&broker, "/", "q", 2, Some(Verdict::Acknowledge)).unwrap();
-        };
-        let delete_queue = || broker.delete_queue(&vhost, "q", DeleteIf::default(), None).unwrap();
-        let sampled = || {
-            let sample = broker.statistics().sample(&broker);
-            let acknowledged = sample.totals().deliveries[0][QueueKind::Classic as usize].ack;
-            assert_eq!(sample.messages.counts.ack, acknowledged);
-            acknowledged
-        };
-        use_queue();
-        delete_queue();
-        assert_eq!(sampled(), 2, "a queue that no sample had");
-        use_queue();
-        assert_eq!(sampled(), 4);
-        use_queue();
-        delete_queue();
-        assert_eq!(sampled(), 6, "events after the queue's last sample");
-        use_queue();
-        broker.delete_vhost("/");
-        assert_eq!([sampled(), sampled()], [8, 8]);
-    }
-
-    #[test]
-    fn events_stay_with_the_type_that_their_queue_had() {
-        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
-        let vhost = broker.vhost("/").unwrap();
-        let declaration = QueueDeclaration { name: "q".into(), durable: true, ..QueueDeclaration::default() };
-        broker.declare_queue(&vhost, declaration, 1).unwrap();
-        let take = |count, verdict| {
-            send(&broker, ("", "q"), &vec![&b"a"[..]; count]).unwrap();
-            get(&broker, "/", "q", count, Some(verdict)).unwrap();
-        };
-        let sampled = || {
-            let totals = broker.statistics().sample(&broker).totals();
-            [QueueKind::Classic, QueueKind::Quorum].map(|kind| {
-                (totals.deliveries[0][kind as usize].get, totals.kinds[kind as usize].counts.removed.rejected)
-            })
-        };
-        take(2, Verdict::Acknowledge);
-        assert_eq!(sampled(), [(2, 0), (0, 0)]);
-        convert(&broker, "/", "q", QueueKind::Quorum).unwrap();
-        assert_eq!(sampled(), [(2, 0), (0, 0)]);
-        take(3, Verdict::Reject(Reason::Rejected));
-        broker.delete_queue(&vhost, "q", DeleteIf::default(), None).unwrap();
-        assert_eq!([sampled(), sampled()], [[(2, 0), (3, 3)]; 2]);
     }
 }

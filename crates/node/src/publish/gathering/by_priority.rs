@@ -180,6 +180,6 @@ pub(crate) fn split(records: ChunkBuilder, settings: &QueueSettings) -> BTreeMap
 
 /// The priority in a content header, if any.
 #[inline]
-pub(crate) fn priority(header: &[u8]) -> Option<u8> {
+pub fn priority(header: &[u8]) -> Option<u8> {
     HeaderView::parse(header).ok().and_then(|header| header.priority())
 }

@@ -22,7 +22,8 @@ mod shares;
 pub(crate) mod sharing;
 mod stored;
 
-pub(crate) use stored::{StoredBytes, stored_bytes};
+pub(crate) use stored::StoredBytes;
+pub use stored::stored_bytes;
 
 /// The accounts that one connection is charged to.
 #[derive(Debug)]

@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering;
 use posthouse_model::limits::PublishLimits;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::relay::Command;
 use crate::broker::Broker;
 use crate::clock::monotonic_us;
+use crate::cluster::requests::relay::Command;
 use crate::publish::quotas::account::{Account, Published};
 use crate::transfer::schedule::Schedule;
 use crate::vhost::VirtualHost;
@@ -109,4 +109,12 @@ fn count_scheduled(vhost: &VirtualHost) {
     let total = account.scheduled_shares.set_own(own + shared);
     account.beside_own_schedule.store(total - own, Ordering::Relaxed);
     account.beside_shared_schedule.store(total - shared, Ordering::Relaxed);
+}
+
+/// Registers the handler of this module's command.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    broker.serve_command(|broker, report: QuotaReport| {
+        report.charge(broker);
+        Ok(())
+    });
 }

@@ -148,7 +148,7 @@ impl StoredBytes {
 }
 
 /// Returns the bytes that a queue's messages take, in memory or on disk.
-pub(crate) fn stored_bytes(machine: &Machine) -> u64 {
+pub fn stored_bytes(machine: &Machine) -> u64 {
     stored(machine, &mut 0)
 }
 

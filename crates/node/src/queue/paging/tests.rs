@@ -132,21 +132,6 @@ fn publish(publisher: &mut Publisher, queue: &Arc<QueueHandle>, messages: usize,
 }
 
 #[test]
-fn queue_state_is_flow_while_its_publishers_are_throttled() {
-    let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
-    let mut publisher = Publisher::new(broker.clone(), Arc::default());
-    let queue = declare(&broker, "q");
-    let listed = || crate::admin::listings::queues(&broker, "/").unwrap()[0].state;
-    publish(&mut publisher, &queue, 25, 0);
-    assert_eq!(listed(), "running");
-    publish(&mut publisher, &queue, 25, 0);
-    assert!(publisher.is_throttling());
-    assert_eq!(listed(), "flow");
-    while crate::queue::operations::get(broker.services(), &queue, true, &Arc::default()).1.is_some() {}
-    assert_eq!(listed(), "running");
-}
-
-#[test]
 fn get_that_waits_for_the_disk_is_notified_when_its_queue_is_purged() {
     let data = tempfile::tempdir().unwrap();
     let broker = broker(in_small_files(data.path()), PLENTY_BYTES);

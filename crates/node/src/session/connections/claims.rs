@@ -12,8 +12,8 @@ use posthouse_model::name::Name;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use crate::admin::relay::{BRIEF_TIME, Command, Reply};
 use crate::broker::Broker;
+use crate::cluster::requests::relay::{BRIEF_TIME, Command, Reply};
 use crate::random::Random;
 use crate::session::connections::limited_counts::{Claim, Limited, SoleName, Usage};
 
@@ -25,7 +25,7 @@ pub(crate) type Limit = (Limited, u32);
 
 /// Asks a node how much it has and claims of each.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct CountUsage(pub(crate) Vec<Limited>);
+struct CountUsage(Vec<Limited>);
 
 impl Command for CountUsage {
     const NAME: &str = "count_usage";
@@ -90,4 +90,9 @@ async fn attempt(broker: &Broker, limits: &[Limit]) -> Result<Option<Claim>, Lim
         Some((reached, _)) => Err(reached.clone()),
         None => Ok(totals().all(|((_, max), total)| total.open + total.claimed < *max).then_some(claim)),
     }
+}
+
+/// Registers the handler of this module's command.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    broker.serve_command(|broker, CountUsage(limited)| Ok(broker.connections().usage(&limited)));
 }

@@ -86,7 +86,7 @@ impl Connections {
     }
 
     /// Whether the node is [paused](crate::broker::definitions_lease): it serves no clients.
-    pub(crate) fn is_paused(&self) -> bool {
+    pub fn is_paused(&self) -> bool {
         self.absences.lock()[Absence::Paused as usize]
     }
 

@@ -146,7 +146,7 @@ impl<W> Consuming<W> {
             ended.extend(self.consumers.remove(slot));
         }
         client.info.consumers.fetch_sub(ended.len() as u32, Ordering::Relaxed);
-        deliver::give_up_get(&client.broker.shards, client.waker());
+        deliver::give_up_get(client.broker.shards(), client.waker());
         // Ended consumers must get nothing that is requeued, and an auto-delete queue must exist until then.
         for consumer in &ended {
             consumer.emit_deleted(client);

@@ -1,14 +1,15 @@
 //! Tells the other nodes of a cluster about failed logins, so that a load balancer gives a guesser no more attempts.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use super::{Origin, note_attempt};
-use crate::admin::relay::Command;
 use crate::broker::Broker;
 use crate::clock::monotonic_us;
+use crate::cluster::requests::relay::Command;
 
 /// Reports that are under way. Anybody can cause one, so more are dropped: in such a flood each node delays by itself.
 static REPORTING: Semaphore = Semaphore::const_new(8);
@@ -49,4 +50,12 @@ impl LoginReport {
     pub(crate) fn run(self, broker: &Broker) {
         note_attempt(&mut broker.logins().0.lock().sources, self.origin, self.succeeded, monotonic_us());
     }
+}
+
+/// Registers the handler of this module's command.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    broker.serve_command(|broker, report: LoginReport| {
+        report.run(broker);
+        Ok(())
+    });
 }

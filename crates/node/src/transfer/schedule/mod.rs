@@ -38,7 +38,7 @@ use crate::queue::handle::QueueHandle;
 mod due;
 mod handover;
 mod leaving;
-pub(crate) mod walk;
+pub mod walk;
 pub(crate) mod worker;
 
 /// The hidden queue's name, where a text has to name it.
@@ -76,17 +76,17 @@ impl Schedule {
     }
 
     /// The hidden queue.
-    pub(crate) fn queue(&self) -> &Arc<QueueHandle> {
+    pub fn queue(&self) -> &Arc<QueueHandle> {
         &self.queue
     }
 
     /// Number of scheduled messages.
-    pub(crate) fn messages(&self) -> u64 {
+    pub fn messages(&self) -> u64 {
         self.queue.lock().machine.ready()
     }
 
     /// How many messages were unroutable when they were due, since the broker started.
-    pub(crate) fn messages_dropped(&self) -> u64 {
+    pub fn messages_dropped(&self) -> u64 {
         self.queue.lock().counters.dead_letters_dropped.total()
     }
 

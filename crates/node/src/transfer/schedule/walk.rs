@@ -22,7 +22,7 @@ const STEP_BYTES: usize = 1 << 20;
 /// Slots are visited from the coarsest to the finest, so a message that moves to a finer slot meanwhile is visited
 /// there. One that is postponed to a coarser slot, or is moving when it is looked for, is behind the visited part:
 /// while any has moved, the walk continues from where it ended.
-pub(crate) fn walk(
+pub fn walk(
     services: &Services,
     schedule: &Schedule,
     mut look: impl FnMut(&ChunkView<Location>, Option<&[(Waiting, Record<'_>)]>) -> ControlFlow<(), bool>,
@@ -86,8 +86,9 @@ fn walk_slot(
     }
 }
 
-#[cfg(test)]
-pub(crate) mod testing {
+/// Fills schedules for tests.
+#[cfg(any(test, feature = "testing"))]
+pub mod testing {
     use std::sync::Arc;
 
     use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
@@ -99,7 +100,7 @@ pub(crate) mod testing {
     const HEADER: [u8; 14] = [0, 60, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0];
 
     /// Adds a message with that id. Returns its number and its chunk.
-    pub(crate) fn push(schedule: &Schedule, slot: u8, id: u64) -> (Seq, Arc<Chunk>) {
+    pub fn push(schedule: &Schedule, slot: u8, id: u64) -> (Seq, Arc<Chunk>) {
         let mut builder = ChunkBuilder::default();
         builder.push(0, 1_000 * id, &route_with_id(b"\0\x01q", id, &[]), &HEADER, b"x");
         let chunk = Arc::new(builder.finish());

@@ -10,7 +10,7 @@ use crate::vhost::VirtualHost;
 
 impl VirtualHost {
     /// The rules for messages to an exchange with these keys, each once and by name.
-    pub(crate) fn checks(&self, exchange: &str, keys: &[&str]) -> Vec<Check> {
+    pub fn checks(&self, exchange: &str, keys: &[&str]) -> Vec<Check> {
         self.checks_with_queues(exchange, keys, if exchange.is_empty() { keys } else { &[] })
     }
 

@@ -36,10 +36,13 @@ struct State {
 
 /// A parameter that is to be set, or removed if it has no value.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Change<'a> {
-    pub(crate) component: &'a str,
-    pub(crate) name: &'a str,
-    pub(crate) value: Option<&'a Value>,
+pub struct Change<'a> {
+    /// The parameter's component.
+    pub component: &'a str,
+    /// Its name.
+    pub name: &'a str,
+    /// Its new value; none to remove it.
+    pub value: Option<&'a Value>,
 }
 
 impl Validation {
@@ -77,7 +80,7 @@ impl Validation {
     }
 
     /// What would be wrong after these changes, in them or in the schemas and rules that depend on them.
-    pub(crate) fn mistakes_of(&self, changes: &[Change<'_>]) -> Vec<String> {
+    pub fn mistakes_of(&self, changes: &[Change<'_>]) -> Vec<String> {
         let of = |component| changes.iter().filter(move |change| change.component == component);
         let before = self.catalog();
         let mut after = before.clone();
@@ -132,7 +135,7 @@ impl Validation {
 }
 
 /// Why no message can match one of a rule's schemas.
-pub(crate) fn schema_defect(rule: &Rule, catalog: &Catalog) -> Option<String> {
+pub fn schema_defect(rule: &Rule, catalog: &Catalog) -> Option<String> {
     rule.schemas.iter().find_map(|name| match catalog.get(name) {
         Some(schema) => schema.defect().map(|defect| format!("schema '{name}': {defect}")),
         None => Some(format!("there is no schema '{name}'")),

@@ -14,7 +14,7 @@ use posthouse_schema::violation::Violation;
 use serde::{Deserialize, Serialize};
 
 /// Failures that are remembered for each rule.
-pub(crate) const FAILURES_MAX: usize = 20;
+pub const FAILURES_MAX: usize = 20;
 
 /// The least time between two lines in the log about one rule.
 const LOG_PAUSE_MS: u64 = 60_000;
@@ -98,10 +98,11 @@ impl ActiveRule {
 
 /// A rule with its schemas, as a cached route carries it.
 #[derive(Clone, Debug)]
-pub(crate) struct Check {
-    pub(crate) active: Arc<ActiveRule>,
+pub struct Check {
+    /// The rule.
+    pub active: Arc<ActiveRule>,
     /// In the rule's order. Two nodes may have removed a schema and set a rule for it at the same time.
-    pub(crate) schemas: Vec<Option<Arc<Schema>>>,
+    pub schemas: Vec<Option<Arc<Schema>>>,
     pub(super) spares_tombstones: bool,
 }
 

@@ -1,6 +1,6 @@
 //! The settings of Kafka's protocol.
 
-use posthouse_node::admin::queues::super_streams::PARTITIONS_MAX;
+use posthouse_node::topics::super_streams::PARTITIONS_MAX;
 
 use super::{Field, Secrecy};
 use crate::config::values::{

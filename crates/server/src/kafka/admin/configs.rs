@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 
 use posthouse_kafka::{ErrorCode, Reader, WireError, Writer};
-use posthouse_node::admin::topics::config::{self, Change, Entry, Kind, Operation, Origin};
-use posthouse_node::admin::topics::{self, Checked};
 use posthouse_node::session::reply::Reply;
+use posthouse_node::topics::config::{self, Change, Entry, Kind, Operation, Origin};
+use posthouse_node::topics::{self, Checked};
 
 use super::{Failure, Manner, Outcome, change, outcomes, permits, write_outcome};
 use crate::kafka::context::{Answer, Context};

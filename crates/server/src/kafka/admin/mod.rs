@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use posthouse_kafka::{ErrorCode, Writer};
 use posthouse_model::errors::{Permission, ResourceKind};
-use posthouse_node::admin::queues::super_streams::partition_name;
-use posthouse_node::admin::topics::{Checked, TopicError};
 use posthouse_node::broker::Broker;
 use posthouse_node::monitoring::events;
 use posthouse_node::session::reply::Reply;
+use posthouse_node::topics::super_streams::partition_name;
+use posthouse_node::topics::{Checked, TopicError};
 use posthouse_node::vhost::VirtualHost;
 use tokio::time::{Instant, timeout_at};
 

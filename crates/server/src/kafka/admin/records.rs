@@ -1,10 +1,10 @@
 //! DeleteRecords: raises the first offset of partitions.
 
 use posthouse_kafka::{ErrorCode, Reader};
-use posthouse_node::admin::queues::super_streams::partition_name;
 use posthouse_node::log::Log;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::reply::Reply;
+use posthouse_node::topics::super_streams::partition_name;
 
 use super::{Failure, Outcome, Permit, outcomes, permits};
 use crate::kafka::context::{Answer, Context};

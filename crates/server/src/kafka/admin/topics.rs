@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 
 use posthouse_kafka::{ErrorCode, Reader, Uuid, WireError, Writer};
-use posthouse_node::admin::queues::super_streams::partition_name;
-use posthouse_node::admin::topics::config::{self, Change, Entry, Operation};
-use posthouse_node::admin::topics::{self, Checked};
 use posthouse_node::broker::Broker;
 use posthouse_node::log::Log;
 use posthouse_node::session::reply::Reply;
+use posthouse_node::topics::config::{self, Change, Entry, Operation};
+use posthouse_node::topics::super_streams::partition_name;
+use posthouse_node::topics::{self, Checked};
 use posthouse_node::vhost::VirtualHost;
 
 use super::configs::source_of;

@@ -7,10 +7,10 @@ use futures_util::future::join_all;
 use posthouse_kafka::ErrorCode;
 use posthouse_kafka::groups::{Group, Partition, consumer};
 use posthouse_model::ids::QueueId;
-use posthouse_node::admin::relay::SURVEY_TIME;
 use posthouse_node::broker::consumer_groups::{
     ConsumerGroups, GroupRefusal, GroupRow, MemberRow, PartitionRow,
 };
+use posthouse_node::cluster::requests::relay::SURVEY_TIME;
 use posthouse_node::log::{Ends, Log};
 use posthouse_node::session::reply::Reply;
 use posthouse_node::vhost::VirtualHost;

@@ -7,7 +7,7 @@ use posthouse_mqtt::client::{Client, Event, Terms};
 use posthouse_mqtt::packet::{Connect, Kind, Login, Version, write_connect, write_disconnect};
 use posthouse_mqtt::property::{Properties, Property, PropertyWriter};
 use posthouse_mqtt::reason::Reason;
-use posthouse_node::admin::mqtt::sessions;
+use posthouse_node::mqtt::sessions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 

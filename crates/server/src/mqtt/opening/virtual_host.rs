@@ -43,11 +43,11 @@ pub(in crate::mqtt) fn of(broker: &Broker, origin: &Origin, default: &str) -> St
 
 #[cfg(test)]
 mod tests {
-    use posthouse_node::admin::set_global_parameter;
+    use posthouse_node::actions::parameters::set_global_parameter;
+    use posthouse_node::test_broker::broker;
     use serde_json::json;
 
     use super::*;
-    use posthouse_node::test_broker::broker;
 
     #[test]
     fn certificates_come_before_ports_and_ports_before_the_default() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use posthouse_model::ids::Seq;
 use posthouse_mqtt::topic;
-use posthouse_node::admin::mqtt::retained::{COUNTED_MAX, RetainedTopics, TopicRow, Which};
+use posthouse_node::broker::retained_topics::{COUNTED_MAX, RetainedTopics, TopicRow, Which};
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::client::Client;
 use posthouse_node::vhost::VirtualHost;

@@ -13,7 +13,7 @@ use posthouse_mqtt::packet::{
 use posthouse_mqtt::reason::Reason;
 use posthouse_mqtt::session::subscriptions::Subscription;
 use posthouse_mqtt::topic::{self, Shared};
-use posthouse_node::admin::mqtt::subscriptions::OPTIONS;
+use posthouse_node::mqtt::subscriptions::OPTIONS;
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::queue::mqtt_names::{QUEUE_PREFIX, SHARED, is_for_qos_0};
 use posthouse_node::session::waker::Pending;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use posthouse_node::admin::relay::Command;
+use posthouse_node::cluster::requests::relay::Command;
 use posthouse_node::session::positions::Positions;
 use posthouse_node::session::waker::{Pending, SessionWaker};
 use serde::{Deserialize, Serialize};

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use posthouse_node::admin::mqtt::sessions::stored;
 use posthouse_node::monitoring::statistics::{QueueStats, Sample};
+use posthouse_node::mqtt::sessions::stored;
 use posthouse_node::queue::mqtt_names::{QUEUE_PREFIX, SHARED, is_session};
 use posthouse_node::session::protocol::Protocol;
 use posthouse_node::vhost::activity::Counted;

@@ -1,9 +1,9 @@
 //! In a cluster, a surviving node publishes the wills of a failed node.
 
 use posthouse_model::ids::Seq;
-use posthouse_node::admin::messages::browse::walk;
 use posthouse_node::cluster::remote::mqtt_clients::TakeoverReport;
 use posthouse_node::queue::mqtt_names::{WILLS, of_cluster};
+use posthouse_node::queue::walk::walk;
 use posthouse_node::vhost::VirtualHost;
 use posthouse_queue::queue::browse::Which;
 use tracing::warn;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use posthouse_node::admin::relay::Command;
+use posthouse_node::cluster::requests::relay::Command;
 use posthouse_node::queue::mqtt_names::{WILLS, of_cluster};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;

@@ -2,10 +2,10 @@
 
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::field::FieldValue;
-use posthouse_node::admin::queues::super_streams::{self, SuperStream};
 use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::monitoring::events;
 use posthouse_node::session::defining::{Defining, Request};
+use posthouse_node::topics::super_streams::{self, SuperStream};
 use posthouse_stream::request::CreateSuperStream;
 use posthouse_stream::response::Response;
 use posthouse_stream::{Code, arguments};

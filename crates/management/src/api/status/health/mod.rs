@@ -2,8 +2,9 @@
 
 mod quorum;
 
-use posthouse_node::admin::cluster::failed_groups;
-use posthouse_node::admin::health::{self, Alarm};
+use posthouse_admin::cluster::failed_groups;
+use posthouse_admin::descriptions::other_nodes;
+use posthouse_admin::health::{self, Alarm};
 use posthouse_node::broker::condition::Minority;
 use posthouse_node::broker::demoted::DEMOTED;
 use serde_json::{Value, json};
@@ -134,7 +135,7 @@ fn alarms_of(call: &Call<'_>, alarms: &[Alarm]) -> Answer {
 }
 
 fn all_nodes_run(call: &Call<'_>) -> Answer {
-    let others = call.broker().other_nodes();
+    let others = other_nodes(call.broker());
     let absent: Vec<_> =
         others.iter().filter(|(_, said)| said.is_none()).map(|(name, _)| name.as_str()).collect();
     match absent.is_empty() {

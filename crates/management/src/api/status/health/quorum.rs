@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use posthouse_admin::quorum_critical;
 use posthouse_model::text::pattern::Pattern;
-use posthouse_node::admin::quorum_critical;
+use posthouse_node::cluster::remote::quorum::queues_without_leader;
 use posthouse_node::queue::handle::{QueueDefinition, QueueHandle};
 use serde_json::{Value, json};
 
@@ -57,7 +58,7 @@ fn pattern(text: &str) -> Result<Pattern, Refusal> {
 }
 
 fn led_of(call: &Call<'_>, is_meant: impl Fn(&QueueDefinition) -> bool) -> Answer {
-    let mut queues = call.broker().queues_without_leader();
+    let mut queues = queues_without_leader(call.broker());
     queues.retain(|queue| is_meant(&queue.definition));
     fails_for(call, NOT_LED, &queues)
 }

@@ -9,10 +9,10 @@ use posthouse_model::queue_settings::{Overflow, QueueSettings};
 use posthouse_model::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::relay::Command;
 use crate::broker::Broker;
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::remote::{Shard, Shards};
+use crate::cluster::requests::relay::Command;
 use crate::cluster::shared::replies;
 use crate::queue::handle::QueueHandle;
 use crate::queue::paging;
@@ -226,4 +226,9 @@ impl Shards {
         self.buffers.remove(proxy.id, Seq::MAX);
         true
     }
+}
+
+/// Registers the handler of this module's command.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    broker.serve_command(|broker, command: HasBuffered| Ok(command.run(broker)));
 }

@@ -10,10 +10,10 @@ use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, stamp};
 use posthouse_queue::queue::browse::Which;
 
 use super::buffers::Buffer;
-use crate::admin::messages::browse;
 use crate::cluster::shared::replies;
 use crate::queue::handle::QueueHandle;
 use crate::queue::services::Services;
+use crate::queue::walk::walk;
 use crate::queue::{operations, paging};
 
 /// Messages in a proxy queue that are on their way to another node, too.
@@ -51,7 +51,7 @@ impl Buffer {
     /// Reads about a megabyte of messages; `None` if none can be read now.
     pub(super) fn read(&self, services: &Services, from: Seq) -> Option<(Messages, Copies)> {
         let (proxy, mut records, mut ranges) = (self.proxy.clone(), ChunkBuilder::default(), Vec::new());
-        let walked = browse::walk(services, &proxy, Which::Ready, from, &mut |seq, run, record| {
+        let walked = walk(services, &proxy, Which::Ready, from, &mut |seq, run, record| {
             if seq < self.end {
                 let flags = record.flags() | if run.redelivered { FLAG_MAYBE_DELIVERED } else { 0 };
                 let stamp = stamp(record.received_ms(), record.publisher());

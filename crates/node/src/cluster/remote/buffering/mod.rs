@@ -8,7 +8,7 @@
 //!
 //! All of this happens on the thread of the home node's shard, which keeps the messages in order.
 
-mod buffers;
+pub(crate) mod buffers;
 mod draining;
 mod majority;
 

@@ -7,13 +7,13 @@ use posthouse_model::name::Name;
 use posthouse_queue::delivery::run::{Limits, Run};
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 
-use crate::admin::queues::super_streams::{SuperStream, add_super_stream};
 use crate::clock::now_ms;
 use crate::lifecycle::start::tests::*;
 use crate::log::{Batch, Log, LogError, LogResult, Producer, ReadOptions, Turn, Writer};
 use crate::publish::publishing::{Message, Publishing};
 use crate::session::client::Client;
 use crate::session::reply::Reply;
+use crate::topics::super_streams::{SuperStream, add_super_stream};
 
 /// A client of the only partition of the topic `t`.
 struct User {

@@ -65,6 +65,7 @@ fn options() -> StartOptions {
         nodes: None,
         storage_mode: StorageMode::InMemory,
         // The log has stopped by itself; the test notices by what it confirms.
+        serve_commands: |_| {},
         on_fatal: |_| {},
     }
 }

@@ -1,6 +1,6 @@
 //! Queues in replication groups, on a disk that loses power.
 
-use crate::admin::messages::relocate::{self, Action, Request};
+use crate::actions::messages::relocate::{self, Action, Request};
 use crate::lifecycle::start::tests::*;
 
 const PLAIN: &str = "plain";

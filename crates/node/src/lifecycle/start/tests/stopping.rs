@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use posthouse_model::policy::{Policy, PolicyKind};
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 
-use crate::admin;
+use crate::actions::set_policy::set_policy;
 use crate::clock::now_ms;
 use crate::lifecycle::start::tests::*;
 
@@ -63,7 +63,7 @@ fn stop_ends_on_a_full_disk() {
     // Each dead letter takes as much of the log again.
     let wal = node.broker.wal().unwrap().clone();
     let policy = Policy::from_value("p", &policy, PolicyKind::User).unwrap();
-    admin::set_policy(&node.broker, "/", PolicyKind::User, policy).unwrap();
+    set_policy(&node.broker, "/", PolicyKind::User, policy).unwrap();
     let mut publisher = Publisher::new(node.broker.clone(), node.waker.clone());
     let slot = publisher.slot(&[a.id], |_| Some(a.clone())).unwrap();
     let mut header = Vec::new();

@@ -2,8 +2,8 @@
 
 use posthouse_model::policy::{Policy, PolicyKind};
 
-use crate::admin;
-use crate::admin::messages::relocate::{self, Action, Request};
+use crate::actions::messages::relocate::{self, Action, Request};
+use crate::actions::set_policy::set_policy;
 use crate::lifecycle::start::tests::*;
 
 /// The deletion of a queue is in the log, and the power was lost before the definitions had it.
@@ -104,7 +104,7 @@ fn message_moved_again_after_a_crash_is_marked_as_redelivered() {
             "definition": {"dead-letter-exchange": "", "dead-letter-routing-key": "last", "max-length": 0},
         });
         let policy = Policy::from_value("p", &policy, PolicyKind::User).unwrap();
-        admin::set_policy(&node.broker, "/", PolicyKind::User, policy).unwrap();
+        set_policy(&node.broker, "/", PolicyKind::User, policy).unwrap();
         while last.lock().machine.ready() < 5 {
             std::thread::yield_now();
         }

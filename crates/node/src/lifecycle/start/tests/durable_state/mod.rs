@@ -18,7 +18,7 @@ use posthouse_queue::removal::removed::Reason;
 use posthouse_storage::wal::{Enqueue, LogRecord, Payload, Stage, verify};
 use proptest::prelude::*;
 
-use crate::admin::messages::relocate::{self, Action, Request};
+use crate::actions::messages::relocate::{self, Action, Request};
 use crate::lifecycle::start::restore::SegmentsOfQueue;
 use crate::lifecycle::start::tests::*;
 use crate::queue::handle::Machine;

@@ -1,0 +1,166 @@
+//! Restores a backup as the data directory of a standalone broker.
+//!
+//! That has no cluster id and no addresses of peers, so it cannot meet the nodes that the backup is of. It becomes a
+//! cluster as any standalone broker does.
+
+mod commits;
+#[cfg(feature = "kafka")]
+mod kafka;
+mod plan;
+mod promoting;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashMap};
+use std::path::Path;
+
+use posthouse_backup::Repository;
+use posthouse_backup::manifest::{Kind, Manifest, NodeImage, Piece};
+use posthouse_model::ids::QueueId;
+use posthouse_node::broker::restored;
+pub use posthouse_node::database::DEFAULT_FILE;
+use posthouse_storage::engine::{Part, RestoreError, Restoring, StoredImage};
+use posthouse_storage::keys::{Key, Keyring};
+use posthouse_storage::meta::read_dump;
+use posthouse_storage::segment::SegmentId;
+
+use super::source::kind_of;
+use commits::{Copied, NodeTrace, places_of};
+use plan::Plan;
+pub use promoting::{Source, promote};
+
+type Result<T> = std::result::Result<T, RestoreError>;
+
+/// What a restored directory has.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Restored {
+    /// Durable queues.
+    pub queues: u64,
+    /// Messages in those queues and scheduled ones, without those in databases outside the directory.
+    pub messages: u64,
+    /// Why transactions may be there in part, for the operator.
+    pub warnings: Vec<String>,
+}
+
+/// Restores a backup into an empty or missing directory, which is encrypted if there are `keys`. `progress` gets the
+/// size of each object that was read.
+///
+/// # Errors
+/// An object is missing or damaged, a key is missing, or the directory cannot be used. It is then as it was before.
+pub fn restore(
+    repository: &Repository,
+    manifest: &Manifest,
+    (dir, keys): (&Path, Option<Keyring>),
+    progress: &mut dyn FnMut(u64),
+) -> Result<Restored> {
+    let (key, progress) = (repository.key_of(manifest)?, RefCell::new(progress));
+    let reader = Reader {
+        repository,
+        key: key.as_deref(),
+        is_whole: manifest.is_whole(),
+        progress: &|bytes| progress.borrow_mut()(bytes),
+    };
+    let mut images: Vec<_> = manifest.images.iter().map(|image| Stored::new(&reader, image)).collect();
+    let database = images.iter().position(|image| image.files.contains_key(&Kind::Database));
+    if keys.is_some() && database.is_some() {
+        return Err(
+            "the backup has the database default, which cannot be encrypted: restore without keys".into()
+        );
+    }
+    let restoring = Restoring::begin(dir, keys)?;
+    let dumps = images.iter().map(|image| image.whole(Kind::Definitions)).collect::<Result<Vec<_>>>()?;
+    let entries = dumps.iter().map(|dump| read_dump(dump)).collect::<Option<Vec<_>>>();
+    let entries = entries.ok_or("the backup has definitions in a form that this version cannot read")?;
+    let mut plan = Plan::of(&manifest.images, &entries, None)?;
+    plan.definitions.push(restored::mark(&manifest.id));
+    // Each image has a pseudo-queue with the same id, and groups have numbers of 16 bits.
+    let places =
+        |at: usize| places_of(&manifest.images[at]).map(move |id| (id, QueueId(id.0 + ((at as u64) << 16))));
+    for (at, image) in images.iter_mut().enumerate() {
+        image.ids = plan.ids[at].clone().into_iter().chain(places(at)).collect();
+    }
+    if let Some(image) = database.map(|at| &images[at]) {
+        restoring.add_file(DEFAULT_FILE, |sink| image.each_piece(Kind::Database, sink))?;
+    }
+    let all: Vec<&dyn StoredImage> = images.iter().map(|image| image as _).collect();
+    let lacks = manifest
+        .missing
+        .iter()
+        .map(|problem| commits::torn_by(&format!("the backup is partial ({problem})")));
+    let warnings = RefCell::new(lacks.collect());
+    let written = restoring.add_messages(&all, &plan.appended, &|notes, traces| {
+        let nodes = traces.into_iter().enumerate().map(|(at, trace)| NodeTrace {
+            places: places(at).map(|(_, here)| here).collect(),
+            trace,
+            cutoff: manifest.images[at].cutoff,
+            is_absent: false,
+        });
+        Copied { plan: &plan, notes, nodes: nodes.collect(), dir, is_behind: true }
+            .make_whole(&mut warnings.borrow_mut())
+    })?;
+    restoring.finish(plan.definitions)?;
+    Ok(Restored {
+        queues: plan.queues,
+        messages: count_messages(dir, &written, &plan.counted),
+        warnings: warnings.into_inner(),
+    })
+}
+
+/// Counts the messages of a finished directory: those `written` for the `counted` queues, and those of its database.
+fn count_messages(dir: &Path, written: &BTreeMap<QueueId, u64>, counted: &[QueueId]) -> u64 {
+    // A database that cannot be read gives the broker no message either, and the broker says why.
+    let in_database = posthouse_database::count_in_sqlite(&dir.join(DEFAULT_FILE)).unwrap_or(0);
+    in_database + counted.iter().filter_map(|id| written.get(id)).sum::<u64>()
+}
+
+struct Reader<'a> {
+    repository: &'a Repository,
+    key: Option<&'a Key>,
+    /// Only a partial backup may lack a file.
+    is_whole: bool,
+    progress: &'a dyn Fn(u64),
+}
+
+/// The image of one node.
+struct Stored<'a> {
+    reader: &'a Reader<'a>,
+    files: HashMap<Kind, &'a [Piece]>,
+    ids: HashMap<QueueId, QueueId>,
+}
+
+impl<'a> Stored<'a> {
+    fn new(reader: &'a Reader<'a>, image: &'a NodeImage) -> Self {
+        let files = image.files.iter().map(|file| (file.kind, &file.pieces[..])).collect();
+        Self { reader, files, ids: HashMap::new() }
+    }
+
+    fn each_piece(&self, kind: Kind, sink: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()> {
+        for piece in *self.files.get(&kind).ok_or_else(|| format!("the manifest lacks the file {kind:?}"))? {
+            sink(&self.reader.repository.read(piece, self.reader.key)?)?;
+            (self.reader.progress)(piece.bytes);
+        }
+        Ok(())
+    }
+
+    fn whole(&self, kind: Kind) -> Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        self.each_piece(kind, &mut |piece| {
+            bytes.extend_from_slice(piece);
+            Ok(())
+        })?;
+        Ok(bytes)
+    }
+}
+
+impl StoredImage for Stored<'_> {
+    fn read(&self, part: Part, sink: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()> {
+        self.each_piece(kind_of(part), sink)
+    }
+
+    fn new_id(&self, queue: QueueId) -> Option<QueueId> {
+        self.ids.get(&queue).copied()
+    }
+
+    fn has(&self, SegmentId(file): SegmentId) -> bool {
+        self.reader.is_whole || self.files.contains_key(&Kind::Segment(file))
+    }
+}

@@ -1,0 +1,89 @@
+//! Lists, pauses and restarts the shovels and federation links of all nodes.
+
+use std::sync::Arc;
+
+use posthouse_node::broker::Broker;
+use posthouse_node::cluster::all_nodes::Inquiry;
+use posthouse_node::cluster::requests::relay::Command;
+use posthouse_node::links::status::{LinkId, LinkRow};
+use posthouse_node::links::{COMPONENTS, SWITCH, Switch};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::{AdminError, Result, find_vhost};
+
+/// Lists the links of one node.
+#[derive(Serialize, Deserialize)]
+struct ListLinks {}
+
+impl Command for ListLinks {
+    const NAME: &str = "list_links";
+    type Output = Vec<LinkRow>;
+}
+
+/// Has a node restart a link.
+#[derive(Serialize, Deserialize)]
+struct RestartLink(LinkId);
+
+impl Command for RestartLink {
+    const NAME: &str = "restart_link";
+    type Output = ();
+}
+
+impl RestartLink {
+    fn run(self, broker: &Broker) {
+        broker.links().restarts.lock().push(self.0);
+    }
+}
+
+/// Lists the links of all nodes that answer. One that two nodes run for a moment is listed once. Blocks.
+pub fn list(broker: &Broker) -> Vec<LinkRow> {
+    let mut rows = Inquiry::of_others(broker, &ListLinks {}).with_own(broker.links().list()).concat();
+    rows.sort_by(|one, other| one.link.cmp(&other.link).then(other.since.cmp(&one.since)));
+    rows.dedup_by(|one, other| one.link == other.link);
+    rows
+}
+
+/// Restarts the first link of which this is true. Blocks.
+///
+/// # Errors
+/// There is none, or its node does not answer.
+pub fn restart(broker: &Broker, is_meant: impl Fn(&LinkRow) -> bool) -> Result<()> {
+    let LinkRow { link, node, .. } = list(broker).into_iter().find(is_meant).ok_or(AdminError::NoSuchLink)?;
+    if node == broker.settings().node_name {
+        RestartLink(link).run(broker);
+        return Ok(());
+    }
+    broker.call(&node, &RestartLink(link)).wait().map_err(|error| error.on(&node))
+}
+
+/// Pauses or resumes the links of a shovel, an upstream or a migration. Without a component, the name must be that of
+/// only one.
+///
+/// # Errors
+/// There is no such parameter, or there are several.
+pub fn switch(broker: &Broker, vhost: &str, component: Option<&str>, name: &str, is_on: bool) -> Result<()> {
+    let vhost = find_vhost(broker.vhosts(), vhost)?;
+    let is_meant =
+        |known: &&str| component.is_none_or(|given| given == *known) && vhost.has_parameter(known, name);
+    let switch = match COMPONENTS.into_iter().filter(is_meant).collect::<Vec<_>>()[..] {
+        [] => return Err(AdminError::NoSuchLink),
+        [component] => Switch::name_for(component, name),
+        ref all => return Err(AdminError::Invalid(format!("expected the component, {}", all.join(" or ")))),
+    };
+    // A link that has never run stays so.
+    if is_on || vhost.has_parameter(SWITCH, &switch) {
+        broker.keep_cluster_name();
+        vhost.store_parameter(broker.store(), (SWITCH, &switch), Some(&Value::Bool(is_on)), false);
+    }
+    Ok(broker.store().meta().flush()?)
+}
+
+/// Registers the handlers of this module's commands.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    broker.serve_command(|broker, ListLinks {}| Ok(broker.links().list()));
+    broker.serve_command(|broker, command: RestartLink| {
+        command.run(broker);
+        Ok(())
+    });
+}

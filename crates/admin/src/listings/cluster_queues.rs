@@ -1,0 +1,124 @@
+//! Queue rows; remote queues are shown as their own nodes report them.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use posthouse_node::broker::Broker;
+use posthouse_node::cluster::all_nodes::Inquiry;
+use posthouse_node::cluster::requests::relay::Command;
+use posthouse_node::queue::role::QueueRole;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::descriptions::ListQueues;
+use crate::find_vhost;
+use crate::listings::consumers::consumers_of;
+use crate::listings::{Result, paced_queues};
+
+/// The rows of this node's own queues of a virtual host.
+pub fn own_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
+    let mut rows = known_queues(broker, vhost)?;
+    rows.retain(|row| row["node"] == broker.settings().node_name);
+    Ok(rows)
+}
+
+/// The rows of all queues of a virtual host, by name. Queues that no running node leads have the state `down`.
+pub fn all_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
+    let buffered = ListBuffered { vhost: vhost.to_owned() };
+    let buffered = Inquiry::of_others(broker, &buffered).with_own(buffered.run(broker)?);
+    let others = Inquiry::of_others(broker, &ListQueues { vhost: vhost.to_owned() });
+    let mut rows = known_queues(broker, vhost)?;
+    let mut unshared = Vec::new();
+    for row in others.rows() {
+        match rows.binary_search_by(|known| name(known).cmp(name(&row))) {
+            _ if QueueRole::of(name(&row)).is_local() => unshared.push(row),
+            // A former leader may not know of its successor yet.
+            Ok(at) if rows[at]["node"] == row["node"] => rows[at] = row,
+            _ => {}
+        }
+    }
+    if !unshared.is_empty() {
+        rows.append(&mut unshared);
+        rows.sort_by(|a, b| name(a).cmp(name(b)));
+    }
+    for row in &mut rows {
+        row["messages_buffered"] = buffered.iter().filter_map(|node| node.get(name(row))).sum::<u64>().into();
+    }
+    if broker.has_lanes() {
+        name_active_consumers(broker, vhost, &mut rows)?;
+    }
+    Ok(rows)
+}
+
+/// Fills in the single active consumers whose tags and channels only their sessions know. The rows are sorted by name.
+fn name_active_consumers(broker: &Broker, vhost: &str, rows: &mut [Value]) -> Result<()> {
+    const TAG: &str = "single_active_consumer_tag";
+    let host = find_vhost(broker.vhosts(), vhost)?;
+    let unnamed = rows.iter().filter(|row| row["consumers"].as_u64() > Some(0) && row[TAG] == "");
+    let queues = unnamed.filter_map(|row| host.find_queue(name(row)));
+    let queues: Vec<_> =
+        queues.filter(|queue| queue.lock().setup.settings().single_active_consumer).collect();
+    if queues.is_empty() {
+        return Ok(());
+    }
+    for consumer in consumers_of(broker, &queues)?.into_iter().filter(|consumer| consumer.active) {
+        if let Ok(at) = rows.binary_search_by(|row| name(row).cmp(consumer.queue_name.as_str())) {
+            rows[at][TAG] = consumer.consumer_tag.into();
+            rows[at]["single_active_consumer_pid"] = consumer.channel_pid.into();
+        }
+    }
+    Ok(())
+}
+
+fn name(row: &Value) -> &str {
+    row["name"].as_str().unwrap_or_default()
+}
+
+/// The rows of all queues known to this node, as they are if no other node answers.
+fn known_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
+    let host = find_vhost(broker.vhosts(), vhost)?;
+    let rows = paced_queues(broker, vhost)?.into_iter().filter_map(|row| {
+        let mut row = serde_json::to_value(row).ok()?;
+        let queue = host.find_queue(name(&row))?;
+        let home = host.home_elsewhere(queue.id);
+        row["node"] = home.as_deref().unwrap_or(&broker.settings().node_name).into();
+        if home.is_some() || broker.minority_of(&queue).is_some() {
+            row["state"] = "down".into();
+        }
+        if queue.is_proxy || broker.lacks_replica(&queue) {
+            // Zeros would say that it is empty.
+            let counts = row.as_object_mut()?.values_mut().filter(|value| value.is_number());
+            counts.for_each(|count| *count = Value::Null);
+        }
+        Some(row)
+    });
+    Ok(rows.collect())
+}
+
+/// Counts the messages that a node buffers for the queues of a virtual host, by queue.
+#[derive(Serialize, Deserialize)]
+struct ListBuffered {
+    vhost: String,
+}
+
+impl Command for ListBuffered {
+    const NAME: &str = "list_buffered";
+    type Output = HashMap<String, u64>;
+}
+
+impl ListBuffered {
+    fn run(&self, broker: &Broker) -> Result<HashMap<String, u64>> {
+        let proxies = find_vhost(broker.vhosts(), &self.vhost)?.queues_where(|queue| queue.is_proxy);
+        let counts = proxies.iter().filter_map(|queue| {
+            let machine = &queue.lock().machine;
+            let messages = machine.ready() + machine.delayed() + machine.unacked();
+            (messages > 0).then(|| (queue.definition.name.to_string(), messages))
+        });
+        Ok(counts.collect())
+    }
+}
+
+/// Registers the handler of this module's command.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    broker.serve_command(|broker, command: ListBuffered| command.run(broker));
+}

@@ -1,0 +1,50 @@
+//! How large the messages of a queue are, with RabbitMQ's names.
+
+use posthouse_model::message::props::HeaderView;
+use posthouse_node::queue::handle::QueueState;
+use posthouse_queue::machine::Machine;
+use serde::Serialize;
+
+/// The messages of a queue by size. Absent in streams.
+#[derive(Clone, Copy, PartialEq, Debug, Default, Serialize)]
+pub struct SizeColumns {
+    /// Messages that survive a restart.
+    pub messages_persistent: Option<u64>,
+    /// Messages whose bodies are in memory.
+    pub messages_ram: Option<u64>,
+    /// Bytes of all bodies.
+    pub message_bytes: Option<u64>,
+    /// Body bytes of ready messages, delayed ones included.
+    pub message_bytes_ready: Option<u64>,
+    /// Body bytes of unacknowledged messages.
+    pub message_bytes_unacknowledged: Option<u64>,
+    /// Body bytes of messages that survive a restart.
+    pub message_bytes_persistent: Option<u64>,
+    /// Body bytes in memory.
+    pub message_bytes_ram: Option<u64>,
+    /// The property `timestamp` of the next message to deliver, if it has one and is in memory.
+    pub head_message_timestamp: Option<u64>,
+}
+
+impl SizeColumns {
+    /// Reads the current sizes of a queue.
+    pub fn of(state: &QueueState) -> Self {
+        let sizes = state.machine.sizes(|location| location.len as usize);
+        let Some(sizes) = sizes else { return Self::default() };
+        Self {
+            messages_persistent: Some(sizes.persistent.messages),
+            messages_ram: Some(sizes.in_memory.messages),
+            message_bytes: Some(sizes.all.bytes),
+            message_bytes_ready: Some(sizes.ready_bytes()),
+            message_bytes_unacknowledged: Some(sizes.unacknowledged.bytes),
+            message_bytes_persistent: Some(sizes.persistent.bytes),
+            message_bytes_ram: Some(sizes.in_memory.bytes),
+            head_message_timestamp: head_timestamp(state),
+        }
+    }
+}
+
+fn head_timestamp(state: &QueueState) -> Option<u64> {
+    let Machine::Queue(queue) = &state.machine else { return None };
+    HeaderView::parse(queue.next_record()?.header()).ok()?.timestamp()
+}

@@ -1,0 +1,401 @@
+//! Lists and cancels scheduled messages, as an operator requests.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use posthouse_auth::grant::Grant;
+use posthouse_auth::permissions::Access;
+use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::message::headers::delay;
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::record::Record;
+use posthouse_model::text::temporary_topics::is_temporary;
+use posthouse_node::actions::messages::filter::MessageFilter;
+use posthouse_node::broker::Broker;
+use posthouse_node::cluster::all_nodes::{Inquiry, check_confirmed};
+use posthouse_node::cluster::requests::queue_command::{QueueCommand, on_leader};
+use posthouse_node::cluster::requests::relay::{Command, out_of_reach};
+use posthouse_node::queue::handle::{QueueDefinition, QueueHandle, SHARED_SCHEDULE};
+use posthouse_node::queue::operations;
+use posthouse_node::queue::role::QueueRole;
+use posthouse_node::queue::services::Services;
+use posthouse_node::session::client::check_key;
+use posthouse_node::transfer::extra_keys;
+use posthouse_node::transfer::schedule::Schedule;
+use posthouse_node::transfer::schedule::walk::walk;
+use posthouse_node::vhost::VirtualHost;
+use posthouse_queue::queue::browse::ChunkView;
+use posthouse_queue::schedule::Waiting;
+use posthouse_queue::topology::Routed;
+use posthouse_storage::segment::Location;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use smallvec::SmallVec;
+
+use crate::AdminError;
+use crate::messages::browse::properties;
+
+/// Limit of messages listed.
+pub const COUNT_MAX: usize = 10_000;
+
+/// Selects scheduled messages, by all of these.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Which {
+    /// Their id.
+    pub id: Option<u64>,
+    /// When they are due, in milliseconds since the Unix epoch.
+    pub due_ms: Option<u64>,
+    /// Filters that they match.
+    pub filters: Vec<MessageFilter>,
+    /// The id of a queue that they would enter if they were due now.
+    pub queue: Option<u64>,
+    /// A user who may read them. None for an operator.
+    #[serde(default)]
+    pub reader: Option<String>,
+    /// The login of a reader whom the broker does not store. The name is then empty, which earlier releases refuse.
+    #[serde(default)]
+    pub grant: Option<Grant>,
+}
+
+impl Which {
+    fn matches(&self, vhost: &VirtualHost, waiting: &Waiting, record: &Record<'_>) -> bool {
+        self.id.is_none_or(|id| id == waiting.id)
+            && self.due_ms.is_none_or(|due_ms| due_ms == waiting.due_ms)
+            && self.filters.iter().all(|filter| filter.matches(record))
+            && self.queue.is_none_or(|queue| queues_of(vhost, record).contains(&QueueId(queue)))
+    }
+
+    /// Whether a selected message may be in this chunk, judging by the times in it.
+    fn may_be_in(&self, chunk_view: &ChunkView<Location>) -> bool {
+        let received = chunk_view.received;
+        self.due_ms.is_none_or(|due_ms| (received.first_ms..=received.last_ms).contains(&due_ms))
+    }
+}
+
+/// A scheduled message in a listing.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct ScheduledRow {
+    /// Its id, by which it is cancelled: 16 hexadecimal digits.
+    pub id: String,
+    /// When it is due, milliseconds since the Unix epoch.
+    pub due_at: u64,
+    /// Exchange it was published to.
+    pub exchange: String,
+    /// Routing key it was published with.
+    pub routing_key: String,
+    /// Whether it survives a restart.
+    pub persistent: bool,
+    /// Properties that were set, headers among them, as they were published.
+    pub properties: Value,
+    /// Bytes of its body.
+    pub payload_bytes: usize,
+}
+
+/// Parses the id of a [`ScheduledRow`].
+///
+/// # Errors
+/// When it is not hexadecimal; the text says what was expected.
+pub fn parse_id(text: &str) -> Result<u64, String> {
+    u64::from_str_radix(text, 16).map_err(|_| format!("id: expected hexadecimal digits, got {text:?}"))
+}
+
+/// Lists the first `count` scheduled messages of a virtual host, in the order in which they are due.
+///
+/// # Errors
+/// There is no such virtual host, or the leader of its schedule does not answer.
+pub fn list(
+    broker: &Broker,
+    vhost: &str,
+    which: &Which,
+    count: usize,
+) -> Result<Vec<ScheduledRow>, AdminError> {
+    let host = crate::find_vhost(broker.vhosts(), vhost)?;
+    let command = ListUnreplicated { vhost: vhost.to_owned(), which: which.clone(), count };
+    let mut rows = Inquiry::of_others(broker, &command).with_own(command.run(broker)?).concat();
+    if host.shared_schedule().is_some() {
+        rows.extend(on_leader(
+            broker,
+            vhost,
+            SHARED_SCHEDULE,
+            &ListScheduled { which: which.clone(), count },
+        )?);
+    }
+    if broker.is_in_cluster() {
+        rows.sort_by_key(|row| row.due_at);
+        rows.truncate(count);
+    }
+    Ok(rows)
+}
+
+/// Lists the scheduled messages that one node has alone.
+#[derive(Serialize, Deserialize)]
+struct ListUnreplicated {
+    vhost: String,
+    which: Which,
+    count: usize,
+}
+
+impl Command for ListUnreplicated {
+    const NAME: &str = "list_unreplicated_scheduled";
+    type Output = Vec<ScheduledRow>;
+}
+
+impl ListUnreplicated {
+    fn run(&self, broker: &Broker) -> Result<Vec<ScheduledRow>, AdminError> {
+        let vhost = crate::find_vhost(broker.vhosts(), &self.vhost)?;
+        let list = |schedule: Arc<_>| list_in(broker, &vhost, &schedule, &self.which, self.count);
+        vhost.schedule().map_or(Ok(Vec::new()), list)
+    }
+}
+
+/// Lists the messages of a replicated schedule.
+#[derive(Serialize, Deserialize)]
+struct ListScheduled {
+    which: Which,
+    count: usize,
+}
+
+impl QueueCommand for ListScheduled {
+    const NAME: &str = "list_scheduled";
+    type Output = Vec<ScheduledRow>;
+
+    fn find(vhost: &VirtualHost, name: &str) -> Option<Arc<QueueHandle>> {
+        vhost.find_shared_queue(name)
+    }
+
+    fn run(
+        &self,
+        broker: &Broker,
+        vhost: &VirtualHost,
+        _: &Arc<QueueHandle>,
+    ) -> Result<Self::Output, AdminError> {
+        let list = |schedule: Arc<_>| list_in(broker, vhost, &schedule, &self.which, self.count);
+        vhost.shared_schedule().map_or(Ok(Vec::new()), list)
+    }
+}
+
+fn list_in(
+    broker: &Broker,
+    vhost: &VirtualHost,
+    schedule: &Schedule,
+    which: &Which,
+    count: usize,
+) -> Result<Vec<ScheduledRow>, AdminError> {
+    let authorities = broker.authorities();
+    let access = which.reader.as_ref().map(|user| match which.grant.clone() {
+        Some(grant) => authorities.access_of(&authorities.identity_with(grant.into()), vhost.name()),
+        None => authorities.access(user, vhost.name()),
+    });
+    let mut access = access.transpose()?;
+    let mut first = BTreeMap::new();
+    let is_of_interest = |first: &BTreeMap<Waiting, ScheduledRow>, due_ms: u64| {
+        first.len() < count || first.last_key_value().is_some_and(|(last, _)| due_ms < last.due_ms)
+    };
+    let mut seen = BTreeMap::new();
+    walk(broker.services(), schedule, |chunk_view, records| {
+        let Some(records) = records else {
+            return ControlFlow::Continue(
+                which.may_be_in(chunk_view) && is_of_interest(&first, chunk_view.received.first_ms),
+            );
+        };
+        for (waiting, record) in records {
+            if !is_of_interest(&first, waiting.due_ms) || !which.matches(vhost, waiting, record) {
+                continue;
+            }
+            if access.as_mut().is_some_and(|access| !may_read(access, vhost, record)) {
+                continue;
+            }
+            // A message that was moved meanwhile is visited again.
+            if let Some(before) = seen.insert(waiting.id, *waiting) {
+                first.remove(&before);
+            }
+            first.insert(*waiting, row(waiting, record));
+            if first.len() > count
+                && let Some((last, _)) = first.pop_last()
+            {
+                seen.remove(&last.id);
+            }
+        }
+        ControlFlow::Continue(true)
+    });
+    Ok(first.into_values().collect())
+}
+
+/// Whether a user could get a scheduled message: by a binding, or from one of the queues that it would enter.
+fn may_read(access: &mut Access, vhost: &VirtualHost, record: &Record<'_>) -> bool {
+    let (exchange, key) = (String::from_utf8_lossy(record.exchange_and_key().0), record.whole_key());
+    if exchange.is_empty() && vhost.find_queue(&key).is_none() {
+        return access.check(Permission::Read, ResourceKind::Queue, &key).is_ok();
+    }
+    if !exchange.is_empty()
+        && !is_temporary(&exchange, &key)
+        && access.check(Permission::Read, ResourceKind::Exchange, &exchange).is_ok()
+        && check_key(access, vhost, Permission::Read, (&exchange, &key)).is_ok()
+    {
+        return true;
+    }
+    queues_of(vhost, record).into_iter().filter_map(|id| vhost.queue_by_id(id)).any(|queue| {
+        let QueueDefinition { name, owner, .. } = &queue.definition;
+        owner.is_none()
+            && !QueueRole::of(name).is_managed()
+            && !queue.role.is_subscription()
+            && access.check(Permission::Read, ResourceKind::Queue, name).is_ok()
+    })
+}
+
+/// Cancels scheduled messages of a virtual host. Returns their number.
+///
+/// # Errors
+/// There is no such virtual host or no scheduled message with the id that is selected, a node that may have some does
+/// not answer, or the log has failed.
+pub fn cancel(broker: &Broker, vhost: &str, which: &Which) -> Result<u64, AdminError> {
+    let host = crate::find_vhost(broker.vhosts(), vhost)?;
+    let command = CancelUnreplicated { vhost: vhost.to_owned(), which: which.clone() };
+    let (mut cancelled, mut answers) = (command.run(broker)?, Vec::new());
+    if cancelled == 0 || which.id.is_none() {
+        answers = Inquiry::of_others(broker, &command).answers();
+        cancelled += answers.iter().map(|(_, cancelled)| cancelled).sum::<u64>();
+    }
+    if host.shared_schedule().is_some() && (cancelled == 0 || which.id.is_none()) {
+        cancelled += on_leader(broker, vhost, SHARED_SCHEDULE, &CancelScheduled(which.clone()))?;
+    }
+    if cancelled == 0 || which.id.is_none() {
+        check_confirmed(broker, &answers)?;
+    }
+    match which.id.filter(|_| cancelled == 0) {
+        Some(id) => Err(AdminError::NotScheduled { id, vhost: vhost.to_owned() }),
+        None => Ok(cancelled),
+    }
+}
+
+/// Cancels scheduled messages that one node has alone.
+#[derive(Serialize, Deserialize)]
+struct CancelUnreplicated {
+    vhost: String,
+    which: Which,
+}
+
+impl Command for CancelUnreplicated {
+    const NAME: &str = "cancel_unreplicated_scheduled";
+    type Output = u64;
+}
+
+impl CancelUnreplicated {
+    fn run(&self, broker: &Broker) -> Result<u64, AdminError> {
+        let (services, vhost) = (broker.services(), crate::find_vhost(broker.vhosts(), &self.vhost)?);
+        let cancelled =
+            vhost.schedule().map_or(0, |schedule| cancel_in(services, &vhost, &schedule, &self.which));
+        if cancelled > 0 {
+            services.sync().map_err(AdminError::Unreadable)?;
+        }
+        Ok(cancelled)
+    }
+}
+
+/// Cancels messages of a replicated schedule.
+#[derive(Serialize, Deserialize)]
+struct CancelScheduled(Which);
+
+impl QueueCommand for CancelScheduled {
+    const NAME: &str = "cancel_scheduled";
+    const IS_REPEATABLE: bool = false;
+    type Output = u64;
+
+    fn find(vhost: &VirtualHost, name: &str) -> Option<Arc<QueueHandle>> {
+        vhost.find_shared_queue(name)
+    }
+
+    fn run(&self, broker: &Broker, vhost: &VirtualHost, queue: &Arc<QueueHandle>) -> Result<u64, AdminError> {
+        let (services, term) = (broker.services(), broker.term_of(queue));
+        let cancelled =
+            vhost.shared_schedule().map_or(0, |schedule| cancel_in(services, vhost, &schedule, &self.0));
+        services.sync().map_err(AdminError::Unreadable)?;
+        // The next leader may not have the removals.
+        let is_deposed = queue.lock().machine.is_following() || broker.term_of(queue) != term;
+        if is_deposed { Err(out_of_reach(queue, "").into()) } else { Ok(cancelled) }
+    }
+}
+
+fn cancel_in(services: &Services, vhost: &VirtualHost, schedule: &Schedule, which: &Which) -> u64 {
+    let mut cancelled = 0;
+    walk(services, schedule, |chunk_view, records| {
+        let Some(records) = records else { return ControlFlow::Continue(which.may_be_in(chunk_view)) };
+        let selected = records.iter().filter(|(waiting, record)| which.matches(vhost, waiting, record));
+        let ranges: Vec<(Seq, Seq)> = selected.map(|(waiting, _)| (waiting.seq, waiting.seq)).collect();
+        if !ranges.is_empty() {
+            cancelled += operations::remove(services, schedule.queue(), &ranges);
+        }
+        // An id identifies one message. If another thread had claimed it, it is visited again unless it is delivered.
+        match which.id.is_some() && cancelled > 0 {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(true),
+        }
+    });
+    cancelled
+}
+
+/// The queues that a scheduled message would enter if it was due now.
+fn queues_of(vhost: &VirtualHost, record: &Record<'_>) -> SmallVec<[QueueId; 8]> {
+    let (exchange, key) = record.exchange_and_key();
+    let (exchange, key) = (String::from_utf8_lossy(exchange), String::from_utf8_lossy(key));
+    // The first hidden key is its id.
+    let extra_keys = extra_keys(record, record.hidden_keys().skip(1));
+    let extra_keys: SmallVec<[&str; 4]> = extra_keys.iter().map(String::as_str).collect();
+    let header = HeaderView::parse(record.header()).ok();
+    let routed = Routed { key: &key, extra_keys: &extra_keys, header, ..Routed::default() };
+    vhost.find_own_route(&exchange, routed, false).queues
+}
+
+fn row(waiting: &Waiting, record: &Record<'_>) -> ScheduledRow {
+    let (exchange, key) = record.exchange_and_key();
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    let published = HeaderView::parse(record.header()).ok().and_then(delay::as_published);
+    ScheduledRow {
+        id: format!("{:016x}", waiting.id),
+        due_at: waiting.due_ms,
+        exchange: text(exchange),
+        routing_key: text(key),
+        persistent: record.persistent(),
+        properties: properties(published.as_deref().unwrap_or(record.header())),
+        payload_bytes: record.body().len(),
+    }
+}
+
+/// Registers the handlers of this module's commands.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    ListScheduled::serve(broker);
+    CancelScheduled::serve(broker);
+    broker.serve_command(|broker, command: ListUnreplicated| command.run(broker));
+    broker.serve_command(|broker, command: CancelUnreplicated| command.run(broker));
+}
+
+#[cfg(test)]
+mod tests {
+    use posthouse_node::lifecycle::start::StorageMode;
+    use posthouse_node::lifecycle::start::testing::{PLENTY_BYTES, broker};
+    use posthouse_node::transfer::schedule::walk::testing::push;
+
+    use crate::messages::scheduled::*;
+
+    #[test]
+    fn selecting_by_due_time_reads_no_other_chunk() {
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
+        let schedule = broker.schedule_of(&broker.vhost("/").unwrap()).unwrap();
+        for id in 1..=20 {
+            push(&schedule, 100, id);
+        }
+        let which = Which { id: Some(7), due_ms: Some(7_000), ..Which::default() };
+        let mut read = 0;
+        walk(broker.services(), &schedule, |chunk_view, records| {
+            read += u32::from(records.is_some());
+            ControlFlow::Continue(records.is_none() && which.may_be_in(chunk_view))
+        });
+        assert_eq!(read, 1);
+        assert_eq!(cancel(&broker, "/", &which).unwrap(), 1);
+        let gone = cancel(&broker, "/", &which).unwrap_err().to_string();
+        assert_eq!(gone, "no scheduled message with id 0000000000000007 in vhost '/'");
+        assert_eq!(schedule.messages(), 19);
+    }
+}

@@ -1,0 +1,291 @@
+//! Publishes messages without a protocol, for operators and single requests, by the same calls as clients.
+
+use std::borrow::Cow;
+use std::time::{Duration, Instant};
+
+use posthouse_model::errors::BrokerError;
+use posthouse_model::message::props::{HeaderView, Properties};
+use serde::Serialize;
+
+use crate::actions::AdminError;
+use crate::actions::messages::properties::check_short;
+use crate::broker::condition::{MAJORITY_CHECK, Minority};
+use crate::broker::demoted::DEMOTED;
+use crate::clock::now_ms;
+use crate::publish::publishing::{Answers, Destination, Message, Outcome, Publishing, Source};
+use crate::publish::throttling::{Alarm, Pause};
+use crate::session::client::Client;
+use crate::session::waker::Inbox;
+use crate::vhost::activity::Counted;
+
+/// Messages are enqueued and confirmed when they have so many bytes together.
+pub const BATCH_BYTES: usize = 1 << 20;
+
+/// How long queues and quotas may throttle publishing, or leave it unanswered, before that is an error.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// How long a node without a majority waits for other nodes' confirms.
+const MINORITY_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Result of publishing messages.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct Published {
+    /// Number of messages before the first refusal. They are in their queues, and on disk where these promise that.
+    pub messages: u64,
+    /// Why the next message was refused; none after it was published.
+    pub refused: Option<Refused>,
+}
+
+/// Why a message was not published.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+#[serde(untagged)]
+pub enum Refused {
+    /// It was routed to no queue.
+    Unroutable(String),
+    /// The broker does not accept the message, for example because of its size.
+    Unacceptable(String),
+    /// Publishers are blocked, or a queue is full.
+    TakesNoMore(String),
+}
+
+/// A message to be published.
+#[derive(Clone, Debug)]
+pub struct Outgoing<'a> {
+    /// Its routing key.
+    pub routing_key: &'a str,
+    /// Its properties, from [`header`].
+    pub header: Cow<'a, [u8]>,
+    /// Its body.
+    pub body: &'a [u8],
+}
+
+impl<'a> Outgoing<'a> {
+    /// A message with these properties.
+    pub fn new(routing_key: &'a str, properties: &Properties, body: &'a [u8]) -> Self {
+        Self { routing_key, header: header(properties, body.len()).into(), body }
+    }
+}
+
+/// Encodes the content header of a message.
+pub fn header(properties: &Properties, body_bytes: usize) -> Vec<u8> {
+    let mut header = Vec::new();
+    properties.encode(body_bytes as u64, &mut header);
+    header
+}
+
+/// Publishes messages to an exchange, and returns when all are confirmed, or one is refused.
+///
+/// # Errors
+/// There is no such exchange, the client may not publish there, or a property is invalid.
+pub fn publish<'a>(
+    client: Client,
+    exchange: &str,
+    messages: impl Iterator<Item = Outgoing<'a>>,
+) -> Result<Published, AdminError> {
+    check_short("exchange", exchange).map_err(AdminError::Invalid)?;
+    client.broker.wait_for_lease()?;
+    let mut sender = Sender::new(client);
+    let (outgoing, mut messages, mut gathered, mut refused) = (messages, 0, 0, None);
+    for Outgoing { routing_key, header, body } in outgoing {
+        let to = Destination { exchange, routing_key, mandatory: true };
+        if gathered == 0 {
+            sender.publishing.begin_batch(&sender.client, now_ms());
+        }
+        refused = match sender.send(to, &header, body) {
+            // The preceding messages are still published and counted.
+            Err(problem) if messages + sender.sent > 0 => Some(Refused::Unacceptable(problem.to_string())),
+            sent => sent?,
+        };
+        gathered += body.len() + 1;
+        if refused.is_some() || gathered >= BATCH_BYTES {
+            (messages, gathered) = (messages + sender.confirm(&mut refused), 0);
+            // Always called: it also counts unroutable messages.
+            let throttled = sender.wait_while_throttled();
+            refused = refused.or(throttled);
+        }
+        if refused.is_some() {
+            return Ok(Published { messages, refused });
+        }
+    }
+    messages += sender.confirm(&mut refused);
+    // Throttles clients that publish again in another call. Not an error: all messages are published.
+    sender.wait_while_throttled();
+    Ok(Published { messages, refused })
+}
+
+/// A client that publishes and waits for its confirms.
+pub(crate) struct Sender {
+    pub(crate) client: Client,
+    pub(crate) publishing: Publishing,
+    /// Messages since the last [`Self::confirm`].
+    pub(crate) sent: u64,
+    /// Whether confirms may take any time.
+    pub(crate) is_patient: bool,
+}
+
+impl Sender {
+    pub(crate) fn new(client: Client) -> Self {
+        Self { publishing: Publishing::new(&client), client, sent: 0, is_patient: false }
+    }
+
+    /// Returns why publishers are blocked, if they are.
+    pub(crate) fn alarm(&mut self) -> Option<String> {
+        match self.publishing.note_publish(&self.client) {
+            Some(Alarm::Raised(reason)) => Some(format!("publishers are blocked: the broker is {reason}")),
+            _ => self.client.broker.is_demoted().then(|| DEMOTED.to_owned()),
+        }
+    }
+
+    /// Publishes one message. Returns why it is refused, if that is known at once.
+    fn send(
+        &mut self,
+        to: Destination<'_>,
+        header: &[u8],
+        body: &[u8],
+    ) -> Result<Option<Refused>, AdminError> {
+        check_short("routing key", to.routing_key).map_err(AdminError::Invalid)?;
+        // The exchange is the same for all messages, so the key identifies the route.
+        let sent_as = to.routing_key.as_bytes();
+        if let Some(reason) = self.alarm() {
+            return Ok(Some(Refused::TakesNoMore(reason)));
+        }
+        let Self { client, publishing, sent, .. } = self;
+        let bytes = body.len() as u64;
+        client.check_message_size(bytes)?;
+        let route = match publishing.find_route(sent_as) {
+            Some(route) => route,
+            None => publishing.add_route(client, sent_as, to)?,
+        };
+        if let Some(minority) = publishing.minority_of(client, route) {
+            return Ok(Some(Refused::TakesNoMore(minority.reason().to_owned())));
+        }
+        client.check_header_size(header.len())?;
+        let header = HeaderView::parse(header).map_err(|error| AdminError::Invalid(error.to_string()))?;
+        let source = Source { origin: (0, *sent), is_answered: true, reply_queue: None };
+        let outcome = publishing.publish(client, route, Message { header, body }, source);
+        match outcome? {
+            Outcome::Accepted | Outcome::Diverted => {
+                *sent += 1;
+                Ok(None)
+            }
+            Outcome::Unroutable(_) if to.exchange.is_empty() => {
+                let reason = BrokerError::no_queue(client.vhost.name(), to.routing_key).to_string();
+                Ok(Some(Refused::Unroutable(reason)))
+            }
+            Outcome::Unroutable(_) => Ok(Some(Refused::Unroutable(format!(
+                "exchange '{}' in vhost '{}' routes the message to no queue",
+                to.exchange,
+                client.vhost.name()
+            )))),
+        }
+    }
+
+    /// Enqueues the messages sent so far, and waits until they are confirmed. Returns how many precede the first
+    /// refusal, and sets `refused` when a queue is full, or does not answer in time: it may have no leader.
+    pub(crate) fn confirm(&mut self, refused: &mut Option<Refused>) -> u64 {
+        self.publishing.flush();
+        self.publishing.end_batch();
+        let (mut inbox, mut refusals, mut needs) = (Inbox::default(), Vec::new(), None);
+        let begun = Instant::now();
+        loop {
+            if needs.is_none() {
+                let answers: Answers = self.publishing.take_answers(&self.client);
+                refusals.extend(answers.refused);
+                needs = answers.needs;
+            }
+            match needs {
+                Some(needs) if needs.passed_by(self.client.passed()) => break,
+                Some(needs) => self.client.wake_after(needs),
+                None => {}
+            }
+            while !self.client.waker().wait_at_most(MAJORITY_CHECK) {
+                let waited = begun.elapsed();
+                let is_hopeless = needs.is_none_or(|needs| needs.handed > self.client.passed().handed)
+                    && self.client.broker.minority() == Some(Minority::InCluster);
+                if !self.is_patient && waited >= if is_hopeless { MINORITY_PATIENCE } else { PATIENCE } {
+                    let sent = std::mem::take(&mut self.sent);
+                    self.client.count(Counted::ConfirmWanted, sent);
+                    let reason = format!(
+                        "not confirmed within {} seconds: {sent} more of the messages may still arrive",
+                        waited.as_secs()
+                    );
+                    *refused = Some(Refused::TakesNoMore(reason));
+                    return 0;
+                }
+            }
+            self.client.waker().take(&mut inbox);
+        }
+        // These publishers have no connection that a demotion would close.
+        if self.sent > 0 && self.client.broker.is_demoted() {
+            let sent = std::mem::take(&mut self.sent);
+            *refused =
+                Some(Refused::TakesNoMore(format!("{DEMOTED}: it may have {sent} more of the messages")));
+            return 0;
+        }
+        refusals.extend(self.client.waker().take_refused());
+        // Several queues may have refused the same message.
+        refusals.sort_unstable();
+        refusals.dedup();
+        let (sent, count) = (std::mem::take(&mut self.sent), refusals.len() as u64);
+        self.client.count(Counted::ConfirmWanted, sent);
+        self.client.count(Counted::Confirmed, sent - count);
+        let Some(&(_, first)) = refusals.first() else { return sent };
+        let mut reason = format!("a queue is full and refused {count} of the messages");
+        if let later @ 1.. = sent - count - first {
+            reason += &format!(", and {later} after the first of these were published");
+        }
+        *refused = Some(Refused::TakesNoMore(reason));
+        first
+    }
+
+    /// Waits while queues, the disk or a quota throttle publishers. Returns the reason if that takes too long.
+    pub(crate) fn wait_while_throttled(&mut self) -> Option<Refused> {
+        let mut waited = Duration::ZERO;
+        let mut pause = self.publishing.throttle(&self.client);
+        while let Some(Pause { reason, wait }) = pause {
+            if waited >= PATIENCE {
+                let quotas = self.client.info.throttled_by().names();
+                let why = if quotas.is_empty() { reason.name().to_owned() } else { quotas };
+                return Some(Refused::TakesNoMore(format!("publishers are throttled: {why}")));
+            }
+            std::thread::sleep(wait);
+            waited += wait;
+            pause = self.publishing.resume(&self.client, false);
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+    use crate::broker::declare::QueueDeclaration;
+    use crate::lifecycle::start::StorageMode;
+    use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, send};
+
+    #[test]
+    fn message_without_a_queue_ends_a_batch_after_those_before() {
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
+        let to = |key: &str| send(&broker, ("", key), &[b"x"]).unwrap();
+        let refused = Some(Refused::Unroutable("no queue 'nosuch' in vhost '/'".to_owned()));
+        assert_eq!(to("nosuch"), Published { messages: 0, refused });
+        let none = send(&broker, ("x", "k"), &[b""]);
+        assert_eq!(none.unwrap_err().to_string(), "no exchange 'x' in vhost '/'");
+    }
+
+    #[test]
+    fn messages_before_a_refused_one_are_published_and_counted() {
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
+        let vhost = broker.vhost("/").unwrap();
+        let declaration = QueueDeclaration { name: "q".into(), ..QueueDeclaration::default() };
+        let queue = broker.declare_queue(&vhost, declaration, 0).unwrap().queue;
+        let too_large = vec![0; (1 << 20) + 1];
+        let publish = |bodies: &[&[u8]]| send(&broker, ("", "q"), bodies);
+        let refusal = publish(&[&too_large]).unwrap_err().to_string();
+        assert!(refusal.contains("larger than"), "{refusal}");
+        let published = publish(&[b"a", b"b", &too_large, b"c"]).unwrap();
+        assert_eq!(published, Published { messages: 2, refused: Some(Refused::Unacceptable(refusal)) });
+        assert_eq!(queue.lock().machine.ready(), 2);
+    }
+}

@@ -1,0 +1,116 @@
+//! Sets and clears runtime parameters.
+//!
+//! Only components that the broker uses can be set, as in a RabbitMQ without further plugins. Others come with imported
+//! definitions; they are stored, listed, exported again, and can be cleared.
+
+use posthouse_model::limits::VhostLimits;
+use posthouse_model::policy::{Policy, PolicyKind};
+use serde_json::Value;
+
+use super::{AdminError, Result, find_vhost};
+use crate::actions::set_policy::{clear_policy, set_policy};
+use crate::actions::vhosts::{clear_vhost_limits, set_vhost_limits};
+use crate::broker::Broker;
+use crate::definitions::records::{LIMITS, VHOST_LIMITS};
+use crate::links::{self, SWITCH, UPSTREAM_SET};
+use crate::vhost::validation::{Change, SCHEMA, VALIDATION};
+
+/// Sets a parameter of a virtual host.
+pub fn set_parameter(broker: &Broker, vhost: &str, component: &str, name: &str, value: &Value) -> Result<()> {
+    if component == PolicyKind::User.component() {
+        return Err(AdminError::PolicyAsParameter("set"));
+    }
+    if component == PolicyKind::Operator.component() {
+        let kind = PolicyKind::Operator;
+        return set_policy(broker, vhost, kind, Policy::from_value(name, value, kind)?);
+    }
+    if matches!(component, SCHEMA | VALIDATION) {
+        check_name(component, name)?;
+        return change_checked(broker, vhost, Change { component, name, value: Some(value) });
+    }
+    if links::IS_BUILT && (links::COMPONENTS.contains(&component) || component == UPSTREAM_SET) {
+        check_name(component, name)?;
+        let checked = links::check(component, value)
+            .and_then(|plan| plan.map_or(Ok(()), |plan| broker.links().check_hosts(&plan)));
+        checked.map_err(|problem| AdminError::Invalid(format!("{component} '{name}': {problem}")))?;
+        broker.keep_cluster_name();
+        return change_checked(broker, vhost, Change { component, name, value: Some(value) });
+    }
+    if component != VHOST_LIMITS {
+        return Err(AdminError::Invalid(format!("component {component} not found")));
+    }
+    if name != LIMITS {
+        return Err(AdminError::Invalid(format!(
+            "expected the name '{LIMITS}' for {component}, got '{name}'"
+        )));
+    }
+    set_vhost_limits(broker, vhost, VhostLimits::from_value(value)?)
+}
+
+/// Clears a parameter of a virtual host.
+pub fn clear_parameter(broker: &Broker, vhost: &str, component: &str, name: &str) -> Result<()> {
+    if component == PolicyKind::User.component() {
+        return Err(AdminError::PolicyAsParameter("cleared"));
+    }
+    if component == PolicyKind::Operator.component() {
+        return clear_policy(broker, vhost, PolicyKind::Operator, name);
+    }
+    let found = find_vhost(broker.vhosts(), vhost)?;
+    if component == VHOST_LIMITS && name == LIMITS {
+        return if found.limits().is_empty() {
+            Err(AdminError::NoSuchParameter)
+        } else {
+            clear_vhost_limits(broker, vhost)
+        };
+    }
+    change_checked(broker, vhost, Change { component, name, value: None })
+}
+
+fn check_name(component: &str, name: &str) -> Result<()> {
+    match (1..=255).contains(&name.len()) && !name.contains(char::is_control) {
+        true => Ok(()),
+        false => Err(AdminError::Invalid(format!(
+            "expected a {component} name of 1 to 255 bytes without control characters, got {name:.300?}"
+        ))),
+    }
+}
+
+/// Sets or removes a parameter that is no policy and no limit, unless a schema or rule would then not work.
+fn change_checked(broker: &Broker, vhost: &str, change: Change<'_>) -> Result<()> {
+    let (found, Change { component, name, value }) = (find_vhost(broker.vhosts(), vhost)?, change);
+    if let Some(mistake) = found.validation().mistakes_of(&[change]).into_iter().next() {
+        return Err(AdminError::Invalid(match value {
+            Some(_) => mistake,
+            None => format!("{component} '{name}' is in use; without it, {mistake}"),
+        }));
+    }
+    let event = if value.is_some() { "parameter.set" } else { "parameter.cleared" };
+    let existed =
+        component != SWITCH && found.store_parameter(broker.store(), (component, name), value, false);
+    if value.is_none() && !existed {
+        return Err(AdminError::NoSuchParameter);
+    }
+    broker
+        .events()
+        .emit(event, |fields| fields.text("name", name).text("component", component).text("vhost", vhost));
+    Ok(broker.store().meta().flush()?)
+}
+
+/// Sets a global parameter, of any name.
+pub fn set_global_parameter(broker: &Broker, name: &str, value: Value) -> Result<()> {
+    broker.parameters().put(broker.store(), broker.events(), name, value);
+    Ok(broker.store().meta().flush()?)
+}
+
+/// Clears a global parameter.
+pub fn clear_global_parameter(broker: &Broker, name: &str) -> Result<()> {
+    if name == crate::broker::demoted::PARAMETER {
+        return Err(AdminError::Invalid(format!(
+            "the parameter '{name}' marks a demotion: use cancel_demotion"
+        )));
+    }
+    if !broker.parameters().remove(broker.store(), broker.events(), name) {
+        return Err(AdminError::NoSuchParameter);
+    }
+    Ok(broker.store().meta().flush()?)
+}

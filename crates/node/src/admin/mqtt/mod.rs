@@ -1,7 +1,0 @@
-//! Operators' view of MQTT, and their actions on it.
-
-pub mod bridges;
-pub(super) mod groups;
-pub mod retained;
-pub mod sessions;
-pub mod subscriptions;

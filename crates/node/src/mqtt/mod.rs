@@ -1,0 +1,5 @@
+//! What MQTT's sessions and their operators share.
+
+pub(crate) mod groups;
+pub mod sessions;
+pub mod subscriptions;

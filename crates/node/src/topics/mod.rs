@@ -1,0 +1,271 @@
+//! Kafka's topics. A topic is the super stream of its name, however that was declared, and its [configuration](config)
+//! is in the arguments of its partitions.
+//!
+//! Nothing here checks permissions. Nothing in this file or in [`config`] blocks, so sessions may call it.
+
+pub mod config;
+pub mod super_streams;
+
+use std::sync::Arc;
+
+use posthouse_model::args::QUEUE_TYPE;
+use posthouse_model::field::FieldTable;
+use posthouse_model::name::Name;
+use posthouse_storage::meta::MetaTable;
+
+use crate::actions::AdminError;
+use crate::broker::Broker;
+use crate::cluster::shared::conditions::if_present;
+use crate::definitions::records;
+use crate::queue::handle::QueueHandle;
+use crate::session::reply::Reply;
+use crate::topics::super_streams::{PARTITIONS_MAX, SuperStream, partitions_in, until_stored};
+use crate::vhost::{VirtualHost, apply_policies};
+use config::Change;
+
+/// Kafka's limit of a topic's name. With `-` and a partition's number it fits into a queue's name.
+const NAME_BYTES_MAX: usize = 249;
+
+/// Why a topic is not created or changed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum TopicError {
+    /// A topic has the name.
+    #[error("topic '{0}' already exists")]
+    Exists(String),
+    /// No topic has the name.
+    #[error("there is no topic '{0}'")]
+    Missing(String),
+    /// No topic can have the name, for this reason.
+    #[error("{0}")]
+    InvalidName(String),
+    /// The number of partitions is out of range.
+    #[error("{0}")]
+    InvalidPartitions(String),
+    /// A setting is unknown, or its value invalid.
+    #[error("{0}")]
+    InvalidConfig(String),
+    /// A limit of the virtual host is reached, or something else is in the way.
+    #[error("{0}")]
+    Refused(String),
+}
+
+type Result<T> = std::result::Result<T, TopicError>;
+
+/// A change of a topic that has been checked.
+#[derive(Debug)]
+#[must_use]
+pub struct Checked(Action);
+
+#[derive(Debug)]
+enum Action {
+    /// New partitions, after so many existing ones.
+    Extend(SuperStream, usize),
+    Configure(String, Vec<Change>),
+    Delete(String),
+}
+
+/// Returns the names of the topics, in order.
+pub fn names(vhost: &VirtualHost) -> Vec<Name> {
+    let mut names: Vec<_> = vhost.with_topology(|topology| topology.super_streams().cloned().collect());
+    names.sort_unstable();
+    names
+}
+
+/// Returns the streams of a topic, in order. There is at least one.
+///
+/// # Errors
+/// When there is no such topic.
+pub fn partitions(vhost: &VirtualHost, name: &str) -> Result<Vec<Arc<QueueHandle>>> {
+    let partitions = vhost.look(|inner| partitions_in(inner, name));
+    partitions.filter(|all| !all.is_empty()).ok_or_else(|| TopicError::Missing(name.to_owned()))
+}
+
+/// Refuses a name that Kafka does not allow for a new topic.
+///
+/// # Errors
+/// With the rule.
+pub fn check_name(name: &str) -> Result<()> {
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    if (1..=NAME_BYTES_MAX).contains(&name.len())
+        && name.bytes().all(is_legal)
+        && ![".", ".."].contains(&name)
+    {
+        return Ok(());
+    }
+    let expected = format!("a topic name of 1 to {NAME_BYTES_MAX} letters, digits, '.', '_' and '-'");
+    Err(TopicError::InvalidName(format!("expected {expected}, got '{name:.300}'")))
+}
+
+/// Checks and creates a topic.
+pub fn create(
+    broker: &Arc<Broker>,
+    vhost: &Arc<VirtualHost>,
+    name: &str,
+    partitions: usize,
+    configs: &[Change],
+) -> Reply<Result<()>> {
+    match Checked::creation(broker, vhost, name, partitions as i64, configs) {
+        Ok(checked) => checked.carry_out(broker, vhost),
+        Err(error) => Reply::ready(Err(error)),
+    }
+}
+
+impl Checked {
+    /// Checks the creation of a topic.
+    ///
+    /// # Errors
+    /// The name is taken or invalid, or the number of partitions or a setting is refused.
+    pub fn creation(
+        broker: &Broker,
+        vhost: &VirtualHost,
+        name: &str,
+        count: i64,
+        configs: &[Change],
+    ) -> Result<Self> {
+        check_name(name)?;
+        if partitions(vhost, name).is_ok() {
+            return Err(TopicError::Exists(name.to_owned()));
+        }
+        let arguments = config::changed(broker, FieldTable::default(), configs)?;
+        Self::extension(vhost, name, (0, count), arguments)
+    }
+
+    /// Checks that a topic can grow to `count` partitions. The new ones get the arguments of the first.
+    ///
+    /// # Errors
+    /// There is no such topic, it has that many already, or the new streams cannot be declared.
+    pub fn growth(vhost: &VirtualHost, name: &str, count: i64) -> Result<Self> {
+        let partitions = partitions(vhost, name)?;
+        let mut arguments = FieldTable::clone(&partitions[0].lock().setup.arguments);
+        arguments.0.retain(|(name, _)| name != QUEUE_TYPE);
+        let existing = vhost.places(name).map_or(partitions.len(), |places| places.len());
+        Self::extension(vhost, name, (existing, count), arguments)
+    }
+
+    fn extension(
+        vhost: &VirtualHost,
+        name: &str,
+        (existing, count): (usize, i64),
+        arguments: FieldTable,
+    ) -> Result<Self> {
+        let least = existing + 1;
+        let Some(count) =
+            usize::try_from(count).ok().filter(|count| (least..=PARTITIONS_MAX).contains(count))
+        else {
+            let text =
+                format!("expected {least} to {PARTITIONS_MAX} partitions for topic '{name}', got {count}");
+            return Err(TopicError::InvalidPartitions(text));
+        };
+        let keys = (existing..count).map(|key| key.to_string()).collect();
+        let wanted = SuperStream { name: name.to_owned(), keys, arguments };
+        super_streams::rehearse(vhost, &wanted, existing)
+            .map_err(|error| explain(vhost, &wanted, existing, &error))?;
+        Ok(Self(Action::Extend(wanted, existing)))
+    }
+
+    /// Checks changes of a topic's configuration.
+    ///
+    /// # Errors
+    /// There is no such topic, or a setting is refused.
+    pub fn configuration(
+        broker: &Broker,
+        vhost: &VirtualHost,
+        name: &str,
+        changes: Vec<Change>,
+    ) -> Result<Self> {
+        reconfigured(broker, &partitions(vhost, name)?, &changes)?;
+        Ok(Self(Action::Configure(name.to_owned(), changes)))
+    }
+
+    /// Checks the deletion of a topic. Queues that are bound to its exchange stay.
+    ///
+    /// # Errors
+    /// There is no such topic.
+    pub fn deletion(vhost: &VirtualHost, name: &str) -> Result<Self> {
+        // One without partitions is what a crash leaves of a deletion.
+        super_streams::partitions(vhost, name).map_err(|_| TopicError::Missing(name.to_owned()))?;
+        Ok(Self(Action::Delete(name.to_owned())))
+    }
+
+    /// Returns the arguments of the partitions that it creates, if any.
+    pub fn arguments(&self) -> Option<&FieldTable> {
+        if let Action::Extend(wanted, _) = &self.0 { Some(&wanted.arguments) } else { None }
+    }
+
+    /// Makes the change at once. The reply is there when it is stored and the other nodes know it; it is an error if
+    /// another change has come first.
+    pub fn carry_out(self, broker: &Arc<Broker>, vhost: &Arc<VirtualHost>) -> Reply<Result<()>> {
+        match self.0 {
+            Action::Extend(wanted, existing) => {
+                let (added, vhost) =
+                    (super_streams::begin_extending(broker, vhost, &wanted, existing), vhost.clone());
+                added.map(move |added| added.map_err(|error| explain(&vhost, &wanted, existing, &error)))
+            }
+            Action::Configure(name, changes) => match configure(broker, vhost, &name, &changes) {
+                Ok(()) => until_stored(broker).map(Ok),
+                Err(error) => Reply::ready(Err(error)),
+            },
+            Action::Delete(name) => super_streams::begin_deleting(broker, vhost, &name).map(|deleted| {
+                deleted.map_err(|error| match error {
+                    AdminError::NoSuchSuperStream { name, .. } => TopicError::Missing(name),
+                    other => TopicError::Refused(other.to_string()),
+                })
+            }),
+        }
+    }
+}
+
+/// Says why partitions are not added.
+fn explain(vhost: &VirtualHost, wanted: &SuperStream, existing: usize, error: &AdminError) -> TopicError {
+    match error {
+        _ if existing == 0 && partitions(vhost, &wanted.name).is_ok() => {
+            TopicError::Exists(wanted.name.clone())
+        }
+        // Not `Exists`, on which clients would go on to use a topic that is not there.
+        AdminError::SuperStreamExists(_) => {
+            TopicError::InvalidName(format!("topic '{}' needs a name that is taken: {error}", wanted.name))
+        }
+        _ => TopicError::Refused(error.to_string()),
+    }
+}
+
+/// Returns the new arguments of each partition.
+fn reconfigured(
+    broker: &Broker,
+    partitions: &[Arc<QueueHandle>],
+    changes: &[Change],
+) -> Result<Vec<FieldTable>> {
+    let changed = |queue: &Arc<QueueHandle>| {
+        if queue.is_proxy {
+            let name = &queue.definition.name;
+            return Err(TopicError::Refused(format!(
+                "stream '{name}' has no replicas: connect to its own node"
+            )));
+        }
+        let arguments = FieldTable::clone(&queue.lock().setup.arguments);
+        config::changed(broker, arguments, changes)
+    };
+    partitions.iter().map(changed).collect()
+}
+
+fn configure(broker: &Broker, vhost: &VirtualHost, name: &str, changes: &[Change]) -> Result<()> {
+    // Under the virtual host's lock, so that a deleted queue is not stored again; in one batch, so that all partitions
+    // change or none.
+    let partitions = vhost.change(|inner| {
+        let partitions = partitions_in(inner, name).ok_or_else(|| TopicError::Missing(name.to_owned()))?;
+        let mut ops = Vec::new();
+        if broker.shares_definitions() {
+            let names = partitions.iter().map(|queue| &queue.definition.name);
+            ops.extend(names.map(|name| if_present(MetaTable::Queues, vhost.name(), name)));
+        }
+        for (queue, arguments) in partitions.iter().zip(reconfigured(broker, &partitions, changes)?) {
+            let mut state = queue.lock();
+            state.setup.set_arguments(arguments);
+            ops.push(records::put_queue(queue.id, &queue.definition, &state.setup));
+        }
+        broker.store().persist(ops);
+        Ok(partitions)
+    })?;
+    partitions.iter().for_each(|queue| apply_policies::apply_settings(broker.services(), queue));
+    Ok(())
+}

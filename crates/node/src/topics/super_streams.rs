@@ -1,0 +1,316 @@
+//! Super streams: streams that are partitions of one exchange, created and deleted together.
+
+use std::sync::Arc;
+
+use posthouse_model::args::QUEUE_TYPE;
+use posthouse_model::errors::{BrokerError, Resource};
+use posthouse_model::exchange::ExchangeKind;
+use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_model::name::Name;
+use posthouse_queue::topology::super_streams::{PARTITION_ORDER, SUPER_STREAM};
+use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord};
+use posthouse_storage::meta::{MetaOp, MetaTable};
+
+use crate::actions::{AdminError, Result, find_vhost};
+use crate::broker::Broker;
+use crate::broker::declare::{QueueDeclaration, new_stream};
+use crate::cluster::shared::conditions::{if_absent, if_present};
+use crate::queue::handle::{QueueDefinition, QueueHandle};
+use crate::session::positions::Positions;
+use crate::session::reply::Reply;
+use crate::vhost::{Inner, VirtualHost};
+
+/// Limit of the partitions of a super stream.
+pub const PARTITIONS_MAX: usize = 1000;
+
+/// A super stream to create.
+#[derive(Clone, PartialEq, Debug)]
+pub struct SuperStream {
+    /// The name of its exchange; a partition's name is this name, `-` and its key.
+    pub name: String,
+    /// The routing key of each partition, in order: at least one, all different.
+    pub keys: Vec<String>,
+    /// The arguments of each partition's declaration, except its type.
+    pub arguments: FieldTable,
+}
+
+/// The default number of partitions.
+const PARTITIONS: i64 = 3;
+
+impl SuperStream {
+    /// Returns the routing keys of the partitions: the comma-separated `named` keys, or else numbers counting from 0.
+    ///
+    /// # Errors
+    /// When there would be none or too many.
+    pub fn keys_of(partitions: Option<i64>, named: Option<&str>) -> Result<Vec<String>> {
+        if let Some(keys) = named {
+            return Ok(keys.split(',').map(|key| key.trim().to_owned()).collect());
+        }
+        let count = partitions.unwrap_or(PARTITIONS);
+        if !(1..=PARTITIONS_MAX as i64).contains(&count) {
+            return Err(invalid(format!("expected 1 to {PARTITIONS_MAX} partitions, got {count}")));
+        }
+        Ok((0..count).map(|key| key.to_string()).collect())
+    }
+
+    /// The names of its partitions.
+    pub fn partitions(&self) -> impl Iterator<Item = String> + '_ {
+        self.keys.iter().map(|key| partition_name(&self.name, key))
+    }
+}
+
+/// Creates a direct exchange, and for each key a stream that is bound with it. Creates nothing if it fails, also after
+/// a crash.
+///
+/// # Errors
+/// When a queue or exchange of one of the names exists, an argument is refused, or there would be too many queues.
+pub fn add_super_stream(broker: &Broker, vhost: &str, wanted: &SuperStream) -> Result<()> {
+    let vhost = find_vhost(broker.vhosts(), vhost)?;
+    let partitions = add(broker, &vhost, wanted, 0)?;
+    let settled = broker.until_settled();
+    broker.store().meta().flush()?;
+    settled.wait();
+    verify(broker, &vhost, (wanted, 0), &partitions)
+}
+
+/// Like [`add_super_stream`], for a session, which must not block.
+pub fn begin_adding(
+    broker: &Arc<Broker>,
+    vhost: &Arc<VirtualHost>,
+    wanted: &SuperStream,
+) -> Reply<Result<()>> {
+    begin_extending(broker, vhost, wanted, 0)
+}
+
+/// Adds partitions to a super stream that has `existing` ones; with none, creates it.
+pub(crate) fn begin_extending(
+    broker: &Arc<Broker>,
+    vhost: &Arc<VirtualHost>,
+    wanted: &SuperStream,
+    existing: usize,
+) -> Reply<Result<()>> {
+    let partitions = match add(broker, vhost, wanted, existing) {
+        Ok(partitions) => partitions,
+        Err(error) => return Reply::ready(Err(error)),
+    };
+    let (broker, vhost, wanted) = (broker.clone(), vhost.clone(), wanted.clone());
+    until_stored(&broker).map(move |()| verify(&broker, &vhost, (&wanted, existing), &partitions))
+}
+
+/// Deletes a super stream's partitions and then its exchange. After a crash half way it can be deleted again.
+///
+/// # Errors
+/// When there is no such super stream.
+pub fn delete_super_stream(broker: &Broker, vhost: &str, name: &str) -> Result<()> {
+    let vhost = find_vhost(broker.vhosts(), vhost)?;
+    delete(broker, &vhost, name)?;
+    Ok(broker.store().meta().flush()?)
+}
+
+/// Like [`delete_super_stream`], for a session, which must not block.
+pub fn begin_deleting(broker: &Arc<Broker>, vhost: &Arc<VirtualHost>, name: &str) -> Reply<Result<()>> {
+    match delete(broker, vhost, name) {
+        Ok(()) => until_stored(broker).map(Ok),
+        Err(error) => Reply::ready(Err(error)),
+    }
+}
+
+/// Returns the streams that are the partitions of a super stream, in order.
+///
+/// # Errors
+/// When there is no such super stream.
+pub fn partitions(vhost: &VirtualHost, name: &str) -> Result<Vec<Arc<QueueHandle>>> {
+    let missing = || AdminError::NoSuchSuperStream { name: name.to_owned(), vhost: vhost.name().to_string() };
+    vhost.look(|inner| partitions_in(inner, name)).ok_or_else(missing)
+}
+
+pub(crate) fn partitions_in(inner: &Inner, name: &str) -> Option<Vec<Arc<QueueHandle>>> {
+    let names = inner.topology.partitions(name)?;
+    let queues = names.iter().filter_map(|name| inner.queues.get(&inner.topology.queue_id(name)?));
+    Some(queues.filter(|queue| queue.is_stream).cloned().collect())
+}
+
+/// Waits until the changes of definitions so far are stored, and this node knows how they have ended.
+pub(crate) fn until_stored(broker: &Arc<Broker>) -> Reply<()> {
+    let (broker, settled) = (broker.clone(), broker.until_settled());
+    let needs = Positions { meta: broker.store().applied(), ..Positions::default() };
+    Reply::new(async move {
+        broker.until_passed(&Arc::default(), needs).await;
+        settled.await;
+    })
+}
+
+/// Checks a request without carrying it out.
+pub(crate) fn rehearse(vhost: &VirtualHost, wanted: &SuperStream, existing: usize) -> Result<()> {
+    check(wanted)?;
+    vhost.look(|inner| check_free(inner, vhost, wanted, existing)).map(drop)
+}
+
+fn add(
+    broker: &Broker,
+    vhost: &VirtualHost,
+    wanted: &SuperStream,
+    existing: usize,
+) -> Result<Vec<Arc<QueueHandle>>> {
+    check(wanted)?;
+    vhost.change(|inner| {
+        let declarations = check_free(inner, vhost, wanted, existing)?;
+        let (partitions, made) = make(broker, inner, vhost, (wanted, existing), declarations)?;
+        // In one batch, so that a crash leaves all of it or nothing; under the lock, so that changes are stored in
+        // order.
+        broker.store().persist(made);
+        partitions.iter().for_each(|queue| queue.set_defined_at(broker.store().applied()));
+        Ok(partitions)
+    })
+}
+
+/// Checks that no other node has been first.
+fn verify(
+    broker: &Broker,
+    vhost: &VirtualHost,
+    (wanted, existing): (&SuperStream, usize),
+    partitions: &[Arc<QueueHandle>],
+) -> Result<()> {
+    vhost.look(|inner| {
+        let stands = inner.topology.partitions(&wanted.name).is_some()
+            && partitions
+                .iter()
+                .all(|queue| inner.topology.queue_id(&queue.definition.name) == Some(queue.id));
+        if stands || !broker.shares_definitions() {
+            return Ok(());
+        }
+        check_free(inner, vhost, wanted, existing)?;
+        Err(changed_meanwhile(&wanted.name))
+    })
+}
+
+fn delete(broker: &Broker, vhost: &VirtualHost, name: &str) -> Result<()> {
+    for queue in partitions(vhost, name)? {
+        broker.remove_queue_with(vhost, &queue, Some(name), |_, _| Ok(true))?;
+    }
+    vhost.mark_topics_of(broker.store(), name);
+    Ok(vhost.delete_exchange(broker.store(), name, false)?)
+}
+
+fn changed_meanwhile(name: &str) -> AdminError {
+    invalid(format!("super stream '{name}' was changed at the same time: repeat the request"))
+}
+
+fn invalid(text: String) -> AdminError {
+    AdminError::SuperStream(text)
+}
+
+fn check(wanted: &SuperStream) -> Result<()> {
+    let SuperStream { name, keys, .. } = wanted;
+    if keys.is_empty() || keys.len() > PARTITIONS_MAX {
+        return Err(invalid(format!("expected 1 to {PARTITIONS_MAX} partitions, got {}", keys.len())));
+    }
+    let mut sorted = keys.clone();
+    sorted.sort_unstable();
+    if let Some(pair) = sorted.windows(2).find(|pair| pair[0] == pair[1]) {
+        return Err(invalid(format!("expected different binding keys, got '{}' twice", pair[0])));
+    }
+    let longest =
+        keys.iter().map(|key| partition_name(name, key)).max_by_key(String::len).unwrap_or_default();
+    if name.is_empty() || Name::new(&longest).is_err() {
+        let text = "expected a name of at least 1 byte, of at most 255 together with '-' and a binding key";
+        return Err(invalid(format!("{text}, got '{longest}'")));
+    }
+    Ok(())
+}
+
+/// Returns the name that a super stream's partition is declared with. In a topic, its key is its number.
+pub fn partition_name(super_stream: &str, key: impl std::fmt::Display) -> String {
+    format!("{super_stream}-{key}")
+}
+
+/// Returns the declarations of the partitions, none of which exists.
+fn check_free(
+    inner: &Inner,
+    vhost: &VirtualHost,
+    wanted: &SuperStream,
+    existing: usize,
+) -> Result<Vec<QueueDeclaration>> {
+    inner.check_not_deleted(vhost.name())?;
+    let name = &wanted.name;
+    if name.starts_with("amq.") {
+        return Err(BrokerError::ReservedPrefix(Resource::exchange(vhost.name(), name).into()).into());
+    }
+    let is_there = |what: Resource<'_>| AdminError::SuperStreamExists(what.to_string());
+    if existing == 0 && inner.topology.exchange(name).is_some() {
+        return Err(is_there(Resource::exchange(vhost.name(), name)));
+    }
+    if existing > 0 && inner.places(name).is_none_or(|places| places.len() != existing) {
+        return Err(changed_meanwhile(name));
+    }
+    let mut declarations = Vec::new();
+    for key in &wanted.keys {
+        let name = partition_name(name, key);
+        if inner.topology.queue_id(&name).is_some() {
+            return Err(is_there(Resource::queue(vhost.name(), &name)));
+        }
+        let mut arguments = wanted.arguments.clone();
+        arguments.0.push((QUEUE_TYPE.to_owned(), FieldValue::string("stream")));
+        declarations.push(QueueDeclaration { name, durable: true, arguments, ..QueueDeclaration::default() });
+    }
+    inner.check_queues_limit(vhost.name(), name, declarations.len())?;
+    Ok(declarations)
+}
+
+/// Creates everything. Returns the partitions, and the records to store.
+fn make(
+    broker: &Broker,
+    inner: &mut Inner,
+    vhost: &VirtualHost,
+    (wanted, existing): (&SuperStream, usize),
+    declarations: Vec<QueueDeclaration>,
+) -> std::result::Result<(Vec<Arc<QueueHandle>>, Vec<MetaOp>), BrokerError> {
+    let mut machines = Vec::new();
+    for declaration in &declarations {
+        machines.push(new_stream(declaration, Resource::queue(vhost.name(), &declaration.name))?);
+    }
+    // Nothing below fails.
+    let source = Name::truncated(&wanted.name);
+    let exchange = ExchangeRecord {
+        name: source.clone(),
+        kind: ExchangeKind::Direct,
+        durable: true,
+        auto_delete: false,
+        internal: false,
+        arguments: FieldTable(vec![(SUPER_STREAM.to_owned(), FieldValue::Bool(true))]),
+    };
+    let mut changes = if existing == 0 { inner.topology.declare_exchange(exchange)? } else { Vec::new() };
+    inner.apply_exchange_policy(&source);
+    let (mut partitions, mut ops) = (Vec::new(), Vec::new());
+    if broker.shares_definitions() {
+        let condition = if existing == 0 { if_absent } else { if_present };
+        ops.push(condition(MetaTable::Exchanges, vhost.name(), &source));
+        ops.extend(wanted.partitions().map(|name| if_absent(MetaTable::Queues, vhost.name(), &name)));
+    }
+    let made = declarations.into_iter().zip(machines).zip(&wanted.keys);
+    // Orders need not be consecutive, and new partitions come last.
+    let last = inner.places(&source).and_then(|places| Some(places.last()?.order));
+    for (order, ((declaration, machine), key)) in (last.map_or(0, |last| last + 1)..).zip(made) {
+        let order = i64::try_from(order).unwrap_or(i64::MAX);
+        let name = Name::truncated(&declaration.name);
+        let definition = QueueDefinition {
+            vhost: vhost.name().clone(),
+            name: name.clone(),
+            durable: true,
+            auto_delete: false,
+            owner: None,
+            group: None,
+        };
+        let (queue, more) = broker.insert_queue(inner, definition, declaration.arguments, machine);
+        partitions.push(queue);
+        ops.extend(more);
+        changes.extend(inner.topology.bind(BindingRecord {
+            source: source.clone(),
+            destination: DestinationName::Queue(name),
+            routing_key: Name::truncated(key),
+            arguments: FieldTable(vec![(PARTITION_ORDER.to_owned(), FieldValue::I64(order))]),
+        })?);
+    }
+    ops.extend(vhost.topology_ops(broker.store(), &changes));
+    Ok((partitions, ops))
+}

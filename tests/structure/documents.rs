@@ -1,4 +1,4 @@
-//! File paths named in documents must exist.
+//! File paths named in documents must exist, and the map of crates must be true.
 
 use std::path::{Path, PathBuf};
 
@@ -27,4 +27,25 @@ fn documents_name_source_files_that_exist() {
         }
     }
     assert!(missing.is_empty(), "{missing:#?}");
+}
+
+#[test]
+fn map_has_every_crate_above_those_that_it_uses() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let page = std::fs::read_to_string(root.join("ARCHITECTURE.md")).unwrap();
+    let rows: Vec<_> =
+        page.split("```").nth(1).unwrap().lines().filter_map(|row| row.split_once('|')).collect();
+    let row_of = |name: &str| {
+        let row = rows.iter().position(|(_, crates)| crates.split(' ').any(|drawn| drawn == name));
+        row.unwrap_or_else(|| panic!("the map lacks {name}"))
+    };
+    for folder in std::fs::read_dir(root.join("crates")).unwrap().map(Result::unwrap) {
+        let name = folder.file_name().into_string().unwrap();
+        let (row, manifest) =
+            (row_of(&name), std::fs::read_to_string(folder.path().join("Cargo.toml")).unwrap());
+        let lines = manifest.lines().take_while(|line| *line != "[dev-dependencies]");
+        for (used, _) in lines.filter_map(|line| line.strip_prefix("posthouse-")?.split_once([' ', '.'])) {
+            assert!(row < row_of(used), "{name} uses {used}, which is not below it");
+        }
+    }
 }

@@ -74,8 +74,15 @@ pub(crate) enum Settlement {
 }
 
 /// All open leases.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Leases(Mutex<HashMap<u64, Held>>);
+
+// Derived, it would compile the formatting of all that a virtual host contains.
+impl std::fmt::Debug for Leases {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Leases").finish_non_exhaustive()
+    }
+}
 
 /// The messages leased by one call.
 #[derive(Debug)]

@@ -192,7 +192,7 @@ pub(crate) fn listed<R: Row>(request: &Request, rows: Vec<R>) -> Answer {
 pub(crate) fn listed_objects(request: &Request, mut objects: impl Objects) -> Answer {
     match request.form {
         Form::Whole => Ok(Reply::List(Box::new((0..objects.count()).map(move |place| objects.take(place))))),
-        Form::Final | Form::Head => select(request, objects, None),
+        Form::Final | Form::Head => select(request, Box::new(objects), None),
     }
 }
 
@@ -209,7 +209,7 @@ pub(crate) fn listed_heads(request: &Request, heads: Vec<Value>) -> Answer {
         }
         all.append(&mut rows);
     }
-    select(request, all, counts)
+    select(request, Box::new(all), counts)
 }
 
 /// The length of a list, before and after the filter on names.
@@ -219,7 +219,7 @@ struct RowCounts {
 }
 
 /// Filters, sorts and paginates. There are `counts` if objects behind the page are missing.
-fn select(request: &Request, mut objects: impl Objects, counts: Option<RowCounts>) -> Answer {
+fn select(request: &Request, mut objects: Box<dyn Objects>, counts: Option<RowCounts>) -> Answer {
     let page = page(request)?;
     let all = objects.count();
     let mut places: Vec<usize> = (0..all).collect();

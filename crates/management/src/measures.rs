@@ -115,7 +115,7 @@ pub(crate) fn put<'a, C: Copy + PartialEq + 'a>(
             // Some histories may not go back as far as others.
             let at =
                 |at_ms| histories.clone().filter_map(|h| h.at(at_ms, count)).reduce(|all, one| all + one);
-            series.put(&mut details, taken_ms, at);
+            series.put(&mut details, taken_ms, &at);
         }
         object.insert(format!("{name}_details"), details.into());
     }

@@ -72,7 +72,7 @@ impl Series {
         self,
         details: &mut Map<String, Value>,
         taken_ms: u64,
-        count: impl Fn(u64) -> Option<u64>,
+        count: &dyn Fn(u64) -> Option<u64>,
     ) {
         let taken_at_ms = clock::now_ms() - (clock::uptime_ms().saturating_sub(taken_ms));
         // Align the sample times across responses, so that a chart scrolls as a whole.
@@ -122,7 +122,7 @@ mod tests {
         let mut details = Map::new();
         let taken_ms = 1_000_000;
         // Ten a second, known for 32 seconds.
-        series.put(&mut details, taken_ms, |at_ms| (at_ms >= taken_ms - 32_000).then_some(at_ms / 100));
+        series.put(&mut details, taken_ms, &|at_ms| (at_ms >= taken_ms - 32_000).then_some(at_ms / 100));
         let samples = details["samples"].as_array().unwrap();
         assert!((6..=7).contains(&samples.len()), "{samples:?}");
         let number = |sample: &Value, name: &str| sample[name].as_u64().unwrap();

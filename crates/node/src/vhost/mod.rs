@@ -382,16 +382,21 @@ impl VirtualHost {
         let has_events = self.events.are_of(&self.name);
         inner.topology.watch(self.events.are_open());
         let outcome = change(&mut inner);
+        self.finish_change(&mut inner, exchanges, has_events);
+        outcome
+    }
+
+    /// The part of a change that need not be compiled for each. There were so many `exchanges` before it.
+    fn finish_change(&self, inner: &mut Inner, exchanges: usize, has_events: bool) {
         if has_events {
             self.events.set_bound(inner.topology.is_bound(events::EXCHANGE));
         }
-        self.events.emit_changes(&self.name, &mut inner);
+        self.events.emit_changes(&self.name, inner);
         if inner.topology.exchange_count() < exchanges {
             self.retain_exchange_states(|exchange| inner.topology.exchange(exchange).is_some());
         }
         self.epoch.store(inner.topology.epoch(), Ordering::Release);
         self.revision.fetch_add(1, Ordering::Release);
-        outcome
     }
 
     /// Metadata set by operators.

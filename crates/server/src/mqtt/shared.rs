@@ -94,7 +94,6 @@ impl MqttSettings {
 }
 
 /// State shared by all MQTT clients of a broker.
-#[derive(Debug)]
 pub struct Mqtt {
     pub(super) broker: Arc<Broker>,
     pub(super) settings: MqttSettings,
@@ -113,6 +112,13 @@ pub struct Mqtt {
     /// Connections since the broker started.
     pub(super) connects: AtomicU64,
     pub(super) sys_topics: SysTopics,
+}
+
+// Derived, it would compile the formatting of all that a virtual host contains.
+impl std::fmt::Debug for Mqtt {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Mqtt").finish_non_exhaustive()
+    }
 }
 
 impl Mqtt {

@@ -53,11 +53,11 @@ pub(crate) const ROUTES: &[Route] = &[
     .reach(Reach::Owner)
     .about("Lists the consumers of a connection")
     .gives(List),
-    Route::new(Get, "stream/publishers", Management, |call| list(call, is_of_streams, publishers))
+    Route::new(Get, "stream/publishers", Management, |call| list(call, &is_of_streams, &publishers))
         .reach(Reach::Rows)
         .about("Lists the publishers of the stream protocol")
         .gives(List),
-    Route::new(Get, "stream/publishers/:vhost", Management, |call| list(call, of_vhost(call)?, publishers))
+    Route::new(Get, "stream/publishers/:vhost", Management, |call| list(call, &of_vhost(call)?, &publishers))
         .reach(Reach::Rows)
         .about("The same for a virtual host")
         .gives(List),
@@ -65,11 +65,11 @@ pub(crate) const ROUTES: &[Route] = &[
         .reach(Reach::Rows)
         .about("The same for a stream")
         .gives(List),
-    Route::new(Get, "stream/consumers", Management, |call| list(call, is_of_streams, consumers))
+    Route::new(Get, "stream/consumers", Management, |call| list(call, &is_of_streams, &consumers))
         .reach(Reach::Rows)
         .about("Lists the consumers of the stream protocol")
         .gives(List),
-    Route::new(Get, "stream/consumers/:vhost", Management, |call| list(call, of_vhost(call)?, consumers))
+    Route::new(Get, "stream/consumers/:vhost", Management, |call| list(call, &of_vhost(call)?, &consumers))
         .reach(Reach::Rows)
         .about("The same for a virtual host")
         .gives(List),
@@ -94,12 +94,12 @@ fn find(call: &Call<'_>) -> Result<Arc<ConnectionInfo>, Refusal> {
 
 fn of_connection(call: &Call<'_>, rows: fn(StreamReport) -> Rows) -> Answer {
     let id = find(call)?.id;
-    list(call, |info| info.id == id, rows)
+    list(call, &|info| info.id == id, &rows)
 }
 
 fn publishers_of_stream(call: &Call<'_>) -> Answer {
     call.vhost()?.find_queue(call.part(1)).ok_or_else(Refusal::not_found)?;
-    list(call, of_vhost(call)?, |mut report| {
+    list(call, &of_vhost(call)?, &|mut report| {
         report.publishers.retain(|publisher| publisher.stream == call.part(1));
         publishers(report)
     })
@@ -107,8 +107,8 @@ fn publishers_of_stream(call: &Call<'_>) -> Answer {
 
 fn list(
     call: &Call<'_>,
-    which: impl Fn(&ConnectionInfo) -> bool,
-    rows: impl Fn(StreamReport) -> Rows,
+    which: &dyn Fn(&ConnectionInfo) -> bool,
+    rows: &dyn Fn(StreamReport) -> Rows,
 ) -> Answer {
     let (broker, mut all) = (call.broker(), Vec::new());
     let reports = survey::ask(broker.connections(), |info| which(info) && sees(call, info), None);

@@ -138,7 +138,7 @@ fn longest_delay(delays: &[&History<Delay>], series: Wanted) -> Value {
     let taken_ms = delays.iter().map(|delay| delay.taken_ms()).max().unwrap_or_default();
     let mut details = Map::new();
     if let Some(series) = series.lengths {
-        series.put(&mut details, taken_ms, longest_ms);
+        series.put(&mut details, taken_ms, &longest_ms);
     }
     json!({"longest_ms": longest_ms(taken_ms).unwrap_or_default(), "longest_ms_details": details})
 }

@@ -91,13 +91,13 @@ impl Groups {
         let first: BTreeSet<u16> = (1..=last.get()).chain(found).collect();
         // Recovery may find lanes of a group that the cluster has added, before this node learns of that again.
         let possible = first.iter().copied().chain(1..=GROUPS_MAX);
-        let lanes = if are_shared { Lanes::of_groups(possible) } else { Lanes::default() };
+        let lanes = if are_shared { Lanes::of_groups(&Vec::from_iter(possible)) } else { Lanes::default() };
         Self::of(last, first, lanes)
     }
 
     /// The group of a database, which this node does not lead yet. `writer` is woken when it has an entry to take.
     pub(crate) fn of_database(group: GroupId, writer: Arc<SessionWaker>) -> Self {
-        let lanes = Lanes::of_groups([group.get()].into_iter());
+        let lanes = Lanes::of_groups(&[group.get()]);
         Self { writer: Some(writer), ..Self::of(group, [group.get()].into(), lanes) }
     }
 

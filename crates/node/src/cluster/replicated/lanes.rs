@@ -51,8 +51,8 @@ pub fn group_of(queue: QueueId) -> Option<GroupId> {
 
 impl Lanes {
     /// Creates empty state for these groups.
-    pub(super) fn of_groups(groups: impl Iterator<Item = u16>) -> Self {
-        let receivers: BTreeMap<_, _> = groups.map(|group| (group, Arc::default())).collect();
+    pub(super) fn of_groups(groups: &[u16]) -> Self {
+        let receivers: BTreeMap<_, _> = groups.iter().map(|&group| (group, Arc::default())).collect();
         let bounds =
             receivers.keys().filter_map(|&group| Some((group, Bounds::new(GroupId::new(group)?)))).collect();
         let books = receivers.keys().map(|&group| (group, Book::default())).collect();

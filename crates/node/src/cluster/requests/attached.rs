@@ -71,8 +71,12 @@ impl<'a> Deserialize<'a> for Attached {
 
 impl Encoded {
     pub(crate) fn of(value: &impl Serialize) -> serde_json::Result<Self> {
-        BESIDE.set(Some(Vec::new()));
-        let (json, attached) = (to_raw_value(value), BESIDE.take().unwrap_or_default());
+        set_beside(Some(Vec::new()));
+        Self::with_beside(to_raw_value(value))
+    }
+
+    fn with_beside(json: serde_json::Result<Box<RawValue>>) -> serde_json::Result<Self> {
+        let attached = BESIDE.take().unwrap_or_default();
         Ok(Self { json: Arc::new(json?), attached })
     }
 
@@ -125,10 +129,16 @@ impl Encoded {
 
 /// Reads a value from its JSON and its attached bytes.
 pub(crate) fn decode<T: DeserializeOwned>(json: &[u8], attached: Vec<Bytes>) -> serde_json::Result<T> {
-    BESIDE.set(Some(attached));
+    set_beside(Some(attached));
     let value = serde_json::from_slice(json);
-    BESIDE.set(None);
+    set_beside(None);
     value
+}
+
+/// Not inlined: its callers are compiled for each command and each output.
+#[inline(never)]
+fn set_beside(bytes: Option<Vec<Bytes>>) {
+    BESIDE.set(bytes);
 }
 
 /// Takes either form apart into the JSON and the attached bytes, without a copy.

@@ -197,7 +197,16 @@ impl Events {
         if !is_wanted && !is_logged {
             return;
         }
-        let fields = fields(Fields::default());
+        self.emit_fields(key, at_ms, fields(Fields::default()), (is_wanted, is_logged));
+    }
+
+    fn emit_fields(
+        &self,
+        key: &'static str,
+        at_ms: u64,
+        fields: Fields,
+        (is_wanted, is_logged): (bool, bool),
+    ) {
         ACTOR.with_borrow(|actor| {
             if is_logged {
                 changes::log(key, &fields, actor.as_deref().unwrap_or(INTERNAL));

@@ -90,6 +90,11 @@ impl Coordinator {
             return Err(ErrorCode::NotCoordinator);
         }
         let outcome = call(&mut machines, self.clock_base_ms + uptime_ms());
+        self.carry_out(&mut machines);
+        outcome
+    }
+
+    fn carry_out(self: &Arc<Self>, machines: &mut Machines) {
         let Effects { mut changes, answers } = machines.groups.take_effects();
         changes.append(&mut machines.transactions.take_changes());
         if !changes.is_empty() {
@@ -108,7 +113,6 @@ impl Coordinator {
         for decision in machines.transactions.take_decisions() {
             self.runtime.spawn(lasting::task("coordinators", participants::complete(self.clone(), decision)));
         }
-        outcome
     }
 
     /// Reads the machines, which may be out of date.

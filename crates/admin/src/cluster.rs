@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use posthouse_cluster::shared::GROUP as DEFINITIONS;
 use posthouse_cluster::{ReplicaStatus, Replicas};
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::actions::drain::set_drained;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::condition::Defect;
@@ -154,7 +155,7 @@ pub fn replicas(broker: &Broker) -> Vec<ReplicaRow> {
         let groups = groups_on(broker.services(), node);
         rows.extend(groups.into_iter().map(|group| ReplicaRow { group, ..silent.clone() }));
     }
-    rows.sort_by(|a, b| (a.group, &a.node).cmp(&(b.group, &b.node)));
+    rows.cold_sort_by(|a, b| (a.group, &a.node).cmp(&(b.group, &b.node)));
     rows
 }
 

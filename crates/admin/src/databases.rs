@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use posthouse_model::args::database_of;
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::replicated::GroupId;
@@ -98,7 +99,7 @@ pub fn known(broker: &Broker) -> Vec<DatabaseRow> {
         let problem = format!("node {} has no settings [database.{name}]", broker.settings().node_name);
         DatabaseRow { name, queues, problem, state: "down".to_owned(), ..DatabaseRow::default() }
     }));
-    rows.sort_by(|one, other| one.name.cmp(&other.name));
+    rows.cold_sort_by(|one, other| one.name.cmp(&other.name));
     rows
 }
 

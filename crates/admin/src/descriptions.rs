@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use posthouse_model::name::Name;
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::{BRIEF_TIME, Command};
@@ -57,7 +58,7 @@ pub fn other_nodes(broker: &Broker) -> Vec<(Name, Option<Value>)> {
         Inquiry::of_others(broker, &DescribeNode).answers().into_iter().collect();
     let mut nodes =
         Vec::from_iter(broker.other_names().iter().map(|node| (node.clone(), answers.remove(node))));
-    nodes.sort_by(|(a, _), (b, _)| a.cmp(b));
+    nodes.cold_sort_by(|(a, _), (b, _)| a.cmp(b));
     nodes
 }
 

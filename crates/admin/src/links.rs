@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::Command;
@@ -39,7 +40,7 @@ impl RestartLink {
 /// Lists the links of all nodes that answer. One that two nodes run for a moment is listed once. Blocks.
 pub fn list(broker: &Broker) -> Vec<LinkRow> {
     let mut rows = Inquiry::of_others(broker, &ListLinks {}).with_own(broker.links().list()).concat();
-    rows.sort_by(|one, other| one.link.cmp(&other.link).then(other.since.cmp(&one.since)));
+    rows.cold_sort_by(|one, other| one.link.cmp(&other.link).then(other.since.cmp(&one.since)));
     rows.dedup_by(|one, other| one.link == other.link);
     rows
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::Command;
@@ -122,7 +123,7 @@ pub fn rules<'a>(broker: &Broker, vhosts: impl IntoIterator<Item = &'a VirtualHo
     if rows.is_empty() {
         return rows;
     }
-    rows.sort_by(|a, b| a.vhost.cmp(&b.vhost));
+    rows.cold_sort_by(|a, b| a.vhost.cmp(&b.vhost));
     for counts in Inquiry::of_others(broker, &CountValidations {}).rows() {
         if let Ok(place) =
             rows.binary_search_by(|row| (&row.vhost, &row.name).cmp(&(&counts.vhost, &counts.name)))
@@ -130,7 +131,7 @@ pub fn rules<'a>(broker: &Broker, vhosts: impl IntoIterator<Item = &'a VirtualHo
             let row = &mut rows[place];
             (row.valid, row.invalid) = (row.valid + counts.valid, row.invalid + counts.invalid);
             row.failures.extend(counts.failures);
-            row.failures.sort_by_key(|failure| Reverse(failure.at));
+            row.failures.cold_sort_by_key(|failure| Reverse(failure.at));
             row.failures.truncate(FAILURES_MAX);
         }
     }

@@ -1,5 +1,6 @@
 //! Counts and rates, with their names in RabbitMQ's responses.
 
+use posthouse_model::text::json::object_of;
 use posthouse_node::monitoring::statistics::QueueStats;
 use posthouse_node::monitoring::statistics::counts::{Counts, RATE_MS};
 use posthouse_node::monitoring::statistics::history::History;
@@ -110,7 +111,7 @@ pub(crate) fn put<'a, C: Copy + PartialEq + 'a>(
         // An empty sum of floats is -0.
         let rate = histories.clone().fold(0.0, |rate, history| rate + history.rate(RATE_MS, count));
         object.insert((*name).to_owned(), all.into());
-        let mut details = Map::from_iter([("rate".to_owned(), rate.into())]);
+        let mut details = object_of([("rate".to_owned(), rate.into())]);
         if let Some(series) = series {
             // Some histories may not go back as far as others.
             let at =

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::Command;
@@ -43,7 +44,7 @@ impl BindingFilter {
             }
         }
         for list in &mut lists {
-            list.sort_by(|a, b| {
+            list.cold_sort_by(|a, b| {
                 (&a.source, &a.destination, &a.routing_key).cmp(&(&b.source, &b.destination, &b.routing_key))
             });
             list.dedup();

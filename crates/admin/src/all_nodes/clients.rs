@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::clock::now_ms;
 use posthouse_node::cluster::all_nodes::Inquiry;
@@ -78,7 +79,7 @@ fn disconnects(broker: &Broker, command: &ListDisconnects) -> Vec<LastDisconnect
         return command.run(broker);
     }
     let mut all = Inquiry::of_others(broker, command).with_own(command.run(broker)).concat();
-    all.sort_by_key(|gone| Reverse(gone.disconnected_at));
+    all.cold_sort_by_key(|gone| Reverse(gone.disconnected_at));
     let (mut places, mut latest) = (HashMap::<_, usize>::new(), Vec::<LastDisconnect>::new());
     for gone in all {
         match places.entry((gone.vhost.clone(), gone.client_id.clone())) {

@@ -15,6 +15,7 @@ use posthouse_backup::manifest::{File, Kind, Manifest, NodeImage};
 use posthouse_backup::target::Target;
 use posthouse_backup::{Digest, Error, PIECE_BYTES, Repository, Result, Upload, yield_to_clients};
 use posthouse_cluster::peers::SELF_HEALING;
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::clock::now_ms;
 use posthouse_node::cluster::requests::relay::{BRIEF_TIME, CallError, Command, may_speak};
@@ -199,7 +200,7 @@ impl Job {
                 Err(problem) => self.do_without(manifest, problem)?,
             }
         }
-        shares.sort_by_key(|share| avoided.contains(&share.image.node));
+        shares.cold_sort_by_key(|share| avoided.contains(&share.image.node));
         let all = self.broker.services().groups().map(|groups| groups.all()).unwrap_or_default();
         for group in all {
             let majority =
@@ -215,7 +216,7 @@ impl Job {
                 first.replicas.current.extend(is_current.then_some(group));
             }
         }
-        shares.sort_by_key(|share| share.image.node != self.own());
+        shares.cold_sort_by_key(|share| share.image.node != self.own());
         match shares.iter().find(|share| share.offer.is_encrypted && !shares[0].offer.is_encrypted) {
             Some(share) => Err(Error(format!(
                 "node {} is encrypted and this one is not: back up there",

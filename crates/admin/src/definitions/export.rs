@@ -8,6 +8,7 @@ use posthouse_auth::users::User;
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::policy::Policy;
 use posthouse_model::policy::PolicyKind;
+use posthouse_model::text::json::object_of;
 use posthouse_node::broker::{Broker, demoted, restored};
 use posthouse_node::definitions::arguments::table_value;
 use posthouse_node::definitions::records::{LIMITS, VHOST_LIMITS};
@@ -96,8 +97,7 @@ fn objects(broker: &Broker, vhosts: &[Arc<VirtualHost>]) -> Map<String, Value> {
         ("queues", vhosts.iter().flat_map(|vhost| queues(broker, vhost)).collect()),
         ("bindings", of_each(bindings)),
     ];
-    let mut document: Map<_, _> =
-        sections.map(|(section, objects)| (section.to_owned(), objects.into())).into_iter().collect();
+    let mut document = object_of(sections.map(|(section, objects)| (section.to_owned(), objects.into())));
     if !own_parameters.is_empty() || !own_policies.is_empty() {
         let own = json!({"parameters": own_parameters, "policies": own_policies});
         document.insert(OWN.to_owned(), own);

@@ -8,6 +8,7 @@ use posthouse_auth::users::{AuthChange, PermissionRecord, TopicPermissionRecord,
 use posthouse_model::limits::VhostLimits;
 use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::actions::set_policy::put_policy;
 use posthouse_node::actions::vhosts::{put_metadata, put_vhost_limits};
 use posthouse_node::broker::Broker;
@@ -62,7 +63,7 @@ pub(super) fn apply(broker: &Broker, definitions: Definitions, holds_links: bool
             .map_err(|problem| stopped(&label, problem))?;
     }
     // A rule without its schemas would fail every message.
-    parameters.sort_by_key(|parameter| parameter.component == VALIDATION);
+    parameters.cold_sort_by_key(|parameter| parameter.component == VALIDATION);
     let has_links = parameters.iter().any(|parameter| links::COMPONENTS.contains(&&*parameter.component));
     for parameter in parameters {
         let label = format!("{} '{}' in vhost '{}'", parameter.component, parameter.name, parameter.vhost);
@@ -202,7 +203,7 @@ fn bind(
     mut bindings: Vec<(Name, BindingRecord)>,
     left_out: &mut Notes,
 ) -> Result<()> {
-    bindings.sort_by_key(|(_, binding)| binding.partition_order());
+    bindings.cold_sort_by_key(|(_, binding)| binding.partition_order());
     let names: BTreeSet<&Name> = bindings.iter().map(|(vhost, _)| vhost).collect();
     let mut known: HashSet<BindingKey> = HashSet::new();
     for name in names {

@@ -5,6 +5,7 @@
 use posthouse_model::policy::PolicyKind;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::QueueSettings;
+use posthouse_model::text::json::object_of;
 use posthouse_node::definitions::records::VHOST_LIMITS;
 use posthouse_node::links::MIGRATION;
 use posthouse_node::vhost::validation::{SCHEMA, VALIDATION};
@@ -95,7 +96,7 @@ fn nested(path: &[&str], fields: Map<String, Value>) -> Map<String, Value> {
     if fields.is_empty() {
         return fields;
     }
-    path.iter().rev().fold(fields, |inner, name| Map::from_iter([((*name).to_owned(), inner.into())]))
+    path.iter().rev().fold(fields, |inner, name| object_of([((*name).to_owned(), inner.into())]))
 }
 
 fn with_own(mut object: Value, own: Map<String, Value>) -> Value {

@@ -9,7 +9,7 @@ use posthouse_model::field::FieldValue;
 use posthouse_model::limits::{UserLimits, VhostLimits};
 use posthouse_model::name::Name;
 use posthouse_model::policy::{Policy, PolicyKind};
-use posthouse_model::text::json::{JsonError, parse};
+use posthouse_model::text::json::{JsonError, object_of, parse};
 use posthouse_node::broker::declare::QueueDeclaration;
 use posthouse_node::definitions::records::{LIMITS, VHOST_LIMITS};
 use posthouse_node::definitions::{DefinitionsError, arguments};
@@ -379,7 +379,7 @@ fn policy(entry: &mut Entry) -> Result<Option<PolicyDefinition>> {
     let (vhost, name) = (entry.vhost()?, entry.text("name")?);
     entry.label(format!("policy '{name}' in vhost '{vhost}'"));
     let keys = ["pattern", "definition", "priority", "apply-to"];
-    let fields = keys.into_iter().filter_map(|key| Some((key.to_owned(), entry.take(key)?))).collect();
+    let fields = object_of(keys.into_iter().filter_map(|key| Some((key.to_owned(), entry.take(key)?))));
     let policy = read_policy(entry, &name, fields, PolicyKind::User)?;
     Ok(policy.map(|policy| PolicyDefinition { vhost, kind: PolicyKind::User, policy }))
 }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::Command;
@@ -39,7 +40,7 @@ pub fn all_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
     }
     if !unshared.is_empty() {
         rows.append(&mut unshared);
-        rows.sort_by(|a, b| name(a).cmp(name(b)));
+        rows.cold_sort_by(|a, b| name(a).cmp(name(b)));
     }
     for row in &mut rows {
         row["messages_buffered"] = buffered.iter().filter_map(|node| node.get(name(row))).sum::<u64>().into();

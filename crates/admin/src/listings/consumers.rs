@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use posthouse_auth::providers::Backend;
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::Command;
@@ -112,7 +113,7 @@ pub(crate) struct Subscriber {
 pub fn consumers(broker: &Broker, vhost: &str) -> Result<Vec<ConsumerRow>> {
     let mut rows = consumers_of(broker, &find_vhost(broker.vhosts(), vhost)?.queues())?;
     rows.extend(consumers_of_unshared(broker, vec![vhost.to_owned()]));
-    rows.sort_by(|a, b| a.queue_name.cmp(&b.queue_name));
+    rows.cold_sort_by(|a, b| a.queue_name.cmp(&b.queue_name));
     Ok(rows)
 }
 
@@ -160,7 +161,7 @@ pub fn consumers_of(broker: &Broker, queues: &[Arc<QueueHandle>]) -> Result<Vec<
     subscribers.extend(own_subscribers(broker, queues, &own.consumers)?);
     let mut subscribers: HashMap<_, _> =
         subscribers.into_iter().map(|one| ((one.node, one.id), one)).collect();
-    seats.sort_unstable_by_key(|seat| (seat.queue, seat.node, seat.id));
+    seats.cold_sort_by_key(|seat| (seat.queue, seat.node, seat.id));
     let mut rows = Vec::new();
     for queue in queues {
         let from = seats.partition_point(|seat| seat.queue < queue.id.0);

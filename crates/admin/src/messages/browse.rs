@@ -10,6 +10,7 @@ use posthouse_model::ids::Seq;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::props::named::PropertyValue;
 use posthouse_model::message::record::Record;
+use posthouse_model::text::json::object_of;
 use posthouse_node::actions::messages::filter::MessageFilter;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::requests::queue_command::{QueueCommand, on_leader};
@@ -303,7 +304,7 @@ pub fn properties(header: &[u8]) -> Value {
     };
     let set =
         header.properties().filter_map(|(property, set)| Some((property.name().to_owned(), value(set)?)));
-    Value::Object(set.collect())
+    Value::Object(object_of(set))
 }
 
 /// Registers the handler of this module's command.

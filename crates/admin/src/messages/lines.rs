@@ -14,7 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use posthouse_model::message::props::{CLASS_BASIC, HeaderView, Properties};
 use posthouse_model::message::record::Record;
 use posthouse_model::message::section;
-use posthouse_model::text::json::{self, JsonError};
+use posthouse_model::text::json::{self, JsonError, object_of};
 use posthouse_model::text::{long_keys, nearest, topic_keys};
 use posthouse_node::actions::messages::properties::read_properties;
 use posthouse_node::actions::messages::send;
@@ -139,7 +139,7 @@ fn adapt_mqtt(fields: &mut Map<String, Value>) {
         && let Value::Object(headers) = properties.entry("headers").or_insert_with(|| json!({}))
     {
         let all = std::mem::take(headers).into_iter().chain(long);
-        *headers = all.map(|(name, value)| (long_keys::shorten(&name).into_owned(), value)).collect();
+        *headers = object_of(all.map(|(name, value)| (long_keys::shorten(&name).into_owned(), value)));
     }
 }
 

@@ -11,6 +11,7 @@ use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::headers::delay;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::Record;
+use posthouse_model::support::sort::ColdSort;
 use posthouse_model::text::temporary_topics::is_temporary;
 use posthouse_node::actions::messages::filter::MessageFilter;
 use posthouse_node::broker::Broker;
@@ -123,7 +124,7 @@ pub fn list(
         )?);
     }
     if broker.is_in_cluster() {
-        rows.sort_by_key(|row| row.due_at);
+        rows.cold_sort_by_key(|row| row.due_at);
         rows.truncate(count);
     }
     Ok(rows)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use posthouse_auth::providers::Backend;
 use posthouse_model::errors::BrokerError;
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::DeleteIf;
 use posthouse_node::broker::declare::mqtt_groups::memberships;
@@ -369,7 +370,7 @@ fn find_here(
 /// The virtual host does not exist.
 pub fn list(broker: &Broker, vhost: &str, which: &Which) -> Result<Vec<SessionRow>, AdminError> {
     let mut rows: Vec<_> = find(broker, vhost, which)?.iter().map(Session::row).collect();
-    rows.sort_unstable_by(|a, b| a.client_id.cmp(&b.client_id));
+    rows.cold_sort_by(|a, b| a.client_id.cmp(&b.client_id));
     Ok(rows)
 }
 

@@ -3,6 +3,7 @@
 use posthouse_admin::AdminError;
 use posthouse_admin::definitions::{self, ImportOptions};
 use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
+use posthouse_model::text::json::object_of;
 use posthouse_node::broker::Broker;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -51,5 +52,5 @@ pub(super) fn import(broker: &Broker, command: &Command, document: &[u8]) -> Res
     };
     let imported = definitions::import(broker, document, options)?;
     let counts = imported.counts.into_iter().map(|(section, count)| (section.to_owned(), Value::from(count)));
-    Ok(json!({"imported": Value::Object(counts.collect()), "left_out": imported.left_out}))
+    Ok(json!({"imported": Value::Object(object_of(counts)), "left_out": imported.left_out}))
 }

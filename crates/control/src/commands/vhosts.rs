@@ -2,6 +2,7 @@
 
 use posthouse_admin::{self as admin, AdminError};
 use posthouse_model::limits::VhostLimits;
+use posthouse_model::text::json::object_of;
 use posthouse_node::broker::Broker;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -111,6 +112,6 @@ impl VhostNotes {
             ("default_queue_type", self.default_queue_type.clone().map(Value::from)),
         ];
         let given = fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-        Value::Object(given.collect())
+        Value::Object(object_of(given))
     }
 }

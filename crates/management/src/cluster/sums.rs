@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use posthouse_model::support::sort::ColdSort;
 use serde_json::Value;
 
 use crate::http::request::call::Call;
@@ -73,7 +74,7 @@ pub(crate) fn rows(list: Value) -> Vec<Value> {
 /// The rows of several lists, ordered by some of their text fields.
 pub(crate) fn sorted_rows(own: Value, others: Vec<Value>, fields: &[&str]) -> Vec<Value> {
     let mut all: Vec<Value> = [own].into_iter().chain(others).flat_map(rows).collect();
-    all.sort_by(|a, b| {
+    all.cold_sort_by(|a, b| {
         fields.iter().map(|field| a[field].as_str()).cmp(fields.iter().map(|field| b[field].as_str()))
     });
     all

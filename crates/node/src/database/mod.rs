@@ -26,6 +26,7 @@ use std::time::Instant;
 
 use posthouse_database::address::Address;
 use posthouse_database::tables::Login;
+use posthouse_model::support::sort::ColdSort;
 use posthouse_model::sync::Mutex;
 
 use crate::cluster::replicated::GroupId;
@@ -180,7 +181,7 @@ impl Databases {
                 status: Mutex::default(),
             }));
         }
-        all.sort_by(|one, other| one.name.cmp(&other.name));
+        all.cold_sort_by(|one, other| one.name.cmp(&other.name));
         let nowhere = Groups::of_database(NOWHERE, Arc::default());
         let (alone, runtime, may_begin) = Default::default();
         Ok(Self { all, nowhere, alone, runtime, may_begin })

@@ -4,6 +4,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use posthouse_model::field::{FieldTable, FieldValue, MAX_DEPTH};
+use posthouse_model::text::json::object_of;
 use serde_json::{Map, Value};
 
 /// Limit of an argument's name in bytes: that of a short string.
@@ -55,7 +56,7 @@ fn field(value: Value, depth: usize) -> Result<FieldValue, String> {
 
 /// A field table as JSON; types that JSON does not have become text.
 pub fn table_value(table: &FieldTable) -> Value {
-    Value::Object(table.0.iter().map(|(name, value)| (name.clone(), field_value(value))).collect())
+    Value::Object(object_of(table.0.iter().map(|(name, value)| (name.clone(), field_value(value)))))
 }
 
 fn field_value(value: &FieldValue) -> Value {

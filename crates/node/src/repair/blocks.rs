@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use posthouse_model::ids::Seq;
+use posthouse_model::support::sort::ColdSort;
 use posthouse_queue::chunks::ranges::SeqRanges;
 use posthouse_storage::StorageError;
 use posthouse_storage::segment::{Location, SegmentId, SegmentStore};
@@ -35,7 +36,7 @@ impl Block {
                 }
             });
         }
-        blocks.sort_unstable_by_key(Self::place);
+        blocks.cold_sort_by_key(Self::place);
         blocks
     }
 

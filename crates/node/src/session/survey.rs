@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::field::FieldTable;
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::support::sort::ColdSort;
 use posthouse_queue::delivery::consumers::ConsumerId;
 
 use crate::session::channel_counts::ChannelCounts;
@@ -186,7 +187,7 @@ fn await_reports(
             }
         }
     }
-    reports.sort_unstable_by_key(|report| report.info.id);
+    reports.cold_sort_by_key(|report| report.info.id);
     Ok(reports)
 }
 

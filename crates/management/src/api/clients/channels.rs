@@ -4,6 +4,7 @@ use std::iter::once;
 use std::sync::Arc;
 
 use posthouse_admin::listings::{self, ChannelRow, ConsumerRow};
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::monitoring::statistics::history::History;
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::queue::role::QueueRole;
@@ -186,6 +187,6 @@ fn list_consumers(call: &Call<'_>) -> Answer {
     let mut rows = listings::consumers_of(call.broker(), &queues)?;
     let vhosts = vhosts.iter().map(|vhost| vhost.name().to_string()).collect();
     rows.extend(listings::consumers_of_unshared(call.broker(), vhosts));
-    rows.sort_by(|a, b| (&a.vhost, &a.queue_name).cmp(&(&b.vhost, &b.queue_name)));
+    rows.cold_sort_by(|a, b| (&a.vhost, &a.queue_name).cmp(&(&b.vhost, &b.queue_name)));
     listed(call.request, rows.into_iter().map(|row| consumer_value(call, row)).collect())
 }

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use posthouse_admin::AdminError;
+use posthouse_model::text::json::object_of;
 use posthouse_node::session::connections::{ConnectionInfo, addresses};
 use posthouse_node::session::protocol::Protocol;
 use posthouse_node::session::stream_reports::StreamReport;
 use posthouse_node::session::survey;
 use posthouse_queue::delivery::single_active::Activity;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::connections::{self, list_if, sees};
 use crate::cluster::Reach;
@@ -154,7 +155,7 @@ fn consumers(report: StreamReport) -> Rows {
             "credits": subscription.credit,
             "offset": subscription.offset,
             "offset_lag": subscription.lag,
-            "properties": Map::from_iter(properties),
+            "properties": object_of(properties),
             "subscription_id": subscription.id,
         });
         (subscription.stream, row)

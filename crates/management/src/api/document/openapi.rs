@@ -1,5 +1,6 @@
 //! The API reference in OpenAPI 3.1 format.
 
+use posthouse_model::text::json::object_of;
 use serde_json::{Map, Value, json};
 
 use super::schemas::{self, Schema, Shape};
@@ -50,13 +51,13 @@ fn components() -> Map<String, Value> {
             }
             (field.name, property)
         });
-        let properties: Map<String, Value> = properties.collect();
+        let properties = object_of(properties);
         (
             schema.name.to_owned(),
             json!({"type": "object", "description": schema.about, "properties": properties}),
         )
     };
-    schemas::all().into_iter().map(component).collect()
+    object_of(schemas::all().into_iter().map(component))
 }
 
 /// Returns the JSON Schema of a type of `schemas.txt`.
@@ -147,7 +148,7 @@ fn type_of(field: &Field) -> Map<String, Value> {
         Type::List => "array",
         Type::Any => return Map::new(),
     };
-    let mut schema = Map::from_iter([("type".to_owned(), name.into())]);
+    let mut schema = object_of([("type".to_owned(), name.into())]);
     if let Type::OneOf(values) = field.holds {
         schema.insert("enum".to_owned(), json!(values));
     }
@@ -161,7 +162,7 @@ fn request_body(body: &Body) -> Value {
         schema.extend(field.shown_value().map(|value| ("examples".to_owned(), json!([value]))));
         (field.name.to_owned(), schema.into())
     });
-    let properties: Map<String, Value> = properties.collect();
+    let properties = object_of(properties);
     let required: Vec<_> =
         body.fields.iter().filter(|field| field.is_required).map(|field| field.name).collect();
     let schema = json!({

@@ -2,7 +2,8 @@
 
 use std::fmt::Write;
 
-use serde_json::{Map, Value};
+use posthouse_model::text::json::object_of;
+use serde_json::Value;
 
 use super::schemas::{self, Schema, Shape};
 use super::{path, subjects};
@@ -130,7 +131,7 @@ fn command(prefix: &str, route: &Route, address: &str) -> String {
     };
     let shown =
         route.body.fields.iter().filter_map(|field| Some((field.name.to_owned(), field.shown_value()?)));
-    let shown: Map<String, Value> = shown.collect();
+    let shown = object_of(shown);
     let has_body = !route.body.fields.is_empty() && (!shown.is_empty() || route.gives == Content::Nothing);
     let body = match has_body {
         true => format!("-H 'content-type: application/json' -d '{}' ", Value::Object(shown)),

@@ -10,7 +10,7 @@ use hyper::header::CONTENT_TYPE;
 use posthouse_admin::messages::browse::COUNT_MAX;
 use posthouse_admin::messages::take::Lease;
 use posthouse_model::message::props::Properties;
-use posthouse_model::text::json;
+use posthouse_model::text::json::{self, object_of};
 use posthouse_node::actions::messages::properties::check_short;
 use posthouse_node::actions::messages::send::{self, Outgoing};
 use serde_json::value::RawValue;
@@ -130,7 +130,7 @@ fn batch<'a>(call: &Call<'a>) -> Result<Option<Vec<&'a RawValue>>, Refusal> {
         return call.body().map(|_| None);
     };
     let Some(list) = body.remove("messages") else { return Ok(None) };
-    refuse_unknown(&body.into_keys().map(|name| (name, Value::Null)).collect(), &["messages"])?;
+    refuse_unknown(&object_of(body.into_keys().map(|name| (name, Value::Null))), &["messages"])?;
     let list =
         json::check_entries(list.get().as_bytes(), PUBLISHED_MAX).map(|()| serde_json::from_str(list.get()));
     match list {
@@ -155,7 +155,7 @@ fn message(given: &RawValue, default_key: &str) -> Result<Message, Refusal> {
     let mut given: RawObject<'_> = serde_json::from_str(given.get())
         .map_err(|_| Refusal::bad_request(format!("expected a message to be an object, got {given}")))?;
     let payload = given.remove("payload");
-    let names = given.keys().map(|name| (name.clone(), Value::Null)).collect();
+    let names = object_of(given.keys().map(|name| (name.clone(), Value::Null)));
     refuse_unknown(&names, &["payload", "payload_encoding", "properties", "routing_key"])?;
     let mut given = parsed(given)?;
     let payload =

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use posthouse_admin::descriptions::DescribeQueues;
 use posthouse_admin::listings::consumers_of;
 use posthouse_model::name::Name;
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::Command;
@@ -137,7 +138,7 @@ pub(super) fn list(call: &Call<'_>, vhosts: Vec<String>, only: Option<Selection>
     let mut entries: Vec<Entry> = known.collect();
     if !unshared.is_empty() {
         entries.append(&mut unshared);
-        entries.sort_by(|a, b| a.name(&own).cmp(&b.name(&own)));
+        entries.cold_sort_by(|a, b| a.name(&own).cmp(&b.name(&own)));
     }
     listed_objects(call.request, ClusterQueues { own, entries, rows: HashMap::new() })
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::Command;
@@ -105,7 +106,7 @@ impl ClusterEvents {
                 events.push((at_ms, batch.node, *number, event));
             }
         }
-        events.sort_by_key(|(at_ms, ..)| *at_ms);
+        events.cold_sort_by_key(|(at_ms, ..)| *at_ms);
         for (_, node, number, event) in events {
             self.next.positions.insert(node, number);
             stream.write_with_id(self.next.id(), event);

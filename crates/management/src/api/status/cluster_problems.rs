@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::cluster::all_nodes::{SilentNode, minority_without, silent_nodes};
 use posthouse_node::monitoring::statistics::Sample;
 use serde_json::{Value, json};
@@ -94,7 +95,7 @@ pub(super) fn merge(call: &Call<'_>, own: Value, others: Vec<Value>) -> Answer {
         !matches!(row["problem"].as_str(), Some("database" | "standby")) || seen.insert(identity)
     });
     reported.iter_mut().for_each(keep_worst);
-    reported.sort_by_key(|row| ORDER.iter().position(|kind| row["problem"] == *kind));
+    reported.cold_sort_by_key(|row| ORDER.iter().position(|kind| row["problem"] == *kind));
     let silent = silent_nodes();
     let mut all = outages(call, &silent);
     all.extend(of_queues("queues_down", queues_down(call, &silent, &mut buffered)));
@@ -126,7 +127,7 @@ fn keep_worst(problem: &mut Value) {
             problem["count"] = rows.len().into();
         }
         let weight = |row: &Value| row[measure].as_f64().unwrap_or_default();
-        rows.sort_by(|a, b| weight(b).total_cmp(&weight(a)));
+        rows.cold_sort_by(|a, b| weight(b).total_cmp(&weight(a)));
         rows.truncate(NAMED);
         problem[field] = rows.into();
     }
@@ -171,7 +172,7 @@ fn queues_down(call: &Call<'_>, silent: &[SilentNode], buffered: &mut Buffered) 
 fn of_queues(problem: &str, queues: Buffered) -> Option<Value> {
     let total: u64 = queues.values().sum();
     let mut queues = Vec::from_iter(queues);
-    queues.sort_by_key(|(_, messages)| Reverse(*messages));
+    queues.cold_sort_by_key(|(_, messages)| Reverse(*messages));
     let named = queues.iter().take(NAMED);
     let named: Value = named
         .map(|((vhost, name), count)| json!({"vhost": vhost, "name": name, "messages_buffered": count}))

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use posthouse_admin::descriptions::{DescribeNode, DescribeQueues, other_nodes};
 use posthouse_auth::mechanism;
+use posthouse_model::support::sort::ColdSort;
+use posthouse_model::text::json::object_of;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::monitoring::statistics::Sample;
 use posthouse_node::monitoring::statistics::counts::RATE_MS;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::cluster_events::ReadEvents;
 use super::overview::{contexts, exchange_types};
@@ -103,7 +105,7 @@ fn list(call: &Call<'_>) -> Answer {
     let own = node(call.shared, &call.broker().statistics().latest(call.broker()), None);
     let others = other_nodes(call.broker()).into_iter().map(|(name, said)| other_node(&name, said));
     let mut all: Vec<Value> = once(own).chain(others).collect();
-    all.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
+    all.cold_sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
     listed(call.request, all)
 }
 
@@ -242,8 +244,7 @@ pub(crate) fn sync_seconds(sample: &Sample) -> f64 {
 
 /// Returns the memory breakdown as far as it is known.
 fn memory(sample: &Sample) -> Value {
-    let mut kinds: Map<String, Value> =
-        MEMORY_KINDS.iter().map(|kind| ((*kind).to_owned(), 0.into())).collect();
+    let mut kinds = object_of(MEMORY_KINDS.iter().map(|kind| ((*kind).to_owned(), 0.into())));
     let [classic, quorum, stream] = sample.queue_memory();
     let process = sample.process.counts.memory_bytes;
     let known = [

@@ -7,6 +7,7 @@ use posthouse_admin::messages::browse;
 use posthouse_admin::mqtt::bridges::{self, BridgeRow};
 use posthouse_admin::{health, listings};
 use posthouse_model::queue_kind::QueueKind;
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::clock::now_ms;
 use posthouse_node::monitoring::statistics::counts::Counts;
 use posthouse_node::monitoring::statistics::{QueueStats, Sample, VhostStats};
@@ -130,8 +131,8 @@ fn queues(call: &Call<'_>, sample: &Arc<Sample>) -> Vec<Value> {
             growing.extend(growth(stats).map(|growth| (growth, stats)));
         }
     }
-    growing.sort_by(|a, b| b.0.total_cmp(&a.0));
-    unconsumed.sort_by_key(|(ready, _)| std::cmp::Reverse(*ready));
+    growing.cold_sort_by(|a, b| b.0.total_cmp(&a.0));
+    unconsumed.cold_sort_by_key(|(ready, _)| std::cmp::Reverse(*ready));
     let is_dead = |stats: &QueueStats| has_dead_letters(call, stats);
     let examined = unconsumed.len().min(EXAMINED);
     let (dead, mut alive): (Vec<_>, Vec<_>) =
@@ -214,7 +215,7 @@ fn unroutable(stats: &VhostStats, named: usize) -> Option<Value> {
     let by_exchange =
         stats.exchanges().map(|(name, of)| (of.growth(WHILE_MS, |counts| counts.unroutable), name));
     let mut exchanges: Vec<(u64, &str)> = by_exchange.filter(|(lost, _)| *lost > 0).collect();
-    exchanges.sort_by_key(|(lost, _)| std::cmp::Reverse(*lost));
+    exchanges.cold_sort_by_key(|(lost, _)| std::cmp::Reverse(*lost));
     let named = exchanges.iter().take(named).map(|(lost, name)| json!({"name": name, "messages": lost}));
     let row = json!({
         "problem": "unroutable",

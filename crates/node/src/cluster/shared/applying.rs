@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use posthouse_cluster::shared::{Applied, Origin, Revise, State};
+use posthouse_model::support::sort::ColdSort;
 use posthouse_queue::topology::TopologyChange;
 use posthouse_storage::meta::{MetaOp, MetaPos, MetaTable};
 use tracing::error;
@@ -72,7 +73,7 @@ impl Definitions {
         let (position, mut changed) = progress.decide(made, besides);
         if !dependents.is_empty() {
             changed.extend(progress.changed_by_others(dependents));
-            changed.sort_by_key(|(table, _)| tables::depth(*table));
+            changed.cold_sort_by_key(|(table, _)| tables::depth(*table));
         }
         (done, position, changed)
     }
@@ -181,7 +182,7 @@ impl State for Replicated {
         let ops = tables.replace(new);
         let mut adopted: Vec<_> = ops.iter().cloned().map(key_of).collect();
         // As in the log, nodes and groups come before their queues.
-        adopted.sort_by_key(|(table, key)| *table != MetaTable::System || !tables::is_about_nodes(key));
+        adopted.cold_sort_by_key(|(table, key)| *table != MetaTable::System || !tables::is_about_nodes(key));
         // A copy does not show what was deleted and declared again. Deleting the rest can remove that here, too.
         adopted.extend(tables.routes());
         let mut succession = definitions.succession.lock();
@@ -197,7 +198,7 @@ impl State for Replicated {
         let vhosts = changed.iter().filter(|(table, _)| *table == MetaTable::Vhosts);
         let mut contents: Vec<_> = vhosts.flat_map(|(table, key)| tables.dependents(*table, key)).collect();
         for keys in [&mut changed, &mut contents] {
-            keys.sort_by_key(|(table, _)| tables::depth(*table));
+            keys.cold_sort_by_key(|(table, _)| tables::depth(*table));
         }
         adopted.extend(contents);
         self.decided.extend(decided);

@@ -22,6 +22,7 @@ use posthouse_auth::mechanism;
 use posthouse_auth::scram::SCRAM;
 use posthouse_auth::tokens::TOKEN_METHOD;
 use posthouse_model::name::Name;
+use posthouse_model::support::sort::ColdSort;
 use posthouse_model::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -136,7 +137,7 @@ impl Logins {
     pub fn by_protocol(&self) -> Vec<(&'static str, LoginCounts)> {
         let mut rows: Vec<_> =
             self.0.lock().protocols.iter().map(|(name, counts)| (*name, *counts)).collect();
-        rows.sort_unstable_by_key(|(name, _)| *name);
+        rows.cold_sort_by_key(|(name, _)| *name);
         rows
     }
 
@@ -148,7 +149,7 @@ impl Logins {
             Some(LoginSource { peer: source.peer?, user: origin.user.clone(), counts: source.counts })
         });
         let mut rows: Vec<_> = rows.collect();
-        rows.sort_unstable_by(|a, b| (a.peer.address, &a.user).cmp(&(b.peer.address, &b.user)));
+        rows.cold_sort_by(|a, b| (a.peer.address, &a.user).cmp(&(b.peer.address, &b.user)));
         rows
     }
 

@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use posthouse_kafka::ErrorCode;
 use posthouse_kafka::groups::{Group, Partition, consumer};
 use posthouse_model::ids::QueueId;
+use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::consumer_groups::{
     ConsumerGroups, GroupRefusal, GroupRow, MemberRow, PartitionRow,
 };
@@ -52,7 +53,7 @@ impl ConsumerGroups for Coordinators {
             let next = row.offset.and_then(|offset| u64::try_from(offset).ok()).unwrap_or(0).max(first);
             (row.end_offset, row.lag) = (Some(end), Some(end.saturating_sub(next)));
         }
-        rows.sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
+        rows.cold_sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
         rows
     }
 

@@ -103,6 +103,11 @@ impl Asking {
         self.state.lock().open = Some(Vec::new());
     }
 
+    /// Whether a rehearsal has begun and not ended.
+    pub fn is_rehearsing(&self) -> bool {
+        self.state.lock().open.is_some()
+    }
+
     /// Ends the rehearsal. Returns the questions to be asked, if there are any.
     pub fn end_rehearsal(&self) -> Option<Inquiry> {
         let questions = self.state.lock().open.take().filter(|open| !open.is_empty())?;

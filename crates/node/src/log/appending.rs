@@ -9,7 +9,7 @@ use posthouse_queue::chunks::Persistence;
 use posthouse_storage::wal::Payload;
 
 use super::pieces::Pieces;
-use super::{Log, LogError, LogResult, Producer, Stream};
+use super::{Appendable, Log, LogError, LogResult, Producer, Stream};
 use crate::cluster::replicated::recorder::Recorder;
 use crate::publish::publishing::{Message, Publishing};
 use crate::publish::{SHARE_BYTES_MIN, check_properties, enqueue, route_bytes};
@@ -95,7 +95,7 @@ impl Batch {
         self.entries.push((publishing_id, self.records.count()));
     }
 
-    /// Notes a time that the producer has given to a message, for [`Log::find_time`].
+    /// Notes a time that the producer has given to a message, for searches by time.
     #[inline]
     pub fn note_time(&mut self, ms: u64) {
         self.greatest_ms = self.greatest_ms.max(Some(ms));
@@ -201,24 +201,15 @@ impl Batch {
 }
 
 impl Publishing {
-    /// Begins a batch for a log, after [`Self::begin_batch`]. Its messages count as published to an exchange with a
-    /// key: the default exchange and the stream's name, or a super stream and the key of the partition. `bytes` is
-    /// about what their records will take.
-    pub fn begin_log_batch(
-        &self,
-        client: &Client,
-        log: &Log,
-        exchange: &str,
-        key: &str,
-        bytes: usize,
-    ) -> Batch {
-        let received_ms = self.received_ms();
+    /// Begins a batch for a log, after [`Self::begin_batch`]. `bytes` is about what its records will take.
+    pub fn begin_log_batch(&self, client: &Client, to: Appendable, bytes: usize) -> Batch {
+        let (Appendable { log, exchange, key }, received_ms) = (to, self.received_ms());
         Batch {
-            log: log.clone(),
-            exchange: exchange.to_owned(),
-            key: key.to_owned(),
-            route: route_bytes(exchange, key).to_vec(),
-            checks: client.vhost.checks_with_queues(exchange, &[key], &[log.name()]),
+            route: route_bytes(&exchange, &key).to_vec(),
+            checks: client.vhost.checks_with_queues(&exchange, &[&key], &[log.name()]),
+            log,
+            exchange,
+            key,
             received_ms,
             stamp: stamp(received_ms, client.identity.number),
             records: Pieces::expecting(bytes),

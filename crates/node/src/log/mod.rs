@@ -2,8 +2,12 @@
 //! offsets themselves.
 //!
 //! Such clients ask for a stream's leader and connect to it. So appending and reading work on the leader alone, and the
-//! small requests that clients send to any node are relayed. Nothing here checks permissions.
+//! small requests that clients send to any node are relayed.
+//!
+//! A [`Log`] tells where a stream is and how long, and serves the broker's coordinators. Its messages are behind
+//! [`Readable`](crate::session::permissions::Readable), [`Appendable`] and [`Trimmable`], which only a check returns.
 
+mod access;
 mod appending;
 pub(crate) mod forwarding;
 mod pieces;
@@ -37,6 +41,7 @@ use crate::session::waker::{ConsumerWaker, SessionWaker};
 use crate::vhost::VirtualHost;
 use crate::vhost::departures::Generation;
 
+pub use access::{Appendable, Denial, TopicPermit, Topics, Trimmable};
 pub(crate) use appending::Appended;
 pub use appending::{Batch, Writer};
 pub use reading::{ReadOptions, Reader, Taken};

@@ -15,6 +15,7 @@ use crate::queue::streams;
 use crate::queue::update::update;
 use crate::session::channel_counts::DeliveryCounts;
 use crate::session::client::Client;
+use crate::session::permissions::Readable;
 use crate::session::protocol::Protocol;
 use crate::session::reply::Reply;
 use crate::session::waker::{ConsumerWaker, Inbox, SessionWaker};
@@ -55,16 +56,39 @@ pub struct Reader {
     protocol: Option<Protocol>,
 }
 
-impl Log {
-    /// Adds a reader, whose session is woken with `slot` among the ready or cancelled consumers.
+impl Readable<Log> {
+    /// Adds a reader, whose session is woken with `slot` among the ready or cancelled consumers, and notes it in the
+    /// audit log.
     ///
     /// # Errors
-    /// As [`Self::reign`].
+    /// As [`Log::reign`].
     pub fn reader(&self, client: &Client, slot: u32, options: ReadOptions) -> LogResult<Reader> {
         let waker = ConsumerWaker::new(client.waker().clone(), slot, 0, "".into());
-        self.add_reader(waker, options, Some(client.info.protocol))
+        let reader = self.add_reader(waker, options, Some(client.info.protocol))?;
+        client.audit_step("consume", self.name());
+        Ok(reader)
     }
 
+    /// Finds the first committed message whose time is `ms` or later, on the leader. Replies with its offset and time.
+    /// `time_of` returns the time that a batch has [noted](super::Batch::note_time), or else the time of arrival.
+    pub fn find_time(
+        &self,
+        ms: u64,
+        time_of: fn(&Record<'_>) -> u64,
+    ) -> Reply<LogResult<Option<(Seq, u64)>>> {
+        let log = self.clone();
+        Reply::new(async move {
+            let by_producer = match log.look(|stream| stream.first_reaching(ms))? {
+                Some(first) => log.search(StreamOffset::Number(first), Seq::MAX, ms, time_of).await?,
+                None => None,
+            };
+            let below = by_producer.map_or(Seq::MAX, |(seq, _)| seq);
+            Ok(log.search(StreamOffset::Since(ms), below, ms, time_of).await?.or(by_producer))
+        })
+    }
+}
+
+impl Log {
     pub(super) fn own_reader(&self, waker: &Arc<SessionWaker>, start: StreamOffset) -> LogResult<Reader> {
         let options = ReadOptions { start, ..ReadOptions::default() };
         self.add_reader(ConsumerWaker::new(waker.clone(), 0, 0, "".into()), options, None)
@@ -84,24 +108,6 @@ impl Log {
         })?;
         added.map_err(|_| LogError::TooManyNames)?;
         Ok(Reader { log: self.clone(), id, protocol })
-    }
-
-    /// Finds the first committed message whose time is `ms` or later, on the leader. Replies with its offset and time.
-    /// `time_of` returns the time that a batch has [noted](super::Batch::note_time), or else the time of arrival.
-    pub fn find_time(
-        &self,
-        ms: u64,
-        time_of: fn(&Record<'_>) -> u64,
-    ) -> Reply<LogResult<Option<(Seq, u64)>>> {
-        let log = self.clone();
-        Reply::new(async move {
-            let by_producer = match log.look(|stream| stream.first_reaching(ms))? {
-                Some(first) => log.search(StreamOffset::Number(first), Seq::MAX, ms, time_of).await?,
-                None => None,
-            };
-            let below = by_producer.map_or(Seq::MAX, |(seq, _)| seq);
-            Ok(log.search(StreamOffset::Since(ms), below, ms, time_of).await?.or(by_producer))
-        })
     }
 
     pub(super) async fn search(

@@ -14,6 +14,7 @@ use crate::clock::now_ms;
 use crate::cluster::requests::format::decode;
 use crate::cluster::requests::relay::{CallError, CallResult, Command, ELECTION_TIME, LeaderCall, request};
 use crate::cluster::requests::serving::register;
+use crate::session::permissions::Readable;
 use crate::session::reply::Reply;
 
 /// A request for the leader of a stream. Each may be repeated.
@@ -75,15 +76,7 @@ impl LogRequest {
     }
 }
 
-impl Log {
-    /// The stream's offsets.
-    pub fn fetch_ends(&self) -> Reply<LogResult<Ends>> {
-        self.relay(Operation::Ends).map(|answer| match answer? {
-            Answer::Ends(ends) => Ok(ends),
-            _ => Err(LogError::NotLeader),
-        })
-    }
-
+impl Readable<Log> {
     /// The offset of the first message that has arrived at `ms` or later, in milliseconds since the Unix epoch.
     pub fn find_arrival(&self, ms: u64) -> Reply<LogResult<Option<Seq>>> {
         self.relay(Operation::Arrival { ms }).map(number)
@@ -103,6 +96,16 @@ impl Log {
     /// The highest publishing id of the publisher with this name. The reply comes when its message is safe.
     pub fn publishing_id(&self, name: &[u8]) -> Reply<LogResult<Option<u64>>> {
         self.relay(Operation::PublishingId { name: name.to_vec() }).map(number)
+    }
+}
+
+impl Log {
+    /// The stream's offsets.
+    pub fn fetch_ends(&self) -> Reply<LogResult<Ends>> {
+        self.relay(Operation::Ends).map(|answer| match answer? {
+            Answer::Ends(ends) => Ok(ends),
+            _ => Err(LogError::NotLeader),
+        })
     }
 
     /// Lets a producer append transactional batches.

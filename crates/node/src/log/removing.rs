@@ -4,14 +4,20 @@ use std::sync::Arc;
 
 use posthouse_model::ids::Seq;
 
-use super::{Log, LogResult};
+use super::{Log, LogResult, Trimmable};
 use crate::session::reply::Reply;
 use crate::session::waker::SessionWaker;
 
-impl Log {
+impl Trimmable {
     /// Removes the messages below `floor`, or without one all safe messages, on the leader. When that is safe, replies
     /// with the first offset; with none if `floor` is beyond the safe messages, and nothing is removed.
     pub fn remove_below(&self, floor: Option<Seq>) -> Reply<LogResult<Option<Seq>>> {
+        self.0.remove_below(floor)
+    }
+}
+
+impl Log {
+    fn remove_below(&self, floor: Option<Seq>) -> Reply<LogResult<Option<Seq>>> {
         let removed = self.record(|state, effects, _| {
             let stream = self.led(state)?;
             let floor = Some(floor.unwrap_or(stream.safe_end())).filter(|floor| *floor <= stream.safe_end());

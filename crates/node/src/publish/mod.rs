@@ -4,6 +4,7 @@
 //! headers, and traces. Behind it a [`Publisher`] gathers messages for their queues and enqueues them, which is also
 //! how the broker publishes messages of its own.
 
+pub mod checking;
 mod claimed;
 mod committing;
 pub mod confirms;
@@ -18,7 +19,6 @@ mod own_messages;
 pub mod publishing;
 pub mod quotas;
 pub(crate) mod refusing;
-mod rehearsing;
 mod routing;
 pub mod sender;
 pub mod throttling;

@@ -17,11 +17,9 @@
 
 use std::sync::Arc;
 
-use posthouse_model::errors::ResourceKind;
-use posthouse_model::errors::{BrokerError, Permission};
+use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::props::HeaderView;
-use posthouse_model::name::strip_cr_lf;
 use posthouse_model::text::long_keys;
 use smallvec::SmallVec;
 
@@ -252,14 +250,7 @@ impl Publishing {
         to: Destination<'_>,
         also: Option<QueueId>,
     ) -> Result<RouteId, BrokerError> {
-        // Line ends are ignored in the names of exchanges and queues, as in declarations.
-        let exchange = strip_cr_lf(to.exchange);
-        let key = if exchange.is_empty() { strip_cr_lf(to.routing_key) } else { to.routing_key.into() };
-        client.check_access(Permission::Write, ResourceKind::Exchange, &exchange)?;
-        // Of a short form the whole key comes with each message, and is checked then.
-        if !long_keys::is_shortened(key.as_bytes()) {
-            client.check_key(Permission::Write, &exchange, &key)?;
-        }
+        let (exchange, key) = client.check_destination(to.exchange, to.routing_key)?;
         // Random routing is repeated for every message; this lookup only shows whether the route needs that.
         let mut found = client.vhost.route(&exchange, &key)?;
         let key = long_keys::shorten(&key);

@@ -104,8 +104,24 @@ impl Client {
         }
     }
 
+    /// Whether the operations of this crate record themselves. A call of the HTTP API, a command and a subscription of
+    /// MQTT each have one record for all their steps.
+    fn records_steps(&self) -> bool {
+        self.is_connected && !self.info.protocol.is_mqtt()
+    }
+
+    /// Notes an operation of this crate.
+    pub(crate) fn audit_step(&self, action: &str, object: &str) {
+        if self.records_steps() {
+            self.audit(action, object);
+        }
+    }
+
     /// Notes that a binding was made or removed. Its object is the destination.
-    pub fn audit_binding(&self, is_made: bool, binding: &BindingRecord) {
+    pub(super) fn audit_binding(&self, is_made: bool, binding: &BindingRecord) {
+        if !self.records_steps() {
+            return;
+        }
         let action = match (&binding.destination, is_made) {
             (DestinationName::Queue(_), true) => "bind_queue",
             (DestinationName::Queue(_), false) => "unbind_queue",
@@ -119,8 +135,8 @@ impl Client {
 
     /// Notes a purge or a deletion with its number of messages. The queue's leader may carry it out even if the client
     /// leaves before the answer.
-    pub fn audit_removal(&self, action: &str, queue: &str, removed: Removed) -> Removed {
-        let Some(log) = self.broker.audit() else { return removed };
+    pub(super) fn audit_removal(&self, action: &str, queue: &str, removed: Removed) -> Removed {
+        let Some(log) = self.broker.audit().filter(|_| self.records_steps()) else { return removed };
         let action = log.watch(self.event(action, queue));
         removed.map(move |removed| {
             match &removed {

@@ -51,6 +51,8 @@ pub struct Client {
     pub(super) access: Option<Access>,
     /// What the next frame waits for, if anything.
     pub(super) hold: Option<Hold>,
+    /// Whether it has a connection, unlike a caller of the HTTP API, an operator or a will.
+    pub(super) is_connected: bool,
     awaited: Awaited,
 }
 
@@ -86,7 +88,23 @@ impl Client {
         access: impl Into<Option<Access>>,
         info: Arc<ConnectionInfo>,
     ) -> Self {
-        Self { broker, identity, vhost, info, access: access.into(), hold: None, awaited: Awaited::default() }
+        Self {
+            broker,
+            identity,
+            vhost,
+            info,
+            access: access.into(),
+            hold: None,
+            is_connected: false,
+            awaited: Awaited::default(),
+        }
+    }
+
+    /// Makes it the client of a connection: the audit log records what it does, and it ends with its login.
+    pub fn connected(mut self) -> Self {
+        self.is_connected = true;
+        self.watch_expiry();
+        self
     }
 
     /// An operator of the broker, who has not logged in, may do everything, and is in no list of connections.
@@ -94,7 +112,7 @@ impl Client {
         let (identity, id) = (Arc::new(operator()), broker.connections().next_id());
         let info = ConnectionInfo::new(id, OPERATOR.to_owned(), Protocol::default(), OPERATOR, vhost.name());
         let info = Arc::new(info);
-        Self { broker, identity, vhost, info, access: None, hold: None, awaited: Awaited::default() }
+        Self::new(broker, identity, vhost, None, info)
     }
 
     /// The publisher of an outbox: a user, or without one an operator. It is in no list of connections.
@@ -118,7 +136,7 @@ impl Client {
     }
 
     /// Checks the user's permission for a queue or an exchange.
-    pub fn check_access(
+    pub(super) fn check_access(
         &mut self,
         permission: Permission,
         kind: ResourceKind,
@@ -160,18 +178,7 @@ impl Client {
         self.access.is_none()
     }
 
-    /// Refuses to publish to an exchange with this key (write), or to bind to it (read), where the user may not.
-    pub fn check_route(
-        &mut self,
-        permission: Permission,
-        exchange: &str,
-        key: &str,
-    ) -> Result<(), BrokerError> {
-        self.check_access(permission, ResourceKind::Exchange, exchange)?;
-        self.check_key(permission, exchange, key)
-    }
-
-    /// The part of [`Self::check_route`] that differs from key to key: users may have permissions for topics.
+    /// The part of a route's check that differs from key to key: users may have permissions for topics.
     pub(crate) fn check_key(
         &self,
         permission: Permission,
@@ -216,7 +223,7 @@ impl Client {
     }
 
     /// Has the connection closed when its token expires, or its backend withdraws the login.
-    pub fn watch_expiry(&mut self) {
+    fn watch_expiry(&mut self) {
         if let (Some(grant), Some(access)) = (&self.identity.grant, &mut self.access)
             && access.asking().is_none()
         {

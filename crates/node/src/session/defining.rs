@@ -13,6 +13,7 @@ use crate::publish::lazy::LazyPublishing;
 use crate::session::client::Client;
 use crate::session::exclusive::ExclusiveQueues;
 use crate::session::history_claims::HistoryClaim;
+use crate::session::permissions::Operation;
 use crate::session::reply::Reply;
 
 /// A definition that a client asks for.
@@ -73,11 +74,9 @@ impl Request {
     pub fn rehearse(&self, client: &mut Client) {
         match self {
             Self::QueueIfMissing(queue) if client.vhost.find_queue(&queue.name).is_some() => {}
-            Self::Queue(queue) | Self::QueueIfMissing(queue) => {
-                client.rehearse_queue(&queue.name, &queue.arguments)
-            }
-            Self::Exchange(exchange) => client.rehearse_exchange(&exchange.name, &exchange.arguments),
-            Self::Binding { binding, .. } => client.rehearse_binding(binding),
+            Self::Queue(queue) | Self::QueueIfMissing(queue) => client.rehearse(queue.into()),
+            Self::Exchange(exchange) => client.rehearse(exchange.into()),
+            Self::Binding { binding, .. } => client.rehearse(Operation::Bind(binding)),
         }
     }
 }

@@ -10,6 +10,7 @@ use posthouse_queue::topology::BindingRecord;
 
 use crate::publish::lazy::LazyPublishing;
 use crate::session::client::Client;
+use crate::session::permissions::Operation;
 use crate::session::positions::Positions;
 use crate::session::reply::Reply;
 use crate::vhost::claims::{CLAIM_TIME, Claim, Uses};
@@ -27,7 +28,7 @@ impl Client {
         let is_replayed = self.vhost.with_topology(|topology| {
             topology.history_length(&binding.source).is_some() && !topology.has_binding(binding)
         });
-        let is_needed = is_replayed && self.check_binding_to_be_made(binding).is_ok();
+        let is_needed = is_replayed && self.may(Operation::Bind(binding));
         let Some(claims) = self.broker.exchange_claims.get().filter(|_| is_needed) else {
             return Reply::ready(HistoryClaim(None));
         };

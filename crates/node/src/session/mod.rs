@@ -16,6 +16,7 @@ pub mod exclusive;
 pub mod history_claims;
 mod in_flight_batches;
 pub mod logins;
+pub mod permissions;
 pub mod positions;
 pub mod protocol;
 mod queue_access;

@@ -12,14 +12,13 @@ use crate::session::client::Client;
 const USUAL_MQTT_EXCHANGE: &str = "amq.topic";
 
 impl Client {
-    /// Refuses to show the messages of a queue without taking them.
-    pub fn check_inspection(&mut self, name: &str) -> Result<(), BrokerError> {
-        self.check_operation(Permission::Read, name)
-    }
-
     /// Refuses an operation on a queue that only operators' tools have. Another connection's exclusive queue is open to
     /// administrators only. So is a queue that this node does not know, because its owner is unknown too.
-    pub fn check_operation(&mut self, permission: Permission, name: &str) -> Result<(), BrokerError> {
+    pub(super) fn check_administration(
+        &mut self,
+        permission: Permission,
+        name: &str,
+    ) -> Result<(), BrokerError> {
         self.check_access(permission, ResourceKind::Queue, name)?;
         if self.is_operator() || self.identity.has_tag("administrator") {
             return Ok(());

@@ -9,14 +9,11 @@ use std::ops::ControlFlow;
 use posthouse_auth::asking::{Answers, Asking};
 use posthouse_auth::permissions::Access;
 use posthouse_auth::providers::Question;
-use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
-use posthouse_model::field::{FieldTable, FieldValue};
-use posthouse_model::name::strip_cr_lf;
-use posthouse_queue::topology::BindingRecord;
+use posthouse_model::errors::BrokerError;
 
-use crate::broker::declare::QueueDeclaration;
 use crate::publish::lazy::LazyPublishing;
 use crate::session::client::{Client, Hold};
+use crate::session::permissions::Operation;
 
 impl Client {
     /// Whether a server decides what the user may do.
@@ -132,33 +129,15 @@ impl Client {
         self.asking().inspect(|asking| _ = asking.allows(Question::Vhost));
     }
 
-    /// Rehearses the checks of these permissions.
-    pub fn rehearse(&mut self, permissions: &[Permission], kind: ResourceKind, name: &str) {
-        permissions.iter().for_each(|permission| _ = self.check_access(*permission, kind, name));
+    /// Rehearses the checks of an operation.
+    pub fn rehearse(&mut self, operation: Operation<'_>) {
+        let _ = self.check(operation);
     }
 
-    /// Rehearses the declaration of a queue.
-    pub fn rehearse_queue(&mut self, name: &str, arguments: &FieldTable) {
-        let declaration =
-            QueueDeclaration { name: name.into(), arguments: arguments.clone(), ..Default::default() };
-        let _ = self.check_queue_declaration(&declaration);
-    }
-
-    /// Rehearses the declaration of an exchange.
-    pub fn rehearse_exchange(&mut self, name: &str, arguments: &FieldTable) {
-        self.rehearse(&[Permission::Configure], ResourceKind::Exchange, name);
-        if let Some(FieldValue::LongStr(alternate)) = arguments.get("alternate-exchange") {
-            let alternate = String::from_utf8_lossy(alternate);
-            let alternate = strip_cr_lf(&alternate);
-            self.rehearse(&[Permission::Read], ResourceKind::Exchange, name);
-            self.rehearse(&[Permission::Write], ResourceKind::Exchange, &alternate);
-            let _ = self.check_forwarding(&alternate, None);
-        }
-    }
-
-    /// Rehearses making or removing a binding.
-    pub fn rehearse_binding(&mut self, binding: &BindingRecord) {
-        let _ = self.check_binding_to_be_made(binding);
+    /// Whether checks are only rehearsed. A rule must then skip none because an earlier one has passed, or because
+    /// something exists: neither need hold when the frame is handled.
+    pub(super) fn is_rehearsing(&self) -> bool {
+        self.asking().is_some_and(Asking::is_rehearsing)
     }
 
     fn asking(&self) -> Option<&Asking> {

@@ -12,6 +12,7 @@ use posthouse_model::text::temporary_topics::is_temporary;
 use posthouse_queue::topology::BindingRecord;
 
 use crate::session::client::Client;
+use crate::session::permissions::Operation;
 use crate::vhost::subscription_topics::Topic;
 use crate::vhost::unknown_arguments::{EXCHANGE, KEY};
 
@@ -89,7 +90,7 @@ impl Client {
         binding: &BindingRecord,
         asked: &FieldTable,
     ) -> Result<(), BrokerError> {
-        self.check_binding_to_be_made(binding)?;
+        self.check(Operation::Bind(binding))?;
         self.vhost.with_topology(|topology| topology.check_exchange(&binding.source))?;
         self.check_outlets(binding.destination.name(), asked)
     }

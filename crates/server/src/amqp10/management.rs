@@ -10,8 +10,7 @@ use posthouse_amqp10::fault::{Fault, condition};
 use posthouse_amqp10::management::{self, Binding, Declaration, MAX_REQUEST_BYTES, Refusal, Request};
 use posthouse_amqp10::tables;
 use posthouse_amqp10::types::Writer;
-use posthouse_model::errors::Permission::{Configure, Read, Write};
-use posthouse_model::errors::{BrokerError, ResourceKind};
+use posthouse_model::errors::BrokerError;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldValue;
 use posthouse_model::name::Name;
@@ -19,6 +18,7 @@ use posthouse_node::broker::declare::{Declared, DeleteIf, QueueDeclaration};
 use posthouse_node::cluster::replicated::status::replicas_of;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::defining;
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, sorted_arguments};
 
@@ -140,10 +140,7 @@ impl Connection {
                 });
             }
             Request::PurgeQueue(name) => match self.client.purge_queue(&name) {
-                Ok(purged) => {
-                    let purged = self.client.audit_removal("purge_queue", &name, purged);
-                    self.after(purged, move |this, count| this.respond_count(&caller, count));
-                }
+                Ok(purged) => self.after(purged, move |this, count| this.respond_count(&caller, count)),
                 Err(error) => self.respond_done(&caller, ("purge_queue", &name), Err(error)),
             },
             Request::DeleteQueue(name) => {
@@ -154,7 +151,6 @@ impl Connection {
             Request::PutExchange(exchange, kind) => self.put_exchange(caller, exchange, &kind),
             Request::DeleteExchange(name) => match self.client.delete_exchange(&name, false) {
                 Ok(()) => {
-                    self.client.audit("delete_exchange", &name);
                     let verified = self.client.verify_exchange_deletion(&name, false);
                     self.after(verified, move |this, it| {
                         this.respond_done(&caller, ("delete_exchange", &name), it)
@@ -176,7 +172,6 @@ impl Connection {
             Request::Unbind(binding) => {
                 let action = if binding.is_to_queue { "unbind_queue" } else { "unbind_exchange" };
                 let outcome = self.client.unbind(record(&binding));
-                outcome.iter().for_each(|()| self.client.audit_binding(false, &record(&binding)));
                 self.respond_done(&caller, (action, &binding.destination), outcome);
             }
             Request::GetBindings(wanted) => self.get_bindings(&caller, &wanted),
@@ -216,12 +211,10 @@ impl Connection {
         then: impl FnOnce(&mut Self, Result<u64, BrokerError>) + Send + 'static,
     ) {
         match self.client.delete_queue(name, when) {
-            Ok(deleted) => {
-                self.after(self.client.audit_removal("delete_queue", name, deleted), |this, count| {
-                    this.gate.meta = this.gate.meta.max(this.client.broker.store().applied());
-                    then(this, count);
-                })
-            }
+            Ok(deleted) => self.after(deleted, |this, count| {
+                this.gate.meta = this.gate.meta.max(this.client.broker.store().applied());
+                then(this, count);
+            }),
             Err(error) => {
                 self.client.audit_denial("delete_queue", name, &error);
                 then(self, Err(error));
@@ -243,7 +236,7 @@ impl Connection {
     }
 
     fn get_bindings(&mut self, caller: &Caller, wanted: &Binding) {
-        if let Err(error) = self.client.check_access(Read, ResourceKind::Exchange, &wanted.source) {
+        if let Err(error) = self.client.check(Operation::ListBindings(&wanted.source)) {
             return self.respond_done(caller, ("list_bindings", &wanted.source), Err(error));
         }
         let BindingRecord { source, destination, routing_key, .. } = record(wanted);
@@ -339,12 +332,12 @@ impl Connection {
 /// Rehearses the checks of a request that is no definition.
 fn rehearse(client: &mut Client, request: &Request) {
     match request {
-        Request::GetQueue(name) => client.rehearse(&[Read, Write, Configure], ResourceKind::Queue, name),
-        Request::PurgeQueue(name) => client.rehearse(&[Read], ResourceKind::Queue, name),
-        Request::DeleteQueue(name) => client.rehearse(&[Configure], ResourceKind::Queue, name),
-        Request::DeleteExchange(name) => client.rehearse(&[Configure], ResourceKind::Exchange, name),
-        Request::Unbind(binding) => client.rehearse_binding(&record(binding)),
-        Request::GetBindings(binding) => client.rehearse(&[Read], ResourceKind::Exchange, &binding.source),
+        Request::GetQueue(name) => client.rehearse(Operation::LookUpQueue(name)),
+        Request::PurgeQueue(name) => client.rehearse(Operation::Consume(name)),
+        Request::DeleteQueue(name) => client.rehearse(Operation::DeleteQueue(name)),
+        Request::DeleteExchange(name) => client.rehearse(Operation::DeleteExchange(name)),
+        Request::Unbind(binding) => client.rehearse(Operation::Unbind(&record(binding))),
+        Request::GetBindings(binding) => client.rehearse(Operation::ListBindings(&binding.source)),
         Request::PutToken(_) => client.rehearse_vhost(),
         Request::PutQueue(_) | Request::PutExchange(..) | Request::Bind(_) => {}
     }

@@ -184,7 +184,10 @@ impl Connection {
         let committer = Committer { client, publishing, consuming, deliveries, published, source };
         let Committed { is_complete, needs, mut refused } =
             transaction.commit(committer, |_, _| false).map_err(|error| match error {
-                CommitError::Invalid(error) => Fault::new(condition::TRANSACTION_ROLLBACK, error.to_string()),
+                CommitError::Invalid(error) => {
+                    self.client.audit_denial("publish", "", &error);
+                    Fault::new(condition::TRANSACTION_ROLLBACK, error.to_string())
+                }
                 CommitError::Refused => rolled_back(),
             })?;
         answers.add(at.handle, delivery, &mut link.credit);

@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use posthouse_kafka::header::Header;
 use posthouse_kafka::{WireError, Writer};
-use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
+use posthouse_model::errors::BrokerError;
+use posthouse_node::log::Denial;
 use posthouse_node::session::client::Client;
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::session::reply::Reply;
-use posthouse_node::topics::super_streams::partition_name;
 
 use super::Kafka;
 use super::brokers::Brokers;
@@ -38,6 +39,9 @@ impl From<WireError> for Halt {
     }
 }
 
+/// An operation that lacks the name of its object.
+type OperationOn<'a> = fn(&'a str) -> Operation<'a>;
+
 /// The connection of a request.
 pub(super) struct Context<'a> {
     /// The user, the virtual host and the broker. Permissions are checked with [`Self::may`].
@@ -53,7 +57,7 @@ pub(super) struct Context<'a> {
     /// What the audit log calls the request.
     pub(super) action: &'static str,
     /// The actions and objects that were refused. They are audited when the handler is not called again.
-    pub(super) denials: Vec<(&'static str, String, BrokerError)>,
+    pub(super) denials: Vec<(&'static str, Denial)>,
 }
 
 impl Context<'_> {
@@ -62,58 +66,61 @@ impl Context<'_> {
         Writer::new(self.header.version, self.is_flexible)
     }
 
-    /// Whether the user has a permission. A refusal enters the audit log under the action of the request.
-    pub(super) fn may(
-        &mut self,
-        permission: Permission,
-        kind: ResourceKind,
-        name: &str,
-    ) -> Result<bool, Halt> {
-        Ok(self.may_each(permission, kind, &[name])? == [true])
+    /// Whether the user may carry out an operation. A refusal enters the audit log under the action of the request.
+    pub(super) fn may<'n>(&mut self, operation: OperationOn<'n>, name: &'n str) -> Result<bool, Halt> {
+        let checked = self.check(|client| client.check(operation(name)))?;
+        Ok(self.note_denial(self.action, name, checked).is_some())
     }
 
     /// Like [`Self::may`] for many names, about which a server is asked in one go.
-    pub(super) fn may_each(
+    pub(super) fn may_each<'n>(
         &mut self,
-        permission: Permission,
-        kind: ResourceKind,
-        names: &[impl AsRef<str>],
+        operation: OperationOn<'n>,
+        names: &'n [impl AsRef<str>],
     ) -> Result<Vec<bool>, Halt> {
-        let checked = self.check(|client| {
-            names.iter().map(|name| client.check_access(permission, kind, name.as_ref())).collect::<Vec<_>>()
-        })?;
-        Ok(self.note_denials(self.action, names, checked))
+        self.may_each_as(self.action, operation, names)
     }
 
-    /// Returns whether each check has passed. The others enter the audit log, each with its name.
-    pub(super) fn note_denials(
+    /// Whether the user may know of each of the topics that a request names. A refusal is audited, because clients give
+    /// up here and never try to fetch or produce.
+    pub(super) fn may_describe(&mut self, topics: &[impl AsRef<str>]) -> Result<Vec<bool>, Halt> {
+        self.may_each_as("describe_topic", Operation::DescribeTopic, topics)
+    }
+
+    fn may_each_as<'n>(
         &mut self,
         action: &'static str,
-        names: &[impl AsRef<str>],
-        checked: Vec<Result<(), BrokerError>>,
-    ) -> Vec<bool> {
-        let note = |(name, checked): (&str, Result<(), BrokerError>)| {
-            checked.map_err(|error| self.denials.push((action, name.to_owned(), error))).is_ok()
-        };
-        names.iter().map(AsRef::as_ref).zip(checked).map(note).collect()
+        operation: OperationOn<'n>,
+        names: &'n [impl AsRef<str>],
+    ) -> Result<Vec<bool>, Halt> {
+        let names = names.iter().map(AsRef::as_ref);
+        let checked: Vec<_> =
+            self.check(|client| names.clone().map(|name| client.check(operation(name))).collect())?;
+        Ok(names.zip(checked).map(|(name, it)| self.note_denial(action, name, it).is_some()).collect())
     }
 
-    /// Whether the user may know of each of the topics that a request names: any permission for it allows that. A
-    /// refusal is audited, because clients give up here and never try to fetch or produce.
-    pub(super) fn may_describe(&mut self, topics: &[impl AsRef<str>]) -> Result<Vec<bool>, Halt> {
-        let checked =
-            self.check(|client| topics.iter().map(|it| check_describe(client, it.as_ref())).collect())?;
-        Ok(self.note_denials("describe_topic", topics, checked))
+    /// Like [`Self::may_each`], for a client that asks for everything without naming it. Nothing is audited.
+    pub(super) fn may_list<'n>(
+        &mut self,
+        operation: OperationOn<'n>,
+        names: &'n [impl AsRef<str>],
+    ) -> Result<Vec<bool>, Halt> {
+        self.check(|client| names.iter().map(|name| client.may(operation(name.as_ref()))).collect())
     }
 
-    /// Like [`Self::may_describe`], for a client that asks for all topics without meaning any. Nothing is audited.
-    pub(super) fn may_list(&mut self, topics: &[impl AsRef<str>]) -> Result<Vec<bool>, Halt> {
-        self.check(|client| topics.iter().map(|it| check_describe(client, it.as_ref()).is_ok()).collect())
+    /// Returns what a check has given. A refusal enters the audit log.
+    pub(super) fn note_denial<T>(
+        &mut self,
+        action: &'static str,
+        object: &str,
+        checked: Result<T, BrokerError>,
+    ) -> Option<T> {
+        checked.map_err(|error| self.denials.push((action, Denial { object: object.to_owned(), error }))).ok()
     }
 
     /// Runs any checks of permissions, and audits none. They run twice if a server decides, and all pass the first
-    /// time, so they must change nothing and make every check whatever the earlier ones gave.
-    pub(super) fn check<T>(&mut self, checks: impl Fn(&mut Client) -> T) -> Result<T, Halt> {
+    /// time, so they must change nothing.
+    pub(super) fn check<T>(&mut self, mut checks: impl FnMut(&mut Client) -> T) -> Result<T, Halt> {
         if self.client.is_asked_about() && !self.client.rehearse_further(|client| drop(checks(client))) {
             return Err(Halt::Held);
         }
@@ -123,23 +130,10 @@ impl Context<'_> {
     /// Audits the refusals, unless the handler is called again.
     pub(super) fn end<T>(self, handled: Result<T, Halt>) -> Result<T, Halt> {
         if handled.is_ok() {
-            for (action, object, error) in &self.denials {
+            for (action, Denial { object, error }) in &self.denials {
                 self.client.audit_denial(action, object, error);
             }
         }
         handled
     }
-}
-
-fn check_describe(client: &mut Client, topic: &str) -> Result<(), BrokerError> {
-    let by_exchange = [Permission::Write, Permission::Configure]
-        .map(|permission| client.check_access(permission, ResourceKind::Exchange, topic).is_ok());
-    // A rehearsal must make every check.
-    if by_exchange.contains(&true) && !client.is_asked_about() {
-        return Ok(());
-    }
-    let partitions = client.vhost.places(topic).unwrap_or_default();
-    let first = partitions.first().map_or_else(|| partition_name(topic, 0), |place| place.name.to_string());
-    let by_stream = client.check_access(Permission::Read, ResourceKind::Queue, &first);
-    if by_exchange.contains(&true) { Ok(()) } else { by_stream }
 }

@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 
 use posthouse_kafka::{ErrorCode, Reader, Uuid, WireError, Writer};
-use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_node::log::Log;
 use posthouse_node::session::client::Client;
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::session::reply::Reply;
 use posthouse_node::topics::{self, TopicError};
 
@@ -97,7 +97,10 @@ fn read_topic<'a>(topic: &mut Reader<'a>) -> Result<Named<'a>, WireError> {
 fn all_topics(context: &mut Context<'_>) -> Result<Vec<Topic>, Halt> {
     let names = topics::names(&context.client.vhost);
     let names: Vec<&str> = names.iter().map(|name| name.as_str()).collect();
-    let described = names.iter().zip(context.may_list(&names)?).filter(|(_, is_allowed)| *is_allowed);
+    let described = names
+        .iter()
+        .zip(context.may_list(Operation::DescribeTopic, &names)?)
+        .filter(|(_, is_allowed)| *is_allowed);
     let topics = described.map(|(name, _)| Topic::find(context.client, name));
     Ok(topics.filter(|topic| topic.partitions.is_ok()).collect())
 }
@@ -134,7 +137,7 @@ fn create_missing(context: &mut Context<'_>, mut found: Vec<Topic>) -> Result<Re
     let missing = found.iter().enumerate().filter(|(_, topic)| is_missing(topic));
     let (places, names): (Vec<usize>, Vec<String>) =
         missing.filter_map(|(place, topic)| Some((place, topic.name.clone()?))).unzip();
-    let are_allowed = context.may_each(Permission::Configure, ResourceKind::Exchange, &names)?;
+    let are_allowed = context.may_each(Operation::ConfigureTopic, &names)?;
     let (broker, vhost) = (context.client.broker.clone(), context.client.vhost.clone());
     let allowed = places.into_iter().zip(names).zip(are_allowed).filter(|(_, is_allowed)| *is_allowed);
     let begin = |((place, name), _): ((usize, String), bool)| {

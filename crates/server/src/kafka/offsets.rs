@@ -5,11 +5,12 @@
 
 use posthouse_kafka::convert::time_of;
 use posthouse_kafka::{ErrorCode, Reader};
-use posthouse_node::log::Log;
+use posthouse_node::log::{Log, Topics};
+use posthouse_node::session::permissions::Readable;
 use posthouse_node::session::reply::Reply;
 
 use super::context::{Answer, Context};
-use super::partitions::{Topics, code_of, ends_of, read_by_topic};
+use super::partitions::{code_of, ends_of, read_by_topic};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -21,7 +22,7 @@ pub(super) fn list_offsets(context: &mut Context<'_>, request: &mut Reader<'_>) 
     let (_replica, is_committed) = (request.i32()?, request.since(2, false, Reader::bool)?);
     let asked =
         read_by_topic(request, |partition| Ok((partition.since(4, -1, Reader::i32)?, partition.i64()?)))?;
-    let (topics, mut writer) = (Topics::default().find_readable(context, asked)?, context.writer());
+    let (topics, mut writer) = (context.find_readable(&mut Topics::default(), asked)?, context.writer());
     Ok(Reply::new(async move {
         writer.throttle_time(2).length(Some(topics.len()));
         for (topic, partitions) in topics {
@@ -43,7 +44,11 @@ pub(super) fn list_offsets(context: &mut Context<'_>, request: &mut Reader<'_>) 
 }
 
 /// Returns an offset, and the time of its record if that was searched for.
-async fn find(log: &Log, (epoch, time_ms): (i32, i64), is_committed: bool) -> Result<(i64, i64), ErrorCode> {
+async fn find(
+    log: &Readable<Log>,
+    (epoch, time_ms): (i32, i64),
+    is_committed: bool,
+) -> Result<(i64, i64), ErrorCode> {
     let ends = ends_of(log, epoch)?;
     let end = if is_committed { ends.stable } else { ends.end };
     match time_ms {
@@ -61,7 +66,7 @@ async fn find(log: &Log, (epoch, time_ms): (i32, i64), is_committed: bool) -> Re
 pub(super) fn offset_for_leader_epoch(context: &mut Context<'_>, request: &mut Reader<'_>) -> Answer {
     let _replica = request.since(3, -1, Reader::i32)?;
     let asked = read_by_topic(request, |partition| Ok((partition.i32()?, partition.i32()?)))?;
-    let (topics, mut writer) = (Topics::default().find_readable(context, asked)?, context.writer());
+    let (topics, mut writer) = (context.find_readable(&mut Topics::default(), asked)?, context.writer());
     writer.throttle_time(2).structs(topics, |writer, (topic, partitions)| {
         writer.string(&topic).structs(partitions, |writer, (number, partition)| {
             let found = partition.and_then(|(log, (known, epoch))| {

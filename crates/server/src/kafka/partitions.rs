@@ -4,14 +4,14 @@ use std::collections::{HashMap, HashSet};
 
 use posthouse_kafka::batch::Refusal;
 use posthouse_kafka::{ErrorCode, Reader, Uuid, WireError};
-use posthouse_model::errors::{BrokerError, ErrorKind, Permission, ResourceKind};
-use posthouse_node::log::{Ends, Log, LogError};
-use posthouse_node::session::client::Client;
+use posthouse_model::errors::{BrokerError, ErrorKind};
+use posthouse_node::log::{Ends, Log, LogError, Topics};
+use posthouse_node::session::permissions::Readable;
 
 use super::context::{Context, Halt};
 
 /// The partitions that a request names, each with what it asks of it.
-pub(super) type Readable<T> = ByTopic<String, Result<(Log, T), ErrorCode>>;
+pub(super) type Found<T> = ByTopic<String, Result<(Readable<Log>, T), ErrorCode>>;
 
 /// The topics of a request: each name with its partitions, which have their number and what is asked of them.
 pub(super) type ByTopic<N, T> = Vec<(N, Vec<(i32, T)>)>;
@@ -24,63 +24,40 @@ pub(super) fn read_by_topic<'a, T>(
     request.structs(|topic| Ok((topic.string()?, topic.structs(|it| Ok((it.i32()?, read(it)?)))?)))
 }
 
-/// Finds partitions, and remembers those of existing topics until the virtual host changes.
-#[derive(Debug, Default)]
-pub(super) struct Topics {
-    epoch: u64,
-    known: HashMap<Box<str>, Vec<Option<Log>>>,
-}
-
-impl Topics {
-    /// Returns a partition, or the code for one that does not exist.
-    pub(super) fn find(&mut self, client: &Client, topic: &str, partition: i32) -> Result<&Log, ErrorCode> {
-        let epoch = client.vhost.epoch();
-        if std::mem::replace(&mut self.epoch, epoch) != epoch {
-            self.known.clear();
-        }
-        if !self.known.contains_key(topic)
-            && let Some(logs) = Log::partitions(&client.broker, &client.vhost, topic)
-        {
-            self.known.insert(topic.into(), logs);
-        }
-        let found = || self.known.get(topic)?.get(usize::try_from(partition).ok()?)?.as_ref();
-        found().ok_or(ErrorCode::UnknownTopicOrPartition)
-    }
-
+impl Context<'_> {
     /// Finds each partition that a request names, if the user may read it. A user without any permission for a topic
     /// does not learn whether it exists. A partition that is named again is refused: it has one reader, and each
     /// mention could cost a search.
     pub(super) fn find_readable<T>(
         &mut self,
-        context: &mut Context<'_>,
+        topics: &mut Topics,
         asked: ByTopic<&str, T>,
-    ) -> Result<Readable<T>, Halt> {
-        let mut found = Vec::with_capacity(asked.len());
-        for (topic, partitions) in asked {
-            let find = |(number, what)| {
-                (number, self.find(context.client, topic, number).map(|log| (log.clone(), what)))
-            };
-            found.push((topic.to_owned(), partitions.into_iter().map(find).collect::<Vec<_>>()));
+    ) -> Result<Found<T>, Halt> {
+        let (mut logs, mut lacking) = (Vec::new(), Vec::new());
+        for (topic, partitions) in &asked {
+            let first = logs.len();
+            logs.extend(
+                partitions.iter().map(|(number, _)| topics.find(self.client, topic, *number).cloned()),
+            );
+            lacking.extend(logs[first..].iter().any(Option::is_none).then_some(*topic));
         }
-        let logs = found.iter().flat_map(|(_, partitions)| partitions).filter_map(|(_, it)| it.as_ref().ok());
-        let names: Vec<_> = logs.map(|(log, _)| log.name()).collect();
-        let mut is_readable = context.may_each(Permission::Read, ResourceKind::Queue, &names)?.into_iter();
-        let lacks_any = |partitions: &[(i32, Result<_, _>)]| partitions.iter().any(|(_, it)| it.is_err());
-        let lacking: Vec<_> = found.iter().filter(|(_, it)| lacks_any(it)).map(|(topic, _)| topic).collect();
-        let mut is_described = context.may_describe(&lacking)?.into_iter();
-        let mut seen = HashSet::new();
-        for (_, partitions) in &mut found {
-            let may_know = lacks_any(partitions) && is_described.next() == Some(true);
-            for (_, partition) in partitions {
-                let is_allowed = if partition.is_ok() { is_readable.next() == Some(true) } else { may_know };
-                if !is_allowed {
-                    *partition = Err(ErrorCode::TopicAuthorizationFailed);
-                } else if partition.as_ref().is_ok_and(|(log, _)| !seen.insert(log.id())) {
-                    *partition = Err(ErrorCode::InvalidRequest);
-                }
-            }
-        }
-        Ok(found)
+        let existing = logs.iter().flatten();
+        let checked: Vec<_> =
+            self.check(|client| existing.clone().map(|log| client.log_to_read(log)).collect())?;
+        let opened: Vec<_> =
+            existing.zip(checked).map(|(log, it)| self.note_denial(self.action, log.name(), it)).collect();
+        let may_know: HashMap<_, _> = lacking.iter().copied().zip(self.may_describe(&lacking)?).collect();
+        let (mut logs, mut opened, mut seen) = (logs.into_iter(), opened.into_iter(), HashSet::new());
+        let mut next_of = |topic: &str| match logs.next().flatten().and_then(|_| opened.next()) {
+            Some(Some(log)) => seen.insert(log.id()).then_some(log).ok_or(ErrorCode::InvalidRequest),
+            None if may_know.get(topic) == Some(&true) => Err(ErrorCode::UnknownTopicOrPartition),
+            _ => Err(ErrorCode::TopicAuthorizationFailed),
+        };
+        let found = asked.into_iter().map(|(topic, partitions)| {
+            let find = |(number, what)| (number, next_of(topic).map(|log| (log, what)));
+            (topic.to_owned(), partitions.into_iter().map(find).collect())
+        });
+        Ok(found.collect())
     }
 }
 

@@ -5,8 +5,8 @@ use posthouse_kafka::groups::{Caller, Partition};
 use posthouse_kafka::table::MAX_NAME_BYTES;
 use posthouse_kafka::transactions::{Participant, Producer};
 use posthouse_kafka::{ErrorCode, Reader, WireError};
-use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_node::random::Random;
+use posthouse_node::session::permissions::Operation;
 
 use super::context::{Answer, Context, Halt};
 use super::coordinator::Streams;
@@ -23,7 +23,7 @@ impl Context<'_> {
     }
 
     fn may_transact(&mut self, name: &str) -> Result<Result<(), ErrorCode>, Halt> {
-        let is_allowed = self.may(Permission::Write, ResourceKind::Queue, name)?;
+        let is_allowed = self.may(Operation::Transact, name)?;
         Ok(is_allowed.then_some(()).ok_or(ErrorCode::TransactionalIdAuthorizationFailed))
     }
 }
@@ -108,7 +108,7 @@ pub(super) fn add_partitions_to_txn(context: &mut Context<'_>, request: &mut Rea
     let found = context.transaction_coordinator(name)?;
     let topics: Vec<_> =
         partitions.iter().map(|partition| &partition.topic).filter(|_| found.is_ok()).collect();
-    let allowed = context.may_each(Permission::Write, ResourceKind::Exchange, &topics)?;
+    let allowed = context.may_each(Operation::PrepareToPublish, &topics)?;
     let mut streams = Streams::new(&context.client.broker, &context.client.vhost);
     let checked = partitions.iter().enumerate().map(|(place, partition)| {
         found.as_ref().map_err(|code| *code)?;
@@ -137,7 +137,7 @@ pub(super) fn add_partitions_to_txn(context: &mut Context<'_>, request: &mut Rea
 pub(super) fn add_offsets_to_txn(context: &mut Context<'_>, request: &mut Reader<'_>) -> Answer {
     let (name, producer, group) = (request.string()?, read_producer(request)?, request.string()?);
     let mut found = context.transaction_coordinator(name)?;
-    if !context.may(Permission::Read, ResourceKind::Queue, group)? {
+    if !context.may(Operation::UseGroup, group)? {
         found = found.and(Err(ErrorCode::GroupAuthorizationFailed));
     }
     if !(1..=MAX_NAME_BYTES).contains(&group.len()) {

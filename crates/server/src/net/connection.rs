@@ -71,8 +71,7 @@ fn begin_session<S: Session>(open: Open<S>, shared: &Shared) -> (Box<Io>, S, Hea
     if broker.connections().is_drained() && (access.is_some() || broker.is_demoted()) {
         info.waker.close(BrokerError::Drained);
     }
-    let mut client = Client::new(broker.clone(), identity, vhost, access, info);
-    client.watch_expiry();
+    let client = Client::new(broker.clone(), identity, vhost, access, info).connected();
     events::connection_created(&client);
     let mut session = S::begin(client, place, agreed);
     *session.out() = io.out.take().map(|out| *out).unwrap_or_default();

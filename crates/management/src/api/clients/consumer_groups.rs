@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_node::broker::consumer_groups::{GroupRefusal, GroupRow};
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::vhost::VirtualHost;
 use serde_json::{Value, json};
 
@@ -73,7 +73,7 @@ fn show(call: &Call<'_>) -> Answer {
 
 fn delete(call: &Call<'_>) -> Answer {
     let (vhost, name) = (call.vhost()?, call.part(1));
-    call.client(&vhost)?.check_access(Permission::Read, ResourceKind::Queue, name)?;
+    call.client(&vhost)?.check(Operation::UseGroup(name))?;
     match call.broker().consumer_groups().ok_or_else(Refusal::not_found)?.delete(&vhost, name) {
         Ok(()) => Ok(Reply::Done),
         Err(GroupRefusal::NotHere) => Err(Refusal::not_found()),
@@ -91,8 +91,7 @@ fn find(call: &Call<'_>, vhosts: &[Arc<VirtualHost>], name: Option<&str>) -> Vec
     let mut clients: Vec<_> = checked.filter_map(|vhost| call.client(vhost).ok()).collect();
     groups.list(vhosts, &mut |vhost, group| {
         let client = clients.iter_mut().find(|client| **client.vhost.name() == *vhost);
-        let may_read =
-            || client.is_some_and(|it| it.check_access(Permission::Read, ResourceKind::Queue, group).is_ok());
+        let may_read = || client.is_some_and(|it| it.may(Operation::UseGroup(group)));
         name.is_none_or(|name| name == group) && (call.sees_all() || may_read())
     })
 }

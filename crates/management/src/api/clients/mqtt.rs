@@ -3,9 +3,9 @@
 use posthouse_admin::all_nodes::clients::mqtt_disconnects;
 use posthouse_admin::mqtt::sessions::{self, Session, Which};
 use posthouse_admin::mqtt::{bridges, subscriptions};
-use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_node::queue::mqtt_names;
 use posthouse_node::session::connections::disconnects;
+use posthouse_node::session::permissions::Operation;
 use serde_json::{Value, json};
 
 use crate::api::messages::contents;
@@ -145,7 +145,7 @@ fn delete_chosen(call: &Call<'_>) -> Answer {
     let mut client = call.client(&vhost)?;
     for session in sessions::find(call.broker(), vhost.name(), &which)? {
         let queue = mqtt_names::queue_name(session.client_id(), 1);
-        client.check_access(Permission::Configure, ResourceKind::Queue, &queue)?;
+        client.check(Operation::DeleteQueue(&queue))?;
     }
     Ok(Reply::Json(json!({"sessions": sessions::delete(call.broker(), vhost.name(), &which)?})))
 }
@@ -180,7 +180,7 @@ fn show(call: &Call<'_>) -> Answer {
 fn delete(call: &Call<'_>) -> Answer {
     let vhost = call.vhost()?;
     let queue = mqtt_names::queue_name(call.part(1), 1);
-    call.client(&vhost)?.check_access(Permission::Configure, ResourceKind::Queue, &queue)?;
+    call.client(&vhost)?.check(Operation::DeleteQueue(&queue))?;
     match sessions::delete_one(call.broker(), vhost.name(), call.part(1))? {
         true => Ok(Reply::Done),
         false => Err(Refusal::not_found()),

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use posthouse_admin::messages::browse::BODY_BYTES;
 use posthouse_admin::mqtt::retained::{self, RetainedTopics, Which};
-use posthouse_model::errors::Permission;
 use posthouse_model::text::topic_keys;
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::vhost::VirtualHost;
 use serde_json::json;
 
@@ -44,12 +44,12 @@ const TOPICS_MAX: u64 = 1_000;
 fn open(
     call: &Call<'_>,
     vhost: &Arc<VirtualHost>,
-    permission: Permission,
+    operation: for<'a> fn(&'a str, &'a str) -> Operation<'a>,
     topic: &str,
 ) -> Result<Arc<dyn RetainedTopics>, Refusal> {
     let topics =
         call.broker().retained().ok_or_else(|| Refusal::missing("the broker does not speak MQTT"))?;
-    call.client(vhost)?.check_route(permission, topics.exchange(), &topic_keys::translate(topic))?;
+    call.client(vhost)?.check(operation(topics.exchange(), &topic_keys::translate(topic)))?;
     Ok(topics)
 }
 
@@ -62,14 +62,14 @@ fn list(call: &Call<'_>) -> Answer {
         (None, None) => Which::Top,
     };
     let filter = if let Which::Below(topic) = which { format!("{topic}/#") } else { "#".to_owned() };
-    let topics = open(call, &vhost, Permission::Read, &filter)?;
+    let topics = open(call, &vhost, |exchange, key| Operation::Subscribe { exchange, key }, &filter)?;
     let count = number(call, "count", TOPICS)?.min(TOPICS_MAX) as usize;
     Ok(Reply::Json(json!(topics.list(&vhost, which, request.query("after"), count))))
 }
 
 fn show(call: &Call<'_>) -> Answer {
     let (vhost, topic) = (call.vhost()?, call.part(1));
-    let topics = open(call, &vhost, Permission::Read, topic)?;
+    let topics = open(call, &vhost, |exchange, key| Operation::Subscribe { exchange, key }, topic)?;
     let body_bytes = usize::try_from(number(call, "body_bytes", BODY_BYTES as u64)?).unwrap_or(usize::MAX);
     let message = retained::show(call.broker().services(), &*topics, (&vhost, topic), body_bytes)?;
     Ok(Reply::Json(json!(message.ok_or_else(Refusal::not_found)?)))
@@ -77,7 +77,9 @@ fn show(call: &Call<'_>) -> Answer {
 
 fn remove(call: &Call<'_>) -> Answer {
     let (vhost, topic) = (call.vhost()?, call.part(1));
-    match open(call, &vhost, Permission::Write, topic)?.remove(&vhost, topic) {
+    match open(call, &vhost, |exchange, key| Operation::Publish { exchange, key }, topic)?
+        .remove(&vhost, topic)
+    {
         true => Ok(Reply::Done),
         false => Err(Refusal::not_found()),
     }

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use posthouse_admin::AdminError;
 use posthouse_admin::messages::browse::{self, BODY_BYTES, COUNT_MAX, MessageRow, Only};
 use posthouse_admin::messages::{scheduled, unacknowledged};
-use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_node::actions::messages::filter::MessageFilter;
 use posthouse_node::actions::messages::relocate::{self, Action, Progress, Report, Request};
 use posthouse_node::session::client::Client;
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::vhost::VirtualHost;
 use serde_json::{Map, Value, json};
 
@@ -122,7 +122,7 @@ pub(crate) fn filters<'a>(given: impl Iterator<Item = &'a str>) -> Result<Vec<Me
 /// Refuses a queue that does not exist, or that the caller may not read.
 pub(crate) fn check_readable(call: &Call<'_>, vhost: &Arc<VirtualHost>, queue: &str) -> Result<(), Refusal> {
     vhost.find_queue(queue).ok_or_else(Refusal::not_found)?;
-    Ok(call.client(vhost)?.check_inspection(queue)?)
+    Ok(call.client(vhost)?.check(Operation::Inspect(queue))?)
 }
 
 /// Builds the browse request from the query.
@@ -179,7 +179,7 @@ fn step(call: &Call<'_>, verb: Verb) -> Answer {
     }
     let to = text(&body, "to")?.to_owned();
     if matches!(verb, Verb::Move | Verb::Copy) {
-        client.check_access(Permission::Write, ResourceKind::Queue, &to)?;
+        client.check(Operation::Enqueue(&to))?;
     }
     let limit = |name: &str| match body.get(name) {
         None | Some(Value::Null) => Ok(None),
@@ -209,7 +209,7 @@ fn step(call: &Call<'_>, verb: Verb) -> Answer {
 /// Lists the queues that a user may write to.
 fn writable_queues(client: &mut Client) -> BTreeSet<String> {
     let names = client.vhost.queues().into_iter().map(|queue| queue.definition.name.to_string());
-    names.filter(|name| client.check_access(Permission::Write, ResourceKind::Queue, name).is_ok()).collect()
+    names.filter(|name| client.may(Operation::Enqueue(name))).collect()
 }
 
 /// A move, copy, redrive or purge in progress.
@@ -307,7 +307,7 @@ fn list_dead_letters(call: &Call<'_>) -> Answer {
         let queues = sample.vhost(vhost.name()).into_iter().flat_map(|stats| stats.queues.iter());
         for queue in queues.map(|stats| &stats.queue) {
             let (name, ready) = (&queue.definition.name, queue.lock().machine.ready());
-            let mut may_read = || client.as_mut().is_ok_and(|client| client.check_inspection(name).is_ok());
+            let mut may_read = || client.as_mut().is_ok_and(|client| client.may(Operation::Inspect(name)));
             if ready == 0 || queue.has_stream_here || !may_read() {
                 continue;
             }

@@ -4,6 +4,7 @@ use std::io;
 
 use posthouse_admin::messages::export_lines::Export;
 use posthouse_admin::messages::import_lines;
+use posthouse_node::session::permissions::Operation;
 
 use super::contents::{COUNT, FILTER, check_readable, filters, number};
 use crate::http::access::Needs::Management;
@@ -32,7 +33,7 @@ fn export(call: &Call<'_>) -> Answer {
     let (check_login, mut client, queue) = (call.login_check(), call.client(&vhost)?, queue.to_owned());
     let work = move || {
         check_login().map_err(io::Error::other)?;
-        client.check_inspection(&queue).map_err(io::Error::other)?;
+        client.check(Operation::Inspect(&queue)).map_err(io::Error::other)?;
         export.next_part().map(|(lines, _)| lines).map_err(io::Error::other)
     };
     let steps = Steps::new(&call.shared.streams, Box::new(work));

@@ -1,8 +1,9 @@
 //! Live tails of exchanges and queues.
 
 use posthouse_admin::messages::tailing::{BODY_BYTES, BODY_BYTES_MAX, RATE, RATE_MAX, Request, Tailing};
-use posthouse_model::errors::{BrokerError, Permission};
+use posthouse_model::errors::BrokerError;
 use posthouse_node::cluster::queues::unshared::node_of_unshared;
+use posthouse_node::session::permissions::Operation;
 
 use super::cluster_tails::RemoteTails;
 use super::contents::{FILTER, filters, number};
@@ -91,13 +92,13 @@ fn tail_exchange(call: &Call<'_>) -> Answer {
     let pattern = call.request.query("routing_key").unwrap_or(EVERYTHING).to_owned();
     let mut client = call.client(&vhost)?;
     // A user who could bind a queue to the exchange would see the same.
-    client.check_route(Permission::Read, &exchange, &pattern)?;
+    client.check(Operation::Subscribe { exchange: &exchange, key: &pattern })?;
     let (broker, request) = (call.broker(), request(call)?);
     let tailing = Tailing::of_exchange(&vhost, &exchange, &pattern, request.clone())?;
     let remote = broker
         .is_in_cluster()
         .then(|| RemoteTails::begin(broker, vhost.name(), &exchange, &pattern, request));
-    let check = move || client.check_route(Permission::Read, &exchange, &pattern);
+    let check = move || client.check(Operation::Subscribe { exchange: &exchange, key: &pattern });
     live(call, Messages { tailing, remote, check })
 }
 
@@ -108,7 +109,7 @@ fn tail_queue(call: &Call<'_>) -> Answer {
         return Err(Refusal::not_found());
     }
     let mut client = call.client(&vhost)?;
-    let mut check = move || client.check_inspection(&name);
+    let mut check = move || client.check(Operation::Inspect(&name));
     check()?;
     let tailing = match queue {
         Some(queue) => Tailing::of_queue(call.broker(), &queue, request(call)?)?,

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 
 use posthouse_admin::definitions::export;
 use posthouse_admin::{self as admin, links};
-use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_model::name::strip_cr_lf;
 use posthouse_node::clock::now_ms;
 use posthouse_node::links::endpoint::Endpoint;
 use posthouse_node::links::plan::{Feed, LinkQueue, Plan, Stamp, Target};
 use posthouse_node::links::status::{LinkRow, LinkState};
 use posthouse_node::links::{COMPONENTS, SHOVEL, check};
+use posthouse_node::publish::checking::as_routed;
 use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::client::Client;
+use posthouse_node::session::permissions::Operation;
 use serde_json::{Value, json};
 
 use super::policies::own_vhost;
@@ -171,6 +173,7 @@ fn switch(call: &Call<'_>, is_on: bool) -> Answer {
 }
 
 /// Refuses a link that would do more than its author may. An end without a host and a login has all permissions.
+/// Names are checked without line ends, which the link's session ignores.
 pub(super) fn check_author(
     call: &Call<'_>,
     vhost: &str,
@@ -204,7 +207,7 @@ pub(super) fn check_author(
     for end in plan.sources.iter().filter(|end| end.is_trusted()) {
         match component {
             // Its topic may change after this check.
-            SHOVEL if QueueRole::of(&plan.queue.name).is_subscription() => {
+            SHOVEL if QueueRole::of(&strip_cr_lf(&plan.queue.name)).is_subscription() => {
                 return only_administrators(
                     "read any subscription; give the source a login, as in amqp://USER:PASSWORD@",
                 );
@@ -218,14 +221,14 @@ pub(super) fn check_author(
         match &plan.target {
             Target::Queue(queue) => {
                 check_declaration(&mut client, queue, false)?;
-                client.check_route(Permission::Write, "", &queue.name)?;
+                client.check(Operation::Publish { exchange: "", key: &strip_cr_lf(&queue.name) })?;
             }
             Target::Exchange(Some(exchange), Some(key)) => {
-                client.check_route(Permission::Write, exchange, key)?
+                let (exchange, key) = &as_routed(exchange, key);
+                client.check(Operation::Publish { exchange, key })?;
             }
-            Target::Exchange(Some(exchange), None) if !exchange.is_empty() => {
-                client.check_access(Permission::Write, ResourceKind::Exchange, exchange)?;
-                call.access(&client.vhost)?.check_all_topics(Permission::Write, exchange)?;
+            Target::Exchange(Some(exchange), None) if !strip_cr_lf(exchange).is_empty() => {
+                client.check(Operation::PublishWithAnyKey(&strip_cr_lf(exchange)))?;
             }
             Target::Exchange(..) => return only_administrators("let messages choose their destination here"),
         }
@@ -241,7 +244,7 @@ fn check_declaration(client: &mut Client, queue: &LinkQueue, is_own: bool) -> Re
         ));
     }
     if !is_own {
-        client.check_access(Permission::Configure, ResourceKind::Queue, &queue.name)?;
+        client.check(Operation::ConfigureQueue(&strip_cr_lf(&queue.name)))?;
     }
     Ok(())
 }
@@ -249,8 +252,10 @@ fn check_declaration(client: &mut Client, queue: &LinkQueue, is_own: bool) -> Re
 fn check_source(client: &mut Client, plan: &Plan) -> Result<(), Refusal> {
     check_declaration(client, &plan.queue, plan.owns_queue)?;
     Ok(match &plan.feed {
-        Feed::Binding { exchange, key } => client.check_route(Permission::Read, exchange, key),
-        _ => client.check_access(Permission::Read, ResourceKind::Queue, &plan.queue.name),
+        Feed::Binding { exchange, key } => {
+            client.check(Operation::Subscribe { exchange: &strip_cr_lf(exchange), key })
+        }
+        _ => client.check(Operation::Consume(&strip_cr_lf(&plan.queue.name))),
     }?)
 }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use posthouse_admin::AdminError;
 use posthouse_admin::listings::{self, QueueRow};
 use posthouse_admin::queues::effective;
-use posthouse_model::errors::Permission;
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::actions::pause;
@@ -22,6 +21,7 @@ use posthouse_node::queue::handle::{QueueDefinition, QueueHandle};
 use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::connections::ConnectionInfo;
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::vhost::all::VirtualHosts;
 use serde_json::{Map, Value, json};
 use time::OffsetDateTime;
@@ -462,7 +462,7 @@ fn purge(call: &Call<'_>) -> Answer {
 fn set_paused(call: &Call<'_>, paused: bool) -> Answer {
     let (vhost, queue) = (call.vhost()?, call.part(1));
     vhost.find_queue(queue).ok_or_else(Refusal::not_found)?;
-    call.client(&vhost)?.check_operation(Permission::Configure, queue)?;
+    call.client(&vhost)?.check(Operation::Pause(queue))?;
     call.body()?;
     pause::set_paused(call.broker(), vhost.name(), queue, paused)?;
     Ok(Reply::Done)

@@ -2,7 +2,7 @@
 
 use posthouse_admin as admin;
 use posthouse_admin::schemas::{self, RuleRow};
-use posthouse_model::errors::Permission;
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::vhost::validation::{SCHEMA, VALIDATION};
 use serde_json::{Value, json};
 
@@ -81,8 +81,8 @@ fn without_unreadable(call: &Call<'_>, mut row: RuleRow) -> RuleRow {
     let mut client = call.visible_vhost(&row.vhost).and_then(|vhost| call.client(&vhost));
     row.failures.retain(|failure| {
         client.as_mut().is_ok_and(|client| match row.rule.exchange.as_str() {
-            "" => client.check_inspection(&failure.routing_key).is_ok(),
-            exchange => client.check_route(Permission::Read, exchange, &failure.routing_key).is_ok(),
+            "" => client.may(Operation::Inspect(&failure.routing_key)),
+            exchange => client.may(Operation::Subscribe { exchange, key: &failure.routing_key }),
         })
     });
     row

@@ -1,7 +1,7 @@
 //! Streams: their range of messages, and the positions of named consumers and publishers.
 
 use posthouse_admin::queues::tracking::{self, Tracked};
-use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::topics::super_streams::{self, SuperStream};
 use serde_json::{Value, json};
 
@@ -37,7 +37,7 @@ pub(crate) const ROUTES: &[Route] = &[
 fn check_readable(call: &Call<'_>) -> Result<(), Refusal> {
     let vhost = call.vhost()?;
     vhost.find_queue(call.part(1)).ok_or_else(Refusal::not_found)?;
-    Ok(call.access(&vhost)?.check(Permission::Read, ResourceKind::Queue, call.part(1))?)
+    Ok(call.client(&vhost)?.check(Operation::Consume(call.part(1)))?)
 }
 
 fn show(call: &Call<'_>) -> Answer {
@@ -81,10 +81,10 @@ fn add_super_stream(call: &Call<'_>) -> Answer {
         _ => return Err(Refusal::bad_request("expected partitions to be a number, or binding-keys instead")),
     };
     let wanted = SuperStream { name: name.to_owned(), keys, arguments: table(&body)? };
-    let mut access = call.access(&vhost)?;
-    access.check(Permission::Configure, ResourceKind::Exchange, name)?;
+    let mut client = call.client(&vhost)?;
+    client.check(Operation::ConfigureTopic(name))?;
     for partition in wanted.partitions() {
-        access.check(Permission::Configure, ResourceKind::Queue, &partition)?;
+        client.check(Operation::ConfigureQueue(&partition))?;
     }
     super_streams::add_super_stream(call.broker(), vhost.name(), &wanted)?;
     Ok(Reply::Created(None))

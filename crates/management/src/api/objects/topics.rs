@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use posthouse_admin::topics::{self, TopicRow};
-use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::vhost::VirtualHost;
 use serde_json::{Value, json};
 
@@ -41,18 +41,10 @@ fn show(call: &Call<'_>) -> Answer {
 fn find(call: &Call<'_>, vhosts: &[Arc<VirtualHost>], only: Option<&str>) -> Vec<TopicRow> {
     let mut topics = topics::list(call.broker(), vhosts, only);
     for vhost in vhosts.iter().filter(|_| !call.sees_all()) {
-        let mut access = call.access(vhost).ok();
-        let mut may = |permission, kind, name: &str| {
-            access.as_mut().is_some_and(|access| access.check(permission, kind, name).is_ok())
-        };
+        let mut client = call.client(vhost).ok();
         topics.retain(|topic| {
             topic.vhost != **vhost.name()
-                || may(Permission::Write, ResourceKind::Exchange, &topic.name)
-                || may(Permission::Configure, ResourceKind::Exchange, &topic.name)
-                || topic
-                    .partitions
-                    .first()
-                    .is_some_and(|it| may(Permission::Read, ResourceKind::Queue, &it.stream))
+                || client.as_mut().is_some_and(|client| client.may(Operation::DescribeTopic(&topic.name)))
         });
     }
     topics

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
+use posthouse_model::errors::BrokerError;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::section;
 
@@ -13,6 +13,7 @@ use crate::cluster::all_nodes::probing::check_majority;
 use crate::publish::publishing::{Destination, Message};
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
+use crate::session::permissions::Operation;
 
 /// A client that may write to a queue.
 pub struct QueueSender {
@@ -26,7 +27,7 @@ impl QueueSender {
     /// # Errors
     /// There is no such queue, it lacks its majority, or the client may not write to it.
     pub fn open(mut client: Client, queue: &str) -> Result<Self, AdminError> {
-        client.check_access(Permission::Write, ResourceKind::Queue, queue)?;
+        client.check(Operation::Enqueue(queue))?;
         let found = client.vhost.find_queue(queue);
         let found = found.ok_or_else(|| BrokerError::no_queue(client.vhost.name(), queue))?;
         check_majority(&client.broker, &found)?;

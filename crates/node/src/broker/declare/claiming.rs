@@ -64,7 +64,7 @@ impl Client {
         claim: &mut Claim,
         declaration: &QueueDeclaration,
     ) -> Result<Option<Arc<QueueHandle>>, BrokerError> {
-        self.check_queue_declaration(declaration)?;
+        self.check(declaration.into())?;
         let is_doomed = self.vhost.find_queue(&declaration.name).is_some_and(|queue| self.is_doomed(&queue));
         if is_doomed && self.awaits_deletion(claim) {
             return Ok(None);
@@ -101,7 +101,7 @@ impl Client {
             self.broker.warn_of_exchange_arguments(&self.vhost, &exchange.name, &exchange.arguments);
             return Ok(Some(()));
         }
-        self.check_exchange_declaration(exchange)?;
+        self.check(exchange.into())?;
         if exchange.auto_delete && self.has_only_doomed_queues(&exchange.name) && self.awaits_deletion(claim)
         {
             return Ok(None);

@@ -3,10 +3,9 @@
 
 use std::borrow::Cow;
 
-use posthouse_model::errors::{BrokerError, Permission};
+use posthouse_model::errors::BrokerError;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::stamp;
-use posthouse_model::text::long_keys;
 use posthouse_queue::topology::Routed;
 
 use crate::monitoring::spans::{Span, SpanSink};
@@ -280,10 +279,7 @@ impl Publishing {
     ) -> Result<Special, BrokerError> {
         let received_ms = self.publisher.received_ms;
         let special = Special::read(header, &client.identity, reply_queue, received_ms)?;
-        let is_long = long_keys::is_shortened(route.key().as_bytes());
-        let long = is_long.then(|| long_keys::of_message(route.key(), Some(header)));
-        let mut keys = special.extra_keys.iter().map(String::as_str).chain(long);
-        keys.try_for_each(|key| client.check_key(Permission::Write, route.exchange(), key))?;
+        client.check_further_keys((route.exchange(), route.key()), Some(header), &special.extra_keys)?;
         Ok(special)
     }
 }

@@ -29,7 +29,6 @@ use crate::clock::uptime_ms;
 use crate::cluster::remote::{Shard, deliver, reading};
 use crate::monitoring::spans::OpenSpans;
 use crate::publish::lazy::LazyPublishing;
-use crate::queue::handle::QueueHandle;
 use crate::queue::operations::Taken;
 use crate::queue::streams::Outcome;
 use crate::session::channel_counts::DeliveryCounts;
@@ -39,6 +38,7 @@ use crate::session::consuming::deadlines::{NEVER_MS, due_ms};
 use crate::session::consuming::deliveries::Deliveries;
 use crate::session::consuming::settling::{How, Settling, Verdict};
 use crate::session::consuming::unacked::{DeliveryMark, Outstanding};
+use crate::session::permissions::{Readable, ReadableQueue};
 
 pub use others::Others;
 
@@ -64,7 +64,7 @@ pub struct Consuming<W> {
 #[derive(Debug)]
 pub struct Subscription {
     /// The queue.
-    pub queue: Arc<QueueHandle>,
+    pub queue: ReadableQueue,
     /// The consumer's tag, unique on its channel.
     pub tag: Arc<str>,
     /// Whether the client has chosen the tag, by which a stream may store the consumer's offset.
@@ -243,7 +243,7 @@ impl<W> Consuming<W> {
         client: &Client,
         publishing: &mut LazyPublishing,
         deliveries: &mut Deliveries,
-        queue: &Arc<QueueHandle>,
+        Readable(queue): &ReadableQueue,
         no_ack: bool,
     ) -> Result<Got, BrokerError> {
         if queue.is_stream {

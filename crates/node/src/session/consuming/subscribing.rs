@@ -24,9 +24,8 @@ use crate::session::waker::ConsumerWaker;
 pub(super) type Decision = Option<Reply<Result<(), BrokerError>>>;
 
 impl<W> Consuming<W> {
-    /// Adds a consumer, which gets nothing before it is [started](Self::start). The caller has checked that the user
-    /// may read the queue, and that the tag is new. Returns its slot. A consumer that is refused later is also
-    /// cancelled.
+    /// Adds a consumer, which gets nothing before it is [started](Self::start). The caller has checked that the tag is
+    /// new. Returns its slot. A consumer that is refused later is also cancelled.
     ///
     /// # Errors
     /// The queue has an exclusive consumer, or the arguments are invalid for it.
@@ -54,7 +53,7 @@ impl<W> Consuming<W> {
             id: client.broker.next_consumer_id(),
             channel: deliveries.channel,
             tag: new.tag.clone(),
-            queue: new.queue.clone(),
+            queue: new.queue.0.clone(),
             no_ack: new.no_ack,
             is_exclusive: new.others != Others::Allowed,
             prefetch: new.prefetch,
@@ -103,15 +102,16 @@ impl<W> Consuming<W> {
         let is_exclusive = new.others == Others::Refused;
         Ok((
             slot,
-            acceptance.and_then(|acceptance| acceptance.reply(&client.broker, new.queue, is_exclusive)),
+            acceptance.and_then(|acceptance| acceptance.reply(&client.broker, new.queue.0, is_exclusive)),
         ))
     }
 
-    /// Begins to serve a new consumer.
+    /// Begins to serve a new consumer, and notes it in the audit log.
     pub fn start(&mut self, client: &Client, slot: u32) {
         if let Some(consumer) = self.consumers.get_mut(slot) {
             consumer.has_started = true;
             consumer.tell_created(client);
+            client.audit_step("consume", &consumer.queue.definition.name);
             self.consumers.schedule_consumer(slot);
         }
     }

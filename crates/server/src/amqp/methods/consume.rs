@@ -12,10 +12,10 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_node::broker::declare::unique_name;
 use posthouse_node::publish::sender::Sender;
-use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_node::session::consuming::unacked::Outstanding;
 use posthouse_node::session::consuming::{Others, Subscription};
+use posthouse_node::session::permissions::ReadableQueue;
 use posthouse_node::vhost::REPLY_QUEUE;
 use posthouse_queue::removal::removed::Reason;
 
@@ -113,9 +113,6 @@ impl Session {
     /// Begins to serve a consumer that its queue has accepted, after `basic.consume-ok` with the tag in `reply`.
     fn start_consumer(&mut self, number: u16, slot: u32, reply: Option<Arc<str>>) {
         self.consuming.start(&self.client, slot);
-        if let Some(consumer) = self.consuming.consumer(slot) {
-            self.client.audit("consume", &consumer.queue.definition.name);
-        }
         if let Some(tag) = reply {
             self.send(number, &Method::BasicConsumeOk { consumer_tag: &tag });
         }
@@ -132,7 +129,7 @@ impl Session {
             });
     }
 
-    fn reply_queue(&mut self, number: u16, no_ack: bool) -> Result<Arc<QueueHandle>, ReplyError> {
+    fn reply_queue(&mut self, number: u16, no_ack: bool) -> Result<ReadableQueue, ReplyError> {
         if !no_ack {
             return Err(errors::reply_consumer_cannot_acknowledge());
         }
@@ -143,7 +140,7 @@ impl Session {
         if let Some(channel) = self.channel(number) {
             channel.reply_queue = Some(queue.definition.name.to_string());
         }
-        Ok(queue)
+        Ok(self.client.own_queue(queue))
     }
 
     /// `basic.cancel`: the consumer ends, its outstanding deliveries stay outstanding.

@@ -32,7 +32,6 @@ impl Session {
             Method::ExchangeDelete { exchange, if_unused, nowait } => {
                 let (name, nowait) = (strip_cr_lf(exchange), *nowait);
                 self.client.delete_exchange(&name, *if_unused)?;
-                self.client.audit("delete_exchange", &name);
                 let verified = self.client.verify_exchange_deletion(&name, *if_unused);
                 self.finish_with(number, method.ids(), verified, move |session, verified| {
                     verified?;
@@ -46,8 +45,7 @@ impl Session {
             }
             Method::ExchangeUnbind { destination, source, routing_key, nowait, arguments } => {
                 let binding = exchange_binding(source, destination, routing_key, arguments);
-                self.client.unbind(binding.clone())?;
-                self.client.audit_binding(false, &binding);
+                self.client.unbind(binding)?;
                 self.reply(number, *nowait, &Method::ExchangeUnbindOk {});
             }
             _ => return Err(errors::unimplemented_method()),

@@ -29,14 +29,12 @@ impl Session {
             }
             Method::QueueUnbind { queue, exchange, routing_key, arguments } => {
                 let binding = self.queue_binding(number, queue, exchange, routing_key, arguments)?;
-                self.client.unbind(binding.clone())?;
-                self.client.audit_binding(false, &binding);
+                self.client.unbind(binding)?;
                 self.reply(number, false, &Method::QueueUnbindOk {});
             }
             Method::QueuePurge { queue, nowait } => {
                 let name = self.queue_name(number, queue)?;
                 let (purged, nowait) = (self.client.purge_queue(&name)?, *nowait);
-                let purged = self.client.audit_removal("purge_queue", &name, purged);
                 self.finish_with(number, method.ids(), purged, move |session, purged| {
                     session.reply(number, nowait, &Method::QueuePurgeOk { message_count: saturate(purged?) });
                     Ok(())
@@ -46,7 +44,6 @@ impl Session {
                 let name = self.queue_name(number, queue)?;
                 let when = DeleteIf { unused: *if_unused, empty: *if_empty };
                 let (deleted, nowait) = (self.client.delete_queue(&name, when)?, *nowait);
-                let deleted = self.client.audit_removal("delete_queue", &name, deleted);
                 self.finish_with(number, method.ids(), deleted, move |session, deleted| {
                     let message_count = saturate(deleted?);
                     session.exclusive.forget(&name);

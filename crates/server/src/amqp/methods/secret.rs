@@ -1,7 +1,7 @@
 //! `connection.update-secret`: renews a token, and re-evaluates the user's permissions.
 
 use posthouse_amqp::method::Method;
-use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
 use tracing::warn;
 
@@ -24,7 +24,7 @@ impl Session {
             if name.starts_with(REPLY_QUEUE_PREFIX) {
                 continue;
             }
-            let Err(refusal) = self.client.check_access(Permission::Read, ResourceKind::Queue, name) else {
+            let Err(refusal) = self.client.check(Operation::Consume(name)) else {
                 continue;
             };
             if !self.peer.consumer_cancel_notify {

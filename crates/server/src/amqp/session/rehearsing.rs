@@ -5,18 +5,14 @@ use std::ops::ControlFlow;
 use posthouse_amqp::frame::{self, Frame, FrameKind};
 use posthouse_amqp::messages::publish::{PublishView, is_publish};
 use posthouse_amqp::method::Method;
-use posthouse_model::errors::Permission::{self, Configure, Read, Write};
-use posthouse_model::errors::ResourceKind::{Exchange, Queue};
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::name::strip_cr_lf;
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::vhost::{REPLY_QUEUE, REPLY_QUEUE_PREFIX};
 
 use super::{Failure, Session};
 use crate::amqp::channel;
 use crate::amqp::methods::exchange::exchange_binding;
-
-/// A passive declaration needs any of them.
-const ANY: [Permission; 3] = [Read, Write, Configure];
 
 impl Session {
     /// Returns whether the frame at the start of `input` can be handled now. If not, the session is woken when it can.
@@ -80,50 +76,64 @@ impl Session {
 
     fn rehearse_method(&mut self, number: u16, method: &Method<'_>) {
         match method {
-            Method::QueueDeclare { queue, passive: true, .. } => self.rehearse_use(number, &ANY, queue),
-            Method::QueueDeclare { queue, arguments, .. } => {
-                self.client.rehearse_queue(&strip_cr_lf(queue), arguments)
+            // A client needs no permission for the replies to its own requests.
+            Method::BasicConsume { queue: REPLY_QUEUE, .. } => {}
+            Method::QueueDeclare { queue, .. }
+                if *queue == REPLY_QUEUE || queue.starts_with(REPLY_QUEUE_PREFIX) => {}
+            Method::QueueDeclare { queue, passive: true, .. } => {
+                self.rehearse_use(number, queue, |name| Operation::LookUpQueue(name))
             }
-            Method::QueueDelete { queue, .. } => self.rehearse_use(number, &[Configure], queue),
+            Method::QueueDeclare { queue, arguments, .. } => {
+                self.client.rehearse(Operation::DeclareQueue { name: &strip_cr_lf(queue), arguments });
+            }
+            Method::QueueDelete { queue, .. } => {
+                self.rehearse_use(number, queue, |name| Operation::DeleteQueue(name))
+            }
             Method::QueuePurge { queue, .. }
             | Method::BasicConsume { queue, .. }
             | Method::BasicGet { queue, .. } => {
-                self.rehearse_use(number, &[Read], queue);
+                self.rehearse_use(number, queue, |name| Operation::Consume(name));
             }
-            Method::QueueBind { queue, exchange, routing_key, arguments, .. }
-            | Method::QueueUnbind { queue, exchange, routing_key, arguments } => {
+            Method::QueueBind { queue, exchange, routing_key, arguments, .. } => {
                 let binding = self.queue_binding(number, queue, exchange, routing_key, arguments);
-                binding.iter().for_each(|binding| self.client.rehearse_binding(binding));
+                binding.iter().for_each(|binding| self.client.rehearse(Operation::Bind(binding)));
+            }
+            Method::QueueUnbind { queue, exchange, routing_key, arguments } => {
+                let binding = self.queue_binding(number, queue, exchange, routing_key, arguments);
+                binding.iter().for_each(|binding| self.client.rehearse(Operation::Unbind(binding)));
             }
             Method::ExchangeDeclare { exchange, passive: true, .. } => {
-                self.client.rehearse(&ANY, Exchange, &strip_cr_lf(exchange));
+                self.client.rehearse(Operation::LookUpExchange(&strip_cr_lf(exchange)));
             }
             Method::ExchangeDeclare { exchange, arguments, .. } => {
-                self.client.rehearse_exchange(&strip_cr_lf(exchange), arguments);
+                self.client.rehearse(Operation::DeclareExchange { name: &strip_cr_lf(exchange), arguments });
             }
             Method::ExchangeDelete { exchange, .. } => {
-                self.client.rehearse(&[Configure], Exchange, &strip_cr_lf(exchange));
+                self.client.rehearse(Operation::DeleteExchange(&strip_cr_lf(exchange)));
             }
-            Method::ExchangeBind { destination, source, routing_key, arguments, .. }
-            | Method::ExchangeUnbind { destination, source, routing_key, arguments, .. } => {
-                self.client.rehearse_binding(&exchange_binding(source, destination, routing_key, arguments));
+            Method::ExchangeBind { destination, source, routing_key, arguments, .. } => {
+                let binding = exchange_binding(source, destination, routing_key, arguments);
+                self.client.rehearse(Operation::Bind(&binding));
+            }
+            Method::ExchangeUnbind { destination, source, routing_key, arguments, .. } => {
+                let binding = exchange_binding(source, destination, routing_key, arguments);
+                self.client.rehearse(Operation::Unbind(&binding));
             }
             Method::TxCommit {} => self.rehearse_commit(number),
             Method::ConnectionUpdateSecret { .. } => {
                 self.client.rehearse_vhost();
-                let names: Vec<_> =
-                    self.consuming.consumers().map(|it| it.queue.definition.name.clone()).collect();
-                names.iter().for_each(|name| self.rehearse_use(number, &[Read], name));
+                let names = self.consuming.consumers().map(|it| &it.queue.definition.name);
+                for name in names.filter(|name| !name.starts_with(REPLY_QUEUE_PREFIX)) {
+                    self.client.rehearse(Operation::Consume(name));
+                }
             }
             _ => {}
         }
     }
 
-    fn rehearse_use(&mut self, number: u16, permissions: &[Permission], queue: &str) {
-        // A client needs no permission for the replies to its own requests.
-        let is_checked = |name: &String| name != REPLY_QUEUE && !name.starts_with(REPLY_QUEUE_PREFIX);
-        if let Some(name) = self.queue_name(number, queue).ok().filter(is_checked) {
-            self.client.rehearse(permissions, Queue, &name);
+    fn rehearse_use(&mut self, number: u16, queue: &str, operation: fn(&str) -> Operation<'_>) {
+        if let Ok(name) = self.queue_name(number, queue) {
+            self.client.rehearse(operation(&name));
         }
     }
 }

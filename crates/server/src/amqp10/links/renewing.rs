@@ -1,9 +1,9 @@
 //! The renewal of a login, which ends the links that the user may no longer have.
 
-use posthouse_model::errors::Permission::Read;
-use posthouse_model::errors::{BrokerError, ResourceKind};
+use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
 use posthouse_node::session::client::Client;
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
 
 use super::Link;
@@ -20,8 +20,10 @@ struct Reading {
 
 impl Reading {
     fn check(&self, client: &mut Client) -> Result<(), BrokerError> {
-        client.check_access(Read, ResourceKind::Queue, &self.queue)?;
-        self.topic_key.iter().try_for_each(|key| client.check_route(Read, TOPIC_EXCHANGE, key))
+        client.check(Operation::Consume(&self.queue))?;
+        self.topic_key
+            .iter()
+            .try_for_each(|key| client.check(Operation::Subscribe { exchange: TOPIC_EXCHANGE, key }))
     }
 }
 

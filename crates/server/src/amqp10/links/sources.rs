@@ -1,8 +1,6 @@
 //! Attaching a link on which the broker sends. Its steps, each of which may be left out or wait: end a subscription
 //! whose topic has changed, declare the queue, bind it, and consume.
 
-use std::sync::Arc;
-
 use posthouse_amqp10::address::{self, Address, Hint};
 use posthouse_amqp10::composites::performatives::{Attach, SETTLED, UNSETTLED};
 use posthouse_amqp10::composites::termini::Source;
@@ -11,14 +9,14 @@ use posthouse_amqp10::fault::{Fault, condition};
 use posthouse_amqp10::filters::Filters;
 use posthouse_amqp10::tables;
 use posthouse_model::args::selection::{BROWSE, DISCARDS, SELECTOR, Selection};
-use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
+use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::queue_record::attempts::Return;
-use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::consuming::{Others, Subscription};
 use posthouse_node::session::defining::Request;
+use posthouse_node::session::permissions::{Operation, ReadableQueue};
 use posthouse_node::session::reply::Reply;
 
 use super::returns::Returns;
@@ -187,12 +185,13 @@ impl Connection {
                 let queue = self.client.broker.declare_reply_queue(&self.client.vhost, self.client.info.id);
                 plan.address = Some(address::of_queue(&queue.definition.name));
                 plan.lifetime = Lifetime::OfLink(queue.clone());
-                self.consume(attaching, plan, queue);
+                self.consume(attaching, plan, self.client.own_queue(queue));
             }
             (_, None) => self.declare_source(attaching, plan),
             (_, Some(key)) => {
-                let check =
-                    move |client: &mut Client| client.check_route(Permission::Read, TOPIC_EXCHANGE, &key);
+                let check = move |client: &mut Client| {
+                    client.check(Operation::Subscribe { exchange: TOPIC_EXCHANGE, key: &key })
+                };
                 let rehearsed = check.clone();
                 self.when_rehearsed(
                     move |client| drop(rehearsed(client)),
@@ -260,8 +259,7 @@ impl Connection {
 
     fn find_source(&mut self, attaching: Attaching, plan: Plan) {
         let name = plan.queue.clone();
-        let checks =
-            move |client: &mut Client| client.rehearse(&[Permission::Read], ResourceKind::Queue, &name);
+        let checks = move |client: &mut Client| client.rehearse(Operation::Consume(&name));
         self.when_rehearsed(checks, |this| match this.client.queue_to_consume(&plan.queue) {
             Ok(queue) => this.consume(attaching, plan, queue),
             Err(error) => this.give_up(&attaching, plan, "consume", error),
@@ -278,7 +276,7 @@ impl Connection {
         self.deny(attaching, action, &plan.queue, error);
     }
 
-    fn consume(&mut self, attaching: Attaching, mut plan: Plan, queue: Arc<QueueHandle>) {
+    fn consume(&mut self, attaching: Attaching, mut plan: Plan, queue: ReadableQueue) {
         let (at, request, settings) = (attaching.at, attaching.request(), self.client.broker.settings());
         let Some(session) = self.sessions.get(at.channel) else { return };
         let (limit, largest) = (settings.max_consumers_per_channel, settings.max_message_bytes);
@@ -354,7 +352,6 @@ impl Connection {
     fn accept_source(&mut self, attaching: &Attaching, plan: &Plan, slot: u32) {
         self.consuming.start(&self.client, slot);
         let Some(consumer) = self.consuming.consumer(slot) else { return };
-        self.client.audit("consume", &consumer.queue.definition.name);
         let (request, is_stream) = (attaching.request(), consumer.queue.is_stream);
         let asked = request.source.unwrap_or_else(|| Source {
             durable: Some(2),

@@ -1,12 +1,13 @@
 //! The queues behind subscriptions to topics, and behind temporary destinations.
 
 use posthouse_amqp10::address;
-use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
+use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
 use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::session::client::Client;
 use posthouse_node::session::defining::Request;
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::session::subscriptions::arguments_for;
 use posthouse_node::vhost::subscription_topics::Topic;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
@@ -87,8 +88,7 @@ impl Connection {
         then: impl FnOnce(&mut Self, Result<u64, BrokerError>) + Send + 'static,
     ) {
         let name = queue.clone();
-        let checks =
-            move |client: &mut Client| client.rehearse(&[Permission::Configure], ResourceKind::Queue, &name);
+        let checks = move |client: &mut Client| client.rehearse(Operation::DeleteQueue(&name));
         self.when_rehearsed(checks, move |this| {
             this.delete_queue(&queue, DeleteIf { unused: true, empty: if_empty }, then)
         });

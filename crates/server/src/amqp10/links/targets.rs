@@ -5,7 +5,7 @@ use posthouse_amqp10::composites::performatives::Attach;
 use posthouse_amqp10::composites::termini::{self, Coordinator, Terminus};
 use posthouse_amqp10::composites::{Symbols, Text};
 use posthouse_amqp10::fault::Fault;
-use posthouse_model::errors::{BrokerError, Permission};
+use posthouse_model::errors::BrokerError;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::defining::Defined;
 use posthouse_node::session::positions::Positions;
@@ -69,8 +69,7 @@ impl Connection {
             }
             Target::Node => {
                 let Route { exchange, key, .. } = plan.route.clone();
-                let checks =
-                    move |client: &mut Client| drop(client.check_route(Permission::Write, &exchange, &key));
+                let checks = move |client: &mut Client| client.rehearse_route(&exchange, &key);
                 self.when_rehearsed(checks, |this| this.attach_node(plan));
             }
         }

@@ -10,11 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use posthouse_kafka::{ErrorCode, Writer};
-use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_node::broker::Broker;
+use posthouse_node::log::TopicPermit;
 use posthouse_node::monitoring::events;
 use posthouse_node::session::reply::Reply;
-use posthouse_node::topics::super_streams::partition_name;
 use posthouse_node::topics::{Checked, TopicError};
 use posthouse_node::vhost::VirtualHost;
 use tokio::time::{Instant, timeout_at};
@@ -66,40 +65,21 @@ impl From<TopicError> for Failure {
     }
 }
 
-/// The permission to change one topic.
-struct Permit {
-    topic: String,
-    /// Its [foreign](foreign_streams) streams when the permission was checked.
-    streams: Vec<String>,
-}
-
-/// Returns the partitions of a topic that are not named after it and a number. Any stream can be bound as a partition,
-/// so the permission for the exchange does not cover these.
-fn foreign_streams(vhost: &VirtualHost, topic: &str) -> Vec<String> {
-    let places = vhost.places(topic).unwrap_or_default().into_iter().enumerate();
-    let names = places.filter_map(|(number, place)| place.queue.map(|_| (number, place.name.to_string())));
-    names.filter(|(number, name)| *name != partition_name(topic, number)).map(|(_, name)| name).collect()
-}
-
 /// Checks that the user may configure each of these topics.
-fn permits(context: &mut Context<'_>, topics: &[&str]) -> Result<Vec<Outcome<Permit>>, Halt> {
+fn permits(context: &mut Context<'_>, topics: &[&str]) -> Result<Vec<Outcome<TopicPermit>>, Halt> {
     if topics.len() > MAX_CHANGES {
         let text = format!("expected at most {MAX_CHANGES} topics in a request, got {}", topics.len());
         return Ok(topics.iter().map(|_| Err(Failure::new(ErrorCode::InvalidRequest, &text))).collect());
     }
-    let are_allowed = context.may_each(Permission::Configure, ResourceKind::Exchange, topics)?;
-    let mut permits = Vec::new();
-    for (&topic, is_allowed) in topics.iter().zip(are_allowed) {
-        let streams = if is_allowed { foreign_streams(&context.client.vhost, topic) } else { Vec::new() };
-        let is_allowed = is_allowed
-            && !context.may_each(Permission::Configure, ResourceKind::Queue, &streams)?.contains(&false);
-        permits.push(if is_allowed {
-            Ok(Permit { topic: topic.to_owned(), streams })
-        } else {
-            Err(Failure::denied(topic))
-        });
-    }
-    Ok(permits)
+    let checked: Vec<_> =
+        context.check(|client| topics.iter().map(|topic| client.topic_to_change(topic)).collect())?;
+    let permits = topics.iter().zip(checked).map(|(topic, permit)| {
+        permit.map_err(|denials| {
+            context.denials.extend(denials.into_iter().map(|denial| (context.action, denial)));
+            Failure::denied(topic)
+        })
+    });
+    Ok(permits.collect())
 }
 
 /// How the changes of one request are made.
@@ -115,21 +95,21 @@ struct Manner {
 fn change<T: Send + 'static>(
     context: &Context<'_>,
     manner: Manner,
-    permit: Outcome<Permit>,
+    permit: Outcome<TopicPermit>,
     check: impl FnOnce(&Arc<Broker>, &VirtualHost, &str) -> Outcome<(Checked, T)> + Send + 'static,
 ) -> Reply<Outcome<T>> {
-    let Permit { topic, streams } = match permit {
+    let permit = match permit {
         Ok(permit) => permit,
         Err(failure) => return Reply::ready(Err(failure)),
     };
     let client = &context.client;
     let (broker, vhost, user) = (client.broker.clone(), client.vhost.clone(), client.identity.user.clone());
-    let name = topic.clone();
+    let name = permit.topic().to_owned();
     let changed = Reply::new(async move {
-        if foreign_streams(&vhost, &topic) != streams {
-            return Err(Failure::denied(&topic));
+        if !permit.holds(&vhost) {
+            return Err(Failure::denied(permit.topic()));
         }
-        let (checked, result) = check(&broker, &vhost, &topic)?;
+        let (checked, result) = check(&broker, &vhost, permit.topic())?;
         if !manner.only_validates {
             events::acting(&user, || checked.carry_out(&broker, &vhost)).await?;
         }

@@ -1,12 +1,11 @@
 //! DeleteRecords: raises the first offset of partitions.
 
 use posthouse_kafka::{ErrorCode, Reader};
-use posthouse_node::log::Log;
+use posthouse_node::log::Trimmable;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::reply::Reply;
-use posthouse_node::topics::super_streams::partition_name;
 
-use super::{Failure, Outcome, Permit, outcomes, permits};
+use super::{Failure, Outcome, outcomes, permits};
 use crate::kafka::context::{Answer, Context};
 use crate::kafka::partitions::{code_of, read_by_topic};
 
@@ -17,8 +16,8 @@ pub(in crate::kafka) fn delete_records(context: &mut Context<'_>, request: &mut 
     let (asked, timeout_ms) = (read_by_topic(request, Reader::i64)?, request.i32()?);
     let permits = permits(context, &asked.iter().map(|(topic, _)| *topic).collect::<Vec<_>>())?;
     let (client, mut removals) = (&*context.client, Vec::new());
-    for ((topic, partitions), permit) in asked.iter().zip(&permits) {
-        let mut logs = permitted(client, topic, permit);
+    for ((_, partitions), permit) in asked.iter().zip(permits) {
+        let mut logs = permit.map(|permit| permit.partitions(client));
         for &(number, offset) in partitions {
             // A partition that is named again counts as unknown, which bounds the work of a request.
             let log = logs.as_mut().map_err(|failure| failure.clone()).and_then(|logs| {
@@ -49,21 +48,7 @@ pub(in crate::kafka) fn delete_records(context: &mut Context<'_>, request: &mut 
     }))
 }
 
-/// Returns the partitions that a permit covers.
-fn permitted(client: &Client, topic: &str, permit: &Outcome<Permit>) -> Outcome<Vec<Option<Log>>> {
-    let streams = &permit.as_ref().map_err(Failure::clone)?.streams;
-    let logs = Log::partitions(&client.broker, &client.vhost, topic).unwrap_or_default();
-    let is_covered = |number: usize, name: &str| {
-        name == partition_name(topic, number) || streams.iter().any(|it| it == name)
-    };
-    Ok(logs
-        .into_iter()
-        .enumerate()
-        .map(|(number, log)| log.filter(|log| is_covered(number, log.name())))
-        .collect())
-}
-
-fn remove(client: &Client, log: &Log, offset: i64) -> Reply<Outcome<i64>> {
+fn remove(client: &Client, partition: &Trimmable, offset: i64) -> Reply<Outcome<i64>> {
     let out_of_range = move || {
         let text = format!("expected an offset up to the end of the partition, got {offset}");
         Failure::new(ErrorCode::OffsetOutOfRange, text)
@@ -71,11 +56,11 @@ fn remove(client: &Client, log: &Log, offset: i64) -> Reply<Outcome<i64>> {
     if offset < END {
         return Reply::ready(Err(out_of_range()));
     }
-    let base = log.base();
+    let base = partition.log().base();
     let floor = u64::try_from(offset).ok().map(|offset| offset.saturating_sub(base));
-    let removed = log.remove_below(floor).map(move |removed| {
+    let removed = partition.remove_below(floor).map(move |removed| {
         let first = removed.map_err(|error| Failure::new(code_of(&error), error.to_string()))?;
         first.map(|first| (base + first) as i64).ok_or_else(out_of_range)
     });
-    client.audit_outcome("delete_records", log.name(), removed)
+    client.audit_outcome("delete_records", partition.log().name(), removed)
 }

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use posthouse_kafka::{ErrorCode, Reader, Uuid, WireError, Writer};
 use posthouse_node::broker::Broker;
 use posthouse_node::log::Log;
+use posthouse_node::session::permissions::Operation::DescribeTopic;
 use posthouse_node::session::reply::Reply;
 use posthouse_node::topics::config::{self, Change, Entry, Operation};
 use posthouse_node::topics::super_streams::partition_name;
@@ -170,7 +171,7 @@ pub(in crate::kafka) fn delete_topics(context: &mut Context<'_>, request: &mut R
 /// Returns the topics that the user may know of.
 fn names_by_id(context: &mut Context<'_>) -> Result<HashMap<Uuid, String>, Halt> {
     let names: Vec<_> = topics::names(&context.client.vhost).iter().map(ToString::to_string).collect();
-    let (are_allowed, client) = (context.may_list(&names)?, &context.client);
+    let (are_allowed, client) = (context.may_list(DescribeTopic, &names)?, &context.client);
     let known = names.into_iter().zip(are_allowed).filter_map(|(name, is_allowed)| {
         let logs = Log::partitions(&client.broker, &client.vhost, &name).filter(|_| is_allowed)?;
         Some((topic_id(&logs), name))

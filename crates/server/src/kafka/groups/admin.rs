@@ -5,29 +5,17 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use posthouse_kafka::groups::{Membership, State};
 use posthouse_kafka::{ErrorCode, Reader, WireError, Writer};
-use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::session::reply::Reply;
 
 use super::Tentative;
-use crate::kafka::context::{Answer, Context, Halt};
+use crate::kafka::context::{Answer, Context};
 
 /// The type of all groups, as opposed to those whose assignments a broker computes.
 const GROUP_TYPE: &str = "classic";
 
 /// The bits of the operations READ, DELETE and DESCRIBE, which one permission grants.
 const OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8;
-
-impl Context<'_> {
-    /// Whether the user may read each of these queues. Nothing is audited, because the client has named none of them.
-    pub(super) fn may_read_quietly(&mut self, names: &[impl AsRef<str>]) -> Result<Vec<bool>, Halt> {
-        self.check(|client| {
-            let names = names.iter().map(AsRef::as_ref);
-            names
-                .map(|name| client.check_access(Permission::Read, ResourceKind::Queue, name).is_ok())
-                .collect()
-        })
-    }
-}
 
 /// Lists the groups that this node coordinates. Clients ask each node.
 pub(in crate::kafka) fn list_groups(context: &mut Context<'_>, request: &mut Reader<'_>) -> Answer {
@@ -51,7 +39,8 @@ pub(in crate::kafka) fn list_groups(context: &mut Context<'_>, request: &mut Rea
         });
         code = listed.map_or(ErrorCode::CoordinatorLoadInProgress, |()| code);
     }
-    let allowed = context.may_read_quietly(&groups.iter().map(|(name, ..)| name).collect::<Vec<_>>())?;
+    let allowed =
+        context.may_list(Operation::UseGroup, &groups.iter().map(|(name, ..)| name).collect::<Vec<_>>())?;
     let groups: Vec<_> = groups.iter().zip(allowed).filter_map(|(group, may)| may.then_some(group)).collect();
     let mut writer = context.writer();
     writer.throttle_time(1).error(code).structs(groups, |writer, (name, protocol_type, state)| {

@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 
 use futures_util::future::join_all;
 use posthouse_kafka::{ErrorCode, Reader, Writer};
-use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_node::broker::coordinators::coordinator_stream_of;
+use posthouse_node::session::permissions::Operation;
 
 use crate::kafka::brokers::Node;
 use crate::kafka::context::{Answer, Context};
@@ -19,14 +19,10 @@ pub(in crate::kafka) fn find_coordinator(context: &mut Context<'_>, request: &mu
     let kind = request.since(1, GROUP, Reader::i8)?;
     let keys = request.since(4, Vec::from_iter(single), |request| request.array(Reader::string))?;
     let (allowed, refusal) = match kind {
-        GROUP => (
-            context.may_each(Permission::Read, ResourceKind::Queue, &keys)?,
-            ErrorCode::GroupAuthorizationFailed,
-        ),
-        TRANSACTION => (
-            context.may_each(Permission::Write, ResourceKind::Queue, &keys)?,
-            ErrorCode::TransactionalIdAuthorizationFailed,
-        ),
+        GROUP => (context.may_each(Operation::UseGroup, &keys)?, ErrorCode::GroupAuthorizationFailed),
+        TRANSACTION => {
+            (context.may_each(Operation::Transact, &keys)?, ErrorCode::TransactionalIdAuthorizationFailed)
+        }
         _ => (vec![false; keys.len()], ErrorCode::InvalidRequest),
     };
     let keys = keys.into_iter().zip(allowed);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use posthouse_kafka::groups::{Caller, Partition};
 use posthouse_kafka::{ErrorCode, Reader, WireError, Writer};
-use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::session::reply::Reply;
 
 use super::context::{Answer, Context, Halt};
@@ -25,7 +25,7 @@ impl Context<'_> {
     }
 
     fn group_coordinators(&mut self, groups: &[&str]) -> Result<Vec<Found>, Halt> {
-        let allowed = self.may_each(Permission::Read, ResourceKind::Queue, groups)?;
+        let allowed = self.may_each(Operation::UseGroup, groups)?;
         let found = groups.iter().zip(allowed).map(|(group, is_allowed)| match is_allowed {
             true => self.kafka.coordinators.of(&self.client.vhost, group),
             false => Err(ErrorCode::GroupAuthorizationFailed),

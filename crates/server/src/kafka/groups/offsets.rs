@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use posthouse_kafka::groups::{Caller, Group, MAX_METADATA_BYTES, Offset, Partition};
 use posthouse_kafka::transactions::Producer;
 use posthouse_kafka::{ErrorCode, Reader, WireError, Writer};
-use posthouse_model::errors::{Permission, ResourceKind};
+use posthouse_node::session::permissions::Operation;
 
 use super::{Found, Tentative, partition, read_caller, write_codes};
 use crate::kafka::context::{Answer, Context, Halt};
@@ -112,7 +112,7 @@ fn check_partitions(
     }
     let mut streams = Streams::new(&context.client.broker, &context.client.vhost);
     let names: Vec<_> = partitions.iter().map(|partition| streams.name_of(partition)).collect();
-    let allowed = context.may_each(Permission::Read, ResourceKind::Queue, &names)?;
+    let allowed = context.may_each(Operation::Consume, &names)?;
     let checked = partitions.iter().zip(allowed).map(|(partition, is_allowed)| match is_allowed {
         true if streams.has(partition) => Ok(streams.identity_of(partition)),
         true => Err(ErrorCode::UnknownTopicOrPartition),
@@ -186,8 +186,8 @@ fn fetch(
     let mut streams = Streams::new(&context.client.broker, &context.client.vhost);
     let names: Vec<_> = fetched.iter().map(|(partition, _)| streams.name_of(partition)).collect();
     let allowed = match question {
-        Some(_) => context.may_each(Permission::Read, ResourceKind::Queue, &names)?,
-        None => context.may_read_quietly(&names)?,
+        Some(_) => context.may_each(Operation::Consume, &names)?,
+        None => context.may_list(Operation::Consume, &names)?,
     };
     let fetched = fetched.into_iter().zip(allowed).filter_map(|((partition, offset), is_allowed)| {
         let offset = offset.map(|offset| {

@@ -10,6 +10,7 @@ use posthouse_model::field::FieldTable;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_node::log::{Log, LogError, LogResult, ReadOptions, Reader, Taken};
 use posthouse_node::session::client::Client;
+use posthouse_node::session::permissions::Readable;
 use posthouse_node::session::reply::Reply;
 use posthouse_node::session::survey::ConsumerReport;
 use posthouse_node::session::waker::SessionWaker;
@@ -53,7 +54,7 @@ impl Cursors {
     pub(super) fn place(
         &mut self,
         client: &Client,
-        log: &Log,
+        log: &Readable<Log>,
         offset: Seq,
         is_uncommitted: bool,
     ) -> LogResult<u32> {
@@ -68,7 +69,6 @@ impl Cursors {
         self.last_slot = self.last_slot.wrapping_add(1);
         let slot = self.last_slot;
         let reader = log.reader(client, slot, ReadOptions { start, filter: None, is_uncommitted })?;
-        client.audit("consume", log.name());
         self.all
             .insert(log.id(), Cursor { reader, slot, is_uncommitted, next: offset, fetch, idle_sweeps: 0 });
         Ok(slot)

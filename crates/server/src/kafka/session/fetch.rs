@@ -11,16 +11,17 @@ use posthouse_kafka::batch::{BatchWriter, TimeKind, write_marker};
 use posthouse_kafka::convert::Outgoing;
 use posthouse_kafka::{ErrorCode, Reader, Writer, header};
 use posthouse_model::ids::Seq;
-use posthouse_node::log::{Ends, Log};
+use posthouse_node::log::{Ends, Log, Topics};
 use posthouse_node::memory::Purpose;
 use posthouse_node::session::client::Client;
+use posthouse_node::session::permissions::Readable;
 use posthouse_node::session::reply::Reply;
 use posthouse_node::session::waker::SessionWaker;
 use posthouse_queue::delivery::run::{Limits, Run};
 
 use super::cursors::Cursors;
 use crate::kafka::context::{Context, Halt};
-use crate::kafka::partitions::{Topics, code_of, ends_of, read_by_topic};
+use crate::kafka::partitions::{code_of, ends_of, read_by_topic};
 
 /// The most bytes of stored records in a response, whatever the client allows. The last record may exceed it.
 const MAX_BYTES: usize = 4 << 20;
@@ -52,7 +53,7 @@ pub(super) struct Fetch {
 }
 
 struct Partition {
-    log: Log,
+    log: Readable<Log>,
     /// The offset that the client asks for. It alone includes the [base](Log::base).
     offset: Seq,
     /// All records below were taken, or are none for this client.
@@ -103,7 +104,7 @@ impl Fetch {
             is_complete: asked.is_empty(),
             deadline: Reply::new(tokio::time::sleep(wait)),
         };
-        let found = topics.find_readable(context, asked)?;
+        let found = context.find_readable(topics, asked)?;
         let turn = cursors.begin_fetch();
         for (topic, partitions) in found {
             fetch.topics.push((topic, partitions.len()));
@@ -125,7 +126,7 @@ impl Fetch {
         &mut self,
         client: &Client,
         cursors: &mut Cursors,
-        log: Log,
+        log: Readable<Log>,
         (epoch, offset, max_bytes): (i32, i64, usize),
         is_committed: bool,
     ) -> Result<Partition, ErrorCode> {

@@ -1,29 +1,27 @@
 //! Produce: each batch is converted record by record, and enters its partition whole or not at all.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use posthouse_kafka::batch::{Batch, Producer, Records, Refusal};
 use posthouse_kafka::convert::Incoming;
 use posthouse_kafka::{ErrorCode, Reader, Writer};
-use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
-use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::ids::Seq;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::queue_settings::topic::TopicSettings;
 use posthouse_model::sync::Mutex;
 use posthouse_node::clock::uptime_ms;
-use posthouse_node::log::{self, Log, LogError, LogResult};
+use posthouse_node::log::{self, Appendable, LogError, LogResult, Topics};
 use posthouse_node::memory::{Charge, Purpose};
 use posthouse_node::publish::publishing::{Message, Publishing};
 use posthouse_node::session::client::Client;
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::session::reply::Reply;
 use posthouse_node::vhost::activity::Counted;
 
 use super::gaps::{Gaps, leaves_gap};
 use super::max_request_bytes;
 use crate::kafka::context::{Context, Halt};
-use crate::kafka::partitions::{ByTopic, Topics, code_of, read_by_topic, refusal_of};
+use crate::kafka::partitions::{ByTopic, code_of, read_by_topic, refusal_of};
 
 /// About what the broker stores for a record besides the bytes that it has in a batch, its topic and its partition.
 const RECORD_OVERHEAD_BYTES: usize = 96;
@@ -100,16 +98,13 @@ impl Producing {
                 ErrorCode::InvalidRequiredAcks,
                 format!("expected acks -1, 0 or 1, got {acks}"),
             )),
-            Some(id) if !context.may(Permission::Write, ResourceKind::Queue, id)? => Some(Refusal::new(
+            Some(id) if !context.may(Operation::Transact, id)? => Some(Refusal::new(
                 ErrorCode::TransactionalIdAuthorizationFailed,
                 "access to the transactional id refused",
             )),
             _ => None,
         };
-        let names: Vec<_> = asked.iter().map(|(topic, _)| *topic).collect();
-        let checked = context
-            .check(|client| asked.iter().map(|(topic, it)| check_writing(client, topic, it)).collect())?;
-        let are_allowed = context.note_denials(context.action, &names, checked);
+        let opened = open(context, topics, &asked)?;
         let client = &*context.client;
         let (memory, max_bytes) = (client.broker.memory(), max_request_bytes(&client.broker));
         // A batch does not state its decompressed size.
@@ -122,16 +117,18 @@ impl Producing {
         let mut produce =
             Produce { client, publishing, has_transaction, now_ms, bytes_left, records: 0, bytes: 0 };
         let mut appended: ByTopic<String, Result<Appended, Refusal>> = Vec::with_capacity(asked.len());
-        for ((topic, partitions), is_allowed) in asked.into_iter().zip(are_allowed) {
-            let mut append = |number, bytes| match &refusal {
-                Some(refusal) => Err(refusal.clone()),
-                None if !is_allowed => {
+        for ((topic, partitions), opened) in asked.into_iter().zip(opened) {
+            let mut opened = opened.map(Vec::into_iter);
+            let mut append = |number, bytes| match (&refusal, &mut opened) {
+                (Some(refusal), _) => Err(refusal.clone()),
+                (None, None) => {
                     Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, "access to the topic refused"))
                 }
-                None => topics
-                    .find(client, topic, number)
-                    .map_err(|code| Refusal::new(code, "the topic or the partition does not exist"))
-                    .and_then(|log| self.append(&mut produce, (topic, number), log, bytes))
+                (None, Some(opened)) => opened
+                    .next()
+                    .flatten()
+                    .ok_or_else(unknown_partition)
+                    .and_then(|to| self.append(&mut produce, (topic, number), to, bytes))
                     .inspect_err(|refusal| self.note_refusal(refusal, (topic, number), bytes)),
             };
             let partitions = partitions.into_iter().map(|(number, bytes)| (number, append(number, bytes)));
@@ -159,10 +156,11 @@ impl Producing {
         &mut self,
         produce: &mut Produce<'_>,
         (topic, number): (&str, i32),
-        log: &Log,
+        to: Appendable,
         bytes: &[u8],
     ) -> Result<Appended, Refusal> {
-        let (client, start) = (produce.client, log.ends().map_err(|error| refusal_of_log(&error))?.first);
+        let (client, log) = (produce.client, to.log());
+        let (base, start) = (log.base(), log.ends().map_err(|error| refusal_of_log(&error))?.first);
         let settings = log.queue().lock().machine.settings().topic;
         let max = settings.max_batch_bytes.unwrap_or(client.broker.settings().max_message_bytes);
         if bytes.len() as u64 > max {
@@ -187,40 +185,34 @@ impl Producing {
         let expected_bytes = records.as_ref().map_or(max_bytes, |records| records.bytes() + overhead);
         produce.bytes_left = produce.bytes_left.saturating_sub(expected_bytes);
         let records = records?;
-        let key = key_of(log, (topic, number));
-        let mut stored = produce.publishing.begin_log_batch(client, log, topic, &key, expected_bytes);
+        let mut stored = produce.publishing.begin_log_batch(client, to, expected_bytes);
         let append_time_ms = settings.has_append_time.then_some(produce.now_ms as i64);
         convert(records, &mut self.incoming, (settings, append_time_ms), client, &mut stored)?;
         produce.records += u64::from(batch.count);
         produce.bytes += stored.bytes();
         let first_offset = produce.publishing.append(client, stored, writer);
-        Ok(Appended { first_offset, records: batch.count, start, base: log.base(), append_time_ms })
+        Ok(Appended { first_offset, records: batch.count, start, base, append_time_ms })
     }
 }
 
-/// Refuses what a publisher of another protocol could not send to the topic's exchange. One that was declared by hand
-/// may be internal, or have topic permissions.
-fn check_writing(client: &mut Client, topic: &str, partitions: &[(i32, &[u8])]) -> Result<(), BrokerError> {
-    client.check_access(Permission::Write, ResourceKind::Exchange, topic)?;
-    match client.vhost.with_topology(|all| Some((all.exchange(topic)?.internal, all.routes_as(topic)?))) {
-        Some((true, _)) => {
-            Err(BrokerError::InternalExchange(Resource::exchange(client.vhost.name(), topic).into()))
-        }
-        Some((_, ExchangeKind::Topic | ExchangeKind::MqttTopic)) => {
-            let mut topics = Topics::default();
-            partitions.iter().try_for_each(|&(number, _)| match topics.find(client, topic, number) {
-                Ok(log) => client.check_route(Permission::Write, topic, &key_of(log, (topic, number))),
-                Err(_) => Ok(()),
-            })
-        }
-        _ => Ok(()),
-    }
+/// The partitions that a request names of one topic; none if the user may not write to it.
+type Opened = Option<Vec<Option<Appendable>>>;
+
+fn open(
+    context: &mut Context<'_>,
+    topics: &mut Topics,
+    asked: &ByTopic<&str, &[u8]>,
+) -> Result<Vec<Opened>, Halt> {
+    let checked: Vec<_> = context.check(|client| {
+        let numbered = asked.iter().map(|(topic, batches)| (topic, batches.iter().map(|it| it.0)));
+        numbered.map(|(topic, numbers)| client.partitions_to_append(topics, topic, numbers)).collect()
+    })?;
+    let checked = asked.iter().zip(checked);
+    Ok(checked.map(|((topic, _), it)| context.note_denial(context.action, topic, it)).collect())
 }
 
-/// The key of a partition's binding ends its name, unless somebody has declared the super stream by hand.
-fn key_of<'a>(log: &'a Log, (topic, number): (&str, i32)) -> Cow<'a, str> {
-    let key = log.name().strip_prefix(topic).and_then(|rest| rest.strip_prefix('-'));
-    key.map_or_else(|| number.to_string().into(), Cow::Borrowed)
+fn unknown_partition() -> Refusal {
+    Refusal::new(ErrorCode::UnknownTopicOrPartition, "the topic or the partition does not exist")
 }
 
 fn writer_of(producer: Option<Producer>, has_transaction: bool) -> Result<log::Writer<'static>, Refusal> {

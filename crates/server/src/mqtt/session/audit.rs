@@ -17,9 +17,9 @@ pub(super) fn note(client: &Client, action: &str, object: &str, failure: Option<
     });
 }
 
-/// Notes a refused message or will if it lacked a permission. Other reasons may quote its body.
-pub(in crate::mqtt) fn note_refused_publish(client: &Client, topic: &str, failure: &Failure) {
+/// Notes an action that has failed for lack of a permission. Other reasons may quote the body of a message.
+pub(in crate::mqtt) fn note_denial(client: &Client, action: &str, object: &str, failure: &Failure) {
     if failure.reason == Reason::NOT_AUTHORIZED {
-        note(client, "publish", topic, Some(failure));
+        note(client, action, object, Some(failure));
     }
 }

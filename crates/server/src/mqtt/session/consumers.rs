@@ -6,10 +6,10 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldTable;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_mqtt::session::subscriptions::Terms;
-use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::consuming::deliveries::Deliveries;
 use posthouse_node::session::consuming::{Consuming, Others, Subscription, consumers};
+use posthouse_node::session::permissions::ReadableQueue;
 
 /// A consumer with the subscriptions that it serves.
 pub(in crate::mqtt) type Consumer = consumers::Consumer<Feed>;
@@ -61,7 +61,7 @@ pub(in crate::mqtt) fn consume(
     consuming: &mut Consuming<Feed>,
     client: &Client,
     deliveries: &mut Deliveries,
-    (queue, tag): (Arc<QueueHandle>, &str),
+    (queue, tag): (ReadableQueue, &str),
     source: Source,
     since: u64,
 ) -> Result<u32, BrokerError> {

@@ -198,7 +198,7 @@ impl Session {
             consuming,
             &self.client,
             deliveries,
-            (queue.clone(), "marks"),
+            (self.client.own_queue(queue.clone()), "marks"),
             Source::Marks,
             self.connected_at,
         )?;
@@ -219,6 +219,7 @@ impl Session {
             if marks.is_reading {
                 // An empty response means that all marks have arrived.
                 let (publishing, deliveries) = (&mut self.publishing, &mut marks.deliveries);
+                let queue = self.client.own_queue(queue.clone());
                 match self.consuming.get(&self.client, publishing, deliveries, &queue, false) {
                     Ok(Got::NotYet) => {}
                     Ok(Got::Message { run, tag, .. }) => {

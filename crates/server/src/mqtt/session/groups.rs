@@ -3,8 +3,6 @@
 //! The queue does not depend on the member that declares it. It exists while a session has the subscription
 //! (`node/src/broker/declare/mqtt_groups.rs`), and stores its messages on disk once a persistent session has joined.
 
-use std::sync::Arc;
-
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
@@ -15,8 +13,8 @@ use posthouse_mqtt::packet::SubscribeOptions;
 use posthouse_mqtt::session::subscriptions::{Subscription, Terms};
 use posthouse_mqtt::topic::Shared;
 use posthouse_node::broker::declare::QueueDeclaration;
-use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::queue::mqtt_names::{self, QUEUE_PREFIX};
+use posthouse_node::session::permissions::ReadableQueue;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 
 use crate::mqtt::failure::Failure;
@@ -80,7 +78,7 @@ impl Session {
     }
 
     /// Returns the queue of a shared subscription, declaring it if needed. In a cluster, groups span nodes.
-    fn group_queue(&mut self, own: String) -> Result<Arc<QueueHandle>, Failure> {
+    fn group_queue(&mut self, own: String) -> Result<ReadableQueue, Failure> {
         if self.client.vhost.find_queue(&own).is_some() {
             return Ok(self.client.queue_to_read(&own)?);
         }
@@ -93,12 +91,9 @@ impl Session {
         let declaration =
             QueueDeclaration { name: name.clone(), durable: true, arguments, ..QueueDeclaration::default() };
         match self.client.declare_queue_here(declaration) {
-            Ok(declared) => Ok(declared.queue),
-            // Another member has declared it meanwhile, with other arguments.
-            Err(_) if self.client.vhost.find_queue(&name).is_some() => {
-                Ok(self.client.queue_to_consume(&name)?)
-            }
-            Err(error) => Err(error.into()),
+            Err(error) if self.client.vhost.find_queue(&name).is_none() => Err(error.into()),
+            // Another member may have declared it meanwhile, with other arguments.
+            _ => Ok(self.client.queue_to_consume(&name)?),
         }
     }
 

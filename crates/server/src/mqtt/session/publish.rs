@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use posthouse_model::errors::{BrokerError, Permission};
+use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::headers::delivery_time;
 use posthouse_model::message::props::HeaderView;
@@ -16,6 +16,7 @@ use posthouse_node::clock::now_ms;
 use posthouse_node::publish::publishing::{Destination, Message, Outcome, Publishing, RouteId, Source};
 use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::client::Client;
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
 use tracing::{debug, warn};
 
@@ -88,7 +89,7 @@ impl Session {
         let (name, delay_ms) = match read_delay(name) {
             Ok(read) => read,
             Err(failure) => {
-                audit::note_refused_publish(&self.client, name, &failure);
+                audit::note_denial(&self.client, "publish", name, &failure);
                 let reason = self.refuse_publish(failure, qos)?;
                 if qos != Qos::AtMostOnce {
                     self.answers.add(answer_to(qos), id, reason);
@@ -144,7 +145,7 @@ impl Session {
             }
             Ok(_) => Reason::SUCCESS,
             Err(failure) => {
-                audit::note_refused_publish(&self.client, name, &failure);
+                audit::note_denial(&self.client, "publish", name, &failure);
                 self.refuse_publish(failure, qos)?
             }
         };
@@ -220,7 +221,7 @@ impl Publisher<'_> {
         if let Some(bridge) = name.strip_prefix(BRIDGES) {
             let key = topic_keys::translate(name);
             // Accepted from any user: a refusal would disconnect the bridge each time.
-            if self.client.check_route(Permission::Write, &self.mqtt.settings.exchange, &key).is_ok() {
+            if self.client.may(Operation::Publish { exchange: &self.mqtt.settings.exchange, key: &key }) {
                 self.mqtt.note_bridge(self.client.vhost.name(), bridge, publish.payload);
             }
             return Ok(Published::Routed);
@@ -369,10 +370,13 @@ impl Publisher<'_> {
 /// Rehearses the checks of a message with this topic; see [`Client::begin_rehearsal`].
 pub(in crate::mqtt) fn rehearse_topic(client: &mut Client, mqtt: &Mqtt, name: &str) {
     let Ok((name, _)) = read_delay(name) else { return };
-    let _ = match named_queues::target(name) {
-        Some(queue) => client.check_route(Permission::Write, "", queue),
-        None => client.check_route(Permission::Write, &mqtt.settings.exchange, &topic_keys::translate(name)),
-    };
+    match named_queues::target(name) {
+        Some(queue) => client.rehearse_route("", queue),
+        None => client.rehearse(Operation::Publish {
+            exchange: &mqtt.settings.exchange,
+            key: &topic_keys::translate(name),
+        }),
+    }
 }
 
 /// The packet that answers a message.

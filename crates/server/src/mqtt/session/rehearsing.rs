@@ -2,12 +2,11 @@
 
 use std::ops::ControlFlow;
 
-use posthouse_model::errors::Permission::{Configure, Read, Write};
-use posthouse_model::errors::ResourceKind::Queue;
 use posthouse_model::text::{long_keys, topic_keys};
 use posthouse_mqtt::packet::{Kind, Packet, Publish, Qos};
 use posthouse_mqtt::property::Property;
 use posthouse_node::queue::mqtt_names::{self, QUEUE_PREFIX, SHARED};
+use posthouse_node::session::permissions::Operation;
 use posthouse_queue::topology::DestinationName;
 
 use crate::mqtt::failure::Failure;
@@ -35,8 +34,9 @@ impl Session {
             Packet::Subscribe(subscribe) => {
                 for (filter, options) in subscribe.filters.iter() {
                     let index = usize::from(options.qos != Qos::AtMostOnce);
-                    let needed = if session.queues[index].is_none() { &[Configure, Write][..] } else { &[] };
-                    session.client.rehearse(needed, Queue, &session.queue_name(index));
+                    if session.queues[index].is_none() {
+                        session.rehearse_new_queue(&session.queue_name(index));
+                    }
                     session.rehearse_binding(filter);
                     session.rehearse_other_queue(filter);
                 }
@@ -52,7 +52,7 @@ impl Session {
     pub(super) fn is_prepared_to_start(&mut self, is_clean: bool) -> Result<bool, Failure> {
         self.rehearse(|session| {
             if session.expiry_s > 0 {
-                session.client.rehearse(&[Configure], Queue, &session.queue_name(1));
+                session.client.rehearse(Operation::ConfigureQueue(&session.queue_name(1)));
             }
             for index in 0..=MARKS {
                 let own = mqtt_names::queue_name(&session.key.1, index);
@@ -85,36 +85,48 @@ impl Session {
 
     fn rehearse_marks(&mut self) {
         if self.is_durable && !self.exactly_once.has_queue() {
-            self.client.rehearse(&[Configure], Queue, &self.queue_name(MARKS));
+            self.client.rehearse(Operation::ConfigureQueue(&self.queue_name(MARKS)));
         }
+    }
+
+    /// Rehearses declaring a queue, and binding to it.
+    fn rehearse_new_queue(&mut self, name: &str) {
+        self.client.rehearse(Operation::ConfigureQueue(name));
+        self.client.rehearse(Operation::Enqueue(name));
     }
 
     /// Rehearses making or removing the binding of a subscription.
     fn rehearse_binding(&mut self, filter: &str) {
         for queue in self.queues.iter().flatten() {
-            self.client.rehearse(&[Write], Queue, &queue.definition.name);
+            self.client.rehearse(Operation::Enqueue(&queue.definition.name));
         }
         if let Some(topic) = topic_part(&topic_keys::translate(filter)) {
-            let _ = self.client.check_route(Read, &self.mqtt.settings.exchange, topic);
+            self.client.rehearse(Operation::Subscribe { exchange: &self.mqtt.settings.exchange, key: topic });
         }
     }
 
     /// Rehearses consuming from the queue of a group, or from one that a filter names.
     fn rehearse_other_queue(&mut self, filter: &str) {
         if filter.starts_with(SHARED) {
-            self.client.rehearse(&[Configure, Write, Read], Queue, &format!("{QUEUE_PREFIX}{filter}"));
+            let name = format!("{QUEUE_PREFIX}{filter}");
+            self.rehearse_new_queue(&name);
+            self.client.rehearse(Operation::Consume(&name));
         } else if let Ok(Some(named)) = NamedQueue::read(filter) {
-            self.client.rehearse(&[Read], Queue, named.name);
+            self.client.rehearse(Operation::Consume(named.name));
         }
     }
 
     /// Rehearses discarding or resuming a queue of an earlier connection, if it exists.
     fn rehearse_earlier_queue(&mut self, name: &str, is_clean: bool) {
         let Some(queue) = self.client.vhost.find_queue(name) else { return };
-        self.client.rehearse(if is_clean { &[Configure][..] } else { &[Configure, Read] }, Queue, name);
+        self.client.rehearse(Operation::DeleteQueue(name));
+        if is_clean {
+            return;
+        }
+        self.client.rehearse(Operation::Consume(name));
         let destination = DestinationName::Queue(queue.definition.name.clone());
         let bindings = self.client.vhost.with_topology(|topology| topology.bindings_to(&destination));
-        for binding in bindings.iter().filter(|_| !is_clean) {
+        for binding in &bindings {
             let filter =
                 topic_keys::translate(long_keys::of_binding(&binding.routing_key, &binding.arguments));
             self.rehearse_binding(&filter);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use posthouse_auth::scram::SCRAM;
 use posthouse_auth::tokens::TOKEN_METHOD;
 use posthouse_model::args::QUEUE_TYPE;
-use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
+use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_record::attempts::Return;
@@ -18,6 +18,7 @@ use posthouse_mqtt::session::aliases::SentAliases;
 use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::queue::mqtt_names;
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::session::positions::Positions;
 use posthouse_queue::topology::DestinationName;
 use tracing::info;
@@ -27,7 +28,7 @@ use crate::mqtt::opening::scram::LoggedIn;
 use crate::mqtt::session::consumers::{MARKS, Source, consume};
 use crate::mqtt::session::deliver::Delivering;
 use crate::mqtt::session::subscribe::topic_part;
-use crate::mqtt::session::{Session, Stage};
+use crate::mqtt::session::{Session, Stage, audit};
 use crate::mqtt::shared::SessionLimits;
 use crate::mqtt::trace::{self, ShownConnect};
 use crate::mqtt::wills::stored::StoredWill;
@@ -46,7 +47,7 @@ impl Session {
         if has_will || self.stage == Stage::Waiting {
             self.connect = Some(bytes);
         }
-        started
+        started.inspect_err(|failure| audit::note_denial(&self.client, "begin_session", &self.key.1, failure))
     }
 
     fn start_with(&mut self, connect: &Connect<'_>) -> Result<(), Failure> {
@@ -120,7 +121,7 @@ impl Session {
     /// RabbitMQ accepts such clients.
     fn may_store_session(&mut self) -> bool {
         let name = self.queue_name(1);
-        let checked = self.client.check_access(Permission::Configure, ResourceKind::Queue, &name);
+        let checked = self.client.check(Operation::ConfigureQueue(&name));
         let client_id = &*self.key.1;
         checked.inspect_err(|refusal| info!(client_id, %refusal, "session ends with its connection")).is_ok()
     }
@@ -169,7 +170,7 @@ impl Session {
                 if clean {
                     self.client.discard_queue(&name)?;
                 } else {
-                    *place = Some(self.client.queue_to_consume(&name)?);
+                    *place = Some(Arc::clone(&*self.client.queue_to_consume(&name)?));
                 }
             }
             if found.iter().flatten().any(|queue| !self.may_resume(queue)) {
@@ -199,7 +200,7 @@ impl Session {
         let exchange = &*self.mqtt.settings.exchange;
         bindings.iter().filter(|binding| *binding.source == *exchange).all(|binding| {
             let topic = topic_part(long_keys::of_binding(&binding.routing_key, &binding.arguments));
-            topic.is_none_or(|key| self.client.check_route(Permission::Read, &binding.source, key).is_ok())
+            topic.is_none_or(|key| self.client.may(Operation::Subscribe { exchange, key }))
         })
     }
 
@@ -209,9 +210,7 @@ impl Session {
             .consuming
             .consumers()
             .filter(|of| matches!(of.writer.source, Source::Named(_) | Source::Shared(_)));
-        let may_read_named = named.all(|of| {
-            self.client.check_access(Permission::Read, ResourceKind::Queue, &of.queue.definition.name).is_ok()
-        });
+        let may_read_named = named.all(|of| self.client.may(Operation::Consume(&of.queue.definition.name)));
         drop(named);
         may_read_named && self.queues.clone().iter().flatten().all(|queue| self.may_resume(queue))
     }
@@ -316,7 +315,7 @@ impl Session {
             &mut self.consuming,
             &self.client,
             &mut self.deliveries,
-            (queue, tag),
+            (self.client.own_queue(queue), tag),
             source,
             self.connected_at,
         )?;

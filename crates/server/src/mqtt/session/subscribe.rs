@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
 use posthouse_model::text::{long_keys, topic_keys};
@@ -16,6 +15,7 @@ use posthouse_mqtt::topic::{self, Shared};
 use posthouse_node::mqtt::subscriptions::OPTIONS;
 use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::queue::mqtt_names::{QUEUE_PREFIX, SHARED, is_for_qos_0};
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::session::waker::Pending;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 use tracing::info;
@@ -228,9 +228,9 @@ impl Session {
         if topic == Some(key) {
             return Ok(self.client.bind(&mut self.publishing, binding)?);
         }
-        self.client.check_access(Permission::Write, ResourceKind::Queue, &queue.definition.name)?;
+        self.client.check(Operation::Enqueue(&queue.definition.name))?;
         if let Some(topic) = topic {
-            self.client.check_route(Permission::Read, &binding.source, topic)?;
+            self.client.check(Operation::Subscribe { exchange: &binding.source, key: topic })?;
         }
         Ok(self.client.vhost.bind(self.client.broker.store(), binding).map(drop)?)
     }
@@ -296,6 +296,7 @@ impl Session {
             if let Err(failure) = outcome {
                 // The queue is deleted or not accessible. Failing here would lock the client out for good.
                 self.note_refusal(&filter, &failure, Kind::SubAck);
+                audit::note_denial(&self.client, "subscribe", &filter, &failure);
                 self.unsubscribe(&filter)?;
             }
         }

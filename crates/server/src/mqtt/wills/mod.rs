@@ -218,7 +218,7 @@ fn publish(will: &Will<'_>, mut publisher: Publisher<'_>) -> Result<(), Failure>
     let head = PublishHead { topic: name, qos, id: 0, retain, dup: false };
     let published =
         read_delay(name).and_then(|to| publisher.publish(to, &Publish { head, properties, payload }, None));
-    published.map(drop).inspect_err(|failure| audit::note_refused_publish(publisher.client, name, failure))
+    published.map(drop).inspect_err(|failure| audit::note_denial(publisher.client, "publish", name, failure))
 }
 
 /// Refuses a will that is too large to be published, while its client can still be told.

@@ -2,8 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use posthouse_model::errors::Permission::{Configure, Read};
-use posthouse_model::errors::ResourceKind::Queue;
+use posthouse_node::session::permissions::Operation;
 use posthouse_stomp::destination::{Destination, is_temporary};
 use posthouse_stomp::error::StompError;
 use posthouse_stomp::frame::{Command, Frame};
@@ -32,7 +31,7 @@ impl Session {
             Command::Subscribe => self.rehearse_steps(&self.plan_subscription(frame)?),
             Command::Unsubscribe => {
                 if let Some(name) = self.queue_to_delete(&Unsubscribe::read(frame, &self.agreed.client_id)?) {
-                    self.client.rehearse(&[Configure], Queue, &name);
+                    self.client.rehearse(Operation::DeleteQueue(&name));
                 }
             }
             Command::Commit => {
@@ -64,12 +63,14 @@ impl Session {
                 Step::Define(defining) | Step::DefineTemporary(_, defining) => {
                     defining.request().rehearse(&mut self.client)
                 }
-                Step::Consume(new) => self.client.rehearse(&[Read], Queue, &new.queue),
-                Step::Renew(binding) => self.client.rehearse(&[Configure], Queue, binding.destination.name()),
+                Step::Consume(new) => self.client.rehearse(Operation::Consume(&new.queue)),
+                Step::Renew(binding) => {
+                    self.client.rehearse(Operation::DeleteQueue(binding.destination.name()))
+                }
                 Step::UnbindOthers(kept) => {
                     self.other_bindings(kept)
                         .iter()
-                        .for_each(|binding| self.client.rehearse_binding(binding));
+                        .for_each(|binding| self.client.rehearse(Operation::Unbind(binding)));
                 }
                 _ => {}
             }

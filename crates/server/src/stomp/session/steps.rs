@@ -3,10 +3,11 @@
 
 use std::collections::VecDeque;
 
-use posthouse_model::errors::{BrokerError, Permission, ResourceKind};
+use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldTable;
 use posthouse_node::broker::declare::DeleteIf;
 use posthouse_node::session::defining::{Defined, Defining, Request};
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::session::positions::Positions;
 use posthouse_node::session::reply::Reply;
 use posthouse_node::vhost::subscription_topics::Topic;
@@ -159,7 +160,7 @@ impl Session {
                 Progress::Done
             }
             Step::Renew(binding) => {
-                self.client.check_source(binding)?;
+                self.client.check(Operation::ReadSource(binding))?;
                 self.client.vhost.with_topology(|topology| topology.check_exchange(&binding.source))?;
                 let when = DeleteIf { unused: true, empty: true };
                 Progress::Becomes(Step::Delete(binding.destination.name().to_string(), when))
@@ -178,15 +179,13 @@ impl Session {
             }
             Step::UnbindOthers(kept) => {
                 for binding in self.other_bindings(kept) {
-                    self.client.unbind(binding.clone())?;
-                    self.client.audit_binding(false, &binding);
+                    self.client.unbind(binding)?;
                     self.await_definitions();
                 }
                 Progress::Done
             }
             Step::Delete(name, when) => {
-                let deleted = self.client.delete_queue(name, *when)?;
-                Progress::Becomes(Step::Deleted(self.client.audit_removal("delete_queue", name, deleted)))
+                Progress::Becomes(Step::Deleted(self.client.delete_queue(name, *when)?))
             }
             Step::Deleted(deleted) => {
                 let Some(deleted) = deleted.check(&waker) else { return Ok(Progress::Waits) };
@@ -205,7 +204,7 @@ impl Session {
         slot: Option<u32>,
     ) -> Result<Progress, BrokerError> {
         let queue = binding.destination.name();
-        self.client.check_access(Permission::Read, ResourceKind::Queue, queue)?;
+        self.client.check(Operation::Consume(queue))?;
         self.client.check_same_topic(binding, asked)?;
         // Another client's queue may have the name by now.
         match slot.is_some_and(|slot| self.has_ended(slot)) {

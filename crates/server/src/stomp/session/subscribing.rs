@@ -224,11 +224,8 @@ impl Session {
     /// Begins to serve a consumer, unless its queue has gone meanwhile.
     pub(super) fn start_consumer(&mut self, slot: u32) -> Result<(), Failure> {
         self.consuming.start(&self.client, slot);
-        if let Some(consumer) = self.consuming.consumer(slot) {
-            self.client.audit("consume", &consumer.queue.definition.name);
-            if consumer.writer.browsing == Browsing::Running {
-                self.consuming.seek_end(&self.client, slot);
-            }
+        if self.consuming.consumer(slot).is_some_and(|it| it.writer.browsing == Browsing::Running) {
+            self.consuming.seek_end(&self.client, slot);
         }
         self.on_queue_gone(slot)
     }

@@ -1,4 +1,4 @@
-//! The permissions that commands need, which are RabbitMQ's, and new credentials for an open connection.
+//! The operations that commands stand for, and new credentials for an open connection.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -6,76 +6,50 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use posthouse_auth::authorities::Identity;
-use posthouse_model::errors::Permission::{Configure, Read, Write};
-use posthouse_model::errors::ResourceKind::{Exchange, Queue};
-use posthouse_model::errors::{BrokerError, ResourceKind};
+use posthouse_model::errors::BrokerError;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::connections::addresses;
 use posthouse_node::session::logins::verifying::log_in;
 use posthouse_node::session::logins::{Peer, Proof};
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::session::reply::Reply;
 use posthouse_stream::Code;
-use posthouse_stream::request::{Command, Request};
+use posthouse_stream::request::{Command, CreateSuperStream, Request, Subscribe};
 use posthouse_stream::response::Response;
 
 use super::Session;
 use super::requests::{Outcome, Work};
 use crate::stream::refusal::Refusal;
 
-/// Refuses to describe an object to a user who may neither read nor write it.
-pub(super) fn check_use(client: &mut Client, kind: ResourceKind, name: &str) -> Result<(), BrokerError> {
-    // Both are checked, because in a rehearsal the first always passes.
-    client.check_access(Write, kind, name).or(client.check_access(Read, kind, name))
-}
-
-/// Checks what declaring and binding the parts of a super stream would need.
-fn check_super_stream(
-    client: &mut Client,
-    name: &str,
-    partitions: &[impl AsRef<str>],
-) -> Result<(), BrokerError> {
-    client.check_access(Configure, Exchange, name)?;
-    client.check_access(Read, Exchange, name)?;
-    partitions.iter().try_for_each(|partition| {
-        client.check_access(Configure, Queue, partition.as_ref())?;
-        client.check_access(Write, Queue, partition.as_ref())
-    })
-}
-
 /// Checks a request. Returns its action and object in the audit log, and the result.
 fn check<'a>(client: &mut Client, request: &Request<'a>) -> (&'static str, &'a str, Result<(), BrokerError>) {
-    let (action, permission, stream) = match *request {
-        Request::DeclarePublisher { stream, .. } => ("publish", Write, stream),
-        Request::Subscribe(ref subscribe) => ("consume", Read, subscribe.stream),
+    let (action, object, operation) = match *request {
+        Request::DeclarePublisher { stream, .. } => ("publish", stream, Operation::Enqueue(stream)),
+        Request::Subscribe(Subscribe { stream, .. }) => ("consume", stream, Operation::Consume(stream)),
         Request::QueryPublisherSequence { stream, .. }
         | Request::QueryOffset { stream, .. }
         | Request::ResolveOffsetSpec { stream, .. }
-        | Request::StreamStats { stream } => ("access", Read, stream),
-        Request::Create { stream, .. } => ("declare_queue", Configure, stream),
-        Request::Delete { stream } => ("delete_queue", Configure, stream),
-        Request::Route { key, super_stream } => {
-            return ("publish", super_stream, client.check_route(Write, super_stream, key));
+        | Request::StreamStats { stream } => ("access", stream, Operation::Consume(stream)),
+        Request::Create { stream, .. } => ("declare_queue", stream, Operation::ConfigureQueue(stream)),
+        Request::Delete { stream } => ("delete_queue", stream, Operation::DeleteQueue(stream)),
+        Request::Route { key, super_stream: exchange } => {
+            ("publish", exchange, Operation::Publish { exchange, key })
         }
-        Request::Partitions { super_stream } => {
-            return ("access", super_stream, check_use(client, Exchange, super_stream));
-        }
-        Request::CreateSuperStream(ref wanted) => {
-            return (
-                "add_super_stream",
-                wanted.name,
-                check_super_stream(client, wanted.name, &wanted.partitions),
-            );
+        Request::Partitions { super_stream: name } => ("access", name, Operation::ListPartitions(name)),
+        Request::CreateSuperStream(CreateSuperStream { name, ref partitions, .. }) => {
+            ("add_super_stream", name, Operation::DefineSuperStream { name, partitions })
         }
         Request::DeleteSuperStream { name } => {
             let partitions =
                 client.vhost.with_topology(|topology| topology.partitions(name)).unwrap_or_default();
-            let partitions = Vec::from_iter(partitions.iter().map(|partition| partition.as_str()));
-            return ("delete_super_stream", name, check_super_stream(client, name, &partitions));
+            let partitions = &Vec::from_iter(partitions.iter().map(|partition| partition.as_str()));
+            let checked = client.check(Operation::DefineSuperStream { name, partitions });
+            return ("delete_super_stream", name, checked);
         }
         // Metadata has a code for each stream.
         _ => return ("", "", Ok(())),
     };
-    (action, stream, client.check_access(permission, Queue, stream))
+    (action, object, client.check(operation))
 }
 
 impl Session {
@@ -96,12 +70,12 @@ impl Session {
         match command {
             Command::Publish(publish) => {
                 if let Some(publisher) = self.publishers.get(&publish.publisher) {
-                    client.rehearse(&[Write], Queue, publisher.watch.log().name());
+                    client.rehearse(Operation::Enqueue(publisher.watch.log().name()));
                 }
             }
-            Command::StoreOffset { stream, .. } => client.rehearse(&[Read], Queue, stream),
+            Command::StoreOffset { stream, .. } => client.rehearse(Operation::Consume(stream)),
             Command::Request(_, Request::Metadata { streams }) => {
-                streams.iter().for_each(|stream| _ = check_use(client, Queue, stream));
+                streams.iter().for_each(|stream| client.rehearse(Operation::LocateStream(stream)));
             }
             Command::Request(_, request) => _ = check(client, request),
             _ => {}
@@ -144,11 +118,13 @@ impl Session {
 
     /// Ends the streams that the user may no longer publish to or read. After `None` the session is woken.
     pub(super) fn end_forbidden_streams(&mut self) -> Option<Outcome> {
-        let written = self.publishers.values().map(|it| ("publish", Write, it.watch.log().name()));
-        let uses =
-            written.chain(self.subscriptions.values().map(|it| ("consume", Read, it.watch.log().name())));
+        let written = self.publishers.values().map(|it| it.watch.log().name());
+        let read = self.subscriptions.values().map(|it| it.watch.log().name());
+        let uses = written
+            .map(|stream| ("publish", Operation::Enqueue(stream), stream))
+            .chain(read.map(|stream| ("consume", Operation::Consume(stream), stream)));
         let rehearsed = self.client.rehearse_frame(&mut self.publishing, |client, _| {
-            uses.clone().for_each(|(_, needed, stream)| client.rehearse(&[needed], Queue, stream));
+            uses.clone().for_each(|(_, operation, _)| client.rehearse(operation));
         });
         match rehearsed {
             Ok(true) => {}
@@ -156,8 +132,8 @@ impl Session {
             Err(error) => return Some(Err(error.into())),
         }
         let mut lost = BTreeSet::new();
-        for (action, needed, stream) in uses {
-            if let Err(error) = self.client.check_access(needed, Queue, stream) {
+        for (action, operation, stream) in uses {
+            if let Err(error) = self.client.check(operation) {
                 self.client.audit_denial(action, stream, &error);
                 lost.insert(stream.to_owned());
             }

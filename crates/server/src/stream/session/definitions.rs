@@ -37,7 +37,6 @@ impl Session {
         let client = &mut self.client;
         let user = client.identity.user.clone();
         let deleted = events::acting(&user, || client.delete_queue(stream, DeleteIf::default()))?;
-        let deleted = client.audit_removal("delete_queue", stream, deleted);
         Ok(Work::Await(deleted.map(|deleted| Ok(deleted.map(|_| Response::Done)?))))
     }
 

@@ -21,6 +21,7 @@ use posthouse_node::publish::lazy::LazyPublishing;
 use posthouse_node::session::channel_counts::ChannelCounts;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::connections::Place;
+use posthouse_node::session::permissions::Readable;
 use posthouse_node::session::positions::Positions;
 use posthouse_node::session::reply::Reply;
 use posthouse_node::session::waker::Inbox;
@@ -129,6 +130,11 @@ impl Session {
 
     fn find(&self, stream: &str) -> Result<Log, Refusal> {
         Log::open(&self.client.broker, &self.client.vhost, stream).ok_or(Code::StreamDoesNotExist.into())
+    }
+
+    fn find_readable(&mut self, stream: &str) -> Result<Readable<Log>, Refusal> {
+        let log = self.find(stream)?;
+        Ok(self.client.log_to_read(&log)?)
     }
 
     /// Counts a refusal, and logs the reason that the client does not learn.

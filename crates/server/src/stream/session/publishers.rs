@@ -5,7 +5,6 @@
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
-use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_model::ids::Seq;
 use posthouse_node::log::{LogResult, Watch, Writer};
 use posthouse_node::memory::{Charge, SMALL_BYTES, Unpacking};
@@ -168,9 +167,9 @@ impl Session {
         let (id, client) = (frames[0].0.publisher, &mut self.client);
         let publisher = self.publishers.get_mut(&id).ok_or(Code::PublisherDoesNotExist)?;
         let log = publisher.watch.log();
-        let allowed = client.check_access(Permission::Write, ResourceKind::Queue, log.name());
+        let allowed = client.log_to_append(log);
         let deny = |error: &_| client.audit_denial("publish", log.name(), error);
-        allowed.inspect_err(deny)?;
+        let to = allowed.inspect_err(deny)?;
         // After an election earlier batches may be lost, and this one would make their repetitions duplicates.
         publisher.watch.check()?;
         let (count, bytes) = frames
@@ -178,7 +177,7 @@ impl Session {
             .fold((0, 0), |sums, (it, bytes)| (sums.0 + it.count(), sums.1 + bytes + it.unpacked_bytes()));
         let publishing = self.publishing.get(client);
         let expected_bytes = bytes + count * (RECORD_BYTES + log.name().len());
-        let mut batch = publishing.begin_log_batch(client, log, "", log.name(), expected_bytes);
+        let mut batch = publishing.begin_log_batch(client, to, expected_bytes);
         let (mut ids, mut unpacker) = (Vec::with_capacity(count), Unpacker::default());
         let is_named = !publisher.reference.is_empty();
         for entry in frames.iter().flat_map(|(publish, _)| publish.entries()) {

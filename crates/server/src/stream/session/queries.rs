@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use posthouse_model::args::streams::StreamOffset;
-use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_node::broker::advertised::NodeAddress;
 use posthouse_node::log::{Ends, Leader, Log};
+use posthouse_node::session::permissions::Operation;
 use posthouse_node::session::reply::Reply;
 use posthouse_stream::Code;
 use posthouse_stream::arguments::check_name;
@@ -13,7 +13,6 @@ use posthouse_stream::response::{Node, Response};
 use tokio::time::{Instant, sleep};
 
 use super::Session;
-use super::access::check_use;
 use super::requests::Work;
 use crate::stream::refusal::Refusal;
 
@@ -36,7 +35,7 @@ fn leader_among(nodes: &[NodeAddress], log: &Log) -> Result<u16, Code> {
 impl Session {
     pub(super) fn metadata(&mut self, streams: &[&str]) -> Work {
         let mut find = |name: &str| -> Result<Log, Code> {
-            let checked = check_use(&mut self.client, ResourceKind::Queue, name);
+            let checked = self.client.check(Operation::LocateStream(name));
             let checked = checked.inspect_err(|error| self.client.audit_denial("access", name, error));
             let found = checked.map_err(Refusal::from).and_then(|()| self.find(name));
             found.inspect_err(|refusal| self.note_refusal(refusal, 1)).map_err(|refusal| refusal.code)
@@ -65,23 +64,24 @@ impl Session {
 
     /// Clients store the last offset that they have processed, and the broker the next.
     pub(super) fn store_offset(&mut self, reference: &str, stream: &str, offset: u64) -> Result<(), Refusal> {
-        let checked = self.client.check_access(Permission::Read, ResourceKind::Queue, stream);
+        let checked = self.client.check(Operation::Consume(stream));
         checked.inspect_err(|error| self.client.audit_denial("access", stream, error))?;
         let next =
             offset.checked_add(1).ok_or_else(|| Refusal::invalid("expected an offset below 2^64 - 1"))?;
-        self.stores.push_back(self.find(stream)?.store_offset(check_name(reference)?.as_bytes(), next));
+        let log = self.find_readable(stream)?;
+        self.stores.push_back(log.store_offset(check_name(reference)?.as_bytes(), next));
         Ok(())
     }
 
-    pub(super) fn query_offset(&self, reference: &str, stream: &str) -> Result<Work, Refusal> {
-        let next = self.find(stream)?.stored_offset(check_name(reference)?.as_bytes());
+    pub(super) fn query_offset(&mut self, reference: &str, stream: &str) -> Result<Work, Refusal> {
+        let next = self.find_readable(stream)?.stored_offset(check_name(reference)?.as_bytes());
         Ok(Work::Await(next.map(|next| {
             Ok(Response::Number(next?.and_then(|next| next.checked_sub(1)).ok_or(Code::NoOffset)?))
         })))
     }
 
-    pub(super) fn query_sequence(&self, reference: &str, stream: &str) -> Result<Work, Refusal> {
-        let log = self.find(stream)?;
+    pub(super) fn query_sequence(&mut self, reference: &str, stream: &str) -> Result<Work, Refusal> {
+        let log = self.find_readable(stream)?;
         // Some clients ask for publishers without a name, too.
         if reference.is_empty() {
             return Ok(Work::Done(Response::Number(0)));
@@ -90,16 +90,16 @@ impl Session {
         Ok(Work::Await(highest.map(|highest| Ok(Response::Number(highest?.unwrap_or(0))))))
     }
 
-    pub(super) fn stats(&self, stream: &str) -> Result<Work, Refusal> {
-        Ok(Work::Await(self.find(stream)?.fetch_ends().map(|ends| {
+    pub(super) fn stats(&mut self, stream: &str) -> Result<Work, Refusal> {
+        Ok(Work::Await(self.find_readable(stream)?.fetch_ends().map(|ends| {
             let Ends { first, stable, .. } = ends?;
             Ok(Response::Stats((first < stable).then(|| (first, stable - 1))))
         })))
     }
 
     /// Finds the offset at which a subscription would begin.
-    pub(super) fn resolve(&self, stream: &str, start: StreamOffset) -> Result<Work, Refusal> {
-        let log = self.find(stream)?;
+    pub(super) fn resolve(&mut self, stream: &str, start: StreamOffset) -> Result<Work, Refusal> {
+        let log = self.find_readable(stream)?;
         Ok(Work::Await(Reply::new(async move {
             let Ends { first, stable, end } = log.fetch_ends().await?;
             let offset = match start {
@@ -115,8 +115,9 @@ impl Session {
 
     pub(super) fn route(&self, key: &str, super_stream: &str) -> Result<Work, Refusal> {
         let vhost = &self.client.vhost;
-        let (mut ids, places) =
-            (vhost.route(super_stream, key)?.queues, vhost.places(super_stream).unwrap_or_default());
+        let found = vhost.route(super_stream, key);
+        let found = found.inspect_err(|error| self.client.audit_denial("publish", super_stream, error))?;
+        let (mut ids, places) = (found.queues, vhost.places(super_stream).unwrap_or_default());
         // Any reader may bind a stream of its own, to which producers must not be sent.
         ids.retain(|id| places.is_empty() || places.iter().any(|place| place.queue == Some(*id)));
         let queues = ids.into_iter().filter_map(|id| vhost.queue_by_id(id));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use posthouse_auth::authorities::Identity;
-use posthouse_node::session::defining::Defining;
+use posthouse_node::session::defining::{self, Defining};
 use posthouse_node::session::exclusive::ExclusiveQueues;
 use posthouse_node::session::positions::Positions;
 use posthouse_node::session::reply::Reply;
@@ -100,6 +100,9 @@ impl Session {
                 // A stream is never exclusive.
                 let defined =
                     defining.advance(&mut self.client, &mut self.publishing, &mut ExclusiveQueues::default());
+                if let (Err(error), defining::Request::Queue(stream)) = (&defined, defining.request()) {
+                    self.client.audit_denial("declare_queue", &stream.name, error);
+                }
                 Some(defined.transpose()?.map_err(Refusal::from).and_then(|defined| {
                     self.gate.meta = self.gate.meta.max(defined.position);
                     if *has_existed { Err(Code::StreamAlreadyExists.into()) } else { Ok(Response::Done) }

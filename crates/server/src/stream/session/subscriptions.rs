@@ -59,7 +59,7 @@ pub(super) enum State {
 impl Session {
     pub(super) fn subscribe(&mut self, subscribe: &Subscribe<'_>) -> Result<Work, Refusal> {
         let Subscribe { subscription: id, stream, start, chunks, .. } = *subscribe;
-        let (log, client) = (self.find(stream)?, &self.client);
+        let (log, client) = (self.find_readable(stream)?, &self.client);
         if self.subscriptions.contains_key(&id) {
             return Err(Code::SubscriptionIdAlreadyExists.into());
         }
@@ -100,7 +100,6 @@ impl Session {
             delivered: 0,
             properties: properties.collect(),
         };
-        client.audit("consume", stream);
         self.subscriptions.insert(id, subscription);
         self.note_subscriptions();
         self.schedule(id);

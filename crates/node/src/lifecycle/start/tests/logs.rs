@@ -9,9 +9,10 @@ use posthouse_queue::topology::{BindingRecord, DestinationName};
 
 use crate::clock::now_ms;
 use crate::lifecycle::start::tests::*;
-use crate::log::{Batch, Log, LogError, LogResult, Producer, ReadOptions, Turn, Writer};
+use crate::log::{Batch, Log, LogError, LogResult, Producer, ReadOptions, Topics, Turn, Writer};
 use crate::publish::publishing::{Message, Publishing};
 use crate::session::client::Client;
+use crate::session::permissions::Readable;
 use crate::session::reply::Reply;
 use crate::topics::super_streams::{SuperStream, add_super_stream};
 
@@ -19,7 +20,7 @@ use crate::topics::super_streams::{SuperStream, add_super_stream};
 struct User {
     client: Client,
     publishing: Publishing,
-    log: Log,
+    log: Readable<Log>,
     node: Node,
 }
 
@@ -36,13 +37,15 @@ impl User {
             add_super_stream(&node.broker, "/", &topic).unwrap();
         }
         let log = Log::partitions(&node.broker, &vhost, "t").unwrap().remove(0).unwrap();
-        let client = Client::operator(node.broker.clone(), vhost);
+        let mut client = Client::operator(node.broker.clone(), vhost);
+        let log = client.log_to_read(&log).unwrap();
         Self { publishing: Publishing::new(&client), client, log, node }
     }
 
     fn batch(&mut self, numbers: impl IntoIterator<Item = u64>) -> Batch {
         self.publishing.begin_batch(&self.client, now_ms());
-        let mut batch = self.publishing.begin_log_batch(&self.client, &self.log, "t", "0", 0);
+        let mut partitions = self.client.partitions_to_append(&mut Topics::default(), "t", [0]).unwrap();
+        let mut batch = self.publishing.begin_log_batch(&self.client, partitions.remove(0).unwrap(), 0);
         for number in numbers {
             let body = body(number);
             let header = header(&body);
@@ -288,7 +291,8 @@ fn time_is_that_of_the_producer_and_in_no_order() {
 fn deleted_stream_says_so() {
     let mut user = User::open(&SimDisk::new(0), &[], false);
     let mut reader = user.log.reader(&user.client, 0, ReadOptions::default()).unwrap();
+    let batch = user.batch([0]);
     user.node.broker.remove_queue(&user.client.vhost, user.log.queue(), Default::default()).unwrap();
     assert_eq!(reader.take(Limits { messages: 1, bytes: 1 }, &mut Vec::new()), Err(LogError::Deleted));
-    assert_eq!(user.produce(0, 1, false).wait(), Err(LogError::Deleted));
+    assert_eq!(user.append(batch, Writer::Anonymous).wait(), Err(LogError::Deleted));
 }

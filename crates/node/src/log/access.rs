@@ -1,0 +1,150 @@
+//! Opens logs for a client, if it may use them.
+
+use std::collections::HashMap;
+
+use posthouse_model::errors::BrokerError;
+
+use super::Log;
+use crate::session::client::Client;
+use crate::session::permissions::{Operation, Readable};
+use crate::topics::super_streams::partition_name;
+use crate::vhost::VirtualHost;
+
+/// A log to which a client may append one batch. Its messages count as published to an exchange with a key: the default
+/// exchange and the stream's name, or a super stream and the key of the partition.
+#[derive(Debug)]
+pub struct Appendable {
+    pub(super) log: Log,
+    pub(super) exchange: String,
+    pub(super) key: String,
+}
+
+/// A log whose oldest messages a client may remove.
+#[derive(Debug)]
+pub struct Trimmable(pub(super) Log);
+
+/// The permission to change one topic.
+#[derive(Debug)]
+pub struct TopicPermit {
+    topic: String,
+    /// Its [foreign](foreign_streams) streams when the permission was checked.
+    streams: Vec<String>,
+}
+
+/// A refusal, for the audit log.
+#[derive(Debug)]
+pub struct Denial {
+    /// The name of what the user may not use.
+    pub object: String,
+    /// Why not.
+    pub error: BrokerError,
+}
+
+/// Finds partitions, and remembers those of existing topics until the virtual host changes.
+#[derive(Debug, Default)]
+pub struct Topics {
+    epoch: u64,
+    known: HashMap<Box<str>, Vec<Option<Log>>>,
+}
+
+impl Client {
+    /// Opens a log for reading, and for its stored offsets.
+    pub fn log_to_read(&mut self, log: &Log) -> Result<Readable<Log>, BrokerError> {
+        self.check(Operation::Consume(log.name()))?;
+        Ok(Readable(log.clone()))
+    }
+
+    /// Opens a log for a publisher that names its stream.
+    pub fn log_to_append(&mut self, log: &Log) -> Result<Appendable, BrokerError> {
+        self.check(Operation::Enqueue(log.name()))?;
+        Ok(Appendable { log: log.clone(), exchange: String::new(), key: log.name().to_owned() })
+    }
+
+    /// Opens partitions for a publisher that names their topic. One that does not exist is none.
+    pub fn partitions_to_append(
+        &mut self,
+        topics: &mut Topics,
+        topic: &str,
+        numbers: impl IntoIterator<Item = i32>,
+    ) -> Result<Vec<Option<Appendable>>, BrokerError> {
+        let open = |number| {
+            let log = topics.find(self, topic, number)?;
+            // The key of a partition's binding ends its name, unless somebody has declared the super stream by hand.
+            let key = log.name().strip_prefix(topic).and_then(|rest| rest.strip_prefix('-'));
+            let key = key.map_or_else(|| number.to_string(), str::to_owned);
+            Some(Appendable { log: log.clone(), exchange: topic.to_owned(), key })
+        };
+        let partitions: Vec<_> = numbers.into_iter().map(open).collect();
+        let keys: Vec<_> = partitions.iter().flatten().map(|partition| partition.key.as_str()).collect();
+        self.check(Operation::Produce { topic, keys: &keys })?;
+        Ok(partitions)
+    }
+
+    /// Checks that the user may change a topic with all its partitions.
+    pub fn topic_to_change(&mut self, topic: &str) -> Result<TopicPermit, Vec<Denial>> {
+        let denial = |object: &str, error| Denial { object: object.to_owned(), error };
+        self.check(Operation::ConfigureTopic(topic)).map_err(|error| vec![denial(topic, error)])?;
+        let streams = foreign_streams(&self.vhost, topic);
+        let refuse = |name: &String| Some(denial(name, self.check(Operation::ConfigureQueue(name)).err()?));
+        let denials: Vec<_> = streams.iter().filter_map(refuse).collect();
+        if denials.is_empty() { Ok(TopicPermit { topic: topic.to_owned(), streams }) } else { Err(denials) }
+    }
+}
+
+impl Appendable {
+    /// The log.
+    pub fn log(&self) -> &Log {
+        &self.log
+    }
+}
+
+impl Trimmable {
+    /// The log.
+    pub fn log(&self) -> &Log {
+        &self.0
+    }
+}
+
+impl TopicPermit {
+    /// The topic's name.
+    pub fn topic(&self) -> &str {
+        &self.topic
+    }
+
+    /// Whether the topic still has the streams that were checked.
+    pub fn holds(&self, vhost: &VirtualHost) -> bool {
+        foreign_streams(vhost, &self.topic) == self.streams
+    }
+
+    /// Returns the partitions that it covers, by their numbers.
+    pub fn partitions(&self, client: &Client) -> Vec<Option<Trimmable>> {
+        let logs = Log::partitions(&client.broker, &client.vhost, &self.topic).unwrap_or_default();
+        let is_covered = |number: usize, name: &str| {
+            name == partition_name(&self.topic, number) || self.streams.iter().any(|it| it == name)
+        };
+        let logs = logs.into_iter().enumerate();
+        logs.map(|(number, log)| log.filter(|log| is_covered(number, log.name())).map(Trimmable)).collect()
+    }
+}
+
+impl Topics {
+    /// Returns a partition, if it exists.
+    pub fn find(&mut self, client: &Client, topic: &str, partition: i32) -> Option<&Log> {
+        let epoch = client.vhost.epoch();
+        if std::mem::replace(&mut self.epoch, epoch) != epoch {
+            self.known.clear();
+        }
+        if !self.known.contains_key(topic) {
+            self.known.insert(topic.into(), Log::partitions(&client.broker, &client.vhost, topic)?);
+        }
+        self.known.get(topic)?.get(usize::try_from(partition).ok()?)?.as_ref()
+    }
+}
+
+/// Returns the partitions of a topic that are not named after it and a number. Any stream can be bound as a partition,
+/// so the permission for the exchange does not cover these.
+fn foreign_streams(vhost: &VirtualHost, topic: &str) -> Vec<String> {
+    let places = vhost.places(topic).unwrap_or_default().into_iter().enumerate();
+    let names = places.filter_map(|(number, place)| place.queue.map(|_| (number, place.name.to_string())));
+    names.filter(|(number, name)| *name != partition_name(topic, number)).map(|(_, name)| name).collect()
+}

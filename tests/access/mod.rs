@@ -2,6 +2,7 @@
 
 mod attempts;
 mod certificates;
+mod denials;
 mod former_topics;
 mod identity;
 mod internal;
@@ -11,6 +12,7 @@ mod subscriptions;
 mod table;
 mod table_of_logs;
 mod temporary_topics;
+mod trials;
 
 use posthouse_mqtt::packet::{Connect, Login, Packet, Qos, SubscribeOptions, Version, write_subscribe};
 use posthouse_testkit::mqtt::connect;

@@ -1,18 +1,21 @@
-//! Every way to read, write or declare, for every kind of user. A new protocol adds its rows. Those of the stream
-//! protocol and of Kafka's are in `table_of_logs.rs`.
+//! Every way to read, write or declare, for every kind of user. A new protocol adds its rows, which `trials.rs`
+//! tries. Those of the stream protocol and of Kafka's are in `table_of_logs.rs`.
 
 use posthouse_amqp10::composites::Symbol;
 use posthouse_amqp10::composites::termini::Source;
-use posthouse_mqtt::packet::{Kind, PublishHead, Qos, Version};
+use posthouse_mqtt::packet::Version;
 use posthouse_testkit::amqp10::source;
 use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{
-    Broker, Consume, Exchange, FieldTable, FieldValue, Method, MqttPeer, Options, Properties, Publish, Queue,
-    table, text,
+    Broker, Consume, Exchange, FieldTable, FieldValue, Method, MqttPeer, Properties, Publish, Queue, table,
+    text,
 };
 use serde_json::{Value, json};
 
 use crate::access::User;
+use crate::access::identity::device_with;
+use crate::access::table_of_logs::{BY_KAFKA, BY_STREAM, start_with_logs};
+use crate::access::trials::{check, check_calls};
 use crate::behaviour::unique;
 
 /// What is tried, who may, and the attempt. The marks are for:
@@ -108,6 +111,16 @@ const BY_AMQP: &[Way] = &[
     ("delete a session", "---++", |user| {
         let queue = "mqtt-subscription-goneqos1";
         user.amqp(&Method::QueueDelete { queue, if_unused: false, if_empty: false, nowait: false })
+    }),
+    ("publish to a session behind a line end", "---++", |user| {
+        user.amqp_with(|peer| peer.publish(1, "", &format!("\n{SESSION}"), "m"))
+    }),
+    ("delete a reply queue", "--+++", |user| {
+        let queue = "amq.rabbitmq.reply-to.gone";
+        user.amqp(&Method::QueueDelete { queue, if_unused: false, if_empty: false, nowait: false })
+    }),
+    ("delete an exchange", "--+++", |user| {
+        user.amqp(&Method::ExchangeDelete { exchange: "gone", if_unused: false, nowait: false })
     }),
     ("CC to a session", "---++", |user| with_copy(user, "", "CC", SESSION)),
     ("declare an exchange", "--+++", |user| user.amqp(&Exchange::named(&unique("x"), "direct").method())),
@@ -225,6 +238,12 @@ const BY_STOMP: &[Way] = &[
         subscribe(user, &unique("q"), "x-dead-letter-exchange:amq.topic x-dead-letter-routing-key:bob.x")
     }),
     ("send", "--+++", |user| send(user, "/amq/queue/work")),
+    ("replace a subscription by one that dead-letters", "--+++", |user| {
+        let name = unique("n");
+        user.broker.peer().declare(1, &Queue::durable(&format!("stomp-subscription-:{name}")));
+        let headers = format!("activemq.subscriptionName:{name} x-dead-letter-exchange:amq.direct");
+        subscribe(user, "/topic/ann.z", &headers)
+    }),
     ("send a reply", "--+++", |user| send(user, "/reply-queue/work")),
     ("send to an own topic", "--+++", |user| send(user, "/topic/ann.x")),
     ("send to another's topic", "---++", |user| send(user, "/topic/bob.x")),
@@ -250,6 +269,12 @@ const BY_MQTT: &[Way] = &[
     ("publish to an own topic", "--+++", |user| user.publishes("ann/x")),
     ("publish to another's topic", "---++", |user| user.publishes("bob/x")),
     ("publish later to another's topic", "---++", |user| user.publishes("$delayed/100/bob/x")),
+    ("end another's session", "--+++", |user| {
+        let id = unique("client");
+        MqttPeer::open(user.broker.mqtt_address(), &connect(&id, Version::V311, false)).0.disconnect();
+        device_with(user.broker, (user.name, user.name), connect(&id, Version::V5, true)).is_some()
+    }),
+    ("share an own topic", "--+++", |user| user.subscribes("$share/g/ann/#")),
     ("publish to a queue", "--+++", |user| user.publishes("$queue/work")),
     ("publish to a session", "-----", |user| user.publishes(&format!("$queue/{SESSION}"))),
     ("publish to retained messages", "-----", |user| user.publishes(&format!("$queue/{}", retained(user)))),
@@ -331,6 +356,13 @@ const BY_HTTP: &[Way] = &[
     ("import to retained messages", "-----", |user| {
         user.http("POST", &format!("queues/%2F/{}/messages/import", retained(user)), &json!({"payload": "m"}))
     }),
+    ("see the offsets of retained messages", "-----", |user| {
+        user.http("GET", &format!("queues/%2F/{}/tracking", retained(user)), NONE)
+    }),
+    ("create a session as a partition", "---++", |user| {
+        let path = format!("stream/super-streams/%2F/{}", unique("mqtt-subscription"));
+        user.http("PUT", &path, &json!({"binding-keys": "qos1"}))
+    }),
     ("read scheduled messages", "----+", |user| sees(user, "scheduled/%2F", "bob.later")),
     ("search scheduled messages", "----+", |user| {
         sees(user, "scheduled/%2F?filter=routing_key=bob.later", "bob.later")
@@ -343,79 +375,39 @@ const BY_HTTP: &[Way] = &[
     ("see another's limits", "----+", |user| user.http("GET", "user-limits/guest", NONE)),
 ];
 
-#[track_caller]
-fn check(ways: &[Way]) {
-    check_on(&Broker::start(Options::log().http().stomp()), ways);
-}
-
-#[track_caller]
-pub(super) fn check_on(broker: &Broker, ways: &[Way]) {
-    let mut owner = broker.peer();
-    owner.declare_exchange(1, &Exchange::named("devices", "x-mqtt-topic"));
-    owner.declare_exchange(1, &Exchange::named("open", "topic"));
-    let users = [
-        User::add(broker, "nobody", "management", "^$"),
-        User::add(broker, "watcher", "monitoring", "^$"),
-        User::add(broker, "ann", "management", ".*")
-            .limit_topics("amq.topic", r"^ann\.")
-            .limit_topics("devices", r"^ann\.")
-            .limit_topics("keyed", r"^ann\.")
-            .limit_topics("future", r"^ann\.")
-            .limit_topics("open", r"^(?!bob\.)"),
-        User::add(broker, "bob", "management", ".*"),
-        User::add(broker, "root", "administrator", ".*"),
-    ];
-    for queue in ["work", "empty"] {
-        owner.declare(1, &Queue::durable(queue));
-    }
-    let mut device = MqttPeer::open(broker.mqtt_address(), &connect("away", Version::V311, false)).0;
-    device.subscribe("away", Qos::AtLeastOnce);
-    device.disconnect();
-    owner.declare_here(1, &Queue::exclusive("private"));
-    owner.bind(1, "private", "amq.direct", "bound");
-    let properties = Properties {
-        headers: Some(table([("x-delay", FieldValue::I32(3_600_000))])),
-        ..Properties::default()
-    };
-    owner.select_confirms(1);
-    owner.publish_with(1, &Publish { properties, body: b"secret", ..Publish::to("amq.topic", "bob.later") });
-    owner.confirmed(1, 1);
-    let mut bob = users[3].mqtt("bob");
-    bob.publish_with(
-        PublishHead { topic: "door", qos: Qos::AtLeastOnce, id: 1, retain: true, dup: false },
-        b"shut",
-        |_| {},
-    );
-    bob.acknowledged(Kind::PubAck, 1);
-    bob.subscribe("bob/#", Qos::AtMostOnce);
-    let wrong = ways.iter().filter_map(|(way, expected, attempt)| {
-        let got: String = users.iter().map(|user| if attempt(*user) { '+' } else { '-' }).collect();
-        (got != *expected).then(|| format!("{way}: expected {expected}, got {got}"))
-    });
-    assert_eq!(wrong.collect::<Vec<_>>(), [""; 0]);
-}
-
 #[test]
 fn by_amqp() {
-    check(BY_AMQP);
+    check(Broker::start, BY_AMQP, &[]);
 }
 
 #[test]
 fn by_amqp10() {
-    check(BY_AMQP10);
+    check(Broker::start, BY_AMQP10, &[]);
 }
 
 #[test]
 fn by_stomp() {
-    check(BY_STOMP);
+    check(|options| Broker::start(options.stomp()), BY_STOMP, &[]);
 }
 
 #[test]
 fn by_mqtt() {
-    check(BY_MQTT);
+    // These topics are invalid for every user.
+    check(Broker::start, BY_MQTT, &["publish to a session", "publish to retained messages"]);
+}
+
+#[test]
+fn by_stream() {
+    check(start_with_logs, BY_STREAM, &[]);
+}
+
+#[test]
+fn by_kafka() {
+    // A listing leaves out what the user may not see.
+    check(start_with_logs, BY_KAFKA, &["list topics", "list groups"]);
 }
 
 #[test]
 fn by_http() {
-    check(BY_HTTP);
+    check_calls(BY_HTTP);
 }

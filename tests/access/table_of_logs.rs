@@ -9,7 +9,7 @@ use posthouse_testkit::{Broker, Exchange, FieldValue, KafkaPeer, Options, Stream
 
 use crate::access::User;
 use crate::access::attempts::{kafka_allows, stream_allows};
-use crate::access::table::{Way, bind, check_on, retained};
+use crate::access::table::{Way, bind, retained};
 use crate::behaviour::unique;
 use crate::management::eventually;
 
@@ -31,7 +31,7 @@ fn subscribes(user: User<'_>, stream: &str) -> bool {
     stream_allows(user.stream_peer().subscribe(stream, 0))
 }
 
-const BY_STREAM: &[Way] = &[
+pub(super) const BY_STREAM: &[Way] = &[
     ("create", "--+++", |user| stream_allows(user.stream_peer().create(&unique("s")))),
     ("create a session", "---++", |user| {
         stream_allows(user.stream_peer().create(&format!("mqtt-subscription-{}qos1", unique("c"))))
@@ -116,7 +116,7 @@ fn lists(user: User<'_>, key: ApiKey, fields: &[u8], name: &str) -> bool {
 /// The type of a resource that is a topic.
 const TOPIC: i8 = 2;
 
-const BY_KAFKA: &[Way] = &[
+pub(super) const BY_KAFKA: &[Way] = &[
     ("see a topic", "--+++", |user| kafka_allows(user.kafka_peer().describe("log"))),
     ("list topics", "--+++", |user| lists(user, ApiKey::Metadata, &[0; 4], "log")),
     ("create by asking", "--+++", |user| kafka_allows(user.kafka_peer().describe(&unique("t")))),
@@ -188,8 +188,8 @@ fn last_code(response: &mut Reader<'_>) -> Result<i16, WireError> {
 }
 
 /// A broker with the topic `log`, the group `a`, and two topics that are declared by hand.
-fn start() -> Broker {
-    let broker = Broker::start(Options::log().http().streams().kafka());
+pub(super) fn start_with_logs(options: Options) -> Broker {
+    let broker = Broker::start(options.streams().kafka());
     let (mut peer, mut streams) =
         (broker.peer(), StreamPeer::log_in(broker.stream_address(), "guest", "guest"));
     for (name, kind, key) in [("keyed", "topic", "bob.x"), ("inner", "direct", "0")] {
@@ -208,14 +208,4 @@ fn start() -> Broker {
     assert_eq!(kafka.call((ApiKey::FindCoordinator, 0), |it| it.string("a"), |it| it.i16()), 0);
     eventually(|| outcome(commit(&mut kafka)).ok());
     broker
-}
-
-#[test]
-fn by_the_stream_protocol() {
-    check_on(&start(), BY_STREAM);
-}
-
-#[test]
-fn by_kafka() {
-    check_on(&start(), BY_KAFKA);
 }

@@ -29,7 +29,7 @@ fn filter(code: u64, text: &str) -> OwnedMap {
     OwnedMap::new(|map| _ = map.symbol("filter").descriptor(Descriptor::Code(code)).string(text))
 }
 
-fn control(control: &Control<'_>) -> Vec<u8> {
+pub(crate) fn control(control: &Control<'_>) -> Vec<u8> {
     let mut payload = Vec::new();
     control.write(Writer::new(&mut payload).descriptor(Descriptor::Code(0x77)));
     payload

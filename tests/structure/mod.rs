@@ -4,6 +4,7 @@ mod binaries;
 mod documents;
 mod fail_points;
 mod lines;
+mod permissions;
 mod profiles;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -25,6 +25,9 @@ use crate::management::eventually;
 
 const ANN: (&str, &str) = ("ann", "a&b=c d");
 
+/// What the broker logs for a check that was not rehearsed.
+const WAITS: &str = "a thread waits";
+
 #[derive(Clone, Copy, PartialEq)]
 enum Mood {
     Usual,
@@ -54,27 +57,31 @@ fn decide(request: &Fields, mood: Mood) -> Option<(u16, String)> {
     Some((status, body.to_owned()))
 }
 
-fn start(change: impl FnOnce(Options) -> Options) -> Setup {
-    let mood = Arc::new(Mutex::new(Mood::Usual));
-    let current = mood.clone();
-    let server = WebServer::start(move |request| decide(request, *current.lock()));
-    let options = Options::log()
+/// The options of a broker that asks this server.
+pub(crate) fn asking(server: &WebServer) -> Options {
+    Options::log()
         .http()
         .set("POSTHOUSE__LOGGING__FILTER", "info,posthouse_identity=debug")
-        .set("POSTHOUSE__MQTT__DISCONNECT_ON_UNAUTHORIZED", false)
         .set("POSTHOUSE__AUTH__BACKENDS", "internal,http")
         .set("POSTHOUSE__AUTH_HTTP__CACHE_TTL", "10m")
         .set("POSTHOUSE__AUTH_HTTP__USER_PATH", format!("{}/user", server.url))
         .set("POSTHOUSE__AUTH_HTTP__VHOST_PATH", format!("{}/vhost", server.url))
         .set("POSTHOUSE__AUTH_HTTP__RESOURCE_PATH", format!("{}/resource", server.url))
-        .set("POSTHOUSE__AUTH_HTTP__TOPIC_PATH", format!("{}/topic", server.url));
+        .set("POSTHOUSE__AUTH_HTTP__TOPIC_PATH", format!("{}/topic", server.url))
+}
+
+fn start(change: impl FnOnce(Options) -> Options) -> Setup {
+    let mood = Arc::new(Mutex::new(Mood::Usual));
+    let current = mood.clone();
+    let server = WebServer::start(move |request| decide(request, *current.lock()));
+    let options = asking(&server).set("POSTHOUSE__MQTT__DISCONNECT_ON_UNAUTHORIZED", false);
     Setup { server, mood, broker: Broker::start(change(options)) }
 }
 
 #[track_caller]
-fn assert_no_thread_has_waited(broker: &Broker) {
+pub(crate) fn assert_no_thread_has_waited(broker: &Broker) {
     let log = broker.log();
-    assert!(!log.contains("a thread waits"), "{log}");
+    assert_eq!(Vec::from_iter(log.lines().filter(|line| line.contains(WAITS))), [""; 0]);
 }
 
 #[test]
@@ -260,6 +267,8 @@ fn api_and_console_ask_too() {
         assert_eq!(http.send("PUT", "queues/%2F/secret", &json!({"durable": true})).0, 401);
         assert_eq!(http.ask("GET", "users").0, 401);
     }
+    // Calls do wait, which shows that a waiting session would be noticed.
+    assert!(broker.log().contains(WAITS));
     assert_explains(&broker, ANN.0, ANN.1, &["backend: http", "tags: management", "virtual hosts: /\n"]);
     assert_explains(&broker, ANN.0, "wrong", &["http: the server has answered deny", "login: refused"]);
 }

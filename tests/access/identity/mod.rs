@@ -1,17 +1,21 @@
 //! Users whom a company's identity provider knows.
 
-mod http_backend;
+pub(super) mod http_backend;
 mod ldap;
 mod oidc;
 mod slapd;
-mod web;
+pub(super) mod web;
 
 use posthouse_mqtt::packet::{Connect, Login, Packet, Version};
 use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{Broker, Handshake, HttpClient, MqttPeer, Peer};
 
 /// Connects by MQTT; none if the login is refused.
-fn device_with(broker: &Broker, (user, password): (&str, &str), usual: Connect<'_>) -> Option<MqttPeer> {
+pub(super) fn device_with(
+    broker: &Broker,
+    (user, password): (&str, &str),
+    usual: Connect<'_>,
+) -> Option<MqttPeer> {
     let login = Login { user: Some(user), password: Some(password.as_bytes()) };
     let mut peer = MqttPeer::new(broker.mqtt_address(), &Connect { login, ..usual });
     peer.packet(|packet| matches!(packet, Packet::ConnAck(ack) if ack.code == 0)).then_some(peer)

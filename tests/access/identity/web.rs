@@ -10,18 +10,18 @@ use posthouse_model::sync::Mutex;
 use posthouse_model::text::percent;
 
 /// The fields of a request's query or form, with its `path` and, if it has one, its `authorization`.
-pub(super) type Fields = BTreeMap<String, String>;
+pub(crate) type Fields = BTreeMap<String, String>;
 
 /// The status and the body; none to say nothing until the client gives up.
 type Answer = Option<(u16, String)>;
 
-pub(super) struct WebServer {
+pub(crate) struct WebServer {
     pub(super) url: String,
     requests: Arc<Mutex<Vec<Fields>>>,
 }
 
 impl WebServer {
-    pub(super) fn start(answer: impl Fn(&Fields) -> Answer + Send + Sync + 'static) -> Self {
+    pub(crate) fn start(answer: impl Fn(&Fields) -> Answer + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let server =
             Self { url: format!("http://{}", listener.local_addr().unwrap()), requests: Arc::default() };

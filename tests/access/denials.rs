@@ -29,9 +29,10 @@ fn first_member_of_a_shared_subscription_must_be_allowed_to_read_its_queue() {
 }
 
 #[test]
-fn shovel_is_checked_by_its_names_without_line_ends() {
+fn shovel_is_checked_for_all_names_and_keys_that_it_may_use() {
     let broker = Broker::start(Options::memory().http());
     let ann = User::add(&broker, "ann", "policymaker", "^(?!secret)").limit_topics("amq.topic", "^ann");
+    let with = |header: &str| json!({"headers": {header: ["jms.durable..s"]}});
     for (mut value, is_allowed) in [
         (json!({"src-queue": "sec\nret", "dest-queue": "b"}), false),
         (json!({"src-queue": "jms.\ndurable..s", "dest-queue": "b"}), false),
@@ -39,7 +40,13 @@ fn shovel_is_checked_by_its_names_without_line_ends() {
         (json!({"src-queue": "a", "dest-queue": "sec\nret"}), false),
         (json!({"src-queue": "a", "dest-exchange": "amq.\ntopic", "dest-exchange-key": "bob"}), false),
         (json!({"src-queue": "a", "dest-exchange": "\n"}), false),
-        (json!({"src-queue": "a", "dest-exchange": "amq.\ntopic", "dest-exchange-key": "ann"}), true),
+        (json!({"src-queue": "a", "dest-exchange": "amq.\ntopic", "dest-exchange-key": "ann"}), false),
+        (json!({"src-queue": "a", "dest-exchange": "amq.topic", "dest-exchange-key": "ann"}), false),
+        (json!({"src-queue": "a", "dest-exchange": "", "dest-exchange-key": "b"}), false),
+        (json!({"src-queue": "a", "dest-queue": "b", "dest-publish-properties": with("CC")}), false),
+        (json!({"src-queue": "a", "dest-queue": "b", "dest-publish-properties": with("BCC")}), false),
+        (json!({"src-queue": "a", "dest-queue": "b", "dest-publish-properties": with("other")}), true),
+        (json!({"src-queue": "a", "dest-exchange": "amq.\ndirect", "dest-exchange-key": "bob"}), true),
     ] {
         (value["src-uri"], value["dest-uri"]) = (json!("amqp://"), json!("amqp://"));
         assert_eq!(

@@ -10,7 +10,6 @@ use posthouse_node::links::endpoint::Endpoint;
 use posthouse_node::links::plan::{Feed, LinkQueue, Plan, Stamp, Target};
 use posthouse_node::links::status::{LinkRow, LinkState};
 use posthouse_node::links::{COMPONENTS, SHOVEL, check};
-use posthouse_node::publish::checking::as_routed;
 use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::permissions::Operation;
@@ -219,21 +218,26 @@ pub(super) fn check_author(
     for end in plan.destinations.iter().filter(|end| end.is_trusted() && component == SHOVEL) {
         let mut client = client(end)?;
         match &plan.target {
-            Target::Queue(queue) => {
+            Target::Queue(queue) if !adds_keys(&plan) => {
                 check_declaration(&mut client, queue, false)?;
                 client.check(Operation::Publish { exchange: "", key: &strip_cr_lf(&queue.name) })?;
             }
-            Target::Exchange(Some(exchange), Some(key)) => {
-                let (exchange, key) = &as_routed(exchange, key);
-                client.check(Operation::Publish { exchange, key })?;
+            // Even beside a fixed key, messages bring further ones in `CC`.
+            Target::Exchange(Some(exchange), key) if !strip_cr_lf(exchange).is_empty() => {
+                let exchange = &strip_cr_lf(exchange);
+                key.iter().try_for_each(|key| client.check(Operation::Publish { exchange, key }))?;
+                client.check(Operation::PublishWithAnyKey(exchange))?;
             }
-            Target::Exchange(Some(exchange), None) if !strip_cr_lf(exchange).is_empty() => {
-                client.check(Operation::PublishWithAnyKey(&strip_cr_lf(exchange)))?;
-            }
-            Target::Exchange(..) => return only_administrators("let messages choose their destination here"),
+            _ => return only_administrators("let messages choose their destination here"),
         }
     }
     Ok(())
+}
+
+/// Whether a shovel gives its messages further routing keys.
+fn adds_keys(plan: &Plan) -> bool {
+    let Stamp::Shovel { properties: Some(properties), .. } = &plan.stamp else { return false };
+    properties.headers.iter().any(|headers| ["CC", "BCC"].iter().any(|name| headers.get(name).is_some()))
 }
 
 fn check_declaration(client: &mut Client, queue: &LinkQueue, is_own: bool) -> Result<(), Refusal> {

@@ -80,10 +80,13 @@ impl Exposure {
         (!found.is_empty()).then(|| named(&found))
     }
 
+    fn is_exceeded(&self, queue: &Queue) -> bool {
+        !self.is_complete || queue.lowest.is_some_and(|limit| queue.exposed() > limit)
+    }
+
     /// Returns a line for the queues where the cuts alone may have dropped a message.
     pub(super) fn exceeded(&self) -> Option<String> {
-        let queues = self
-            .named(|queue| !self.is_complete || queue.lowest.is_some_and(|limit| queue.exposed() > limit))?;
+        let queues = self.named(|queue| self.is_exceeded(queue))?;
         let cause = match self.is_complete {
             true => "their links were cut more often than the delivery limit allowed",
             false => "their limits and the cuts of their links are not known from the start",
@@ -98,7 +101,9 @@ impl Exposure {
 
     /// Returns a line for the queues where a drop takes a limit that came and went between two steps.
     fn unseen(&self) -> Option<String> {
-        let queues = self.named(|queue| queue.cuts > queue.lowest.map_or(0, |_| queue.exposed()))?;
+        let queues = self.named(|queue| {
+            !self.is_exceeded(queue) && queue.cuts > queue.lowest.map_or(0, |_| queue.exposed())
+        })?;
         Some(format!(
             "The links of {queues} were cut while no delivery limit was known. That has cost no message, unless \
              a change of RabbitMQ's policies has brought a limit back meanwhile."

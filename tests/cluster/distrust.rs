@@ -78,7 +78,9 @@ fn declare(node: &Broker, queue: &Queue<'_>, name: &str) {
 
 /// Returns a stopped cluster with twenty messages, of which the nodes after the second have only five.
 fn killed_cluster(nodes: usize) -> Cluster {
-    let mut cluster = Cluster::start_nodes(nodes, |_, options| options);
+    // With a node offline, damage must show even so.
+    let mut cluster =
+        Cluster::start_nodes(nodes, |_, options| options.set("POSTHOUSE__CLUSTER__SYNC_TWICE", false));
     declare(&cluster.nodes[0], &quorum("orders"), "orders");
     store(&mut with_classic(&cluster.nodes[1]), ("", "classic"), &body(100), persistent());
     publish(&cluster.nodes[0], 0..5);

@@ -1,4 +1,4 @@
-//! Syncs the mark of the log's end apart from confirms, so that damage there shows even after a power cut.
+//! Syncs the mark of the log's end, so that damage there shows even after a power cut.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -81,7 +81,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command {
         name: "check_defects",
         answer: Answer::Done("Node {node} reported no defects"),
-        about: "fail while this node is damaged, far behind or otherwise unfit",
+        about: "fail while this node is damaged or otherwise unfit, or queues have no leader",
         ..DONE
     },
     Command {

@@ -23,7 +23,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .about("Fails while publishers are blocked because a node has little memory or disk space"),
     Route::new(Get, "health/checks/local-alarms", Management, local_alarms).about("The same for this node"),
     Route::new(Get, "health/checks/defects", Management, defects)
-        .about("Fails while this node is damaged, far behind or otherwise unfit, and says why"),
+        .about("Fails while this node is damaged or otherwise unfit, or queues have no leader, and says why"),
     Route::new(Get, "health/checks/certificate-expiration/:within/:unit", Management, certificates)
         .about("Fails when a certificate expires within so many days, weeks, months or years"),
     Route::new(Get, "health/checks/port-listener/:port", Management, port_listener)

@@ -64,8 +64,8 @@ fn options() -> StartOptions {
         databases: Vec::new(),
         nodes: None,
         storage_mode: StorageMode::InMemory,
-        // The log has stopped by itself; the test notices by what it confirms.
         serve_commands: |_| {},
+        // The log has stopped by itself; the test notices by what it confirms.
         on_fatal: |_| {},
     }
 }

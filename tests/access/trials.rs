@@ -48,7 +48,9 @@ pub(super) fn check(start: fn(Options) -> Broker, ways: &[Way], unrecorded: &[&s
 /// Tries the rows of the HTTP API. Its calls have threads of their own, and are all recorded in one place.
 pub(super) fn check_calls(ways: &[Way]) {
     with_stored_users(&Broker::start(Options::log().http()), ways);
-    try_all(&Broker::start(asking(&start_server())), ways, |_, user| user.to_owned());
+    // Only stored users have limits.
+    let ways = Vec::from_iter(ways.iter().copied().filter(|(way, ..)| *way != "see own limits"));
+    try_all(&Broker::start(asking(&start_server())), &ways, |_, user| user.to_owned());
 }
 
 fn with_stored_users(broker: &Broker, ways: &[Way]) {

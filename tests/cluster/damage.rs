@@ -186,6 +186,8 @@ fn replicas_that_cut_their_blocks_differently_lose_only_what_none_can_read() {
         let cluster = damaged_everywhere(&queue);
         let left = read(&cluster.nodes[0], &consume, 19);
         assert!((0..8).chain(12..20).all(|number| left.contains(&number)) && !left.contains(&10), "{left:?}");
+        let moving = cluster.nodes[0].ctl(&["list_queues", "name", "messages_dlx"]);
+        assert!(moving.contains("orders\t0"), "{moving}");
         cluster.scrub();
         cluster.nodes.iter().for_each(|node| assert!(node.log().contains("messages lost")));
         cluster.expect_on_all(&consume, &left);

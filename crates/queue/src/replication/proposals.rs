@@ -109,7 +109,11 @@ impl Proposals {
     /// Proposes to remove `first..=last`, which were on their way to other queues.
     pub(crate) fn remove_moving<L: Copy>(&mut self, chunks: &Chunks<L>, first: Seq, last: Seq) -> Settled {
         let before = self.removed.count();
-        chunks.moving().within(first, last).for_each(|(from, to)| self.removed.insert(from, to));
+        for (from, to) in chunks.moving().within(first, last) {
+            // Those whose removal is proposed already count as moving too.
+            self.removed.take_within(from, to);
+            self.removed.insert(from, to);
+        }
         let count = self.removed.count() - before;
         Settled { count, persistent: count > 0 }
     }

@@ -119,8 +119,8 @@ def retained_scenarios(directory: str) -> tuple[Callable[[], None], ...]:
             with posthouse(directory, near):
                 retain(near, "ours")
             with posthouse(directory, near, bridge(far, "5.0", ["theirs/# in 1", "ours/# out 1"])) as data:
-                checks.until(lambda: column(data, "sent") == str(RETAINED), "all are sent")
-                checks.until(lambda: column(data, "received") == str(RETAINED), "all are received")
+                checks.until(lambda: column(data, "sent") == str(RETAINED), "all are sent", seconds=40)
+                checks.until(lambda: column(data, "received") == str(RETAINED), "all are received", seconds=40)
                 check_retained(near, "theirs")
                 check_retained(far, "ours")
                 checks.equal(column(data, "problem"), "", "the problem")

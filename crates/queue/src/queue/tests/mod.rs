@@ -152,6 +152,18 @@ fn restart_marks_messages_redelivered_and_omits_settled_ones() {
 }
 
 #[test]
+fn counts_stay_correct_when_a_leader_gives_up_a_block() {
+    let mut queue = TestQueue::default();
+    push(&mut queue, 6);
+    push(&mut queue, 2);
+    queue.written(0, 9, true);
+    queue.replicate();
+    let mut machine = crate::machine::Machine::Queue(queue);
+    assert_eq!(machine.replace_block((0, 9), None, &mut Vec::new()), Some(6));
+    assert_eq!((machine.ready(), machine.moving()), (2, 0));
+}
+
+#[test]
 fn counts_stay_correct_when_a_chunk_is_lost() {
     let mut queue = TestQueue::default();
     push(&mut queue, 6);

@@ -104,7 +104,8 @@ export async function tryLinks(page, helpers) {
     await broker.call('PUT', 'policies/%2F/many', { pattern: '^x', 'apply-to': 'exchanges', definition: { 'federation-upstream': 'east' } });
     await enter('monitoring', 'secret');
     await page.getByText('1,000 in all').waitFor();
-    assert.equal(await row(page).count(), 50);
+    // The page may have been drawn before the links had started. A row that has left it since then stays, in grey.
+    assert.equal(await page.locator('tbody tr:not(.gone)').count(), 50);
     await page.getByRole('searchbox', { name: 'Name, queue' }).fill('x998');
     await page.getByText('1 of 1,000').waitFor();
     assert.equal(await page.getByRole('button', { name: /^(Add|Pause|Resume|Restart|Change|Delete)/ }).count(), 0);

@@ -196,7 +196,8 @@ fn block<L: Copy>(backlog: &Backlog<L>, held: &Held<L>) -> Option<BlockRef<L>> {
 fn state_of_stream<L: Copy, W: Clone>(id: QueueId, stream: &Stream<L, W>) -> QueueState<L> {
     let covered = stream.covered();
     let floor = stream.floor().min(covered);
-    let blocks = stream.blocks().filter(|block| block.first_seq < covered).filter_map(|block| {
+    let mut blocks = Vec::with_capacity(stream.blocks().count());
+    blocks.extend(stream.blocks().filter(|block| block.first_seq < covered).filter_map(|block| {
         let (location, span) = block.stored?;
         Some(BlockRef {
             location,
@@ -207,14 +208,14 @@ fn state_of_stream<L: Copy, W: Clone>(id: QueueId, stream: &Stream<L, W>) -> Que
             expires: false,
             shares: block.shares.clone(),
         })
-    });
+    }));
     QueueState {
         id,
         next_seq: stream.next_seq(),
         floor,
         covered,
         delivered_below: floor,
-        blocks: blocks.collect(),
+        blocks,
         notes: stream.notes(),
         attempts: Vec::new(),
         delays: Vec::new(),

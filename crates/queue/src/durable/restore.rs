@@ -195,7 +195,8 @@ pub(crate) fn restore_stream<L: Copy, W: Clone>(
     let initial = settings.initial_offset;
     let first = state.chunks.front().map_or(initial, |chunk| initial.min(chunk.first_seq));
     let (floor, next_seq) = (state.recorded_floor().max(first), state.next_seq.max(first));
-    let (mut blocks, mut recent, mut from_log) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut blocks, mut recent, mut from_log) =
+        (Vec::with_capacity(state.chunks.len()), Vec::new(), Vec::new());
     for chunk in state.chunks {
         if chunk.end() > state.covered {
             from_log.push((chunk.first_seq, chunk.source.clone()));

@@ -112,11 +112,11 @@ impl<L: Copy> Directory<L> {
         self.filter_bytes = filter_bytes;
     }
 
-    /// Adds a block that a restart found.
-    pub(super) fn restore(&mut self, block: Block<L>) {
-        debug_assert!(self.blocks.back().is_none_or(|last| last.end_seq() <= block.first_seq));
-        self.stored_below = block.end_seq();
-        self.blocks.push_back(block);
+    /// Replaces all blocks by those that a restart found, and releases none.
+    pub(super) fn restore(&mut self, blocks: Vec<Block<L>>) {
+        debug_assert!(blocks.is_sorted_by(|one, next| one.end_seq() <= next.first_seq));
+        self.stored_below = blocks.last().map_or(0, Block::end_seq);
+        self.blocks = blocks.into();
     }
 
     /// Returns all blocks, oldest first.

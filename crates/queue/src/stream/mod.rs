@@ -164,11 +164,11 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             replication: None,
             consumers: Consumers::default(),
         };
-        for block in found.blocks {
+        for block in &found.blocks {
             stream.retention.added(block.first_seq, block.bytes as usize, block.first_ms);
             stream.retention.ended_at(block.last_ms);
-            stream.blocks.restore(block);
         }
+        stream.blocks.restore(found.blocks);
         for (first_seq, chunk) in found.recent {
             for recent in without_holes(first_seq, chunk) {
                 let (bytes, first_ms) = (recent.chunk.bytes().len(), recent.first_ms());

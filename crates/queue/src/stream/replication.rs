@@ -199,7 +199,10 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
         state.close();
         let mut released = self.take_released();
+        released.reserve(self.blocks.len());
         released.extend(self.blocks().filter_map(|block| block.stored).map(|(location, _)| location));
+        // Their memory is free for the new ones.
+        self.blocks.restore(Vec::new());
         *self = restore_stream(self.settings.clone(), state, segments).0;
         self.blocks.release(released);
         self.follow();

@@ -100,10 +100,13 @@ impl IncomingSnapshot {
     }
 
     fn add_messages(&mut self, id: QueueId, first_seq: Seq, records: &[u8]) -> io::Result<()> {
-        let awaited = self.states.get_mut(&id).and_then(|assembly| assembly.take_awaited(first_seq));
-        let (block, bytes) =
+        let chunk = Chunk::parse(records.to_vec()).ok_or_else(malformed)?;
+        let end =
+            first_seq.saturating_add(chunk.records().last().map_or(0, |last| Seq::from(last.delta()) + 1));
+        let awaited = self.states.get_mut(&id).and_then(|assembly| assembly.take_awaited(first_seq..end));
+        let (span, bytes) =
             awaited.ok_or_else(|| io::Error::other("snapshot messages belong to no block"))?;
-        self.write(id, (first_seq, block.span), Chunk::parse(records.to_vec()).ok_or_else(malformed)?)?;
+        self.write(id, (first_seq, span), chunk)?;
         self.lacking_bytes = self.lacking_bytes.saturating_sub(bytes);
         Ok(())
     }
@@ -121,17 +124,18 @@ impl IncomingSnapshot {
         let block = BlockIn { queue, first_seq, chunk: Arc::new(chunk), summary };
         if let Some(location) = self.segments.write(Class::Durable, &[block]).map_err(io::Error::other)?.pop()
         {
-            assembly.hold(BlockRef { location, first_seq, span, settled, received, expires, shares }, false);
+            let block = BlockRef { location, first_seq, span, settled, received, expires, shares };
+            release(&self.segments, assembly.written.insert(first_seq, block));
         }
         Ok(())
     }
 
-    /// Keeps the blocks that their states can use, and releases the others.
-    fn adopt(&mut self, backlogs: Vec<(QueueId, Vec<BlockRef>)>, is_borrowed: bool) {
-        for (id, blocks) in backlogs {
+    /// Keeps the blocks of interrupted snapshots that their states can use, and releases the others.
+    fn adopt_earlier(&mut self) {
+        for (id, blocks) in std::mem::take(&mut self.earlier) {
             for block in blocks {
                 match self.states.get_mut(&id).filter(|assembly| assembly.can_use(&block)) {
-                    Some(assembly) => assembly.hold(block, is_borrowed),
+                    Some(assembly) => _ = assembly.written.insert(block.first_seq, block),
                     None => self.segments.release(&block.location),
                 }
             }
@@ -139,19 +143,24 @@ impl IncomingSnapshot {
     }
 
     fn release_earlier(&mut self) {
-        let blocks = self.earlier.drain(..).flat_map(|(_, blocks)| blocks);
-        blocks.for_each(|block| self.segments.release(&block.location));
+        release(&self.segments, self.earlier.drain(..).flat_map(|(_, blocks)| blocks));
     }
 
     /// Borrows the blocks of the replica's queues.
     fn adopt_own(&mut self, broker: &Broker) -> io::Result<()> {
         let Some(storage) = broker.store().storage() else { return Ok(()) };
-        for queue in self.queues.clone().values() {
+        for queue in self.queues.values() {
             self.pauses.extend(queue.lock().machine.stream().map(|stream| stream.pause_compaction()));
             // What a full disk does not take counts as lacking.
             let store = || _ = own::store(queue, &self.segments);
             storage.messages.while_blocks_rest(store).map_err(io::Error::other)?;
-            self.adopt(own::borrow(queue, &self.segments), true);
+            for (id, mut blocks) in own::borrow(queue, &self.segments) {
+                if let Some(assembly) = self.states.get_mut(&id) {
+                    release(&self.segments, blocks.extract_if(.., |block| !assembly.can_use(block)));
+                    std::mem::swap(&mut assembly.borrowed, &mut blocks);
+                }
+                release(&self.segments, blocks);
+            }
         }
         Ok(())
     }
@@ -167,15 +176,20 @@ impl IncomingSnapshot {
         streams.filter_map(|stream| self.states.get(&stream.id)).flat_map(outdated).collect()
     }
 
-    /// Replaces a block by a copy without the removed messages. One that cannot be read counts as lacking.
-    fn compact(&mut self, id: QueueId, block: &BlockRef, removed: &SeqBitmap) -> io::Result<()> {
-        let chunk = self.segments.read(&block.location, id, block.first_seq);
-        if let Some(held) =
-            self.states.get_mut(&id).and_then(|assembly| assembly.held.remove(&block.first_seq))
-        {
-            self.segments.release(&held.block.location);
+    /// Replaces those blocks by copies without the removed messages. One that cannot be read counts as lacking.
+    fn compact(&mut self, uncompacted: Vec<(QueueId, BlockRef, SeqBitmap)>) -> io::Result<()> {
+        for (id, block, removed) in uncompacted {
+            if let Ok(chunk) = self.segments.read(&block.location, id, block.first_seq) {
+                self.write(id, (block.first_seq, block.span), chunk.without(&removed))?;
+            }
         }
-        chunk.map_or(Ok(()), |chunk| self.write(id, (block.first_seq, block.span), chunk.without(removed)))
+        for stream in self.queues.values().filter(|queue| queue.has_stream_here) {
+            release(
+                &self.segments,
+                self.states.get_mut(&stream.id).map(Assembly::take_outdated).unwrap_or_default(),
+            );
+        }
+        Ok(())
     }
 
     fn await_lacking(&mut self) -> Lacking {
@@ -211,11 +225,15 @@ impl IncomingSnapshot {
         self.release_earlier();
         let finish = |assembly: Assembly| {
             let (state, unused) = assembly.finish();
-            unused.iter().for_each(|block| self.segments.release(&block.location));
+            release(&self.segments, unused);
             state
         };
         std::mem::take(&mut self.states).into_values().map(finish).collect()
     }
+}
+
+fn release(segments: &SegmentStore, blocks: impl IntoIterator<Item = BlockRef>) {
+    blocks.into_iter().for_each(|block| segments.release(&block.location));
 }
 
 /// The deltas below `span` that have no record; `None` if a record lies beyond.
@@ -265,11 +283,9 @@ impl Incoming for IncomingSnapshot {
 
     fn restart(&mut self) {
         for (id, assembly) in std::mem::take(&mut self.states) {
-            let (borrowed, written): (Vec<_>, _) =
-                assembly.held.into_values().partition(|held| held.is_borrowed);
-            borrowed.iter().for_each(|held| self.segments.release(&held.block.location));
-            if !written.is_empty() {
-                self.earlier.push((id, written.into_iter().map(|held| held.block).collect()));
+            release(&self.segments, assembly.borrowed);
+            if !assembly.written.is_empty() {
+                self.earlier.push((id, assembly.written.into_values().collect()));
             }
         }
         self.queues.clear();
@@ -281,8 +297,8 @@ impl Incoming for IncomingSnapshot {
         if !reuse.interrupted {
             self.release_earlier();
         }
-        let (earlier, own) = (std::mem::take(&mut self.earlier), self.broker().filter(|_| reuse.own));
-        self.adopt(earlier, false);
+        self.adopt_earlier();
+        let own = self.broker().filter(|_| reuse.own);
         if let Some(broker) = &own {
             self.adopt_own(broker)?;
         }
@@ -300,7 +316,7 @@ impl Incoming for IncomingSnapshot {
             return Ok(Need::Space(missing));
         }
         if !uncompacted.is_empty() {
-            uncompacted.iter().try_for_each(|(id, block, removed)| self.compact(*id, block, removed))?;
+            self.compact(uncompacted)?;
             lacking = self.await_lacking();
         }
         Ok(Need::Messages(parts::write_lacking(&lacking)))

@@ -9,6 +9,9 @@ use posthouse_queue::durable::BlockRef;
 
 use super::parts::CopiedBlock;
 
+/// A run is followed by at least so many times its bytes.
+const RUN_SHARE: u64 = 32;
+
 /// The numbers that a block covers.
 pub(super) fn range_of<L>(block: &BlockRef<L>) -> Range<Seq> {
     block.first_seq..block.first_seq + Seq::from(block.span)
@@ -75,4 +78,25 @@ pub(super) fn cut(block: &CopiedBlock, ranges: &[Range<Seq>]) -> impl Iterator<I
         piece.location = share(block.location, count(&piece), count(block));
         (count(&piece) > 0).then_some(piece)
     })
+}
+
+/// Joins neighbours without holes to runs, so that a long queue has a short outline. The receiver can only estimate the
+/// bytes of a part of a run. It usually lacks the newest messages, so a run is small beside all that follows it.
+pub(super) fn runs(blocks: &[CopiedBlock]) -> Vec<CopiedBlock> {
+    let (mut runs, mut later_bytes) = (Vec::<CopiedBlock>::new(), 0);
+    for block in blocks.iter().rev() {
+        if let Some(run) = runs.last_mut()
+            && (block.settled.is_none() && run.settled.is_none() && range_of(block).end == run.first_seq)
+            && let Some((span, bytes)) =
+                run.span.checked_add(block.span).zip(run.location.checked_add(block.location))
+            && u64::from(bytes) * RUN_SHARE <= later_bytes
+        {
+            (run.first_seq, run.span, run.location) = (block.first_seq, span, bytes);
+        } else {
+            later_bytes += runs.last().map_or(0, |run| u64::from(run.location));
+            runs.push(block.clone());
+        }
+    }
+    runs.reverse();
+    runs
 }

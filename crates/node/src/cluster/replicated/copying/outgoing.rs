@@ -35,7 +35,8 @@ pub(in crate::cluster::replicated) struct OutgoingSnapshot {
     broker: Weak<Broker>,
     /// The states still to be sent, with their queues; the notes of the group have none.
     states: VecDeque<(Option<Arc<QueueHandle>>, CopiedState)>,
-    /// The blocks of the states that were sent.
+    /// The blocks of the states in the outline, until the receiver has said what it lacks.
+    outlined: Vec<(Arc<QueueHandle>, QueueId, Vec<CopiedBlock>)>,
     unsent: VecDeque<Unsent>,
     /// Its streams are not compacted while they are read.
     _pauses: Vec<Pause>,
@@ -67,7 +68,7 @@ impl OutgoingSnapshot {
                 }
             }
         }
-        Self { broker, states, unsent: VecDeque::new(), _pauses: pauses }
+        Self { broker, states, outlined: Vec::new(), unsent: VecDeque::new(), _pauses: pauses }
     }
 
     fn next_state(&mut self) -> Option<Piece> {
@@ -107,9 +108,12 @@ impl Outgoing for OutgoingSnapshot {
     fn outline(&mut self) -> Option<Vec<Bytes>> {
         let mut part = Part::new();
         while part.bytes < PART_BYTES
-            && let Some(state) = self.next_state()
+            && let Some((queue, mut state)) = self.states.pop_front()
         {
-            part.push(state);
+            let blocks = std::mem::take(&mut state.blocks);
+            state.blocks = numbers::runs(&blocks);
+            self.outlined.extend(queue.map(|queue| (queue, state.id, blocks)));
+            part.push(Piece::State(state));
         }
         part.finish_compressed()
     }
@@ -117,14 +121,12 @@ impl Outgoing for OutgoingSnapshot {
     fn limit_to(&mut self, lacking: Bytes) -> io::Result<()> {
         let lacking =
             read_lacking(&lacking).ok_or_else(|| io::Error::other("malformed list of lacking messages"))?;
-        for Unsent { queue, id, within, block } in std::mem::take(&mut self.unsent) {
-            let pieces = numbers::cut(&block, lacking.get(&id).map_or(&[], Vec::as_slice));
-            self.unsent.extend(pieces.map(|block| Unsent {
-                queue: queue.clone(),
-                id,
-                within: within.clone(),
-                block,
-            }));
+        for (queue, id, blocks) in std::mem::take(&mut self.outlined) {
+            let Some(ranges) = lacking.get(&id) else { continue };
+            for whole in &blocks {
+                let unsent = |block| Unsent { queue: queue.clone(), id, within: range_of(whole), block };
+                self.unsent.extend(numbers::cut(whole, ranges).map(unsent));
+            }
         }
         Ok(())
     }

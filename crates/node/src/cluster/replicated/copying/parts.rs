@@ -12,8 +12,9 @@
 //! ```
 //!
 //! All states come first, and the receiver answers with the ranges that it lacks. Both nodes cut the blocks at the ends
-//! of those ranges, and the messages inside follow in order. Blocks without any had only messages that are removed. In
-//! protocol 9, each state is followed by the messages of all its blocks.
+//! of those ranges, and the messages inside follow in order. A block without holes may stand for a run of the leader's,
+//! whose messages come in several pieces. Messages that do not come are removed. In protocol 9 there are no runs, and
+//! each state is followed by the messages of all its blocks.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

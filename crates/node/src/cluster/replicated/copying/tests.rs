@@ -17,7 +17,7 @@ use posthouse_storage::segment::{Class, SEGMENT_BYTES, SegmentStore};
 use proptest::prelude::*;
 
 use super::incoming::IncomingSnapshot;
-use super::numbers::{cut, range_of};
+use super::numbers::{cut, present, range_of, runs};
 use super::parts::{CopiedState, Part, Piece, read, read_lacking};
 
 const GROUP: u16 = 3;
@@ -85,7 +85,7 @@ fn inconsistent_snapshot_is_refused() {
     let wrong = [
         vec![messages(7, 0, 3)],
         vec![Piece::State(state(7, &[3])), messages(8, 0, 3)],
-        vec![Piece::State(state(7, &[3])), messages(7, 1, 2)],
+        vec![Piece::State(state(7, &[3])), messages(7, 1, 3)],
         vec![Piece::State(state(7, &[3])), messages(7, 0, 4)],
         vec![Piece::State(state(7, &[3])), messages(7, 0, 3), messages(7, 0, 3)],
         vec![Piece::State(state(7 | 1 << 56, &[3]))],
@@ -108,14 +108,17 @@ fn state_of(layout: &[Vec<bool>]) -> CopiedState {
     for (block, there) in state.blocks.iter_mut().zip(layout) {
         let settled = block.settled.insert(SeqBitmap::new(block.span));
         (0..).zip(there).filter(|(_, is_there)| !**is_there).for_each(|(delta, _)| _ = settled.set(delta));
+        block.settled.take_if(|settled| settled.count() == 0);
     }
+    // Beside a large newest block, the older ones are joined to runs.
+    state.blocks.last_mut().into_iter().for_each(|newest| newest.location = 1 << 20);
     state
 }
 
 /// Sends a snapshot whose messages have their numbers as bodies. Returns how many blocks the receiver has asked for.
 fn send(to: &mut IncomingSnapshot, state: &CopiedState, interrupted: bool) -> usize {
     to.restart();
-    to.take(part(vec![Piece::State(state.clone())])).unwrap();
+    to.take(part(vec![Piece::State(CopiedState { blocks: runs(&state.blocks), ..state.clone() })])).unwrap();
     let Need::Messages(lacking) = to.compare(Reuse { own: true, interrupted }).unwrap() else { panic!() };
     let lacking = read_lacking(&lacking).unwrap().remove(&state.id).unwrap_or_default();
     let pieces: Vec<_> = state.blocks.iter().flat_map(|block| cut(block, &lacking)).collect();
@@ -129,6 +132,23 @@ fn send(to: &mut IncomingSnapshot, state: &CopiedState, interrupted: bool) -> us
     }
     assert_eq!(to.lacking_bytes(), 0);
     pieces.len()
+}
+
+#[test]
+fn outline_of_a_long_queue_is_short_and_tells_the_bytes_of_its_newest_messages() {
+    let mut blocks = state(7, &vec![4; 100_000]).blocks;
+    blocks[99_000..].iter_mut().for_each(|block| block.location *= 100);
+    blocks.remove(500);
+    let outline = runs(&blocks);
+    assert!(outline.len() < 250, "{}", outline.len());
+    assert_eq!(present(&outline, 1_999..2_005).collect::<Vec<_>>(), [1_999..2_000, 2_004..2_005]);
+    for lacking in [0..400_000, 395_000..400_000, 396_000..400_000, 399_996..400_000] {
+        let [real, told] = [&blocks, &outline].map(|blocks| {
+            let pieces = blocks.iter().flat_map(|block| cut(block, std::slice::from_ref(&lacking)));
+            pieces.map(|piece| piece.location).sum::<u32>()
+        });
+        assert!(told.abs_diff(real) <= real / 32, "{lacking:?}: {told} instead of {real}");
+    }
 }
 
 #[test]

@@ -101,7 +101,9 @@ COMBINABLE = {processes.killed, processes.killed_with_another, processes.paused,
 COMBINABLE |= {disks.loses_its_data, disks.away_for_longer_than_the_log, *files.DAMAGED, *points.INTERRUPTED}
 # One round in so many combines faults, unless the run is a sample or names its faults.
 ROUNDS_PER_COMBINATION = 6
-SAMPLE_ROUNDS = 5
+SAMPLE_ROUNDS = 3
+# Nothing else shows a missing sync of a node. The seed chooses the rest of a sample.
+IN_EVERY_SAMPLE = {processes.power_cut, files.damaged_before_a_power_cut}
 # The sample runs beside other programs. Unlimited publishers may then outrun a consumer, which each round waits for.
 SAMPLE_PACE = 3
 ROUNDS_PER_AUDIT = 5
@@ -132,7 +134,7 @@ def main() -> None:
 
 
 def parse_options() -> argparse.Namespace:
-    """Adds `is_sample` and `rounds_per_audit`."""
+    """Adds `is_sample`."""
     names = [fault.__name__ for fault in QUICK + SLOW]
     parser = argparse.ArgumentParser(description=__doc__, epilog=f"faults: {', '.join(names)}")
     length = parser.add_mutually_exclusive_group()
@@ -151,7 +153,6 @@ def parse_options() -> argparse.Namespace:
     options.is_sample = not (is_specified or os.environ.get("POSTHOUSE_LONG"))
     if options.is_sample and not options.pace:
         options.pace = SAMPLE_PACE
-    options.rounds_per_audit = SAMPLE_ROUNDS if options.is_sample else ROUNDS_PER_AUDIT
     return options
 
 
@@ -174,12 +175,15 @@ def choose_faults(cluster: Cluster, options: argparse.Namespace) -> None:
     combined = [combined_with(combinable)] if combinable else []
     if options.combined:
         faults = combined
-    elif not options.is_sample and not options.only:
+    elif options.is_sample:
+        random.Random(options.seed).shuffle(faults)
+        faults = sorted(faults, key=lambda fault: fault not in IN_EVERY_SAMPLE)[:SAMPLE_ROUNDS]
+    elif not options.only:
         faults += combined * (len(faults) // (ROUNDS_PER_COMBINATION - 1))
     true(faults, "no fault is left")
     options.faults = faults
     if not options.rounds and not options.hours:
-        options.rounds = min(SAMPLE_ROUNDS, len(faults)) if options.is_sample else len(faults)
+        options.rounds = len(faults)
 
 
 def positive(kind: type[float]) -> Callable[[str], float]:
@@ -202,7 +206,7 @@ def run(cluster: Cluster, options: argparse.Namespace) -> None:
         clients.start()
         for first in rounds:
             with clients.publishing():
-                for fault, seed in itertools.chain([first], itertools.islice(rounds, options.rounds_per_audit - 1)):
+                for fault, seed in itertools.chain([first], itertools.islice(rounds, ROUNDS_PER_AUDIT - 1)):
                     signal.alarm(ROUND_SECONDS)
                     disturb(cluster, clients, fault, random.Random(seed), summary, options.timed)
             signal.alarm(ROUND_SECONDS)

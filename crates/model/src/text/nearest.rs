@@ -14,6 +14,16 @@ pub fn meant<T: AsRef<str>>(name: &str, known: impl Iterator<Item = T>) -> Optio
     (slips <= (name.len() / 3).max(2)).then_some(known)
 }
 
+/// Returns whether two names differ in at most so many places. For a few, that is far cheaper than counting all.
+pub fn is_within(from: &[u8], to: &[u8], slips: usize) -> bool {
+    if from.len().abs_diff(to.len()) > slips {
+        return false;
+    }
+    let Some(at) = from.iter().zip(to).position(|(a, b)| a != b) else { return true };
+    slips > 0
+        && [(1, 1), (0, 1), (1, 0)].iter().any(|(a, b)| is_within(&from[at + a..], &to[at + b..], slips - 1))
+}
+
 /// Levenshtein distance in bytes, of the first 64 only, so that a long name costs little.
 fn edit_distance(from: &str, to: &str) -> usize {
     let (from, to) = (&from.as_bytes()[..from.len().min(64)], to.as_bytes());
@@ -39,6 +49,9 @@ mod tests {
             [("", "abc", 3), ("abc", "abc", 0), ("frame_mx", "frame_max", 1), ("kitten", "sitting", 3)]
         {
             assert_eq!(edit_distance(a, b), distance, "{a} {b}");
+            (0..5).for_each(|slips| {
+                assert_eq!(is_within(a.as_bytes(), b.as_bytes(), slips), slips >= distance)
+            });
         }
         assert_eq!(meant("x-max-lenght", ["x-expires", "x-max-length"].into_iter()), Some("x-max-length"));
         assert_eq!(meant("x-tenant", ["x-expires", "x-max-length"].into_iter()), None);

@@ -1,13 +1,14 @@
 //! The three layers above the defaults: file, environment, flags. Each yields (field, value, origin); types are checked
 //! later.
 
+use std::cell::LazyCell;
 use std::ffi::OsString;
 use std::io::Read;
 use std::path::Path;
 
 use posthouse_model::support::sort::ColdSort;
 use posthouse_model::text::files;
-use posthouse_model::text::nearest::nearest;
+use posthouse_model::text::nearest::{is_within, nearest};
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
@@ -130,20 +131,22 @@ pub(super) fn near_misses<'a>(names: impl Iterator<Item = &'a str>) -> Vec<Strin
     let letters = |name: &str| name.replace('_', "").to_ascii_uppercase();
     let may_be_meant =
         |name: &&str| !name.starts_with(ENV_PREFIX) && PARTS.iter().any(|part| letters(name).contains(part));
-    let missed = names.filter(may_be_meant).filter_map(|name| {
+    let settings = LazyCell::new(|| {
+        let variables = FIELDS.iter().map(|field| (variable(field.section, field.key), field.key));
         // Kubernetes sets POSTHOUSE_PORT beside a service of that name.
-        let without_section = |key: &str| key != "port" && letters(name) == letters(&variable("", key));
-        let (meant, slips) = if let Some(field) = FIELDS.iter().find(|field| without_section(field.key)) {
-            (variable(field.section, field.key), 0)
-        } else {
-            let known = FIELDS.iter().map(|field| variable(field.section, field.key));
-            let (meant, _) = nearest(&name.to_ascii_uppercase(), known)?;
-            let (_, slips) = nearest(&letters(name), std::iter::once(letters(&meant)))?;
-            (meant, slips)
+        let without_section = |key| (key != "port").then(|| letters(&variable("", key)));
+        variables.map(|(name, key)| (letters(&name), without_section(key), name)).collect::<Vec<_>>()
+    });
+    let missed = names.filter(may_be_meant).filter_map(|name| {
+        let given = letters(name);
+        let similar =
+            settings.iter().filter(|(full, ..)| is_within(given.as_bytes(), full.as_bytes(), MAX_EDITS));
+        let meant = match settings.iter().find(|(_, short, _)| short.as_ref() == Some(&given)) {
+            Some((.., meant)) => meant,
+            None => nearest(&name.to_ascii_uppercase(), similar.map(|(.., meant)| meant))?.0,
         };
         let name = escaped(name);
-        (slips <= MAX_EDITS)
-            .then(|| format!("the environment variable {name} sets nothing, the nearest setting is {meant}"))
+        Some(format!("the environment variable {name} sets nothing, the nearest setting is {meant}"))
     });
     let mut missed: Vec<String> = missed.collect();
     missed.sort_unstable();

@@ -18,10 +18,11 @@ const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 /// Starts syncing, for as long as the cluster's threads run.
 pub(super) fn start(broker: &Broker, members: &Arc<MembershipManager>, is_always_exact: bool) {
     if let Some(wal) = broker.wal() {
-        match is_always_exact {
-            true => wal.set_exact_mark(true),
-            false => follow_members(members),
+        if is_always_exact {
+            wal.set_exact_mark(true);
+            return wal.sync_mark();
         }
+        follow_members(members);
         members.runtime.spawn(lasting::task("log-mark", keep_synced(Arc::downgrade(wal))));
     }
 }

@@ -61,10 +61,13 @@ fn leader_that_cannot_read_its_log_steps_down_reports_it_and_is_replaced() {
     let mut cluster = cluster_with_unreadable_log();
     let [leader, _, follower] = &mut cluster.nodes[..] else { panic!() };
     let mut peer = leader.peer();
+    leader.fail_at("replica.resuming", "skip");
     std::thread::scope(|scope| {
         scope.spawn(|| follower.start_again());
-        let ready = || leader.http().ask("GET", "health/checks/ready-to-serve-clients");
-        let (_, answer) = eventually(|| Some(ready()).filter(|(status, _)| *status == 503));
+        leader.await_fail_point("replica.resuming");
+        let (status, answer) = leader.http().ask("GET", "health/checks/ready-to-serve-clients");
+        leader.fail_at("replica.resuming", "off");
+        assert_eq!(status, 503, "{answer}");
         assert!(answer["reason"].as_str().unwrap().contains("have failed"), "{answer}");
     });
     await_line(leader.process(), "replica failed: it has stepped down");

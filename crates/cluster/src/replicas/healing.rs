@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use posthouse_model::fail_points;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info};
 
@@ -73,6 +74,10 @@ impl Slot {
             if std::mem::take(&mut resumes_first) {
                 // A leader's lease relies on this replica not voting for so long.
                 self.as_follower(members, sleep(members.timing.election.end)).await;
+                if fail_points::skips("replica.resuming") {
+                    resumes_first = true;
+                    continue;
+                }
             } else if self.as_follower(members, self.discard_if_released(members)).await? {
                 return self.start_replica().await;
             }

@@ -32,7 +32,7 @@ pub(super) fn publish_while(node: &Broker, name: &str, padding: usize, goes_on: 
     peer.select_confirms(1);
     while goes_on(count) {
         (count..count + 10)
-            .for_each(|number| publish(&mut peer, &format!("{name} {number} {:padding$}", "")));
+            .for_each(|number| publish(&mut peer, &format!("{name} {number} {}", " ".repeat(padding))));
         count += 10;
         await_confirm(&mut peer, count);
     }
@@ -47,7 +47,8 @@ pub(super) fn consume_all(node: &Broker, counts: &[(&str, u64)]) -> usize {
     while counts.iter().any(|(name, count)| next.get(*name) != Some(count)) {
         let message = peer.message(1);
         let text = message.text();
-        let (name, number) = text.trim_end().split_once(' ').unwrap();
+        let mut words = text.split(' ');
+        let (name, number) = words.next().zip(words.next()).unwrap();
         let (number, next) = (number.parse::<u64>().unwrap(), next.entry(name.to_owned()).or_default());
         assert!(number == *next || number < *next && message.redelivered, "{name} {number}, expected {next}");
         *next += u64::from(number == *next);

@@ -73,8 +73,7 @@ fn declare_bound(peer: &mut Peer, name: &str, kind: &str) {
 }
 
 /// Replaces queues of all kinds, and an exchange, while a node is away. It also misses so many other changes.
-fn declare_again_while_a_node_is_away(other_changes: u32) {
-    let mut cluster = Cluster::start();
+fn declare_again_while_a_node_is_away(mut cluster: Cluster, other_changes: u32) {
     let mut ahead = cluster.nodes[0].peer();
     let kinds = [("classic", "classic"), ("classic", "quorum"), ("quorum", "classic"), ("quorum", "quorum")];
     let queues = kinds.map(|(old, new)| (format!("{old}-then-{new}"), old, new));
@@ -112,11 +111,13 @@ fn declare_again_while_a_node_is_away(other_changes: u32) {
 
 #[test]
 fn node_that_has_missed_deletions_uses_the_next_queues_of_those_names() {
-    declare_again_while_a_node_is_away(0);
+    declare_again_while_a_node_is_away(Cluster::start(), 0);
 }
 
 #[test]
 fn node_that_gets_a_snapshot_uses_the_next_queues_of_deleted_names() {
+    let cluster = Cluster::start_with(|options| options.set("FAILPOINTS", "definitions.long_log=skip"));
+    cluster.nodes[0].await_fail_point("definitions.long_log");
     // More than the log keeps.
-    declare_again_while_a_node_is_away(10_500);
+    declare_again_while_a_node_is_away(cluster, 80);
 }

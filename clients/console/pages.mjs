@@ -2,6 +2,7 @@
  * The web console in a real browser: someone logs in, finds out why a queue grows, and sends its dead letters back.
  *
  *     pages.mjs                          with posthouse's binary in POSTHOUSE, and chromium on the path or in CHROMIUM
+ *     POSTHOUSE_LONG=1 pages.mjs         with 10,000 queues, and the slowest scenarios
  *     PICTURES=docs/images pages.mjs     the same, and takes the pictures for the documents
  *
  * On every page names are text whatever they contain, nothing breaks the Content-Security-Policy, no other host is asked, and axe
@@ -26,7 +27,12 @@ import { Shop } from './shop.mjs';
 
 const EVIL = '<img src=x onerror=alert(1)>';
 const EVIL_IN_PATH = encodeURIComponent(EVIL);
-const QUEUES = 10_000;
+const IS_LONG = Boolean(process.env.POSTHOUSE_LONG);
+const QUEUES = IS_LONG ? 10_000 : 500;
+/** The slowest scenarios, on which no other builds. */
+const ONLY_LONG = [
+  'the audit log is searched, and its failure shown', 'links are added, changed and watched', 'pages fit a phone, in the dark and in Chinese',
+];
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 
 /** Every page, with a text that it shows. */
@@ -780,6 +786,7 @@ try {
   page.setDefaultTimeout(30_000);
   const complaints = watch(page);
   for (const [name, scenario] of Object.entries(scenarios)) {
+    if (!IS_LONG && ONLY_LONG.includes(name)) continue;
     const began = performance.now();
     await scenario({ page, complaints, broker, shop });
     assert.deepEqual(complaints, [], name);

@@ -4,7 +4,7 @@ use posthouse_amqp10::composites::Binary;
 use posthouse_amqp10::composites::performatives::Attach;
 use posthouse_amqp10::composites::states::{Control, Declare, Discharge, State, Transactional};
 use posthouse_amqp10::composites::termini::{Coordinator, Terminus};
-use posthouse_mqtt::packet::{Qos, Version};
+use posthouse_mqtt::packet::{PublishHead, Qos, Version};
 use posthouse_testkit::amqp10::message;
 use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::stream::Code;
@@ -15,6 +15,7 @@ use super::User;
 use super::identity::device_with;
 use crate::amqp10::jms::control;
 use crate::audit::{Audit, lines, search};
+use crate::management::eventually;
 
 fn denials(broker: &Broker) -> Vec<String> {
     lines(&search(broker, "outcome=denied"), "interface action object")
@@ -98,4 +99,21 @@ fn stream_with_a_reserved_name_is_recorded() {
     let mut peer = User::add(&broker, "ann", "", ".*").stream_peer();
     assert_eq!(peer.create("amq.mine"), Code::PreconditionFailed as u16);
     assert_eq!(denials(&broker), ["stream declare_queue amq.mine"]);
+}
+
+#[test]
+fn check_records_its_refusal_once_and_a_probe_none() {
+    let audit = Audit::new();
+    let broker = Broker::start(audit.of(0, Options::memory().http().standalone("it names a local queue")));
+    User::add(&broker, "ann", "", "^(?!.*(probeqos1|qos2))");
+    let open = |id| device_with(&broker, ("ann", "ann"), connect(id, Version::V311, false)).unwrap();
+    // It is accepted, without a stored session.
+    open("probe").disconnect();
+    assert_eq!(denials(&broker), [""; 0]);
+    // MQTT itself notes nothing if its queue of marks is refused.
+    let mut device = open("device");
+    let head = PublishHead { topic: "t", qos: Qos::ExactlyOnce, id: 1, retain: false, dup: false };
+    device.publish_with(head, b"m", |_| {});
+    let recorded = eventually(|| Some(denials(&broker)).filter(|all| !all.is_empty()));
+    assert_eq!(recorded, ["mqtt declare_queue mqtt-subscription-deviceqos2"]);
 }

@@ -78,7 +78,8 @@ impl Batch {
         }
         client.check_message_size(body.len() as u64)?;
         client.check_header_size(header.payload().len())?;
-        check_properties(header, &client.identity)?;
+        check_properties(header, &client.identity)
+            .inspect_err(|error| client.note_refusal(("publish", self.log.name()), error))?;
         if !self.checks.is_empty() {
             Publishing::refuse_invalid(client, &self.checks, &self.key, message, self.received_ms)?;
         }

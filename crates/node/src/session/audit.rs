@@ -1,16 +1,20 @@
 //! Notes logins and what clients do in the audit log. Nothing here waits, and nothing is done while the log is off.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::atomic::Ordering;
 
 use posthouse_audit::event::{Event, LOGIN, Outcome};
 use posthouse_auth::authorities::{Identity, Refusal};
 use posthouse_model::errors::{BrokerError, ErrorKind};
+use posthouse_model::sync::Mutex;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 
 use crate::broker::Broker;
 use crate::cluster::queues::on_leader::Removed;
 use crate::session::client::Client;
 use crate::session::connections;
+use crate::session::permissions::Operation;
 use crate::session::reply::Reply;
 
 /// Returns the interface in records for a protocol's name in metrics, which may end in a version.
@@ -78,6 +82,62 @@ impl<'a> Handshake<'a> {
     }
 }
 
+/// The latest refusal of each connection, which its protocol may still reword. It enters the log before the client's
+/// next record or output, or at its end. Drafts are rare, so a [`Client`] has no room for one.
+pub(super) type Drafts = Mutex<BTreeMap<u64, Event>>;
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        self.flush_refusal();
+    }
+}
+
+impl<'a> Operation<'a> {
+    /// Returns its action and object in the audit log.
+    pub(super) fn in_records(self) -> (&'static str, &'a str) {
+        let of_binding = |binding: &'a BindingRecord, to_queue, to_exchange| match &binding.destination {
+            DestinationName::Queue(name) => (to_queue, name.as_str()),
+            DestinationName::Exchange(name) => (to_exchange, name.as_str()),
+        };
+        match self {
+            Self::DeclareQueue { name, .. } | Self::ConfigureQueue(name) | Self::LookUpQueue(name) => {
+                ("declare_queue", name)
+            }
+            Self::DeleteQueue(name) => ("delete_queue", name),
+            Self::Consume(name) => ("consume", name),
+            Self::DeclareExchange { name, .. } | Self::LookUpExchange(name) => ("declare_exchange", name),
+            Self::DeleteExchange(name) => ("delete_exchange", name),
+            Self::Enqueue(name)
+            | Self::Publish { exchange: name, .. }
+            | Self::PrepareToPublish(name)
+            | Self::PublishWithAnyKey(name)
+            | Self::Produce { topic: name, .. } => ("publish", name),
+            Self::Subscribe { exchange, .. } => ("subscribe", exchange),
+            Self::ReadSource(binding) => ("subscribe", binding.source.as_str()),
+            Self::Bind(binding) => of_binding(binding, "bind_queue", "bind_exchange"),
+            Self::Unbind(binding) => of_binding(binding, "unbind_queue", "unbind_exchange"),
+            Self::ListBindings(name) => ("list_bindings", name),
+            Self::DescribeTopic(name) => ("describe_topic", name),
+            Self::Inspect(name)
+            | Self::Pause(name)
+            | Self::LocateStream(name)
+            | Self::ListPartitions(name)
+            | Self::DefineSuperStream { name, .. }
+            | Self::ConfigureTopic(name)
+            | Self::UseGroup(name)
+            | Self::Transact(name) => ("access", name),
+        }
+    }
+}
+
+fn is_denial(error: &BrokerError) -> bool {
+    error.kind() == ErrorKind::Refused
+        || matches!(
+            error,
+            BrokerError::Locked(_) | BrokerError::InExclusiveUse(_) | BrokerError::UserIdMismatch { .. }
+        )
+}
+
 impl Client {
     /// Notes that the client has done something to an object of its virtual host.
     #[inline]
@@ -85,23 +145,62 @@ impl Client {
         self.audit_with(action, object, |event| event);
     }
 
-    /// Like [`Self::audit`], with details or another outcome.
+    /// Like [`Self::audit`], with details or another outcome. If a check has just failed for the same reason, this
+    /// replaces its record.
     #[inline]
     pub fn audit_with(&self, action: &str, object: &str, complete: impl FnOnce(Event) -> Event) {
-        if let Some(log) = self.broker.audit() {
-            log.note(complete(self.event(action, object)));
+        let Some(log) = self.broker.audit() else { return };
+        let event = complete(self.event(action, object));
+        if let Some(earlier) = self.take_draft().filter(|draft| draft.reason != event.reason) {
+            log.note(earlier);
+        }
+        log.note(event);
+    }
+
+    /// Notes a denial in the protocol's own terms, as [`Self::audit_with`] does. Other errors are ignored.
+    pub fn audit_denial(&self, action: &str, object: &str, error: &BrokerError) {
+        if is_denial(error) {
+            self.audit_with(action, object, |event| event.ended(Outcome::Denied, &error.to_string()));
         }
     }
 
-    /// Notes that an action has failed with this error, if that is a denial.
-    pub fn audit_denial(&self, action: &str, object: &str, error: &BrokerError) {
-        let is_denial = matches!(
-            error,
-            BrokerError::Locked(_) | BrokerError::InExclusiveUse(_) | BrokerError::UserIdMismatch { .. }
-        );
-        if is_denial || error.kind() == ErrorKind::Refused {
-            self.audit_with(action, object, |event| event.ended(Outcome::Denied, &error.to_string()));
+    /// Notes that a check has refused a connection's request.
+    #[cold]
+    pub(crate) fn note_refusal(&self, (action, object): (&str, &str), error: &BrokerError) {
+        let is_recorded = self.broker.audit().is_some() && self.is_connected && !self.is_muted;
+        if is_recorded && is_denial(error) && !self.is_rehearsing() {
+            self.flush_refusal();
+            let event = self.event(action, object).ended(Outcome::Denied, &error.to_string());
+            self.broker.connections().drafts.lock().insert(self.info.id, event);
+            self.has_draft.store(true, Ordering::Relaxed);
         }
+    }
+
+    /// Makes the record of the latest refusal final, before the client learns of it.
+    #[inline]
+    pub fn flush_refusal(&self) {
+        if let Some(draft) = self.take_draft()
+            && let Some(log) = self.broker.audit()
+        {
+            log.note(draft);
+        }
+    }
+
+    #[inline]
+    fn take_draft(&self) -> Option<Event> {
+        if !self.has_draft.load(Ordering::Relaxed) {
+            return None;
+        }
+        self.has_draft.store(false, Ordering::Relaxed);
+        self.broker.connections().drafts.lock().remove(&self.info.id)
+    }
+
+    /// Runs checks whose failure need not refuse a request, and so leaves no record.
+    pub fn unrecorded<T>(&mut self, checks: impl FnOnce(&mut Self) -> T) -> T {
+        let was_muted = std::mem::replace(&mut self.is_muted, true);
+        let checked = checks(self);
+        self.is_muted = was_muted;
+        checked
     }
 
     /// Whether the operations of this crate record themselves. A call of the HTTP API, a command and a subscription of
@@ -122,13 +221,9 @@ impl Client {
         if !self.records_steps() {
             return;
         }
-        let action = match (&binding.destination, is_made) {
-            (DestinationName::Queue(_), true) => "bind_queue",
-            (DestinationName::Queue(_), false) => "unbind_queue",
-            (DestinationName::Exchange(_), true) => "bind_exchange",
-            (DestinationName::Exchange(_), false) => "unbind_exchange",
-        };
-        self.audit_with(action, binding.destination.name(), |event| {
+        let operation = if is_made { Operation::Bind(binding) } else { Operation::Unbind(binding) };
+        let (action, object) = operation.in_records();
+        self.audit_with(action, object, |event| {
             event.with("source", binding.source.as_str()).with("routing_key", binding.routing_key.as_str())
         });
     }

@@ -1,5 +1,6 @@
 //! The client of a session: the user, the virtual host, and the user's permissions there.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use posthouse_audit::event::Outcome;
@@ -53,6 +54,10 @@ pub struct Client {
     pub(super) hold: Option<Hold>,
     /// Whether it has a connection, unlike a caller of the HTTP API, an operator or a will.
     pub(super) is_connected: bool,
+    /// Whether its checks are [unrecorded](Self::unrecorded).
+    pub(super) is_muted: bool,
+    /// Whether it has one of the [`Drafts`](super::audit::Drafts).
+    pub(super) has_draft: AtomicBool,
     awaited: Awaited,
 }
 
@@ -96,6 +101,8 @@ impl Client {
             access: access.into(),
             hold: None,
             is_connected: false,
+            is_muted: false,
+            has_draft: false.into(),
             awaited: Awaited::default(),
         }
     }

@@ -114,8 +114,13 @@ impl<T> Deref for Readable<T> {
 }
 
 impl Client {
-    /// Refuses an operation that the user may not carry out. It changes nothing, and adds no record to the audit log.
+    /// Refuses an operation that the user may not carry out. A connection's refusal enters the audit log, unless it is
+    /// rehearsed or [unrecorded](Self::unrecorded).
     pub fn check(&mut self, operation: Operation<'_>) -> Result<(), BrokerError> {
+        self.decide(operation).inspect_err(|error| self.note_refusal(operation.in_records(), error))
+    }
+
+    fn decide(&mut self, operation: Operation<'_>) -> Result<(), BrokerError> {
         match operation {
             Operation::DeclareQueue { name, arguments } => self.check_queue_declaration(name, arguments),
             Operation::ConfigureQueue(name) | Operation::DeleteQueue(name) => {
@@ -170,9 +175,9 @@ impl Client {
         }
     }
 
-    /// Whether the user may carry out an operation.
+    /// Whether the user may carry out an operation. It leaves no record, so it is for filters, not for refusals.
     pub fn may(&mut self, operation: Operation<'_>) -> bool {
-        self.check(operation).is_ok()
+        self.decide(operation).is_ok()
     }
 
     /// Passes with any of these permissions. A refusal names the last.
@@ -209,7 +214,7 @@ impl Client {
         self.check_access(Configure, Queue, name)?;
         binding_in(name, arguments)
             .iter()
-            .try_for_each(|binding| self.check(Operation::ReadSource(binding)))?;
+            .try_for_each(|binding| self.decide(Operation::ReadSource(binding)))?;
         self.check_dead_letters(name, arguments)
     }
 
@@ -277,7 +282,7 @@ impl Client {
             }
         };
         self.check_access(Write, kind, destination.name())?;
-        self.check(Operation::ReadSource(binding))
+        self.decide(Operation::ReadSource(binding))
     }
 
     /// Checks what a binding adds. To repeat one changes nothing.

@@ -1,5 +1,4 @@
-//! Notes the refusals of AMQP clients in the audit log. They are taken where a channel fails, not where a permission is
-//! checked: so every kind is recorded, and no check that only probes.
+//! Notes the refusals of AMQP clients under the names of their methods, where a channel fails.
 
 use posthouse_amqp::reply::ReplyCode;
 use posthouse_audit::event::Outcome;

@@ -237,7 +237,7 @@ impl Connection {
 
     fn get_bindings(&mut self, caller: &Caller, wanted: &Binding) {
         if let Err(error) = self.client.check(Operation::ListBindings(&wanted.source)) {
-            return self.respond_done(caller, ("list_bindings", &wanted.source), Err(error));
+            return self.respond_refusal(caller, &error.into());
         }
         let BindingRecord { source, destination, routing_key, .. } = record(wanted);
         let found =

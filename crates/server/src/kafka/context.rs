@@ -124,7 +124,7 @@ impl Context<'_> {
         if self.client.is_asked_about() && !self.client.rehearse_further(|client| drop(checks(client))) {
             return Err(Halt::Held);
         }
-        Ok(checks(self.client))
+        Ok(self.client.unrecorded(checks))
     }
 
     /// Audits the refusals, unless the handler is called again.

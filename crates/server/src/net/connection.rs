@@ -229,6 +229,7 @@ async fn drive<S: Session>(
         if let Some(pause) = publishing.throttle(client) {
             paused_until = Some(begin(pause, io));
         }
+        session.client().flush_refusal();
         let written = flush(io, session, &mut heartbeat)?;
         if session.is_closed() {
             return Ok(());

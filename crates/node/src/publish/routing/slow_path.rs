@@ -278,8 +278,11 @@ impl Publishing {
         reply_queue: Option<&str>,
     ) -> Result<Special, BrokerError> {
         let received_ms = self.publisher.received_ms;
-        let special = Special::read(header, &client.identity, reply_queue, received_ms)?;
-        client.check_further_keys((route.exchange(), route.key()), Some(header), &special.extra_keys)?;
+        let note = |error: &BrokerError| client.note_refusal(("publish", route.exchange()), error);
+        let special = Special::read(header, &client.identity, reply_queue, received_ms).inspect_err(note)?;
+        client
+            .check_further_keys((route.exchange(), route.key()), Some(header), &special.extra_keys)
+            .inspect_err(note)?;
         Ok(special)
     }
 }

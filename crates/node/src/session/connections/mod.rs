@@ -52,6 +52,7 @@ pub struct Connections {
     lenders: Mutex<Vec<Weak<dyn LeaseHolder>>>,
     /// The errors that clients of the stream protocol have got.
     pub stream_errors: super::stream_reports::StreamErrors,
+    pub(super) drafts: super::audit::Drafts,
 }
 
 /// A reason for which a node serves no clients.

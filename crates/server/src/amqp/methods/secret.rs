@@ -34,7 +34,6 @@ impl Session {
                 }
                 continue;
             }
-            self.client.audit_denial("consume", name, &refusal);
             let Some(consumer) = self.cancel_consumer(slot) else { continue };
             let (connection, channel, tag) = (&self.client.info.name, consumer.channel, &*consumer.tag);
             warn!(

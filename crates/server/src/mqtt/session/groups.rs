@@ -90,7 +90,7 @@ impl Session {
         // Durable in any case: that cannot be changed when a persistent session joins.
         let declaration =
             QueueDeclaration { name: name.clone(), durable: true, arguments, ..QueueDeclaration::default() };
-        match self.client.declare_queue_here(declaration) {
+        match self.client.unrecorded(|client| client.declare_queue_here(declaration)) {
             Err(error) if self.client.vhost.find_queue(&name).is_none() => Err(error.into()),
             // Another member may have declared it meanwhile, with other arguments.
             _ => Ok(self.client.queue_to_consume(&name)?),

@@ -121,7 +121,7 @@ impl Session {
     /// RabbitMQ accepts such clients.
     fn may_store_session(&mut self) -> bool {
         let name = self.queue_name(1);
-        let checked = self.client.check(Operation::ConfigureQueue(&name));
+        let checked = self.client.unrecorded(|client| client.check(Operation::ConfigureQueue(&name)));
         let client_id = &*self.key.1;
         checked.inspect_err(|refusal| info!(client_id, %refusal, "session ends with its connection")).is_ok()
     }

@@ -121,10 +121,10 @@ impl Session {
         let written = self.publishers.values().map(|it| it.watch.log().name());
         let read = self.subscriptions.values().map(|it| it.watch.log().name());
         let uses = written
-            .map(|stream| ("publish", Operation::Enqueue(stream), stream))
-            .chain(read.map(|stream| ("consume", Operation::Consume(stream), stream)));
+            .map(|stream| (Operation::Enqueue(stream), stream))
+            .chain(read.map(|stream| (Operation::Consume(stream), stream)));
         let rehearsed = self.client.rehearse_frame(&mut self.publishing, |client, _| {
-            uses.clone().for_each(|(_, operation, _)| client.rehearse(operation));
+            uses.clone().for_each(|(operation, _)| client.rehearse(operation));
         });
         match rehearsed {
             Ok(true) => {}
@@ -132,9 +132,8 @@ impl Session {
             Err(error) => return Some(Err(error.into())),
         }
         let mut lost = BTreeSet::new();
-        for (action, operation, stream) in uses {
-            if let Err(error) = self.client.check(operation) {
-                self.client.audit_denial(action, stream, &error);
+        for (operation, stream) in uses {
+            if self.client.check(operation).is_err() {
                 lost.insert(stream.to_owned());
             }
         }

@@ -167,9 +167,7 @@ impl Session {
         let (id, client) = (frames[0].0.publisher, &mut self.client);
         let publisher = self.publishers.get_mut(&id).ok_or(Code::PublisherDoesNotExist)?;
         let log = publisher.watch.log();
-        let allowed = client.log_to_append(log);
-        let deny = |error: &_| client.audit_denial("publish", log.name(), error);
-        let to = allowed.inspect_err(deny)?;
+        let to = client.log_to_append(log)?;
         // After an election earlier batches may be lost, and this one would make their repetitions duplicates.
         publisher.watch.check()?;
         let (count, bytes) = frames
@@ -184,7 +182,7 @@ impl Session {
             unpacker.unpack(&entry, |message| {
                 let read = self.converter.read(message, entry.filter_value, now_ms);
                 let (header, body) = read.map_err(|error| Refusal::new(Code::InternalError, error))?;
-                batch.add(client, Message { header, body }).inspect_err(deny).map_err(Refusal::from)
+                batch.add(client, Message { header, body }).map_err(Refusal::from)
             })?;
             if is_named {
                 batch.end_entry(entry.id);

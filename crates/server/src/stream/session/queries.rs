@@ -36,7 +36,6 @@ impl Session {
     pub(super) fn metadata(&mut self, streams: &[&str]) -> Work {
         let mut find = |name: &str| -> Result<Log, Code> {
             let checked = self.client.check(Operation::LocateStream(name));
-            let checked = checked.inspect_err(|error| self.client.audit_denial("access", name, error));
             let found = checked.map_err(Refusal::from).and_then(|()| self.find(name));
             found.inspect_err(|refusal| self.note_refusal(refusal, 1)).map_err(|refusal| refusal.code)
         };

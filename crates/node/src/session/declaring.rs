@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use posthouse_model::errors::BrokerError;
+use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord};
 use tokio::sync::oneshot;
 
@@ -14,10 +14,10 @@ use crate::monitoring::events;
 use crate::monitoring::events::declarations::{PURGED, purge_fields};
 use crate::publish::lazy::LazyPublishing;
 use crate::queue::handle::QueueHandle;
+use crate::queue::mqtt_names;
 use crate::session::client::Client;
 use crate::session::permissions::{Operation, Readable, ReadableQueue};
 use crate::session::reply::Reply;
-use crate::vhost::REPLY_QUEUE_PREFIX;
 
 impl Client {
     /// The queue of that name, to read its messages.
@@ -32,11 +32,22 @@ impl Client {
         self.vhost.queue_anywhere(name, self.info.id).map(Readable)
     }
 
-    /// Opens a queue that exists for this client alone, without a check: that of its direct replies, or one of the MQTT
-    /// session that it has been allowed to begin or resume.
-    pub fn own_queue(&self, queue: Arc<QueueHandle>) -> ReadableQueue {
-        debug_assert!(self.info.protocol.is_mqtt() || queue.definition.name.starts_with(REPLY_QUEUE_PREFIX));
-        Readable(queue)
+    /// Declares a queue for the client's direct replies, which needs no permission.
+    pub fn declare_reply_queue(&self) -> ReadableQueue {
+        Readable(self.broker.declare_reply_queue(&self.vhost, self.info.id))
+    }
+
+    /// Opens a queue of the MQTT session that the client has been allowed to begin or resume. Refuses any other.
+    pub fn own_queue(&self, queue: Arc<QueueHandle>) -> Result<ReadableQueue, BrokerError> {
+        let (vhost, name) = (&queue.definition.vhost, &queue.definition.name);
+        let is_own = self.info.protocol.is_mqtt()
+            && vhost == self.vhost.name()
+            && mqtt_names::client_id_in(name).is_some_and(|id| Some(id) == self.info.client_id());
+        if is_own {
+            Ok(Readable(queue))
+        } else {
+            Err(BrokerError::Locked(Resource::queue(vhost, name).into()))
+        }
     }
 
     /// Declares a queue, or checks that the existing one is equivalent. Returns also whether it existed. In a cluster

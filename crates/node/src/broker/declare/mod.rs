@@ -260,7 +260,7 @@ impl Broker {
     }
 
     /// Creates the queue behind `amq.rabbitmq.reply-to` of one channel.
-    pub fn declare_reply_queue(&self, vhost: &VirtualHost, connection: u64) -> Arc<QueueHandle> {
+    pub(crate) fn declare_reply_queue(&self, vhost: &VirtualHost, connection: u64) -> Arc<QueueHandle> {
         let name = replies::new_name(&self.nodes());
         let definition = QueueDefinition {
             vhost: vhost.name().clone(),

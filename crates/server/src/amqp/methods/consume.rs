@@ -136,11 +136,11 @@ impl Session {
         if self.channel(number).is_some_and(|channel| channel.reply_queue.is_some()) {
             return Err(errors::reply_consumer_already_set());
         }
-        let queue = self.client.broker.declare_reply_queue(&self.client.vhost, self.client.info.id);
+        let queue = self.client.declare_reply_queue();
         if let Some(channel) = self.channel(number) {
             channel.reply_queue = Some(queue.definition.name.to_string());
         }
-        Ok(self.client.own_queue(queue))
+        Ok(queue)
     }
 
     /// `basic.cancel`: the consumer ends, its outstanding deliveries stay outstanding.

@@ -182,10 +182,10 @@ impl Connection {
         match (plan.kind, plan.topic.as_deref().map(address::binding_key)) {
             (Kind::Management, _) => self.attach_replies(&attaching),
             (Kind::Replies, _) => {
-                let queue = self.client.broker.declare_reply_queue(&self.client.vhost, self.client.info.id);
+                let queue = self.client.declare_reply_queue();
                 plan.address = Some(address::of_queue(&queue.definition.name));
-                plan.lifetime = Lifetime::OfLink(queue.clone());
-                self.consume(attaching, plan, self.client.own_queue(queue));
+                plan.lifetime = Lifetime::OfLink((*queue).clone());
+                self.consume(attaching, plan, queue);
             }
             (_, None) => self.declare_source(attaching, plan),
             (_, Some(key)) => {

@@ -198,7 +198,7 @@ impl Session {
             consuming,
             &self.client,
             deliveries,
-            (self.client.own_queue(queue.clone()), "marks"),
+            (self.client.own_queue(queue.clone())?, "marks"),
             Source::Marks,
             self.connected_at,
         )?;
@@ -220,7 +220,9 @@ impl Session {
                 // An empty response means that all marks have arrived.
                 let (publishing, deliveries) = (&mut self.publishing, &mut marks.deliveries);
                 let queue = self.client.own_queue(queue.clone());
-                match self.consuming.get(&self.client, publishing, deliveries, &queue, false) {
+                match queue
+                    .and_then(|it| self.consuming.get(&self.client, publishing, deliveries, &it, false))
+                {
                     Ok(Got::NotYet) => {}
                     Ok(Got::Message { run, tag, .. }) => {
                         got.extend(run.chunk.record_at(run.offset).map(|record| (Mark::read(&record), tag)));

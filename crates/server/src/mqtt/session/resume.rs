@@ -315,7 +315,7 @@ impl Session {
             &mut self.consuming,
             &self.client,
             &mut self.deliveries,
-            (self.client.own_queue(queue), tag),
+            (self.client.own_queue(queue)?, tag),
             source,
             self.connected_at,
         )?;

@@ -6,6 +6,7 @@ mod federation;
 mod migration;
 mod refusals;
 mod shovels;
+mod upgrading;
 
 use posthouse_testkit::{Broker, Options, Queue};
 use serde_json::{Value, json};

@@ -8,6 +8,7 @@ use posthouse_model::args::streams;
 use posthouse_model::field::FieldTable;
 use posthouse_model::message::headers::hops::HopFilter;
 use posthouse_model::message::props::Properties;
+use posthouse_model::name::strip_cr_lf;
 use posthouse_queue::topology::ExchangeRecord;
 
 use super::endpoint::Endpoint;
@@ -158,6 +159,27 @@ impl Plan {
     /// Whether its consumer begins at an offset of a stream.
     pub fn reads_stream(&self) -> bool {
         self.consumer_arguments.get(streams::OFFSET).is_some()
+    }
+
+    /// Whether it gives its messages further routing keys.
+    pub fn adds_keys(&self) -> bool {
+        let Stamp::Shovel { properties: Some(properties), .. } = &self.stamp else { return false };
+        properties.headers.iter().any(|headers| ["CC", "BCC"].iter().any(|name| headers.get(name).is_some()))
+    }
+
+    /// Names a shovel's queues and exchanges as this broker reads them. A running link keeps the given names: its
+    /// stored progress depends on them.
+    #[must_use]
+    pub fn without_line_ends(mut self) -> Self {
+        let strip = |name: &mut String| *name = strip_cr_lf(name).into_owned();
+        match &mut self.feed {
+            Feed::Binding { exchange, .. } => strip(exchange),
+            _ => strip(&mut self.queue.name),
+        }
+        if let Target::Queue(LinkQueue { name, .. }) | Target::Exchange(Some(name), _) = &mut self.target {
+            strip(name);
+        }
+        self
     }
 
     /// Makes URIs without a host and a virtual host mean this one.

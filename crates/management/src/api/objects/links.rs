@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use posthouse_admin::definitions::export;
 use posthouse_admin::{self as admin, links};
-use posthouse_model::name::strip_cr_lf;
 use posthouse_node::clock::now_ms;
 use posthouse_node::links::endpoint::Endpoint;
 use posthouse_node::links::plan::{Feed, LinkQueue, Plan, Stamp, Target};
@@ -183,9 +182,8 @@ pub(super) fn check_author(
         return Ok(());
     }
     // An invalid value is refused later, or does not run.
-    let Ok(Some(plan)) = check(component, value).map(|plan| plan.map(|plan| plan.placed_in(vhost))) else {
-        return Ok(());
-    };
+    let Ok(Some(plan)) = check(component, value) else { return Ok(()) };
+    let plan = plan.placed_in(vhost).without_line_ends();
     let only_administrators =
         |what: &str| Err(Refusal::not_allowed(format!("only administrators may {what}")));
     if plan.endpoints().any(Endpoint::names_files) {
@@ -206,7 +204,7 @@ pub(super) fn check_author(
     for end in plan.sources.iter().filter(|end| end.is_trusted()) {
         match component {
             // Its topic may change after this check.
-            SHOVEL if QueueRole::of(&strip_cr_lf(&plan.queue.name)).is_subscription() => {
+            SHOVEL if QueueRole::of(&plan.queue.name).is_subscription() => {
                 return only_administrators(
                     "read any subscription; give the source a login, as in amqp://USER:PASSWORD@",
                 );
@@ -218,13 +216,12 @@ pub(super) fn check_author(
     for end in plan.destinations.iter().filter(|end| end.is_trusted() && component == SHOVEL) {
         let mut client = client(end)?;
         match &plan.target {
-            Target::Queue(queue) if !adds_keys(&plan) => {
+            Target::Queue(queue) if !plan.adds_keys() => {
                 check_declaration(&mut client, queue, false)?;
-                client.check(Operation::Publish { exchange: "", key: &strip_cr_lf(&queue.name) })?;
+                client.check(Operation::Publish { exchange: "", key: &queue.name })?;
             }
             // Even beside a fixed key, messages bring further ones in `CC`.
-            Target::Exchange(Some(exchange), key) if !strip_cr_lf(exchange).is_empty() => {
-                let exchange = &strip_cr_lf(exchange);
+            Target::Exchange(Some(exchange), key) if !exchange.is_empty() => {
                 key.iter().try_for_each(|key| client.check(Operation::Publish { exchange, key }))?;
                 client.check(Operation::PublishWithAnyKey(exchange))?;
             }
@@ -232,12 +229,6 @@ pub(super) fn check_author(
         }
     }
     Ok(())
-}
-
-/// Whether a shovel gives its messages further routing keys.
-fn adds_keys(plan: &Plan) -> bool {
-    let Stamp::Shovel { properties: Some(properties), .. } = &plan.stamp else { return false };
-    properties.headers.iter().any(|headers| ["CC", "BCC"].iter().any(|name| headers.get(name).is_some()))
 }
 
 fn check_declaration(client: &mut Client, queue: &LinkQueue, is_own: bool) -> Result<(), Refusal> {
@@ -248,7 +239,7 @@ fn check_declaration(client: &mut Client, queue: &LinkQueue, is_own: bool) -> Re
         ));
     }
     if !is_own {
-        client.check(Operation::ConfigureQueue(&strip_cr_lf(&queue.name)))?;
+        client.check(Operation::ConfigureQueue(&queue.name))?;
     }
     Ok(())
 }
@@ -256,10 +247,8 @@ fn check_declaration(client: &mut Client, queue: &LinkQueue, is_own: bool) -> Re
 fn check_source(client: &mut Client, plan: &Plan) -> Result<(), Refusal> {
     check_declaration(client, &plan.queue, plan.owns_queue)?;
     Ok(match &plan.feed {
-        Feed::Binding { exchange, key } => {
-            client.check(Operation::Subscribe { exchange: &strip_cr_lf(exchange), key })
-        }
-        _ => client.check(Operation::Consume(&strip_cr_lf(&plan.queue.name))),
+        Feed::Binding { exchange, key } => client.check(Operation::Subscribe { exchange, key }),
+        _ => client.check(Operation::Consume(&plan.queue.name)),
     }?)
 }
 

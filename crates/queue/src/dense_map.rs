@@ -164,6 +164,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(crate::test_cases())]
+
         #[test]
         fn behaves_as_a_map(ops in prop::collection::vec((0u8..3, 0u32..40), 0..400)) {
             let mut map = DenseMap::default();

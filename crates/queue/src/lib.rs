@@ -32,3 +32,10 @@ pub mod replication;
 pub mod schedule;
 pub mod stream;
 pub mod topology;
+
+/// 64 cases for a property test; 256 with `POSTHOUSE_LONG=1`.
+#[cfg(test)]
+fn test_cases() -> proptest::test_runner::Config {
+    let cases = if std::env::var_os("POSTHOUSE_LONG").is_some() { 256 } else { 64 };
+    proptest::test_runner::Config::with_cases(cases)
+}

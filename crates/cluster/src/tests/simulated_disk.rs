@@ -141,7 +141,7 @@ impl Node {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: cases(40, 10_000), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: cases(20, 10_000), ..ProptestConfig::default() })]
 
     #[test]
     fn groups_and_queues_share_a_log_that_survives_crashes(

@@ -94,6 +94,8 @@ mod tests {
     const ALL: Limits = Limits { messages: u32::MAX, bytes: usize::MAX };
 
     proptest! {
+        #![proptest_config(crate::test_cases())]
+
         #[test]
         fn claimed_messages_are_not_delivered_until_requeued(
             chunks in prop::collection::vec(1..5u32, 1..5),

@@ -154,6 +154,8 @@ fn said() -> impl Strategy<Value = Said> {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     /// Replay may restart at any record, and chunks may be paged out at any time.
     #[test]
     fn replaying_records_is_idempotent(

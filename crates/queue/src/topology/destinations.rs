@@ -90,6 +90,8 @@ mod tests {
     use crate::topology::destinations::*;
 
     proptest! {
+        #![proptest_config(crate::test_cases())]
+
         #[test]
         fn behaves_as_a_set(ops in prop::collection::vec((any::<bool>(), 0u32..100), 0..400)) {
             let mut set = DenseSet::default();

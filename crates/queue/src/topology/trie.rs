@@ -424,6 +424,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(crate::test_cases())]
+
         #[test]
         fn agrees_with_the_naive_matcher(
             ops in prop::collection::vec((any::<bool>(), "([ab*#](\\.[ab*#]?){0,4})?", 0u32..3), 0..60),

@@ -135,6 +135,8 @@ fn fate() -> impl Strategy<Value = Fate> {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn agrees_with_a_list(ops in prop::collection::vec((0u128..12, 0u64..40, 0u64..30), 1..300)) {
         let window = WindowLimits { size: 5, ttl_ms: Some(60) };

@@ -198,6 +198,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(crate::test_cases())]
+
         #[test]
         fn agrees_with_an_entry_per_message(
             ops in prop::collection::vec(

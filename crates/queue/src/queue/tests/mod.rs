@@ -317,6 +317,8 @@ fn apply(op: &Op, queue: &mut TestQueue, model: &mut Model, disk: &mut Disk) {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn agrees_with_the_model(ops in prop::collection::vec(op(), 1..80)) {
         let (mut queue, mut model, mut disk) = (TestQueue::default(), Model::default(), Disk::default());

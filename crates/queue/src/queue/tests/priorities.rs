@@ -439,6 +439,8 @@ fn consume_all(mut queue: TestQueue, mut plain: Plain, mut disk: Disk) -> Result
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn agrees_with_a_list_for_each_backlog(steps in prop::collection::vec(step(), 1..80)) {
         check(&steps)?;

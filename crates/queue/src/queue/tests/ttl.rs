@@ -414,6 +414,8 @@ impl Compared {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn agrees_with_a_plain_queue(steps in prop::collection::vec(step(), 1..80)) {
         let (queue, plain) = (TestQueue::default(), Plain::default());

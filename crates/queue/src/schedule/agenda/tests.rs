@@ -186,6 +186,8 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     /// Against one sorted list: whatever is published, whatever the clock does and however often the broker starts, all
     /// that is due is handed over, nothing else, and in order.
     #[test]

@@ -436,6 +436,8 @@ fn add_all(rig: &mut Rig, read: &[Vec<Seq>; 4]) {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn each_reader_gets_what_it_wants_in_order_and_once(steps in steps()) {
         let mut rig = Rig::new(UNLIMITED);

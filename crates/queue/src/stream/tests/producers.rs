@@ -188,6 +188,8 @@ enum Fate {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn reader_gets_the_committed_messages_before_the_first_open_one(steps in prop::collection::vec(step(), 1..60)) {
         let (mut rig, mut fates, mut read) = (Rig::new(UNLIMITED), Vec::new(), Vec::new());

@@ -285,6 +285,8 @@ fn state_of(stream: &mut Stream<u64, ConsumerId>, segments: &Copied) -> State {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn replicas_have_what_is_committed_and_readers_miss_nothing(
         limited in any::<bool>(),

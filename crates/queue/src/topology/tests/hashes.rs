@@ -246,6 +246,8 @@ fn local_random_has_rules_of_its_own() {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     /// The choice depends on what is bound, not on the order in which it was or on what was bound before; and a
     /// binding that comes or goes moves no key between others.
     #[test]

@@ -304,7 +304,7 @@ impl State {
             return Err(Fault::NoSpace.error());
         }
         if more > 0 {
-            self.files[index].seen.resize(len as usize, 0);
+            resize(&mut self.files[index].seen, len as usize);
         }
         Ok(())
     }
@@ -348,7 +348,7 @@ impl File {
         let keep_length = mix(seed, u64::MAX).is_multiple_of(2);
         let mut bytes = self.synced.clone();
         if keep_length {
-            bytes.resize(self.seen.len(), 0);
+            resize(&mut bytes, self.seen.len());
         }
         for &sector in &self.dirty {
             let start = ((sector * SECTOR) as usize).min(bytes.len());
@@ -428,7 +428,7 @@ impl DiskFile for SimFile {
         let fault = state.begin(Op::Sync);
         let seed = mix(state.seed, state.counts.get(&Op::Sync).copied().unwrap_or(0));
         let file = &mut state.files[self.index];
-        file.synced.resize(file.seen.len(), 0);
+        resize(&mut file.synced, file.seen.len());
         for sector in std::mem::take(&mut file.dirty) {
             if fault.is_ok() || mix(seed, sector).is_multiple_of(2) {
                 file.persist(sector);
@@ -450,7 +450,7 @@ impl DiskFile for SimFile {
         state.begin(Op::SetLen)?;
         let file = &mut state.files[self.index];
         let old = file.seen.len() as u64;
-        file.seen.resize(len as usize, 0);
+        resize(&mut file.seen, len as usize);
         file.touch(old.min(len), old.max(len));
         Ok(())
     }
@@ -459,6 +459,13 @@ impl DiskFile for SimFile {
         let state = self.disk.state.lock();
         Ok(state.files[self.index].seen.len() as u64)
     }
+}
+
+/// Like `Vec::resize` with zeros, which writes them one by one in a debug build.
+fn resize(bytes: &mut Vec<u8>, len: usize) {
+    bytes.truncate(len);
+    let mut zeros = vec![0; len - bytes.len()];
+    bytes.append(&mut zeros);
 }
 
 fn parent(path: &Path) -> &Path {

@@ -47,12 +47,12 @@ fn finish_rotation(owner: &Owner) -> Result<(), StorageError> {
 
 /// Bodies are filled with dots.
 fn files_with_plaintext(disk: &SimDisk) -> Vec<PathBuf> {
-    let is_plain = |bytes: &[u8]| bytes.windows(12).any(|run| run == b"............");
+    // Most pages are reserved space, which `contains` passes quickly. They overlap by the length of a run.
+    let is_plain = |bytes: &[u8]| {
+        let mut pages = (0..bytes.len()).step_by(4096).map(|at| &bytes[at..bytes.len().min(at + 4096 + 12)]);
+        pages.any(|page| page.contains(&b'.') && page.windows(12).any(|run| run == b"............"))
+    };
     disk.contents().into_iter().filter(|(_, bytes)| is_plain(bytes)).map(|(path, _)| path).collect()
-}
-
-fn is_long() -> bool {
-    std::env::var_os("POSTHOUSE_LONG").is_some()
 }
 
 proptest! {

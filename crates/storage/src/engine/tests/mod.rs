@@ -197,6 +197,18 @@ fn crash(disk: &mut SimDisk, owner: Owner) -> Owner {
 
 type End = fn(&mut SimDisk, Owner) -> Owner;
 
+const FAILURES: [(Fault, End); 3] = [(Fault::Io, crash), (Fault::NoSpace, crash), (Fault::Io, end_process)];
+
+fn is_long() -> bool {
+    std::env::var_os("POSTHOUSE_LONG").is_some()
+}
+
+/// The places for one of [`FAILURES`]. They take turns; with `POSTHOUSE_LONG=1` each has all places.
+fn places_of(turn: usize, all: impl Iterator<Item = u64>) -> impl Iterator<Item = u64> {
+    let (first, step) = if is_long() { (0, 1) } else { (turn, FAILURES.len()) };
+    all.skip(first).step_by(step)
+}
+
 /// Returns the power stays on: the next process finds what this one wrote, synced or not.
 fn end_process(disk: &mut SimDisk, owner: Owner) -> Owner {
     disk.heal();
@@ -283,9 +295,8 @@ fn a_failure_at_any_place_loses_nothing() {
     let kinds =
         [Op::Create, Op::Write, Op::Sync, Op::Rename, Op::Remove, Op::SyncDir, Op::Allocate, Op::Read];
     for op in kinds {
-        for (fault, end) in [(Fault::Io, crash as End), (Fault::NoSpace, crash), (Fault::Io, end_process)] {
-            let mut nth = 1;
-            loop {
+        for (turn, (fault, end)) in FAILURES.into_iter().enumerate() {
+            for nth in places_of(turn, (1..40).chain((40..).step_by(17))) {
                 let mut disk = new_disk(nth);
                 let (owner, _) = start(&disk, None);
                 // The log's own thread may be at work: counted before, so that what was not reached did not fail.
@@ -301,7 +312,6 @@ fn a_failure_at_any_place_loses_nothing() {
                     assert!(!failed);
                     break;
                 }
-                nth += if nth < 40 { 1 } else { 17 };
             }
         }
     }

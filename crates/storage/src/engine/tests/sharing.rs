@@ -168,8 +168,8 @@ fn each_operation_on_shared_blocks_may_fail() {
         Ok(())
     };
     for op in [Op::Create, Op::Write, Op::Sync, Op::Rename, Op::Remove, Op::SyncDir, Op::Read, Op::Open] {
-        for (fault, end) in [(Fault::Io, crash as End), (Fault::NoSpace, crash), (Fault::Io, end_process)] {
-            for nth in (1..).step_by(3) {
+        for (turn, (fault, end)) in FAILURES.into_iter().enumerate() {
+            for nth in places_of(turn, (1..).step_by(3)) {
                 let mut disk = new_disk(nth);
                 let (owner, _) = start(&disk, None);
                 let before = disk.count(op);

@@ -44,6 +44,11 @@ struct Node {
     _dir: tempfile::TempDir,
 }
 
+/// How many seeds or places of failure a test tries: `long` with `POSTHOUSE_LONG=1`.
+fn runs<T>(short: T, long: T) -> T {
+    if std::env::var_os("POSTHOUSE_LONG").is_some() { long } else { short }
+}
+
 fn options() -> StartOptions {
     StartOptions {
         settings: Settings {
@@ -272,7 +277,7 @@ fn body(number: u64) -> Vec<u8> {
 
 fn body_of(number: u64, bytes: usize) -> Vec<u8> {
     let mut body = number.to_string().into_bytes();
-    body.resize(bytes, b'.');
+    body.extend(vec![b'.'; bytes - body.len()]);
     body
 }
 
@@ -286,7 +291,7 @@ fn header(body: &[u8]) -> Vec<u8> {
 #[track_caller]
 fn number_of(bytes: &[u8]) -> u64 {
     let text = std::str::from_utf8(bytes).unwrap();
-    let number = text.trim_end_matches('.').parse().unwrap();
+    let number = text.split('.').next().unwrap().parse().unwrap();
     assert!(bytes == body_of(number, bytes.len()), "a damaged body: {text}");
     number
 }
@@ -374,7 +379,7 @@ fn definitions() -> Vec<MetaOp> {
 #[test]
 fn synced_messages_survive_a_power_failure() {
     let definitions = definitions();
-    for seed in 0..12 {
+    for seed in 0..runs(4, 12) {
         let disk = SimDisk::new(seed);
         let mut ledger = Ledger::new();
         let node = Node::open(&disk, &definitions);
@@ -397,8 +402,8 @@ fn synced_messages_survive_any_failed_disk_operation() {
     for (&(op, fault), before) in OPERATIONS.iter().zip(before) {
         let times = clean.count(op) - before;
         assert!(times > 0, "{op:?} was never done");
-        // Twelve places spread over all of them.
-        for nth in (1..=times).step_by((times as usize).div_ceil(12)) {
+        // Some places spread over all of them.
+        for nth in (1..=times).step_by((times as usize).div_ceil(runs(4, 12))) {
             let disk = SimDisk::new(nth);
             let mut ledger = Ledger::new();
             let node = Node::open(&disk, &definitions);

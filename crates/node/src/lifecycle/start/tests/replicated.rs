@@ -24,7 +24,7 @@ fn definitions() -> Vec<MetaOp> {
 #[test]
 fn synced_messages_of_replicated_queues_survive_a_power_failure() {
     let definitions = definitions();
-    for seed in 0..12 {
+    for seed in 0..runs(4, 12) {
         let (disk, mut ledger) = (SimDisk::new(seed), Ledger::new());
         let node = open(&disk, &definitions);
         work(&node, &mut ledger);

@@ -189,7 +189,7 @@ fn synced_replicated_stream_survives_a_power_failure() {
 
 fn survives_a_power_failure(open: fn(&SimDisk, &[MetaOp]) -> (Node, Arc<QueueHandle>)) {
     let definitions = open(&SimDisk::new(0), &[]).0.definitions();
-    for seed in 0..8 {
+    for seed in 0..runs(3, 8) {
         let disk = SimDisk::new(seed);
         let (node, queue) = open(&disk, &definitions);
         let synced = work(&node, &queue);
@@ -212,7 +212,7 @@ fn synced_stream_survives_any_failed_disk_operation() {
     for (&(op, fault), before) in OPERATIONS.iter().zip(before) {
         let times = clean.count(op) - before;
         assert!(times > 0, "{op:?} was never done");
-        for nth in (1..=times).step_by((times as usize).div_ceil(8)) {
+        for nth in (1..=times).step_by((times as usize).div_ceil(runs(4, 8))) {
             let disk = SimDisk::new(nth);
             let (node, queue) = open(&disk, &definitions);
             disk.fail(op, nth, fault);

@@ -184,6 +184,8 @@ fn page_out(queue: &mut TestQueue, stored: &mut HashMap<Seq, Arc<Chunk>>) {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn agrees_with_a_plain_queue(steps in prop::collection::vec(step(), 1..60)) {
         let (mut queue, mut plain) = (TestQueue::default(), Plain::default());

@@ -287,6 +287,8 @@ impl Disk {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     /// With any republishing and crashes at any log position, each durable number is in the queue once, and no lost
     /// number is treated as a duplicate.
     #[test]

@@ -116,6 +116,8 @@ fn memory_follows_what_is_in_the_queue() {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn agrees_with_a_list(ops in prop::collection::vec((0u8..6, 1usize..6, any::<u8>()), 1..120)) {
         let mut queue = unique_queue();

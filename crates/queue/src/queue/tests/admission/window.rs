@@ -161,6 +161,8 @@ fn memory_is_that_of_the_window() {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn agrees_with_a_list(
         ops in prop::collection::vec((prop::collection::vec(0i64..12, 1..5), 0u64..30, 0u8..8), 1..80)

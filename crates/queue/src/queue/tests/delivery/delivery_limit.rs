@@ -325,6 +325,8 @@ fn step(step: &Op, queue: &mut TestQueue, counts: &mut Counts, disk: &mut Disk) 
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn agrees_with_a_count_per_message(ops in prop::collection::vec(op(), 1..80)) {
         let (mut queue, mut counts, mut disk) = (TestQueue::default(), Counts::default(), Disk::default());

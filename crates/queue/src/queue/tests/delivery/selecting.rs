@@ -168,6 +168,8 @@ fn first_in_order(world: &World) -> Seq {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn selectors_and_browsers_agree_with_a_state_per_message(steps in prop::collection::vec(step(), 1..150)) {
         let (mut world, mut browsed) = (World::new(), Browsed::default());

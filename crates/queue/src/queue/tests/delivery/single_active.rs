@@ -251,6 +251,8 @@ fn apply(op: &Op, queue: &mut TestQueue, crowd: &mut Crowd) {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn agrees_with_a_model_of_many_consumers(ops in prop::collection::vec(op(), 1..120)) {
         let (mut queue, mut crowd) = (single_active(), Crowd::default());

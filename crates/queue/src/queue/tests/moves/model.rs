@@ -219,6 +219,8 @@ fn act_as_mover(step: &Step, queue: &mut TestQueue, plain: &mut Plain, hand: &mu
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn restart_recovers_messages_whose_move_was_incomplete(
         max_length in prop_oneof![Just(usize::MAX), 0usize..30],

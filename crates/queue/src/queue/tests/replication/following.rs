@@ -107,6 +107,8 @@ impl Replicas {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn replicas_have_what_the_committed_records_leave(
         settings in settings(),

@@ -285,6 +285,8 @@ pub(super) fn without_attempts(state: State) -> BTreeMap<u8, (Seq, Vec<Seq>)> {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn queue_has_what_its_committed_records_leave(
         settings in settings(),

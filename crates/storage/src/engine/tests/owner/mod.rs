@@ -85,7 +85,7 @@ pub(super) struct Owner {
 
 fn body(queue: QueueId, seq: Seq, nonce: u64, bytes: usize) -> Vec<u8> {
     let mut body = format!("{nonce}/{queue}/{seq}/").into_bytes();
-    body.resize(body.len().max(bytes), b'.');
+    body.extend(vec![b'.'; bytes.saturating_sub(body.len())]);
     body
 }
 

@@ -531,7 +531,7 @@ fn play(steps: &[Step]) {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: if std::env::var_os("POSTHOUSE_LONG").is_some() { 2_000 } else { 24 },
+        cases: if std::env::var_os("POSTHOUSE_LONG").is_some() { 2_000 } else { 12 },
         ..ProptestConfig::default()
     })]
 

@@ -376,6 +376,8 @@ impl World {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn agrees_with_a_time_per_message(steps in prop::collection::vec(step(), 1..100)) {
         let mut world = World::new();

@@ -416,6 +416,8 @@ impl World {
 }
 
 proptest! {
+    #![proptest_config(crate::test_cases())]
+
     #[test]
     fn groups_agree_with_the_model(ops in prop::collection::vec(op(), 1..150)) {
         let mut world = World::new();

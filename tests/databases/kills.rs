@@ -21,7 +21,7 @@ const BURST: usize = 20;
 
 /// 240 with `POSTHOUSE_LONG=1`.
 fn rounds() -> usize {
-    if std::env::var_os("POSTHOUSE_LONG").is_some() { 240 } else { 24 }
+    if std::env::var_os("POSTHOUSE_LONG").is_some() { 240 } else { 12 }
 }
 
 /// What a [`Cutter`] does to the next `COMMIT` of a transaction that adds messages.

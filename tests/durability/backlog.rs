@@ -20,7 +20,7 @@ fn options() -> Options {
 
 fn body(number: u32) -> Vec<u8> {
     let mut body = number.to_string().into_bytes();
-    body.resize(BODY_BYTES, b'.');
+    body.extend(vec![b'.'; BODY_BYTES - body.len()]);
     body
 }
 

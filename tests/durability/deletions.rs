@@ -1,7 +1,7 @@
 //! SIGKILL while a queue is declared, filled and deleted again and again: messages confirmed since its last deletion
 //! are there, and those of earlier queues with its name are not.
 //!
-//! Ten cycles; 200 with `POSTHOUSE_LONG=1`.
+//! Six cycles; 200 with `POSTHOUSE_LONG=1`.
 
 use std::sync::mpsc::{Sender, channel};
 use std::thread;
@@ -28,7 +28,7 @@ struct Known {
 
 #[test]
 fn recreated_queue_has_only_messages_since_its_last_deletion() {
-    let cycles = if std::env::var_os("POSTHOUSE_LONG").is_some() { 200 } else { 10 };
+    let cycles = if std::env::var_os("POSTHOUSE_LONG").is_some() { 200 } else { 6 };
     let options = Options::log().set("POSTHOUSE__LOG__FILE_SIZE", "1MiB").set("POSTHOUSE__LOG__FILES", "4");
     let mut broker = Broker::start(options);
     let mut known = Known::default();

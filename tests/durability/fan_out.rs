@@ -23,7 +23,7 @@ fn name(queue: usize) -> String {
 
 fn body(number: u32) -> Vec<u8> {
     let mut body = number.to_string().into_bytes();
-    body.resize(BODY_BYTES, b'.');
+    body.extend(vec![b'.'; BODY_BYTES - body.len()]);
     body
 }
 

@@ -19,7 +19,7 @@ impl Id {
     pub(super) fn body(self, bytes: usize) -> Vec<u8> {
         let mut body = format!("{} {} {bytes} ", self.publisher, self.number).into_bytes();
         let filling = (self.number % 251) as u8;
-        body.resize(bytes.max(body.len()), filling);
+        body.extend(vec![filling; bytes.saturating_sub(body.len())]);
         body
     }
 

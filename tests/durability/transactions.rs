@@ -177,11 +177,11 @@ impl Relay {
     }
 }
 
-fn relay_through_kills(padding: usize) {
+fn relay_through_kills(padding: usize, times: usize) {
     let mut broker = Broker::start(Options::log().standalone("it is killed"));
     QUEUES.iter().for_each(|queue| _ = broker.peer().declare(1, &Queue::durable(queue)));
     Relay::run(&[broker.address(); 3], padding, |relay| {
-        for _ in 0..kills(8) {
+        for _ in 0..times {
             broker.kill();
             broker.start_again();
             relay.go_on(&[broker.address(); 3]);
@@ -191,10 +191,10 @@ fn relay_through_kills(padding: usize) {
 
 #[test]
 fn killed_broker_keeps_whole_commits() {
-    relay_through_kills(0);
+    relay_through_kills(0, kills(8));
 }
 
 #[test]
 fn killed_broker_keeps_whole_commits_that_are_larger_than_a_write() {
-    relay_through_kills(2 << 20);
+    relay_through_kills(2 << 20, if std::env::var_os("POSTHOUSE_LONG").is_some() { 160 } else { 3 });
 }

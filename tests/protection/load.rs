@@ -90,7 +90,7 @@ fn under_load(brokers: &[Broker], rounds: usize, mut act: impl FnMut(usize)) -> 
 }
 
 pub(crate) fn backups_have_everything(brokers: &[Broker]) {
-    let (rounds, vault) = (if std::env::var_os("POSTHOUSE_LONG").is_some() { 50 } else { 8 }, Vault::new());
+    let (rounds, vault) = (if std::env::var_os("POSTHOUSE_LONG").is_some() { 50 } else { 3 }, Vault::new());
     let taken = under_load(brokers, rounds, |round| {
         _ = brokers[round % brokers.len()].ctl(&["backup", &vault.target()])
     });

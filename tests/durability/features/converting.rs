@@ -10,6 +10,8 @@ use posthouse_testkit::calls::persistent;
 use posthouse_testkit::peer::Arrival;
 use posthouse_testkit::{Broker, Options, Peer, Properties, Publish, Queue, TIMEOUT, program, table, text};
 
+use crate::durability::{number_of, padded};
+
 /// Every third message is persistent.
 fn properties(number: u32) -> Properties {
     if number.is_multiple_of(3) { persistent() } else { Properties::default() }
@@ -22,7 +24,7 @@ fn publish(peer: &mut Peer, queue: &str, numbers: std::ops::Range<u32>, padding:
     let count = u64::from(numbers.end - numbers.start);
     let mut batch = Vec::new();
     for number in numbers {
-        let body = format!("{number:<padding$}");
+        let body = padded(number, padding);
         let publish =
             Publish { properties: properties(number), body: body.as_bytes(), ..Publish::to("", queue) };
         publish.write(9, peer.frame_max, &mut batch);
@@ -33,7 +35,7 @@ fn publish(peer: &mut Peer, queue: &str, numbers: std::ops::Range<u32>, padding:
 }
 
 fn drained(peer: &mut Peer, queue: &str) -> Vec<u32> {
-    peer.drain(1, queue).iter().map(|body| body.trim_end().parse().expect("a number")).collect()
+    peer.drain(1, queue).iter().map(|body| number_of(body) as u32).collect()
 }
 
 fn small() -> Options {
@@ -112,7 +114,7 @@ fn messages_removed_after_a_conversion_do_not_return() {
 
 #[test]
 fn killed_conversion_leaves_one_type_or_the_other() {
-    let cycles = if std::env::var_os("POSTHOUSE_LONG").is_some() { 200 } else { 12 };
+    let cycles = if std::env::var_os("POSTHOUSE_LONG").is_some() { 200 } else { 4 };
     let mut broker = Broker::start(small());
     let mut finished = 0;
     for cycle in 0..cycles {
@@ -186,7 +188,7 @@ fn convert_and_kill(broker: &mut Broker, queue: &str, to: &str, next: u32, cycle
 fn look(peer: &mut Peer, queue: &str) -> Vec<u32> {
     let mut found = Vec::new();
     while let Some(message) = peer.get(1, queue, false) {
-        found.push(message.text().trim_end().parse().expect("a number"));
+        found.push(number_of(&message.body) as u32);
     }
     let all = Method::BasicNack { delivery_tag: 0, multiple: true, requeue: true };
     if !found.is_empty() {

@@ -4,6 +4,8 @@ use std::collections::HashMap;
 
 use posthouse_testkit::{Broker, Consume, FieldValue, Options, Peer, Properties, Publish, Queue, table};
 
+use crate::durability::{number_of, padded};
+
 const QUEUE: &str = "groups";
 
 fn declare(peer: &mut Peer) {
@@ -20,7 +22,7 @@ fn publish(peer: &mut Peer, numbers: std::ops::Range<u32>, groups: u32, bytes: u
         let group = FieldValue::I64(i64::from(number % groups));
         let headers = Some(table([("x-message-group", group)]));
         let properties = Properties { headers, delivery_mode: Some(2), ..Properties::default() };
-        let body = format!("{number:0>bytes$}");
+        let body = padded(number, bytes);
         peer.publish_with(9, &Publish { properties, body: body.as_bytes(), ..Publish::to("", QUEUE) });
     }
     peer.confirmed_up_to(9, count);
@@ -38,7 +40,7 @@ fn consume(peer: &mut Peer, channels: std::ops::Range<u16>, prefetch: u16) {
 /// Reads the next delivery and returns its number, tag and redelivered flag.
 fn next(peer: &mut Peer, channel: u16) -> (u32, u64, bool) {
     let message = peer.message(channel);
-    (message.text().parse().expect("a number"), message.tag, message.redelivered)
+    (number_of(&message.body) as u32, message.tag, message.redelivered)
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 use posthouse_testkit::{Broker, FieldValue, Options, Peer, Properties, Publish, Queue, table};
 
+use crate::durability::{number_of, padded};
+
 const PRIORITIES: u32 = 10;
 
 fn declare(peer: &mut Peer, queue: &str) -> (u32, u32) {
@@ -25,7 +27,7 @@ fn encoded(queue: &str, numbers: std::ops::Range<u32>, padding: usize) -> Vec<u8
     for number in numbers {
         let priority = Some((number % PRIORITIES) as u8);
         let properties = Properties { priority, delivery_mode: Some(2), ..Properties::default() };
-        let body = format!("{number:<padding$}");
+        let body = padded(number, padding);
         Publish { properties, body: body.as_bytes(), ..Publish::to("", queue) }.write(9, 131_072, &mut batch);
     }
     batch
@@ -39,7 +41,7 @@ fn ordered(numbers: impl Iterator<Item = u32>) -> Vec<u32> {
 }
 
 fn drained(peer: &mut Peer, queue: &str) -> Vec<u32> {
-    peer.drain(1, queue).iter().map(|body| body.trim_end().parse().expect("a number")).collect()
+    peer.drain(1, queue).iter().map(|body| number_of(body) as u32).collect()
 }
 
 #[test]
@@ -89,7 +91,7 @@ fn paged_out_backlog_is_read_in_order_of_priority() {
     let expected = ordered(0..4_500);
     for number in &expected[..1_000] {
         let got = peer.get(1, "q", true).expect("a message");
-        assert_eq!(got.text().trim_end(), number.to_string());
+        assert_eq!(number_of(&got.body), u64::from(*number));
     }
     peer.close();
     broker.restart();
@@ -131,7 +133,7 @@ fn batches_survive_crashes_completely_and_in_order() {
         next += 400;
         for number in ordered(expected.iter().copied()).into_iter().take(150) {
             let got = peer.get(1, "q", false).expect("a message");
-            assert_eq!(got.text().trim_end(), number.to_string());
+            assert_eq!(number_of(&got.body), u64::from(number));
             // Some are requeued to their places.
             if number % 7 != 0 {
                 peer.ack(1, got.tag);

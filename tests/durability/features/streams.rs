@@ -7,7 +7,10 @@ use posthouse_testkit::{
     Broker, Consume, FieldTable, FieldValue, Method, Options, Peer, Properties, Publish, Queue, TIMEOUT, text,
 };
 
+use crate::durability::{number_of, padded};
+
 const BODY_BYTES: usize = 120;
+const PREFETCH: u64 = 1_000;
 
 fn options() -> Options {
     Options::log()
@@ -23,13 +26,7 @@ fn declare(peer: &mut Peer, name: &str, arguments: &[(&str, FieldValue)]) {
 }
 
 fn body(number: u64) -> Vec<u8> {
-    let mut body = number.to_string().into_bytes();
-    body.resize(BODY_BYTES, b'.');
-    body
-}
-
-fn number_of(body: &[u8]) -> u64 {
-    std::str::from_utf8(body).expect("text").trim_end_matches('.').parse().expect("a number")
+    padded(number, BODY_BYTES).into_bytes()
 }
 
 /// Publishes `from..to` as transient messages on a new channel and waits for the confirms.
@@ -52,7 +49,7 @@ fn publish(peer: &mut Peer, stream: &str, from: u64, to: u64) {
 /// Starts a consumer on a new channel.
 fn start(peer: &mut Peer, channel: u16, stream: &str, offset: FieldValue) {
     peer.open_channel(channel);
-    peer.prefetch(channel, 1_000, false);
+    peer.prefetch(channel, PREFETCH as u16, false);
     let arguments = FieldTable(vec![("x-stream-offset".into(), offset)]);
     peer.consume(channel, &Consume { arguments, ..Consume::from(stream) });
 }
@@ -60,14 +57,20 @@ fn start(peer: &mut Peer, channel: u16, stream: &str, offset: FieldValue) {
 /// Consumes the numbers `from..to`, checks their offsets, and acknowledges every 500th with all before it.
 fn take(peer: &mut Peer, channel: u16, from: u64, to: u64) {
     for number in from..to {
-        let message = peer.message(channel);
-        let headers = message.properties().headers.expect("headers");
-        let offset = headers.get("x-stream-offset").and_then(FieldValue::as_int);
-        assert_eq!((number_of(&message.body), offset), (number, Some(number as i64)));
-        if message.tag.is_multiple_of(500) {
-            peer.send(channel, &Method::BasicAck { delivery_tag: message.tag, multiple: true });
+        let delivery_tag = receive(peer, channel, number);
+        if delivery_tag.is_multiple_of(500) {
+            peer.send(channel, &Method::BasicAck { delivery_tag, multiple: true });
         }
     }
+}
+
+/// Reads the next message, which must have this number and offset, and returns its tag.
+fn receive(peer: &mut Peer, channel: u16, number: u64) -> u64 {
+    let message = peer.message(channel);
+    let headers = message.properties().headers.expect("headers");
+    let offset = headers.get("x-stream-offset").and_then(FieldValue::as_int);
+    assert_eq!((number_of(&message.body), offset), (number, Some(number as i64)));
+    message.tag
 }
 
 #[test]
@@ -82,11 +85,13 @@ fn a_long_stream_is_read_from_anywhere_before_and_after_restarts() {
         for (channel, from) in [(2, 0), (3, end / 2), (4, end - 10)] {
             start(&mut peer, channel, "s", FieldValue::I64(from as i64));
         }
-        // Slow consumers do not delay others.
+        // Slow consumers do not delay others. Unread frames would slow the peer, which searches them at each read.
+        (0..PREFETCH).for_each(|number| _ = receive(&mut peer, 2, number));
         take(&mut peer, 4, end - 10, end);
         take(&mut peer, 3, end / 2, end);
         publish(&mut peer, "s", end, end + 100);
-        for (channel, from) in [(2, 0), (3, end), (4, end)] {
+        peer.send(2, &Method::BasicAck { delivery_tag: PREFETCH, multiple: true });
+        for (channel, from) in [(3, end), (4, end), (2, PREFETCH)] {
             take(&mut peer, channel, from, end + 100);
         }
         end += 100;

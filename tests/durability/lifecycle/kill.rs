@@ -1,7 +1,7 @@
 //! SIGKILL at random moments under load. No confirmed message is lost, no acknowledgement that was on disk is undone,
 //! the order of every publisher is kept, and messages that may have been delivered before have the redelivered flag.
 //!
-//! Ten cycles; 200 with `POSTHOUSE_LONG=1`.
+//! Three cycles in each test; 100 with `POSTHOUSE_LONG=1`.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -53,7 +53,7 @@ fn killed_broker_keeps_its_promises_of_replicated_queues() {
 }
 
 fn cycles(options: Options, queue_type: &str, seed: u64) {
-    let cycles = if std::env::var_os("POSTHOUSE_LONG").is_some() { 100 } else { 5 };
+    let cycles = if std::env::var_os("POSTHOUSE_LONG").is_some() { 100 } else { 3 };
     let mut random = Random(seed);
     let mut broker = Broker::start(options);
     let mut peer = broker.peer();

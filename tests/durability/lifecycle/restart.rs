@@ -257,7 +257,10 @@ fn large_messages_survive_a_restart() {
     let mut broker = Broker::start(Options::log().set("POSTHOUSE__LOG__FILE_SIZE", "1MiB"));
     let bodies: Vec<Vec<u8>> = [0, 1, 131_064, 131_065, 2_000_003, 10 << 20, 16 << 20]
         .iter()
-        .map(|&bytes| (0..bytes).map(|at: usize| (at / 3 + bytes) as u8).collect())
+        .map(|&bytes: &usize| {
+            let period: Vec<u8> = (0..3 * 256).map(|at: usize| (at / 3 + bytes) as u8).collect();
+            period.repeat(bytes.div_ceil(period.len()))[..bytes].to_vec()
+        })
         .collect();
     let mut peer = broker.peer();
     peer.declare(1, &Queue::durable("q"));

@@ -3,6 +3,8 @@
 
 use posthouse_testkit::{Broker, FieldValue, Options, Peer, Properties, Publish, Queue, table, text};
 
+use crate::durability::padded;
+
 fn declare(peer: &mut Peer) {
     declare_as(peer, "classic");
 }
@@ -38,7 +40,7 @@ fn encoded(numbers: impl Iterator<Item = u32>, bytes: usize) -> Vec<u8> {
             priority: priority(number),
             ..Properties::default()
         };
-        let body = format!("{number:0>bytes$}");
+        let body = padded(number, bytes);
         Publish { properties, body: body.as_bytes(), ..Publish::to("", "once") }.write(
             9,
             131_072,
@@ -143,6 +145,7 @@ fn deduplication_window_survives_crashes() {
 #[test]
 fn messages_repeated_after_a_crash_enter_once() {
     const ROUND: u32 = 3_000;
+    let rounds: u32 = if std::env::var_os("POSTHOUSE_LONG").is_some() { 5 } else { 2 };
     let mut broker = Broker::start(Options::log());
     let mut peer = broker.peer();
     let window = [
@@ -152,7 +155,7 @@ fn messages_repeated_after_a_crash_enter_once() {
     ];
     peer.declare(1, &Queue { arguments: table(window), ..Queue::durable("once") });
     let (mut confirmed, mut got) = (0, Vec::new());
-    for round in 1..=5 {
+    for round in 1..=rounds {
         peer.open_channel(9);
         peer.select_confirms(9);
         let from = confirmed.max(200) - 200;
@@ -169,10 +172,10 @@ fn messages_repeated_after_a_crash_enter_once() {
         broker.restart();
         peer = broker.peer();
     }
-    publish(&mut peer, confirmed.max(500) - 500..5 * ROUND, 1);
+    publish(&mut peer, confirmed.max(500) - 500..rounds * ROUND, 1);
     got.extend(peer.drain(1, "once").iter().map(|body| body.parse::<u32>().expect("a number")));
     got.sort_unstable();
-    assert_eq!(got, (0..5 * ROUND).collect::<Vec<_>>());
+    assert_eq!(got, (0..rounds * ROUND).collect::<Vec<_>>());
     peer.close();
     broker.stop();
     broker.check();

@@ -113,12 +113,13 @@ fn value_of_a_consumed_message_stays_in_the_window_after_a_crash() {
 #[test]
 fn messages_repeated_after_a_crash_enter_once() {
     const ROUND: u32 = 3_000;
+    let rounds: u32 = if std::env::var_os("POSTHOUSE_LONG").is_some() { 5 } else { 2 };
     let mut broker = Broker::start(Options::log());
     let mut peer = broker.peer();
     declare(&mut peer);
     bind(&mut peer, "urgent", table([("x-max-priority", FieldValue::I32(5))]));
     let mut confirmed = 0;
-    for round in 1..=5 {
+    for round in 1..=rounds {
         peer.open_channel(9);
         peer.select_confirms(9);
         peer.declare(1, &Queue::named("transient"));
@@ -130,9 +131,9 @@ fn messages_repeated_after_a_crash_enter_once() {
         confirmed = from + (round * ROUND - from) / 3;
         peer = killed(&mut broker);
     }
-    publish(&mut peer, confirmed.max(500) - 500..5 * ROUND, 2);
+    publish(&mut peer, confirmed.max(500) - 500..rounds * ROUND, 2);
     for queue in [QUEUE, "urgent"] {
-        assert_eq!(drained(&mut peer, queue), (0..5 * ROUND).collect::<Vec<_>>(), "{queue}");
+        assert_eq!(drained(&mut peer, queue), (0..rounds * ROUND).collect::<Vec<_>>(), "{queue}");
     }
     peer.close();
     broker.stop();

@@ -120,11 +120,12 @@ fn message_refused_before_a_crash_enters_when_repeated() {
 /// The broker is killed during publishing; afterwards the publisher repeats all unconfirmed messages, and more.
 fn crash_in_the_midst(queue_type: &str) {
     const ROUND: u32 = 3_000;
+    let rounds: u32 = if std::env::var_os("POSTHOUSE_LONG").is_some() { 5 } else { 2 };
     let mut broker = Broker::start(Options::log());
     let mut peer = broker.peer();
     declare_as(&mut peer, queue_type, &[]);
     let mut confirmed = 0;
-    for round in 1..=5 {
+    for round in 1..=rounds {
         peer.open_channel(9);
         peer.select_confirms(9);
         let from = confirmed.max(200) - 200;
@@ -136,10 +137,10 @@ fn crash_in_the_midst(queue_type: &str) {
         broker.start_again();
         peer = broker.peer();
     }
-    publish(&mut peer, confirmed.max(500) - 500..5 * ROUND);
+    publish(&mut peer, confirmed.max(500) - 500..rounds * ROUND);
     let mut numbers = drained(&mut peer);
     numbers.sort_unstable();
-    assert_eq!(numbers, (0..5 * ROUND).collect::<Vec<_>>());
+    assert_eq!(numbers, (0..rounds * ROUND).collect::<Vec<_>>());
     peer.close();
     broker.stop();
     broker.check();

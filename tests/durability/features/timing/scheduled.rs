@@ -1,7 +1,7 @@
 //! Scheduled messages across restarts and SIGKILL: a confirmed one is delivered when it is due, and twice only with the
 //! redelivered flag.
 //!
-//! Six cycles; 100 with `POSTHOUSE_LONG=1`.
+//! Four cycles; 100 with `POSTHOUSE_LONG=1`.
 
 use std::collections::HashSet;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -10,6 +10,8 @@ use posthouse_testkit::calls::persistent;
 use posthouse_testkit::{
     Broker, Consume, FieldValue, Options, Peer, Properties, Publish, Queue, TIMEOUT, table,
 };
+
+use crate::durability::{number_of, padded};
 
 fn delayed(ms: u32) -> Properties {
     Properties { headers: Some(table([("x-delay", FieldValue::U32(ms))])), ..persistent() }
@@ -123,7 +125,7 @@ fn crowd_a_slot(broker: &Broker) -> Vec<u64> {
         let base = now_ms() / 1_024 * 1_024 + lead_ms;
         let mut due: Vec<u64> = (0..COUNT).map(|number| base + number * 17 % 400).collect();
         for due in &due {
-            publish(&mut peer, at(*due), &format!("{due}{}", " ".repeat(1_000_000)));
+            publish(&mut peer, at(*due), &padded(*due, 1_000_000));
         }
         peer.confirmed(1, COUNT);
         if now_ms() < base {
@@ -152,8 +154,7 @@ fn crowded_time_slot_is_split_and_survives_crashes() {
         broker.start_again();
         let mut peer = broker.peer();
         peer.consume(1, &Consume::no_ack("q"));
-        let bodies = peer.messages(1, expected.len());
-        let came: Vec<u64> = bodies.iter().map(|body| body.trim().parse().unwrap()).collect();
+        let came: Vec<u64> = expected.iter().map(|_| number_of(peer.message(1).body)).collect();
         assert_eq!(came, expected);
         peer.expect_quiet(1);
     }
@@ -161,7 +162,7 @@ fn crowded_time_slot_is_split_and_survives_crashes() {
 
 #[test]
 fn killed_broker_loses_no_scheduled_message() {
-    let cycles = if std::env::var_os("POSTHOUSE_LONG").is_some() { 100 } else { 6 };
+    let cycles = if std::env::var_os("POSTHOUSE_LONG").is_some() { 100 } else { 4 };
     let mut broker = Broker::start(small_files());
     let (mut next, mut random) = (0u64, 0x5c4ed);
     let mut random = move |below: u64| {

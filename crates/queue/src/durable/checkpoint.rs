@@ -80,18 +80,19 @@ impl<L> QueueState<L> {
 
     /// The same state with other places of its blocks. Blocks without one are left out: their messages must be removed.
     pub fn with_places<M>(self, mut place: impl FnMut(&BlockRef<L>) -> Option<M>) -> QueueState<M> {
-        let blocks = self.blocks.into_iter().filter_map(|block| {
+        let mut blocks = Vec::with_capacity(self.blocks.len());
+        blocks.extend(self.blocks.into_iter().filter_map(|block| {
             let location = place(&block)?;
             let BlockRef { location: _, first_seq, span, settled, received, expires, shares } = block;
             Some(BlockRef { location, first_seq, span, settled, received, expires, shares })
-        });
+        }));
         QueueState {
             id: self.id,
             next_seq: self.next_seq,
             floor: self.floor,
             covered: self.covered,
             delivered_below: self.delivered_below,
-            blocks: blocks.collect(),
+            blocks,
             notes: self.notes,
             attempts: self.attempts,
             delays: self.delays,

@@ -18,11 +18,10 @@ const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 /// Starts syncing, for as long as the cluster's threads run.
 pub(super) fn start(broker: &Broker, members: &Arc<MembershipManager>, is_always_exact: bool) {
     if let Some(wal) = broker.wal() {
-        if is_always_exact {
-            wal.set_exact_mark(true);
-            return wal.sync_mark();
+        match is_always_exact {
+            true => wal.set_exact_mark(true),
+            false => follow_members(members),
         }
-        follow_members(members);
         members.runtime.spawn(lasting::task("log-mark", keep_synced(Arc::downgrade(wal))));
     }
 }
@@ -42,6 +41,7 @@ fn follow_members(members: &Arc<MembershipManager>) {
     }));
 }
 
+/// An exact mark needs this too: it brings back one that a full disk has refused.
 async fn keep_synced(wal: Weak<Wal>) {
     loop {
         tokio::time::sleep(INTERVAL).await;

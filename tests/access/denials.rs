@@ -117,3 +117,15 @@ fn check_records_its_refusal_once_and_a_probe_none() {
     let recorded = eventually(|| Some(denials(&broker)).filter(|all| !all.is_empty()));
     assert_eq!(recorded, ["mqtt declare_queue mqtt-subscription-deviceqos2"]);
 }
+
+#[test]
+fn refused_publish_with_qos_2_is_recorded_once() {
+    let audit = Audit::new();
+    let broker = Broker::start(audit.of(0, Options::memory().http()));
+    User::add(&broker, "ann", "", "^mqtt-");
+    let mut device = device_with(&broker, ("ann", "ann"), connect("device", Version::V311, true)).unwrap();
+    let head = PublishHead { topic: "t", qos: Qos::ExactlyOnce, id: 1, retain: false, dup: false };
+    device.publish_with(head, b"m", |_| {});
+    let recorded = eventually(|| Some(denials(&broker)).filter(|all| !all.is_empty()));
+    assert_eq!(recorded, ["mqtt publish t"]);
+}

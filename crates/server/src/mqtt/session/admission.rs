@@ -166,15 +166,18 @@ impl Session {
     }
 
     fn limited_by_leaders(&mut self, name: &str) -> Option<Arc<[QueueId]>> {
-        let mut publisher = Publisher {
-            is_bridge: self.is_any_bridge(),
-            publishing: self.publishing.get(&self.client),
-            client: &mut self.client,
-            headers: self.headers.get_or_insert_with(|| Box::new(Headers::new(self.key.1.clone()))),
-            mqtt: &self.mqtt,
-        };
-        // Publishing the message reports the error.
-        let route = publisher.route(name, None).ok()?;
-        publisher.publishing.limited_by_leaders(publisher.client, route)
+        let is_bridge = self.is_any_bridge();
+        // Publishing the message reports and records the error.
+        self.client.unrecorded(|client| {
+            let mut publisher = Publisher {
+                is_bridge,
+                publishing: self.publishing.get(client),
+                client,
+                headers: self.headers.get_or_insert_with(|| Box::new(Headers::new(self.key.1.clone()))),
+                mqtt: &self.mqtt,
+            };
+            let route = publisher.route(name, None).ok()?;
+            publisher.publishing.limited_by_leaders(publisher.client, route)
+        })
     }
 }

@@ -112,7 +112,7 @@ fn keys_rotate_while_clients_run_and_across_kills() {
     fs::write(vault.path("keys"), all_keys).unwrap();
     broker.peer().declare(1, &Queue::durable("busy"));
     let mut sent = 0;
-    let rounds = if std::env::var_os("POSTHOUSE_LONG").is_some() { 6 } else { 3 };
+    let rounds = if std::env::var_os("POSTHOUSE_LONG").is_some() { 6 } else { 4 };
     for round in 0..rounds {
         let (key, mut peer, before) = (vault.add_key(), confirming(&broker), sent);
         broker.ctl(&["rotate_encryption_key"]);

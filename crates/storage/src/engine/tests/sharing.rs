@@ -169,7 +169,7 @@ fn each_operation_on_shared_blocks_may_fail() {
     };
     for op in [Op::Create, Op::Write, Op::Sync, Op::Rename, Op::Remove, Op::SyncDir, Op::Read, Op::Open] {
         for (turn, (fault, end)) in FAILURES.into_iter().enumerate() {
-            for nth in places_of(turn, (1..).step_by(3)) {
+            for nth in places_of(turn, 1..) {
                 let mut disk = new_disk(nth);
                 let (owner, _) = start(&disk, None);
                 let before = disk.count(op);

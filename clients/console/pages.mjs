@@ -2,8 +2,8 @@
  * The web console in a real browser: someone logs in, finds out why a queue grows, and sends its dead letters back.
  *
  *     pages.mjs                          with posthouse's binary in POSTHOUSE, and chromium on the path or in CHROMIUM
- *     POSTHOUSE_LONG=1 pages.mjs         with 10,000 queues, and the slowest scenarios
  *     PICTURES=docs/images pages.mjs     the same, and takes the pictures for the documents
+ *     POSTHOUSE_LONG=1 pages.mjs         with 10,000 queues, and the slowest scenarios
  *
  * On every page names are text whatever they contain, nothing breaks the Content-Security-Policy, no other host is asked, and axe
  * finds nothing.

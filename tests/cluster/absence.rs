@@ -1,10 +1,10 @@
 //! The lifetimes of queues whose nodes, or whose consumers' nodes, are dead or out of reach.
 
-use std::time::Duration;
-
 use posthouse_mqtt::packet::{Packet, Qos, Version};
 use posthouse_testkit::calls::persistent;
-use posthouse_testkit::{Consume, Exchange, FieldValue, Method, Peer, Queue, table};
+use posthouse_testkit::{
+    Consume, Exchange, FieldValue, Method, Peer, Queue, TimeLimit, repeat_if_slow, table,
+};
 use rustix::process::Signal;
 
 use super::Cluster;
@@ -131,25 +131,33 @@ fn node_that_was_out_of_reach_cancels_its_subscribers_and_resumes_durable_queues
 
 #[test]
 fn queue_expires_neither_while_other_nodes_use_it_nor_while_they_cannot() {
-    const EXPIRES: Duration = Duration::from_secs(5);
+    repeat_if_slow(3_000, use_and_abandon_queues);
+}
+
+fn use_and_abandon_queues(round: &mut TimeLimit) {
+    // Two uses of a queue are at most two rounds apart.
+    let expires_ms = 2 * round.ms;
     let mut cluster = Cluster::start();
-    let queue = |name| expiring(Queue::durable(name), EXPIRES.as_millis() as i32);
+    let queue = |name| expiring(Queue::durable(name), expires_ms);
     let used = ["declared", "looked-up", "got", "consumed"];
     let [mut home, mut other] = [0, 1].map(|node| cluster.nodes[node].peer());
+    round.start();
     used.into_iter().for_each(|name| _ = home.declare(1, &queue(name)));
     store(&mut home, ("", "declared"), "proof", persistent());
     other.consume(1, &Consume::no_ack("consumed"));
     home.declare(1, &queue("idle"));
     let listed = |cluster: &Cluster| cluster.nodes[0].ctl(&["list_queues", "name"]);
     eventually(|| {
+        round.start();
         assert_eq!(other.declare(1, &queue("declared")).1, 1);
         other.counts(1, "looked-up");
         other.get(1, "got", true);
         (!listed(&cluster).contains("idle")).then_some(())
     });
     // A transient queue shows when the time is over.
-    home.declare(1, &expiring(Queue::named("clock"), EXPIRES.as_millis() as i32 + 1000));
+    home.declare(1, &expiring(Queue::named("clock"), expires_ms + 1000));
     (1..3).for_each(|node| cluster.nodes[node].kill());
+    round.stop();
     cluster.none_prints(&[0], &["list_queues", "name"], "clock");
     let left = listed(&cluster);
     assert!(used.iter().all(|name| left.contains(name)), "{left}");

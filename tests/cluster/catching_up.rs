@@ -230,7 +230,8 @@ fn node_of_protocol_9_gets_everything() {
     cluster.outrun_log(20..120);
     cluster.nodes[LATE].start_again();
     let late = &cluster.nodes[LATE];
-    eventually(|| logged(late, "received_bytes=").into_iter().find(|bytes| bytes / MESSAGE_BYTES == 120));
+    // After a change of the leader it gets everything again.
+    eventually(|| logged(late, "received_bytes=").into_iter().find(|bytes| bytes / MESSAGE_BYTES >= 120));
     cluster.let_lead(LATE);
     assert!(read(late, from_first(), 119).into_iter().eq(0..120));
 }
@@ -243,6 +244,8 @@ fn log_is_kept_by_its_bytes_in_any_number_of_files() {
     cluster.nodes[LATE].kill();
     publish(&mut cluster.nodes[0].peer(), 1..1100);
     cluster.nodes[0].restart();
+    // A transfer waits only five seconds. A confirm shows that there is a leader, and that this node has its log.
+    publish(&mut cluster.nodes[0].peer(), 1100..1101);
     cluster.let_lead(0);
     for node in &mut cluster.nodes[..LATE] {
         let kept = files(node, "wal");
@@ -252,6 +255,6 @@ fn log_is_kept_by_its_bytes_in_any_number_of_files() {
     }
     cluster.nodes[LATE].start_again();
     assert_eq!(cluster.await_late(), 0);
-    cluster.nodes[LATE].peer().await_counts(1, "orders", (1100, 0));
+    cluster.nodes[LATE].peer().await_counts(1, "orders", (1101, 0));
     eventually(|| (files(&cluster.nodes[0], "wal").len() < 10).then_some(()));
 }

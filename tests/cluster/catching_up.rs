@@ -242,7 +242,8 @@ fn log_is_kept_by_its_bytes_in_any_number_of_files() {
         Cluster::start_with(|options| short_log(options).set("POSTHOUSE__CLUSTER__LOG_KEEP", "200MiB"));
     cluster.share_orders(&stream(), 1);
     cluster.nodes[LATE].kill();
-    publish(&mut cluster.nodes[0].peer(), 1..1100);
+    // A burst could get a file of more than 1 MiB.
+    (1..1100).step_by(7).for_each(|first| publish(&mut cluster.nodes[0].peer(), first..first + 7));
     cluster.nodes[0].restart();
     // A transfer waits only five seconds. A confirm shows that there is a leader, and that this node has its log.
     publish(&mut cluster.nodes[0].peer(), 1100..1101);

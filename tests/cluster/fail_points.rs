@@ -1,6 +1,7 @@
 //! Nodes that die between the steps of a handover, a conversion or a buffer, and the deliberate faults.
 
 use posthouse_testkit::{Broker, Method, Options, Queue, program};
+use rustix::process::Signal;
 
 use super::converting::{begin_conversion, cluster_with_queue, consume_all, publish_while};
 use super::replicated::{await_confirm, quorum};
@@ -67,6 +68,8 @@ fn buffer_reaches_its_queue_after_a_crash_at_each_step() {
     let mut cluster = cluster_with_queue();
     for (point, copies) in [("buffer.stored", 0), ("buffer.sending", 0), ("buffer.arrived", COUNT)] {
         cluster.nodes[0].kill();
+        // Messages that are in the lane already would arrive apart from the rest of the buffer.
+        cluster.all_print(&[1], &["cluster_status"], &format!("{}\tfalse", name(0)));
         let (name, mut count) = cluster.confirm_some(1, point);
         cluster.nodes[1].fail_at(point, "abort");
         if point == "buffer.stored" {
@@ -88,6 +91,23 @@ fn buffer_reaches_its_queue_after_a_crash_at_each_step() {
         home.delete(1, "orders");
         home.declare(1, &Queue::durable("orders"));
     }
+}
+
+#[test]
+fn buffer_whose_first_messages_were_in_the_lane_reaches_its_queue_after_a_crash() {
+    let mut cluster = cluster_with_queue();
+    let early = cluster.confirm_some(1, "early");
+    cluster.nodes[0].process().signal(Signal::STOP);
+    let sent = cluster.confirm_some(1, "sent");
+    cluster.nodes[0].kill();
+    let buffered = cluster.confirm_some(1, "buffered");
+    cluster.nodes[1].fail_at("buffer.arrived", "abort");
+    cluster.nodes[0].start_again();
+    cluster.kill_at(1, "buffer.arrived");
+    cluster.nodes[1].start_again();
+    let after = cluster.confirm_some(1, "after");
+    let copies = consume_all(&cluster.nodes[0], &[early, sent, buffered, after]);
+    assert!(copies as u64 <= 2 * COUNT, "{copies}");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
 use posthouse_testkit::calls::Consume;
-use posthouse_testkit::process::Process;
+use posthouse_testkit::process::{FAIL_POINTS, Process};
 use posthouse_testkit::{Broker, Options, Peer, Queue, TIMEOUT, free_address, program};
 use rustix::process::Signal;
 
@@ -120,6 +120,28 @@ fn fourth_node_joins_while_clients_publish() {
     cluster.nodes[3].restart();
     cluster.wait_for_members(&[2, 3], &all);
     cluster.nodes[2].ctl(&["await_online_nodes", "4"]);
+}
+
+#[test]
+fn node_with_a_slow_disk_gets_its_vote_while_definitions_change() {
+    let mut cluster = Cluster::start();
+    cluster.nodes[2].kill();
+    // Each of its answers takes longer than an election timeout.
+    let slow = cluster.options[2].clone().set(FAIL_POINTS, "definitions.before_spare=sleep(1100)");
+    let starting = thread::spawn(move || Broker::start(slow));
+    let has_promoted = |node: &Broker| node.log().contains(r#"group="definitions" change="ReplaceAllVoters"#);
+    let mut count = 0;
+    eventually(|| {
+        count += 1;
+        // Waiting for the reply would give the slow node a rest.
+        cluster.nodes[0].peer().send(1, &Queue::durable(&format!("queue {count}")).method());
+        cluster.nodes[..2].iter().any(has_promoted).then_some(())
+    });
+    cluster.nodes[2] = starting.join().unwrap();
+    cluster.nodes[2].fail_at("definitions.before_spare", "off");
+    // Without its vote there would be no majority.
+    cluster.nodes[1].kill();
+    cluster.nodes[0].peer().declare(1, &Queue::durable("last"));
 }
 
 #[test]

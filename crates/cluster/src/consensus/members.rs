@@ -12,16 +12,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use openraft::metrics::RaftMetrics;
 use openraft::storage::RaftStateMachine;
-use openraft::type_config::alias::{InstantOf, LogIdOf};
+use openraft::type_config::alias::InstantOf;
 use openraft::{ChangeMembers, Instant, Raft, ServerState};
 use tokio::sync::{Mutex, watch};
 use tracing::{info, warn};
 
 use super::lost::Lost;
+use super::readiness::Readiness;
 use super::stopping::has_stopped;
-use crate::group::{Timing, Types};
+use crate::group::Types;
 use crate::tasks::Beat;
 
 /// The ids of the nodes that should have replicas; `None` keeps the current membership.
@@ -31,8 +31,6 @@ type Change = ChangeMembers<u64, ()>;
 
 /// How often a leader checks for a pending membership change.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// How many entries a learner may lag when it is promoted.
-const LAG: u64 = 100;
 
 /// Keeps a transfer of leadership and a change of membership apart. openraft cannot end a transfer, so a leader that
 /// had just removed its successor, and was the only voter, would refuse entries for ever. Clones share the lock.
@@ -62,7 +60,7 @@ pub(crate) async fn follow<M>(
     M: RaftStateMachine<Types>,
 {
     let metrics = raft.metrics();
-    let (mut said, mut planned) = (String::new(), None);
+    let (mut said, mut planned, mut readiness) = (String::new(), None, Readiness::default());
     loop {
         beat.next(INTERVAL).await;
         if has_stopped(&raft) {
@@ -70,6 +68,7 @@ pub(crate) async fn follow<M>(
         }
         let change = {
             let metrics = metrics.borrow_watched();
+            readiness.observe(InstantOf::<Types>::now(), &metrics);
             let members = metrics.membership_config.membership();
             let (all, voters): (_, BTreeSet<u64>) =
                 (members.nodes().map(|(node, ())| *node).collect(), members.voter_ids().collect());
@@ -78,7 +77,7 @@ pub(crate) async fn follow<M>(
             let leads = metrics.state == ServerState::Leader && voters.contains(&metrics.id);
             let (voters, damaged) = (members.get_joint_config(), lost.damaged(metrics.current_term));
             let plan = |since| {
-                let is_ready = |node| is_ready(&metrics, node, since);
+                let is_ready = |node| node == metrics.id || readiness.is_ready(node, since);
                 without(voters, &damaged, is_ready).or_else(|| next(voters, &all, wanted.as_ref()?, is_ready))
             };
             let Some(change) = plan(None).filter(|_| leads) else {
@@ -116,16 +115,6 @@ pub(crate) fn is_of<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>, nodes: &B
     let is_committed = metrics.last_applied >= *since;
     let all = members.nodes().map(|(node, ())| node);
     is_committed && members.get_joint_config() == std::slice::from_ref(nodes) && all.eq(nodes)
-}
-
-/// Whether a replica is responsive, has answered `since` that time, and lacks only a few entries.
-fn is_ready(metrics: &RaftMetrics<Types>, node: u64, since: Option<InstantOf<Types>>) -> bool {
-    let answered = metrics.heartbeat.as_ref().and_then(|all| all.get(&node)?.as_ref());
-    let is_responsive =
-        answered.is_some_and(|at| at.elapsed() < Timing::default().election.end && Some(**at) >= since);
-    let matched = metrics.replication.as_ref().and_then(|all| all.get(&node).copied().flatten());
-    let last = metrics.last_log_index.unwrap_or_default();
-    node == metrics.id || is_responsive && matched.is_some_and(|id: LogIdOf<Types>| id.index + LAG > last)
 }
 
 /// Returns the next membership change, given the sets of voters and all replicas.

@@ -10,6 +10,7 @@ mod members;
 pub(crate) mod messages;
 mod network;
 mod partial_cuts;
+mod readiness;
 pub(crate) mod room;
 #[cfg(not(test))]
 pub(crate) mod runtime;

@@ -6,6 +6,8 @@ mod process;
 
 use std::fs::File;
 use std::io;
+use std::num::NonZero;
+use std::ops::Range;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::Duration;
@@ -49,6 +51,14 @@ pub fn identity_of(path: &Path) -> Option<(u64, u64)> {
 /// Advises the kernel to drop a file from the page cache.
 pub fn drop_cache(file: &File) {
     let _ = rustix::fs::fadvise(file, 0, None, Advice::DontNeed);
+}
+
+/// Has the kernel begin to write bytes that were just changed, and does not wait for the disk.
+pub fn begin_writeback(file: &File, range: Range<u64>) {
+    // rustix lacks `sync_file_range`. This advice begins the same writes, and drops only pages that are clean by then.
+    if let Some(bytes) = NonZero::new(range.end.saturating_sub(range.start)) {
+        let _ = rustix::fs::fadvise(file, range.start, Some(bytes), Advice::DontNeed);
+    }
 }
 
 /// Raises the soft limit of open files as far as is allowed.

@@ -4,6 +4,7 @@ mod poller;
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -36,6 +37,9 @@ pub fn identity_of(path: &Path) -> Option<(u64, u64)> {
 
 /// Leaves the page cache to the kernel.
 pub fn drop_cache(_file: &File) {}
+
+/// Leaves the time of writing to the kernel.
+pub fn begin_writeback(_file: &File, _range: Range<u64>) {}
 
 /// Raises the soft limit of open files as far as is allowed.
 pub fn raise_files_limit() {

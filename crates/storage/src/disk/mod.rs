@@ -12,6 +12,7 @@ pub mod sim;
 mod with_keys;
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -72,6 +73,9 @@ pub trait Disk: Send + Sync {
 pub trait DiskFile: Send + Sync {
     /// Tells the system that it need not keep the file's synced bytes in memory.
     fn drop_cache(&self) {}
+
+    /// Tells the system that bytes which were just written will be synced, so that it may begin now.
+    fn begin_writeback(&self, _range: Range<u64>) {}
 
     /// Whether it is known that `path` no longer leads to this file.
     fn has_left(&self, _path: &Path) -> bool {

@@ -2,6 +2,7 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -113,6 +114,10 @@ struct RealFile {
 impl DiskFile for RealFile {
     fn drop_cache(&self) {
         posthouse_platform::drop_cache(&self.file);
+    }
+
+    fn begin_writeback(&self, range: Range<u64>) {
+        posthouse_platform::begin_writeback(&self.file, range);
     }
 
     fn has_left(&self, path: &Path) -> bool {

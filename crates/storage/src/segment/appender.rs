@@ -17,6 +17,10 @@ use crate::reserve::Purpose;
 /// Blocks per write call: each gives two slices, and the kernel takes 1,024.
 const BLOCKS_PER_WRITE: usize = 256;
 
+/// Durable blocks go to the disk in steps of this size. If all waited for the checkpoint's sync, that would keep the
+/// disk from the log, and so delay confirms, for a tenth of a second.
+const WRITEBACK_BYTES: u32 = 2 << 20;
+
 pub(super) type OpenFile = (SegmentId, Arc<dyn DiskFile>);
 
 struct Current {
@@ -227,6 +231,10 @@ fn write_blocks(
         StorageError::io_at("write", &path, start.into(), error)
     })?;
     store.written_bytes.fetch_add((offset - start).into(), Ordering::Relaxed);
+    let [from, to] = [start, offset].map(|at| u64::from(at - at % WRITEBACK_BYTES));
+    if class == Class::Durable && from < to {
+        current.file.begin_writeback(from..to);
+    }
     current.end = offset;
     Ok(locations)
 }

@@ -8,6 +8,7 @@ use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_queue::delivery::run::{Limits, Run};
 
+use super::frames::{Delivered, Original};
 use super::inquiries::Inquiry;
 use super::probes::Probe;
 use super::reading::Reading;
@@ -108,25 +109,27 @@ impl Consumer {
     }
 }
 
-/// Copies the messages out of the frame, whose memory belongs to the connection.
+/// Copies the messages out of a frame, whose memory belongs to the connection. On the leader's own node, large runs
+/// stay in the chunks of their queue.
 pub(super) fn runs_of(deliveries: &Deliveries) -> impl Iterator<Item = Run> {
-    let bytes = deliveries.runs.iter().map(|run| run.records.len()).sum();
-    let mut builder = ChunkBuilder::with_capacity(bytes);
-    deliveries.runs.iter().for_each(|run| builder.append_records(&run.records));
-    let chunk = Arc::new(builder.finish());
-    let mut offset = 0;
+    let copied = || deliveries.runs.iter().filter(|run| shared(run).is_none());
+    let mut builder = ChunkBuilder::with_capacity(copied().map(|run| run.records.len()).sum());
+    copied().for_each(|run| builder.append_records(&run.records));
+    let mut next_copy = Original { chunk: Arc::new(builder.finish()), offset: 0 };
     deliveries.runs.iter().map(move |run| {
-        let start = offset;
-        offset += run.records.len() as u32;
-        Run {
-            chunk: chunk.clone(),
-            first_seq: run.first,
-            offset: start,
-            count: run.count,
-            redelivered: run.redelivered,
-            attempts: run.attempts,
-        }
+        let Original { chunk, offset } = shared(run).cloned().unwrap_or_else(|| {
+            let copy = next_copy.clone();
+            next_copy.offset += run.records.len() as u32;
+            copy
+        });
+        let Delivered { first, count, redelivered, attempts, .. } = *run;
+        Run { chunk, first_seq: first, offset, count, redelivered, attempts }
     })
+}
+
+/// Returns the original of a run, unless a slow consumer would keep far more memory with it than its credit allows.
+fn shared(run: &Delivered) -> Option<&Original> {
+    run.original.as_ref().filter(|original| original.chunk.memory_bytes() <= 4 * run.records.len())
 }
 
 /// Takes as many messages from the front of a run as the limits allow, at least one. Returns them with their bytes.

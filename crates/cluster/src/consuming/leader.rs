@@ -9,6 +9,7 @@ use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::outlook::Outlook;
 use posthouse_queue::delivery::run::{Limits, Run};
 
+use super::frames::Original;
 use super::held::Held;
 use super::seat::{Application, Phase, Seat};
 use super::{Attached, Delivered, Deliveries, Notices, Queues, Request, Requests, Settlement, Standing};
@@ -465,5 +466,6 @@ fn delivered(run: &Run) -> Delivered {
         redelivered: run.redelivered,
         attempts: run.attempts,
         records: bytes_of(run.chunk.clone()).slice(start..start + run.bytes()),
+        original: Some(Original { chunk: run.chunk.clone(), offset: run.offset }),
     }
 }

@@ -50,7 +50,9 @@ use posthouse_queue::removal::removed::Reason;
 
 pub use consumers::Consumers;
 pub use events::{ConsumerError, Event};
-pub use frames::{ConsumingFrame, Credit, Delivered, Deliveries, Notices, Request, Requests, Standing};
+pub use frames::{
+    ConsumingFrame, Credit, Delivered, Deliveries, Notices, Original, Request, Requests, Standing,
+};
 pub use leader::Leader;
 pub use queues::{Attached, Queues};
 pub use reading::read_progress;

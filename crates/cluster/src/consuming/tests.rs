@@ -162,6 +162,19 @@ fn run(first_seq: Seq, count: u32, body_bytes: usize) -> Run {
 const LOST: Settlement = Settlement::Requeued(Return::Released);
 
 #[test]
+fn large_run_stays_in_its_chunk_and_small_ones_are_copied() {
+    let (mut pair, mut taken) = (Pair::new(20), Vec::new());
+    let small = |first, body_bytes| Run { count: 1, ..run(first, 9, body_bytes) };
+    let runs = [small(0, 30), run(1, 9, 100), small(10, 50)];
+    pair.node.receive(&pair.leader.deliver(NODE, 1, &runs).unwrap()).unwrap();
+    pair.node.take(1, ALL, false, &mut taken);
+    let found = taken.iter().zip(&runs).map(|(taken, run)| {
+        (Arc::ptr_eq(&taken.chunk, &run.chunk), taken.records().map(|(_, record)| record.body().len()).sum())
+    });
+    assert_eq!(found.collect::<Vec<(bool, usize)>>(), [(false, 30), (true, 900), (false, 50)]);
+}
+
+#[test]
 fn takeover_requeues_messages_held_on_another_node() {
     const OTHER: u64 = 8;
     let mut pair = Pair::new(5);

@@ -37,8 +37,11 @@
 
 mod requests;
 
+use std::sync::Arc;
+
 use bytes::{Buf, BufMut, Bytes};
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::message::chunk::Chunk;
 use posthouse_model::queue_record::attempts::{Attempts, Return};
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::outlook::Outlook;
@@ -92,7 +95,24 @@ pub struct Delivered {
     pub attempts: Attempts,
     /// Their records.
     pub records: Bytes,
+    /// Where the records are in their queue, unless they came from another node.
+    pub original: Option<Original>,
 }
+
+/// A place in a chunk of a queue.
+#[derive(Clone, Debug)]
+pub struct Original {
+    pub(super) chunk: Arc<Chunk>,
+    pub(super) offset: u32,
+}
+
+impl PartialEq for Original {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.chunk, &other.chunk) && self.offset == other.offset
+    }
+}
+
+impl Eq for Original {}
 
 /// Messages for a consumer.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -226,7 +246,10 @@ impl Deliveries {
             let redelivered = from.try_get_u8()? != 0;
             let attempts = Attempts { failed: from.try_get_u32_le()?, acquired: from.try_get_u32_le()? };
             let bytes = from.try_get_u32_le()? as usize;
-            Ok((bytes, Delivered { first, count, redelivered, attempts, records: Bytes::new() }))
+            Ok((
+                bytes,
+                Delivered { first, count, redelivered, attempts, records: Bytes::new(), original: None },
+            ))
         })?;
         let mut runs = Vec::with_capacity(heads.len());
         for (bytes, head) in heads {

@@ -53,6 +53,7 @@ fn delivered() -> impl Strategy<Value = Delivered> {
             redelivered,
             attempts: Attempts { failed, acquired },
             records: Bytes::copy_from_slice(chunk.bytes()),
+            original: None,
         }
     })
 }
@@ -133,7 +134,7 @@ fn encoding_is_stable() {
     chunk.push(0, 0, b"", b"h", b"");
     let records = Bytes::copy_from_slice(chunk.bytes());
     let attempts = Attempts { failed: 1, acquired: 2 };
-    let runs = vec![Delivered { first: 5, count: 1, redelivered: true, attempts, records }];
+    let runs = vec![Delivered { first: 5, count: 1, redelivered: true, attempts, records, original: None }];
     let deliveries = Deliveries { epoch: EPOCH, consumer, queue, runs, left: None, timeout_ms: None };
     let body = [
         &b"\x02\0\0\0\x03\0\0\0\x08\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x01\0\0\0"[..],

@@ -332,8 +332,10 @@ class Mosquitto(Contestant):
 class Floor(Contestant):
     """The example `floor` of crates/bench. It syncs in its event loop, or with `overlaps` on a second thread."""
 
-    def __init__(self, *, overlaps: bool) -> None:
-        super().__init__("floor-overlapping" if overlaps else "floor", "floor")
+    def __init__(self, *, overlaps: bool, syncs_twice: bool = False) -> None:
+        name = "floor" + "-overlapping" * overlaps + "-twice" * syncs_twice
+        super().__init__(name, "floor, synced twice" if syncs_twice else "floor")
+        self._flags = ["--sync-twice"] if syncs_twice else []
         self._overlaps, self._program = overlaps, example("floor")
 
     def _start(self, count: int, stack: contextlib.ExitStack) -> None:
@@ -341,7 +343,7 @@ class Floor(Contestant):
 
         def node(port: int, *flags: str) -> Process:
             command = [self._program, f"--listen=127.0.0.1:{port}", f"--log={directory}/{port}", *flags]
-            return serve(command, port, directory, stack)
+            return serve([*command, *self._flags], port, directory, stack)
 
         port, *others = brokers.free_ports(count)
         flags = [f"--follower=127.0.0.1:{other}" for other in others] + (["--overlap"] if self._overlaps else [])

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from counting import COUNTS
-from results import FLOOR, OTHER, OURS, Comparison, Entry, Results, number, times
+from results import BASES, OURS, Comparison, Entry, Results, number, times
 from rows import SECTIONS, Figure, Row
 
 BEGIN, END = "<!-- results: written by benches/all -->", "<!-- end of results -->"
@@ -28,7 +28,7 @@ def page(old: str, results: Results) -> str:
 
 def table(rows: Sequence[Row], results: Results) -> str:
     present = {title for row in rows for title in results.entries(row)}
-    bases = [title for title in (FLOOR, OTHER) if title in present]
+    bases = [title for title in BASES if title in present]
     titles = [OURS, *sorted(present - {OURS, *bases}), *bases]
     heading = ["row", "figure", *titles, *(f"against the {title}" for title in ("best peer", *bases))]
     body = [line for row in rows for line in lines(row, results, titles, bases)]

@@ -9,7 +9,9 @@ import statistics
 from rows import Figure, Row
 from workloads import Values
 
-OURS, OTHER, FLOOR = "Posthouse", "other build", "floor"
+OURS, OTHER = "Posthouse", "other build"
+# What Posthouse is compared with, apart from its peers.
+BASES = ("floor", "floor, synced twice", OTHER)
 
 
 @dataclasses.dataclass
@@ -87,7 +89,7 @@ class Results:
 
     def with_best_peer(self, row: Row, figure: Figure) -> Comparison | None:
         """None if a peer has failed: it might have been the best."""
-        found = [self.compare(row, figure, title) for title in self.entries(row) if title not in (OURS, OTHER, FLOOR)]
+        found = [self.compare(row, figure, title) for title in self.entries(row) if title not in (OURS, *BASES)]
         return min(filter(None, found), key=lambda one: one.advantage) if found and all(found) else None
 
 

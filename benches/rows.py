@@ -70,6 +70,8 @@ TRANSIENT = ("rabbitmq", "nats", "floor")
 DURABLE = (*TRANSIENT, "nats-synced")
 # With more than one message under way, there is work to do during a sync.
 WINDOWED = (*DURABLE, "floor-overlapping")
+# These keep the promise of a cluster of Posthouse.
+TWICE = ("floor-twice", "floor-overlapping-twice")
 
 
 def log(name: str, title: str, size: int, messages: int) -> Row:
@@ -113,8 +115,8 @@ SECTIONS: dict[str, tuple[str, tuple[Row, ...]]] = {
     "replicas": (
         "Queues with three replicas",
         (
-            Row("replicated", "window 1,000", Queues(window=1000), MOVED, WINDOWED, nodes=3),
-            Row("replicated-one-by-one", "window 1", Queues(window=1), MOVED, DURABLE, nodes=3),
+            Row("replicated", "window 1,000", Queues(window=1000), MOVED, WINDOWED + TWICE, nodes=3),
+            Row("replicated-one-by-one", "window 1", Queues(window=1), MOVED, DURABLE + TWICE[:1], nodes=3),
         ),
     ),
     "streams": (

@@ -27,17 +27,20 @@ pub(crate) struct LogFile {
     file: File,
     offset: u64,
     position: u64,
+    /// Gets the position after each sync, and is synced in turn.
+    mark: Option<File>,
 }
 
 impl LogFile {
     /// Creates the file and writes all of it once.
-    pub(crate) fn create(path: &Path) -> io::Result<Self> {
+    pub(crate) fn create(path: &Path, syncs_twice: bool) -> io::Result<Self> {
         let mut file = File::create_new(path)?;
         for _ in (0..FILE_BYTES).step_by(FILL_BYTES) {
             file.write_all(&[0; FILL_BYTES])?;
         }
         file.sync_all()?;
-        Ok(Self { file, offset: 0, position: 0 })
+        let mark = syncs_twice.then(|| File::create_new(path.with_extension("mark"))).transpose()?;
+        Ok(Self { file, offset: 0, position: 0, mark })
     }
 
     /// Writes and syncs; returns the position after these bytes.
@@ -50,6 +53,10 @@ impl LogFile {
         self.file.sync_data()?;
         self.offset += length;
         self.position += length;
+        if let Some(mark) = &self.mark {
+            mark.write_all_at(&self.position.to_be_bytes(), 0)?;
+            mark.sync_data()?;
+        }
         Ok(self.position)
     }
 }

@@ -33,6 +33,9 @@ struct Args {
     /// Sync on a second thread: connections are served meanwhile, and each sync costs two more wake-ups
     #[arg(long)]
     overlap: bool,
+    /// Also sync how far the log is durable, as a node of a cluster does
+    #[arg(long)]
+    sync_twice: bool,
     /// Replicate to the follower that listens here; may be repeated
     #[arg(long, value_name = "ADDR")]
     follower: Vec<SocketAddr>,
@@ -43,7 +46,8 @@ struct Args {
 
 fn main() -> Result<()> {
     let args = Args::parse();
-    let mut file = LogFile::create(&args.log).with_context(|| args.log.display().to_string())?;
+    let mut file =
+        LogFile::create(&args.log, args.sync_twice).with_context(|| args.log.display().to_string())?;
     let listener = TcpListener::bind(args.listen).with_context(|| args.listen.to_string())?;
     if args.follow {
         return listener.incoming().try_for_each(|leader| log::follow(leader?, &mut file));

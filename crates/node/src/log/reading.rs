@@ -6,12 +6,11 @@ use std::task::Poll;
 
 use posthouse_model::args::streams::StreamOffset;
 use posthouse_model::ids::Seq;
-use posthouse_model::message::pack::{Form, Pack};
 use posthouse_model::message::record::Record;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use posthouse_queue::stream::filter::Filter;
-use posthouse_queue::stream::{EntryTerms, ReaderOptions};
+use posthouse_queue::stream::{PackTerms, ReaderOptions};
 
 use super::{Ends, Log, LogError, LogResult, Searchable};
 use crate::queue::update::update;
@@ -27,7 +26,7 @@ use crate::session::waker::{ConsumerWaker, Inbox, SessionWaker};
 pub(super) const PORTION: Limits = Limits { messages: 4096, bytes: 256 << 10 };
 
 /// The options of a reader.
-#[derive(Clone, PartialEq, Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub struct ReadOptions {
     /// Where it begins.
     pub start: StreamOffset,
@@ -35,8 +34,8 @@ pub struct ReadOptions {
     pub filter: Option<Filter>,
     /// Whether it also gets the messages of open and aborted transactions.
     pub is_uncommitted: bool,
-    /// The form of the packs that it gets [as they are](Run::pack), where it wants all of one.
-    pub packs: Option<Form>,
+    /// The packs that it gets [as they are](Run::pack), where it wants all of one.
+    pub packs: Option<PackTerms>,
 }
 
 /// The result of [`Reader::take`].
@@ -271,16 +270,6 @@ impl Reader {
     /// The offset of the next message that it looks at; none while it looks for its start by time.
     pub fn position(&self) -> Option<Seq> {
         self.log.look(|stream| Some(stream.reads_from(self.id)?.max(stream.floor()))).ok().flatten()
-    }
-
-    /// Says which packs of entries its client can use.
-    pub fn set_entry_terms(&mut self, terms: EntryTerms) {
-        self.with_stream(|stream, id| stream.set_entry_terms(id, terms));
-    }
-
-    /// Has some packs of its form unpacked for it.
-    pub fn refuse_packs(&mut self, which: fn(&Pack<'_>) -> bool) {
-        self.with_stream(|stream, id| stream.refuse_packs(id, which));
     }
 
     /// Moves it to another offset.

@@ -12,9 +12,9 @@
 mod cache;
 pub mod compaction;
 pub mod directory;
-mod entry_terms;
 pub mod filter;
 pub mod offsets;
+mod pack_terms;
 pub mod producers;
 pub mod progress;
 pub mod publishers;
@@ -38,7 +38,6 @@ use posthouse_model::args::streams::StreamOffset;
 use posthouse_model::ids::{Lsn, Seq};
 use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
-use posthouse_model::message::pack::{Form, Pack};
 use posthouse_model::message::record::Record;
 use posthouse_model::queue_settings::QueueSettings;
 use posthouse_model::text::selector::Selector;
@@ -48,9 +47,9 @@ use crate::notes::{self, Note, Remembered};
 use cache::Cache;
 use compaction::Compaction;
 use directory::{Block, Directory};
-pub use entry_terms::EntryTerms;
 use filter::Filter;
 use offsets::{Offsets, TooManyNames, Tracking};
+pub use pack_terms::PackTerms;
 use progress::Progress;
 use publishers::Publishers;
 use reader::{Reader, Stopped};
@@ -98,7 +97,7 @@ pub struct Stream<L, W> {
 }
 
 /// The options of a reader.
-#[derive(Clone, PartialEq, Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub struct ReaderOptions {
     /// Where it begins.
     pub start: StreamOffset,
@@ -116,8 +115,8 @@ pub struct ReaderOptions {
     pub progress: Progress,
     /// Whether it also gets the messages of open and aborted transactions.
     pub is_uncommitted: bool,
-    /// The form of the packs that it gets as they are, where it wants all of one. Others are unpacked for it.
-    pub packs: Option<Form>,
+    /// The packs that it gets as they are, where it wants all of one. Others are unpacked for it.
+    pub packs: Option<PackTerms>,
 }
 
 /// The state in which a stream starts after a restart. Messages in memory are newer than every block.
@@ -399,20 +398,6 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     pub fn move_reader(&mut self, id: ConsumerId, start: StreamOffset) {
         self.block(id);
         self.place(id, start);
-    }
-
-    /// Says which packs a reader of [`Form::Entries`] can use. Until then it gets none.
-    pub fn set_entry_terms(&mut self, id: ConsumerId, terms: EntryTerms) {
-        if let Some(reader) = self.readers.get_mut(&id) {
-            reader.entry_terms = terms;
-        }
-    }
-
-    /// Has some packs of a reader's form unpacked for it.
-    pub fn refuse_packs(&mut self, id: ConsumerId, which: fn(&Pack<'_>) -> bool) {
-        if let Some(reader) = self.readers.get_mut(&id) {
-            reader.refuses = Some(which);
-        }
     }
 
     /// Sets a reader's start position.

@@ -10,9 +10,9 @@ use posthouse_model::message::record::Record;
 use posthouse_model::queue_record::attempts::Attempts;
 use posthouse_model::text::selector::{Selector, Steps};
 
-use super::entry_terms::EntryTerms;
 use super::filter::Filter;
 use super::offsets::Tracking;
+use super::pack_terms::PackTerms;
 use super::unpacking::{Unpacking, Unreadable};
 use crate::delivery::run::{Limits, Run};
 
@@ -38,11 +38,8 @@ pub(super) struct Reader {
     pub(super) is_uncommitted: bool,
     /// The position of the log at which it will be woken.
     pub(super) awaited: Lsn,
-    /// The form of the packs that it can use as they are.
-    pub(super) packs: Option<Form>,
-    /// Names those of that form that it cannot use after all.
-    pub(super) refuses: Option<fn(&Pack<'_>) -> bool>,
-    pub(super) entry_terms: EntryTerms,
+    /// The packs that it can use as they are.
+    pub(super) packs: Option<PackTerms>,
     /// The end of the last pack that it could not use.
     pub(super) unpacks_below: Seq,
     pub(super) stopped: Option<Stopped>,
@@ -225,15 +222,9 @@ impl Reader {
 
     /// Returns whether it can use a pack as it is.
     pub(super) fn takes_whole(&self, pack: &Pack<'_>) -> bool {
-        self.packs == Some(pack.form)
-            && pack.is_whole()
-            && !self.refuses.is_some_and(|refuses| refuses(pack))
+        self.packs.is_some_and(|terms| pack.is_whole() && terms.allow(pack, self.filter.as_ref()))
             && self.selector.is_none()
             && self.not_before_ms.is_none()
-            && match pack.form {
-                Form::Entries => self.entry_terms.allow(pack, self.filter.as_ref()),
-                _ => self.filter.is_none(),
-            }
     }
 
     /// Returns the number below which it reads unpacked messages, where the cache has them.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_model::message::pack::Form;
 use posthouse_model::message::props::HeaderView;
 use proptest::prelude::*;
 
@@ -34,8 +35,8 @@ struct Rig {
     woken: Vec<ConsumerId>,
     /// The form in which the next messages are packed.
     form: Option<Form>,
-    /// The form that the next readers can use.
-    packs: Option<Form>,
+    /// The packs that the next readers can use.
+    packs: Option<PackTerms>,
     /// The first numbers of the packs that readers got as they are.
     whole: Vec<Seq>,
 }
@@ -146,7 +147,8 @@ impl Rig {
         let is_one_pack = matches!(&runs[..], [run] if run.pack().is_some());
         for mut run in runs {
             if let Some(pack) = run.pack() {
-                assert_eq!((Some(pack.form), pack.span), (self.stream.readers[&id].packs, run.count));
+                assert!(self.stream.readers[&id].packs.is_some());
+                assert_eq!((pack.form, pack.span), (Form::Kafka, run.count));
                 self.whole.push(run.first_seq);
                 (run.chunk, run.offset) = (Arc::new(Chunk::parse(pack.body.to_vec()).unwrap()), 0);
             }
@@ -464,7 +466,7 @@ fn add_all(rig: &mut Rig, read: &[Vec<Seq>; 4]) {
             2 => Some(filter(&[1], true)),
             _ => None,
         };
-        rig.packs = (reader < 2).then_some(Form::Kafka);
+        rig.packs = (reader < 2).then_some(PackTerms::Kafka(|_| true));
         rig.add(reader, next.unwrap_or(begins), filter);
     }
 }

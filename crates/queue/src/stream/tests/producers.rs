@@ -215,7 +215,7 @@ proptest! {
     fn reader_gets_the_committed_messages_before_the_first_open_one(steps in prop::collection::vec(step(), 1..60)) {
         let (mut rig, mut fates, mut read) = (Rig::new(UNLIMITED), Vec::new(), Vec::new());
         let (mut serials, mut sequences) = ([1; 3], [0; 3]);
-        rig.packs = steps.len().is_multiple_of(2).then_some(Form::Kafka);
+        rig.packs = steps.len().is_multiple_of(2).then_some(PackTerms::Kafka(|_| true));
         rig.add(1, StreamOffset::First, None);
         for step in steps {
             let turn = |id: usize| Turn { producer: id as u64, epoch: 0, serial: serials[id] };

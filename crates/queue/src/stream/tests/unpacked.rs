@@ -133,7 +133,7 @@ fn only_what_a_reader_cannot_use_is_unpacked_for_it() {
     ];
     for (start, first, whole) in cases {
         // The second reader leaves everything unpacked in the cache, which must make no difference to the next.
-        for packs in [Some(Form::Kafka), None] {
+        for packs in [Some(PackTerms::Kafka(|_| true)), None] {
             rig.packs = packs;
             rig.add(1, start, None);
             assert_eq!(rig.drain(1), (first..50).collect::<Vec<_>>());

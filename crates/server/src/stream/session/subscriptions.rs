@@ -4,12 +4,11 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
 use posthouse_model::args::streams::StreamOffset;
-use posthouse_model::message::pack::Form;
 use posthouse_node::log::{ReadOptions, Reader, Watch};
 use posthouse_node::session::reply::Reply;
 use posthouse_node::session::waker::ConsumerWaker;
 use posthouse_queue::delivery::run::Run;
-use posthouse_queue::stream::EntryTerms;
+use posthouse_queue::stream::PackTerms;
 use posthouse_queue::stream::filter::Filter;
 use posthouse_stream::Code;
 use posthouse_stream::arguments::Properties;
@@ -79,13 +78,13 @@ impl Session {
         let filter = (!values.is_empty()).then_some(Filter { values, match_unfiltered });
         let (watch, settings) = (log.watch(client, WATCH_SLOT)?, &self.agreed.shared.settings);
         let is_filtered = filter.is_some() && exact_filters.unwrap_or(settings.exact_filters);
-        let options = ReadOptions { start, filter, packs: Some(Form::Entries), ..ReadOptions::default() };
-        let mut reader = log.reader(client, id.into(), options)?;
-        reader.set_entry_terms(EntryTerms {
+        let packs = Some(PackTerms::Entries {
             max_bytes: self.agreed.frame_max.saturating_sub(OVERHEAD_BYTES as u32),
             takes_sub_entries: !unpack_sub_entries.unwrap_or(settings.unpack_sub_entries),
             filters_again: !is_filtered,
         });
+        let reader =
+            log.reader(client, id.into(), ReadOptions { start, filter, packs, ..ReadOptions::default() })?;
         let join = |name: &str| {
             let partitions = super_stream.and_then(|name| client.vhost.places(name));
             let partition =

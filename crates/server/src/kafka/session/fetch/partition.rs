@@ -9,11 +9,11 @@ use posthouse_kafka::pack::compression_of;
 use posthouse_kafka::{ErrorCode, Writer};
 use posthouse_model::args::streams::StreamOffset;
 use posthouse_model::ids::Seq;
-use posthouse_model::message::pack::Form;
 use posthouse_node::log::{Ends, Log, LogError, ReadOptions, Reader};
 use posthouse_node::session::client::Client;
 use posthouse_node::session::permissions::Readable;
 use posthouse_queue::delivery::run::{Limits, Run};
+use posthouse_queue::stream::PackTerms;
 
 use super::batches::{Batches, Body, copied_bytes};
 use super::request::Asked;
@@ -73,13 +73,12 @@ impl Partition {
                 reader
             }
             None => {
-                let packs = Some(Form::Kafka);
+                let packs = Some(match has_codecs {
+                    true => PackTerms::Kafka(|_| true),
+                    false => PackTerms::Kafka(|pack| compression_of(pack).is_none()),
+                });
                 let options = ReadOptions { start, filter: None, is_uncommitted: !is_committed, packs };
-                let mut reader = log.reader(client, slot, options).map_err(|error| code_of(&error))?;
-                if !has_codecs {
-                    reader.refuse_packs(|pack| compression_of(pack).is_some());
-                }
-                reader
+                log.reader(client, slot, options).map_err(|error| code_of(&error))?
             }
         };
         let (bytes_left, runs) = (asked.max_bytes.max(1), Vec::new());

@@ -3,8 +3,6 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use posthouse_cluster::peers::SELF_HEALING;
-
 use crate::broker::Broker;
 use crate::cluster::nodes::{Membership, Nodes};
 use crate::cluster::replicated::groups::Groups;
@@ -87,7 +85,7 @@ impl Broker {
 
     /// Whether it is in a cluster with a node that is not known to have this release.
     pub fn may_have_earlier_node(&self) -> bool {
-        self.membership().is_some_and(|nodes| !nodes.all_speak(SELF_HEALING))
+        self.membership().is_some() && self.services().may_have_earlier_node()
     }
 
     /// Reports that the cluster has committed a membership change.

@@ -83,7 +83,6 @@ impl Batch {
     /// it. It is not added then.
     #[inline]
     pub fn add(&mut self, client: &Client, message: Message<'_>) -> Result<(), BrokerError> {
-        self.check_room()?;
         self.check(client, message)?;
         self.add_checked(message.header.payload(), message.body)
     }

@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
+use posthouse_cluster::peers::SELF_HEALING;
 use posthouse_model::ids::Lsn;
 use posthouse_storage::StorageError;
 use posthouse_storage::engine::MessageStore;
@@ -84,6 +85,14 @@ impl Services {
     #[inline]
     pub fn groups(&self) -> Option<&Groups> {
         self.groups.get()
+    }
+
+    /// Whether this node is in a cluster with one that is not known to have this release, as during its start.
+    pub(crate) fn may_have_earlier_node(&self) -> bool {
+        match self.membership.get() {
+            Some(nodes) => nodes.upgrade().is_none_or(|nodes| !nodes.all_speak(SELF_HEALING)),
+            None => self.groups().is_some_and(Groups::are_shared),
+        }
     }
 
     /// The databases; none without a data directory.

@@ -6,7 +6,6 @@ mod forms;
 #[cfg(not(feature = "packs"))]
 mod unbuilt;
 
-use posthouse_cluster::peers::SELF_HEALING;
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::message::pack::{Form, Pack};
 use posthouse_model::message::record::Record;
@@ -21,11 +20,7 @@ pub use unbuilt::*;
 
 /// Whether packs may be made: this build has them, and no node of release 0.3 could get one.
 pub fn may_pack(services: &Services) -> bool {
-    cfg!(feature = "packs")
-        && match services.membership.get() {
-            Some(nodes) => nodes.upgrade().is_some_and(|nodes| nodes.all_speak(SELF_HEALING)),
-            None => !services.groups().is_some_and(|groups| groups.are_shared()),
-        }
+    cfg!(feature = "packs") && !services.may_have_earlier_node()
 }
 
 /// Returns the [summary](filter::summarize) of a block's filter values, with those that the broker has compressed.

@@ -156,13 +156,15 @@ impl<W: Clone> Consumers<W> {
 
     /// Returns whether idle consumers, which may not have had their turn yet, have credit for so many messages.
     pub fn await_all(&self, messages: u64) -> bool {
-        let idle =
+        self.any_active() && self.idle_credit(messages.max(1)) == messages.max(1)
+    }
+
+    /// Returns the credit of those consumers, up to `most`.
+    pub(crate) fn idle_credit(&self, most: u64) -> u64 {
+        let mut idle =
             self.consumers.iter().filter(|(id, consumer)| consumer.idle_credit > 0 && self.may_take(**id));
-        let mut sums = idle.scan(0, |sum, (_, consumer)| {
-            *sum += u64::from(consumer.idle_credit);
-            Some(*sum)
-        });
-        self.any_active() && sums.any(|sum| sum >= messages)
+        idle.try_fold(0, |sum, (_, it)| Some(sum + u64::from(it.idle_credit)).filter(|sum| *sum < most))
+            .unwrap_or(most)
     }
 
     /// As [`Self::set`], for a consumer that has credit left when the queue is empty.

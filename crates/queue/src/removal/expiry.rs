@@ -10,7 +10,8 @@
 //!
 //! A waiting consumer gets an arriving message however short its TTL is; RabbitMQ delivers it without checking. Here
 //! the consumer's session takes it a moment later, so a message that was never delivered is spared for [`GRACE_MS`]
-//! while a consumer is about to take it.
+//! while a consumer is about to take it. As many as idle consumers have credit for are spared until those have had
+//! their turn, however late that is.
 
 use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Received;
@@ -40,6 +41,10 @@ struct Rule {
     ttl_ms: Option<u64>,
     /// How long messages are spared at least.
     grace_ms: u64,
+    /// No message with a TTL below [`GRACE_MS`] expires before this time.
+    spared_until_ms: u64,
+    /// How many messages from the cursor on are owed to idle consumers.
+    owed: u64,
     /// Whether the messages' own `expiration` counts.
     by_own: bool,
     /// Whether it counts for messages that may have been delivered.
@@ -54,7 +59,10 @@ impl Rule {
 
     /// Returns the time when a message received then expires by the queue's time to live.
     fn by_queue_ms(self, received_ms: u64) -> u64 {
-        self.ttl_ms.map_or(NEVER_MS, |ttl_ms| received_ms.saturating_add(ttl_ms.max(self.grace_ms)))
+        self.ttl_ms.map_or(NEVER_MS, |ttl_ms| {
+            let due_ms = received_ms.saturating_add(ttl_ms.max(self.grace_ms));
+            if ttl_ms < GRACE_MS { due_ms.max(self.spared_until_ms) } else { due_ms }
+        })
     }
 
     /// Returns the time when the message with this delta expires. If it is not known when it was received, the time of
@@ -64,7 +72,9 @@ impl Rule {
         let received_ms = details.and_then(|details| details.received_ms(delta));
         let by_queue_ms = self.by_queue_ms(received_ms.unwrap_or(held.received.last_ms));
         let own = details.filter(|_| self.by_own).and_then(|details| details.deadline(delta));
-        let by_itself_ms = own.map_or(NEVER_MS, |own| own.at_ms + if own.short { self.grace_ms } else { 0 });
+        let by_itself_ms = own.map_or(NEVER_MS, |own| {
+            if own.short { (own.at_ms + self.grace_ms).max(self.spared_until_ms) } else { own.at_ms }
+        });
         by_queue_ms.min(by_itself_ms)
     }
 }
@@ -103,8 +113,18 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     #[cold]
     fn expire_due(&mut self, now_ms: u64) -> bool {
         let grace_ms = if self.is_awaited() { GRACE_MS } else { 0 };
+        let settings = &self.common.settings;
+        let rule = Rule {
+            now_ms,
+            ttl_ms: settings.message_ttl_ms,
+            grace_ms,
+            spared_until_ms: 0,
+            owed: if grace_ms > 0 { self.consumers.idle_credit(self.ready()) } else { 0 },
+            by_own: true,
+            delivered_by_own: !settings.spares_delivered,
+        };
         let mut more = false;
-        self.in_each_backlog(|backlog, common| more |= backlog.expire(now_ms, grace_ms, common));
+        self.in_each_backlog(|backlog, common| more |= backlog.expire(rule, common));
         self.review_others_due();
         more
     }
@@ -118,7 +138,8 @@ impl<L: Copy> Backlog<L> {
     }
 
     /// As [`Queue::expire`].
-    fn expire(&mut self, now_ms: u64, grace_ms: u64, common: &mut Common<L>) -> bool {
+    fn expire(&mut self, rule: Rule, common: &mut Common<L>) -> bool {
+        let now_ms = rule.now_ms;
         let freed = self.end_delays(now_ms, common) | self.end_times(now_ms, common);
         common.freed |= freed;
         if self.tail.due_ms() <= now_ms {
@@ -126,7 +147,7 @@ impl<L: Copy> Backlog<L> {
         }
         for _ in 0..CHUNKS_AT_ONCE {
             let Some(index) = self.chunks.pop_due(now_ms) else { break };
-            self.expire_in_chunk(index, now_ms, grace_ms, common);
+            self.expire_in_chunk(index, rule, common);
             if common.removed.ranges.len() >= RUNS_AT_ONCE {
                 break;
             }
@@ -134,10 +155,8 @@ impl<L: Copy> Backlog<L> {
         self.next_due_ms() <= now_ms
     }
 
-    fn expire_in_chunk(&mut self, index: usize, now_ms: u64, grace_ms: u64, common: &mut Common<L>) {
-        let ttl_ms = common.settings.message_ttl_ms;
-        let delivered_by_own = !common.settings.spares_delivered;
-        let rule = Rule { now_ms, ttl_ms, grace_ms, by_own: true, delivered_by_own };
+    fn expire_in_chunk(&mut self, index: usize, rule: Rule, common: &mut Common<L>) {
+        let Rule { now_ms, ttl_ms, grace_ms, .. } = rule;
         self.learn_received(index, rule);
         let checks = self.chunks.take_checks(index);
         let Some(held) = self.chunks.get(index) else { return };
@@ -189,6 +208,11 @@ impl<L: Copy> Backlog<L> {
             if first + Seq::from(live) < self.redelivered_below {
                 end = Seq::from(end).min(self.redelivered_below - 1 - first) as u32;
                 rule = rule.of_delivered();
+            }
+            let owed_below = self.cursor + rule.owed;
+            if first + Seq::from(live) < owed_below {
+                end = Seq::from(end).min(owed_below - 1 - first) as u32;
+                rule.spared_until_ms = rule.now_ms + GRACE_MS;
             }
             next_ms = next_ms.min(look_at(held, live, end, rule, expired));
             next = end + 1;
@@ -265,7 +289,8 @@ impl<L: Copy> Backlog<L> {
     }
 
     /// Notes that spared messages are due, because no consumer is about to take them any more. Only the newest chunks
-    /// can have some: messages are spared for [`GRACE_MS`] after they were received.
+    /// can have some: messages are spared for [`GRACE_MS`] after they were received. Older ones that were owed to
+    /// a consumer are due again within that time.
     #[cold]
     fn end_grace_period(&mut self, now_ms: u64, ttl_ms: Option<u64>) {
         for index in (0..self.chunks.len()).rev() {

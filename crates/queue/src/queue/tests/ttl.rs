@@ -132,6 +132,20 @@ fn waiting_consumer_gets_messages_with_zero_ttl() {
 }
 
 #[test]
+fn late_consumer_gets_as_many_messages_with_zero_ttl_as_it_had_credit_for() {
+    for (of_queue, own) in [(0, None), (60_000, Some(0))] {
+        let mut queue = with_ttl(of_queue);
+        consumer(&mut queue);
+        assert!(take(&mut queue, 2).is_empty());
+        publish(&mut queue, 1_000, &[own; 3]);
+        assert_eq!(expired(&mut queue, 5_000), [2]);
+        assert_eq!(expired(&mut queue, 9_000), NOTHING);
+        assert_eq!(take(&mut queue, 1).len(), 1);
+        assert_eq!(expired(&mut queue, 9_000 + GRACE_MS), [1], "it has had its turn");
+    }
+}
+
+#[test]
 fn waiting_consumer_does_not_get_old_expired_messages() {
     let mut queue = with_ttl(500);
     consumer(&mut queue);

@@ -8,6 +8,7 @@ use posthouse_kafka::convert::{Incoming, Outgoing};
 use posthouse_kafka::groups::{Groups, consumer};
 use posthouse_kafka::pack::{self, Part, Storing};
 use posthouse_kafka::transactions::Transactions;
+use posthouse_model::message::chunk::bitmap::SeqBitmap;
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::message::pack::{Form, Pack};
 use posthouse_model::message::props::HeaderView;
@@ -107,10 +108,20 @@ fn stored(batch: Batch<'_>, records: Records<'_>, may_pack: bool) -> Option<Vec<
     Some(messages.bytes().to_vec())
 }
 
+/// Also removes the first message, as compaction would.
 fn unpacked(pack: &Pack<'_>) -> Option<Chunk> {
     let mut builder = ChunkBuilder::default();
     builder.push_pack(0, 0, b"\0\0", pack);
-    pack::unpack(&builder.finish().record_at(0)?).ok()
+    let chunk = builder.finish();
+    let record = chunk.record_at(0)?;
+    let messages = pack::unpack(&record).ok()?;
+    if messages.count() > 1 {
+        let mut removed = SeqBitmap::new(messages.end_delta());
+        removed.set(0);
+        let thinned = pack::thin(&record, &messages.without(&removed), None).unwrap_or_default();
+        thinned.records().for_each(|record| _ = black_box(pack::unpack(&record)));
+    }
+    Some(messages)
 }
 
 /// The delivery is a valid batch, and has the record that was produced.

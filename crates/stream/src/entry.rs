@@ -50,7 +50,10 @@ impl Converter {
             return Ok((read.header, read.body));
         }
         let (out, body) = (&mut self.header, data.unwrap_or(message));
-        let flags = u16::from(filter_value.is_some()) << Property::Headers as u8;
+        // As a property, it is checked like that of any message.
+        let user = if data.is_none() { amqp10::claimed_user(message) } else { None };
+        let flags = u16::from(filter_value.is_some()) << Property::Headers as u8
+            | u16::from(user.is_some()) << Property::UserId as u8;
         let mut fixed = [0; FIXED_BYTES];
         fixed[4..12].copy_from_slice(&(body.len() as u64).to_be_bytes());
         fixed[12..].copy_from_slice(&flags.to_be_bytes());
@@ -63,6 +66,10 @@ impl Converter {
             out.push(b'S');
             out.extend_from_slice(&(value.len() as u32).to_be_bytes());
             out.extend_from_slice(value);
+        }
+        if let Some(user) = user {
+            out.push(user.len() as u8);
+            out.extend_from_slice(user);
         }
         push_field(out, section::PROTOCOL, PROTOCOL);
         if data.is_none() {
@@ -116,17 +123,24 @@ pub fn write(out: &mut Vec<u8>, record: &Record<'_>) {
 }
 
 fn write_other(out: &mut Vec<u8>, record: &Record<'_>) {
-    let (mut is_ours, mut is_raw) = (false, false);
-    for (tag, bytes) in HeaderView::parse(record.header()).into_iter().flat_map(section::fields) {
+    let (mut is_ours, mut is_raw, mut is_imported) = (false, false, false);
+    let header = HeaderView::parse(record.header()).ok();
+    for (tag, bytes) in header.into_iter().flat_map(section::fields) {
         match tag {
             section::PROTOCOL if bytes != PROTOCOL => break,
             section::PROTOCOL => is_ours = true,
+            section::IMPORTED => is_imported = true,
             RAW => is_raw = true,
             _ => {}
         }
     }
+    // In a file, the body may have been edited to name another user than the one that was checked.
+    let agrees = || {
+        amqp10::claimed_user(record.body())
+            .is_none_or(|user| header.and_then(|it| it.user_id()) == Some(user))
+    };
     match is_ours {
-        true if is_raw => out.extend_from_slice(record.body()),
+        true if is_raw && (!is_imported || agrees()) => out.extend_from_slice(record.body()),
         true if !record.has_deaths() => write_data(out, record.body()),
         _ => amqp10::write_entry(out, record),
     }

@@ -5,6 +5,7 @@ use posthouse_model::field::FieldValue;
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::message::props::{HeaderView, Properties as Basic};
+use posthouse_model::message::section;
 use proptest::prelude::*;
 
 use crate::arguments::{ArgumentError, Properties, of_stream};
@@ -74,6 +75,46 @@ fn stored_bytes_of_plain_and_raw_entries_are_fixed() {
     let plain = b"\xff\x3c\0\0\0\0\0\0\0\0\0\x02\0\0\x01\0\0\0\x06stream";
     assert_eq!(stored(SECTIONS[5], None).0, plain);
     assert_eq!(stored(b"no", None), ([plain, &b"\x10\0\0\0\0"[..]].concat(), b"no".to_vec(), b"no".to_vec()));
+}
+
+const OF_ANN: &[u8] = b"\0\x53\x73\xc0\x07\x02\x40\xa0\x03ann";
+
+#[test]
+fn raw_entry_has_the_user_id_that_a_lenient_consumer_would_see() {
+    let check = |parts: &[&[u8]], user: Option<&str>| {
+        for filter_value in [None, Some(&b"v"[..])] {
+            let (header, body, delivered) = stored(&parts.concat(), filter_value);
+            assert_eq!(HeaderView::parse(&header).unwrap().user_id(), user.map(str::as_bytes));
+            assert!(body == parts.concat() && delivered == body);
+        }
+    };
+    check(&[OF_ANN, SECTIONS[2]], Some("ann"));
+    check(&[SECTIONS[3], SECTIONS[5], OF_ANN], Some("ann"));
+    check(
+        &[OF_ANN, b"\0\x53\x74\xd1\0\x04\0\x0c\0\0\0\x02\xa1\x01k\xb0\0\x04\0\0", &vec![0; 256 << 10]],
+        Some("ann"),
+    );
+    check(&[b"\0\xa3\x14amqp:properties:list\xd0\0\0\0\0\0\0\0\x02\x40\xa1\x03ann"], Some("ann"));
+    check(&[b"???\x40", OF_ANN], Some("ann"));
+    // The size of the footer includes the properties, and its count does not.
+    check(&[SECTIONS[5], b"\0\x53\x78\xc1\x13\x02\x40\xe0\x03\x01\x50\0", OF_ANN], Some("ann"));
+    check(&[b"??", &OF_ANN[2..]], Some("ann"));
+    check(&[OF_ANN, &OF_ANN[..9], b"bob"], Some(""));
+    check(&[&OF_ANN[..7], b"\xb0\0\0\x01\0", &[b'a'; 256]], Some(""));
+    check(&[SECTIONS[3], SECTIONS[2], b"\0\x53\x75\xa0\x0c", OF_ANN], None);
+    check(&[b"raw format", OF_ANN], None);
+}
+
+#[test]
+fn imported_raw_entry_cannot_name_an_unchecked_user() {
+    let message = [OF_ANN, b"?"].concat();
+    for (exported, is_edited) in [(&message[..], false), (&[b'?'; 13], true)] {
+        let header = section::as_imported(HeaderView::parse(&stored(exported, None).0).unwrap());
+        let (mut records, mut out) = (ChunkBuilder::default(), Vec::new());
+        records.push(0, 0, b"\0\x01s", &header, &message);
+        entry::write(&mut out, &records.finish().record_at(0).unwrap());
+        assert_eq!(entry::lone_data(&out), is_edited.then_some(&message[..]));
+    }
 }
 
 proptest! {

@@ -24,6 +24,7 @@ mod foreign;
 pub mod fuzzing;
 mod headers;
 mod incoming;
+mod lenient;
 mod original;
 mod outgoing;
 mod sections;
@@ -33,6 +34,7 @@ mod tests;
 pub(crate) use fields::urn_of;
 pub use headers::amendment_of;
 pub use incoming::{Incoming, Reader};
+pub use lenient::claimed_user;
 pub use outgoing::{Delivery, Rest, write, write_entry, write_head};
 pub use sections::{Header, Properties, Sections};
 
@@ -92,4 +94,6 @@ pub enum MessageError {
     LongAmendment(usize),
     #[error("expected a user-id of at most 255 bytes, got {0}")]
     LongUserId(usize),
+    #[error("expected a user-id only in the properties, got another section that may hide one")]
+    HiddenUserId,
 }

@@ -1,5 +1,6 @@
 //! The sections of a message, found in place.
 
+use super::lenient::user_by_counts;
 use super::{MAX_METADATA_BYTES, MessageError};
 use crate::types::{DecodeError, Described, Descriptor, Items, Pairs, Reader, Value};
 
@@ -11,7 +12,7 @@ pub(super) const APPLICATION_PROPERTIES: u64 = 0x74;
 pub(super) const DATA: u64 = 0x75;
 const SEQUENCE: u64 = 0x76;
 pub(super) const VALUE: u64 = 0x77;
-const FOOTER: u64 = 0x78;
+pub(super) const FOOTER: u64 = 0x78;
 
 /// The symbolic descriptors, in the order of the codes, which is that of the sections in a message.
 const NAMES: [&str; 9] = [
@@ -124,6 +125,9 @@ impl<'a> Sections<'a> {
             (&payload[bare..body], &payload[body..footer], &payload[footer..]);
         match payload.len() - sections.content_bytes() {
             bytes if bytes > MAX_METADATA_BYTES => Err(MessageError::TooLarge(bytes)),
+            _ if user_by_counts(payload).is_some_and(|user| Some(user) != sections.properties.user_id) => {
+                Err(MessageError::HiddenUserId)
+            }
             _ => Ok(sections),
         }
     }

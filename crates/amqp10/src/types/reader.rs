@@ -44,6 +44,42 @@ impl<'a> Reader<'a> {
         Ok(self.since(before))
     }
 
+    /// Passes over the next value as a decoder does that goes by the counts of compound values, and ignores their sizes.
+    pub(crate) fn skip_by_counts(&mut self) -> Result<(), DecodeError> {
+        let format = self.byte()?;
+        self.skip_counted(format, 0)
+    }
+
+    fn skip_counted(&mut self, mut format: u8, arrays: usize) -> Result<(), DecodeError> {
+        let mut left = 0u64;
+        loop {
+            match format {
+                DESCRIBED => left += 2,
+                LIST8 | LIST32 | MAP8 | MAP32 => {
+                    self.number(format)?;
+                    left += u64::from(self.number(format)?);
+                }
+                ARRAY8 | ARRAY32 if arrays > MAX_DEPTH => return Err(DecodeError::TooDeep),
+                ARRAY8 | ARRAY32 => self.skip_counted_array(format, arrays + 1)?,
+                _ => self.skip_data(format)?,
+            }
+            if left == 0 {
+                return Ok(());
+            }
+            (left, format) = (left - 1, self.byte()?);
+        }
+    }
+
+    fn skip_counted_array(&mut self, format: u8, arrays: usize) -> Result<(), DecodeError> {
+        let (_, count, mut element) = (self.number(format)?, self.number(format)?, self.byte()?);
+        if element == DESCRIBED {
+            self.descriptor()?;
+            element = self.byte()?;
+        }
+        let with_data = if element >> 4 == 0x4 { 0 } else { count };
+        (0..with_data).try_for_each(|_| self.skip_counted(element, arrays))
+    }
+
     /// The next value if it is described, which is quicker than matching on [`Self::value`]. `field` is for the error.
     #[inline]
     pub fn described(&mut self, field: &'static str) -> Result<Described<'a>, DecodeError> {

@@ -59,6 +59,21 @@ async def batches_and_sub_entries() -> None:
         checks.equal(await stored.bodies(1200), numbered(range(1200)), "the messages that it decompresses itself")
 
 
+async def malformed_entry_cannot_name_another_user() -> None:
+    confirms, data = Confirms(), b"\0Su\xa0\x01b"
+    async with rstream.Producer(**GUEST) as producer:
+        await producer.create_stream("malformed")
+        for user in (b"guest", b"other"):
+            properties = b"\0Ss\xc0\x14\x0d\x40\xa0\x05" + user + b"\x40" * 11
+            # Sections out of order, one that is unknown, and a footer whose size includes the properties.
+            for before in (data, b"???\x40" + data, data + b"\0Sx\xc1\x1c\x02\x40\x40"):
+                shown = rstream.amqp_decoder(before + properties).properties
+                checks.equal(shown and shown.user_id, user, "what a consumer would see")
+                await producer.send_batch("malformed", [before + properties], on_publish_confirm=confirms.put_nowait)
+                status = await asyncio.wait_for(confirms.get(), PATIENCE_SECONDS)
+                checks.equal(status.is_confirmed, user == b"guest", "whether it is confirmed")
+
+
 async def named_producer_continues_and_repeats() -> None:
     received = Received()
     for numbers in (range(3), range(1, 5)):
@@ -165,6 +180,7 @@ async def offsets_and_refusals() -> None:
 
 for scenario in (
     batches_and_sub_entries,
+    malformed_entry_cannot_name_another_user,
     named_producer_continues_and_repeats,
     filters,
     other_protocols_share_the_stream,

@@ -49,6 +49,41 @@ fn commit_is_whole_or_undone_when_all_nodes_are_killed_at_any_step() {
     }
 }
 
+/// Node 1 delivers a result of the step at `point`, and is killed before it has written that step.
+fn repeat_after_a_delivery(point: &str, queues: &[&str]) {
+    let mut cluster = classic();
+    let [mut consumer, mut local] = [(); 2].map(|()| cluster.nodes[1].peer());
+    local.declare(1, &Queue::durable("local"));
+    let mut peer = transactional(cluster.nodes[0].address());
+    queues.iter().for_each(|queue| publish(&mut peer, queue, "result"));
+    let home = &mut cluster.nodes[1];
+    home.fail_at(point, "pause");
+    peer.send(1, &Method::TxCommit {});
+    home.await_fail_point(point);
+    // The log writes nothing more while this sync lasts.
+    home.fail_at("fault.sync", "pause");
+    publish(&mut local, "local", "earlier");
+    home.await_fail_point("fault.sync");
+    home.fail_at(point, "off");
+    assert!(!eventually(|| consumer.get(1, "pong", false)).redelivered);
+    home.kill();
+    home.start_again();
+    expect_method!(peer, 1, Method::TxCommitOk {});
+    let mut consumer = home.peer();
+    assert!(eventually(|| consumer.get(1, "pong", true)).redelivered);
+    assert!(consumer.get(1, "pong", true).is_none());
+}
+
+#[test]
+fn part_that_is_finished_again_after_a_crash_is_marked_as_redelivered() {
+    repeat_after_a_delivery("commit.finishing", &["pong", "journal"]);
+}
+
+#[test]
+fn part_that_is_decided_again_after_a_crash_is_marked_as_redelivered() {
+    repeat_after_a_delivery("commit.deciding", &["pong"]);
+}
+
 #[test]
 fn prepared_part_outlasts_the_conversion_of_its_queue_and_a_crash() {
     let mut cluster = classic();

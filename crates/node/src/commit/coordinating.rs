@@ -131,7 +131,7 @@ fn divide(shards: &Shards, messages: Collected, settling: &Settling) -> BTreeMap
 }
 
 impl Coordinator<'_> {
-    async fn run(&self) -> bool {
+    async fn run(&mut self) -> bool {
         let (mut backoff, mut has_reported) = (BACKOFF, false);
         loop {
             match self.attempt().await {
@@ -159,7 +159,7 @@ impl Coordinator<'_> {
     }
 
     /// Returns `Done`, or why nothing has taken effect.
-    async fn attempt(&self) -> Answer {
+    async fn attempt(&mut self) -> Answer {
         let broker = &self.client.broker;
         let (mut parts, _turn) = match self.parts_in_turn().await {
             Ok(begun) => begun,
@@ -257,12 +257,17 @@ impl Coordinator<'_> {
     }
 
     /// Repeats the decisive step until it has an answer: any failure may hide a commit.
-    async fn decide(&self, decider: Place, step: Step) -> Answer {
+    async fn decide(&mut self, decider: Place, step: Step) -> Answer {
         let (broker, since, mut backoff) = (&self.client.broker, Instant::now(), BACKOFF);
         let Ok(request) = request_of(decider, step) else { return Answer::Refused };
         let mut is_first = true;
         loop {
             match send(broker, decider, &request, Order::PATIENCE).await {
+                // The node may have decided, and lost that in a crash.
+                Ok(Answer::Later) if !is_first && matches!(decider, Place::Node(_)) => {
+                    self.parts.entry(decider).and_modify(Part::mark_as_redelivered);
+                    return Answer::Later;
+                }
                 Ok(answer) => return answer,
                 Err(CallError::Unreachable) if is_first => return Answer::Later,
                 // The node was removed, and its log with it.

@@ -39,6 +39,7 @@ use bytes::Bytes;
 use posthouse_cluster::lanes::Messages;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::Records;
+use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, with_flags};
 use posthouse_model::name::Name;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -153,6 +154,13 @@ impl Part {
     fn bytes(&self) -> u64 {
         let ranges = self.removals.iter().map(|(_, ranges)| size_of_val(&ranges[..]));
         self.batches.iter().map(|batch| batch.records.len()).chain(ranges).sum::<usize>() as u64
+    }
+
+    /// For a part that a crash may have undone. The queues of a node's log deliver messages before they are on disk.
+    fn mark_as_redelivered(&mut self) {
+        for batch in &mut self.batches {
+            batch.records = with_flags(&batch.records, FLAG_MAYBE_DELIVERED).into();
+        }
     }
 
     fn messages(&self) -> Vec<Messages> {

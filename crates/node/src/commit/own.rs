@@ -36,6 +36,8 @@ pub(super) struct Claim {
     pub(super) seized: Deliveries,
     /// Ends when it is dropped, which locks queues.
     pub(super) _capacity: Reservations,
+    /// Whether the part was prepared before this start or leadership.
+    pub(super) is_resumed: bool,
 }
 
 impl Commits {
@@ -48,6 +50,10 @@ impl Commits {
     pub(super) fn put_claim(&self, group: u16, id: CommitId, claim: Claim) {
         let earlier = self.claims.lock().insert((group, id), claim);
         drop(earlier);
+    }
+
+    pub(super) fn is_resumed(&self, group: u16, id: CommitId) -> bool {
+        self.claims.lock().get(&(group, id)).is_some_and(|claim| claim.is_resumed)
     }
 
     pub(super) fn take_claim(&self, group: u16, id: CommitId) -> Claim {

@@ -154,7 +154,7 @@ impl Broker {
                 error!(id, "a prepared transaction has an unknown form, and stays undecided");
                 continue;
             };
-            let mut claim = Claim::default();
+            let mut claim = Claim { is_resumed: true, ..Claim::default() };
             for (queue, ranges) in part.removals {
                 let Some(queue) = self.vhosts().queue_by_id(QueueId(queue)) else { continue };
                 let ranges = mark_delivered(self.services(), &queue, &ranges);
@@ -220,7 +220,7 @@ impl<'a> Leader<'a> {
             part.removals = seize_all(broker, &removals, effects)?;
             let note = book::write_part(decider, &part, attaches);
             drop(part);
-            commits.put_claim(group, id, Claim { seized: removals, _capacity: capacity });
+            commits.put_claim(group, id, Claim { seized: removals, _capacity: capacity, is_resumed: false });
             Ok(note)
         })?;
         self.until_noted(id, true)?;
@@ -262,7 +262,14 @@ impl<'a> Leader<'a> {
         fail_points::reach("commit.finishing");
         let (broker, commits, group) = (self.broker, self.commits, self.number());
         let mut messages = match self.book.value(id).filter(|_| is_committed) {
-            Some(value) => book::read_part(&value).ok_or(Halt::Answer(Answer::Later))?.messages(),
+            Some(value) => {
+                let mut part = book::read_part(&value).ok_or(Halt::Answer(Answer::Later))?;
+                // Also after a clean stop, which may have followed a crash. A group delivers only what is safe.
+                if self.group.is_none() && commits.is_resumed(group, id) {
+                    part.mark_as_redelivered();
+                }
+                part.messages()
+            }
             None => Vec::new(),
         };
         self.send_to_converted(id, &mut messages)?;

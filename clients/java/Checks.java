@@ -1,4 +1,3 @@
-import com.rabbitmq.client.ConnectionFactory;
 import java.util.Objects;
 import java.util.UUID;
 import java.util.concurrent.BlockingQueue;
@@ -13,12 +12,6 @@ final class Checks {
     }
 
     private Checks() {}
-
-    static ConnectionFactory factory() throws Exception {
-        ConnectionFactory factory = new ConnectionFactory();
-        factory.setUri(System.getenv("AMQP_URI"));
-        return factory;
-    }
 
     static String unique(String name) {
         return "java-" + name + "-" + UUID.randomUUID();

@@ -31,7 +31,7 @@ final class Client {
     }
 
     private static void scenarios(boolean usesNio) throws Exception {
-        var factory = Checks.factory();
+        var factory = Broker.factory();
         if (usesNio) {
             factory.useNio();
         }

@@ -28,7 +28,7 @@ final class Recovery implements RecoveryListener {
     public void handleRecoveryStarted(Recoverable connection) {}
 
     private void everythingComesBack() throws Exception {
-        var factory = Checks.factory();
+        var factory = Broker.factory();
         factory.setNetworkRecoveryInterval(200);
         try (Connection connection = factory.newConnection()) {
             ((Recoverable) connection).addRecoveryListener(this);

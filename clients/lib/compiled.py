@@ -66,3 +66,9 @@ def build_go() -> None:
     source = CLIENTS / "go/client.go"
     command(["go", "vet", source], env={**os.environ, **GO_SETTINGS})
     command(["go", "build", "-o", GO_PROGRAM, source], env={**os.environ, **GO_SETTINGS})
+
+
+def build_go_module(directory: pathlib.Path, program: pathlib.Path) -> None:
+    """Takes Go 1.21 or later, which fetches the compiler that go.mod names."""
+    settings = {name: GO_SETTINGS[name] for name in ("GOCACHE", "CGO_ENABLED")}
+    command(["go", "build", "-buildvcs=false", "-o", program], cwd=directory, env=os.environ | settings)

@@ -4,7 +4,7 @@ import contextlib
 import os
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import balanced
 import brokers
@@ -51,14 +51,15 @@ class Node:
 
 
 @contextlib.contextmanager
-def started(count: int, flags: dict[str, str] | None = None) -> Iterator[list[Node]]:
-    """Yields that many nodes, which have found each other."""
-    ports = brokers.free_ports(4 * count)
+def started(count: int, flags: dict[str, str] | None = None, listeners: Sequence[str] = ()) -> Iterator[list[Node]]:
+    """Yields that many nodes, which have found each other. Each flag in `listeners` gets a free port on each."""
+    ports = brokers.free_ports((4 + len(listeners)) * count)
+    further = [{flag: f"127.0.0.1:{ports.pop()}" for flag in listeners} for _ in range(count)]
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
         members = [{"--data-dir": f"{directory}/data"}]
         if count > 1:
             members = balanced.memberships(f"{directory}/data", ports[3 * count :])
-        nodes = [Node(member | (flags or {}), ports[3 * at : 3 * at + 3]) for at, member in enumerate(members)]
+        nodes = [Node(it | further[at] | (flags or {}), ports[3 * at : 3 * at + 3]) for at, it in enumerate(members)]
         for node in nodes:
             stack.callback(node.kill)
         for node in nodes:

@@ -1,7 +1,5 @@
 """Fetches the libraries of the programs in `kafka/programs`, and builds them."""
 
-import os
-
 import apache_kafka
 import compiled
 from install import CLIENTS, command
@@ -23,6 +21,4 @@ def build_java() -> None:
 
 
 def build_go() -> None:
-    """Takes Go 1.21 or later, which fetches the compiler that go.mod names."""
-    settings = {name: compiled.GO_SETTINGS[name] for name in ("GOCACHE", "CGO_ENABLED")}
-    command(["go", "build", "-buildvcs=false", "-o", GO_PROGRAM], cwd=SOURCES / "go", env=os.environ | settings)
+    compiled.build_go_module(SOURCES / "go", GO_PROGRAM)

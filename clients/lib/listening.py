@@ -51,7 +51,7 @@ def rabbitmq() -> Iterator[Variables]:
     # By default it sends binary bodies as text, and browsers then end the connection.
     settings += f"web_stomp.tcp.ip = 127.0.0.1\nweb_stomp.tcp.port = {web}\nweb_stomp.ws_frame = binary\n"
     settings += f"stream.listeners.tcp.1 = 127.0.0.1:{stream}\nstream.advertised_host = 127.0.0.1\n"
-    plugins = ["rabbitmq_web_stomp", "rabbitmq_stream_management"]
+    plugins = ["rabbitmq_web_stomp", "rabbitmq_stream_management", "rabbitmq_jms_topic_exchange"]
     with brokers.rabbitmq_with_api(newer.rabbitmq(), settings, plugins) as (uri, api):
         ports = (web, stream)
         checks.until(lambda: all(map(brokers.listens, ports)), "its plugins listen", brokers.RABBITMQ_START_SECONDS)

@@ -1,0 +1,17 @@
+import org.apache.activemq.broker.BrokerService;
+
+/** ActiveMQ Classic with its scheduler, in the working directory. The arguments are the addresses of AMQP and STOMP. */
+final class Classic {
+    private Classic() {}
+
+    public static void main(String[] addresses) throws Exception {
+        BrokerService broker = new BrokerService();
+        broker.setUseJmx(false);
+        broker.setSchedulerSupport(true);
+        broker.addConnector("amqp://" + addresses[0]);
+        broker.addConnector("stomp://" + addresses[1]);
+        broker.start();
+        System.out.println("ready");
+        broker.waitUntilStopped();
+    }
+}

@@ -1,0 +1,70 @@
+"""ActiveMQ Classic and ActiveMQ Artemis, with AMQP 1.0 and STOMP on free ports. Both accept any login.
+
+    lib/activemq.py activemq|artemis PROGRAM [ARGUMENT...]
+
+The program finds the broker by the variables AMQP_URI and STOMP_ADDRESS, as with `listening.py`.
+"""
+
+import contextlib
+import os
+import pathlib
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+
+import apache_kafka
+import brokers
+import checks
+import compiled
+import install
+
+SOURCES = pathlib.Path(__file__).with_name("activemq-brokers")
+MAIN_CLASSES = {"activemq": "Classic", "artemis": "Artemis"}
+PATIENCE_SECONDS = 300
+
+
+def build(kind: str) -> list[str]:
+    """Fetches and compiles a broker, with `mvn` and `javac`. Returns the command that runs it."""
+    main_class = MAIN_CLASSES[kind]
+    source, libraries = SOURCES / f"{main_class}.java", compiled.TARGET / f"{kind}-libraries"
+    compiled.fetch_libraries(source.with_suffix(".xml"), libraries)
+    class_path = f"{libraries}:{libraries}/*"
+    javac = ["javac", "-proc:none", "-cp", class_path, "-d", libraries, source]
+    install.unless_stamped(libraries / "compiled", [source], lambda: install.command(javac))
+    return apache_kafka.java(main_class, class_path)
+
+
+@contextlib.contextmanager
+def broker(kind: str = "activemq") -> Iterator[dict[str, str]]:
+    """A broker with its files in a temporary directory. Yields the variables by which a program finds it."""
+    command = build(kind)
+    amqp, stomp = (f"127.0.0.1:{port}" for port in brokers.free_ports(2))
+    with tempfile.TemporaryDirectory(prefix=f"{kind}-") as directory:
+        log = pathlib.Path(directory, "output")
+        with (
+            log.open("w") as output,
+            subprocess.Popen(
+                [*command, amqp, stomp], cwd=directory, stdin=subprocess.DEVNULL, stdout=output, stderr=output
+            ) as process,
+        ):
+            try:
+                checks.until(
+                    lambda: process.poll() is not None or "ready" in log.read_text().splitlines(),
+                    f"{kind} is ready",
+                    PATIENCE_SECONDS,
+                )
+                if process.poll() is not None:
+                    raise install.Problem(f"{kind} ended before it was ready:\n{log.read_text()[-4000:]}")
+                yield {"AMQP_URI": f"amqp://guest:guest@{amqp}", "STOMP_ADDRESS": stomp}
+            finally:
+                process.kill()
+
+
+def main() -> int:
+    with broker(sys.argv[1]) as variables:
+        return subprocess.run(sys.argv[2:], env=os.environ | variables).returncode
+
+
+if __name__ == "__main__":
+    sys.exit(main())

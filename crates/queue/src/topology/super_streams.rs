@@ -30,7 +30,8 @@ pub struct Place {
     pub order: u64,
     /// The queue that has it, or had it last.
     pub name: Name,
-    key: Name,
+    /// The key of its binding.
+    pub key: Name,
     /// That queue; none for a vacancy.
     pub queue: Option<QueueId>,
 }

@@ -13,6 +13,7 @@ use crate::field::{FieldTable, FieldValue};
 use crate::message::headers::hops::INTERNAL_PURPOSE;
 use crate::policy::PolicySettings;
 use crate::queue_kind::QueueKind;
+use crate::queue_settings::presets::{PRESET, Preset};
 use crate::queue_settings::topic::CONFIG_PREFIX;
 use crate::queue_settings::{MAX_TTL_MS, QueueSettings, SETTINGS, Setting, Type};
 
@@ -36,6 +37,7 @@ pub fn is_understood(name: &str, arguments: &FieldTable) -> bool {
     let value = arguments.get(name);
     let readable = |row: &Setting| value.is_none_or(|value| row.values.read(value).is_ok());
     name == INTERNAL_PURPOSE
+        || name == PRESET && Preset::of(arguments).is_some()
         || name.starts_with(CONFIG_PREFIX)
         || SETTINGS.iter().any(|row| row.argument == Some(name) && readable(row))
 }
@@ -57,7 +59,8 @@ pub struct QueueArguments {
 /// The arguments of `basic.consume`.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ConsumerArguments {
-    /// Consumers of a higher priority are served first; 0 unless the client says otherwise.
+    /// Consumers of a higher priority are served first; 0 unless the client says otherwise. It is a
+    /// [rank](selection::rank).
     pub priority: i64,
     /// `x-consumer-timeout`: milliseconds it has to acknowledge a delivery, in place of the queue's setting.
     pub timeout_ms: Option<u64>,
@@ -166,6 +169,7 @@ impl ConsumerArguments {
         if let Some(selection) = selection.as_ref().filter(|_| priority != 0) {
             return Err(selection.refusal(queue, "cannot be combined with x-priority"));
         }
+        let priority = selection::rank(priority, &table);
         Ok(Self { priority, timeout_ms, selection, table })
     }
 }

@@ -12,6 +12,25 @@ pub const CONVERTS: &str = "x-selector-converts";
 pub const DISCARDS: &str = "x-selector-discards";
 /// The flag with which a consumer gets copies, and leaves the messages in the queue.
 pub const BROWSE: &str = "x-browse";
+/// The flag of ActiveMQ's exclusive consumer: while a queue has any, one of them is its single active consumer.
+pub const EXCLUSIVE_CONSUMER: &str = "x-exclusive-consumer";
+
+/// The lowest [`rank`] of an exclusive consumer.
+pub const EXCLUSIVE_RANK_MIN: i64 = 1 << 62;
+
+/// Returns the priority that a consumer with these arguments has in its queue. Exclusive ones outrank all others.
+pub fn rank(priority: i64, arguments: &FieldTable) -> i64 {
+    let (min, max) = (i32::MIN.into(), i32::MAX.into());
+    match arguments.get(EXCLUSIVE_CONSUMER) {
+        Some(FieldValue::Bool(true)) => EXCLUSIVE_RANK_MIN + priority.clamp(min, max) - min,
+        _ => priority.min(EXCLUSIVE_RANK_MIN - 1),
+    }
+}
+
+/// Returns the priority that a consumer of this [`rank`] has asked for.
+pub fn priority_in(rank: i64) -> i64 {
+    if rank < EXCLUSIVE_RANK_MIN { rank } else { rank - EXCLUSIVE_RANK_MIN + i64::from(i32::MIN) }
+}
 
 /// Which messages a consumer gets, if it does not simply take the next ones.
 #[derive(Clone, PartialEq, Debug)]
@@ -50,6 +69,7 @@ impl Selection {
             Some(FieldValue::Bool(flag)) => Ok(*flag),
             Some(other) => Err(unacceptable(name, other, "true or false")),
         };
+        flag(EXCLUSIVE_CONSUMER)?;
         let dialect = if flag(CONVERTS)? { Dialect::JmsConverting } else { Dialect::Jms };
         let selector = match table.get(SELECTOR) {
             None => None,
@@ -64,19 +84,26 @@ impl Selection {
             (false, false) => Mode::Take,
         };
         let given = |name: &str| Some((name.to_owned(), table.get(name)?.clone()));
-        let arguments =
-            FieldTable([SELECTOR, CONVERTS, DISCARDS, BROWSE].into_iter().filter_map(given).collect());
+        let arguments = FieldTable(
+            [SELECTOR, CONVERTS, DISCARDS, BROWSE, EXCLUSIVE_CONSUMER]
+                .into_iter()
+                .filter_map(given)
+                .collect(),
+        );
         Ok(Some(Self { selector, mode, arguments }))
     }
 
     /// Reads the arguments of a consumer of the stream `queue`, and returns its selector.
     ///
     /// # Errors
-    /// As [`Self::parse`], or the consumer is to browse or to discard.
+    /// As [`Self::parse`], or the consumer is to browse, to discard or to be exclusive.
     pub fn parse_for_stream(
         table: &FieldTable,
         queue: Resource<'_>,
     ) -> Result<Option<Selector>, BrokerError> {
+        if rank(0, table) != 0 {
+            return Err(refusal(EXCLUSIVE_CONSUMER, queue, "every consumer of a stream gets all messages"));
+        }
         let Some(Self { selector, mode, .. }) = Self::parse(table, queue)? else { return Ok(None) };
         let argument = match mode {
             Mode::Take => return Ok(selector),

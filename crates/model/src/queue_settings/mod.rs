@@ -7,6 +7,7 @@ pub mod durability;
 pub mod former_priorities;
 mod from_text;
 mod origins;
+pub mod presets;
 pub mod priorities;
 mod table;
 pub mod topic;
@@ -24,6 +25,7 @@ use crate::queue_record::attempts::Return;
 use crate::queue_settings::delayed_retry::DelayedRetry;
 use crate::queue_settings::durability::Durability;
 use crate::queue_settings::former_priorities::FormerPriorities;
+use crate::queue_settings::presets::Preset;
 use crate::queue_settings::priorities::{OverflowPriority, Priorities, PriorityOrder};
 use crate::queue_settings::topic::{CompressionType, DEFAULT_COMPRESSION, TopicSettings};
 use crate::support::recent::Recent;
@@ -139,6 +141,8 @@ pub struct QueueSettings {
     pub dead_letter_routing_key: Option<Name>,
     /// `x-dead-letter-strategy`: what happens to those without a route.
     pub dead_letter_strategy: Option<DeadLetterStrategy>,
+    /// Only persistent messages become dead letters. Set by a [`Preset`].
+    pub drops_transient_dead_letters: bool,
     /// `x-delivery-limit`: how often a message may be requeued. The largest number means that failures are counted
     /// without a limit.
     pub delivery_limit: Option<u64>,
@@ -245,6 +249,8 @@ impl QueueSettings {
             let name = arguments.get(DEFAULT_COMPRESSION).and_then(|value| value.as_str());
             settings.topic.compression = name.and_then(CompressionType::from_name).unwrap_or_default();
         }
+        let preset = Preset::of(arguments).filter(|_| kind != QueueKind::Stream);
+        preset.inspect(|preset| preset.prepare(&mut settings));
         for row in SETTINGS {
             let Some(counts) = row.queues.of(kind) else { continue };
             let (declared, said) = row.given(arguments, policy);
@@ -252,6 +258,7 @@ impl QueueSettings {
                 (row.set)(&mut settings, given);
             }
         }
+        preset.inspect(|preset| preset.complete(&mut settings));
         if settings.dead_letter_exchange.as_deref() == Some("") {
             // The default exchange: the key is the name of a queue.
             let name = settings.dead_letter_routing_key.take();

@@ -1,5 +1,6 @@
 //! Texts that operators and clients write: patterns, selectors, topics, text files, misspelt names.
 
+pub mod destinations;
 pub mod files;
 pub mod json;
 pub mod long_keys;

@@ -131,6 +131,7 @@ impl<W: Clone> Consumers<W> {
                 self.levels.insert(at, Level { priority, parked: VecDeque::new(), running: 0, members: 1 });
             }
         }
+        self.follow_exclusive_consumers();
         self.choose_active();
     }
 
@@ -146,6 +147,7 @@ impl<W: Clone> Consumers<W> {
             }
         }
         self.forget_active(id);
+        self.follow_exclusive_consumers();
         true
     }
 
@@ -276,6 +278,11 @@ impl<W: Clone> Consumers<W> {
         if let Some(id) = chosen {
             wakes.extend(self.run(id));
         }
+    }
+
+    /// Returns the highest priority of any consumer.
+    pub(crate) fn highest_priority(&self) -> Option<i64> {
+        self.levels.first().map(|level| level.priority)
     }
 
     fn level_index(&self, priority: i64) -> Option<usize> {

@@ -5,8 +5,11 @@
 //! the active one also takes over, but only after the active one has settled or requeued all its messages. Until then
 //! nothing is delivered, so the two never hold messages at the same time.
 //!
+//! A queue without the setting works like this while it has one of ActiveMQ's exclusive consumers.
+//!
 //! Consumers are numbered in order of arrival, so the lowest number has waited longest.
 
+use posthouse_model::args::selection::EXCLUSIVE_RANK_MIN;
 use posthouse_model::ids::Seq;
 
 use crate::chunks::ranges::SeqRanges;
@@ -16,6 +19,8 @@ use crate::delivery::run::Run;
 /// The consumer whose turn it is.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SingleActive {
+    /// Whether the queue has the setting, and not only exclusive consumers.
+    is_setting: bool,
     active: Option<ConsumerId>,
     /// A consumer of higher priority waits for the active one to have nothing outstanding.
     yielding: bool,
@@ -80,8 +85,20 @@ impl<W: Clone> Consumers<W> {
         }
     }
 
-    /// Turns single active consumer on or off.
-    pub(crate) fn set_single_active(&mut self, on: bool) {
+    /// Turns the queue's setting on or off.
+    pub(crate) fn set_single_active(&mut self, is_setting: bool) {
+        self.switch(is_setting || self.highest_priority() >= Some(EXCLUSIVE_RANK_MIN));
+        if let Some(single) = &mut self.single {
+            single.is_setting = is_setting;
+        }
+    }
+
+    /// Begins with the first exclusive consumer, and ends with the last.
+    pub(crate) fn follow_exclusive_consumers(&mut self) {
+        self.set_single_active(self.single.as_ref().is_some_and(|single| single.is_setting));
+    }
+
+    fn switch(&mut self, on: bool) {
         if on == self.is_single_active() {
             return;
         }
@@ -141,7 +158,7 @@ impl<W: Clone> Consumers<W> {
         let Some(single) = &mut self.single else { return };
         if single.active == Some(id) {
             // Its unacknowledged messages belong to no consumer: they must not keep the next one from being replaced.
-            **single = SingleActive::default();
+            **single = SingleActive { is_setting: single.is_setting, ..SingleActive::default() };
         }
         self.choose_active();
     }

@@ -14,7 +14,7 @@ pub(crate) mod search;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use posthouse_model::args::selection::{Mode, Selection};
+use posthouse_model::args::selection::{Mode, Selection, rank};
 use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Chunk;
 
@@ -39,7 +39,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         seen: &[Seq],
     ) {
         let role = if selection.browses() { Role::Browses } else { Role::Selects };
-        self.consumers.add_as(role, id, waker, 0, exclusive);
+        self.consumers.add_as(role, id, waker, rank(0, &selection.arguments), exclusive);
         let mut search = Search::new(selection);
         for &last in seen {
             // Numbers that were lost with their messages will be those of others.

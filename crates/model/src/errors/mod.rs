@@ -218,6 +218,9 @@ pub enum BrokerError {
     /// A header that says when to deliver a message is no number; `got` is its text, or the name of its type.
     #[error("invalid message: expected header '{header}' to be a number of milliseconds, got '{got}'")]
     InvalidDelay { header: &'static str, got: String },
+    /// A header of a recurring message, or one of ActiveMQ's scheduler, is invalid.
+    #[error("invalid message: expected header '{header}' to be {expected}, got '{got}'")]
+    InvalidSchedule { header: String, expected: &'static str, got: String },
     /// A header with a time in milliseconds has one in seconds.
     #[error(
         "invalid message: expected header '{header}' to be a time in milliseconds since 1970, got {got}, which is one \

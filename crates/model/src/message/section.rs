@@ -37,6 +37,10 @@ pub const MORE_PROPERTIES: u8 = 3;
 /// wherever they contradict the section.
 pub const AMENDED: u8 = 4;
 
+/// The tag of an empty field: the broker has [scheduled](crate::message::headers::recurrence) the message and removed
+/// the headers that asked for it. The message id and the time to live of the content header override the section.
+pub const SCHEDULED: u8 = 5;
+
 /// The names of [`MORE_PROPERTIES`]. Times are milliseconds since the Unix epoch.
 #[expect(missing_docs, reason = "the names of AMQP 1.0")]
 pub mod more {

@@ -17,8 +17,8 @@ pub const DELAY_MS_MAX: u64 = 10 * 365_250 * 86_400;
 /// times between 1970 and 1973, at which no message is scheduled.
 pub(crate) const SECONDS: std::ops::Range<i128> = 1_000_000_000..100_000_000_000;
 
-const DELAY: &str = "x-delay";
-const DELIVER_AT: &str = "x-deliver-at";
+pub(super) const DELAY: &str = "x-delay";
+pub(super) const DELIVER_AT: &str = "x-deliver-at";
 
 /// When a message with these headers that is published now is due, in milliseconds since the Unix epoch: later than
 /// now, or `None` when it is not delayed.
@@ -75,8 +75,7 @@ pub fn as_published(header: HeaderView<'_>) -> Option<Vec<u8>> {
 
 fn with_delay(header: HeaderView<'_>, delay: i128) -> Option<Vec<u8>> {
     let mut table = FieldTable::from_raw_table(header.headers()?).ok()?;
-    let delay = i64::try_from(delay).ok()?;
-    let value = i32::try_from(delay).map_or(FieldValue::I64(delay), FieldValue::I32);
+    let value = value_of(i64::try_from(delay).ok()?);
     for (name, old) in &mut table.0 {
         if name == DELAY {
             *old = value.clone();
@@ -85,6 +84,11 @@ fn with_delay(header: HeaderView<'_>, delay: i128) -> Option<Vec<u8>> {
     let mut encoded = Vec::new();
     table.encode(&mut encoded);
     Some(header.with_headers(Some(&encoded)))
+}
+
+/// Returns the value of `x-delay` as the broker writes it.
+pub(super) fn value_of(delay_ms: i64) -> FieldValue {
+    i32::try_from(delay_ms).map_or(FieldValue::I64(delay_ms), FieldValue::I32)
 }
 
 /// Returns the milliseconds of `x-delay`; `None` when it is no number.
@@ -99,7 +103,7 @@ fn delay_of(value: RawValue<'_>) -> Result<Option<i128>, BrokerError> {
 }
 
 /// Returns the time of `x-deliver-at`.
-fn at(value: RawValue<'_>) -> Result<i128, BrokerError> {
+pub(super) fn at(value: RawValue<'_>) -> Result<i128, BrokerError> {
     let at = match value {
         RawValue::Timestamp(seconds) => return Ok(i128::from(seconds) * 1000),
         RawValue::LongStr(text) => parse(text),
@@ -117,12 +121,12 @@ fn at(value: RawValue<'_>) -> Result<i128, BrokerError> {
     })
 }
 
-fn parse(text: &[u8]) -> Option<i128> {
+pub(super) fn parse(text: &[u8]) -> Option<i128> {
     str::from_utf8(text).ok()?.parse::<i64>().ok().map(i128::from)
 }
 
 /// Returns the whole part of a number.
-fn number(value: RawValue<'_>) -> Option<i128> {
+pub(super) fn number(value: RawValue<'_>) -> Option<i128> {
     Some(match value {
         RawValue::I8(n) => n.into(),
         RawValue::U8(n) => n.into(),

@@ -6,3 +6,4 @@ pub mod delay;
 pub mod delivery_time;
 pub mod entries;
 pub mod hops;
+pub mod recurrence;

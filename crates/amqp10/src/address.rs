@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+pub use posthouse_model::text::destinations::binding_key;
 use posthouse_model::text::percent;
 
 use crate::composites::Symbols;
@@ -152,14 +153,6 @@ pub fn of_queue(name: &str) -> String {
     format!("/queues/{}", encode(name))
 }
 
-/// The binding key for a topic. ActiveMQ's `>` stands for any words at the end, also for none.
-pub fn binding_key(topic: &str) -> String {
-    match topic.strip_suffix('>').filter(|start| start.is_empty() || start.ends_with('.')) {
-        Some(start) => format!("{start}#"),
-        None => topic.to_owned(),
-    }
-}
-
 /// Percent-encodes all but the unreserved characters of a URI.
 pub fn encode(text: &str) -> String {
     percent::encode(text.as_bytes())
@@ -203,7 +196,6 @@ mod tests {
         ] {
             assert_eq!(Address::parse(text, hint), Ok(expected));
         }
-        assert_eq!(["a.>", ">", "a>"].map(binding_key), ["a.#", "#", "a>"]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use posthouse_model::errors::{BrokerError, ErrorKind};
+use posthouse_model::text::destinations::Refusal;
 
 use crate::composites::states::Error;
 use crate::composites::{Symbol, Text};
@@ -86,6 +87,15 @@ impl fmt::Display for Fault {
 impl From<DecodeError> for Fault {
     fn from(error: DecodeError) -> Self {
         Self::new(condition::DECODE_ERROR, error)
+    }
+}
+
+impl From<Refusal> for Fault {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Unsupported(..) => Self::unsupported(refusal),
+            Refusal::Invalid(..) => Self::invalid(refusal),
+        }
     }
 }
 

@@ -28,7 +28,11 @@ pub(crate) fn frames(input: &[u8]) {
         assert_eq!(in_pieces.next(&input[..bytes / 2], version, BODY_BYTES_MAX), Ok(Next::Incomplete));
         assert_eq!(in_pieces.next(input, version, BODY_BYTES_MAX), whole);
         _ = black_box(Connect::read(&frame).map(|connect| connect.beats.silence_max()));
-        _ = black_box(Subscribe::read(&frame, Subscriber { client_id: "c", unique: "u" }));
+        _ = black_box(Subscribe::read(
+            &frame,
+            Subscriber { client_id: "c", unique: "u", is_strict: true },
+            &|name| name == "q",
+        ));
         _ = black_box((Unsubscribe::read(&frame, "c"), named_delivery(&frame, version, "s")));
         send_and_deliver(&frame, version);
     }

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use posthouse_model::name::Name;
+use posthouse_model::text::destinations::Composite;
 
 use crate::error::{StompError, quoted};
 use crate::frame::Frame;
@@ -21,6 +22,8 @@ const PREFIXES: [&str; 7] =
 pub enum Destination<'a> {
     /// `/queue/NAME`, `queue://NAME` or a name alone: a queue that is declared when it is missing.
     Queue(Cow<'a, str>),
+    /// Artemis's `TOPIC::QUEUE`, without a prefix: such a queue, which a subscriber binds to the topic.
+    Qualified(Cow<'a, str>, Cow<'a, str>),
     /// `/amq/queue/NAME` and `/reply-queue/NAME`: a queue that is never declared.
     Existing(Cow<'a, str>),
     /// `/topic/KEY` or `topic://KEY`: a key of [`TOPIC_EXCHANGE`].
@@ -37,6 +40,13 @@ impl<'a> Destination<'a> {
     /// # Errors
     /// It has none of the forms, or a name is empty or too long.
     pub fn read(text: &'a str) -> Result<Self, StompError> {
+        if let Some((topic, queue)) = qualified(text) {
+            return Ok(if topic == queue {
+                Self::Queue(name(queue)?)
+            } else {
+                Self::Qualified(name(topic)?, name(queue)?)
+            });
+        }
         let known = PREFIXES.iter().find_map(|prefix| Some((*prefix, text.strip_prefix(prefix)?)));
         let Some((prefix, rest)) = known.or_else(|| of_name(text)) else {
             let detail =
@@ -64,7 +74,7 @@ impl<'a> Destination<'a> {
     /// It is temporary: others know it by another name.
     pub fn route(&self) -> Result<(&str, &str), StompError> {
         match self {
-            Self::Queue(name) | Self::Existing(name) => Ok(("", name)),
+            Self::Queue(name) | Self::Qualified(_, name) | Self::Existing(name) => Ok(("", name)),
             Self::Topic(key) => Ok((TOPIC_EXCHANGE, key)),
             Self::Exchange(exchange, key) => Ok((exchange, key)),
             Self::Temporary(text) => Err(invalid(format!(
@@ -73,6 +83,34 @@ impl<'a> Destination<'a> {
             ))),
         }
     }
+}
+
+/// Returns the members of a destination, for [`Destination::read`], and its options.
+///
+/// # Errors
+/// It is malformed, or asks for something that the broker does not do.
+pub fn members_of(text: &str, has_queue: &dyn Fn(&str) -> bool) -> Result<Composite, StompError> {
+    let has_queue = |text: &str| name(text).is_ok_and(|name| has_queue(&name));
+    let composite =
+        Composite::read(text, false, &has_queue).map_err(|refusal| invalid(refusal.to_string()))?;
+    let mut composite =
+        composite.unwrap_or_else(|| Composite { members: vec![text.to_owned()], ..Composite::default() });
+    for member in
+        composite.members.iter_mut().filter(|member| qualified(member).is_some() && has_queue(member))
+    {
+        member.insert_str(0, "/queue/");
+    }
+    Ok(composite)
+}
+
+fn is_alone(text: &str) -> bool {
+    !text.starts_with('/') && !text.contains("://")
+}
+
+fn qualified(text: &str) -> Option<(&str, &str)> {
+    is_alone(text)
+        .then(|| text.split_once("::"))?
+        .filter(|(topic, queue)| !topic.is_empty() && !queue.is_empty())
 }
 
 /// Returns the prefix that a text without a leading slash stands for, and its name.
@@ -87,8 +125,10 @@ fn of_name(text: &str) -> Option<(&'static str, &str)> {
 
 /// Returns a frame's destination. A name alone is a topic if Artemis's header of this name says so.
 pub(crate) fn with_routing_type<'a>(text: Cow<'a, str>, frame: &Frame<'_>, header: &str) -> Cow<'a, str> {
-    let is_alone = !text.starts_with('/') && !text.contains("://");
-    match is_alone && frame.header(header).is_some_and(|kind| kind == "MULTICAST") {
+    match is_alone(&text)
+        && qualified(&text).is_none()
+        && frame.header(header).is_some_and(|kind| kind == "MULTICAST")
+    {
         true => format!("/topic/{text}").into(),
         false => text,
     }
@@ -126,14 +166,6 @@ pub(crate) fn has_prefix(text: &[u8]) -> bool {
 /// Whether a client that has written this destination expects slashes in names to be escaped, as RabbitMQ has them.
 pub(crate) fn escapes_slashes(text: &str) -> bool {
     text.contains(ESCAPED_SLASH) || text.contains("%2f")
-}
-
-/// Returns the binding key for a topic. ActiveMQ's `>` as the last word stands for any words.
-pub(crate) fn binding_key(topic: &str) -> String {
-    match topic.strip_suffix('>').filter(|before| before.is_empty() || before.ends_with('.')) {
-        Some(before) => format!("{before}#"),
-        None => topic.to_owned(),
-    }
 }
 
 /// Appends the destination of a message that was published with this exchange and key.
@@ -187,10 +219,5 @@ mod tests {
         for text in ["", "/queue/", "/exchange/", "/other/a", &format!("/topic/{}", "x".repeat(256))] {
             assert!(Destination::read(text).is_err(), "{text}");
         }
-    }
-
-    #[test]
-    fn only_a_last_word_is_activemqs_wildcard() {
-        assert_eq!([">", "a.>", "a>", "a.>.b"].map(binding_key), ["#", "a.#", "a>", "a.>.b"]);
     }
 }

@@ -7,6 +7,7 @@ use posthouse_model::message::props::named::PropertyValue;
 use posthouse_model::message::props::{HeaderView, Property};
 use posthouse_model::message::record::Record;
 use posthouse_model::message::reply_to::{ReplyTo, TOPIC_EXCHANGE};
+use posthouse_model::text::destinations::virtual_topic;
 
 use crate::Version;
 use crate::destination;
@@ -33,6 +34,8 @@ pub struct MessageWriter {
     ack: Box<[u8]>,
     version: Version,
     escapes_slashes: bool,
+    /// The queue of a virtual topic, which is the destination of its messages.
+    virtual_queue: Option<Box<str>>,
 }
 
 /// What a delivery adds to its message.
@@ -57,7 +60,13 @@ impl MessageWriter {
             ack.extend_from_slice(["ack:", session, SEPARATOR].concat().as_bytes());
         }
         let escapes_slashes = destination::escapes_slashes(&subscription.destination);
-        Self { start: start.into(), ack: ack.into(), version, escapes_slashes }
+        Self { start: start.into(), ack: ack.into(), version, escapes_slashes, virtual_queue: None }
+    }
+
+    /// Names the queue that the subscription reads.
+    #[must_use]
+    pub fn of_queue(self, queue: &str) -> Self {
+        Self { virtual_queue: virtual_topic(queue).map(|_| queue.into()), ..self }
     }
 
     /// Begins a frame with the headers that have the delivery's number.
@@ -73,6 +82,14 @@ impl MessageWriter {
 
     /// Writes the other headers, and ends them. They are the same for records that are [alike](Record::is_like).
     pub fn end_head(&self, out: &mut Vec<u8>, record: &Record<'_>, delivery: Delivery<'_>) {
+        if let Some(queue) =
+            self.virtual_queue.as_ref().filter(|_| record.exchange_and_key().0 == TOPIC_EXCHANGE)
+        {
+            let mut destination = Vec::new();
+            destination::write(&mut destination, (b"", queue.as_bytes()), self.escapes_slashes);
+            FrameWriter::resume(out, self.version).header("destination", destination);
+            out.extend_from_slice(b"original-");
+        }
         // The destination is put together at the end of the buffer, where most need no escapes.
         out.extend_from_slice(b"destination:");
         let start = out.len();

@@ -7,6 +7,7 @@ use posthouse_model::args::selection::{BROWSE, CONVERTS, DISCARDS, SELECTOR};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
 use posthouse_model::queue_settings::argument_from_text;
+use posthouse_model::text::destinations::{Composite, ConsumerOptions, binding_key};
 
 use crate::destination::{self, Destination, TOPIC_EXCHANGE};
 use crate::error::{StompError, flag, number};
@@ -91,6 +92,8 @@ pub enum Origin {
     Existing(String),
     /// A queue that is declared.
     Queue(QueueTerms),
+    /// A queue that is declared, and bound to this topic.
+    Qualified(QueueTerms, String),
     /// A queue of its own, which is bound to an exchange.
     Bound {
         /// The queue.
@@ -123,24 +126,61 @@ pub struct Subscribe {
     pub arguments: FieldTable,
 }
 
-/// What the name of a subscription's own queue may be made of.
+/// What a SUBSCRIBE depends on besides its frame.
 #[derive(Clone, Copy, Debug)]
 pub struct Subscriber<'a> {
     /// The header `client-id` of its connection.
     pub client_id: &'a str,
     /// A text that no other subscription has.
     pub unique: &'a str,
+    /// Whether unknown headers `activemq.*` are refused. RabbitMQ ignores them.
+    pub is_strict: bool,
 }
 
 impl Subscribe {
-    /// Reads a frame.
+    /// Reads a frame. Returns what it asks for each member of its destination; the first has its tag.
     ///
     /// # Errors
     /// A header is missing or invalid.
-    pub fn read(frame: &Frame<'_>, subscriber: Subscriber<'_>) -> Result<Self, StompError> {
+    pub fn read(
+        frame: &Frame<'_>,
+        subscriber: Subscriber<'_>,
+        has_queue: &dyn Fn(&str) -> bool,
+    ) -> Result<Vec<Self>, StompError> {
         let text = frame.required("destination")?;
         let identity = Identity::read(frame, &text)?;
         let text = destination::with_routing_type(text, frame, "subscription-type");
+        let Composite { members, mut options } = destination::members_of(&text, has_queue)?;
+        read_options(frame, &mut options, subscriber.is_strict)?;
+        let read = |(index, member): (usize, &String)| {
+            let number = if index == 0 { String::new() } else { index.to_string() };
+            let identity = Identity { tag: format!("{number}{}", identity.tag), ..identity.clone() };
+            let unique = format!("{number}:{}", subscriber.unique);
+            let terms = Self::of_member(
+                frame,
+                member,
+                identity,
+                &options,
+                Subscriber { unique: &unique, ..subscriber },
+            )?;
+            let is_named = matches!(&terms.origin, Origin::Bound { queue, .. } if queue.name != hashed_name(&unique, ""));
+            if members.len() > 1 && (terms.is_browser || is_named) {
+                let detail =
+                    "a composite destination cannot have a browser, or a durable or named subscription";
+                return Err(destination::invalid(detail.to_owned()));
+            }
+            Ok(terms)
+        };
+        members.iter().enumerate().map(read).collect()
+    }
+
+    fn of_member(
+        frame: &Frame<'_>,
+        text: &str,
+        identity: Identity,
+        options: &ConsumerOptions,
+        subscriber: Subscriber<'_>,
+    ) -> Result<Self, StompError> {
         let bound = |exchange: &str, key: &str, bound_by: String| {
             let (queue, is_named) = own_queue(frame, key, subscriber)?;
             Ok::<_, StompError>(Origin::Bound {
@@ -150,10 +190,13 @@ impl Subscribe {
                 is_named,
             })
         };
-        let origin = match Destination::read(&text)? {
+        let origin = match Destination::read(text)? {
             Destination::Queue(name) => Origin::Queue(QueueTerms::read(frame, &name)?),
+            Destination::Qualified(topic, name) => {
+                Origin::Qualified(QueueTerms::read(frame, &name)?, topic.into_owned())
+            }
             Destination::Existing(name) => Origin::Existing(name.into_owned()),
-            Destination::Topic(key) => bound(TOPIC_EXCHANGE, &key, destination::binding_key(&key))?,
+            Destination::Topic(key) => bound(TOPIC_EXCHANGE, &key, binding_key(&key))?,
             Destination::Exchange(exchange, key) => bound(&exchange, &key, key.to_string())?,
             Destination::Temporary(_) => Origin::Temporary,
         };
@@ -168,14 +211,20 @@ impl Subscribe {
         let prefetch = first_of(frame, &["prefetch-count", "activemq.prefetchSize"], |name, value| {
             number(name, value, "0 to 65535")
         })?;
-        for name in ["activemq.noLocal", "no-local", "activemq.retroactive"] {
-            if first_of(frame, &[name], flag)? == Some(true) {
-                return Err(StompError::invalid_header(name, "false, as it is not supported", "true"));
-            }
+        if first_of(frame, &["no-local"], flag)? == Some(true) {
+            return Err(StompError::invalid_header("no-local", "false, as it is not supported", "true"));
         }
         let is_browser = first_of(frame, &["browser"], flag)? == Some(true);
-        let arguments = consumer_arguments(frame, is_browser, &origin)?;
-        Ok(Self { identity, origin, ack, prefetch: prefetch.unwrap_or(0), is_browser, arguments })
+        let mut arguments = consumer_arguments(frame, is_browser, &origin)?;
+        options.add_to(&mut arguments);
+        Ok(Self {
+            identity,
+            origin,
+            ack,
+            prefetch: prefetch.or(options.prefetch).unwrap_or(0),
+            is_browser,
+            arguments,
+        })
     }
 }
 
@@ -216,21 +265,38 @@ impl QueueTerms {
             ["durable", "exclusive", "auto-delete"].map(|name| first_of(frame, &[name], flag));
         let (durable, exclusive, auto_delete) = (durable?, exclusive?, auto_delete?);
         let mut arguments = FieldTable::default();
+        let mut is_explicit = durable.or(exclusive).or(auto_delete).is_some();
         for (name, value) in frame.headers().filter(|(name, _)| name != CONSUMER_TIMEOUT) {
-            let name = if name == "activemq.exclusive" { "x-single-active-consumer" } else { &name };
+            // An exclusive consumer can also use a queue that lacks the argument.
+            let is_of_consumer = name == "activemq.exclusive";
+            let name = if is_of_consumer { "x-single-active-consumer" } else { &name };
             if let Some(value) = argument_from_text(name, &value).filter(|_| arguments.get(name).is_none()) {
                 arguments.0.push((name.to_owned(), value));
+                is_explicit |= !is_of_consumer;
             }
         }
         Ok(Self {
             name: name.to_owned(),
-            is_explicit: durable.or(exclusive).or(auto_delete).is_some() || !arguments.is_empty(),
+            is_explicit,
             durable: durable.unwrap_or(true),
             exclusive: exclusive.unwrap_or(false),
             auto_delete: auto_delete.unwrap_or(false),
             arguments,
         })
     }
+}
+
+/// Adds ActiveMQ's headers to the options of a destination.
+fn read_options(frame: &Frame<'_>, options: &mut ConsumerOptions, is_strict: bool) -> Result<(), StompError> {
+    let is_option = |name: &str| name.starts_with("activemq.") && !SUBSCRIPTION_NAMES.contains(&name);
+    for (name, value) in frame.headers().filter(|(name, _)| is_option(name)) {
+        let is_known =
+            options.set(&name, &value).map_err(|it| StompError::new("Invalid header", it.to_string()))?;
+        if is_strict && !is_known {
+            return Err(StompError::invalid_header(&name, "absent, as it is not supported", &value));
+        }
+    }
+    Ok(())
 }
 
 /// Reads the first of these headers that the frame has.
@@ -322,9 +388,7 @@ fn consumer_arguments(
     for (name, value) in frame.headers() {
         let (name, value) = match &*name {
             "selector" if !value.trim().is_empty() => (SELECTOR, FieldValue::string(&value)),
-            "x-priority" | "activemq.priority" => {
-                ("x-priority", FieldValue::I32(number(&name, &value, "a number")?))
-            }
+            "x-priority" => ("x-priority", FieldValue::I32(number(&name, &value, "a number")?)),
             CONSUMER_TIMEOUT => (CONSUMER_TIMEOUT, FieldValue::I64(number(&name, &value, "milliseconds")?)),
             "x-stream-offset" => ("x-stream-offset", stream_offset(&value)?),
             "x-stream-filter" => {
@@ -368,7 +432,12 @@ mod tests {
 
     fn subscribe(headers: &str, client_id: &str) -> Result<Subscribe, StompError> {
         let bytes = format!("SUBSCRIBE\n{}\n\n\0", headers.replace(' ', "\n"));
-        Subscribe::read(&frame(bytes.as_bytes()), Subscriber { client_id, unique: "u" })
+        Subscribe::read(
+            &frame(bytes.as_bytes()),
+            Subscriber { client_id, unique: "u", is_strict: false },
+            &|_| false,
+        )
+        .map(|mut members| members.remove(0))
     }
 
     fn queue(headers: &str, client_id: &str) -> QueueTerms {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use posthouse_auth::providers::Backend;
+use posthouse_model::args::selection::priority_in;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
@@ -215,7 +216,7 @@ fn own_seats(broker: &Broker, queues: &[Arc<QueueHandle>]) -> Vec<Seat> {
                 active: activity != Activity::Waiting,
                 activity: activity.name().to_owned(),
                 exclusive: consumer.exclusive,
-                priority: consumer.priority,
+                priority: priority_in(consumer.priority),
                 timeout_ms: state
                     .machine
                     .consumer_timeout_ms()

@@ -12,6 +12,7 @@ use posthouse_model::message::headers::delay;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::Record;
 use posthouse_model::support::sort::ColdSort;
+use posthouse_model::text::destinations::virtual_topic;
 use posthouse_model::text::temporary_topics::is_temporary;
 use posthouse_node::actions::messages::filter::MessageFilter;
 use posthouse_node::broker::Broker;
@@ -242,6 +243,7 @@ fn may_read(access: &mut Access, vhost: &VirtualHost, record: &Record<'_>) -> bo
         owner.is_none()
             && !QueueRole::of(name).is_managed()
             && !queue.role.is_subscription()
+            && virtual_topic(name).is_none()
             && access.check(Permission::Read, ResourceKind::Queue, name).is_ok()
     })
 }

@@ -12,6 +12,8 @@ pub struct Defaults {
     pub vhost: Name,
     /// The type of queues in virtual hosts without a default of their own; none for classic.
     pub queue_type: Option<QueueKind>,
+    /// Whether queues that are made by use get ActiveMQ's defaults.
+    pub of_activemq: bool,
     /// The time for acknowledging a delivery, in milliseconds.
     pub consumer_timeout_ms: Option<u64>,
     /// `retention.ms` of the topics that Kafka's clients create.
@@ -25,6 +27,7 @@ impl Default for Defaults {
         Self {
             vhost: Name::truncated("/"),
             queue_type: None,
+            of_activemq: false,
             consumer_timeout_ms: None,
             topic_retention_ms: None,
             topic_retention_bytes: None,

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use posthouse_auth::providers::Backend;
 use posthouse_model::errors::{Permission, ResourceKind};
 use posthouse_model::exchange::ExchangeKind;
+use posthouse_model::text::destinations::virtual_topic;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaTable};
 
 use super::former_topics;
@@ -97,7 +98,12 @@ fn changed_logins(broker: &Broker) -> Vec<Change> {
 /// The users who may not read everything in a virtual host that has subscriptions.
 fn limited_subscribers(broker: &Broker) -> Change {
     let (mut vhosts, authorities) = (broker.vhosts().list(), broker.authorities());
-    vhosts.retain(|vhost| vhost.queues().iter().any(|queue| queue.role.is_subscription()));
+    vhosts.retain(|vhost| {
+        vhost
+            .queues()
+            .iter()
+            .any(|queue| queue.role.is_subscription() || virtual_topic(&queue.definition.name).is_some())
+    });
     let by_names = authorities.permissions().into_iter().map(|it| (it.user, it.vhost, it.read));
     let by_topics = authorities.topic_permissions().into_iter().map(|it| (it.user, it.vhost, it.read));
     let users: BTreeSet<_> = by_names

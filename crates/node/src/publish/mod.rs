@@ -8,6 +8,7 @@ pub mod checking;
 mod claimed;
 mod committing;
 pub mod confirms;
+mod copies;
 mod duplicate_answers;
 pub mod firehose;
 mod gathering;

@@ -159,6 +159,8 @@ impl Client {
         self.check_name(permission, kind, name)?;
         if kind == ResourceKind::Queue && QueueRole::of(name).is_subscription() {
             self.check_subscription(permission, name)?;
+        } else if kind == ResourceKind::Queue {
+            self.check_held_topics(permission, name)?;
         }
         Ok(())
     }

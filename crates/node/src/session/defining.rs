@@ -3,6 +3,7 @@
 //! [step](Defining::advance) is the last.
 
 use posthouse_model::errors::BrokerError;
+use posthouse_model::queue_settings::presets::DEAD_LETTER_QUEUE;
 use posthouse_queue::topology::{BindingRecord, ExchangeRecord};
 
 use crate::broker::declare::{Declared, QueueDeclaration};
@@ -21,7 +22,7 @@ use crate::session::reply::Reply;
 pub enum Request {
     /// A queue. One that exists must be equivalent.
     Queue(QueueDeclaration),
-    /// A named queue. One that exists is used as it is, and needs no permission to configure it.
+    /// A queue that is made by use. One that exists is used as it is, and needs no permission to configure it.
     QueueIfMissing(QueueDeclaration),
     /// An exchange. One that exists must be equivalent.
     Exchange(ExchangeRecord),
@@ -56,6 +57,8 @@ enum Stage {
     Claiming(Claim),
     /// The queue is declared, and its leader is asked for the counts.
     Counting(Reply<Option<Declared>>),
+    /// The queue is there, and the broker declares the one for its dead letters.
+    AddingDeadLetterQueue(Claim, Declared),
     /// The binding waits for its exchange's history.
     AwaitingHistory(Reply<HistoryClaim>),
     /// The binding is made here, and another node may have deleted one of its ends.
@@ -140,8 +143,16 @@ impl Defining {
                 }
             }
             (Stage::Claiming(claim), Request::QueueIfMissing(queue)) => {
-                let declared = claim_missing_queue(client, claim, queue, exclusive)?;
-                declared.map_or(Progress::Waits, |declared| Progress::Done(Some(declared)))
+                match claim_missing_queue(client, claim, queue, exclusive)? {
+                    Some(declared) if client.lacks_dead_letter_queue(&declared.queue) => {
+                        Progress::Next(Stage::AddingDeadLetterQueue(Claim::default(), declared))
+                    }
+                    Some(declared) => Progress::Done(Some(declared)),
+                    None => Progress::Waits,
+                }
+            }
+            (Stage::AddingDeadLetterQueue(claim, declared), _) => {
+                add_dead_letter_queue(client, claim, declared, exclusive)
             }
             (Stage::Claiming(claim), Request::Exchange(exchange)) => {
                 match client.claim_exchange(claim, exchange)? {
@@ -206,6 +217,27 @@ fn claim_queue(
     Ok(declared)
 }
 
+/// Declares `ActiveMQ.DLQ`, which is the broker's and needs no permission. If that fails, dead letters wait for it.
+fn add_dead_letter_queue(
+    client: &Client,
+    claim: &mut Claim,
+    of: &Declared,
+    exclusive: &mut ExclusiveQueues,
+) -> Progress {
+    let Client { broker, identity, vhost, info, .. } = client;
+    let mut unlimited = Client::new(broker.clone(), identity.clone(), vhost.clone(), None, info.clone());
+    let queue =
+        QueueDeclaration { name: DEAD_LETTER_QUEUE.to_owned(), durable: true, ..QueueDeclaration::default() };
+    match claim_missing_queue(&mut unlimited, claim, &queue, exclusive) {
+        Ok(None) => return Progress::Waits,
+        Ok(Some(_)) => {}
+        Err(error) => {
+            tracing::warn!(%error, "dead letters stay in their queues until {DEAD_LETTER_QUEUE} exists")
+        }
+    }
+    Progress::Done(Some(of.clone()))
+}
+
 fn claim_missing_queue(
     client: &mut Client,
     claim: &mut Claim,
@@ -219,7 +251,7 @@ fn claim_missing_queue(
     if let Some(existing) = existing(client).filter(|_| !claim.is_pending() && !claim.has_won()) {
         return Ok(Some(existing));
     }
-    match claim_queue(client, claim, queue, exclusive) {
+    match claim_queue(client, claim, &client.made_by_use(queue.clone())?, exclusive) {
         // Another client was first.
         Err(error @ BrokerError::Inequivalent { .. }) => existing(client).map(Some).ok_or(error),
         outcome => outcome,

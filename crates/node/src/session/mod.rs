@@ -17,6 +17,7 @@ pub mod exclusive;
 pub mod history_claims;
 mod in_flight_batches;
 pub mod logins;
+pub mod made_by_use;
 pub mod permissions;
 pub mod positions;
 pub mod protocol;

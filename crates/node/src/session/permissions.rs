@@ -12,6 +12,7 @@ use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::strip_cr_lf;
+use posthouse_model::queue_settings::presets::{DEAD_LETTER_QUEUE, Preset};
 use posthouse_queue::topology::super_streams::is_super_stream;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord};
 
@@ -302,23 +303,25 @@ impl Client {
     /// Refuses (403) a new queue with a dead-letter exchange unless the user may read the queue and write to that
     /// exchange.
     fn check_dead_letters(&mut self, name: &str, arguments: &FieldTable) -> Result<(), BrokerError> {
-        let Some(FieldValue::LongStr(exchange)) = arguments.get("x-dead-letter-exchange") else {
-            return Ok(());
+        let text = |name| match arguments.get(name) {
+            Some(FieldValue::LongStr(text)) => Some(String::from_utf8_lossy(text)),
+            _ => None,
+        };
+        let (exchange, key) = match text("x-dead-letter-exchange") {
+            Some(exchange) => (exchange, text("x-dead-letter-routing-key")),
+            None if Preset::of(arguments) == Some(Preset::ActiveMq) && !self.gets_preset(arguments) => {
+                ("".into(), Some(DEAD_LETTER_QUEUE.into()))
+            }
+            None => return Ok(()),
         };
         if self.vhost.find_queue(name).is_some() && !self.is_rehearsing() {
             return Ok(());
         }
         self.check_access(Read, Queue, name)?;
-        let exchange = String::from_utf8_lossy(exchange);
         let exchange = strip_cr_lf(&exchange);
         self.check_access(Write, Exchange, &exchange)?;
         // Otherwise the queue would publish to topics that the user may not.
-        match arguments.get("x-dead-letter-routing-key") {
-            Some(FieldValue::LongStr(key)) => {
-                self.check_forwarding(&exchange, Some(&String::from_utf8_lossy(key)))
-            }
-            _ => self.check_forwarding(&exchange, None),
-        }
+        self.check_forwarding(&exchange, key.as_deref())
     }
 
     /// Refuses an exchange that the user may not declare.

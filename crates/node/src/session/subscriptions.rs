@@ -9,6 +9,7 @@ use posthouse_model::errors::Permission::{self, Read};
 use posthouse_model::errors::{BrokerError, Resource, ResourceKind};
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_model::name::Name;
 use posthouse_model::text::temporary_topics::is_temporary;
 use posthouse_queue::topology::BindingRecord;
 
@@ -54,6 +55,12 @@ impl Client {
     }
 
     fn check_every_topic(&mut self) -> Result<(), BrokerError> {
+        let exchanges = self.check_every_key()?;
+        exchanges.iter().try_for_each(|exchange| self.check_access(Read, ResourceKind::Exchange, exchange))
+    }
+
+    /// Refuses a user whom a denial or a topic permission keeps from reading any topic. Returns all named exchanges.
+    pub(super) fn check_every_key(&self) -> Result<Vec<Name>, BrokerError> {
         self.check_undenied(&[Right::Read], Object::AnyTopic)?;
         let mut exchanges =
             self.vhost.with_topology(|topology| Vec::from_iter(topology.exchange_names().cloned()));
@@ -61,8 +68,8 @@ impl Client {
         let mut limits = self.broker.authorities().topic_permissions();
         limits.retain(|limit| limit.user == self.identity.user && limit.vhost == *self.vhost.name());
         exchanges.extend(limits.into_iter().map(|limit| limit.exchange));
-        for exchange in exchanges.iter().filter(|exchange| !exchange.is_empty()) {
-            self.check_access(Read, ResourceKind::Exchange, exchange)?;
+        exchanges.retain(|exchange| !exchange.is_empty());
+        for exchange in &exchanges {
             let kind = self.vhost.with_topology(|topology| topology.routes_as(exchange));
             if let (Some(access), None | Some(ExchangeKind::Topic | ExchangeKind::MqttTopic)) =
                 (&self.access, kind)
@@ -70,7 +77,7 @@ impl Client {
                 access.check_all_topics(Read, exchange)?;
             }
         }
-        Ok(())
+        Ok(exchanges)
     }
 
     /// Refuses a subscriber's binding if its queue exists, and is not guarded for that topic. `asked` are the arguments
@@ -113,7 +120,8 @@ impl Client {
         const DEAD_LETTERS: &str = "x-dead-letter-exchange";
         let Some(queue) = self.vhost.find_queue(name) else { return Ok(()) };
         let arguments = queue.lock().setup.arguments.clone();
-        match queue.is_stream || arguments.get(DEAD_LETTERS) != asked.get(DEAD_LETTERS) {
+        let is_unguarded = queue.preset().is_some() && !self.guards_dead_letters();
+        match queue.is_stream || is_unguarded || arguments.get(DEAD_LETTERS) != asked.get(DEAD_LETTERS) {
             true => Err(self.subscription_in_use(name)),
             false => Ok(()),
         }

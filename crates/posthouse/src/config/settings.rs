@@ -123,6 +123,8 @@ pub(crate) struct Server {
     pub(crate) default_vhost: Name,
     /// The type of queues for which neither the client nor the virtual host names one.
     pub(crate) default_queue_type: QueueKind,
+    /// Whether queues that are made by use get ActiveMQ's defaults.
+    pub(crate) activemq_defaults: bool,
     /// Whether listeners that are not set take all addresses.
     pub(crate) listen_everywhere: bool,
     /// Whether RabbitMQ's environment variables are honoured.
@@ -458,6 +460,7 @@ impl Settings {
                 socket_mode: 0o660,
                 default_vhost: Name::truncated("/"),
                 default_queue_type: QueueKind::Classic,
+                activemq_defaults: false,
                 listen_everywhere: false,
                 rabbitmq_variables: false,
             },

@@ -70,6 +70,7 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
                 vhost: settings.server.default_vhost.clone(),
                 queue_type: Some(settings.server.default_queue_type)
                     .filter(|kind| *kind != QueueKind::Classic),
+                of_activemq: settings.server.activemq_defaults,
                 consumer_timeout_ms: settings.amqp.consumer_timeout.map(|timeout| timeout.as_millis() as u64),
                 topic_retention_ms: settings.kafka.retention.map(|time| time.as_millis() as u64),
                 topic_retention_bytes: settings.kafka.retention_size,

@@ -7,13 +7,14 @@ use posthouse_amqp10::composites::performatives::{Activity, Flow};
 use posthouse_amqp10::fault::{Fault, condition};
 use posthouse_amqp10::frame;
 use posthouse_amqp10::message::{self, Delivery, Rest};
+use posthouse_node::session::consuming::Consuming;
 use posthouse_node::session::consuming::consumers::Consumer;
 use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_queue::delivery::outlook::Outlook;
 use posthouse_queue::delivery::run::Run;
 
 use super::connection::Connection;
-use super::links::{At, Link, Outbound};
+use super::links::{At, Link, Member, Outbound};
 use super::outgoing::{Label, Outgoing, Payload};
 use super::session::Session;
 use crate::net::outbox::{BY_REFERENCE_BYTES, Outbox};
@@ -33,8 +34,8 @@ impl Connection {
         while self.out.capacity() > 0 {
             let Some((slot, _)) = self.consuming.next_ready() else { break };
             if let Some(at) = self.link_of(slot) {
-                self.tell_activity(at);
-                self.serve(at);
+                self.tell_activity(at, slot);
+                self.serve(at, slot);
             }
         }
         // Some links settle their deliveries themselves.
@@ -48,16 +49,20 @@ impl Connection {
             .map(|consumer| At { channel: consumer.channel - 1, handle: consumer.writer })
     }
 
-    fn serve(&mut self, at: At) {
+    fn serve(&mut self, at: At, slot: u32) {
         let Some(session) = self.sessions.get(at.channel) else { return };
         let Session { links, deliveries, outgoing, .. } = &mut *session;
         let Some(Link::Outbound(link)) = links.get(at.handle) else { return };
-        let (slot, bytes, first_tag) = (link.slot, self.out.capacity(), deliveries.unacked.last_tag() + 1);
-        self.consuming.grant(slot, link.credit.left.min(outgoing.room()));
+        let (bytes, first_tag) = (self.out.capacity(), deliveries.unacked.last_tag() + 1);
+        let room = self.consuming.consumer(slot).map_or(0, |consumer| room_of(consumer));
+        self.consuming.grant(slot, link.credit.left.min(outgoing.room()).min(room));
         let mut turn = Turn { out: &mut self.out, outgoing, link, oversize: None };
         let write = |consumer: &Consumer<u32>, run: &Run, tag| turn.write(consumer, run, tag);
         self.consuming.serve(&self.client, &mut self.publishing, deliveries, slot, bytes, write);
         let Turn { link, outgoing, oversize, .. } = turn;
+        if link.members.len() > 1 && deliveries.unacked.last_tag() >= first_tag {
+            link.pass_turn(&mut self.consuming, slot);
+        }
         if link.is_settled {
             let last_tag = oversize.map_or(deliveries.unacked.last_tag(), |(tag, _)| tag - 1);
             for run in deliveries.unacked.take_all(first_tag..=last_tag, |_| true) {
@@ -69,26 +74,32 @@ impl Connection {
             return self.fail_link(at, &Fault::new(condition::MESSAGE_SIZE_EXCEEDED, why));
         }
         // The link is served again when its session's window opens.
-        if !outgoing.is_behind() && link.credit.owes_answer(self.consuming.is_at_end(slot)) {
-            self.answer_flow(at);
+        if !outgoing.is_behind() && link.credit.owes_answer(link.is_at_end(&mut self.consuming)) {
+            self.answer_flow(at, slot);
         }
     }
 
     /// Answers a drain or an echo, once it is known how many messages are left.
-    fn answer_flow(&mut self, at: At) {
+    fn answer_flow(&mut self, at: At, slot: u32) {
         let Some(session) = self.sessions.get(at.channel) else { return };
         let Some(Link::Outbound(link)) = session.links.get(at.handle) else { return };
-        let (slot, is_at_end) = (link.slot, self.consuming.is_at_end(link.slot));
+        let (is_at_end, is_empty) = (link.is_at_end(&mut self.consuming), self.consuming.is_at_end(slot));
         let Some(consumer) = self.consuming.consumer(slot).filter(|consumer| consumer.has_started) else {
             return;
         };
-        let available = if is_at_end { Poll::Ready(Some(0)) } else { consumer.available(&self.client) };
+        let available = match link.members.len() {
+            1 if is_empty => Poll::Ready(Some(0)),
+            1 => consumer.available(&self.client),
+            _ => Poll::Ready(None),
+        };
         let Poll::Ready(available) = available else { return };
         let Some((count, credit, drain)) = link.credit.take_answer(is_at_end) else { return };
         if drain.0 && credit == 0 {
-            self.consuming.forget_end(slot);
-            // Its queue must learn that it has no credit.
-            self.consuming.schedule_consumer(slot);
+            for &Member { slot, .. } in &link.members {
+                self.consuming.forget_end(slot);
+                // Its queue must learn that it has no credit.
+                self.consuming.schedule_consumer(slot);
+            }
         }
         let flow =
             Flow { drain, available: available.map(capped), ..session.flow_of(at.handle, count, credit) };
@@ -96,7 +107,7 @@ impl Connection {
     }
 
     /// Tells the client when a link has become, or has ceased to be, its queue's single active consumer.
-    fn tell_activity(&mut self, at: At) {
+    fn tell_activity(&mut self, at: At, slot: u32) {
         let Some(session) = self.sessions.get(at.channel).filter(|it| !it.outgoing.is_behind()) else {
             return;
         };
@@ -104,8 +115,7 @@ impl Connection {
         if !link.is_watching {
             return;
         }
-        let Some(consumer) = self.consuming.consumer(link.slot).filter(|consumer| consumer.has_started)
-        else {
+        let Some(consumer) = self.consuming.consumer(slot).filter(|consumer| consumer.has_started) else {
             return;
         };
         let Outlook { available, is_active } = consumer.watch(&self.client);
@@ -116,6 +126,31 @@ impl Connection {
             let flow = Flow { drain, available, properties, ..session.flow_of(at.handle, count, credit) };
             self.send(at.channel, &flow);
         }
+    }
+}
+
+impl Outbound {
+    /// Whether none of its consumers can get anything more, so that a drain ends.
+    fn is_at_end(&self, consuming: &mut Consuming<u32>) -> bool {
+        self.members.iter().all(|&Member { slot, .. }| {
+            consuming.is_at_end(slot)
+                || consuming.consumer(slot).is_some_and(|consumer| room_of(consumer) == 0)
+        })
+    }
+
+    /// Puts a member that has used credit last in line for more. The queues of the others learn what is left.
+    fn pass_turn(&mut self, consuming: &mut Consuming<u32>, slot: u32) {
+        let served = self.members.iter().position(|member| member.slot == slot);
+        self.members.rotate_left(served.map_or(0, |index| index + 1));
+        self.members.iter().for_each(|member| consuming.schedule_consumer(member.slot));
+    }
+}
+
+/// How many more deliveries the option `consumer.prefetchSize` allows.
+fn room_of(consumer: &Consumer<u32>) -> u32 {
+    match consumer.prefetch {
+        0 => u32::MAX,
+        prefetch => u32::from(prefetch).saturating_sub(consumer.unacked),
     }
 }
 

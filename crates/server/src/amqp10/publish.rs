@@ -1,6 +1,6 @@
 //! Transfers of a client: from frames to a batch for the target queues.
 
-use posthouse_amqp10::address::{Address, Hint};
+use posthouse_amqp10::address::Hint;
 use posthouse_amqp10::composites::Binary;
 use posthouse_amqp10::composites::performatives::Transfer;
 use posthouse_amqp10::composites::states::{self, Accepted, Released, State, Transactional};
@@ -10,7 +10,7 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::props::HeaderView;
 use posthouse_node::publish::lazy::LazyPublishing;
-use posthouse_node::publish::publishing::{Message, Outcome, RouteId, Source};
+use posthouse_node::publish::publishing::{Message, Outcome, Publishing, RouteId, Source};
 use posthouse_node::session::client::Client;
 use posthouse_node::session::transaction::bytes_max;
 use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
@@ -154,15 +154,15 @@ impl Connection {
         let incoming = incoming.map_err(|error| Detour::Fatal(Fault::new(condition::DECODE_ERROR, error)))?;
         let (is_relay, is_answered) = (link.target == Target::Relay, !envelope.is_settled);
         if is_relay {
-            relay(&mut link.route, &incoming).map_err(Detour::Invalid)?;
+            relay(client, &mut link.route, &incoming).map_err(Detour::Invalid)?;
         }
-        let is_marked = self.marks_messages && link.route.node == Node::Topic;
+        let is_marked = self.marks_messages && link.route.members().any(|it| it.node == Node::Topic);
         let marked = is_marked.then(|| mark(incoming.header, &self.terms.container));
         let header = marked.as_deref().and_then(|it| HeaderView::parse(it).ok()).unwrap_or(incoming.header);
         let message = Message { header, body: incoming.body };
         let sizes = client.check_message_size(message.body.len() as u64);
         sizes.and_then(|()| client.check_header_size(header.payload().len())).map_err(fatal)?;
-        let route = resolve(client, publishing, &mut link.route, (is_relay, is_answered), header)?;
+        let route = resolve(client, publishing, &mut link.route, (is_relay, is_answered), message)?;
         let publishing = publishing.get(client);
         publishing.note_publish(client);
         let refusal = |client: &Client, error: BrokerError| {
@@ -174,13 +174,15 @@ impl Connection {
             let open = transactions.find(id).ok_or_else(|| Detour::Invalid(transactions::unknown()))?;
             publishing.check(client, route, message, None).map_err(|error| refusal(client, error))?;
             let max = bytes_max(client);
-            if self.transaction_bytes + payload.len() > max {
+            if self.transaction_bytes + payload.len() * link.route.members().count() > max {
                 let why = format!("the transactions of the connection would hold more than {max} bytes");
                 return Err(Detour::Invalid(Fault::limit(why)));
             }
             if !open.has_failed {
-                let (sent, to) = link.route.destination(is_answered);
-                self.transaction_bytes += open.transaction.publish(sent, to, message);
+                for index in 0..=link.route.others.len() {
+                    let (sent, to) = link.route.member(index).destination(is_answered);
+                    self.transaction_bytes += open.transaction.publish(sent, to, message);
+                }
             }
             return Err(Detour::Buffered(id));
         }
@@ -192,6 +194,9 @@ impl Connection {
             let name = &link.route.key;
             let is_deleted = !is_relay && link.route.node == Node::Queue && !has_queue(client, name);
             return Err(if is_deleted { Detour::Deleted(name.clone()) } else { Detour::Unroutable });
+        }
+        for other in &mut link.route.others {
+            publishing.publish_copy(client, published, other.destination(is_answered), message, source);
         }
         if is_answered {
             answers.add(at.handle, envelope.id, &mut link.credit);
@@ -260,30 +265,56 @@ pub(super) fn has_queue(client: &Client, name: &str) -> bool {
 }
 
 /// Sets the route of a link without a target to the address in a message.
-fn relay(route: &mut Route, message: &Incoming<'_>) -> Result<(), Fault> {
+fn relay(client: &Client, route: &mut Route, message: &Incoming<'_>) -> Result<(), Fault> {
     let to = message.to.ok_or_else(|| Fault::invalid("a message on a link without a target needs a 'to'"));
-    to.and_then(|to| route.set(&Address::parse(to, Hint::of_annotation(message.jms_destination))?))
+    to.and_then(|to| route.read(client, to, Hint::of_annotation(message.jms_destination)))
         .map_err(|fault| Fault { condition: condition::PRECONDITION_FAILED, ..fault })
 }
 
-/// Finds a route in the cache, or adds it there after the checks of permissions.
+/// Returns the route of a message, once the further members of its destination have passed their checks.
 #[inline]
 fn resolve(
     client: &mut Client,
     publishing: &mut LazyPublishing,
     route: &mut Route,
     (is_relay, is_answered): (bool, bool),
-    header: HeaderView<'_>,
+    message: Message<'_>,
 ) -> Result<RouteId, Detour> {
-    let is_lazy = route.node == Node::LazyQueue;
-    let (sent, to) = route.destination(is_answered);
     let is_rehearsed = client.rehearse_frame(publishing, |client, publishing| {
-        publishing.get(client).rehearse(client, (sent, to.exchange, to.routing_key), Some(header), None);
+        for index in 0..=route.others.len() {
+            let (sent, to) = route.member(index).destination(is_answered);
+            publishing.get(client).rehearse(
+                client,
+                (sent, to.exchange, to.routing_key),
+                Some(message.header),
+                None,
+            );
+        }
     });
     if !is_rehearsed.map_err(Detour::Unanswered)? {
         return Err(Detour::Unrehearsed);
     }
     let publishing = publishing.get(client);
+    for other in &mut route.others {
+        let found = find_route(client, publishing, other, (is_relay, is_answered))?;
+        publishing.check(client, found, message, None).map_err(|error| {
+            client.audit_denial("publish", &other.exchange, &error);
+            Detour::Invalid(error.into())
+        })?;
+    }
+    find_route(client, publishing, route, (is_relay, is_answered))
+}
+
+/// Finds a route in the cache, or adds it there after the checks of permissions.
+#[inline]
+fn find_route(
+    client: &mut Client,
+    publishing: &mut Publishing,
+    route: &mut Route,
+    (is_relay, is_answered): (bool, bool),
+) -> Result<RouteId, Detour> {
+    let is_lazy = route.node == Node::LazyQueue;
+    let (sent, to) = route.destination(is_answered);
     if let Some(route) = publishing.find_route(sent) {
         return Ok(route);
     }

@@ -1,9 +1,11 @@
 //! The exchange and the routing key that an address stands for.
 
-use posthouse_amqp10::address::Address;
+use posthouse_amqp10::address::{Address, Hint};
 use posthouse_amqp10::fault::Fault;
+use posthouse_model::text::destinations::Composite;
 use posthouse_node::broker::declare::QueueDeclaration;
 use posthouse_node::publish::publishing::Destination;
+use posthouse_node::session::client::Client;
 use posthouse_node::session::defining::Request;
 
 /// The exchange of JMS topics.
@@ -27,9 +29,32 @@ pub(super) struct Route {
     pub(super) key: String,
     /// Its key in the cache of routes: `node u8 | mandatory u8 | bytes of exchange u8 | exchange | key`.
     cache_key: Vec<u8>,
+    /// The further members of a composite destination.
+    pub(super) others: Vec<Route>,
 }
 
 impl Route {
+    /// Lets it lead to a destination as a client has written it.
+    pub(super) fn read(&mut self, client: &Client, text: &str, hint: Hint) -> Result<(), Fault> {
+        self.others.clear();
+        let Some(Composite { members, .. }) = read_composite(client, text, hint)? else {
+            return self.set(&Address::parse(text, hint)?);
+        };
+        self.others.resize_with(members.len() - 1, Self::default);
+        let mut members = members.iter().enumerate();
+        members.try_for_each(|(index, text)| self.member(index).set(&Address::parse(text, hint)?))
+    }
+
+    /// The routes of all members, of which it is the first.
+    pub(super) fn members(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(&self.others)
+    }
+
+    /// One of those.
+    pub(super) fn member(&mut self, index: usize) -> &mut Self {
+        if index == 0 { self } else { &mut self.others[index - 1] }
+    }
+
     /// Lets it lead to an address.
     pub(super) fn set(&mut self, address: &Address<'_>) -> Result<(), Fault> {
         let (node, exchange, key): (_, &str, &str) = match address {
@@ -57,6 +82,11 @@ impl Route {
         self.cache_key[1] = mandatory.into();
         (&self.cache_key, Destination { exchange: &self.exchange, routing_key: &self.key, mandatory })
     }
+}
+
+/// Returns the members and the options of an address, unless it is a single one without options.
+pub(super) fn read_composite(client: &Client, text: &str, hint: Hint) -> Result<Option<Composite>, Fault> {
+    Ok(Composite::read(text, hint == Hint::Topic, &|name| client.vhost.find_queue(name).is_some())?)
 }
 
 /// The request for a durable queue that is made on first use.

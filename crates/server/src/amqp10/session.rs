@@ -13,7 +13,7 @@ use posthouse_node::session::survey::{ChannelReport, SessionReport, Wanted};
 
 use super::answers::Answers;
 use super::connection::Connection;
-use super::links::{At, HANDLE_MAX, Link, Links};
+use super::links::{At, HANDLE_MAX, Link, Links, Member};
 use super::outgoing::Outgoing;
 use super::transactions::Transactions;
 use crate::net::events;
@@ -228,11 +228,14 @@ impl Connection {
             }
             Some((_, Some(Link::Outbound(link)))) => {
                 link.credit.update(flow);
-                match flow.drain.0 {
-                    true => self.consuming.seek_end(&self.client, link.slot),
-                    false => self.consuming.forget_end(link.slot),
+                for &Member { slot, .. } in &link.members {
+                    match flow.drain.0 {
+                        true => self.consuming.seek_end(&self.client, slot),
+                        false => self.consuming.forget_end(slot),
+                    }
+                    self.consuming.schedule_consumer(slot);
                 }
-                return self.consuming.schedule_consumer(link.slot);
+                return;
             }
         };
         if flow.echo.0 {

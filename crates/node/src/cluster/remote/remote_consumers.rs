@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use bytes::{Buf, BufMut, Bytes};
 use posthouse_cluster::consuming::{Attached, Queues, Settlement};
+use posthouse_model::args::selection::{EXCLUSIVE_RANK_MIN, rank};
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::headers::amendment::Amendment;
 use posthouse_queue::delivery::consumers::ConsumerId;
@@ -250,9 +251,14 @@ impl Queues for Changing<'_> {
         match Terms::decode(arguments) {
             Some(Terms::Reader(reader, _)) => reader.name.is_some(),
             Some(Terms::Consumer(Arguments { others: Others::Ended { .. }, .. })) | None => false,
-            Some(Terms::Selecting(consumer, _)) => !consumer.selection.browses() && (is_ordered || is_new),
+            Some(Terms::Selecting(SelectingConsumer { selection, .. }, _)) => {
+                !selection.browses()
+                    && (is_ordered || is_new || rank(0, &selection.arguments) >= EXCLUSIVE_RANK_MIN)
+            }
             // A new one could keep out an exclusive consumer.
-            Some(Terms::Consumer(Arguments { gets, .. })) => is_ordered || is_new && !gets,
+            Some(Terms::Consumer(Arguments { gets, priority, .. })) => {
+                is_ordered || priority >= EXCLUSIVE_RANK_MIN || is_new && !gets
+            }
         }
     }
 

@@ -71,17 +71,18 @@ pub(super) fn move_some(
         }
         (Line::New | Line::Apart, _) => None,
     };
-    let (parcels, target, keeps) = {
+    let (parcels, target, keeps, drops_transient) = {
         let mut state = queue.lock();
         let had_too_many = state.machine.has_too_many_drops();
         let Some(machine) = state.machine.queue() else { return Moved::default() };
         let Some(target) = machine.dead_letter_target() else { return Moved::default() };
         let parcels = machine.take_dead_letters(from, most, |location: Location| location.len as usize);
         let keeps = machine.settings().keeps_dead_letters();
+        let drops_transient = machine.settings().drops_transient_dead_letters;
         if had_too_many && !machine.has_too_many_drops() {
             resume_publishers(state);
         }
-        (parcels, target, keeps)
+        (parcels, target, keeps, drops_transient)
     };
     let now_ms = now_ms();
     let mut transfer = Transfer::new(mover, queue, Mode::DeadLetters(from), now_ms).entering(vhost);
@@ -94,6 +95,7 @@ pub(super) fn move_some(
         queue: &queue.definition.name,
         target,
         keeps,
+        drops_transient,
         seconds: now_ms / 1000,
         random,
         transfer,
@@ -131,6 +133,7 @@ struct Letters<'a> {
     queue: &'a str,
     target: DeadLetterTarget,
     keeps: bool,
+    drops_transient: bool,
     seconds: u64,
     random: &'a mut Random,
     transfer: Transfer<'a>,
@@ -192,6 +195,9 @@ impl Letters<'_> {
     fn add(&mut self, record: &Record<'_>, run: Run, failures: u32) {
         // Stored headers were checked when they arrived.
         let Ok(header) = HeaderView::parse(record.header()) else { return self.transfer.drop_run(run) };
+        if self.drops_transient && !header.is_persistent() {
+            return self.transfer.drop_run(run);
+        }
         let (exchange, routing_key) = record.exchange_and_key();
         let death = Death {
             queue: self.queue,

@@ -152,6 +152,12 @@ const GENERAL: &[Field] = &[
         |v| quoted(v.name())
     ),
     field!(
+        server.activemq_defaults,
+        "queues that STOMP and AMQP 1.0 make by use dead-letter to ActiveMQ.DLQ, and are replicated",
+        |g| word(g, FLAG),
+        |v| v.to_string()
+    ),
+    field!(
         server.listen_everywhere,
         "AMQP, MQTT, HTTP and metrics listen on all IPv4 addresses unless their listeners are set",
         |g| word(g, FLAG),

@@ -73,11 +73,10 @@ pub(super) enum Target {
     Coordinator,
 }
 
-/// A link with a consumer.
+/// A link on which the broker sends messages.
 pub(super) struct Outbound {
-    /// The binding key of the topic that its source names.
-    topic_key: Option<Name>,
-    pub(super) slot: u32,
+    /// Its consumers, which share its credit. Only a composite source has several.
+    pub(super) members: Vec<Member>,
     pub(super) credit: outgoing::Credit,
     /// Whether its deliveries are settled when they are sent.
     pub(super) is_settled: bool,
@@ -86,6 +85,13 @@ pub(super) struct Outbound {
     pub(super) is_watching: bool,
     /// Whether it is that one, as the client was told last.
     pub(super) told_active: Option<bool>,
+}
+
+/// A consumer of a link.
+pub(super) struct Member {
+    pub(super) slot: u32,
+    /// The binding key of the topic that its source names.
+    topic_key: Option<Name>,
     /// How its unsettled deliveries go back when the client ends it.
     returns: Returns,
     /// How they go back if it ends now.
@@ -221,7 +227,7 @@ impl Connection {
         let is_answer = match session.links.get(handle) {
             None => return self.on_stray_handle(at),
             Some(Link::Outbound(link)) => {
-                link.at_end = link.returns.at_detach;
+                link.members.iter_mut().for_each(|it| it.at_end = it.returns.at_detach);
                 false
             }
             Some(link) => matches!(link, Link::Detached),
@@ -246,7 +252,7 @@ impl Connection {
         let Some(session) = self.sessions.get(channel) else { return };
         for link in session.links.0.iter_mut().flatten() {
             if let Link::Outbound(link) = link {
-                link.at_end = link.returns.at_close;
+                link.members.iter_mut().for_each(|it| it.at_end = it.returns.at_close);
             }
         }
     }
@@ -281,10 +287,15 @@ impl Connection {
                 link.lifetime
             }
             Link::Outbound(link) => {
-                transactions.forget_consumer(link.slot, deliveries);
-                let why = if self.is_forced { Return::Released } else { link.at_end };
-                self.consuming.withdraw(&self.client, deliveries, link.slot, why);
-                link.lifetime
+                for member in &link.members {
+                    transactions.forget_consumer(member.slot, deliveries);
+                    let why = if self.is_forced { Return::Released } else { member.at_end };
+                    self.consuming.withdraw(&self.client, deliveries, member.slot, why);
+                }
+                return link
+                    .members
+                    .into_iter()
+                    .fold(None, |found, it| self.end_lifetime(it.lifetime).or(found));
             }
         };
         self.end_lifetime(lifetime)

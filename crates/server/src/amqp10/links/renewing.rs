@@ -66,7 +66,11 @@ impl Connection {
             let (queue, at) =
                 (self.consuming.consumer(slot)?.queue.definition.name.clone(), self.link_of(slot)?);
             let Link::Outbound(link) = self.sessions.link(at)? else { return None };
-            Some(Reading { slot, queue, topic_key: link.topic_key.clone() })
+            Some(Reading {
+                slot,
+                queue,
+                topic_key: link.members.iter().find(|it| it.slot == slot)?.topic_key.clone(),
+            })
         });
         // A client needs no permission for the replies to its own requests.
         all.filter(|reading| !reading.queue.starts_with(REPLY_QUEUE_PREFIX)).collect()

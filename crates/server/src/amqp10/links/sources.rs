@@ -1,5 +1,6 @@
 //! Attaching a link on which the broker sends. Its steps, each of which may be left out or wait: end a subscription
-//! whose topic has changed, declare the queue, bind it, and consume.
+//! whose topic has changed, declare the queue, bind it, and consume. The members of a composite source take them
+//! one after the other.
 
 use posthouse_amqp10::address::{self, Address, Hint};
 use posthouse_amqp10::composites::performatives::{Attach, SETTLED, UNSETTLED};
@@ -11,7 +12,9 @@ use posthouse_amqp10::tables;
 use posthouse_model::args::selection::{BROWSE, DISCARDS, SELECTOR, Selection};
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_model::name::Name;
 use posthouse_model::queue_record::attempts::Return;
+use posthouse_model::text::destinations::Composite;
 use posthouse_node::log::TOPIC_MESSAGE_BYTES_MAX;
 use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::client::Client;
@@ -24,11 +27,11 @@ use super::returns::Returns;
 use super::subscriptions::{
     binding, first_key, named_queue, private_queue, queue_name, stored_keys, temporary_topic,
 };
-use super::{Attaching, Lifetime, Link, Outbound, Replies};
+use super::{Attaching, Lifetime, Link, Member, Outbound, Replies};
 use crate::amqp10::connection::Connection;
 use crate::amqp10::outgoing::Credit;
 use crate::amqp10::publish::CONTAINER_HEADER;
-use crate::amqp10::route::{TOPIC_EXCHANGE, lazy_queue};
+use crate::amqp10::route::{TOPIC_EXCHANGE, lazy_queue, read_composite};
 
 const OUTCOMES: [&str; 4] =
     ["amqp:accepted:list", "amqp:rejected:list", "amqp:released:list", "amqp:modified:list"];
@@ -67,6 +70,10 @@ struct Plan {
     /// The address to answer with, if it is not the client's.
     address: Option<String>,
     lifetime: Lifetime,
+    /// How many deliveries may be unsettled; 0 leaves that to the credit.
+    prefetch: u16,
+    /// The plan of the next member of a composite source.
+    next: Option<Box<Plan>>,
 }
 
 impl Plan {
@@ -75,6 +82,34 @@ impl Plan {
         let hint = Hint::of_capabilities(&source.capabilities);
         let made = (source.dynamic && hint == Hint::Topic).then(|| temporary_topic(client));
         let address = made.as_deref().or(source.address.filter(|_| !source.dynamic).map(|it| it.0));
+        let read = |address| Self::of_member(attach, source, address, client, container);
+        let composite = address.map(|address| read_composite(client, address, hint)).transpose()?;
+        let Some(Composite { members, options }) = composite.flatten() else {
+            let plan = read(address)?;
+            return Ok(Self { address: made, ..plan });
+        };
+        let mut first = None;
+        for member in members.iter().rev() {
+            let mut plan = read(Some(member))?;
+            if plan.kind == Kind::Subscription && !plan.queue.is_empty() && members.len() > 1 {
+                return Err(Fault::unsupported(
+                    "a composite destination cannot have a durable or shared subscription",
+                ));
+            }
+            options.add_to(&mut plan.arguments);
+            first = Some(Self { prefetch: options.prefetch.unwrap_or(0), next: first.map(Box::new), ..plan });
+        }
+        first.ok_or_else(|| Fault::invalid("expected a source with an address"))
+    }
+
+    fn of_member(
+        attach: &Attach<'_>,
+        source: &Source<'_>,
+        address: Option<&str>,
+        client: &Client,
+        container: &str,
+    ) -> Result<Self, Fault> {
+        let hint = Hint::of_capabilities(&source.capabilities);
         let queue = |name: &str, declaration| Self { queue: name.to_owned(), declaration, ..Self::default() };
         let plan = match address.map(|address| Address::parse(address, hint)).transpose()? {
             None if !source.dynamic => return Err(Fault::invalid("expected a source with an address")),
@@ -84,7 +119,10 @@ impl Plan {
             None => Self { kind: Kind::Temporary, ..queue("", Some(private_queue())) },
             Some(Address::Management) => Self { kind: Kind::Management, ..Self::default() },
             Some(Address::Queue(name)) => queue(&name, None),
-            Some(Address::LazyQueue(name)) => queue(name, Some(lazy_queue(name))),
+            Some(Address::LazyQueue(name)) => Self {
+                topic: client.unbound_virtual_topic(name).map(String::from),
+                ..queue(name, Some(lazy_queue(name)))
+            },
             Some(Address::TopicQueue { topic, queue: name }) => {
                 Self { topic: Some(topic.to_owned()), ..queue(name, Some(lazy_queue(name))) }
             }
@@ -93,7 +131,7 @@ impl Plan {
                 return Err(Fault::invalid("expected a queue or a topic as the source, got an exchange"));
             }
         };
-        Self { address: made, ..plan }.with_arguments(attach, source, client, container)
+        plan.with_arguments(attach, source, client, container)
     }
 
     fn subscribe(link: &str, source: &Source<'_>, topic: &str, container: &str) -> Result<Self, Fault> {
@@ -174,12 +212,16 @@ impl Plan {
 
 impl Connection {
     pub(super) fn attach_source(&mut self, attaching: Attaching) {
-        let mut plan = match Plan::read(&attaching.request(), &self.client, &self.terms.container) {
+        let plan = match Plan::read(&attaching.request(), &self.client, &self.terms.container) {
             Ok(plan) => plan,
             Err(fault) => return self.refuse(&attaching, &fault),
         };
         let source = attaching.request().source.unwrap_or_default();
         self.marks_messages |= Filters::read(source.filter).is_ok_and(|filters| filters.no_local);
+        self.attach_member(attaching, plan);
+    }
+
+    fn attach_member(&mut self, attaching: Attaching, mut plan: Plan) {
         match (plan.kind, plan.topic.as_deref().map(address::binding_key)) {
             (Kind::Management, _) => self.attach_replies(&attaching),
             (Kind::Replies, _) => {
@@ -298,7 +340,15 @@ impl Connection {
         let returns = Returns::of(request.source.and_then(|it| it.default_outcome).as_ref(), &queue);
         let is_single = !queue.is_stream && queue.lock().setup.settings().single_active_consumer;
         let (tag, arguments) = (tag.into(), std::mem::take(&mut plan.arguments));
-        let new = Subscription { queue, tag, is_tag_chosen: false, no_ack, others, prefetch: 0, arguments };
+        let new = Subscription {
+            queue,
+            tag,
+            is_tag_chosen: false,
+            no_ack,
+            others,
+            prefetch: plan.prefetch,
+            arguments,
+        };
         let (slot, decision) = match self.consuming.subscribe_without_credit(
             &self.client,
             &mut session.deliveries,
@@ -310,26 +360,31 @@ impl Connection {
         };
         // A link that resumes a subscription names no topic, and is told it.
         let topic = plan.topic.as_ref().or(plan.address.as_ref().filter(|_| plan.kind == Kind::Subscription));
-        let link = Outbound {
-            topic_key: topic.map(|topic| binding(&plan.queue, topic).routing_key),
-            slot,
-            credit: Credit::default(),
-            is_settled,
-            max_message_bytes,
-            is_watching: is_single && self.consuming.consumer(slot).is_some_and(|consumer| !consumer.browses),
-            told_active: None,
-            returns,
-            at_end: Return::Failed,
-            lifetime: plan.lifetime.clone(),
-        };
-        self.add_link(at, Link::Outbound(Box::new(link)));
+        let topic_key = topic.map(|topic| Name::truncated(&address::binding_key(topic)));
+        let member =
+            Member { slot, topic_key, returns, at_end: Return::Failed, lifetime: plan.lifetime.clone() };
+        if let Some(Link::Outbound(link)) = session.links.get(at.handle) {
+            link.members.push(member);
+            link.is_watching = false;
+        } else {
+            let link = Outbound {
+                members: vec![member],
+                credit: Credit::default(),
+                is_settled,
+                max_message_bytes,
+                is_watching: is_single
+                    && self.consuming.consumer(slot).is_some_and(|consumer| !consumer.browses),
+                told_active: None,
+            };
+            self.add_link(at, Link::Outbound(Box::new(link)));
+        }
         self.await_acceptance(attaching, plan, slot, decision.unwrap_or_else(|| Reply::ready(Ok(()))));
     }
 
     fn await_acceptance(
         &mut self,
         attaching: Attaching,
-        plan: Plan,
+        mut plan: Plan,
         slot: u32,
         decision: Reply<Result<(), BrokerError>>,
     ) {
@@ -346,13 +401,18 @@ impl Connection {
                 Err(error) if has_ended => this.deny(&attaching, "consume", &plan.queue, error),
                 // Until it had this consumer, another client could begin it afresh.
                 _ if plan.changes_topic(&this.client) => this.refuse_topic(&attaching, &plan),
-                _ => this.accept_source(&attaching, &plan, slot),
+                _ => match plan.next.take() {
+                    Some(next) => this.attach_member(attaching, *next),
+                    None => this.accept_source(&attaching, &plan, slot),
+                },
             }
         });
     }
 
     fn accept_source(&mut self, attaching: &Attaching, plan: &Plan, slot: u32) {
-        self.consuming.start(&self.client, slot);
+        let Some(Link::Outbound(link)) = self.sessions.link(attaching.at) else { return };
+        let slots = Vec::from_iter(link.members.iter().map(|member| member.slot));
+        slots.iter().for_each(|slot| self.consuming.start(&self.client, *slot));
         let Some(consumer) = self.consuming.consumer(slot) else { return };
         let (request, is_stream) = (attaching.request(), consumer.queue.is_stream);
         let asked = request.source.unwrap_or_else(|| Source {
@@ -377,6 +437,8 @@ impl Connection {
             ..attaching.answer()
         };
         self.send(attaching.at.channel, &answer);
+        // An earlier member may have lost its queue while the later ones were attached.
+        slots.into_iter().filter(|earlier| *earlier != slot).for_each(|earlier| self.on_queue_gone(earlier));
     }
 
     fn attach_replies(&mut self, attaching: &Attaching) {

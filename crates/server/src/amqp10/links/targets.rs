@@ -43,13 +43,12 @@ impl Plan {
         let hint = Hint::of_capabilities(&target.capabilities);
         self.address = (target.dynamic && hint == Hint::Topic).then(|| temporary_topic(client));
         let address = self.address.as_deref().or(target.address.filter(|_| !target.dynamic).map(|it| it.0));
-        self.target =
-            match address.filter(|it| !it.is_empty()).map(|it| Address::parse(it, hint)).transpose()? {
-                None if target.dynamic => Target::Node,
-                None => Target::Relay,
-                Some(Address::Management) => Target::Management,
-                Some(address) => self.route.set(&address).map(|()| Target::Node)?,
-            };
+        self.target = match address.filter(|it| !it.is_empty()) {
+            None if target.dynamic => Target::Node,
+            None => Target::Relay,
+            Some(address::MANAGEMENT) => Target::Management,
+            Some(address) => self.route.read(client, address, hint).map(|()| Target::Node)?,
+        };
         Ok(())
     }
 }
@@ -68,8 +67,10 @@ impl Connection {
                 self.define(private_queue(), |this, defined| this.attach_temporary_queue(plan, defined));
             }
             Target::Node => {
-                let Route { exchange, key, .. } = plan.route.clone();
-                let checks = move |client: &mut Client| client.rehearse_route(&exchange, &key);
+                let route = plan.route.clone();
+                let checks = move |client: &mut Client| {
+                    route.members().for_each(|it| client.rehearse_route(&it.exchange, &it.key))
+                };
                 self.when_rehearsed(checks, |this| this.attach_node(plan));
             }
         }
@@ -90,22 +91,31 @@ impl Connection {
     }
 
     fn attach_node(&mut self, mut plan: Plan) {
-        let (node, name) = (plan.route.node, plan.route.key.clone());
-        let (sent, to) = plan.route.destination(true);
-        if let Err(error) = self.publishing.get(&self.client).add_route(&mut self.client, sent, to) {
-            return self.deny(&plan.attaching, "publish", &plan.route.exchange, error);
+        for index in 0..=plan.route.others.len() {
+            let (sent, to) = plan.route.member(index).destination(true);
+            if let Err(error) = self.publishing.get(&self.client).add_route(&mut self.client, sent, to) {
+                return self.deny(&plan.attaching, "publish", to.exchange, error);
+            }
         }
         // That was for its checks: a route to a queue that is yet to be made must not be found.
         self.publishing.forget_routes();
+        self.find_members(plan, 0);
+    }
+
+    /// Sees to it that the members from this one on have their queues.
+    fn find_members(&mut self, plan: Plan, index: usize) {
+        let Some((node, name)) = plan.route.members().nth(index).map(|it| (it.node, it.key.clone())) else {
+            return self.admit_publisher(plan);
+        };
         match node {
             Node::Queue if !has_queue(&self.client, &name) => {
                 self.refuse(&plan.attaching, &BrokerError::no_queue(self.client.vhost.name(), &name).into());
             }
             Node::LazyQueue => self.define(lazy_queue(&name), move |this, defined| match defined {
-                Ok(_) => this.admit_publisher(plan),
+                Ok(_) => this.find_members(plan, index + 1),
                 Err(error) => this.deny(&plan.attaching, "declare_queue", &name, error),
             }),
-            _ => self.admit_publisher(plan),
+            _ => self.find_members(plan, index + 1),
         }
     }
 

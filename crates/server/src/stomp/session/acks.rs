@@ -1,6 +1,7 @@
 //! ACK and NACK.
 
 use posthouse_model::queue_record::attempts::Return;
+use posthouse_model::queue_settings::presets::Preset;
 use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_node::session::consuming::unacked::Outstanding;
 use posthouse_queue::removal::removed::Reason;
@@ -22,6 +23,7 @@ impl Session {
             _ if requeues(frame)? => Verdict::Return(Return::Nacked),
             _ => Verdict::Reject(Reason::Nacked),
         };
+        let is_plain_nack = frame.command == Command::Nack && frame.header("requeue").is_none();
         let name = frame.header("transaction");
         let mut transaction = name.map(|name| self.transactions.find(&name)).transpose()?;
         let unacked = &mut self.deliveries.unacked;
@@ -35,11 +37,20 @@ impl Session {
         };
         let feed = slot.and_then(|slot| Some((slot, &mut self.consuming.consumer(slot)?.writer)));
         let earlier = feed.filter(|(_, feed)| feed.ack == AckMode::Client).map(|(slot, feed)| {
-            let first = std::mem::replace(&mut feed.settled_through, tag) + 1;
-            unacked.take_all(first..=tag - 1, |run| run.consumer == Some(slot))
+            // An ABORT may have put back deliveries of a sibling.
+            let first = if feed.siblings.is_empty() {
+                std::mem::replace(&mut feed.settled_through, tag) + 1
+            } else {
+                1
+            };
+            let is_own = |other| other == slot || feed.siblings.contains(&other);
+            unacked.take_all(first..=tag - 1, |run| run.consumer.is_some_and(is_own))
         });
         let last: Option<Outstanding> = unacked.take_one(tag);
         for run in earlier.into_iter().flatten().chain(last) {
+            // ActiveMQ dead-letters at a NACK.
+            let is_poison = is_plain_nack && run.queue.preset() == Some(Preset::ActiveMq);
+            let verdict = if is_poison { Verdict::Reject(Reason::Nacked) } else { verdict };
             match &mut transaction {
                 Some(transaction) => transaction.settle(run, verdict),
                 None => self.consuming.settle(&self.client, &mut self.deliveries, &run, verdict),

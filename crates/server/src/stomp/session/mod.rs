@@ -64,7 +64,7 @@ pub(crate) struct Session {
     gate: Positions,
     /// The rest of a frame that waits for other nodes. It stops the input.
     pending: Option<Box<Pending>>,
-    /// Whether the queue of the SEND at the start of the input has been declared for it.
+    /// Whether the queues of the SEND at the start of the input have been declared for it.
     has_declared: bool,
     /// The error that follows the receipts which are still due.
     failure: Option<Failure>,

@@ -48,12 +48,14 @@ impl Session {
         if let Some(reply_to) = send.reply_to.as_deref().filter(|reply_to| is_temporary(reply_to)) {
             self.prepare_replies(frame, reply_to)?.inspect(|pending| self.rehearse_steps(pending));
         }
-        let destination = Destination::read(&send.destination)?;
-        self.missing_queue(frame, &destination)?.inspect(|request| request.rehearse(&mut self.client));
-        let (exchange, key) = destination.route()?;
-        // Its headers are texts, so they name no further keys.
-        let publishing = self.publishing.get(&self.client);
-        publishing.rehearse(&mut self.client, (send.destination.as_bytes(), exchange, key), None, None);
+        for member in self.members_of(&send.destination)? {
+            let destination = Destination::read(&member)?;
+            self.missing_queue(frame, &destination)?.inspect(|request| request.rehearse(&mut self.client));
+            let (exchange, key) = destination.route()?;
+            // Its headers are texts, so they name no further keys.
+            let publishing = self.publishing.get(&self.client);
+            publishing.rehearse(&mut self.client, (member.as_bytes(), exchange, key), None, None);
+        }
         Ok(())
     }
 

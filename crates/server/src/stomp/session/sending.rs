@@ -5,7 +5,7 @@ use posthouse_model::message::props::HeaderView;
 use posthouse_node::publish::publishing::{self, Message, RouteId, Source};
 use posthouse_node::session::defining::Request;
 use posthouse_node::session::transaction::bytes_max;
-use posthouse_stomp::destination::{Destination, is_temporary};
+use posthouse_stomp::destination::{Destination, is_temporary, members_of};
 use posthouse_stomp::error::StompError;
 use posthouse_stomp::frame::Frame;
 use posthouse_stomp::send::Send;
@@ -31,10 +31,11 @@ impl Session {
         {
             return self.run(pending);
         }
-        let route = match self.publishing.get(&self.client).find_route(send.destination.as_bytes()) {
-            Some(route) => route,
-            None => match self.add_route(frame, &send.destination)? {
-                Some(route) => route,
+        let cached = self.publishing.get(&self.client).find_route(send.destination.as_bytes());
+        let members = match cached {
+            Some(_) => Vec::new(),
+            None => match self.find_members(frame, &send.destination)? {
+                Some(members) => members,
                 None => return Ok(Handled::Again),
             },
         };
@@ -45,29 +46,36 @@ impl Session {
         self.client.check_header_size(header.len())?;
         let view = HeaderView::parse(&header)
             .map_err(|error| StompError::new("Invalid header", error.to_string()))?;
-        self.publish(&send, route, Message { header: view, body: frame.body })?;
+        let message = Message { header: view, body: frame.body };
+        match cached {
+            Some(route) => self.publish(&send, (&send.destination, route), &[], message)?,
+            None => self.publish_to_members(&send, &members, message)?,
+        }
         if header.capacity() <= HEADER_BYTES_KEPT {
             self.header = header;
         }
         Ok(Handled::Done)
     }
 
+    /// Publishes by the route of a destination's first member, and to the `others`, which have passed their checks.
     #[inline]
-    fn publish(&mut self, send: &Send<'_>, route: RouteId, message: Message<'_>) -> Result<(), Failure> {
+    fn publish(
+        &mut self,
+        send: &Send<'_>,
+        (first, route): (&str, RouteId),
+        others: &[String],
+        message: Message<'_>,
+    ) -> Result<(), Failure> {
         let (client, publishing) = (&self.client, self.publishing.get(&self.client));
         // STOMP has no way to notify the client of an alarm.
         let _ = publishing.note_publish(client);
         let deny = |error: &BrokerError| client.audit_denial("publish", &send.destination, error);
         if let Some(transaction) = &send.transaction {
             publishing.check(client, route, message, None).inspect_err(deny)?;
-            let destination = Destination::read(&send.destination)?;
-            self.transactions.publish(
-                transaction,
-                send.destination.as_bytes(),
-                to(&destination)?,
-                message,
-                bytes_max(client),
-            )?;
+            for member in [first].into_iter().chain(others.iter().map(String::as_str)) {
+                let (destination, max) = (Destination::read(member)?, bytes_max(client));
+                self.transactions.publish(transaction, member.as_bytes(), to(&destination)?, message, max)?;
+            }
             // It says that the transaction has the message. That of the COMMIT says that it is safe.
             send.receipt.as_ref().inspect(|id| self.send_receipt(id));
             return Ok(());
@@ -80,6 +88,16 @@ impl Session {
             .published
             .count(publishing, |it| it.publish(client, route, message, source))
             .inspect_err(deny)?;
+        for other in others {
+            let destination = Destination::read(other)?;
+            publishing.publish_copy(
+                &mut self.client,
+                &mut self.published,
+                (other.as_bytes(), to(&destination)?),
+                message,
+                source,
+            );
+        }
         self.receipts.published();
         if let Some(id) = &send.receipt {
             self.receipts.confirm_with(id, Of::Send);
@@ -87,21 +105,52 @@ impl Session {
         Ok(())
     }
 
-    /// Finds and caches the route of a destination. Returns none if its queue is declared first.
+    /// Publishes to a destination whose route is not cached. No member gets a message that another may not get.
     #[inline(never)]
-    fn add_route(&mut self, frame: &Frame<'_>, text: &str) -> Result<Option<RouteId>, Failure> {
-        let destination = Destination::read(text)?;
-        // If the queue is deleted again at once, the message has no queue: the frame is not repeated for ever.
-        if !std::mem::take(&mut self.has_declared)
-            && let Some(request) = self.missing_queue(frame, &destination)?
-        {
-            self.has_declared = true;
-            self.run(Pending::preparing(frame, ("declare_queue", text), [Step::define(request)]))?;
-            return Ok(None);
+    fn publish_to_members(
+        &mut self,
+        send: &Send<'_>,
+        members: &[String],
+        message: Message<'_>,
+    ) -> Result<(), Failure> {
+        let Some((first, others)) = members.split_first() else { return Ok(()) };
+        for other in others {
+            let route = self.route_of(other)?;
+            let checked = self.publishing.get(&self.client).check(&self.client, route, message, None);
+            checked.inspect_err(|error| self.client.audit_denial("publish", other, error))?;
         }
+        let route = self.route_of(first)?;
+        self.publish(send, (first, route), others, message)
+    }
+
+    /// Finds the route of a member, and caches it.
+    fn route_of(&mut self, member: &str) -> Result<RouteId, Failure> {
         let publishing = self.publishing.get(&self.client);
-        let route = publishing.add_route(&mut self.client, text.as_bytes(), to(&destination)?);
-        Ok(Some(route.inspect_err(|error| self.client.audit_denial("publish", text, error))?))
+        if let Some(route) = publishing.find_route(member.as_bytes()) {
+            return Ok(route);
+        }
+        let route =
+            publishing.add_route(&mut self.client, member.as_bytes(), to(&Destination::read(member)?)?);
+        Ok(route.inspect_err(|error| self.client.audit_denial("publish", member, error))?)
+    }
+
+    /// Returns the members of a destination, or none if their queues are declared first.
+    #[inline(never)]
+    fn find_members(&mut self, frame: &Frame<'_>, text: &str) -> Result<Option<Vec<String>>, Failure> {
+        let (members, mut steps) = (self.members_of(text)?, Vec::new());
+        for member in &members {
+            steps.extend(self.missing_queue(frame, &Destination::read(member)?)?.map(Step::define));
+        }
+        // If a queue is deleted again at once, the message has no queue: the frame is not repeated for ever.
+        if std::mem::take(&mut self.has_declared) || steps.is_empty() {
+            return Ok(Some(members));
+        }
+        self.has_declared = true;
+        self.run(Pending::preparing(frame, ("declare_queue", text), steps)).map(|_| None)
+    }
+
+    pub(super) fn members_of(&self, text: &str) -> Result<Vec<String>, StompError> {
+        Ok(members_of(text, &|name| self.client.vhost.find_queue(name).is_some())?.members)
     }
 
     /// Returns the declaration that a SEND to this destination needs.
@@ -111,7 +160,9 @@ impl Session {
         destination: &Destination<'_>,
     ) -> Result<Option<Request>, StompError> {
         match destination {
-            Destination::Queue(name) if self.client.vhost.find_queue(name).is_none() => {
+            Destination::Queue(name) | Destination::Qualified(_, name)
+                if self.client.vhost.find_queue(name).is_none() =>
+            {
                 Ok(Some(Request::QueueIfMissing(declaration(QueueTerms::read(frame, name)?))))
             }
             _ => Ok(None),

@@ -65,8 +65,8 @@ pub(super) struct Pending {
     receipt: Option<String>,
     /// The action and the object of a denial in the audit log.
     audited: (&'static str, String),
-    /// The consumer that a step has added.
-    slot: Option<u32>,
+    /// The consumers that its steps have added.
+    slots: Vec<u32>,
 }
 
 impl Pending {
@@ -77,7 +77,7 @@ impl Pending {
         steps: impl IntoIterator<Item = Step>,
     ) -> Self {
         let (steps, receipt) = (steps.into_iter().collect(), frame.header("receipt").map(String::from));
-        Self { steps, then: Handled::Done, receipt, audited: (action, object.to_owned()), slot: None }
+        Self { steps, then: Handled::Done, receipt, audited: (action, object.to_owned()), slots: Vec::new() }
     }
 
     /// Steps after which the frame is handled again.
@@ -111,7 +111,7 @@ impl Session {
     pub(super) fn advance(&mut self) -> Result<(), Failure> {
         let Some(mut pending) = self.pending.take() else { return Ok(()) };
         while let Some(step) = pending.steps.front_mut() {
-            match self.take_step(step, &mut pending.slot) {
+            match self.take_step(step, &mut pending.slots) {
                 Ok(Progress::Waits) => {
                     self.pending = Some(pending);
                     return Ok(());
@@ -124,8 +124,9 @@ impl Session {
                 }
             }
         }
-        if let Some(slot) = pending.slot {
-            self.start_consumer(slot).map_err(|failure| failure.of_frame(pending.receipt.as_deref()))?;
+        for &slot in &pending.slots {
+            self.start_consumer(slot, &pending.slots)
+                .map_err(|failure| failure.of_frame(pending.receipt.as_deref()))?;
         }
         match pending.receipt.filter(|_| pending.then == Handled::Done) {
             Some(id) if self.is_disconnected => self.receipts.confirm_with(&id, Of::Other),
@@ -135,8 +136,8 @@ impl Session {
         Ok(())
     }
 
-    fn take_step(&mut self, step: &mut Step, slot: &mut Option<u32>) -> Result<Progress, BrokerError> {
-        let waker = self.client.waker().clone();
+    fn take_step(&mut self, step: &mut Step, slots: &mut Vec<u32>) -> Result<Progress, BrokerError> {
+        let (waker, slot) = (self.client.waker().clone(), slots.last().copied());
         Ok(match step {
             Step::Define(defining) => self.define(defining)?.map_or(Progress::Waits, |_| Progress::Done),
             Step::DefineTemporary(destination, defining) => {
@@ -148,7 +149,7 @@ impl Session {
             }
             Step::Consume(new) => {
                 let (added, decision) = self.add_consumer(new)?;
-                *slot = Some(added);
+                slots.push(added);
                 decision.map_or(Progress::Done, |decision| Progress::Becomes(Step::Accept(decision)))
             }
             Step::Accept(decision) => {
@@ -165,7 +166,7 @@ impl Session {
                 let when = DeleteIf { unused: true, empty: true };
                 Progress::Becomes(Step::Delete(binding.destination.name().to_string(), when))
             }
-            Step::CheckTopic(binding, asked) => self.check_topic(binding, asked, *slot)?,
+            Step::CheckTopic(binding, asked) => self.check_topic(binding, asked, slot)?,
             Step::CheckNewTopic(binding, asked) => {
                 self.client.check_new_topic(binding, asked).map(|()| Progress::Done)?
             }

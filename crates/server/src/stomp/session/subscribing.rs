@@ -7,6 +7,7 @@ use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::session::consuming::{Others, Subscription};
 use posthouse_node::session::defining::{Defining, Request};
 use posthouse_node::session::exclusive::FreeingNames;
+use posthouse_node::session::made_by_use::topic_binding;
 use posthouse_node::session::reply::Reply;
 use posthouse_node::session::subscriptions::arguments_for;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
@@ -31,6 +32,8 @@ pub(super) struct Feed {
     pub(super) browsing: Browsing,
     /// Whether its queue was declared and bound for it.
     has_own_queue: bool,
+    /// The slots of the consumers for the other members of a composite destination.
+    pub(super) siblings: Box<[u32]>,
 }
 
 /// The progress of a browser.
@@ -73,6 +76,10 @@ fn declare(terms: QueueTerms) -> Step {
     Step::define(request(declaration(terms)))
 }
 
+fn bind(queue: &str, topic: &str) -> Step {
+    Step::define(Request::Binding { binding: topic_binding(queue, topic), nowait: false })
+}
+
 impl Session {
     pub(super) fn on_subscribe(&mut self, frame: &Frame<'_>) -> Result<Handled, Failure> {
         let pending = self.plan_subscription(frame)?;
@@ -86,15 +93,35 @@ impl Session {
     pub(super) fn plan_subscription(&self, frame: &Frame<'_>) -> Result<Pending, StompError> {
         // It is the same each time that the frame is planned: an identity provider is asked about the queue's name.
         let unique = format!("{}.{}", self.agreed.session, self.subscriptions);
-        let terms =
-            Subscribe::read(frame, Subscriber { client_id: &self.agreed.client_id, unique: &unique })?;
-        self.check_new_consumer(&terms.identity)?;
+        let is_strict = self.client.broker.settings().defaults.of_activemq;
+        let subscriber = Subscriber { client_id: &self.agreed.client_id, unique: &unique, is_strict };
+        let members =
+            Subscribe::read(frame, subscriber, &|name| self.client.vhost.find_queue(name).is_some())?;
+        let (destination, mut steps) = (frame.required("destination")?, Vec::new());
+        for (earlier, terms) in members.into_iter().enumerate() {
+            self.check_new_consumer(&terms.identity, earlier)?;
+            match self.plan_member(frame, terms) {
+                Some(more) => steps.extend(more),
+                None => return Ok(declare_temporary(frame, &destination)),
+            }
+        }
+        Ok(Pending::finishing(frame, ("consume", &destination), steps))
+    }
+
+    /// Returns the steps for one member of a destination; none if it is a temporary one that has no queue yet.
+    fn plan_member(&self, frame: &Frame<'_>, terms: Subscribe) -> Option<Vec<Step>> {
         let (destination, origin) = (terms.identity.destination.clone(), terms.origin.clone());
         let is_browser = terms.is_browser;
         let consume = |queue: &str| Step::Consume(Box::new(NewConsumer { queue: queue.to_owned(), terms }));
         let steps = match origin {
             Origin::Existing(name) => vec![consume(&name)],
-            Origin::Queue(queue) => vec![declare(queue.clone()), consume(&queue.name)],
+            Origin::Queue(queue) => match self.client.unbound_virtual_topic(&queue.name) {
+                Some(topic) => vec![declare(queue.clone()), consume(&queue.name), bind(&queue.name, topic)],
+                None => vec![declare(queue.clone()), consume(&queue.name)],
+            },
+            Origin::Qualified(queue, topic) => {
+                vec![declare(queue.clone()), consume(&queue.name), bind(&queue.name, &topic)]
+            }
             Origin::Bound { mut queue, exchange, key, is_named } => {
                 let binding = BindingRecord {
                     source: Name::truncated(&exchange),
@@ -117,12 +144,9 @@ impl Session {
                 steps.extend(is_named.then(|| Step::UnbindOthers(Box::new(binding))));
                 steps
             }
-            Origin::Temporary => match self.temporary.get(&destination) {
-                Some(temporary) => vec![consume(&temporary.queue)],
-                None => return Ok(declare_temporary(frame, &destination)),
-            },
+            Origin::Temporary => vec![consume(&self.temporary.get(&destination)?.queue)],
         };
-        Ok(Pending::finishing(frame, ("consume", &destination), steps))
+        Some(steps)
     }
 
     /// Returns the steps that prepare a subscription for its topic: before its queue is declared, and once it has its
@@ -158,7 +182,7 @@ impl Session {
         }
         Destination::read(reply_to)?;
         let identity = Identity::of_replies(reply_to);
-        self.check_new_consumer(&identity)?;
+        self.check_new_consumer(&identity, 0)?;
         let Some(temporary) = temporary else { return Ok(Some(declare_temporary(frame, reply_to))) };
         let (origin, arguments) = (Origin::Temporary, FieldTable::default());
         let terms =
@@ -167,7 +191,11 @@ impl Session {
         Ok(Some(Pending::preparing(frame, ("consume", reply_to), [step])))
     }
 
-    fn check_new_consumer(&self, Identity { id, destination, tag }: &Identity) -> Result<(), StompError> {
+    fn check_new_consumer(
+        &self,
+        Identity { id, destination, tag }: &Identity,
+        planned: usize,
+    ) -> Result<(), StompError> {
         if self.deliveries.consumer(tag).is_some() {
             let detail = format!(
                 "expected a new subscription, got {} again",
@@ -176,7 +204,7 @@ impl Session {
             return Err(StompError::new("Duplicated subscription identifier", detail));
         }
         let max = self.client.broker.settings().max_consumers_per_channel as usize;
-        if self.deliveries.consumers() >= max {
+        if self.deliveries.consumers() + planned >= max {
             let detail =
                 format!("expected at most {max} subscriptions (amqp.max_consumers_per_channel), got more");
             return Err(StompError::new("Too many subscriptions", detail));
@@ -211,18 +239,23 @@ impl Session {
                 &self.agreed.session,
                 identity,
                 !subscription.no_ack,
-            ),
+            )
+            .of_queue(&new.queue),
             id: identity.id.clone(),
             ack: *ack,
             settled_through: 0,
+            siblings: Box::default(),
             browsing: if *is_browser { Browsing::Running } else { Browsing::No },
             has_own_queue: matches!(origin, Origin::Bound { .. }),
         };
         self.consuming.subscribe(&self.client, &mut self.deliveries, subscription, feed)
     }
 
-    /// Begins to serve a consumer, unless its queue has gone meanwhile.
-    pub(super) fn start_consumer(&mut self, slot: u32) -> Result<(), Failure> {
+    /// Begins to serve one of the `members` of a subscription, unless its queue has gone meanwhile.
+    pub(super) fn start_consumer(&mut self, slot: u32, members: &[u32]) -> Result<(), Failure> {
+        if let Some(consumer) = self.consuming.consumer(slot) {
+            consumer.writer.siblings = members.iter().copied().filter(|other| *other != slot).collect();
+        }
         self.consuming.start(&self.client, slot);
         if self.consuming.consumer(slot).is_some_and(|it| it.writer.browsing == Browsing::Running) {
             self.consuming.seek_end(&self.client, slot);
@@ -291,11 +324,14 @@ impl Session {
         })
     }
 
-    /// Ends a consumer. Its deliveries stay outstanding, and can still be acknowledged.
+    /// Ends a consumer and its siblings. Their deliveries stay outstanding, and can still be acknowledged.
     fn end_consumer(&mut self, slot: u32) {
         let freeing = FreeingNames::begin(&self.client);
-        self.consuming.unsubscribe(&self.client, &mut self.deliveries, slot);
-        self.transactions.forget_consumer(slot, &mut self.deliveries);
+        let siblings = self.consuming.consumer(slot).map(|it| std::mem::take(&mut it.writer.siblings));
+        for slot in siblings.into_iter().flatten().chain([slot]) {
+            self.consuming.unsubscribe(&self.client, &mut self.deliveries, slot);
+            self.transactions.forget_consumer(slot, &mut self.deliveries);
+        }
         self.gate.meta = self.gate.meta.max(freeing.end(&self.client));
         self.publishing.refresh(&self.client);
     }

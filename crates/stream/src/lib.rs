@@ -10,8 +10,10 @@
 
 pub mod arguments;
 pub mod chunk;
+pub mod credit;
 pub mod entry;
 pub mod group;
+pub mod library;
 pub mod pack;
 #[cfg(test)]
 mod pack_tests;

@@ -15,6 +15,7 @@ use posthouse_node::session::logins::Proof;
 use posthouse_node::session::logins::admission::Admitted;
 use posthouse_node::session::protocol::Protocol;
 use posthouse_stream::arguments::NAME_BYTES_MAX;
+use posthouse_stream::library::Library;
 use posthouse_stream::request::{Call, Command, Request};
 use posthouse_stream::response::{self, Response};
 use posthouse_stream::wire::{Frame, Writer};
@@ -38,6 +39,7 @@ pub(crate) struct Agreed {
     pub(super) shared: Arc<Shared>,
     pub(super) arrival: Arrival,
     pub(super) frame_max: u32,
+    pub(super) library: Library,
 }
 
 type Step = protocol::Step<Agreed>;
@@ -50,6 +52,7 @@ pub(super) struct Opening {
     /// The user whom the client's certificate names.
     certified: Option<String>,
     client_properties: FieldTable,
+    library: Library,
     terms: Terms,
     /// The last request.
     call: Call,
@@ -65,6 +68,7 @@ impl Opening {
             arrival: Arrival { kind, local: None },
             certified: None,
             client_properties: FieldTable::default(),
+            library: Library::default(),
             terms: Terms { frame_max, heartbeat_s, ..Terms::default() },
             call: Call { key: 0, correlation: 0 },
             identity: None,
@@ -98,6 +102,7 @@ impl Opening {
     fn on_request(&mut self, request: Request<'_>, out: &mut Vec<u8>) -> Option<Step> {
         match (request, &self.identity) {
             (Request::PeerProperties(properties), None) => {
+                self.library = Library::of(&properties);
                 let properties = properties.into_iter().filter(|(name, _)| name.len() <= NAME_BYTES_MAX);
                 self.client_properties.0 =
                     properties.map(|(name, text)| (name.to_owned(), FieldValue::string(text))).collect();
@@ -190,6 +195,7 @@ impl protocol::Opening for Opening {
                 shared: self.shared.clone(),
                 arrival: self.arrival,
                 frame_max: self.terms.frame_max,
+                library: self.library,
             },
             terms: std::mem::take(&mut self.terms),
         }))

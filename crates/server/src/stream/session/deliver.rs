@@ -10,9 +10,8 @@ use super::Session;
 use super::subscriptions::{State, Subscription};
 use crate::net::outbox::{BY_REFERENCE_BYTES, Outbox};
 
-/// What a subscription with a filter takes at once. Each of these may need a chunk of its own, and keeps its block in
-/// memory until there is credit for it.
-const FILTERED_MESSAGES: u32 = 64;
+/// What a subscription with an exact filter takes at once. Each of these may need a chunk of its own.
+const FILTERED_MESSAGES: u32 = 512;
 
 impl Session {
     /// Lets a subscription be served, if it may have something to send.
@@ -47,7 +46,7 @@ impl Session {
             self.counts.delivered.deliver_no_ack += sent;
             match subscription.may_have_more() {
                 false => {}
-                true if subscription.credit == 0 => subscription.rest(),
+                true if subscription.credit.available() == 0 => subscription.rest(),
                 // A filter that matches nothing must not keep the task from everything else.
                 true if sent == 0 => self.client.waker().ready(id.into()),
                 true => self.schedule(id),
@@ -58,7 +57,7 @@ impl Session {
 
 impl Subscription {
     pub(super) fn may_send(&self) -> bool {
-        self.credit > 0 && matches!(self.state, State::Reading)
+        self.credit.available() > 0 && matches!(self.state, State::Reading)
     }
 
     /// Gives up what its stream keeps in memory for it. No wake-up comes until it takes again.
@@ -85,14 +84,17 @@ impl Subscription {
 
     /// Appends as many chunks as there are messages and credit for. Returns the number of messages.
     fn send(&mut self, out: &mut Outbox, terms: Terms) -> u64 {
-        let before = self.delivered;
-        while self.credit > 0 && !self.runs.is_empty() {
+        let (before, mut chunks) = (self.delivered, 0);
+        while self.credit.available() > 0 && !self.runs.is_empty() {
             let mut chunk = Chunk::new(&mut out.bytes, terms);
             while self.runs.front_mut().is_some_and(|run| fill(&mut chunk, out, run)) {
                 self.runs.pop_front();
             }
             let offsets = chunk.finish(&mut out.bytes);
-            self.credit -= 1;
+            chunks += 1;
+            if !self.shares_credit || self.runs.is_empty() {
+                self.credit.spend(std::mem::take(&mut chunks));
+            }
             self.delivered += offsets.end - offsets.start;
             self.last_delivered = offsets.last();
         }

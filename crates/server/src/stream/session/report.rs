@@ -66,7 +66,7 @@ impl Subscription {
                 (_, State::Waiting) => Activity::Waiting,
                 _ => Activity::SingleActive,
             },
-            credit: self.credit,
+            credit: self.credit.available(),
             delivered: self.delivered,
             offset: self.last_delivered.unwrap_or(0),
             lag: next.map_or(0, |next| end.saturating_sub(next)),

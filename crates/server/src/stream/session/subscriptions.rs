@@ -13,6 +13,7 @@ use posthouse_queue::stream::filter::Filter;
 use posthouse_stream::Code;
 use posthouse_stream::arguments::Properties;
 use posthouse_stream::chunk::OVERHEAD_BYTES;
+use posthouse_stream::credit::Credit;
 use posthouse_stream::group::Turn;
 use posthouse_stream::request::Subscribe;
 use posthouse_stream::response::{self, Response};
@@ -28,8 +29,9 @@ pub(super) struct Subscription {
     /// Set if it is a single active consumer.
     pub(super) member: Option<Member>,
     pub(super) state: State,
-    /// How many chunks may be sent.
-    pub(super) credit: u32,
+    pub(super) credit: Credit,
+    /// Whether all that it takes at once costs one credit, however many chunks its filter makes of that.
+    pub(super) shares_credit: bool,
     /// Messages that were taken, and need more credit.
     pub(super) runs: VecDeque<Run>,
     /// Whether the reader has nothing until the session is woken for it.
@@ -77,7 +79,10 @@ impl Session {
         let values = Vec::from_iter(filter_values.iter().map(|value| value.as_bytes().into()));
         let filter = (!values.is_empty()).then_some(Filter { values, match_unfiltered });
         let (watch, settings) = (log.watch(client, WATCH_SLOT)?, &self.agreed.shared.settings);
-        let is_filtered = filter.is_some() && exact_filters.unwrap_or(settings.exact_filters);
+        let library = self.agreed.library;
+        let is_filtered =
+            filter.is_some() && exact_filters.or(settings.exact_filters).unwrap_or(!library.filters_again);
+        let shares_credit = filter.is_some() && !library.buffers_by_credit;
         let packs = Some(PackTerms::Entries {
             max_bytes: self.agreed.frame_max.saturating_sub(OVERHEAD_BYTES as u32),
             takes_sub_entries: !unpack_sub_entries.unwrap_or(settings.unpack_sub_entries),
@@ -105,7 +110,8 @@ impl Session {
             // Its group wakes it, so that ConsumerUpdate follows the response.
             state: if member.is_some() { State::Waiting } else { State::Reading },
             member,
-            credit: chunks.into(),
+            credit: Credit::new(chunks),
+            shares_credit,
             runs: VecDeque::new(),
             is_parked: false,
             is_ready: false,
@@ -139,7 +145,7 @@ impl Session {
             self.note_refusal(&Code::SubscriptionIdDoesNotExist.into(), 1);
             return response::credit_refused(&mut self.out.bytes, id);
         };
-        subscription.credit = subscription.credit.saturating_add(chunks.into());
+        subscription.credit.grant(chunks);
         self.schedule(id);
     }
 

@@ -95,7 +95,9 @@ class Fields:
 class Peer:
     """A connection. Frames that nobody has asked for yet are kept by their keys."""
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, platform: str = "") -> None:
+        """With a platform, it introduces itself as RabbitMQ's library for that."""
+        self._library = {"product": "RabbitMQ Stream", "platform": platform} if platform else {"product": "frames"}
         host, _, port = address.rpartition(":")
         self.socket = socket.create_connection((host, int(port)), PATIENCE_SECONDS)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -151,7 +153,7 @@ class Peer:
         return self.code(Key.AUTHENTICATE, text(mechanism), sized(f"\0{user}\0{password}".encode()))
 
     def greet(self) -> "Peer":
-        self.properties = self.call(Key.PEER_PROPERTIES, pairs({"product": "frames"})).pairs()
+        self.properties = self.call(Key.PEER_PROPERTIES, pairs(self._library)).pairs()
         self.call(Key.SASL_HANDSHAKE)
         return self
 

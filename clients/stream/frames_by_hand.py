@@ -319,17 +319,38 @@ def small_frames_share_a_chunk() -> None:
     checks.true(max(counts) > 3, f"a chunk has several frames: {counts}")
 
 
-def inexact_filter_gets_whole_chunks() -> None:
-    publisher, peer = create("inexact"), connect("inexact")
+def filters_cost_few_credits() -> None:
+    publisher = create("inexact")
     for values in ("bc" * 50, "abc" * 3333):
         entries = (struct.pack(">Q", n) + text(value) + sized(data(b"m")) for n, value in enumerate(values))
         publish(publisher, *entries, version=2)
-    peer.subscribe("inexact", properties={"filter.0": "a", "exact-filters": "false"})
-    chunks = [peer.chunk()]
-    while chunks[-1][-1][0] < 10_096:
-        chunks.append(peer.chunk())
-    checks.true(len(chunks) <= 2, f"expected one or two chunks, got {len(chunks)}")
-    checks.true([it[0] for chunk in chunks for it in chunk] == [*range(100, 10_099)], "they have the second frame")
+    for platform, asked, is_exact in (
+        ("", {"exact-filters": "false"}, False),
+        ("Java", {}, False),
+        ("Golang", {}, False),
+        (".NET", {}, False),
+        ("Java", {"exact-filters": "true"}, True),
+        ("Python", {}, True),
+    ):
+        peer, offsets = Peer(str(publisher.leader("inexact")), platform).log_in().open(), [0]
+        peer.subscribe("inexact", credit=24 if is_exact else 2, properties={"filter.0": "a", **asked})
+        while offsets[-1] < 10_096:
+            offsets += [offset for offset, _ in peer.chunk()]
+        checks.true(offsets[1:] == [*range(100, 10_099, 3 if is_exact else 1)], f"the offsets for {platform} {asked}")
+
+
+def filtered_consumer_is_never_far_behind_its_chunks() -> None:
+    publisher = create("behind")
+    entries = (struct.pack(">Q", n) + text(value) + sized(data(b"m")) for n, value in enumerate("ab" * 2000))
+    publish(publisher, *entries, version=2)
+    for platform, most in (("Python", 512), ("Golang", 1)):
+        peer = Peer(str(publisher.leader("behind")), platform).log_in().open()
+        peer.subscribe("behind", credit=1, properties={"filter.0": "a", "exact-filters": "true"})
+        for _ in range(12):
+            peer.messages(50)
+            peer.call(Key.STATS, text("behind"))
+            waiting = len(peer.kept[Key.DELIVER])
+            checks.true(waiting <= most, f"expected at most {most} unread chunks for {platform}, got {waiting}")
 
 
 def properties_may_fill_a_frame_of_amqp() -> None:
@@ -375,6 +396,18 @@ def offsets_are_kept_up_to_a_limit_that_ends_the_connection() -> None:
     connect().call(Key.DELETE, stream)
 
 
+def partitions_have_any_names() -> None:
+    peer, name = create("taken"), text("compass")
+    for names in (["west"], ["west", "west"], ["west", "amq.east"], ["west", "taken"]):
+        checks.true(create_super(peer, "compass", "we", names) != OK, f"{names} are refused")
+        checks.equal(peer.leader("west"), f.NO_STREAM, f"what is left of {names}")
+    checks.equal(create_super(peer, "compass", "we", ["west", "east"]), OK, "the code of CreateSuperStream")
+    checks.equal(peer.call(Key.PARTITIONS, name).texts(), ["west", "east"], "the partitions")
+    checks.equal(peer.call(Key.ROUTE, text("e"), name).texts(), ["east"], "the route")
+    peer.call(Key.DELETE_SUPER, name)
+    checks.equal([peer.leader("west"), peer.leader("east")], [f.NO_STREAM] * 2, "the codes after the deletion")
+
+
 def keys_lead_to_the_same_partitions_whatever_others_bind_or_delete() -> None:
     peer = create("bystander")
     create_super(peer, "lasting", "012")
@@ -395,13 +428,14 @@ def invalid_definitions_are_refused() -> None:
     peer = connect()
     for arguments in ({"max-age": "soon"}, {"max-length-bytes": "many"}, {"queue-type": "quorum"}):
         checks.equal(peer.code(Key.CREATE, text("invalid"), pairs(arguments)), PRECONDITION_FAILED, f"{arguments}")
-    checks.equal(create_super(peer, "invalid", "0", ["other"]), PRECONDITION_FAILED, "a partition's other name")
+    checks.equal(create_super(peer, "invalid", "00", ["invalid", "other"]), PRECONDITION_FAILED, "a repeated key")
     checks.equal(peer.leader("invalid"), f.NO_STREAM, "the code of Metadata")
 
 
 checks.run(
     logins,
     definitions,
+    partitions_have_any_names,
     any_bytes_return_unchanged,
     repeated_ids_are_confirmed_and_not_stored,
     stored_offsets,
@@ -422,7 +456,8 @@ if os.environ["POSTHOUSE"] != "rabbitmq":
         partly_repeated_frame_stores_only_what_is_new,
         sub_entries_stay_compressed_for_those_who_ask,
         small_frames_share_a_chunk,
-        inexact_filter_gets_whole_chunks,
+        filters_cost_few_credits,
+        filtered_consumer_is_never_far_behind_its_chunks,
         properties_may_fill_a_frame_of_amqp,
         subscriptions_begin_exactly,
         keys_lead_to_the_same_partitions_whatever_others_bind_or_delete,

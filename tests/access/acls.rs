@@ -234,6 +234,12 @@ fn allowance_does_not_cover_a_stream_that_is_bound_to_its_topic() {
     assert!(!ann.kafka((ApiKey::FindCoordinator, 0), |it| it.string("own"), |it| it.i16()), "nor a group");
     let bob = User::add(&broker, "bob", "", ".*").with_acl(0, "deny write topic log");
     assert!(!kafka_allows(bob.kafka_peer().produce("own", &Record::of("m"))));
+    let created = ["log-9", "free-9"].map(|stream| {
+        bob.stream(key::CREATE_SUPER_STREAM, |it| {
+            it.string("his").strings(&[stream]).strings(&["0"]).pairs(&[]);
+        })
+    });
+    assert_eq!(created, [false, true]);
 }
 
 #[test]

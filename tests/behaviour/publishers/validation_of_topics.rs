@@ -3,10 +3,10 @@
 use posthouse_amqp10::types::{Descriptor, Writer};
 use posthouse_mqtt::packet::{Kind, PublishHead, Qos, Version};
 use posthouse_testkit::kafka::Record;
-use posthouse_testkit::stream::Code;
+use posthouse_testkit::stream::{Code, key};
 use posthouse_testkit::{
     Amqp10Peer, Broker, FieldValue, KafkaPeer, Method, Options, Properties, Publish, Queue, StompPeer,
-    StreamPeer, table, text,
+    StreamPeer, eventually, table, text,
 };
 use serde_json::json;
 
@@ -122,6 +122,23 @@ fn each_way_into_a_partition_obeys_the_rule_and_takes_tombstones() {
     assert_eq!(stored.as_array().unwrap().len(), 2 * WAYS.len());
     let rule = &broker.http().get("validations")[0];
     assert_eq!([&rule["valid"], &rule["invalid"]], [WAYS.len(), 3 * WAYS.len()]);
+}
+
+#[test]
+fn key_of_a_partition_is_that_of_its_binding_whatever_its_name() {
+    let broker = start(Options::log().streams().kafka());
+    let created =
+        StreamPeer::log_in(broker.stream_address(), "guest", "guest").call(key::CREATE_SUPER_STREAM, |it| {
+            it.string("sales").strings(&["north"]).strings(&["eu"]).pairs(&[]);
+        });
+    assert_eq!(created, Code::Ok as u16);
+    set_rule(&broker, "sales", "eu", "reject");
+    let mut peer = broker.peer();
+    peer.declare(1, &Queue::durable("bound"));
+    peer.bind(1, "bound", "sales", "eu");
+    let mut kafka = KafkaPeer::log_in(broker.kafka_address(), "guest", "guest");
+    assert_eq!([INVALID, VALID].map(|body| kafka.produce("sales", &Record::of(body)).is_ok()), [false, true]);
+    eventually(|| (peer.counts(1, "bound").0 == 1).then_some(()));
 }
 
 #[test]

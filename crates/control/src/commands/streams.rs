@@ -62,7 +62,7 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError
             Ok(Value::Null)
         }
         Command::AddSuperStream { vhost, name, options } => {
-            super_streams::add_super_stream(broker, &vhost, &options.of(name)?)?;
+            super_streams::add_super_stream(broker, &vhost, &options.of(&name)?)?;
             Ok(Value::Null)
         }
         Command::DeleteSuperStream { vhost, name } => {

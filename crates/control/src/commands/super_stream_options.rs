@@ -24,7 +24,7 @@ pub(super) struct SuperStreamOptions {
 
 impl SuperStreamOptions {
     /// The super stream of that name.
-    pub(super) fn of(self, name: String) -> Result<SuperStream, AdminError> {
+    pub(super) fn of(self, name: &str) -> Result<SuperStream, AdminError> {
         let invalid = |text: String| AdminError::SuperStream(text);
         if self.partitions.is_some() && self.binding_keys.is_some() {
             return Err(invalid("Specify --partitions or --binding-keys, not both.".to_owned()));
@@ -58,7 +58,7 @@ impl SuperStreamOptions {
         if let Some(size) = self.initial_cluster_size {
             add("x-initial-cluster-size", FieldValue::I64(size));
         }
-        Ok(SuperStream { name, keys, arguments })
+        Ok(SuperStream::with_keys(name, keys, arguments))
     }
 }
 

@@ -92,9 +92,7 @@ impl Client {
     ) -> Result<Vec<Option<Appendable>>, BrokerError> {
         let open = |number| {
             let log = self.partition(topic, number)?;
-            // The key of a partition's binding ends its name, unless somebody has declared the super stream by hand.
-            let key = log.name().strip_prefix(topic).and_then(|rest| rest.strip_prefix('-'));
-            let key = key.map_or_else(|| number.to_string(), str::to_owned);
+            let key = log.key.as_ref()?.as_str().to_owned();
             Some(Appendable { log, exchange: topic.to_owned(), key })
         };
         let partitions: Vec<_> = numbers.into_iter().map(open).collect();

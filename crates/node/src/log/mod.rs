@@ -132,6 +132,8 @@ pub struct Log {
     queue: Arc<QueueHandle>,
     generation: Generation,
     topic: DeclarationId,
+    /// The key of its binding, if it was found among the partitions of a topic.
+    key: Option<Name>,
 }
 
 /// When a change is safe.
@@ -158,6 +160,7 @@ impl Log {
             queue,
             generation,
             topic,
+            key: None,
         })
     }
 
@@ -174,7 +177,7 @@ impl Log {
             let log = Self::of(broker, vhost, vhost.queue_by_id(place.queue?)?)?;
             let generation =
                 departures.get(&number).map(|it| it.generation_of(&log.queue)).unwrap_or_default();
-            Some(Self { generation, topic, ..log })
+            Some(Self { generation, topic, key: Some(place.key), ..log })
         });
         Some(logs.collect())
     }

@@ -17,6 +17,7 @@ use crate::queue::role::QueueRole;
 use crate::session::client::Client;
 use crate::session::permissions::{Operation, Operation as Op};
 use crate::session::protocol::Protocol;
+use crate::vhost::acls::topic_in_name;
 
 /// What an operation is about, as far as ACLs are concerned.
 #[derive(Clone, Copy)]
@@ -128,6 +129,11 @@ impl Client {
             // The streams stay, and those with names of their own would be unguarded.
             Op::DeleteExchange(name) => self.check_undenied(&[Read, Write], Exchange(name)),
             Op::Bind(binding) | Op::Unbind(binding) => self.check_binding_undenied(binding),
+            // A partition may be named after another topic.
+            Op::DefineSuperStream { name, partitions } => partitions
+                .iter()
+                .filter(|it| topic_in_name(it) != Some(name))
+                .try_for_each(|it| self.check_undenied(&[Write], Queue(it))),
             Op::DeleteSuperStream { partitions, .. } => each(Delete, partitions),
             Op::Produce { streams, .. } => each(Write, streams),
             Op::ChangeRules => self.check_undenied(&[Read, Write, AlterConfigs], AnyTopic),

@@ -190,7 +190,7 @@ impl Checked {
             return Err(TopicError::InvalidPartitions(text));
         };
         let keys = (existing..count).map(|key| key.to_string()).collect();
-        let wanted = SuperStream { name: name.to_owned(), keys, arguments };
+        let wanted = SuperStream::with_keys(name, keys, arguments);
         super_streams::rehearse(vhost, &wanted, existing)
             .map_err(|error| explain(vhost, &wanted, existing, &error))?;
         Ok(Self(Action::Extend(wanted, existing)))
@@ -234,7 +234,7 @@ impl Checked {
 
     /// Returns how many partitions it creates.
     pub fn added(&self) -> usize {
-        if let Action::Extend(wanted, _) = &self.0 { wanted.keys.len() } else { 0 }
+        if let Action::Extend(wanted, _) = &self.0 { wanted.partitions.len() } else { 0 }
     }
 
     /// Makes the change at once. The reply is there when it is stored and the other nodes know it; it is an error if

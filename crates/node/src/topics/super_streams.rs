@@ -1,5 +1,6 @@
 //! Super streams: streams that are partitions of one exchange, created and deleted together.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use posthouse_model::args::QUEUE_TYPE;
@@ -29,12 +30,21 @@ const ARGUMENTS_BYTES_MAX: usize = 16 << 20;
 /// A super stream to create.
 #[derive(Clone, PartialEq, Debug)]
 pub struct SuperStream {
-    /// The name of its exchange; a partition's name is this name, `-` and its key.
+    /// The name of its exchange.
     pub name: String,
-    /// The routing key of each partition, in order: at least one, all different.
-    pub keys: Vec<String>,
+    /// Its partitions in order: at least one, with different names and different keys.
+    pub partitions: Vec<Partition>,
     /// The arguments of each partition's declaration, except its type.
     pub arguments: FieldTable,
+}
+
+/// A partition to create.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Partition {
+    /// The name of its stream.
+    pub name: String,
+    /// The key of its binding.
+    pub key: String,
 }
 
 /// The default number of partitions.
@@ -56,9 +66,10 @@ impl SuperStream {
         Ok((0..count).map(|key| key.to_string()).collect())
     }
 
-    /// The names of its partitions.
-    pub fn partitions(&self) -> impl Iterator<Item = String> + '_ {
-        self.keys.iter().map(|key| partition_name(&self.name, key))
+    /// Describes a super stream whose partitions are [named after their keys](partition_name).
+    pub fn with_keys(name: &str, keys: Vec<String>, arguments: FieldTable) -> Self {
+        let partitions = keys.into_iter().map(|key| Partition { name: partition_name(name, &key), key });
+        Self { name: name.to_owned(), partitions: partitions.collect(), arguments }
     }
 }
 
@@ -205,22 +216,32 @@ fn invalid(text: String) -> AdminError {
 }
 
 fn check(wanted: &SuperStream) -> Result<()> {
-    let SuperStream { name, keys, .. } = wanted;
-    if keys.is_empty() || keys.len() > PARTITIONS_MAX {
-        return Err(invalid(format!("expected 1 to {PARTITIONS_MAX} partitions, got {}", keys.len())));
+    let SuperStream { partitions, arguments, .. } = wanted;
+    if partitions.is_empty() || partitions.len() > PARTITIONS_MAX {
+        return Err(invalid(format!("expected 1 to {PARTITIONS_MAX} partitions, got {}", partitions.len())));
     }
-    let mut sorted = keys.clone();
-    sorted.sort_unstable();
-    if let Some(pair) = sorted.windows(2).find(|pair| pair[0] == pair[1]) {
-        return Err(invalid(format!("expected different binding keys, got '{}' twice", pair[0])));
+    let (mut names, mut keys) = (HashSet::new(), HashSet::new());
+    for Partition { name, key } in partitions {
+        if !keys.insert(key.as_str()) {
+            return Err(repeated_key(key));
+        }
+        if !names.insert(name.as_str()) {
+            return Err(invalid(format!("expected different partitions, got '{name}' twice")));
+        }
+        if wanted.name.is_empty() || Name::new(name).is_err() {
+            let text =
+                "expected a name of at least 1 byte, of at most 255 together with '-' and a binding key";
+            return Err(invalid(format!("{text}, got '{name}'")));
+        }
+        if Name::new(key).is_err() {
+            return Err(invalid(format!("expected a binding key of at most 255 bytes, got {}", key.len())));
+        }
     }
-    let longest =
-        keys.iter().map(|key| partition_name(name, key)).max_by_key(String::len).unwrap_or_default();
-    if name.is_empty() || Name::new(&longest).is_err() {
-        let text = "expected a name of at least 1 byte, of at most 255 together with '-' and a binding key";
-        return Err(invalid(format!("{text}, got '{longest}'")));
-    }
-    check_size(&wanted.arguments, keys.len())
+    check_size(arguments, partitions.len())
+}
+
+fn repeated_key(key: &str) -> AdminError {
+    invalid(format!("expected different binding keys, got '{key}' twice"))
 }
 
 /// Refuses arguments that are too large for so many partitions.
@@ -236,7 +257,7 @@ pub(super) fn check_size(arguments: &FieldTable, partitions: usize) -> Result<()
     Ok(())
 }
 
-/// Returns the name that a super stream's partition is declared with. In a topic, its key is its number.
+/// Returns the usual name of a super stream's partition. In a topic, its key is its number.
 pub fn partition_name(super_stream: &str, key: impl std::fmt::Display) -> String {
     format!("{super_stream}-{key}")
 }
@@ -257,14 +278,22 @@ fn check_free(
     if existing == 0 && inner.topology.exchange(name).is_some() {
         return Err(is_there(Resource::exchange(vhost.name(), name)));
     }
-    if existing > 0 && inner.places(name).is_none_or(|places| places.len() != existing) {
+    let places = inner.places(name).unwrap_or_default();
+    if places.len() != existing {
         return Err(changed_meanwhile(name));
     }
+    let taken_keys: HashSet<_> = places.iter().map(|place| place.key.as_str()).collect();
     let mut declarations = Vec::new();
-    for key in &wanted.keys {
-        let name = partition_name(name, key);
+    for Partition { name, key } in wanted.partitions.iter().cloned() {
+        let stream = Resource::queue(vhost.name(), &name);
+        if name.starts_with("amq.") {
+            return Err(BrokerError::ReservedPrefix(stream.into()).into());
+        }
         if inner.topology.queue_id(&name).is_some() {
-            return Err(is_there(Resource::queue(vhost.name(), &name)));
+            return Err(is_there(stream));
+        }
+        if taken_keys.contains(key.as_str()) {
+            return Err(repeated_key(&key));
         }
         let mut arguments = wanted.arguments.clone();
         arguments.0.push((QUEUE_TYPE.to_owned(), FieldValue::string("stream")));
@@ -302,9 +331,9 @@ fn make(
     if broker.shares_definitions() {
         let condition = if existing == 0 { if_absent } else { if_present };
         ops.push(condition(MetaTable::Exchanges, vhost.name(), &source));
-        ops.extend(wanted.partitions().map(|name| if_absent(MetaTable::Queues, vhost.name(), &name)));
+        ops.extend(wanted.partitions.iter().map(|it| if_absent(MetaTable::Queues, vhost.name(), &it.name)));
     }
-    let made = declarations.into_iter().zip(machines).zip(&wanted.keys);
+    let made = declarations.into_iter().zip(machines).zip(wanted.partitions.iter().map(|it| &it.key));
     // Orders need not be consecutive, and new partitions come last.
     let last = inner.places(&source).and_then(|places| Some(places.last()?.order));
     for (order, ((declaration, machine), key)) in (last.map_or(0, |last| last + 1)..).zip(made) {

@@ -80,11 +80,11 @@ fn add_super_stream(call: &Call<'_>) -> Answer {
         (Some(count), None) if count.is_i64() => SuperStream::keys_of(count.as_i64(), None)?,
         _ => return Err(Refusal::bad_request("expected partitions to be a number, or binding-keys instead")),
     };
-    let wanted = SuperStream { name: name.to_owned(), keys, arguments: table(&body)? };
+    let wanted = SuperStream::with_keys(name, keys, table(&body)?);
     let mut client = call.client(&vhost)?;
     client.check(Operation::CreateTopic(name))?;
-    for partition in wanted.partitions() {
-        client.check(Operation::ConfigureQueue(&partition))?;
+    for partition in &wanted.partitions {
+        client.check(Operation::ConfigureQueue(&partition.name))?;
     }
     super_streams::add_super_stream(call.broker(), vhost.name(), &wanted)?;
     Ok(Reply::Created(None))

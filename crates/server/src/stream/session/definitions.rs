@@ -5,7 +5,7 @@ use posthouse_model::field::FieldValue;
 use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::monitoring::events;
 use posthouse_node::session::defining::{Defining, Request};
-use posthouse_node::topics::super_streams::{self, SuperStream};
+use posthouse_node::topics::super_streams::{self, Partition, SuperStream};
 use posthouse_stream::request::CreateSuperStream;
 use posthouse_stream::response::Response;
 use posthouse_stream::{Code, arguments};
@@ -41,17 +41,22 @@ impl Session {
     }
 
     pub(super) fn create_super_stream(&self, asked: &CreateSuperStream<'_>) -> Result<Work, Refusal> {
+        let (names, keys) = (&asked.partitions, &asked.keys);
+        if names.len() != keys.len() {
+            let (expected, got) = (names.len(), keys.len());
+            return Err(Refusal::invalid(format!(
+                "expected {expected} binding keys, one for each partition, got {got}"
+            )));
+        }
+        check_name(asked.name)?;
+        names.iter().try_for_each(|name| check_name(name))?;
+        let partitions =
+            names.iter().zip(keys).map(|(&name, &key)| Partition { name: name.into(), key: key.into() });
         let wanted = SuperStream {
             name: asked.name.to_owned(),
-            keys: asked.keys.iter().map(|key| (*key).to_owned()).collect(),
+            partitions: partitions.collect(),
             arguments: arguments::of_stream(&asked.arguments)?,
         };
-        asked.partitions.iter().try_for_each(|partition| check_name(partition))?;
-        if !wanted.partitions().eq(asked.partitions.iter().copied()) {
-            return Err(Refusal::invalid(
-                "expected for each binding key KEY a partition with the name NAME-KEY",
-            ));
-        }
         let client = &self.client;
         let added = events::acting(&client.identity.user, || {
             super_streams::begin_adding(&client.broker, &client.vhost, &wanted)

@@ -32,8 +32,7 @@ impl User {
         };
         let vhost = node.broker.vhost("/").unwrap();
         if definitions.is_empty() {
-            let topic =
-                SuperStream { name: "t".into(), keys: vec!["0".into()], arguments: FieldTable::default() };
+            let topic = SuperStream::with_keys("t", vec!["0".into()], FieldTable::default());
             add_super_stream(&node.broker, "/", &topic).unwrap();
         }
         let log = Log::partitions(&node.broker, &vhost, "t").unwrap().remove(0).unwrap();
@@ -304,7 +303,7 @@ fn client_scans_a_topic_once_until_its_virtual_host_changes() {
     let first = user.client.partitions("t").unwrap();
     let is_same = || std::sync::Arc::ptr_eq(&first, &user.client.partitions("t").unwrap());
     assert!(user.client.partition("u", 0).is_none() && is_same());
-    let topic = SuperStream { name: "u".into(), keys: vec!["0".into()], arguments: FieldTable::default() };
+    let topic = SuperStream::with_keys("u", vec!["0".into()], FieldTable::default());
     add_super_stream(&user.node.broker, "/", &topic).unwrap();
     assert!(user.client.partition("u", 0).is_some() && !is_same());
 }

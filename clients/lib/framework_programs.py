@@ -70,6 +70,7 @@ class Application:
 
 
 APPLICATIONS: list[Application] = [
+    Application("stream-client", "StreamClient"),
 ]
 # By their names in clients/run.
 RUNS = {f"frameworks/{it.name}/{place}": (it, place) for it in APPLICATIONS for place in PLACES}

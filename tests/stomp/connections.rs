@@ -15,9 +15,9 @@ fn host_is_a_virtual_host_or_a_name_of_the_broker() {
     assert_eq!(broker.peer().drain(1, "q"), ["/", "127.0.0.1", "MQ.example"]);
     for (headers, expected) in [
         ("host:mistyped", "stomp.host_names"),
-        ("login:guest passcode:wrong", "access refused for the user \"guest\""),
-        ("login:nobody passcode:guest", "access refused for the user \"nobody\""),
-        ("login:guest", "access refused"),
+        ("login:guest passcode:wrong", "Access refused for user 'guest'"),
+        ("login:nobody passcode:guest", "Access refused for user 'nobody'"),
+        ("login:guest", "Access refused"),
     ] {
         let mut peer = StompPeer::connect(broker.stomp_address());
         peer.send(&format!("CONNECT {headers}"), "");

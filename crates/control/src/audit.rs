@@ -21,7 +21,7 @@ const QUIET: &str = "\
     check_protocol_listener check_running check_schema check_virtual_hosts cluster_status encryption_status \
     is_running list_bindings list_channels list_connections list_consumers list_databases list_exchanges \
     list_mqtt_bridges list_mqtt_connections list_mqtt_disconnects list_mqtt_sessions list_operator_policies \
-    list_policies list_queues list_replicas list_schemas list_stream_tracking list_user_limits \
+    list_policies list_queues list_replicas list_schemas list_stomp_connections list_stream_tracking list_user_limits \
     list_vhost_limits list_vhosts listeners ping quorum_status status list_links shovel_status federation_status \
     standby_status scrub_status";
 

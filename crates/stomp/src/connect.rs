@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::Version;
-use crate::error::{StompError, number, quoted};
+use crate::error::{StompError, number};
 use crate::frame::{Command, Frame};
 use crate::write::FrameWriter;
 
@@ -51,9 +51,10 @@ impl<'a> Connect<'a> {
         }
         let offered = frame.header("accept-version").unwrap_or("1.0".into());
         let is_offered = |version: &Version| offered.split(',').any(|name| name.trim() == version.name());
-        let version = Version::ALL.into_iter().rfind(is_offered).ok_or_else(|| {
-            StompError::new("Version mismatch", format!("expected 1.0, 1.1 or 1.2, got {}", quoted(&offered)))
-        })?;
+        let version = Version::ALL
+            .into_iter()
+            .rfind(is_offered)
+            .ok_or_else(|| StompError::new("Version mismatch", "Supported versions are 1.0,1.1,1.2\n"))?;
         let filled = |name| frame.header(name).filter(|value| !value.is_empty());
         Ok(Self {
             version,

@@ -49,6 +49,9 @@ impl<'a> Destination<'a> {
         }
         let known = PREFIXES.iter().find_map(|prefix| Some((*prefix, text.strip_prefix(prefix)?)));
         let Some((prefix, rest)) = known.or_else(|| of_name(text)) else {
+            if let Some(kind @ ("queue" | "topic" | "exchange")) = text.strip_prefix('/') {
+                return Err(invalid(format!("'' is not a valid {kind} destination\n")));
+            }
             let detail =
                 format!("expected a destination below {}, got {}", PREFIXES.join(", "), quoted(text));
             return Err(StompError::new("Unknown destination", detail));

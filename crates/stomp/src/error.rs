@@ -8,7 +8,7 @@ const QUOTED_CHARS_MAX: usize = 100;
 
 /// Why a frame is refused. The connection ends with it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{summary}: {detail}")]
+#[error("{summary}: {}", detail.trim_end())]
 pub struct StompError {
     /// The header `message`. It is RabbitMQ's where that has the error, because programs match on it.
     pub summary: Cow<'static, str>,
@@ -54,6 +54,11 @@ pub fn quoted(text: &str) -> String {
         Some((end, _)) => format!("{:?}...", &text[..end]),
         None => format!("{text:?}"),
     }
+}
+
+/// Like [`quoted`], for the errors that have RabbitMQ's text.
+pub fn single_quoted(text: &str) -> String {
+    format!("'{}'", String::from_iter(text.chars().take(QUOTED_CHARS_MAX)).escape_debug())
 }
 
 /// Reads the value of a header as a number.

@@ -63,7 +63,7 @@ impl Command {
         let known = COMMANDS.iter().find(|(name, _)| name.as_bytes() == line);
         known.map(|(_, command)| *command).ok_or_else(|| {
             let got = quoted(&String::from_utf8_lossy(line));
-            StompError::new("Bad command", format!("expected a command of STOMP, got {got}"))
+            StompError::new("Bad command", format!("Could not interpret command {got}\n"))
         })
     }
 }
@@ -309,8 +309,8 @@ pub(crate) mod tests {
         let many = format!("SEND\n{}", "a:\n".repeat(HEADERS_MAX + 1));
         let long = format!("SEND\na:{}", "x".repeat(HEAD_BYTES_MAX));
         for (bytes, expected) in [
-            (&b"SHOUT\n"[..], "Bad command: expected a command of STOMP, got \"SHOUT\""),
-            (b"GET / HTTP/1.1", "got \"GET / HTTP/1.\""),
+            (&b"SHOUT\n"[..], "Bad command: Could not interpret command \"SHOUT\""),
+            (b"GET / HTTP/1.1", "command \"GET / HTTP/1.\""),
             (b"SEND\nsecret\n", "expected a colon in header 1, got none"),
             (b"DISCONNECT\n\0", "expected an empty line"),
             (b"SEND\ncontent-length:-1\n", "to be a number of bytes, got \"-1\""),

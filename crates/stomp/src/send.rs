@@ -204,10 +204,9 @@ impl<'a> Send<'a> {
                     ));
                 }
                 "message-id" => {
-                    return Err(StompError::invalid_header(
-                        &name,
-                        "absent, and amqp-message-id used",
-                        &value,
+                    return Err(StompError::new(
+                        "Invalid header",
+                        "'message-id' is not allowed on 'SEND'.\n",
                     ));
                 }
                 _ => {}
@@ -370,7 +369,7 @@ mod tests {
         for (headers, expected) in [
             ("priority:256", "\"priority\" to be 0 to 255, got \"256\""),
             ("persistent:yes", "true or false"),
-            ("message-id:m", "amqp-message-id"),
+            ("message-id:m", "not allowed"),
             ("AMQ_SCHEDULED_REPEAT:3", "no message is repeated"),
             (&format!("type:{long}"), "value of the header \"type\" to have at most 255 bytes, got 256"),
             (&format!("{long}:1"), "name of the header"),

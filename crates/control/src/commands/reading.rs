@@ -79,6 +79,7 @@ pub(super) enum Command {
         #[serde(default)]
         client: String,
     },
+    ListStompConnections {},
     ListChannels {},
     BrowseQueue(Browsed),
     ListUnacknowledged(Browsed),
@@ -197,6 +198,11 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
         Command::ListBindings { vhost } => rows(listings::bindings(broker, &vhost)?),
         Command::ListConsumers { vhost } => rows(listings::consumers(broker, &vhost)?),
         Command::ListConnections {} => ListClients::Connections.of_all_nodes(broker)?.into(),
+        Command::ListStompConnections {} => {
+            let mut all = ListClients::Connections.of_all_nodes(broker)?;
+            all.retain(|row| row["protocol"].as_str().is_some_and(|name| name.contains("STOMP")));
+            all.into()
+        }
         Command::ListChannels {} => ListClients::Channels.of_all_nodes(broker)?.into(),
         Command::ListDatabases {} => rows(posthouse_admin::databases::list(broker)),
         Command::ListMqttBridges {} => ListClients::MqttBridges.of_all_nodes(broker)?.into(),

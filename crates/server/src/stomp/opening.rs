@@ -15,7 +15,7 @@ use posthouse_node::session::logins::admission::Admitted;
 use posthouse_node::session::protocol::Protocol;
 use posthouse_stomp::Version;
 use posthouse_stomp::connect::{Beats, Connect, write_connected};
-use posthouse_stomp::error::{StompError, quoted};
+use posthouse_stomp::error::{StompError, single_quoted};
 use posthouse_stomp::frame::{Decoder, Next};
 use posthouse_tls::peer::PeerNames;
 
@@ -170,7 +170,7 @@ impl protocol::Opening for Opening {
 
     fn refused(&mut self, refusal: &Refusal, out: &mut Vec<u8>) -> Step {
         // The reason would tell a stranger which users exist.
-        let detail = format!("access refused for the user {}", quoted(refusal.user()));
+        let detail = format!("Access refused for user {}", single_quoted(refusal.user()));
         self.refuse(StompError::new("Bad CONNECT", detail), refusal.to_string(), out)
     }
 }

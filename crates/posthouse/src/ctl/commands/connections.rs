@@ -16,6 +16,17 @@ pub(super) const COMMANDS: &[Command] = &[
         ..DONE
     },
     Command {
+        name: "list_stomp_connections",
+        rest: Rest::Columns,
+        answer: Answer::Rows {
+            title: "Listing STOMP connections ...",
+            shown: &["name", "user", "protocol"],
+            columns: CONNECTION_COLUMNS,
+        },
+        about: "the rows of list_connections that are STOMP clients",
+        ..DONE
+    },
+    Command {
         name: "list_channels",
         rest: Rest::Columns,
         answer: Answer::Rows {

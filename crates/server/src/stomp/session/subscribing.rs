@@ -12,7 +12,7 @@ use posthouse_node::session::reply::Reply;
 use posthouse_node::session::subscriptions::arguments_for;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 use posthouse_stomp::destination::Destination;
-use posthouse_stomp::error::{StompError, quoted};
+use posthouse_stomp::error::{StompError, quoted, single_quoted};
 use posthouse_stomp::frame::Frame;
 use posthouse_stomp::message::MessageWriter;
 use posthouse_stomp::subscribe::{AckMode, Identity, Origin, QueueTerms, Subscribe, Subscriber, Unsubscribe};
@@ -191,16 +191,9 @@ impl Session {
         Ok(Some(Pending::preparing(frame, ("consume", reply_to), [step])))
     }
 
-    fn check_new_consumer(
-        &self,
-        Identity { id, destination, tag }: &Identity,
-        planned: usize,
-    ) -> Result<(), StompError> {
+    fn check_new_consumer(&self, Identity { tag, .. }: &Identity, planned: usize) -> Result<(), StompError> {
         if self.deliveries.consumer(tag).is_some() {
-            let detail = format!(
-                "expected a new subscription, got {} again",
-                quoted(id.as_ref().unwrap_or(destination))
-            );
+            let detail = format!("A subscription identified by {} already exists.", single_quoted(tag));
             return Err(StompError::new("Duplicated subscription identifier", detail));
         }
         let max = self.client.broker.settings().max_consumers_per_channel as usize;

@@ -75,7 +75,7 @@ fn certificate_logs_in_to_amqp_1_0_with_the_permissions_of_its_user() {
     let setup = Setup::new("--amqps");
     let open =
         |has_certificate, login| Amqp10Peer::over(setup.socket(has_certificate), login, &Open::default());
-    assert_eq!(open(true, EXTERNAL).err().unwrap(), "login");
+    assert_eq!(open(true, EXTERNAL).err().unwrap(), "not offered");
     setup.add_ann();
     assert_eq!(open(false, EXTERNAL).err().unwrap(), "not offered");
     // The response names the user that a client would like to act as.

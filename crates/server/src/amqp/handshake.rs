@@ -20,13 +20,11 @@ use posthouse_amqp::handshake::protocol_header::ProtocolHeader;
 use posthouse_amqp::handshake::tune::{INITIAL_FRAME_MAX, Tune};
 use posthouse_amqp::method::{Method, write_method};
 use posthouse_auth::authorities::{Identity, Refusal};
-use posthouse_auth::mechanism;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_node::broker::Broker;
 use posthouse_node::links::endpoint::Standing;
 use posthouse_node::session::connections::Terms;
-use posthouse_node::session::logins::Proof;
 use posthouse_node::session::logins::admission::{self, Admitted};
 use posthouse_node::session::protocol::Protocol;
 use posthouse_tls::peer::PeerNames;
@@ -34,6 +32,7 @@ use posthouse_tls::peer::PeerNames;
 use super::AmqpSettings;
 use super::session::{Failure, Session};
 use crate::net::protocol::{self, Opened, Opening};
+use crate::net::sasl::Mechanisms;
 
 /// The largest frame with a login: the longest token, and as much as any other frame of the handshake.
 const LOGIN_FRAME_MAX: u32 = (64 << 10) + INITIAL_FRAME_MAX;
@@ -69,8 +68,7 @@ pub(crate) struct Handshake {
     traits: ClientTraits,
     client_properties: FieldTable,
     mechanism: String,
-    /// The user whom the client's certificate names.
-    certified: Option<String>,
+    mechanisms: Mechanisms,
     identity: Option<Arc<Identity>>,
     /// Whether the client is a part of the broker.
     pub(super) standing: Standing,
@@ -88,7 +86,7 @@ impl Handshake {
             traits: ClientTraits::default(),
             client_properties: FieldTable::default(),
             mechanism: String::new(),
-            certified: None,
+            mechanisms: Mechanisms::default(),
             identity: None,
             standing: Standing::Client,
         }
@@ -99,7 +97,11 @@ impl Opening for Handshake {
     type Session = Session;
 
     fn certified(&mut self, names: PeerNames) {
-        self.certified = names.user;
+        self.mechanisms.certified = names.user;
+    }
+
+    fn mechanisms(&mut self) -> Option<&mut Mechanisms> {
+        Some(&mut self.mechanisms)
     }
 
     fn input(&mut self, input: &[u8], out: &mut Vec<u8>) -> (usize, Step) {
@@ -163,8 +165,8 @@ impl Handshake {
             #[cfg(feature = "amqp10")]
             ProtocolHeader::Amqp10 | ProtocolHeader::Amqp10Sasl => {
                 let (broker, product) = (self.broker.clone(), std::mem::take(&mut self.product));
-                let opening =
-                    crate::amqp10::Handshake::new(broker, self.proposal, product, self.certified.take());
+                let mechanisms = std::mem::take(&mut self.mechanisms);
+                let opening = crate::amqp10::Handshake::new(broker, self.proposal, product, mechanisms);
                 (0, Step::Switch(crate::net::listen::Successor::new(opening)))
             }
             header => match header.refusal() {
@@ -190,12 +192,12 @@ impl Handshake {
             }
         }
         self.state = State::StartOk;
-        let certified = format!("{} {}", mechanism::EXTERNAL, mechanism::OFFERED).into_bytes();
+        let offered = self.mechanisms.offered().join(" ");
         let start = Method::ConnectionStart {
             version_major: 0,
             version_minor: 9,
             server_properties: properties,
-            mechanisms: if self.certified.is_some() { &certified } else { mechanism::OFFERED.as_bytes() },
+            mechanisms: offered.as_bytes(),
             locales: b"en_US",
         };
         write_method(out, 0, &start);
@@ -241,10 +243,7 @@ impl Handshake {
                     return Step::More;
                 }
                 self.state = State::LoggingIn;
-                Step::Login(match &self.certified {
-                    Some(user) if *mechanism == mechanism::EXTERNAL => Proof::Certificate(user.clone()),
-                    _ => Proof::Response(self.mechanism.clone(), response.to_vec()),
-                })
+                Step::Login(self.mechanisms.proof(mechanism, response))
             }
             (State::TuneOk, Method::ConnectionTuneOk { channel_max, frame_max, heartbeat }) => {
                 let answer = Tune { channel_max: *channel_max, frame_max: *frame_max, heartbeat: *heartbeat };

@@ -22,12 +22,10 @@ use posthouse_amqp10::fault::{Fault, condition};
 use posthouse_amqp10::frame::{self, AMQP_HEADER, Kind, MIN_MAX_BYTES, SASL_HEADER};
 use posthouse_amqp10::tables;
 use posthouse_auth::authorities::{Identity, Refusal};
-use posthouse_auth::mechanism;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_node::broker::Broker;
 use posthouse_node::session::connections::Terms;
-use posthouse_node::session::logins::Proof;
 use posthouse_node::session::logins::admission::Admitted;
 use posthouse_node::session::protocol::Protocol;
 use posthouse_tls::peer::PeerNames;
@@ -36,6 +34,7 @@ use super::connection::Connection;
 use super::session::CHANNEL_MAX;
 use super::terms::{Agreed, write_refusal};
 use crate::net::protocol::{self, Opened, Opening};
+use crate::net::sasl::Mechanisms;
 
 /// The largest frame before the connection is open.
 const FRAME_MAX: u32 = 8192;
@@ -70,8 +69,7 @@ pub(crate) struct Handshake {
     product: String,
     state: State,
     mechanism: String,
-    /// The user whom the client's certificate names.
-    certified: Option<String>,
+    mechanisms: Mechanisms,
     identity: Option<Arc<Identity>>,
     client_properties: FieldTable,
     agreed: Agreed,
@@ -81,7 +79,11 @@ impl Opening for Handshake {
     type Session = Connection;
 
     fn certified(&mut self, names: PeerNames) {
-        self.certified = names.user;
+        self.mechanisms.certified = names.user;
+    }
+
+    fn mechanisms(&mut self) -> Option<&mut Mechanisms> {
+        Some(&mut self.mechanisms)
     }
 
     fn input(&mut self, input: &[u8], out: &mut Vec<u8>) -> (usize, Step) {
@@ -134,10 +136,10 @@ impl Opening for Handshake {
 
 impl Handshake {
     /// Creates the handshake of a connection whose protocol header is still in its input.
-    pub(crate) fn new(broker: Arc<Broker>, limits: Tune, product: String, certified: Option<String>) -> Self {
+    pub(crate) fn new(broker: Arc<Broker>, limits: Tune, product: String, mechanisms: Mechanisms) -> Self {
         let (mechanism, identity, client_properties, agreed) = Default::default();
         let state = State::SaslHeader;
-        Self { broker, limits, product, state, mechanism, certified, identity, client_properties, agreed }
+        Self { broker, limits, product, state, mechanism, mechanisms, identity, client_properties, agreed }
     }
 
     fn header(&mut self, input: &[u8], out: &mut Vec<u8>) -> (usize, Step) {
@@ -152,8 +154,7 @@ impl Handshake {
             return (input.len(), Step::Close { reason, after_error: true });
         }
         if next == State::Init {
-            let external = self.certified.as_ref().map(|_| mechanism::EXTERNAL);
-            let mechanisms = Symbols(external.into_iter().chain(mechanism::OFFERED.split(' ')).collect());
+            let mechanisms = Symbols(self.mechanisms.offered());
             frame::write(out, Kind::Sasl, 0, &sasl::Mechanisms { mechanisms });
         }
         self.state = next;
@@ -174,10 +175,7 @@ impl Handshake {
             sasl::Response::decode(body, "the login")?.0.response
         };
         self.state = State::Waiting;
-        Ok(Step::Login(match &self.certified {
-            Some(user) if self.mechanism == mechanism::EXTERNAL => Proof::Certificate(user.clone()),
-            _ => Proof::Response(self.mechanism.clone(), response.0.to_vec()),
-        }))
+        Ok(Step::Login(self.mechanisms.proof(&self.mechanism, response.0)))
     }
 
     fn open(&mut self, body: &[u8]) -> Result<Step, Fault> {

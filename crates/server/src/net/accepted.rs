@@ -18,6 +18,7 @@ use super::events;
 use super::io::Io;
 use super::listen::{Ends, ListenerSettings, OpenCount, Shared};
 use super::protocol::{Agreed, Opened, Opening, Session, Step};
+use super::sasl::Mechanisms;
 
 /// A connection that is not authenticated yet.
 pub(super) struct Accepted<O> {
@@ -94,8 +95,9 @@ async fn run_handshakes<O: Opening>(
     (mut opening, settings): (O, &ListenerSettings),
     shared: &Shared,
 ) -> io::Result<Option<Step<Agreed<O>>>> {
+    let from = logins::Peer { protocol: O::Session::METRICS_NAME, address: peer.ip(), is_unlisted_page };
     if let Some(tls) = settings.tls.as_ref().filter(|_| secured.is_none()) {
-        *secured = Some(secure(io, tls, &mut opening, shared).await?);
+        *secured = Some(secure(io, tls, &mut opening, from, shared).await?);
     }
     let mut audit = Handshake::new(&shared.broker, O::Session::METRICS_NAME, peer.ip());
     // The rest of the time is for the login itself.
@@ -111,8 +113,6 @@ async fn run_handshakes<O: Opening>(
         let has_advanced = bytes > 0 || matches!(step, Step::Login(_));
         if let Step::Login(proof) = step {
             let mechanism = proof.mechanism().to_owned();
-            let from =
-                logins::Peer { protocol: O::Session::METRICS_NAME, address: peer.ip(), is_unlisted_page };
             let broker = &shared.broker;
             let proof = proof.or_token(broker.authorities());
             let outcome = logins::verifying::log_in(broker, from, proof, opening.device()).await;
@@ -163,12 +163,23 @@ async fn secure(
     io: &mut Io,
     tls: &Tls,
     opening: &mut impl Opening,
+    from: logins::Peer,
     shared: &Shared,
 ) -> io::Result<Box<TlsTerms>> {
     let (terms, names) = io.transport.secure(tls, &mut io.input).await?;
     if let Some(names) = names {
+        // Until then the node may not know all users.
+        shared.broker.until_leased().await.map_err(io::Error::other)?;
         let exists = |user: &str| shared.broker.authorities().identity(user).is_some();
         opening.certified(names.of_existing_user(exists));
+        if let Some(Mechanisms { certified: Some(user), offers_external }) = opening.mechanisms() {
+            // Boxed, to keep the future of every connection small.
+            *offers_external =
+                Box::pin(logins::verifying::may_accept_certified(&shared.broker, from, user)).await;
+            if !*offers_external {
+                info!(peer = %from.address, ?user, "EXTERNAL is not offered: the certificate's user cannot log in");
+            }
+        }
     }
     Ok(Box::new(terms))
 }

@@ -15,6 +15,7 @@ pub mod listen;
 mod memory;
 pub(crate) mod outbox;
 pub(crate) mod protocol;
+pub(crate) mod sasl;
 mod spare;
 mod transport;
 pub(crate) mod web_socket;

@@ -18,6 +18,7 @@ use posthouse_node::session::waker::Inbox;
 use posthouse_tls::peer::PeerNames;
 
 use super::outbox::Outbox;
+use super::sasl::Mechanisms;
 
 /// A connection that is being opened. Bytes in, bytes out.
 pub(crate) trait Opening: Send {
@@ -33,6 +34,11 @@ pub(crate) trait Opening: Send {
     /// Called after the TLS handshake with the names in the client's certificate: [`Proof::Certificate`] logs in as the
     /// user.
     fn certified(&mut self, names: PeerNames);
+
+    /// Returns the mechanisms, if its protocol lists them to the client.
+    fn mechanisms(&mut self) -> Option<&mut Mechanisms> {
+        None
+    }
 
     /// Processes input. Returns the bytes consumed and the next step. Replies are appended to `out`.
     fn input(&mut self, input: &[u8], out: &mut Vec<u8>) -> (usize, Step<Agreed<Self>>);

@@ -5,13 +5,11 @@ use std::sync::Arc;
 
 use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
 use posthouse_auth::authorities::{self, Identity};
-use posthouse_auth::mechanism;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::advertised::Arrival;
 use posthouse_node::session::connections::Terms;
-use posthouse_node::session::logins::Proof;
 use posthouse_node::session::logins::admission::Admitted;
 use posthouse_node::session::protocol::Protocol;
 use posthouse_stream::arguments::NAME_BYTES_MAX;
@@ -26,6 +24,7 @@ use super::Shared;
 use super::refusal::Refusal;
 use super::session::Session;
 use crate::net::protocol::{self, Opened};
+use crate::net::sasl::Mechanisms;
 
 /// Bytes of the largest frame before the connection is open, which may have a token.
 const OPENING_FRAME_MAX: u32 = 64 << 10;
@@ -49,8 +48,7 @@ pub(super) struct Opening {
     broker: Arc<Broker>,
     shared: Arc<Shared>,
     arrival: Arrival,
-    /// The user whom the client's certificate names.
-    certified: Option<String>,
+    mechanisms: Mechanisms,
     client_properties: FieldTable,
     library: Library,
     terms: Terms,
@@ -66,7 +64,7 @@ impl Opening {
             broker,
             shared,
             arrival: Arrival { kind, local: None },
-            certified: None,
+            mechanisms: Mechanisms::default(),
             client_properties: FieldTable::default(),
             library: Library::default(),
             terms: Terms { frame_max, heartbeat_s, ..Terms::default() },
@@ -115,16 +113,11 @@ impl Opening {
                 ]);
             }
             (Request::SaslHandshake, None) => {
-                let external = self.certified.as_ref().map(|_| mechanism::EXTERNAL);
-                let offered = external.into_iter().chain(mechanism::OFFERED.split(' '));
-                self.call.begin(out, Code::Ok).strings(&Vec::from_iter(offered));
+                self.call.begin(out, Code::Ok).strings(&self.mechanisms.offered());
             }
             (Request::SaslAuthenticate { mechanism, response }, None) => {
                 mechanism.clone_into(&mut self.terms.mechanism);
-                return Some(Step::Login(match &self.certified {
-                    Some(user) if mechanism == mechanism::EXTERNAL => Proof::Certificate(user.clone()),
-                    _ => Proof::Response(mechanism.to_owned(), response.to_vec()),
-                }));
+                return Some(Step::Login(self.mechanisms.proof(mechanism, response)));
             }
             (Request::Open { vhost }, Some(identity)) => {
                 return Some(Step::Admit { vhost: vhost.to_owned(), identity: identity.clone() });
@@ -161,7 +154,11 @@ impl protocol::Opening for Opening {
     }
 
     fn certified(&mut self, names: PeerNames) {
-        self.certified = names.user;
+        self.mechanisms.certified = names.user;
+    }
+
+    fn mechanisms(&mut self) -> Option<&mut Mechanisms> {
+        Some(&mut self.mechanisms)
     }
 
     fn input(&mut self, input: &[u8], out: &mut Vec<u8>) -> (usize, Step) {

@@ -1,6 +1,7 @@
 //! Checks a client's proof, and delays a refusal.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use posthouse_auth::authorities::{Authorities, Identity, Refusal};
 use posthouse_auth::providers::{self, Attempt, Device, Password};
@@ -10,6 +11,9 @@ use super::sharing::LoginReport;
 use super::{Origin, Peer, Proof, backends, passwords};
 use crate::broker::Broker;
 use crate::clock::monotonic_us;
+
+/// How long the offer of mechanisms waits for servers.
+const OFFER_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Authenticates a client. A refusal may take seconds.
 ///
@@ -21,15 +25,7 @@ pub async fn log_in(
     proof: Proof,
     device: Option<Device>,
 ) -> Result<Arc<Identity>, Refusal> {
-    let (authorities, is_loopback) =
-        (broker.authorities(), peer.address.is_loopback() && !peer.is_unlisted_page);
-    let origin = providers::Origin { address: Some(peer.address.to_canonical()), device };
-    let login = match attempt_of(authorities, &proof, &origin) {
-        Some(attempt) => {
-            Box::pin(backends::log_in(authorities, &broker.logins().1, attempt, is_loopback)).await
-        }
-        None => Box::pin(log_in_here(authorities, proof, origin, is_loopback)).await,
-    };
+    let login = Box::pin(verify(broker, peer, proof, device)).await;
     crate::session::audit::note_login(broker, peer.protocol, peer.address, login.as_deref());
     let user = match &login {
         Ok(identity) => identity.user.as_str(),
@@ -45,6 +41,30 @@ pub async fn log_in(
         tokio::time::sleep(delay).await;
     }
     login
+}
+
+/// Whether a login by a certificate that names this user may succeed. It may if a server is slow to say. The question
+/// is no login, so it is neither counted nor audited.
+pub async fn may_accept_certified(broker: &Broker, peer: Peer, user: &str) -> bool {
+    let trial = verify(broker, peer, Proof::Certificate(user.to_owned()), None);
+    !matches!(tokio::time::timeout(OFFER_PATIENCE, trial).await, Ok(Err(_)))
+}
+
+async fn verify(
+    broker: &Broker,
+    peer: Peer,
+    proof: Proof,
+    device: Option<Device>,
+) -> Result<Arc<Identity>, Refusal> {
+    let (authorities, is_loopback) =
+        (broker.authorities(), peer.address.is_loopback() && !peer.is_unlisted_page);
+    let origin = providers::Origin { address: Some(peer.address.to_canonical()), device };
+    match attempt_of(authorities, &proof, &origin) {
+        Some(attempt) => {
+            Box::pin(backends::log_in(authorities, &broker.logins().1, attempt, is_loopback)).await
+        }
+        None => Box::pin(log_in_here(authorities, proof, origin, is_loopback)).await,
+    }
 }
 
 /// Checks a proof that no server is asked about. One may still give the permissions.

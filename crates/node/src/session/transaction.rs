@@ -78,6 +78,9 @@ pub struct Committer<'a, W> {
     pub source: Source<'a>,
 }
 
+/// The settlements that a further channel has made in a transaction, and the deliveries of that channel.
+pub type Joined<'a> = (&'a mut Transaction, &'a mut Deliveries);
+
 /// Why nothing of a commit has taken effect.
 #[derive(Debug)]
 pub enum CommitError {
@@ -143,6 +146,11 @@ impl Transaction {
         self.verdicts.push((run, verdict));
     }
 
+    /// Takes over the settlements of a channel that has ended with all its consumers.
+    pub fn inherit(&mut self, other: Self) {
+        self.verdicts.extend(other.verdicts);
+    }
+
     /// How many publishes it holds.
     pub fn publishes(&self) -> u64 {
         self.publishes.len() as u64
@@ -197,6 +205,19 @@ impl Transaction {
     /// Nothing has taken effect. The transaction keeps its deliveries, or has requeued them.
     pub fn commit<W>(
         &mut self,
+        session: Committer<'_, W>,
+        returned: impl FnMut(&[u8], Message<'_>) -> bool,
+    ) -> Result<Committed, CommitError> {
+        self.commit_with(&mut [], session, returned)
+    }
+
+    /// Commits together with the settlements of further channels.
+    ///
+    /// # Errors
+    /// Those of [`Self::commit`].
+    pub fn commit_with<W>(
+        &mut self,
+        joined: &mut [Joined<'_>],
         mut session: Committer<'_, W>,
         returned: impl FnMut(&[u8], Message<'_>) -> bool,
     ) -> Result<Committed, CommitError> {
@@ -212,11 +233,11 @@ impl Transaction {
         }
         publishing.flush();
         let (are_routed, settled) = match is_known_to_all(&session.client.broker) {
-            true => (true, session.commit_whole(publishes, &mut self.verdicts, returned)?),
+            true => (true, session.commit_whole(publishes, self, joined, returned)?),
             false => {
                 let are_routed = session.publish(publishes, returned);
                 session.publishing.flush();
-                let (settling, queues) = session.settle(&mut self.verdicts, false);
+                let (settling, queues) = session.settle(self, joined, false);
                 (are_routed, session.apply(settling, &queues))
             }
         };
@@ -250,7 +271,8 @@ impl<W> Committer<'_, W> {
     fn commit_whole(
         &mut self,
         publishes: Vec<Publish>,
-        verdicts: &mut Vec<(Outstanding, Verdict)>,
+        own: &mut Transaction,
+        joined: &mut [Joined<'_>],
         returned: impl FnMut(&[u8], Message<'_>) -> bool,
     ) -> Result<Positions, CommitError> {
         self.publishing.get(self.client).publisher().collect();
@@ -258,17 +280,20 @@ impl<W> Committer<'_, W> {
         let (broker, origin) = (self.client.broker.clone(), self.source.origin);
         let publishing = self.publishing.get(self.client);
         let messages = publishing.publisher().take_collected();
+        let is_local =
+            |it: &Transaction| it.settled().all(|run| deliver::remote(&broker.shards, &run.queue).is_none());
         let is_here = messages.is_here()
             && !publishing.is_holding()
             && !publishing.is_committing_on(self.client, origin.0)
-            && verdicts.iter().all(|(run, _)| deliver::remote(&broker.shards, &run.queue).is_none());
+            && is_local(own)
+            && joined.iter().all(|(other, _)| is_local(other));
         let is_possible = are_routed && publishing.has_originals(self.client, &messages, origin);
         let capacity = if is_here && is_possible { messages.reserve(broker.services()) } else { None };
         if !is_possible || is_here && capacity.is_none() {
             publishing.discard(messages, origin);
             return Err(CommitError::Refused);
         }
-        let (mut settling, queues) = self.settle(verdicts, true);
+        let (mut settling, queues) = self.settle(own, joined, true);
         if !is_here {
             let bytes = messages.portions().map(|portion| portion.records().len()).sum();
             let charge = broker.memory().charge(Purpose::Transit, bytes);
@@ -343,15 +368,19 @@ impl<W> Committer<'_, W> {
     /// queues that must be waited for: if the commit `is_whole`, that has the acknowledgements itself.
     fn settle(
         &mut self,
-        verdicts: &mut Vec<(Outstanding, Verdict)>,
+        own: &mut Transaction,
+        joined: &mut [Joined<'_>],
         is_whole: bool,
     ) -> (Settling, Vec<Arc<QueueHandle>>) {
         let mut queues: Vec<Arc<QueueHandle>> = Vec::new();
-        for (run, verdict) in verdicts.drain(..) {
-            self.consuming.settle(self.client, self.deliveries, &run, verdict);
-            let is_removal = is_whole && verdict == Verdict::Acknowledge && !run.queue.is_stream;
-            if !is_removal && !queues.iter().any(|queue| queue.id == run.queue.id) {
-                queues.push(run.queue.clone());
+        let joined = joined.iter_mut().map(|(other, deliveries)| (&mut **other, &mut **deliveries));
+        for (transaction, deliveries) in joined.chain([(own, &mut *self.deliveries)]) {
+            for (run, verdict) in transaction.verdicts.drain(..) {
+                self.consuming.settle(self.client, deliveries, &run, verdict);
+                let is_removal = is_whole && verdict == Verdict::Acknowledge && !run.queue.is_stream;
+                if !is_removal && !queues.iter().any(|queue| queue.id == run.queue.id) {
+                    queues.push(run.queue.clone());
+                }
             }
         }
         (self.consuming.take_settling(), queues)

@@ -22,6 +22,7 @@ use posthouse_node::session::waker::Inbox;
 
 use super::session::Sessions;
 use super::terms::{Agreed, write_refusal};
+use super::transactions::Transactions;
 use crate::net::outbox::{Outbox, STOP_READING_BYTES};
 use crate::net::protocol::{self, FinalOutput};
 
@@ -49,7 +50,8 @@ pub(crate) struct Connection {
     pub(super) answering: Vec<u16>,
     /// Bytes of messages that were received in part, on all links.
     pub(super) unfinished_bytes: usize,
-    /// Bytes that transactions hold, in all sessions.
+    pub(super) transactions: Transactions,
+    /// Bytes that they hold.
     pub(super) transaction_bytes: usize,
     /// Set while an alarm withholds credit: the bytes of messages that have come since.
     pub(super) bytes_in_alarm: Option<usize>,
@@ -203,6 +205,7 @@ impl protocol::Session for Connection {
             now_ms: 0,
             answering: Vec::new(),
             unfinished_bytes: 0,
+            transactions: Transactions::default(),
             transaction_bytes: 0,
             bytes_in_alarm: None,
             is_forced: false,

@@ -65,12 +65,19 @@ impl Connection {
     #[inline]
     pub(super) fn on_transfer(&mut self, channel: u16, transfer: &Transfer<'_>, payload: &[u8]) {
         let at = At { channel, handle: transfer.handle };
-        let Some(session) = self.sessions.get(channel) else { return self.on_stray_frame(channel) };
+        let transaction = TransactionId::named_by(transfer.state.as_ref());
+        let Some(session) = self.sessions.get(channel) else {
+            self.fail_transaction(transaction);
+            return self.on_stray_frame(channel);
+        };
         session.next_incoming_id = session.next_incoming_id.wrapping_add(1);
         let link = match session.links.get(at.handle) {
             Some(Link::Inbound(link)) => link,
-            Some(Link::Detached) => return,
-            _ => return self.on_stray_handle(at),
+            Some(Link::Detached) => return self.fail_transaction(transaction),
+            _ => {
+                self.fail_transaction(transaction);
+                return self.on_stray_handle(at);
+            }
         };
         if let Some(bytes) = &mut self.bytes_in_alarm {
             *bytes += if link.publishes() { payload.len() } else { 0 };
@@ -79,21 +86,22 @@ impl Connection {
             return self.on_part(at, transfer, payload);
         }
         let (Some(id), None | Some(0)) = (transfer.delivery_id, transfer.message_format) else {
+            self.fail_transaction(transaction);
             return self
                 .fail_link(at, &Fault::invalid("expected a transfer with a delivery-id and the format 0"));
         };
         if !link.credit.spend() {
+            self.fail_transaction(transaction);
             let fault = Fault::new(condition::TRANSFER_LIMIT_EXCEEDED, "the link has no credit");
             return self.fail_link(at, &fault);
         }
         session.answers.list(&mut self.answering, channel, at.handle, &mut link.credit);
-        let transaction = match &transfer.state {
-            Some(State::Transactional(state)) => Some(TransactionId::of(state.txn_id)),
-            _ => None,
-        };
         let envelope = Envelope { id, is_settled: transfer.settled, transaction };
         if transfer.more.0 || transfer.aborted.0 {
             link.unfinished = Some(Box::new(Unfinished { envelope, payload: Vec::new() }));
+            if let Some(open) = transaction.and_then(|id| self.transactions.find(id)) {
+                open.unfinished += 1;
+            }
             return self.on_part(at, transfer, payload);
         }
         self.on_message(at, envelope, payload);
@@ -104,8 +112,10 @@ impl Connection {
         let Some(Link::Inbound(link)) = self.sessions.link(at) else { return };
         let Some(mut message) = link.unfinished.take() else { return };
         self.unfinished_bytes -= message.payload.len();
+        let open = message.envelope.transaction.and_then(|id| self.transactions.find(id));
+        let finish = || open.into_iter().for_each(|open| open.unfinished = open.unfinished.saturating_sub(1));
         if transfer.aborted.0 {
-            return;
+            return finish();
         }
         let max = self.client.broker.settings().max_message_bytes as usize + MAX_METADATA_BYTES;
         let (bytes, all_max) =
@@ -124,6 +134,7 @@ impl Connection {
             self.unfinished_bytes += bytes;
             link.unfinished = Some(message);
         } else {
+            finish();
             self.on_message(at, message.envelope, &message.payload);
             // Its buffers may have grown to the size of the message.
             self.reader.shrink();
@@ -145,8 +156,8 @@ impl Connection {
     }
 
     fn publish(&mut self, at: At, envelope: Envelope, payload: &[u8]) -> Result<(), Detour> {
-        let Self { client, publishing, sessions, reader, .. } = self;
-        let Some(Session { links, answers, published, transactions, .. }) = sessions.get(at.channel) else {
+        let Self { client, publishing, sessions, reader, transactions, .. } = self;
+        let Some(Session { links, answers, published, .. }) = sessions.get(at.channel) else {
             return Ok(());
         };
         let Some(Link::Inbound(link)) = links.get(at.handle) else { return Ok(()) };
@@ -213,12 +224,8 @@ impl Connection {
                 this.send(at.channel, &disposition(envelope.id, 1, state));
             }
         };
-        if matches!(detour, Detour::Invalid(_) | Detour::Fatal(_))
-            && let Some(open) =
-                envelope.transaction.and_then(|id| self.sessions.get(at.channel)?.transactions.find(id))
-        {
-            open.has_failed = true;
-            self.transaction_bytes -= open.transaction.drop_publishes();
+        if matches!(detour, Detour::Invalid(_) | Detour::Fatal(_)) {
+            self.fail_transaction(envelope.transaction);
         }
         match detour {
             Detour::Buffered(id) => {

@@ -1,5 +1,6 @@
 //! Sessions: how they begin and end, their flow frames, and how listings show them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -15,7 +16,7 @@ use super::answers::Answers;
 use super::connection::Connection;
 use super::links::{At, HANDLE_MAX, Link, Links, Member};
 use super::outgoing::Outgoing;
-use super::transactions::Transactions;
+use super::transactions::{Shares, Transactions};
 use crate::net::events;
 
 /// The highest channel. The numbers above belong to [commits](COMMITS).
@@ -35,7 +36,7 @@ pub(super) struct Session {
     pub(super) next_incoming_id: u32,
     pub(super) answers: Answers,
     pub(super) published: PublishCounts,
-    pub(super) transactions: Transactions,
+    pub(super) shares: Shares,
 }
 
 /// The sessions of a connection, by channel. The broker answers on the channel that the client has chosen.
@@ -52,6 +53,15 @@ impl Sessions {
     #[inline]
     pub(super) fn get(&mut self, channel: u16) -> Option<&mut Session> {
         self.0.get_mut(usize::from(channel))?.as_deref_mut().filter(|session| !session.is_ending)
+    }
+
+    /// The sessions on these channels, all at once.
+    pub(super) fn several(&mut self, channels: &BTreeSet<u16>) -> impl Iterator<Item = &mut Session> {
+        let (mut rest, mut next) = (self.0.iter_mut(), 0);
+        channels.iter().filter_map(move |&channel| {
+            let skipped = channel - std::mem::replace(&mut next, channel + 1);
+            rest.nth(skipped.into())?.as_deref_mut()
+        })
     }
 
     /// The link at a place.
@@ -92,8 +102,9 @@ impl Session {
         }
     }
 
-    fn report(&self, wanted: Option<&Wanted>) -> ChannelReport {
-        let open = || self.transactions.iter();
+    fn report(&self, transactions: &Transactions, wanted: Option<&Wanted>) -> ChannelReport {
+        let declared = || transactions.declared_on(self.deliveries.channel - 1);
+        let open = || declared().map(|(_, open)| &open.transaction).chain(self.shares.iter());
         let settled = || open().flat_map(|transaction| transaction.settled());
         ChannelReport {
             number: self.deliveries.channel,
@@ -147,7 +158,7 @@ impl Connection {
             next_incoming_id: begin.next_outgoing_id,
             answers: Answers::default(),
             published: PublishCounts::default(),
-            transactions: Transactions::default(),
+            shares: Shares::default(),
         }));
         self.client.info.channels.fetch_add(1, Relaxed);
         events::channel_created(&self.client, number_of(channel));
@@ -196,13 +207,14 @@ impl Connection {
         self.send(channel, &End { error: Some(fault.error()) });
     }
 
-    /// Detaches all links of a session, which requeues their deliveries and rolls back its transactions.
+    /// Detaches all links of a session, which requeues their deliveries and rolls back the transactions that it declared.
     pub(super) fn release_session(&mut self, channel: u16) {
         let Some(session) = self.sessions.get(channel) else { return };
         session.links.handles().for_each(|handle| drop(self.release_link(At { channel, handle })));
         let Some(session) = self.sessions.get(channel) else { return };
         (session.is_ending, session.answers) = (true, Answers::default());
         session.outgoing.discard();
+        self.transactions.inherit(channel, std::mem::take(&mut session.shares));
         self.answering.retain(|other| *other != channel);
         events::channel_closed(&self.client, number_of(channel));
     }
@@ -248,7 +260,7 @@ impl Connection {
         let open = self.sessions.0.iter().flatten().filter(|session| !session.is_ending);
         SessionReport {
             info: Arc::clone(&self.client.info),
-            channels: open.map(|session| session.report(wanted)).collect(),
+            channels: open.map(|session| session.report(&self.transactions, wanted)).collect(),
             consumers: self.consuming.consumers().map(|consumer| consumer.report()).collect(),
         }
     }

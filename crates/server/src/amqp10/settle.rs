@@ -7,19 +7,23 @@ use posthouse_amqp10::composites::states::{Outcome, State};
 use posthouse_amqp10::fault::{Fault, condition};
 use posthouse_amqp10::message;
 use posthouse_model::queue_record::attempts::Return;
+use posthouse_node::session::client::Client;
 use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_node::session::consuming::unacked::Outstanding;
 use posthouse_queue::removal::removed::Reason;
 
 use super::connection::Connection;
 use super::session::Session;
-use super::transactions::{self, TransactionId};
+use super::transactions::TransactionId;
 
 impl Connection {
     pub(super) fn on_disposition(&mut self, channel: u16, disposition: &Disposition<'_>) {
-        let Some(session) = self.sessions.get(channel) else { return self.on_stray_frame(channel) };
-        let Session { deliveries, transactions, .. } = session;
         let Disposition { is_receiver, first, last, settled, ref state } = *disposition;
+        let transaction = TransactionId::named_by(state.as_ref()).filter(|_| is_receiver);
+        let Some(Session { deliveries, .. }) = self.sessions.get(channel) else {
+            self.fail_transaction(transaction);
+            return self.on_stray_frame(channel);
+        };
         let outcome = state.as_ref().and_then(State::outcome);
         // The broker has settled what the client has sent, when it gave the outcome.
         if !is_receiver || outcome.is_none() && !settled {
@@ -30,33 +34,34 @@ impl Connection {
         let amendment = match &outcome {
             Some(Outcome::Modified(modified)) => match message::amendment_of(modified.message_annotations) {
                 Ok(amendment) => amendment,
-                Err(error) => return self.fail_session(channel, &Fault::limit(error.to_string())),
+                Err(error) => {
+                    self.fail_transaction(transaction);
+                    return self.fail_session(channel, &Fault::limit(error.to_string()));
+                }
             },
             _ => None,
         };
         let amend =
-            |run: &Outstanding| amendment.iter().for_each(|amendment| run.amend(&self.client, amendment));
-        if let Some(State::Transactional(state)) = state {
-            let Some(open) = transactions.find(TransactionId::of(state.txn_id)) else {
-                return self.fail_session(channel, &transactions::unknown());
-            };
-            for run in deliveries.unacked.take_all(tags.clone(), |_| true) {
-                amend(&run);
-                open.transaction.settle(run, verdict);
+            |client: &Client, run: &Outstanding| amendment.iter().for_each(|it| run.amend(client, it));
+        if let Some(id) = transaction {
+            if let Err(fault) = self.settle_in_transaction((channel, id), tags.clone(), verdict, amend) {
+                self.fail_transaction(transaction);
+                return self.fail_session(channel, &fault);
             }
         } else if first == last.unwrap_or(first) {
-            if let Some(run) = deliveries.unacked.take_one(*tags.end()).inspect(amend) {
+            if let Some(run) = deliveries.unacked.take_one(*tags.end()) {
+                amend(&self.client, &run);
                 self.consuming.settle(&self.client, deliveries, &run, verdict);
             }
         } else {
             for run in deliveries.unacked.take_all(tags.clone(), |_| true) {
-                amend(&run);
+                amend(&self.client, &run);
                 self.consuming.settle(&self.client, deliveries, &run, verdict);
             }
         }
-        if settled {
-            transactions.note_settled(&(*tags.start()..=deliveries.unacked.last_tag().min(*tags.end())));
-        } else if !matches!(state, Some(State::Transactional(_))) {
+        if settled && let Some(session) = self.sessions.get(channel) {
+            session.shares.note_settled(&tags);
+        } else if transaction.is_none() {
             self.send(channel, &Disposition { is_receiver: false, settled: true, ..disposition.clone() });
         }
     }

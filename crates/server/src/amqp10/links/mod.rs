@@ -276,7 +276,7 @@ impl Connection {
 
     /// Ends what a link has begun, and leaves it detached. Returns the queue of its durable subscription, if any.
     pub(super) fn release_link(&mut self, at: At) -> Option<String> {
-        let Session { links, deliveries, answers, transactions, .. } = self.sessions.get(at.channel)?;
+        let Session { links, deliveries, answers, shares, .. } = self.sessions.get(at.channel)?;
         let lifetime = match std::mem::replace(links.get(at.handle)?, Link::Detached) {
             Link::Detached | Link::Replies(_) => return None,
             Link::Inbound(link) => {
@@ -288,7 +288,7 @@ impl Connection {
             }
             Link::Outbound(link) => {
                 for member in &link.members {
-                    transactions.forget_consumer(member.slot, deliveries);
+                    shares.forget_consumer(member.slot, deliveries);
                     let why = if self.is_forced { Return::Released } else { member.at_end };
                     self.consuming.withdraw(&self.client, deliveries, member.slot, why);
                 }

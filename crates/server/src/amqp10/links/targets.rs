@@ -17,7 +17,8 @@ use crate::amqp10::connection::Connection;
 use crate::amqp10::publish::has_queue;
 use crate::amqp10::route::{Node, Route, lazy_queue};
 
-const LOCAL_TRANSACTIONS: [&str; 2] = ["amqp:local-transactions", "amqp:multi-txns-per-ssn"];
+const LOCAL_TRANSACTIONS: [&str; 3] =
+    ["amqp:local-transactions", "amqp:multi-txns-per-ssn", "amqp:multi-ssns-per-txn"];
 
 /// A target that is being attached.
 struct Plan {

@@ -8,6 +8,7 @@ mod operating;
 pub(crate) mod outcomes;
 mod refusals;
 mod replies;
+mod transactions;
 
 use posthouse_amqp10::composites::states::{Accepted, State};
 use posthouse_amqp10::message::Sections;

@@ -1,4 +1,4 @@
-//! An AMQP 1.0 client at the level of frames, with one session on channel 0.
+//! An AMQP 1.0 client at the level of frames, which begins with a session on channel 0.
 
 use std::collections::HashMap;
 use std::io::{BufReader, Read, Write};
@@ -24,7 +24,10 @@ pub struct Amqp10Peer {
     /// The delivery count of each link.
     counts: HashMap<u32, u32>,
     next_delivery_id: u32,
-    transfers_received: u32,
+    /// By channel.
+    transfers_received: HashMap<u16, u32>,
+    /// The channel of the frames that it sends. Handles and the ids of its deliveries are unique across channels.
+    pub channel: u16,
     /// The incoming window of its flow frames.
     pub window: u32,
 }
@@ -119,9 +122,17 @@ impl Amqp10Peer {
         (mechanism, response): (&str, &str),
         open: &Open<'_>,
     ) -> Result<Self, String> {
-        let (stream, (passed_over, counts)) = (BufReader::new(Box::new(socket) as _), Default::default());
-        let mut peer =
-            Self { stream, passed_over, counts, next_delivery_id: 0, transfers_received: 0, window: 1 << 30 };
+        let (stream, (passed_over, counts, transfers_received)) =
+            (BufReader::new(Box::new(socket) as _), Default::default());
+        let mut peer = Self {
+            stream,
+            passed_over,
+            counts,
+            next_delivery_id: 0,
+            transfers_received,
+            channel: 0,
+            window: 1 << 30,
+        };
         let mut bytes = SASL_HEADER.to_vec();
         let init = sasl::Init { mechanism: Symbol(mechanism), response: Some(Binary(response.as_bytes())) };
         frame::write(&mut bytes, Kind::Sasl, 0, &init);
@@ -137,13 +148,20 @@ impl Amqp10Peer {
         peer.write(&AMQP_HEADER);
         assert_eq!(peer.read::<8>(), AMQP_HEADER);
         peer.send(open, &[]);
-        peer.send(&Begin { incoming_window: peer.window, outgoing_window: 1 << 30, ..Begin::default() }, &[]);
-        let begun = peer.expect(|frame, _| match frame {
+        peer.begin(0).map(|()| peer)
+    }
+
+    /// Begins a session, and goes on in it.
+    #[track_caller]
+    pub fn begin(&mut self, channel: u16) -> Result<(), String> {
+        self.channel = channel;
+        self.transfers_received.insert(channel, 0);
+        self.send(&Begin { incoming_window: self.window, outgoing_window: 1 << 30, ..Begin::default() }, &[]);
+        self.expect(|frame, _| match frame {
             Performative::Begin(_) => Some(Ok(())),
             Performative::Close(close) => Some(Err(condition(close.error))),
             _ => None,
-        });
-        begun.map(|()| peer)
+        })
     }
 
     /// Writes any bytes.
@@ -156,7 +174,7 @@ impl Amqp10Peer {
     #[track_caller]
     pub fn send<'a>(&mut self, performative: &impl Field<'a>, payload: &[u8]) {
         let mut bytes = Vec::new();
-        frame::write(&mut bytes, Kind::Amqp, 0, performative);
+        frame::write(&mut bytes, Kind::Amqp, self.channel, performative);
         bytes.extend_from_slice(payload);
         let size = bytes.len();
         frame::set_size(&mut bytes, 0, size);
@@ -170,7 +188,6 @@ impl Amqp10Peer {
         loop {
             if index == self.passed_over.len() {
                 let body = self.read_body();
-                self.transfers_received += u32::from(Transfer::parse_usual(&body).is_some());
                 self.passed_over.push(body);
             }
             let (performative, payload) =
@@ -256,7 +273,9 @@ impl Amqp10Peer {
     ) -> T {
         let id = self.transfer(handle, payload, state);
         self.expect(|frame, _| match frame {
-            Performative::Disposition(it) if (it.first..=it.last.unwrap_or(it.first)).contains(&id) => {
+            Performative::Disposition(it)
+                if it.is_receiver && (it.first..=it.last.unwrap_or(it.first)).contains(&id) =>
+            {
                 it.state.map(&read)
             }
             _ => None,
@@ -311,7 +330,7 @@ impl Amqp10Peer {
 
     fn granting(&self, handle: u32, credit: u32) -> Flow {
         Flow {
-            next_incoming_id: Some(self.transfers_received),
+            next_incoming_id: Some(self.transfers_received[&self.channel]),
             incoming_window: self.window,
             handle: Some(handle),
             delivery_count: Some(self.counts[&handle]),
@@ -422,10 +441,12 @@ impl Amqp10Peer {
     #[track_caller]
     fn read_body(&mut self) -> Vec<u8> {
         loop {
-            let [size @ .., _, _, _, _] = self.read::<8>();
+            let [size @ .., _, _, high, low] = self.read::<8>();
             let mut body = vec![0; u32::from_be_bytes(size) as usize - frame::HEAD_BYTES];
             self.stream.read_exact(&mut body).expect("a whole frame");
             if !body.is_empty() {
+                let transfers = self.transfers_received.entry(u16::from_be_bytes([high, low])).or_default();
+                *transfers += u32::from(Transfer::parse_usual(&body).is_some());
                 return body;
             }
         }

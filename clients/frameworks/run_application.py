@@ -4,7 +4,8 @@
 
 An application finds its broker by AMQP_URI, HTTP_ADDRESS, STOMP_ADDRESS and STREAM_ADDRESS. Its argument is a task:
 
-* `scenarios`: it checks its own results, and exits with 0 if they are right.
+* `scenarios`: it checks its own results, and exits with 0 if they are right. ORIGINAL_BROKER is set if the broker is
+  not Posthouse.
 * `flow`: it sends and receives until it is killed, and prints `confirmed ID` and `received ID` for each message.
 """
 
@@ -51,10 +52,14 @@ class Flow:
                 case _:
                     print(line, end="", flush=True)
 
+    def await_confirms(self, when: str) -> None:
+        goal = len(self._confirmed) + PROGRESS
+        self._await_none(lambda: max(0, goal - len(self._confirmed)), f"confirms that are missing {when}")
+
     def advance(self, when: str) -> None:
         """Waits for further confirms, and then for every message that has been confirmed since the start."""
-        began, goal = time.monotonic(), len(self._confirmed) + PROGRESS
-        self._await_none(lambda: max(0, goal - len(self._confirmed)), f"confirms that are missing {when}")
+        began = time.monotonic()
+        self.await_confirms(when)
         confirmed = {*self._confirmed}
         self._await_none(lambda: sorted(confirmed - {*self._received}), f"confirmed messages that are missing {when}")
         received = self._received.copy()
@@ -112,6 +117,8 @@ def cluster(application: Application) -> None:
                 try:
                     if application.is_replicated:
                         flow.advance(f"without {node.name}")
+                    else:
+                        flow.await_confirms(f"without {node.name}")
                 finally:
                     node.start()
                 node.await_members(len(nodes))
@@ -121,7 +128,7 @@ def cluster(application: Application) -> None:
 def original(application: Application) -> None:
     for broker in application.originals:
         with broker() as variables:
-            run_scenarios(application, variables)
+            run_scenarios(application, variables | {"ORIGINAL_BROKER": "1"})
 
 
 def main() -> None:

@@ -31,7 +31,7 @@ class Application:
     originals: tuple[Broker, ...] = (listening.rabbitmq,)
     # Posthouse's settings, as variables.
     settings: Mapping[str, str] = dataclasses.field(default_factory=dict)
-    # Whether the queues of its flow have replicas, so that it must go on while a node is down.
+    # Whether the queues of its flow have replicas, so that they must also deliver while a node is down.
     is_replicated: bool = True
     # Whether it runs on one node without POSTHOUSE_LONG.
     is_in_ci: bool = False
@@ -70,6 +70,11 @@ class Application:
 
 
 APPLICATIONS: list[Application] = [
+    Application("perf-test", "Loads", maven_project=ROOT / "benches/programs/perf-test.xml"),
+    Application("rabbitmq-jms", "Office", is_replicated=False),
+    Application("spring-amqp", "Shop", is_in_ci=True),
+    Application("spring-cloud-stream", "Pipeline", is_replicated=False),
+    Application("spring-stomp", "Chat"),
     Application("stream-client", "StreamClient"),
 ]
 # By their names in clients/run.

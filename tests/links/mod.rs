@@ -1,5 +1,6 @@
 //! Shovels, federation and migration between two brokers. With `POSTHOUSE_TEST_CLUSTER` each is three nodes.
 
+mod amqp10;
 mod delivery_limits;
 mod failures;
 mod federation;

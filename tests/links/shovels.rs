@@ -102,7 +102,7 @@ fn bad_keys_and_hosts_are_refused_by_name_without_the_password() {
         ("dest-uri", json!(["amqp://", "amqp://ann:SECRET@h:x"]), "dest-uri: expected a port"),
         ("dest-uri", json!("amqp://ann:SECRET@127.0.0.1"), "links.allowed_hosts, got 127.0.0.1"),
         ("src-uri", json!("amqp://?hartbeat=1"), "hartbeat"),
-        ("src-protocol", json!("amqp10"), "src-protocol: expected amqp091 or local"),
+        ("src-protocol", json!("stomp"), "src-protocol: expected amqp091 or amqp10 or local"),
         ("src-exchange", json!("e"), "either src-queue or src-exchange"),
         ("ack-mod", json!("on-confirm"), "the nearest is ack-mode"),
         ("src-delete-after", json!(-1), "src-delete-after: expected"),

@@ -6,7 +6,8 @@ use posthouse_storage::meta::{MetaOp, MetaStore, MetaTable};
 use posthouse_testkit::{Broker, Options};
 use serde_json::{Value, json};
 
-use super::{links, set};
+use super::amqp10::ends;
+use super::{await_links, links, set};
 use crate::management::eventually;
 
 /// Waits until the shovels run or are held, and returns the names of the held ones.
@@ -75,4 +76,14 @@ fn shovel_is_held_only_if_a_policy_maker_may_have_passed_the_weaker_check() {
     let ends = json!({"src-uri": "amqp://", "src-queue": "a", "dest-uri": "amqp://"});
     set(&broker, "shovel", "target", ends, &json!({"dest-queue": "b"}));
     eventually(|| (held(&broker) == ["copies", "default", "source"]).then_some(()));
+}
+
+#[test]
+fn imported_shovel_of_amqp_1_0_does_not_start_by_the_upgrade() {
+    let mut broker = Broker::start(Options::log().http().standalone("it changes the files of one process"));
+    set(&broker, "shovel", "s", ends(["amqp://", "queue://a"], ["amqp://", "b"]), &json!({}));
+    restart_without_approvals(&mut broker);
+    await_links(&broker, 1, "paused");
+    broker.ctl(&["resume_link", "s"]);
+    await_links(&broker, 1, "running");
 }

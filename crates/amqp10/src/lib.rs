@@ -3,6 +3,7 @@
 //! Knows no socket, clock or broker: bytes in, values out, and back.
 
 pub mod address;
+pub mod client;
 pub mod composites;
 pub mod fault;
 pub mod filters;

@@ -64,7 +64,7 @@ pub fn write(writer: &mut Writer<'_>, table: &FieldTable) {
     writer.map(|map| table.0.iter().for_each(|(key, value)| write_value(map.string(key), value)));
 }
 
-fn write_value(writer: &mut Writer<'_>, value: &FieldValue) {
+pub(crate) fn write_value(writer: &mut Writer<'_>, value: &FieldValue) {
     let value = match *value {
         FieldValue::Void => Value::Null,
         FieldValue::Bool(flag) => Value::Bool(flag),

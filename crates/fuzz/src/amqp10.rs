@@ -4,6 +4,7 @@
 use std::hint::black_box;
 
 use posthouse_amqp10::address::{self, Address, Hint};
+use posthouse_amqp10::client;
 use posthouse_amqp10::composites::performatives::Performative;
 use posthouse_amqp10::composites::{Field, OwnedMap, sasl};
 use posthouse_amqp10::filters::Filters;
@@ -12,6 +13,7 @@ use posthouse_amqp10::management::{Envelope, Request};
 use posthouse_amqp10::message;
 use posthouse_amqp10::tables;
 use posthouse_amqp10::types::{Pairs, Reader, Value, Writer};
+use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::text::selector::{Dialect, Selector};
 
 use crate::written;
@@ -28,6 +30,8 @@ pub(crate) fn frames_and_messages(input: &[u8]) {
         }
     }
     message::fuzzing::message(input);
+    client::fuzzing::server_frames(input);
+    forwarded(input);
     if let Ok(Envelope { method, path, body, .. }) = Envelope::parse(input) {
         let _ = black_box(Request::parse(method, path, body));
     }
@@ -56,5 +60,19 @@ fn addresses(text: &str) {
             Address::parse(&address::of_queue(text), Hint::None).ok(),
             Some(Address::Queue(text.into()))
         );
+    }
+}
+
+/// A shovel's changes leave the body and the footer as they are.
+fn forwarded(input: &[u8]) {
+    let table = || FieldTable(vec![("subject".to_owned(), FieldValue::string("new"))]);
+    let changes = message::Changes {
+        properties: table(),
+        application_properties: table(),
+        annotations: table(),
+        dropped: vec!["x-delay"],
+    };
+    if let (Ok(changed), Ok(before)) = (changes.apply(input), message::Sections::parse(input)) {
+        assert!(changed.ends_with(&[before.body, before.footer].concat()));
     }
 }

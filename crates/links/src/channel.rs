@@ -24,7 +24,23 @@ pub(crate) struct Message {
     /// The payload of its `basic.deliver` or `basic.return`.
     pub(crate) method: Bytes,
     pub(crate) header: Bytes,
-    body: SmallVec<[Bytes; 1]>,
+    pub(crate) body: SmallVec<[Bytes; 1]>,
+}
+
+impl Message {
+    /// One that is delivered from the default exchange. A key is cut to 255 bytes.
+    pub(crate) fn with_key(key: &str, header: Vec<u8>, body: Bytes) -> Self {
+        let routing_key = &key[..key.floor_char_boundary(u8::MAX.into())];
+        let (consumer_tag, delivery_tag, redelivered, exchange) = Default::default();
+        let mut method = Vec::new();
+        write_method(
+            &mut method,
+            0,
+            &Method::BasicDeliver { consumer_tag, delivery_tag, redelivered, exchange, routing_key },
+        );
+        let payload = frame::HEAD_BYTES..method.len() - 1;
+        Self { method: Bytes::from(method).slice(payload), header: header.into(), body: [body].into() }
+    }
 }
 
 impl Weighed for Message {

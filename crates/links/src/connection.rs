@@ -22,7 +22,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
 /// The room for a read while a connection is quiet, and while it is busy.
-const READ_BYTES: [usize; 2] = [4 << 10, 128 << 10];
+pub(crate) const READ_BYTES: [usize; 2] = [4 << 10, 128 << 10];
 
 /// Reading stops while the links of a connection hold so many bytes or half the watermark, whatever their prefetch.
 const HELD_BYTES_MAX: usize = 256 << 20;
@@ -63,7 +63,7 @@ impl Failure {
         Some(Self { code: reply_code, text: format!("{reply_code} {reply_text}") })
     }
 
-    fn lost(problem: std::io::Error) -> Self {
+    pub(crate) fn lost(problem: std::io::Error) -> Self {
         Self::of(format_args!("the connection was lost: {problem}"))
     }
 }
@@ -88,13 +88,13 @@ pub(crate) enum Outbound {
 /// The bytes that the links of a connection hold.
 pub(crate) struct Budget {
     memory: Arc<MemoryUse>,
-    bytes_max: usize,
+    pub(crate) bytes_max: usize,
     held: AtomicUsize,
     freed: Notify,
 }
 
 impl Budget {
-    fn new(memory: Arc<MemoryUse>) -> Self {
+    pub(crate) fn new(memory: Arc<MemoryUse>) -> Self {
         let bytes_max = HELD_BYTES_MAX.min(2 * memory.pool_bytes());
         Self { memory, bytes_max, held: AtomicUsize::new(0), freed: Notify::new() }
     }
@@ -393,7 +393,7 @@ impl Task {
 }
 
 /// Writes as much as the socket accepts. With no bytes, flushes the buffer of TLS.
-async fn write(socket: &mut WriteHalf<Box<dyn Socket>>, bytes: &[u8]) -> std::io::Result<usize> {
+pub(crate) async fn write(socket: &mut WriteHalf<Box<dyn Socket>>, bytes: &[u8]) -> std::io::Result<usize> {
     match bytes {
         [] => socket.flush().await.map(|()| 0),
         _ => socket.write(bytes).await,

@@ -14,6 +14,7 @@ use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
+use crate::attachment::{Attachment, Wish};
 use crate::connection::{Connection, Failure};
 
 /// How long the links of a dialer take its last failure for their own, so that a thousand do not try in turn.
@@ -54,7 +55,7 @@ impl Dialer {
         Self { endpoints, standing, name, inside, memory, state: Mutex::default() }
     }
 
-    /// Returns a connection with room for a link. It tries all endpoints, beginning at a random one.
+    /// Returns a connection with room for a link.
     pub(crate) async fn connection(&self) -> Result<Arc<Connection>, Failure> {
         let (asked_at, mut state) = (Instant::now(), self.state.lock().await);
         state.open.retain(|open| open.upgrade().is_some_and(|open| !open.outbound.is_closed()));
@@ -68,25 +69,42 @@ impl Dialer {
         if let Some((_, failure)) = state.failed.as_ref().filter(|(at, _)| asked_at < *at + FAILURE_TIME) {
             return Err(failure.clone());
         }
+        let open = |socket, endpoint| Connection::open(socket, endpoint, &self.name, self.memory.clone());
+        let opened = self.open_any(open).await.map(Arc::new);
+        match &opened {
+            Ok(connection) => state.open.push(Arc::downgrade(connection)),
+            Err(failure) => state.failed = Some((Instant::now(), failure.clone())),
+        }
+        opened
+    }
+
+    /// Returns a new connection of AMQP 1.0 with its link.
+    pub(crate) async fn attachment(&self, wish: &Wish) -> Result<Box<Attachment>, Failure> {
+        let open = |socket, endpoint| Attachment::open(socket, endpoint, wish, self.memory.clone());
+        Box::pin(self.open_any(open)).await.map(Box::new)
+    }
+
+    /// Tries all endpoints, beginning at a random one.
+    async fn open_any<'a, T, F: Future<Output = Result<T, Failure>>>(
+        &'a self,
+        open: impl Fn(Box<dyn Socket>, &'a Endpoint) -> F,
+    ) -> Result<T, Failure> {
         let first = Random::seeded().next_number() as usize % self.endpoints.len().max(1);
         let mut problems = Vec::new();
         for endpoint in self.endpoints[first..].iter().chain(&self.endpoints[..first]) {
             let late = |_| Err(Failure::of(format_args!("no answer within {:?}", endpoint.timeout)));
-            match timeout(endpoint.timeout, self.dial(endpoint)).await.unwrap_or_else(late) {
-                Ok(connection) => {
-                    let connection = Arc::new(connection);
-                    state.open.push(Arc::downgrade(&connection));
-                    return Ok(connection);
-                }
+            let opening = async { open(self.dial(endpoint).await?, endpoint).await };
+            match timeout(endpoint.timeout, opening).await.unwrap_or_else(late) {
+                Ok(opened) => return Ok(opened),
                 Err(failure) => problems.push(format!("{endpoint}: {}", failure.text)),
             }
         }
         problems.sort_unstable();
-        Err(state.failed.insert((Instant::now(), Failure::of(problems.join("; ")))).1.clone())
+        Err(Failure::of(problems.join("; ")))
     }
 
-    async fn dial(&self, endpoint: &Endpoint) -> Result<Connection, Failure> {
-        let socket: Box<dyn Socket> = if endpoint.is_local() {
+    async fn dial(&self, endpoint: &Endpoint) -> Result<Box<dyn Socket>, Failure> {
+        Ok(if endpoint.is_local() {
             let standing = if endpoint.is_trusted() { self.standing } else { Standing::Client };
             Box::new((self.inside)(self.name.clone(), standing).map_err(Failure::of)?)
         } else {
@@ -97,7 +115,6 @@ impl Dialer {
                 server_name.as_deref().unwrap_or(&uri.host),
             );
             socket::connect(&uri.host, uri.port, uri.is_secure.then_some(tls)).await.map_err(Failure::of)?
-        };
-        Connection::open(socket, endpoint, &self.name, self.memory.clone()).await
+        })
     }
 }

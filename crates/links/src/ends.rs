@@ -3,10 +3,13 @@
 use std::pin::Pin;
 use std::time::Duration;
 
+use posthouse_amqp10::client;
 use posthouse_model::backoff::Backoff;
+use posthouse_node::links::endpoint::Endpoint;
 use posthouse_outbound::jitter::with_jitter;
 use tokio::time::{Instant, sleep};
 
+use crate::attachment::Attachment;
 use crate::channel::{Channel, Event};
 use crate::connection::Failure;
 
@@ -17,17 +20,20 @@ pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) type Later<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// An end that has just been opened.
-pub(crate) struct Opened {
-    pub(crate) channel: Channel,
-    /// The ready messages of a source.
-    pub(crate) ready: u64,
-    /// Runs for as long as the end is open, unless it fails.
-    pub(crate) upkeep: Option<Later<Failure>>,
+pub(crate) enum Opened {
+    Amqp091 {
+        channel: Box<Channel>,
+        /// The ready messages of a source.
+        ready: u64,
+        /// Runs for as long as the end is open, unless it fails.
+        upkeep: Option<Later<Failure>>,
+    },
+    Amqp10(Box<Attachment>),
 }
 
 enum State {
     Opening(Later<Result<Opened, Failure>>),
-    Open(Box<Opened>, Instant),
+    Open(Opened, Instant),
     GivenUp,
 }
 
@@ -36,6 +42,10 @@ pub(crate) enum News {
     /// It is open, and a source has so many ready messages.
     Opened(u64),
     Event(Event),
+    /// An end of AMQP 1.0 is open.
+    Attached,
+    /// What it has read, if anything.
+    Events(Vec<client::Event>),
 }
 
 pub(crate) struct End {
@@ -59,9 +69,30 @@ impl End {
     /// Its channel, while it is open.
     pub(crate) fn channel(&mut self) -> Option<&mut Channel> {
         match &mut self.state {
-            State::Open(opened, _) => Some(&mut opened.channel),
+            State::Open(Opened::Amqp091 { channel, .. }, _) => Some(channel),
             _ => None,
         }
+    }
+
+    /// The same in AMQP 1.0.
+    pub(crate) fn attachment(&mut self) -> Option<&mut Attachment> {
+        match &mut self.state {
+            State::Open(Opened::Amqp10(attachment), _) => Some(attachment),
+            _ => None,
+        }
+    }
+
+    /// The broker that it is connected to.
+    pub(crate) fn endpoint(&self) -> Option<&Endpoint> {
+        match &self.state {
+            State::Open(Opened::Amqp091 { channel, .. }, _) => Some(&channel.connection().endpoint),
+            State::Open(Opened::Amqp10(attachment), _) => Some(&attachment.endpoint),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        matches!(self.state, State::Open(..))
     }
 
     /// Waits for news. Nothing is lost if the wait is given up. After an error the caller must call [`Self::fail`].
@@ -69,14 +100,18 @@ impl End {
         match &mut self.state {
             State::Opening(opening) => {
                 let opened = opening.await?;
-                let ready = opened.ready;
-                (self.state, self.problem) = (State::Open(Box::new(opened), Instant::now()), None);
-                Ok(News::Opened(ready))
+                let news = match opened {
+                    Opened::Amqp091 { ready, .. } => News::Opened(ready),
+                    Opened::Amqp10(_) => News::Attached,
+                };
+                (self.state, self.problem) = (State::Open(opened, Instant::now()), None);
+                Ok(news)
             }
-            State::Open(opened, _) => match &mut opened.upkeep {
-                None => opened.channel.next().await.map(News::Event),
+            State::Open(Opened::Amqp10(attachment), _) => attachment.next().await.map(News::Events),
+            State::Open(Opened::Amqp091 { channel, upkeep, .. }, _) => match upkeep {
+                None => channel.next().await.map(News::Event),
                 Some(upkeep) => tokio::select! {
-                    event = opened.channel.next() => event.map(News::Event),
+                    event = channel.next() => event.map(News::Event),
                     failure = upkeep => Err(failure),
                 },
             },

@@ -2,10 +2,13 @@
 //! acknowledges a message at its source after the destination has confirmed it. They differ only in their
 //! [plans](posthouse_node::links::plan::Plan).
 //!
-//! Both ends are AMQP 0-9-1 connections (`connection`, `channel`), also where one is this broker. So limits, alarms and
-//! the queues of other nodes need no code here. One task starts and stops the links of a node (`reconciler`).
+//! An end is a connection of AMQP 0-9-1 (`connection`, `channel`) or AMQP 1.0 (`attachment`), also where it is this
+//! broker. So limits, alarms and the queues of other nodes need no code here. One task starts and stops the links of a
+//! node (`reconciler`).
 
+mod attachment;
 mod bindings;
+mod carried;
 mod channel;
 mod cleanup;
 mod connection;

@@ -84,7 +84,7 @@ async fn with_queue(connection: &Arc<Connection>, queue: &LinkQueue) -> Result<(
 pub(crate) async fn open_destination(connection: &Arc<Connection>, plan: &Plan) -> Result<Channel, Failure> {
     let mut channel = match &plan.target {
         Target::Queue(queue) => with_queue(connection, queue).await?.0,
-        Target::Exchange(..) => Channel::open(connection).await?,
+        Target::Exchange(..) | Target::Address(_) => Channel::open(connection).await?,
     };
     channel.call(&Method::ConfirmSelect { nowait: false }).await.map(|_| channel)
 }

@@ -13,6 +13,15 @@ pub(crate) trait Weighed {
     fn bytes(&self) -> usize;
 }
 
+/// What has become of a message that was to be sent.
+pub(crate) enum Sending {
+    Done,
+    /// The destination has no room yet.
+    Later,
+    /// It can never be sent, and awaits [`Pump::end_aside`].
+    Aside,
+}
+
 struct Held<M> {
     /// None once it is done with.
     message: Option<M>,
@@ -81,8 +90,8 @@ impl<M: Weighed> Pump<M> {
         self.advance();
     }
 
-    /// Passes the messages to `publish` that may be sent now.
-    pub(crate) fn send(&mut self, mut publish: impl FnMut(&M)) {
+    /// Passes the messages to `publish` that may be sent now, with their numbers.
+    pub(crate) fn send(&mut self, mut publish: impl FnMut(u64, &M) -> Sending) {
         // With early acknowledgements, only the second bound stops the source behind a message without an answer.
         while !self.is_halted && self.unanswered < self.window && self.scanned < self.prefetch {
             let Some(held) = self.held.get_mut(self.scanned) else { break };
@@ -90,9 +99,15 @@ impl<M: Weighed> Pump<M> {
                 if self.unanswered > 0 && self.front < self.suspects_end {
                     break;
                 }
-                publish(message);
-                self.published.push_back(Some(self.front + self.scanned as u64));
-                (held.is_sent, self.unanswered) = (true, self.unanswered + 1);
+                let number = self.front + self.scanned as u64;
+                match publish(number, message) {
+                    Sending::Done => {
+                        self.published.push_back(Some(number));
+                        (held.is_sent, self.unanswered) = (true, self.unanswered + 1);
+                    }
+                    Sending::Later => break,
+                    Sending::Aside => held.is_aside = true,
+                }
             }
             if self.acks_early {
                 self.settled = held.tag.take().unwrap_or(self.settled);
@@ -322,9 +337,10 @@ mod tests {
                 15 => _ = self.pump.find_culprit(),
                 _ => {}
             }
-            self.pump.send(|message| {
+            self.pump.send(|_, message| {
                 self.publishes += 1;
                 self.unanswered.push((self.publishes, *message));
+                Sending::Done
             });
             while self.acked < self.pump.settled() {
                 let message = self.queue.pop_front().unwrap();

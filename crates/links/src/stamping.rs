@@ -5,9 +5,8 @@ use posthouse_model::message::headers::entries::with_entries;
 use posthouse_model::message::headers::hops::{CLUSTER, RECEIVED_FROM, VHOST};
 use posthouse_model::message::props::{HeaderView, Properties, Property};
 use posthouse_node::clock::now_ms;
+use posthouse_node::links::endpoint::Endpoint;
 use posthouse_node::links::plan::{Feed, Plan, Stamp, Target};
-
-use crate::connection::Connection;
 
 /// Where a message was published: the fields of its `basic.deliver`.
 #[derive(Clone, Copy)]
@@ -47,6 +46,7 @@ pub(crate) enum Stamped {
 }
 
 /// Stamps the messages of one link from one connection.
+#[derive(Default)]
 pub(crate) struct Stamper {
     /// The fields of the table that it adds, as far as all messages have the same.
     fields: FieldTable,
@@ -58,10 +58,10 @@ fn text(name: &str, value: &str) -> (String, FieldValue) {
 
 impl Stamper {
     /// `shovel` has the name of this cluster, and the virtual host and name of the link.
-    pub(crate) fn new(plan: &Plan, source: &Connection, shovel: [&str; 3]) -> Self {
-        let uri = source.endpoint.to_string();
+    pub(crate) fn new(plan: &Plan, source: &Endpoint, source_cluster: &str, shovel: [&str; 3]) -> Self {
+        let uri = source.to_string();
         let fields = match (&plan.stamp, &plan.feed) {
-            (Stamp::None | Stamp::Shovel { forward: None, .. }, _) => Vec::new(),
+            (Stamp::None | Stamp::Sections(_) | Stamp::Shovel { forward: None, .. }, _) => Vec::new(),
             (Stamp::Shovel { forward: Some(given), .. }, _) => {
                 let destination = plan.destinations.first().map(ToString::to_string).unwrap_or_default();
                 let [cluster, vhost, name] = shovel;
@@ -80,12 +80,7 @@ impl Stamper {
                     Feed::Federated { upstream, .. } => text("exchange", upstream),
                     _ => text("queue", &plan.queue.name),
                 };
-                vec![
-                    text("uri", &uri),
-                    object,
-                    text(CLUSTER, &source.cluster_name),
-                    text(VHOST, &source.endpoint.uri.vhost),
-                ]
+                vec![text("uri", &uri), object, text(CLUSTER, source_cluster), text(VHOST, &source.uri.vhost)]
             }
         };
         Self { fields: FieldTable(fields) }
@@ -96,7 +91,7 @@ impl Stamper {
         let Ok(view) = HeaderView::parse(header) else { return Stamped::Unchanged };
         let changed = match (&plan.stamp, &plan.feed) {
             (_, Feed::Federated { filter, .. }) if !filter.passes(Some(view)) => return Stamped::Dropped,
-            (Stamp::None, _) => None,
+            (Stamp::None | Stamp::Sections(_), _) => None,
             (Stamp::Shovel { forward, timestamp, properties }, _) => {
                 self.shovelled(view, forward.is_some(), *timestamp, properties.as_deref())
             }

@@ -20,6 +20,7 @@
 mod annotations;
 mod fields;
 mod foreign;
+mod forwarding;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod headers;
@@ -32,6 +33,7 @@ mod sections;
 mod tests;
 
 pub(crate) use fields::urn_of;
+pub use forwarding::Changes;
 pub use headers::amendment_of;
 pub use incoming::{Incoming, Reader};
 pub use lenient::claimed_user;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use posthouse_amqp::frame::SLACK_BYTES;
 use posthouse_amqp::messages::content::max_payload;
 use posthouse_amqp::method::Method;
+use posthouse_amqp10::address;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::headers::entries::{shortened, with_entries};
 use posthouse_model::message::props::{HeaderView, Property};
@@ -14,10 +15,12 @@ use posthouse_node::links::plan::{Plan, Target};
 use posthouse_node::links::refused;
 
 use super::Setup;
+use crate::carried::Carried;
 use crate::channel::{Event, Message};
 use crate::connection::{Connection, Failure};
 use crate::ends::Later;
 use crate::preparing::{PRECONDITION_FAILED, open_destination};
+use crate::pump::Sending;
 use crate::stamping::Delivery;
 
 /// The header that says why a message was refused.
@@ -46,20 +49,24 @@ pub(super) struct Outcome {
 pub(super) struct Aside {
     /// Why the last message was refused.
     pub(super) reason: String,
-    waiting: Vec<(u64, Message)>,
+    /// With their numbers and reasons.
+    waiting: Vec<(u64, Carried, String)>,
     storing: Option<Later<(Outcome, Option<Arc<Connection>>)>>,
     /// Keeps the connection open for the next batch.
     connection: Option<Arc<Connection>>,
 }
 
 impl Aside {
-    pub(super) fn add(&mut self, (number, message): (u64, &Message), reason: &str) {
-        let mut message = message.clone();
-        if let Some(header) = as_refused(&message.header, reason) {
-            message.header = header.into();
-        }
+    pub(super) fn add(&mut self, (number, message): (u64, &Carried), reason: &str) {
         reason.clone_into(&mut self.reason);
-        self.waiting.push((number, message));
+        self.waiting.push((number, message.clone(), reason.to_owned()));
+    }
+
+    /// Adds a message unless it was `sent`.
+    pub(super) fn add_unless(&mut self, sent: Result<(), String>, message: (u64, &Carried)) -> Sending {
+        let Err(reason) = sent else { return Sending::Done };
+        self.add(message, &reason);
+        Sending::Aside
     }
 
     /// Stores the messages that were added. Nothing is lost if the wait is given up.
@@ -67,7 +74,7 @@ impl Aside {
         if self.storing.is_none() && !self.waiting.is_empty() {
             let (setup, batch) = (setup.clone(), std::mem::take(&mut self.waiting));
             self.storing = Some(Box::pin(async move {
-                let mut messages: Vec<_> = batch.iter().map(|(number, _)| (*number, false)).collect();
+                let mut messages: Vec<_> = batch.iter().map(|(number, ..)| (*number, false)).collect();
                 let stored = store(&setup, &batch, &mut messages).await;
                 (Outcome { messages, failure: stored.as_ref().err().cloned() }, stored.ok())
             }));
@@ -100,18 +107,24 @@ fn fitted(message: &Message, frame_max: u32) -> Message {
 /// Publishes messages with their own exchanges and keys, and marks those in `kept` that are confirmed.
 async fn store(
     setup: &Setup,
-    batch: &[(u64, Message)],
+    batch: &[(u64, Carried, String)],
     kept: &mut [(u64, bool)],
 ) -> Result<Arc<Connection>, Failure> {
-    if setup.plan.queue.name == refused::queue_of(&setup.id) {
+    let (source, queue) = (&setup.plan.queue.name, refused::queue_of(&setup.id));
+    let is_addressed = || address::decode(source).is_some_and(|address| address.ends_with(&queue));
+    if *source == queue || setup.plan.reads_amqp10() && is_addressed() {
         return Err(Failure::of("that queue is its source"));
     }
     let plan = refused::plan(&setup.id, &setup.plan);
     let mut channel = open_destination(&setup.aside.connection().await?, &plan).await?;
     let frame_max = channel.connection().tune.frame_max;
-    for (_, message) in batch {
+    for (_, carried, reason) in batch {
+        let mut message = carried.to_keep(channel.connection());
+        if let Some(header) = as_refused(&message.header, reason) {
+            message.header = header.into();
+        }
         let route = Delivery::parse(&message.method).map(|own| (own.exchange, own.key));
-        channel.publish(route.unwrap_or_default(), false, &fitted(message, frame_max));
+        channel.publish(route.unwrap_or_default(), false, &fitted(&message, frame_max));
     }
     channel.flush();
     let mut unanswered: BTreeSet<u64> = (1..=batch.len() as u64).collect();

@@ -18,10 +18,9 @@ use tokio::time::Instant;
 use crate::channel::Channel;
 use crate::connection::Failure;
 use crate::preparing::{look_at, ready_messages};
-use crate::stamping::Stamper;
 
 /// How often the length of the queue is asked for while messages move, and otherwise.
-const LOOK_PERIODS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
+pub(super) const LOOK_PERIODS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
 
 #[derive(PartialEq, Eq)]
 enum State {
@@ -35,7 +34,6 @@ enum State {
 
 /// The state of one channel at the source.
 pub(super) struct Consumer {
-    pub(super) stamper: Stamper,
     state: State,
     /// The present prefetch, and the one that it grows to.
     window: u16,
@@ -55,9 +53,8 @@ pub(super) struct Consumer {
 }
 
 impl Consumer {
-    pub(super) fn new(stamper: Stamper, [window, prefetch]: [u16; 2], is_counted: bool, ready: u64) -> Self {
+    pub(super) fn new([window, prefetch]: [u16; 2], is_counted: bool, ready: u64) -> Self {
         Self {
-            stamper,
             state: State::Absent,
             window,
             prefetch,

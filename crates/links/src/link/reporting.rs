@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::aside::Outcome;
-use crate::channel::Message;
+use crate::carried::Carried;
 use crate::connection::Failure;
 use crate::ends::End;
 use crate::pump::Pump;
@@ -113,7 +113,7 @@ impl Reporter {
     pub(super) fn report(
         &mut self,
         ends: [&mut End; 2],
-        pump: &mut Pump<Message>,
+        pump: &mut Pump<Carried>,
         ready: Option<u64>,
         now: Instant,
     ) -> Instant {
@@ -143,17 +143,21 @@ impl Reporter {
     fn state(
         &self,
         [source, destination]: [&mut End; 2],
-        pump: &Pump<Message>,
+        pump: &Pump<Carried>,
         now: Instant,
     ) -> (LinkState, Option<String>) {
         if let Some(problem) = destination.problem.as_ref().or(source.problem.as_ref()) {
             return (LinkState::Down, Some(problem.clone()));
         }
-        let Some((_, destination)) = source.channel().zip(destination.channel()) else {
+        if !source.is_open() || !destination.is_open() {
             return (LinkState::Starting, None);
-        };
-        let problem = match &destination.blocked {
+        }
+        let lacks_credit = destination.attachment().is_some_and(|it| !it.client.has_credit());
+        let problem = match destination.channel().and_then(|channel| channel.blocked.as_ref()) {
             Some(reason) => Some(format!("the destination blocks publishers: {reason}")),
+            None if lacks_credit && now > self.moved_at + CONFIRM_TIME => {
+                Some("the destination gives no credit; it may be full or have an alarm".to_owned())
+            }
             None if pump.is_troubled() => self.refusal.clone(),
             None if now > self.moved_at + CONFIRM_TIME => {
                 Some("the destination confirms no messages".to_owned())

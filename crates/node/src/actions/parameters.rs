@@ -3,6 +3,7 @@
 //! Only components that the broker uses can be set, as in a RabbitMQ without further plugins. Others come with imported
 //! definitions; they are stored, listed, exported again, and can be cleared.
 
+use posthouse_model::errors::BrokerError;
 use posthouse_model::limits::VhostLimits;
 use posthouse_model::policy::{Policy, PolicyKind};
 use serde_json::Value;
@@ -31,8 +32,13 @@ pub fn set_parameter(broker: &Broker, vhost: &str, component: &str, name: &str, 
     }
     if links::IS_BUILT && (links::COMPONENTS.contains(&component) || component == UPSTREAM_SET) {
         check_name(component, name)?;
-        let checked = links::check(component, value)
-            .and_then(|plan| plan.map_or(Ok(()), |plan| broker.links().check_hosts(&plan)));
+        let checked = links::check(component, value).and_then(|plan| match plan {
+            Some(plan) if plan.speaks_amqp10() && broker.services().may_have_earlier_node() => {
+                Err(BrokerError::OlderNode("shovels of AMQP 1.0").to_string())
+            }
+            Some(plan) => broker.links().check_hosts(&plan),
+            None => Ok(()),
+        });
         checked.map_err(|problem| AdminError::Invalid(format!("{component} '{name}': {problem}")))?;
         broker.keep_cluster_name();
         return change_checked(broker, vhost, Change { component, name, value: Some(value) });

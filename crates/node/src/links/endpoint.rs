@@ -41,11 +41,35 @@ pub struct Endpoint {
     pub ca_file: Option<PathBuf>,
     /// The client's certificate and its key.
     pub own: Option<(PathBuf, PathBuf)>,
+    /// Present if it is spoken to in AMQP 1.0.
+    pub amqp10: Option<Amqp10>,
+}
+
+/// What only the URIs of AMQP 1.0 say.
+#[derive(Clone, PartialEq, Eq, Default)]
+pub struct Amqp10 {
+    /// How to log in, unless that follows from the login or is `EXTERNAL`.
+    pub sasl: Option<Sasl>,
+    /// The name by which the server is opened, unless that is its host or a virtual host.
+    pub hostname: Option<String>,
+    /// The container id, which JMS calls the client id.
+    pub container: Option<String>,
+}
+
+/// A way to log in by AMQP 1.0.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Sasl {
+    /// With the user and the password.
+    Plain,
+    /// Without them.
+    Anonymous,
+    /// Without that layer of the protocol.
+    None,
 }
 
 impl Endpoint {
     /// Reads a URI. No error has its password.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str, is_amqp10: bool) -> Result<Self, String> {
         let (address, query) = text.trim().split_once('?').unwrap_or((text.trim(), ""));
         if query.contains('@') {
             return Err("expected no @ after ?; in a password, write ? as %3F".to_owned());
@@ -65,6 +89,7 @@ impl Endpoint {
             server_name: None,
             ca_file: None,
             own: None,
+            amqp10: is_amqp10.then(Amqp10::default),
         };
         let (mut certificate, mut key) = (None, None);
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
@@ -82,6 +107,7 @@ impl Endpoint {
             // One file may have both.
             (certificate, key) => certificate.map(|file: PathBuf| (file.clone(), key.unwrap_or(file))),
         };
+        endpoint.check_amqp10()?;
         match endpoint.names_files() && !endpoint.uri.is_secure {
             true => Err("expected amqps:// with files of certificates".to_owned()),
             false => Ok(endpoint),
@@ -112,14 +138,56 @@ impl Endpoint {
             ("cacertfile", _) => self.ca_file = Some(value.into()),
             // It means something to a server only, but RabbitMQ's examples have it.
             ("fail_if_no_peer_cert", _) => {}
+            ("idle_time_out", _) if self.amqp10.is_some() => {
+                self.heartbeat_s = number::<u32>(value)?.div_ceil(1000).try_into().unwrap_or(u16::MAX);
+            }
+            ("max_frame_size", _) if self.amqp10.is_some() => {
+                self.frame_max = number::<u32>(value)?.clamp(512, 1 << 20)
+            }
+            _ => return self.set_amqp10(name, value),
+        }
+        Ok(())
+    }
+
+    fn set_amqp10(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
+        match (&mut self.amqp10, name, value) {
+            (Some(own), "sasl", "plain") => own.sasl = Some(Sasl::Plain),
+            (Some(own), "sasl", "anon") => own.sasl = Some(Sasl::Anonymous),
+            (Some(own), "sasl", "none") => own.sasl = Some(Sasl::None),
+            (Some(_), "sasl", "external") => self.is_external = true,
+            (Some(_), "sasl", _) => return Err("expected plain, anon, external or none"),
+            (Some(_), "hostname" | "container_id", _) if !(1..=512).contains(&value.len()) => {
+                return Err("expected 1 to 512 bytes");
+            }
+            (Some(own), "container_id", _) => own.container = Some(value.to_owned()),
+            (Some(own), "hostname", _) => match value.strip_prefix("vhost:") {
+                Some(vhost) => (self.uri.vhost, self.uri.given.vhost) = (vhost.to_owned(), true),
+                None => own.hostname = Some(value.to_owned()),
+            },
             _ => return Err("this parameter of a URI is not supported"),
         }
         Ok(())
     }
 
+    fn check_amqp10(&self) -> Result<(), &'static str> {
+        let Some(Amqp10 { sasl, hostname, .. }) = &self.amqp10 else { return Ok(()) };
+        if sasl.is_some_and(|sasl| (sasl == Sasl::Plain) != self.uri.given.login) {
+            Err("sasl: expected a user and a password with plain, and neither with anon or none")
+        } else if hostname.is_some() && self.names_vhost() {
+            Err("hostname: expected vhost:NAME in a URI with a path or without a host")
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Whether it has a virtual host. Most brokers of AMQP 1.0 know none.
+    pub fn names_vhost(&self) -> bool {
+        self.amqp10.is_none() || self.is_local() || self.uri.given.vhost
+    }
+
     /// This broker, as the link itself.
     pub(super) fn local() -> Vec<Self> {
-        Self::parse("amqp://").into_iter().collect()
+        Self::parse("amqp://", false).into_iter().collect()
     }
 
     /// Whether it is this broker.
@@ -154,7 +222,7 @@ impl fmt::Display for Endpoint {
             true => write!(f, "[{host}]:{port}")?,
             false => write!(f, "{host}:{port}")?,
         }
-        write!(f, "/{}", uri::encode(vhost))
+        if self.names_vhost() { write!(f, "/{}", uri::encode(vhost)) } else { Ok(()) }
     }
 }
 
@@ -170,15 +238,18 @@ mod tests {
 
     #[test]
     fn query_is_read_and_the_login_is_never_shown() {
-        let far = Endpoint::parse("amqps://ann:secret@[::1]/a%2Fb?heartbeat=3&certfile=c&verify=verify_none")
-            .unwrap();
+        let far = Endpoint::parse(
+            "amqps://ann:secret@[::1]/a%2Fb?heartbeat=3&certfile=c&verify=verify_none",
+            false,
+        )
+        .unwrap();
         assert_eq!(
             (far.to_string(), far.heartbeat_s, far.verifies),
             ("amqps://[::1]:5671/a%2Fb".into(), 3, false)
         );
         assert_eq!(far.own, Some(("c".into(), "c".into())));
         let [trusted, with_login] =
-            ["amqp:///v", "amqp://ann:secret@"].map(|text| Endpoint::parse(text).unwrap());
+            ["amqp:///v", "amqp://ann:secret@"].map(|text| Endpoint::parse(text, false).unwrap());
         assert!(trusted.is_trusted() && with_login.is_local() && !with_login.is_trusted() && !far.is_local());
         for bad in [
             "http://h",
@@ -187,7 +258,7 @@ mod tests {
             "amqp://h?password=secret",
             "amqp://h?cacertfile=c",
         ] {
-            assert!(!Endpoint::parse(bad).unwrap_err().contains("secret"), "{bad}");
+            assert!(!Endpoint::parse(bad, false).unwrap_err().contains("secret"), "{bad}");
         }
     }
 }

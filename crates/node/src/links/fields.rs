@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use posthouse_model::field::FieldTable;
 use posthouse_model::text::nearest;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::endpoint::Endpoint;
 use crate::definitions::arguments;
@@ -46,6 +46,13 @@ impl Fields {
         }
     }
 
+    /// Removes a key. Returns whether it asks for anything: tools write out `false` and empty values.
+    pub(super) fn discard(&mut self, key: &str) -> bool {
+        self.left
+            .remove(key)
+            .is_some_and(|value| ![json!(false), json!(""), json!([]), json!({})].contains(&value))
+    }
+
     pub(super) fn name(&mut self, key: &'static str) -> Result<Option<String>, String> {
         self.take(key, "a text of at most 255 bytes", |value| {
             value.as_str().filter(|text| text.len() <= 255).map(str::to_owned)
@@ -83,6 +90,15 @@ impl Fields {
 
     /// Reads a URI or a list of them, which is required.
     pub(super) fn endpoints(&mut self, key: &'static str) -> Result<Vec<Endpoint>, String> {
+        self.endpoints_of(key, false)
+    }
+
+    /// The same for an end that may speak AMQP 1.0.
+    pub(super) fn endpoints_of(
+        &mut self,
+        key: &'static str,
+        is_amqp10: bool,
+    ) -> Result<Vec<Endpoint>, String> {
         let expected = format!("a URI, or a list of 1 to {URIS_MAX}");
         let texts = self.take(key, &expected, |value| match value {
             Value::String(text) => Some(vec![text]),
@@ -93,7 +109,7 @@ impl Fields {
         let texts = texts.ok_or_else(|| format!("{key}: expected {expected}, got none"))?;
         texts
             .iter()
-            .map(|text| Endpoint::parse(text).map_err(|problem| format!("{key}: {problem}")))
+            .map(|text| Endpoint::parse(text, is_amqp10).map_err(|problem| format!("{key}: {problem}")))
             .collect()
     }
 

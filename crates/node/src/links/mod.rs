@@ -12,6 +12,7 @@ pub mod progress;
 pub mod refused;
 pub mod review;
 mod shovel;
+mod shovel_amqp10;
 pub mod status;
 pub mod wanted;
 

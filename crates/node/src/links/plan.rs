@@ -20,7 +20,7 @@ pub struct Plan {
     pub sources: Vec<Endpoint>,
     /// The brokers to publish to.
     pub destinations: Vec<Endpoint>,
-    /// The queue that is consumed.
+    /// The queue that is consumed. In AMQP 1.0 its name is an address.
     pub queue: LinkQueue,
     /// What fills that queue.
     pub feed: Feed,
@@ -30,6 +30,8 @@ pub struct Plan {
     pub consumer_tag: String,
     /// The consumer's arguments.
     pub consumer_arguments: FieldTable,
+    /// What is asked of a source of AMQP 1.0.
+    pub interest: Interest,
     /// The messages that may be under way.
     pub prefetch: u16,
     /// Whether the source is acknowledged when a message is sent, not when it is confirmed.
@@ -48,6 +50,17 @@ pub struct Plan {
     pub limit: Limit,
     /// After how long it is deleted.
     pub lifetime: Option<Duration>,
+}
+
+/// Which messages of an address a link takes.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Interest {
+    /// The name of a subscriber's durable subscription.
+    pub subscription: Option<String>,
+    /// A JMS selector.
+    pub selector: Option<String>,
+    /// Whether the messages of its own container are left out.
+    pub no_local: bool,
 }
 
 /// A queue at one end of a link.
@@ -108,6 +121,8 @@ pub enum Target {
     Queue(LinkQueue),
     /// To an exchange with a key. Where one is not given, it is the message's own.
     Exchange(Option<String>, Option<String>),
+    /// To an address of AMQP 1.0.
+    Address(String),
 }
 
 impl Default for Target {
@@ -131,11 +146,28 @@ pub enum Stamp {
         /// Properties that replace the message's.
         properties: Option<Box<Properties>>,
     },
+    /// As the keys of a destination of AMQP 1.0 say.
+    Sections(Box<Additions>),
     /// With a further table in `x-received-from`.
     Hop {
         /// Whether the property `user-id` stays.
         trusts_user_id: bool,
     },
+}
+
+/// What a shovel sets in the sections of a message of AMQP 1.0.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Additions {
+    /// Properties, by RabbitMQ's names.
+    pub properties: FieldTable,
+    /// Application properties.
+    pub application_properties: FieldTable,
+    /// Message annotations.
+    pub annotations: FieldTable,
+    /// Whether annotations name the shovel.
+    pub forward: bool,
+    /// Whether one has the time.
+    pub timestamp: bool,
 }
 
 /// After how many messages a shovel is done.
@@ -154,6 +186,21 @@ impl Plan {
     /// The endpoints of both ends.
     pub fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
         self.sources.iter().chain(&self.destinations)
+    }
+
+    /// Whether its source speaks AMQP 1.0.
+    pub fn reads_amqp10(&self) -> bool {
+        self.sources.iter().any(|source| source.amqp10.is_some())
+    }
+
+    /// Whether either end does.
+    pub fn speaks_amqp10(&self) -> bool {
+        self.endpoints().any(|end| end.amqp10.is_some())
+    }
+
+    /// Whether its target is the address of an exchange.
+    pub fn addresses_exchange(&self) -> bool {
+        matches!(&self.target, Target::Address(address) if address.starts_with("/exchanges/"))
     }
 
     /// Whether its consumer begins at an offset of a stream.

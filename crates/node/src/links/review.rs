@@ -75,8 +75,14 @@ pub fn approve_stored(vhost: &VirtualHost, store: &Store, shovel: &str) {
 pub fn admit(broker: &Broker, id: &LinkId, plan: &Plan) -> bool {
     let Some(vhost) = broker.vhost(&id.vhost).ok().filter(|_| id.component == SHOVEL) else { return true };
     let Some(definition) = parameter(&vhost, SHOVEL, &id.name) else { return false };
-    if parameter(&vhost, SWITCH, &name_for(&id.name)) == Some(approval(&definition)) {
+    let approved = parameter(&vhost, SWITCH, &name_for(&id.name));
+    if approved == Some(approval(&definition)) {
         return true;
+    }
+    // It could only be imported, and has never run. Its source may belong to another broker.
+    if plan.speaks_amqp10() && approved.is_none() {
+        vhost.store_parameter(broker.store(), (SWITCH, &Switch::name_for(SHOVEL, &id.name)), None, false);
+        return false;
     }
     let excesses = excesses(broker, plan);
     if !excesses.is_empty() {
@@ -123,7 +129,7 @@ fn excesses<'a>(broker: &Broker, plan: &'a Plan) -> Vec<(&'a str, Excess<'a>)> {
             let has_topics = matches!(kind, None | Some(ExchangeKind::Topic | ExchangeKind::MqttTopic));
             has_topics.then_some(Excess::Topics(exchange))
         }
-        Target::Exchange(..) => None,
+        Target::Exchange(..) | Target::Address(_) => None,
     };
     let sources = trusted(&plan.sources).filter_map(|vhost| Some((vhost, of_source()?)));
     sources
@@ -170,7 +176,7 @@ fn may_write(vhost: &VirtualHost, access: &mut Access, plan: &Plan) -> bool {
             access.check(Write, Exchange, exchange).is_ok()
                 && key.iter().all(|key| check_key(access, vhost, Write, (exchange, key)).is_ok())
         }
-        Target::Exchange(None, _) => false,
+        Target::Exchange(None, _) | Target::Address(_) => false,
     }
 }
 

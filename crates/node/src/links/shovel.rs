@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::fields::Fields;
 use super::plan::{Feed, Limit, LinkQueue, Plan, Stamp, Target, queue_name};
+use super::shovel_amqp10 as amqp10;
 
 /// The keys of RabbitMQ 3.6, which it still reads.
 const OLDER_KEYS: [(&str, &str); 4] = [
@@ -21,11 +22,15 @@ const OLDER_KEYS: [(&str, &str); 4] = [
 pub(super) fn plan(id: &str, value: &Value) -> Result<Plan, String> {
     let mut fields = Fields::of(value)?;
     OLDER_KEYS.into_iter().for_each(|(older, key)| fields.rename(older, key));
-    for key in ["src-protocol", "dest-protocol"] {
-        fields.word(key, &["amqp091", "local"])?;
-    }
-    let (sources, destinations) = (fields.endpoints("src-uri")?, fields.endpoints("dest-uri")?);
-    let (queue, feed) = source(&mut fields, id)?;
+    let reads_amqp10 = amqp10::is_chosen(&mut fields, "src-protocol", amqp10::SOURCE_KEYS)?;
+    let writes_amqp10 = amqp10::is_chosen(&mut fields, "dest-protocol", amqp10::DESTINATION_KEYS)?;
+    let sources = fields.endpoints_of("src-uri", reads_amqp10)?;
+    let destinations = fields.endpoints_of("dest-uri", writes_amqp10)?;
+    let (queue, feed) = if reads_amqp10 { amqp10::source(&mut fields)? } else { source(&mut fields, id)? };
+    let (target, stamp) = match writes_amqp10 {
+        true => amqp10::destination(&mut fields)?,
+        false => (target(&mut fields)?, stamp(&mut fields, value)?),
+    };
     let plan = Plan {
         sources,
         destinations,
@@ -34,19 +39,24 @@ pub(super) fn plan(id: &str, value: &Value) -> Result<Plan, String> {
         feed,
         consumer_tag: fields.name("src-consumer-name")?.unwrap_or_default(),
         consumer_arguments: fields.table("src-consumer-args")?,
+        interest: amqp10::interest(&mut fields)?,
         prefetch: fields.prefetch("src-prefetch-count")?,
         acks_early: fields.acks_early()?,
         is_on_demand: false,
         keeps_routes: false,
-        target: target(&mut fields)?,
-        stamp: stamp(&mut fields, value)?,
+        target,
+        stamp,
         reconnect_delay: fields.reconnect_delay()?,
         limit: limit(&mut fields)?,
         lifetime: fields
             .number("src-delete-after-duration")?
             .map(|seconds| Duration::from_secs(seconds.min(1 << 32))),
     };
-    fields.finish().map(|()| plan)
+    fields.finish()?;
+    if reads_amqp10 {
+        amqp10::check_source(&plan)?;
+    }
+    Ok(plan)
 }
 
 fn source(fields: &mut Fields, id: &str) -> Result<(LinkQueue, Feed), String> {
@@ -91,6 +101,7 @@ fn limit(fields: &mut Fields) -> Result<Limit, String> {
 fn stamp(fields: &mut Fields, value: &Value) -> Result<Stamp, String> {
     let forward = fields.flag("dest-add-forward-headers")?.then(|| {
         let keys = [
+            "src-address",
             "src-queue",
             "src-exchange",
             "src-exchange-key",

@@ -72,6 +72,10 @@ pub struct LinkRow {
     pub src_queue: Option<String>,
     /// The exchange that feeds that queue, if the link binds it.
     pub src_exchange: Option<String>,
+    /// The address of a source of AMQP 1.0, in place of those.
+    pub src_address: Option<String>,
+    /// The durable subscription there.
+    pub src_subscription: Option<String>,
     /// The tag of its consumer, unless the source chooses one.
     pub consumer_tag: Option<String>,
     /// The broker that it publishes to.
@@ -80,6 +84,8 @@ pub struct LinkRow {
     pub dest_queue: Option<String>,
     /// Or the exchange.
     pub dest_exchange: Option<String>,
+    /// Or the address of AMQP 1.0.
+    pub dest_address: Option<String>,
     /// Messages that the destination has confirmed since the link began on this node.
     pub forwarded: u64,
     /// The same per second.
@@ -94,7 +100,7 @@ pub struct LinkRow {
     pub failed_deliveries: u64,
     /// Messages that the link holds.
     pub pending: u64,
-    /// Those, and the messages that are ready at the source; none while the source is out of reach.
+    /// Those, and the messages that are ready at the source; none while the source is out of reach or does not tell.
     pub lag: Option<u64>,
 }
 
@@ -103,7 +109,9 @@ impl LinkRow {
     pub fn describe(&mut self, plan: &Plan) {
         let first = |all: &[Endpoint]| all.first().map(ToString::to_string).unwrap_or_default();
         (self.src_uri, self.dest_uri) = (first(&plan.sources), first(&plan.destinations));
-        self.src_queue = Some(plan.queue.name.clone());
+        self.src_subscription.clone_from(&plan.interest.subscription);
+        let source = if plan.reads_amqp10() { &mut self.src_address } else { &mut self.src_queue };
+        *source = Some(plan.queue.name.clone());
         self.consumer_tag = Some(plan.consumer_tag.clone()).filter(|tag| !tag.is_empty());
         self.src_exchange = match &plan.feed {
             Feed::AsItIs => None,
@@ -111,10 +119,11 @@ impl LinkRow {
                 Some(exchange.clone())
             }
         };
-        (self.dest_queue, self.dest_exchange) = match &plan.target {
-            Target::Queue(queue) => (Some(queue.name.clone()), None),
-            Target::Exchange(exchange, _) => (None, exchange.clone()),
-        };
+        match &plan.target {
+            Target::Queue(queue) => self.dest_queue = Some(queue.name.clone()),
+            Target::Exchange(exchange, _) => self.dest_exchange.clone_from(exchange),
+            Target::Address(address) => self.dest_address = Some(address.clone()),
+        }
     }
 
     /// Why it does not run; none while it does.

@@ -8,6 +8,7 @@ use posthouse_cluster::peers::ONE_PATH;
 use posthouse_model::errors::BrokerError;
 use posthouse_storage::meta;
 
+use crate::broker::Broker;
 use crate::session::client::Client;
 
 impl Client {
@@ -17,11 +18,30 @@ impl Client {
     /// # Errors
     /// A node of the cluster may have an earlier release.
     pub fn allow_sections(&self) -> Result<(), BrokerError> {
-        let store = self.broker.store();
+        self.broker.allow_sections()
+    }
+}
+
+impl Broker {
+    /// Blocks until messages with a section may be published.
+    ///
+    /// # Errors
+    /// As [`Client::allow_sections`], or the change was not committed.
+    pub fn await_sections(&self) -> Result<(), String> {
+        let meta = self.store().meta();
+        if meta.allows_sections() {
+            return Ok(());
+        }
+        self.allow_sections().map_err(|refusal| refusal.to_string())?;
+        meta.flush().map_err(|problem| problem.to_string())
+    }
+
+    fn allow_sections(&self) -> Result<(), BrokerError> {
+        let store = self.store();
         if store.meta().allows_sections() {
             return Ok(());
         }
-        if self.broker.membership().is_some_and(|nodes| !nodes.all_speak(ONE_PATH)) {
+        if self.membership().is_some_and(|nodes| !nodes.all_speak(ONE_PATH)) {
             return Err(BrokerError::OlderNode("messages of AMQP 1.0"));
         }
         store.persist(vec![meta::allow_sections()]);

@@ -45,6 +45,8 @@ pub(crate) struct Agreed {
     pub traits: ClientTraits,
     /// See [`Standing::Enqueuing`].
     pub enqueues: bool,
+    /// Whether the client is a link of this broker.
+    pub is_inside: bool,
 }
 
 type Step = protocol::Step<Agreed>;
@@ -72,6 +74,8 @@ pub(crate) struct Handshake {
     identity: Option<Arc<Identity>>,
     /// Whether the client is a part of the broker.
     pub(super) standing: Standing,
+    /// True also if such a client logs in.
+    pub(super) is_inside: bool,
 }
 
 impl Handshake {
@@ -89,6 +93,7 @@ impl Handshake {
             mechanisms: Mechanisms::default(),
             identity: None,
             standing: Standing::Client,
+            is_inside: false,
         }
     }
 }
@@ -127,6 +132,7 @@ impl Opening for Handshake {
                     tune: self.tune,
                     traits: std::mem::take(&mut self.traits),
                     enqueues: self.standing == Standing::Enqueuing,
+                    is_inside: self.is_inside,
                 };
                 let client_properties = std::mem::take(&mut self.client_properties);
                 let terms = Terms {
@@ -167,6 +173,7 @@ impl Handshake {
                 let (broker, product) = (self.broker.clone(), std::mem::take(&mut self.product));
                 let mechanisms = std::mem::take(&mut self.mechanisms);
                 let opening = crate::amqp10::Handshake::new(broker, self.proposal, product, mechanisms);
+                let opening = if self.standing == Standing::Client { opening } else { opening.trusted() };
                 (0, Step::Switch(crate::net::listen::Successor::new(opening)))
             }
             header => match header.refusal() {

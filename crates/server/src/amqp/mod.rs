@@ -41,7 +41,7 @@ impl AmqpInside {
     /// Too many sockets are open.
     pub fn connect(&self, name: String, standing: Standing) -> io::Result<UnixStream> {
         let mut handshake = handshake::Handshake::new(self.0.broker().clone(), &self.1);
-        handshake.standing = standing;
+        (handshake.standing, handshake.is_inside) = (standing, true);
         self.0.connect(name, handshake)
     }
 }

@@ -10,6 +10,7 @@ use posthouse_amqp::reply::ReplyError;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::long_tags;
 use posthouse_model::message::props::{CLASS_BASIC, HeaderView};
+use posthouse_model::message::section;
 use posthouse_node::publish::publishing::{Destination, Message, Outcome, RouteId};
 
 use super::channel::{self, Incoming};
@@ -86,13 +87,17 @@ impl Session {
         if channel.is_closing {
             return Ok(0);
         }
-        let step = channel.assembler.step(frame).map_err(|e| Failure { error: e.reply(), ids: e.ids() })?;
+        let may_have_section = self.is_inside && frame.kind == FrameKind::Header;
+        let plain = may_have_section.then(|| section::without(frame.payload));
+        let checked = Frame { payload: plain.as_deref().unwrap_or(frame.payload), ..*frame };
+        let step =
+            channel.assembler.step(&checked).map_err(|e| Failure { error: e.reply(), ids: e.ids() })?;
         let Some(incoming) = channel.incoming.as_deref_mut() else { return Ok(0) };
         let before = incoming.bytes();
         let complete = match step {
             Step::Method(_) => false,
             Step::Header(header) => {
-                incoming.header.extend_from_slice(header.payload());
+                incoming.header.extend_from_slice(frame.payload);
                 long_tags::replace(&mut incoming.header);
                 incoming.refused =
                     self.client.check_message_size(header.body_size()).err().map(ReplyError::from);
@@ -244,7 +249,13 @@ impl Session {
         if let Outcome::Unroutable(route) = outcome {
             std::hint::cold_path();
             let returned = Return::no_route(&route);
-            returned.write(&mut self.out.bytes, number, header.payload(), body, self.peer.frame_max);
+            returned.write(
+                &mut self.out.bytes,
+                number,
+                &section::without(header.payload()),
+                body,
+                self.peer.frame_max,
+            );
         }
         Ok(())
     }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
 use posthouse_amqp::handshake::tune::Tune;
+use posthouse_amqp10::client::LINK_CAPABILITY;
 use posthouse_amqp10::composites::performatives::Open;
 use posthouse_amqp10::composites::{Field, OwnedMap, Symbols, Text, sasl};
 use posthouse_amqp10::fault::{Fault, condition};
@@ -26,7 +27,7 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_node::broker::Broker;
 use posthouse_node::session::connections::Terms;
-use posthouse_node::session::logins::admission::Admitted;
+use posthouse_node::session::logins::admission::{Admitted, admit_itself};
 use posthouse_node::session::protocol::Protocol;
 use posthouse_tls::peer::PeerNames;
 
@@ -73,6 +74,8 @@ pub(crate) struct Handshake {
     identity: Option<Arc<Identity>>,
     client_properties: FieldTable,
     agreed: Agreed,
+    /// Whether the client is a link of this broker that needs no login.
+    is_trusted: bool,
 }
 
 impl Opening for Handshake {
@@ -101,7 +104,7 @@ impl Opening for Handshake {
             Ok(None) => return (0, Step::More),
             Ok(Some(frame)) if frame.body.is_empty() => (frame.bytes, Ok(Step::More)),
             Ok(Some(frame)) if kind == Kind::Sasl => (frame.bytes, self.log_in(frame.body, out)),
-            Ok(Some(frame)) => (frame.bytes, self.open(frame.body)),
+            Ok(Some(frame)) => (frame.bytes, self.open(frame.body, out)),
             Err(error) => (input.len(), Err(error.into())),
         };
         (bytes, step.unwrap_or_else(|fault| self.fail(kind, &fault, out)))
@@ -139,7 +142,23 @@ impl Handshake {
     pub(crate) fn new(broker: Arc<Broker>, limits: Tune, product: String, mechanisms: Mechanisms) -> Self {
         let (mechanism, identity, client_properties, agreed) = Default::default();
         let state = State::SaslHeader;
-        Self { broker, limits, product, state, mechanism, mechanisms, identity, client_properties, agreed }
+        Self {
+            broker,
+            limits,
+            product,
+            state,
+            mechanism,
+            mechanisms,
+            identity,
+            client_properties,
+            agreed,
+            is_trusted: false,
+        }
+    }
+
+    /// Skips the login, for a link of this broker that may do everything.
+    pub(crate) fn trusted(self) -> Self {
+        Self { state: State::Header, is_trusted: true, ..self }
     }
 
     fn header(&mut self, input: &[u8], out: &mut Vec<u8>) -> (usize, Step) {
@@ -178,7 +197,7 @@ impl Handshake {
         Ok(Step::Login(self.mechanisms.proof(&self.mechanism, response.0)))
     }
 
-    fn open(&mut self, body: &[u8]) -> Result<Step, Fault> {
+    fn open(&mut self, body: &[u8], out: &mut Vec<u8>) -> Result<Step, Fault> {
         let (open, _) = Open::decode(body, "the first frame")?;
         let frame_max = open.max_frame_size.unwrap_or(u32::MAX);
         if frame_max < MIN_MAX_BYTES {
@@ -197,6 +216,7 @@ impl Handshake {
         self.agreed = Agreed {
             container: open.container_id.0.into(),
             is_sole: open.desired_capabilities.has(SOLE_CONNECTION),
+            is_link: open.desired_capabilities.has(LINK_CAPABILITY),
             frame_max_in,
             frame_max_out: frame_max.min(frame_max_in),
             channel_max: sessions.wrapping_sub(1).min(CHANNEL_MAX).min(open.channel_max.unwrap_or(u16::MAX)),
@@ -208,6 +228,10 @@ impl Handshake {
         self.client_properties.0.push(("container_id".to_owned(), FieldValue::string(open.container_id.0)));
         self.state = State::Waiting;
         let vhost = open.hostname.and_then(|name| name.0.strip_prefix("vhost:")).unwrap_or("/").to_owned();
+        if self.is_trusted {
+            let admitted = admit_itself(self.broker.vhosts(), self.broker.connections(), &vhost);
+            return Ok(self.admitted(admitted, out));
+        }
         Ok(self.identity.clone().map_or(Step::More, |identity| Step::Admit { vhost, identity }))
     }
 
@@ -219,13 +243,14 @@ impl Handshake {
             map.symbol("version").string(COMPATIBLE_VERSION);
             map.symbol("posthouse_version").string(env!("CARGO_PKG_VERSION"));
         });
+        let link = self.agreed.is_link.then_some(LINK_CAPABILITY);
         let open = Open {
             container_id: Text(node),
             max_frame_size: Some(self.agreed.frame_max_in),
             channel_max: Some(self.agreed.channel_max),
             // Less than half of what is enforced, as the specification advises.
             idle_time_out: Some(u32::from(self.agreed.idle_s) * 500).filter(|ms| *ms > 0),
-            offered_capabilities: Symbols(CAPABILITIES.to_vec()),
+            offered_capabilities: Symbols(CAPABILITIES.into_iter().chain(link).collect()),
             properties: properties.pairs(),
             ..Open::default()
         };

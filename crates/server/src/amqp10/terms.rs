@@ -13,6 +13,8 @@ pub(crate) struct Agreed {
     pub container: Box<str>,
     /// Whether it wants to be the only connection of that container.
     pub is_sole: bool,
+    /// Whether it is a shovel, whose failures are not those of its messages.
+    pub is_link: bool,
     /// The largest frame that the client may send.
     pub frame_max_in: u32,
     /// The largest frame that the client takes.

@@ -95,13 +95,14 @@ fn shovels(call: &Call<'_>) -> Result<Vec<Value>, Refusal> {
             LinkState::Running | LinkState::Blocked => "running",
             LinkState::Down | LinkState::Paused => "terminated",
         };
+        let protocol = |is_amqp10| if is_amqp10 { "amqp10" } else { "amqp091" };
         let more = json!({
             "type": "dynamic",
             "state": state,
             "reason": row.reason(),
             "blocked_status": if row.state == LinkState::Blocked { "blocked" } else { "running" },
-            "src_protocol": "amqp091",
-            "dest_protocol": "amqp091",
+            "src_protocol": protocol(row.src_address.is_some()),
+            "dest_protocol": protocol(row.dest_address.is_some()),
         });
         extended(row, more)
     };
@@ -188,6 +189,12 @@ pub(super) fn check_author(
         |what: &str| Err(Refusal::not_allowed(format!("only administrators may {what}")));
     if plan.endpoints().any(Endpoint::names_files) {
         return only_administrators("name files of certificates");
+    }
+    // An address may declare, bind and name several queues, which only its session can check.
+    if plan.endpoints().any(|end| end.is_trusted() && end.amqp10.is_some()) {
+        return only_administrators(
+            "use any address here; give that end a login, as in amqp://USER:PASSWORD@",
+        );
     }
     let may_forge = match &plan.stamp {
         Stamp::Hop { trusts_user_id } => *trusts_user_id,

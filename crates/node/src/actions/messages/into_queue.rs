@@ -48,7 +48,7 @@ impl QueueSender {
         }
         let Sender { client, publishing, sent, .. } = sender;
         if section::is_in(header) {
-            allow_sections(client)?;
+            client.broker.await_sections()?;
         }
         if *sent == 0 {
             publishing.begin_batch(client, now_ms());
@@ -79,14 +79,4 @@ impl QueueSender {
         let messages = self.sender.confirm(&mut refused);
         (messages, refused.or_else(|| self.sender.wait_while_throttled()))
     }
-}
-
-/// Blocks until messages with a section may be published.
-fn allow_sections(client: &Client) -> Result<(), String> {
-    let meta = client.broker.store().meta();
-    if meta.allows_sections() {
-        return Ok(());
-    }
-    client.allow_sections().map_err(|refusal| refusal.to_string())?;
-    meta.flush().map_err(|problem| problem.to_string())
 }

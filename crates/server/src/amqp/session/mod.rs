@@ -134,6 +134,8 @@ pub(crate) struct Session {
     pub(crate) forced: bool,
     /// A migration's connection: its messages go to the queue that they name, without routing.
     pub(crate) enqueues: bool,
+    /// Whether the client is a link of this broker, whose content headers may have a section.
+    pub(crate) is_inside: bool,
     /// The client was told that a queue which it reads has no majority.
     awaits_majority: bool,
     /// The client has closed the connection normally.
@@ -161,6 +163,7 @@ impl Session {
             acked: Vec::new(),
             forced: false,
             enqueues: false,
+            is_inside: false,
             awaits_majority: false,
             is_closed: false,
         }
@@ -295,7 +298,7 @@ impl protocol::Session for Session {
     type Failure = Failure;
 
     fn begin(client: Client, place: Place, agreed: Agreed) -> Self {
-        let Agreed { tune, traits, enqueues } = agreed;
+        let Agreed { tune, traits, enqueues, is_inside } = agreed;
         let peer = Peer {
             channel_max: tune.channel_max,
             frame_max: tune.frame_max,
@@ -306,7 +309,7 @@ impl protocol::Session for Session {
             place,
         };
         let mut session = Self::new(client, peer);
-        session.enqueues = enqueues;
+        (session.enqueues, session.is_inside) = (enqueues, is_inside);
         session
     }
 

@@ -289,7 +289,8 @@ impl Connection {
             Link::Outbound(link) => {
                 for member in &link.members {
                     shares.forget_consumer(member.slot, deliveries);
-                    let why = if self.is_forced { Return::Released } else { member.at_end };
+                    let why =
+                        if self.is_forced || self.terms.is_link { Return::Released } else { member.at_end };
                     self.consuming.withdraw(&self.client, deliveries, member.slot, why);
                 }
                 return link

@@ -30,12 +30,19 @@ const transferKeys = (prefetch) => [
   { key: prefetch, label: t('Prefetch'), kind: 'number', placeholder: '1000' },
 ];
 
-/** The lines of a form. @param {string} component @returns {Key[][]} */
-const linesOf = (component) => (component === SHOVEL ? [
+/** @type {[string, string][]} */
+const PROTOCOLS = [['', 'AMQP 0-9-1'], ['amqp10', 'AMQP 1.0']];
+
+/** The lines of a form with these values. @param {string} component @param {Record<string, unknown>} values @returns {Key[][]} */
+const linesOf = (component, values) => (component === SHOVEL ? [
   [{ key: 'src-uri', label: t('Source URI'), kind: 'uris', placeholder: 'amqp://', hint: t('amqp:// is this virtual host. Separate several URIs with spaces.') }],
-  [{ key: 'src-queue', label: t('Source queue') }, { key: 'src-exchange', label: t('Or source exchange') }, { key: 'src-exchange-key', label: t('Binding key') }],
+  [{ key: 'src-protocol', label: t('Source protocol'), options: PROTOCOLS }],
+  values['src-protocol'] === 'amqp10' ? [{ key: 'src-address', label: t('Source address') }]
+    : [{ key: 'src-queue', label: t('Source queue') }, { key: 'src-exchange', label: t('Or source exchange') }, { key: 'src-exchange-key', label: t('Binding key') }],
   [{ key: 'dest-uri', label: t('Destination URI'), kind: 'uris', placeholder: 'amqps://user:password@west.example' }],
-  [{ key: 'dest-queue', label: t('Destination queue') }, { key: 'dest-exchange', label: t('Or destination exchange') }, { key: 'dest-exchange-key', label: t('Routing key'), placeholder: t('unchanged') }],
+  [{ key: 'dest-protocol', label: t('Destination protocol'), options: PROTOCOLS }],
+  values['dest-protocol'] === 'amqp10' ? [{ key: 'dest-address', label: t('Destination address') }]
+    : [{ key: 'dest-queue', label: t('Destination queue') }, { key: 'dest-exchange', label: t('Or destination exchange') }, { key: 'dest-exchange-key', label: t('Routing key'), placeholder: t('unchanged') }],
   transferKeys('src-prefetch-count'),
 ] : [
   [{ key: 'uri', label: t('Source URI'), kind: 'uris', placeholder: 'amqps://user:password@east.example', hint: t('Separate several URIs with spaces.') }],
@@ -69,13 +76,13 @@ function valueOf({ kind }, text) {
 export function Edit({ parameter, onClose }) {
   const { component, value: stored = {} } = parameter;
   const isNew = parameter.name === undefined;
-  const lines = linesOf(component);
-  const first = Object.fromEntries(lines.flat().map((field) => [field.key, textOf(field, stored[field.key])]));
+  const first = Object.fromEntries(linesOf(component, stored).flat().map((field) => [field.key, textOf(field, stored[field.key])]));
   const rest = Object.entries(stored).filter(([key, value]) => !first[key] && !(key === 'ack-mode' && value === 'on-confirm'));
   const vhosts = useVhosts();
   const [chosen, setVhost] = useState(parameter.vhost);
   const [name, setName] = useState(parameter.name ?? '');
   const [texts, setTexts] = useState(first);
+  const lines = linesOf(component, texts);
   const [others, setOthers] = useState(rest.length ? writeJson(Object.fromEntries(rest), 2) : '');
   const vhost = chosen || vhosts[0] || '/';
   const submit = async () => {
@@ -90,7 +97,7 @@ export function Edit({ parameter, onClose }) {
     await call('PUT', to, { value });
   };
   const input = (/** @type {Key} */ { key, kind, ...field }) => html`
-    <${Field} key=${key} ...${field} value=${texts[key]} required=${kind === 'uris'} ...${kind === 'number' && { type: 'number' }}
+    <${Field} key=${key} ...${field} value=${texts[key] ?? ''} required=${kind === 'uris'} ...${kind === 'number' && { type: 'number' }}
       onInput=${(/** @type {string} */ text) => setTexts((before) => ({ ...before, [key]: text }))} />`;
   const title = !isNew ? t('Change {name}', { name }) : component === SHOVEL ? t('Add a shovel') : t('Add an upstream');
   return html`

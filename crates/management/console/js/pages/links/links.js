@@ -24,10 +24,15 @@ const STATES = ['down', 'blocked', 'starting', 'paused', 'running'];
 
 /** @typedef {{onEdit: (parameter: any) => void, onChange: () => void}} Changes */
 
+/** @param {any} row */
+const sourceOf = ({ src_address: address, src_subscription: subscription, src_queue: queue }) => (
+  subscription ? `${address} (${subscription})` : address ?? queue);
+
 /** The links that the address asks for, in its order. @param {any[]} all @param {Record<string, string>} query */
 function chosen(all, { name = '', state, sort = 'state', sort_reverse: isReversed }) {
   const text = name.toLowerCase();
-  const mentions = (/** @type {any} */ row) => [row.name, row.object, row.src_uri, row.src_queue, row.src_exchange, row.dest_uri, row.dest_queue, row.dest_exchange]
+  const mentions = (/** @type {any} */ row) => [row.name, row.object, row.src_uri, sourceOf(row), row.src_exchange,
+    row.dest_uri, row.dest_queue, row.dest_exchange, row.dest_address]
     .some((one) => one?.toLowerCase().includes(text));
   const key = (/** @type {any} */ row) => (sort === 'state' ? STATES.indexOf(row.state) : row[sort] ?? -1);
   const sign = isReversed === 'true' ? -1 : 1;
@@ -66,7 +71,8 @@ function Definition({ row, onEdit, onChange }) {
     <${Act} kind="plain" label=${t('Change {name}', { name })} onClick=${edit}>${t('Change')}<//>
     <${Remove} title=${t('Delete {name}', { name })} name=${name} onSubmit=${remove}>
       ${component === UPSTREAM ? t('All links of this upstream end. Messages that wait there for a federated exchange may be lost.')
-        : row.src_exchange === null ? t('The shovel ends. Messages stay in the source queue.') : t('The shovel ends. Its own queue at the source is deleted with the messages in it.')}
+        : row.src_address?.startsWith('topic://') ? t('The shovel ends. Its subscription stays at the source, and keeps collecting messages.')
+          : row.src_exchange === null ? t('The shovel ends. Messages stay in the source queue.') : t('The shovel ends. Its own queue at the source is deleted with the messages in it.')}
     <//>`;
 }
 
@@ -150,8 +156,8 @@ export function Links({ query }) {
       <${Table} label=${t('Links')} rows=${rows.map((row) => current.get(row.id) ?? row)} id="id" query=${query} tone=${tone} columns=${columns([
         { name: t('Name'), sort: 'name', isText: true, kind: 'name', cell: nameCell },
         vhostColumn(vhosts, { isSorted: true }),
-        { name: t('Source'), kind: 'wide end-of-link', cell: (row) => endCell(row.src_uri, row.src_queue, row.src_exchange) },
-        { name: t('Destination'), kind: 'wide end-of-link', cell: (row) => endCell(row.dest_uri, row.dest_queue, row.dest_exchange) },
+        { name: t('Source'), kind: 'wide end-of-link', cell: (row) => endCell(row.src_uri, sourceOf(row), row.src_exchange) },
+        { name: t('Destination'), kind: 'wide end-of-link', cell: (row) => endCell(row.dest_uri, row.dest_address ?? row.dest_queue, row.dest_exchange) },
         { name: t('State'), sort: 'state', isText: true, cell: stateCell },
         new Set(all.map((row) => row.node)).size > 1 && { name: t('Node'), kind: 'wide', cell: (row) => row.node },
         { name: t('Rate'), sort: 'rate', kind: 'number wide', cell: (row) => rate(row.rate) },

@@ -36,29 +36,34 @@ def build(kind: str) -> list[str]:
 
 
 @contextlib.contextmanager
+def running(kind: str, directory: str, addresses: list[str]) -> Iterator[subprocess.Popen[bytes]]:
+    """A broker with its files in the directory. The addresses are those of AMQP, STOMP and, in Classic, OpenWire."""
+    log = pathlib.Path(directory, "output")
+    with (
+        log.open("w") as output,
+        subprocess.Popen(
+            [*build(kind), *addresses], cwd=directory, stdin=subprocess.DEVNULL, stdout=output, stderr=output
+        ) as process,
+    ):
+        try:
+            checks.until(
+                lambda: process.poll() is not None or "ready" in log.read_text().splitlines(),
+                f"{kind} is ready",
+                PATIENCE_SECONDS,
+            )
+            if process.poll() is not None:
+                raise install.Problem(f"{kind} ended before it was ready:\n{log.read_text()[-4000:]}")
+            yield process
+        finally:
+            process.kill()
+
+
+@contextlib.contextmanager
 def broker(kind: str = "activemq") -> Iterator[dict[str, str]]:
     """A broker with its files in a temporary directory. Yields the variables by which a program finds it."""
-    command = build(kind)
     amqp, stomp = (f"127.0.0.1:{port}" for port in brokers.free_ports(2))
-    with tempfile.TemporaryDirectory(prefix=f"{kind}-") as directory:
-        log = pathlib.Path(directory, "output")
-        with (
-            log.open("w") as output,
-            subprocess.Popen(
-                [*command, amqp, stomp], cwd=directory, stdin=subprocess.DEVNULL, stdout=output, stderr=output
-            ) as process,
-        ):
-            try:
-                checks.until(
-                    lambda: process.poll() is not None or "ready" in log.read_text().splitlines(),
-                    f"{kind} is ready",
-                    PATIENCE_SECONDS,
-                )
-                if process.poll() is not None:
-                    raise install.Problem(f"{kind} ended before it was ready:\n{log.read_text()[-4000:]}")
-                yield {"AMQP_URI": f"amqp://guest:guest@{amqp}", "STOMP_ADDRESS": stomp}
-            finally:
-                process.kill()
+    with tempfile.TemporaryDirectory(prefix=f"{kind}-") as directory, running(kind, directory, [amqp, stomp]):
+        yield {"AMQP_URI": f"amqp://guest:guest@{amqp}", "STOMP_ADDRESS": stomp}
 
 
 def main() -> int:

@@ -1,4 +1,4 @@
-//! Shovels with an end of AMQP 1.0. `clients/links/draining.py` runs them against ActiveMQ and Artemis.
+//! Shovels with an end of AMQP 1.0. `clients/draining` runs them against ActiveMQ and Artemis.
 
 use std::collections::BTreeSet;
 

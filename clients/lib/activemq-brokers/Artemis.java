@@ -1,5 +1,9 @@
+import org.apache.activemq.artemis.api.core.QueueConfiguration;
+import org.apache.activemq.artemis.api.core.RoutingType;
+import org.apache.activemq.artemis.api.core.SimpleString;
 import org.apache.activemq.artemis.core.config.impl.ConfigurationImpl;
 import org.apache.activemq.artemis.core.server.embedded.EmbeddedActiveMQ;
+import org.apache.activemq.artemis.core.settings.impl.AddressSettings;
 
 /** ActiveMQ Artemis, in memory. The arguments are the addresses of AMQP and STOMP. */
 final class Artemis {
@@ -12,6 +16,8 @@ final class Artemis {
             .setSecurityEnabled(false)
             .setJMXManagementEnabled(false)
             .setMaxDiskUsage(-1)
+            .addQueueConfiguration(QueueConfiguration.of("DLQ").setRoutingType(RoutingType.ANYCAST))
+            .addAddressSetting("#", new AddressSettings().setDeadLetterAddress(SimpleString.of("DLQ")))
             .addAcceptorConfiguration("amqp", "tcp://" + addresses[0] + "?protocols=AMQP")
             .addAcceptorConfiguration("stomp", "tcp://" + addresses[1] + "?protocols=STOMP;" + prefixes);
         new EmbeddedActiveMQ().setConfiguration(settings).start();

@@ -1,6 +1,6 @@
 import org.apache.activemq.broker.BrokerService;
 
-/** ActiveMQ Classic with its scheduler, in the working directory. The arguments are the addresses of AMQP and STOMP. */
+/** ActiveMQ Classic with its scheduler, in the working directory. Arguments: the addresses AMQP STOMP [OPENWIRE]. */
 final class Classic {
     private Classic() {}
 
@@ -10,6 +10,9 @@ final class Classic {
         broker.setSchedulerSupport(true);
         broker.addConnector("amqp://" + addresses[0]);
         broker.addConnector("stomp://" + addresses[1]);
+        if (addresses.length > 2) {
+            broker.addConnector("tcp://" + addresses[2]);
+        }
         broker.start();
         System.out.println("ready");
         broker.waitUntilStopped();

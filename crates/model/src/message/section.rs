@@ -17,6 +17,7 @@
 
 use std::borrow::Cow;
 
+use crate::field::raw_table::RawTable;
 use crate::message::props::{CLASS_BASIC, HeaderView};
 
 /// The class of a content header that has a section.
@@ -117,6 +118,13 @@ pub fn fields(header: HeaderView<'_>) -> impl Iterator<Item = (u8, &[u8])> {
         rest = after;
         Some((tag, bytes))
     })
+}
+
+/// Returns the [`MORE_PROPERTIES`] of a content header.
+pub fn more_properties(header: HeaderView<'_>) -> Option<RawTable<'_>> {
+    fields(header)
+        .find(|(tag, _)| *tag == MORE_PROPERTIES)
+        .map(|(_, entries)| RawTable::from_entries(entries))
 }
 
 #[cfg(test)]

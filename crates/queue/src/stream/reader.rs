@@ -5,7 +5,6 @@ use std::sync::Arc;
 use posthouse_model::ids::{Lsn, Seq};
 use posthouse_model::message::chunk::{Chunk, Place};
 use posthouse_model::message::pack::{Form, Pack};
-use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::Record;
 use posthouse_model::queue_record::attempts::Attempts;
 use posthouse_model::text::selector::{Selector, Steps};
@@ -251,7 +250,7 @@ impl Reader {
     fn selects(&self, record: &Record<'_>, left: &mut Left) -> bool {
         let Some(selector) = &self.selector else { return true };
         let steps = Steps::new(Steps::OF_A_SELECTOR);
-        let matches = HeaderView::parse(record.header()).is_ok_and(|it| selector.matches_within(it, &steps));
+        let matches = selector.matches_stored(*record, 0, &steps);
         left.passed_over = left.passed_over.saturating_sub(Steps::OF_A_SELECTOR - steps.left());
         matches
     }

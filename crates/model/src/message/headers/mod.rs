@@ -5,5 +5,6 @@ pub mod deaths;
 pub mod delay;
 pub mod delivery_time;
 pub mod entries;
+pub mod group;
 pub mod hops;
 pub mod recurrence;

@@ -4,8 +4,8 @@
 //! binding stays the name of a header.
 
 use super::value::{self, Value};
-use super::{Operator, Scope};
-use crate::field::raw_table::RawTable;
+use super::{Operator, Scope, Stored};
+use crate::message::headers::group;
 use crate::message::props::Property;
 use crate::message::reply_to::ReplyTo;
 use crate::message::section::{self, more};
@@ -32,13 +32,22 @@ pub enum Dialect {
 /// A header field of JMS, or a property of AMQP 1.0, that a selector may name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Field {
+    AppId,
     CorrelationId,
+    DeliveryCount,
     DeliveryMode,
+    DeliveryTime,
+    Destination,
+    Expiration,
     GroupId,
+    GroupSeq,
+    JmsReplyTo,
     MessageId,
     Priority,
+    Redelivered,
     Timestamp,
     Type,
+    UserId,
     AbsoluteExpiryTime,
     AmqpGroupId,
     CreationTime,
@@ -49,14 +58,23 @@ pub(super) enum Field {
 }
 
 impl Field {
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 23] = [
+        Self::AppId,
         Self::CorrelationId,
+        Self::DeliveryCount,
         Self::DeliveryMode,
+        Self::DeliveryTime,
+        Self::Destination,
+        Self::Expiration,
         Self::GroupId,
+        Self::GroupSeq,
+        Self::JmsReplyTo,
         Self::MessageId,
         Self::Priority,
+        Self::Redelivered,
         Self::Timestamp,
         Self::Type,
+        Self::UserId,
         Self::AbsoluteExpiryTime,
         Self::AmqpGroupId,
         Self::CreationTime,
@@ -72,13 +90,22 @@ impl Field {
 
     fn name(self) -> &'static str {
         match self {
+            Self::AppId => "JMSXAppID",
             Self::CorrelationId => "JMSCorrelationID",
+            Self::DeliveryCount => "JMSXDeliveryCount",
             Self::DeliveryMode => "JMSDeliveryMode",
+            Self::DeliveryTime => "JMSDeliveryTime",
+            Self::Destination => "JMSDestination",
+            Self::Expiration => "JMSExpiration",
             Self::GroupId => "JMSXGroupID",
+            Self::GroupSeq => "JMSXGroupSeq",
+            Self::JmsReplyTo => "JMSReplyTo",
             Self::MessageId => "JMSMessageID",
             Self::Priority => "JMSPriority",
+            Self::Redelivered => "JMSRedelivered",
             Self::Timestamp => "JMSTimestamp",
             Self::Type => "JMSType",
+            Self::UserId => "JMSXUserID",
             Self::AbsoluteExpiryTime => "amqp.absolute_expiry_time",
             Self::AmqpGroupId => "amqp.group_id",
             Self::CreationTime => "amqp.creation_time",
@@ -91,35 +118,64 @@ impl Field {
 
     /// Returns its value in a message. A header of its name comes first: RabbitMQ's JMS client sends the fields so.
     pub(super) fn value<'a>(self, scope: &Scope<'a>) -> Value<'a> {
-        let Scope { header, steps, .. } = *scope;
-        let of_section = |name| {
-            let entries = section::fields(header).find(|(tag, _)| *tag == section::MORE_PROPERTIES);
-            Value::of_entry(entries.map(|(_, entries)| RawTable::from_entries(entries)), name, steps)
+        let header = scope.header;
+        let of_section = |name| Value::of_entry(section::more_properties(header), name, scope);
+        let of_seconds = |seconds: u64| Value::of_number(seconds.saturating_mul(1000));
+        let created_ms = || {
+            of_section(more::CREATION_TIME).or_else(|| header.timestamp().map_or(Value::Unknown, of_seconds))
         };
-        let created_ms = || header.timestamp().map(|seconds| Value::of_number(seconds.saturating_mul(1000)));
-        let named = |name| Value::of_header(header, name, steps);
+        let of_stored = |read: fn(Stored<'a>) -> Value<'a>| scope.stored().map_or(Value::Unknown, read);
+        let named = |name| Value::of_header(scope, name);
         let property = |property| Value::of_property(header, property);
+        let own = match named(self.name()) {
+            // STOMP's headers are all texts.
+            text @ Value::Text(_) if self == Self::GroupSeq => Dialect::JmsConverting.number(text),
+            other => other,
+        };
         // The headers with `x-` have what the properties cannot hold of an AMQP 1.0 message.
-        named(self.name()).or_else(|| match self {
+        own.or_else(|| match self {
+            // The property also gets the group of a message of AMQP 1.0.
+            Self::AppId if property(Property::AppId) == named("x-message-group") => Value::Unknown,
+            Self::AppId => property(Property::AppId),
             Self::CorrelationId => property(Property::CorrelationId).or_else(|| named("x-correlation-id")),
+            Self::DeliveryCount => of_stored(|it| Value::Int(i64::from(it.failures) + 1)),
             Self::DeliveryMode if header.delivery_mode() == Some(2) => Value::Text(b"PERSISTENT"),
             Self::DeliveryMode => Value::Text(b"NON_PERSISTENT"),
+            Self::DeliveryTime => named("x-opt-delivery-time").or_else(|| Self::Timestamp.value(scope)),
+            Self::Destination => {
+                of_section(more::TO).or_else(|| of_stored(|it| Value::Text(it.record.exchange_and_key().1)))
+            }
+            Self::Expiration => of_section(more::ABSOLUTE_EXPIRY_TIME).or_else(|| expiration(scope)),
             Self::GroupId => named("x-message-group"),
+            Self::GroupSeq => Value::Int(group::sequence(header).unwrap_or(0).into()),
+            Self::JmsReplyTo => of_section(more::REPLY_TO).or_else(|| property(Property::ReplyTo)),
             Self::MessageId => property(Property::MessageId).or_else(|| named("x-message-id")),
             Self::Priority => property(Property::Priority).or_else(|| Value::Int(DEFAULT_PRIORITY)),
-            Self::Timestamp => created_ms().unwrap_or(Value::Int(0)),
+            Self::Redelivered => of_stored(|it| Value::Bool(it.failures > 0)),
+            Self::Timestamp => created_ms().or_else(|| Value::Int(0)),
+            // That is how the broker marks a body such as a map.
+            Self::Type if header.message_type() == Some(b"amqp-1.0") => Value::Unknown,
             Self::Type => property(Property::Type),
+            Self::UserId => property(Property::UserId),
             Self::AbsoluteExpiryTime => of_section(more::ABSOLUTE_EXPIRY_TIME),
             Self::AmqpGroupId => named("x-message-group").or_else(|| property(Property::AppId)),
-            Self::CreationTime => {
-                of_section(more::CREATION_TIME).or_else(|| created_ms().unwrap_or(Value::Unknown))
-            }
+            Self::CreationTime => created_ms(),
             Self::GroupSequence => of_section(more::GROUP_SEQUENCE),
             Self::ReplyTo => of_section(more::REPLY_TO).or_else(|| reply_address(scope)),
             Self::ReplyToGroupId => of_section(more::REPLY_TO_GROUP_ID),
             Self::To => of_section(more::TO),
         })
     }
+}
+
+/// Returns when a message's time to live ends, or 0. A client of STOMP may have named that time itself.
+fn expiration<'a>(scope: &Scope<'a>) -> Value<'a> {
+    let number = |text| Dialect::JmsConverting.number(text);
+    let Value::Int(ttl_ms) = number(Value::of_property(scope.header, Property::Expiration)) else {
+        return Value::Int(0);
+    };
+    let end = |it: Stored<'_>| Value::of_number(it.record.received_ms().saturating_add_signed(ttl_ms));
+    number(Value::of_header(scope, "expires")).or_else(|| scope.stored().map_or(Value::Unknown, end))
 }
 
 /// Returns the property `reply_to` as consumers of AMQP 1.0 get it.
@@ -152,8 +208,8 @@ impl Dialect {
         }
         match (self.like(left, right), self.like(right, left)) {
             (left @ Value::Bool(_), right @ Value::Bool(_))
-            | (left @ Value::Text(_), right @ Value::Text(_))
-            | (left @ (Value::Int(_) | Value::Float(_)), right @ (Value::Int(_) | Value::Float(_))) => {
+            | (left @ Value::Text(_), right @ Value::Text(_)) => value::binary(operator, left, right),
+            (left, right) if left.as_f64().and(right.as_f64()).is_some() => {
                 value::binary(operator, left, right)
             }
             // Any comparison of unlike types is false, also `<>`.
@@ -164,7 +220,7 @@ impl Dialect {
     /// Converts a text to the type of the value that it is compared with, where that is possible and wanted.
     pub(super) fn like<'a>(self, it: Value<'a>, other: Value<'_>) -> Value<'a> {
         match other {
-            Value::Int(_) | Value::Float(_) => self.number(it),
+            Value::Int(_) | Value::Float(_) | Value::Single(_) => self.number(it),
             Value::Bool(_) => self.truth(it),
             _ => it,
         }
@@ -280,6 +336,17 @@ mod tests {
         ] {
             let dialects = [Dialect::Binding, Dialect::Jms, Dialect::JmsConverting];
             assert_eq!(dialects.map(|dialect| truth(dialect, &message(), text)), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn floats_and_decimals_equal_their_literals() {
+        let headers = [("f", FieldValue::F32(1.1)), ("d", FieldValue::Decimal { scale: 2, value: 110 })];
+        let headers = Some(FieldTable(headers.map(|(name, value)| (name.to_owned(), value)).to_vec()));
+        let message = Properties { headers, ..Properties::default() };
+        for text in ["f = 1.1", "1.1f = f", "f <= 1.1", "-f = -1.1", "f IN (1.1)", "d = 1.1", "d = f"] {
+            assert_eq!(truth(Dialect::Jms, &message, text), Some(true), "{text}");
+            assert_eq!(truth(Dialect::Binding, &message, text), Some(false), "{text}");
         }
     }
 

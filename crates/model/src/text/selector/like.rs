@@ -43,6 +43,11 @@ impl Pattern {
         Ok(Self(pieces))
     }
 
+    /// Returns whether it begins with exactly these bytes.
+    pub(super) fn starts_with(&self, prefix: &[u8]) -> bool {
+        self.0.iter().take(prefix.len()).copied().eq(prefix.iter().copied().map(Piece::Byte))
+    }
+
     /// Returns whether it matches a whole text; none when that takes more steps than are left, because a pattern with
     /// several `%` may have to backtrack often.
     pub(super) fn matches(&self, text: &[u8], steps: &Steps) -> Option<bool> {

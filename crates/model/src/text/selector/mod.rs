@@ -12,14 +12,16 @@
 
 mod jms;
 mod like;
+mod spellings;
 mod sql;
 mod steps;
 mod term;
 mod value;
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 
 use crate::message::props::{HeaderView, Property};
+use crate::message::record::Record;
 
 pub use jms::Dialect;
 use jms::Field;
@@ -33,6 +35,8 @@ pub const TEXT_MAX: usize = 8 << 10;
 pub const DEPTH_MAX: usize = 64;
 /// The prefix of a property's name.
 const PROPERTIES: &str = "properties.";
+/// Begins a selector that reads texts as numbers, as in ActiveMQ.
+const CONVERTING: &str = "convert_string_expressions:";
 
 /// A condition on a message's headers and properties.
 #[derive(Clone, PartialEq, Debug)]
@@ -106,6 +110,25 @@ struct Scope<'a> {
     dialect: Dialect,
     /// Made when a selector asks for it.
     reply_address: &'a OnceCell<String>,
+    /// None before the message is in a queue.
+    stored: Option<Stored<'a>>,
+    /// Whether the selector has asked for that in vain.
+    is_early: Cell<bool>,
+}
+
+/// What a queue knows about a message.
+#[derive(Clone, Copy)]
+struct Stored<'a> {
+    record: Record<'a>,
+    /// How many of its deliveries have failed.
+    failures: u32,
+}
+
+impl<'a> Scope<'a> {
+    fn stored(&self) -> Option<Stored<'a>> {
+        self.is_early.set(self.stored.is_none());
+        self.stored
+    }
 }
 
 impl Selector {
@@ -123,6 +146,8 @@ impl Selector {
     /// As [`Self::parse`].
     pub fn parse_as(text: &str, dialect: Dialect) -> Result<Self, InvalidSelector> {
         check_length(text)?;
+        let converting = text.strip_prefix(CONVERTING).filter(|_| dialect != Dialect::Binding);
+        let (text, dialect) = converting.map_or((text, dialect), |rest| (rest, Dialect::JmsConverting));
         Ok(Self(sql::parse(text, dialect)?, dialect))
     }
 
@@ -144,11 +169,29 @@ impl Selector {
 
     /// The same, for one of several selectors, which have these steps together.
     pub fn matches_within(&self, header: HeaderView<'_>, steps: &Steps) -> bool {
-        let own = steps.share(Steps::OF_A_SELECTOR);
-        let scope = Scope { header, steps: &own, dialect: self.1, reply_address: &OnceCell::new() };
-        let selected = self.0.truth(&scope) == Value::Bool(true) && !own.are_used_up();
+        self.decide(header, None, steps) == Some(true)
+    }
+
+    /// The same for a message in a queue, of whose deliveries so many have failed.
+    pub fn matches_stored(&self, record: Record<'_>, failures: u32, steps: &Steps) -> bool {
+        let decide = |header| self.decide(header, Some(Stored { record, failures }), steps);
+        HeaderView::parse(record.header()).ok().and_then(decide) == Some(true)
+    }
+
+    /// Returns whether a message that is being routed can never [match](Self::matches_stored) in its queue. In doubt,
+    /// as when the steps do not last, it is not excluded.
+    pub fn excludes(&self, header: HeaderView<'_>, steps: &Steps) -> bool {
+        self.decide(header, None, steps) == Some(false)
+    }
+
+    fn decide(&self, header: HeaderView<'_>, stored: Option<Stored<'_>>, steps: &Steps) -> Option<bool> {
+        let (own, reply_address, is_early) =
+            (steps.share(Steps::OF_A_SELECTOR), &OnceCell::new(), Cell::new(false));
+        let scope = Scope { header, steps: &own, dialect: self.1, reply_address, stored, is_early };
+        let selected = self.0.truth(&scope) == Value::Bool(true);
+        let is_certain = !own.are_used_up() && !scope.is_early.get();
         steps.requeue(own);
-        selected
+        is_certain.then_some(selected)
     }
 }
 
@@ -222,7 +265,7 @@ impl Expression {
         }
         match self {
             Self::Literal(literal) => literal.value(),
-            Self::Header(name) => Value::of_header(header, name, steps),
+            Self::Header(name) => Value::of_header(scope, name),
             Self::Property(property) => Value::of_property(header, *property),
             Self::Field(field) => field.value(scope),
             Self::And(all) => join(all, scope, false),
@@ -233,7 +276,12 @@ impl Expression {
             },
             Self::Negate(it) => dialect.number(it.evaluate(scope)).negated(),
             Self::Binary(operator, left, right) => {
-                dialect.binary(*operator, left.evaluate(scope), right.evaluate(scope))
+                let (one, other) = (left.evaluate(scope), right.evaluate(scope));
+                dialect.binary(
+                    *operator,
+                    left.spelled_as(one, other, scope),
+                    right.spelled_as(other, one, scope),
+                )
             }
             Self::Between(parts) => {
                 let [it, from, to] = [0, 1, 2].map(|part| parts[part].evaluate(scope));
@@ -242,16 +290,17 @@ impl Expression {
                 let below = value::binary(Operator::LessOrEqual, dialect.like(it, to), dialect.like(to, it));
                 both(above, below)
             }
-            Self::In(it, list) => match it.evaluate(scope) {
+            Self::In(operand, list) => match operand.evaluate(scope) {
                 Value::Unknown => Value::Unknown,
                 it if steps.take(list.len()) => {
                     let mut values = list.iter().map(Literal::value);
-                    Value::Bool(values.any(|other| value::equal(dialect.like(it, other), other)))
+                    let like = |other| dialect.like(operand.spelled_as(it, other, scope), other);
+                    Value::Bool(values.any(|other| value::equal(like(other), other)))
                 }
                 _ => Value::Unknown,
             },
             Self::Like(it, pattern) => match it.evaluate(scope) {
-                Value::Text(text) => pattern.matches(text, steps).map_or(Value::Unknown, Value::Bool),
+                Value::Text(text) => it.is_like(text, pattern, scope).map_or(Value::Unknown, Value::Bool),
                 _ => Value::Unknown,
             },
             Self::IsNull(it) => Value::Bool(it.evaluate(scope) == Value::Unknown),

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use super::{Operator, Steps};
+use super::{Dialect, Operator, Scope};
 use crate::field::raw_table::{RawTable, RawValue};
 use crate::message::props::named::PropertyValue;
 use crate::message::props::{HeaderView, Property};
@@ -18,20 +18,23 @@ pub enum Value<'a> {
     Int(i64),
     /// A number.
     Float(f64),
+    /// A number of 32 bits. It is compared at that precision, so the float 1.1 equals the literal 1.1.
+    Single(f32),
     /// A text.
     Text(&'a [u8]),
-    /// An existing value that equals no other: a table, an array, a decimal number.
+    /// An existing value that equals no other: a table, an array, in bindings a decimal number.
     Other,
 }
 
 impl<'a> Value<'a> {
     /// A message's header.
-    pub(super) fn of_header(header: HeaderView<'a>, name: &str, steps: &Steps) -> Self {
-        Self::of_entry(header.headers(), name, steps)
+    pub(super) fn of_header(scope: &Scope<'a>, name: &str) -> Self {
+        Self::of_entry(scope.header.headers(), name, scope)
     }
 
     /// An entry of a table.
-    pub(super) fn of_entry(table: Option<RawTable<'a>>, name: &str, steps: &Steps) -> Self {
+    pub(super) fn of_entry(table: Option<RawTable<'a>>, name: &str, scope: &Scope<'a>) -> Self {
+        let (steps, is_jms) = (scope.steps, scope.dialect != Dialect::Binding);
         let mut headers = table.into_iter().flat_map(|headers| headers.iter());
         let found = headers.find_map(|(known, value)| {
             // The search ends when no steps are left.
@@ -47,11 +50,15 @@ impl<'a> Value<'a> {
             RawValue::I32(it) => Self::Int(it.into()),
             RawValue::U32(it) => Self::Int(it.into()),
             RawValue::I64(it) => Self::Int(it),
+            RawValue::F32(it) if is_jms => Self::Single(it),
             RawValue::F32(it) => Self::Float(it.into()),
             RawValue::F64(it) => Self::Float(it),
             RawValue::Timestamp(it) => Self::of_number(it),
             RawValue::LongStr(it) | RawValue::Bytes(it) => Self::Text(it),
             RawValue::Void => Self::Unknown,
+            RawValue::Decimal { scale, value } if is_jms => {
+                Self::Float(f64::from(value) / 10f64.powi(scale.into()))
+            }
             RawValue::Decimal { .. } | RawValue::Array(_) | RawValue::Table(_) => Self::Other,
         }
     }
@@ -80,14 +87,16 @@ impl<'a> Value<'a> {
         match self {
             Self::Int(it) => it.checked_neg().map_or(Self::Float(-(it as f64)), Self::Int),
             Self::Float(it) => Self::Float(-it),
+            Self::Single(it) => Self::Single(-it),
             _ => Self::Unknown,
         }
     }
 
-    fn as_f64(self) -> Option<f64> {
+    pub(super) fn as_f64(self) -> Option<f64> {
         match self {
             Self::Int(it) => Some(it as f64),
             Self::Float(it) => Some(it),
+            Self::Single(it) => Some(it.into()),
             _ => None,
         }
     }
@@ -99,7 +108,7 @@ pub(super) fn equal(left: Value<'_>, right: Value<'_>) -> bool {
         (Value::Unknown | Value::Other, _) | (_, Value::Unknown | Value::Other) => false,
         (Value::Int(left), Value::Int(right)) => left == right,
         (left, right) => match (left.as_f64(), right.as_f64()) {
-            (Some(left), Some(right)) => left == right,
+            (Some(_), Some(_)) => compare(left, right) == Some(Ordering::Equal),
             _ => left == right,
         },
     }
@@ -132,6 +141,8 @@ fn compare(left: Value<'_>, right: Value<'_>) -> Option<Ordering> {
     match (left, right) {
         (Value::Int(left), Value::Int(right)) => Some(left.cmp(&right)),
         (Value::Text(left), Value::Text(right)) => Some(left.cmp(right)),
+        (Value::Single(left), right) => left.partial_cmp(&(right.as_f64()? as f32)),
+        (left, Value::Single(right)) => (left.as_f64()? as f32).partial_cmp(&right),
         (left, right) => left.as_f64()?.partial_cmp(&right.as_f64()?),
     }
 }

@@ -31,6 +31,33 @@ pub fn rank(priority: i64, arguments: &FieldTable) -> i64 {
 pub fn priority_in(rank: i64) -> i64 {
     if rank < EXCLUSIVE_RANK_MIN { rank } else { rank - EXCLUSIVE_RANK_MIN + i64::from(i32::MIN) }
 }
+/// The argument with which a binding to a topic exchange leaves out what a consumer with this selector would discard.
+pub const OF_SUBSCRIPTION: &str = "x-subscription-selector";
+
+/// Returns the arguments of a subscription's binding, given those of its consumer. They are sorted.
+pub fn binding_arguments(consumer: &FieldTable) -> FieldTable {
+    let renamed = |(from, to): (&str, &str)| {
+        Some((to.to_owned(), consumer.get(DISCARDS).and(consumer.get(from))?.clone()))
+    };
+    FieldTable([(CONVERTS, CONVERTS), (SELECTOR, OF_SUBSCRIPTION)].into_iter().filter_map(renamed).collect())
+}
+
+/// Reads the selector among the [arguments of a binding](binding_arguments).
+///
+/// # Errors
+/// It is invalid.
+pub fn of_binding(arguments: &FieldTable) -> Result<Option<Selector>, BrokerError> {
+    let converts = arguments.get(CONVERTS) == Some(&FieldValue::Bool(true));
+    let dialect = if converts { Dialect::JmsConverting } else { Dialect::Jms };
+    match arguments.get(OF_SUBSCRIPTION) {
+        None => Ok(None),
+        Some(FieldValue::LongStr(text)) => parse_selector(OF_SUBSCRIPTION, text, dialect),
+        Some(other) => Err(BrokerError::InvalidSelector(format!(
+            "expected {OF_SUBSCRIPTION} to be a longstr, got {}",
+            other.type_name()
+        ))),
+    }
+}
 
 /// Which messages a consumer gets, if it does not simply take the next ones.
 #[derive(Clone, PartialEq, Debug)]
@@ -73,7 +100,7 @@ impl Selection {
         let dialect = if flag(CONVERTS)? { Dialect::JmsConverting } else { Dialect::Jms };
         let selector = match table.get(SELECTOR) {
             None => None,
-            Some(FieldValue::LongStr(text)) => parse_selector(text, dialect)?,
+            Some(FieldValue::LongStr(text)) => parse_selector(SELECTOR, text, dialect)?,
             Some(other) => return Err(unacceptable(SELECTOR, other, "a text")),
         };
         let mode = match (flag(BROWSE)?, flag(DISCARDS)?) {
@@ -124,8 +151,8 @@ impl Selection {
     }
 }
 
-fn parse_selector(text: &[u8], dialect: Dialect) -> Result<Option<Selector>, BrokerError> {
-    let invalid = |problem: String| BrokerError::InvalidSelector(format!("{SELECTOR}: {problem}"));
+fn parse_selector(argument: &str, text: &[u8], dialect: Dialect) -> Result<Option<Selector>, BrokerError> {
+    let invalid = |problem: String| BrokerError::InvalidSelector(format!("{argument}: {problem}"));
     let text = str::from_utf8(text).map_err(|error| {
         invalid(format!("expected UTF-8, got another byte at byte {}", error.valid_up_to()))
     })?;

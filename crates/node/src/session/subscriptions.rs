@@ -5,6 +5,7 @@
 //! without permission for it may have declared the queue, or may be reading it.
 
 use posthouse_auth::acls::Right;
+use posthouse_model::args::selection::{self, OF_SUBSCRIPTION};
 use posthouse_model::errors::Permission::{self, Read};
 use posthouse_model::errors::{BrokerError, Resource, ResourceKind};
 use posthouse_model::exchange::ExchangeKind;
@@ -112,6 +113,39 @@ impl Client {
         self.check_new_topic(binding, asked)?;
         self.vhost.mark_topic(self.broker.store(), binding);
         Ok(())
+    }
+
+    /// Gives the binding of a lasting subscription the selector among the arguments of its consumer, so that its queue
+    /// gets only matches. Nodes of release 0.3 ignore that and route all messages, which the consumer sorts out.
+    pub fn with_selector(&self, binding: BindingRecord, consumer: &FieldTable) -> BindingRecord {
+        match self.vhost.with_topology(|topology| topology.routes_as(&binding.source)) {
+            Some(ExchangeKind::Topic) => {
+                BindingRecord { arguments: selection::binding_arguments(consumer), ..binding }
+            }
+            _ => binding,
+        }
+    }
+
+    /// Returns the bindings that subscribers have made between the ends of this one, with its key and any selector.
+    pub fn variants_of(&self, binding: &BindingRecord) -> Vec<BindingRecord> {
+        let BindingRecord { source, destination, routing_key, .. } = binding;
+        let mut all =
+            self.vhost.with_topology(|topology| topology.bindings_by_key(source, destination, routing_key));
+        all.retain(|it| it.arguments.is_empty() || it.arguments.get(OF_SUBSCRIPTION).is_some());
+        all
+    }
+
+    /// Removes the other [variants](Self::variants_of) of a binding that the subscription's consumer has made. The
+    /// topic stays, so they leave no mark.
+    pub fn drop_former_selectors(&self, kept: &BindingRecord) {
+        let variants = self.variants_of(kept);
+        // Another subscriber may have removed it before this one had its consumer.
+        if variants.contains(kept) {
+            for former in variants.into_iter().filter(|it| it != kept) {
+                // Only the default exchange refuses that.
+                let _ = self.vhost.unbind(self.broker.store(), former);
+            }
+        }
     }
 
     /// Refuses a queue that would pass a new topic on to others: to the readers of a stream, or to a dead-letter

@@ -1,6 +1,7 @@
 //! Binds, unbinds, and removes bindings when their source or destination is deleted.
 
 use hashbrown::hash_map::Entry;
+use posthouse_model::args::selection;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldTable;
@@ -84,10 +85,11 @@ impl Topology {
         if sets.get_mut().remove(&EncodedArguments::new(&arguments)).is_none() {
             return Ok(Vec::new());
         }
-        let last = sets.get().is_empty();
+        let left = sets.get().len();
+        let last = left == 0;
         let key = if last { sets.remove_entry().0.1 } else { sets.key().1.clone() };
         if exchange.routes_to(source, destination) {
-            exchange.router.remove(destination, &key, &arguments, last);
+            exchange.router.remove(destination, &key, &arguments, left);
         }
         let is_unused = exchange.is_unused(source);
         let end = (source, key);
@@ -175,7 +177,7 @@ impl Topology {
     /// Returns the names of the queues that are bound to a topic exchange with exactly this key.
     pub fn queues_bound_by<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a Name> {
         let bound = self.exchanges.iter().flatten().flat_map(move |exchange| match &exchange.router {
-            Router::Topic(keys) => keys.get(key),
+            Router::Topic(keys, _) => keys.get(key),
             _ => &[],
         });
         bound.filter_map(|destination| match destination {
@@ -209,7 +211,7 @@ impl Topology {
             let Some(exchange) = self.at_mut(source) else { continue };
             let Some(sets) = exchange.bindings.remove(&(destination, key.clone())) else { continue };
             for (i, set) in sets.keys().enumerate() {
-                exchange.router.remove(destination, &key, &set.read(), i + 1 == sets.len());
+                exchange.router.remove(destination, &key, &set.read(), sets.len() - i - 1);
             }
             self.push_deletions(source, destination, &key, sets, changes);
             if sources.last() != Some(&source) {
@@ -335,6 +337,9 @@ fn validate(
             Destination::Exchange(_) => Err(BrokerError::LocalRandomDestination),
         },
         ExchangeKind::Topic | ExchangeKind::MqttTopic => {
+            if kind == ExchangeKind::Topic {
+                selection::of_binding(arguments)?;
+            }
             let translated = (kind == ExchangeKind::MqttTopic).then(|| topic_keys::translate(key));
             let whole = long_keys::of_binding(key, arguments);
             // Bindings with one key share their place in the trie, so all of them must mean the same by it.

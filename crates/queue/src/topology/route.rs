@@ -1,5 +1,7 @@
 //! Finding the queues of a message.
 
+use std::hash::Hash;
+
 use foldhash::fast::RandomState;
 use hashbrown::HashSet;
 use posthouse_model::errors::{BrokerError, Resource};
@@ -13,6 +15,7 @@ use super::routed::Routed;
 use super::router::Router;
 use super::{Destination, Exchange, ExchangeId, RELAY_PREFIX, Topology};
 use crate::topology::duplicate_marks::{DuplicateMark, Duplicates, NotCompared};
+use crate::topology::router::selectors::Subscriptions;
 use crate::topology::router::stable_hash::{below, mix};
 use crate::topology::trie::{MatchScratch, Trie};
 
@@ -33,9 +36,43 @@ pub struct RouteResult {
     full_at: usize,
     /// The steps that comparing the message with selectors may still take.
     steps: Steps,
+    matcher: Matcher,
+}
+
+/// Matches the keys of a message with patterns.
+#[derive(Debug, Default)]
+struct Matcher {
     scratch: MatchScratch,
     /// Where the lists of destinations are that other keys of the message have led to.
     lists: HashSet<usize, RandomState>,
+}
+
+impl Matcher {
+    /// Calls `take` with the values of each pattern that matches; `is_one` when there is one key only. No wildcard
+    /// matches a temporary topic.
+    fn run<'k, V: Copy + Eq + Hash>(
+        &mut self,
+        exchange: &Exchange,
+        trie: &Trie<V>,
+        keys: impl Iterator<Item = &'k str>,
+        is_one: bool,
+        mut take: impl FnMut(&[V]),
+    ) {
+        let Self { lists, scratch } = self;
+        for key in keys {
+            let mut found = |values: &[V]| {
+                // Bindings with one pattern are one list, whichever keys lead to it.
+                if is_one || lists.insert(values.as_ptr().addr()) {
+                    take(values);
+                }
+            };
+            match is_temporary(&exchange.record.name, key) {
+                true => found(trie.get(key)),
+                false => trie.matches(key, scratch, found),
+            }
+        }
+        lists.clear();
+    }
 }
 
 #[derive(Debug, Default)]
@@ -93,8 +130,7 @@ impl RouteResult {
         self.is_per_message = false;
     }
 
-    /// Takes the destinations whose patterns match one of the keys; `is_one` when there is one key only. No
-    /// wildcard matches a temporary topic.
+    /// Takes the destinations whose patterns match one of the keys; `is_one` when there is one key only.
     fn extend_matching<'k>(
         &mut self,
         exchange: &Exchange,
@@ -102,20 +138,22 @@ impl RouteResult {
         keys: impl Iterator<Item = &'k str>,
         is_one: bool,
     ) {
-        let Self { targets, lists, scratch, .. } = self;
-        for key in keys {
-            let mut found = |destinations: &[Destination]| {
-                // Bindings with one pattern are one list, whichever keys lead to it.
-                if is_one || lists.insert(destinations.as_ptr().addr()) {
-                    targets.extend(destinations);
-                }
-            };
-            match is_temporary(&exchange.record.name, key) {
-                true => found(trie.get(key)),
-                false => trie.matches(key, scratch, found),
-            }
-        }
-        lists.clear();
+        self.matcher.run(exchange, trie, keys, is_one, |destinations| self.targets.extend(destinations));
+    }
+
+    /// The same for the bindings that also have a selector.
+    fn extend_wanting<'k>(
+        &mut self,
+        exchange: &Exchange,
+        all: &Subscriptions,
+        keys: impl Iterator<Item = &'k str>,
+        message: Routed<'_>,
+    ) {
+        self.matcher.run(exchange, &all.keys, keys, message.extra_keys.is_empty(), |numbers| {
+            self.is_per_message |= !numbers.is_empty();
+            let wanting = numbers.iter().filter_map(|&it| all.wanting(it, message.header, &self.steps));
+            wanting.for_each(|to| self.targets.push(to));
+        });
     }
 
     /// Adds one random destination. Each choice for a message uses its own random number.
@@ -308,9 +346,12 @@ impl Topology {
             Router::Fanout(everything) | Router::Deduplication(everything, _) => {
                 result.targets.extend(everything.as_slice())
             }
-            Router::Topic(trie) => {
+            Router::Topic(trie, subscriptions) => {
                 let (keys, is_one) = (whole_keys(result), message.extra_keys.is_empty());
-                result.extend_matching(exchange, trie, keys, is_one);
+                result.extend_matching(exchange, trie, keys.clone(), is_one);
+                if let Some(all) = subscriptions {
+                    result.extend_wanting(exchange, all, keys, message);
+                }
             }
             Router::MqttTopic(filters) => {
                 let (keys, is_one) = (whole_keys(result), message.extra_keys.is_empty());
@@ -359,7 +400,9 @@ impl Topology {
 
 #[cfg(test)]
 mod tests {
+    use posthouse_model::args::selection::OF_SUBSCRIPTION;
     use posthouse_model::field::{FieldTable, FieldValue};
+    use posthouse_model::message::props::{HeaderView, Properties};
 
     use super::super::{BindingRecord, DestinationName, ExchangeKind, ExchangeRecord};
     use super::*;
@@ -409,6 +452,39 @@ mod tests {
             BindingRecord { routing_key: name("#"), ..binding("e", DestinationName::Queue(name("q2"))) };
         topology.unbind(everything).unwrap();
         assert_eq!(queues(&topology, "rooms.kitchen"), [1]);
+    }
+
+    #[test]
+    fn binding_with_a_selector_routes_only_matches_and_leaves_other_keys_cached() {
+        let mut topology = Topology::new(name("/"));
+        topology.add_queue(name("q"), QueueId(1), true);
+        let plain = BindingRecord {
+            routing_key: name("a.*"),
+            ..binding("amq.topic", DestinationName::Queue(name("q")))
+        };
+        let with = |selector| {
+            let arguments = FieldTable(vec![(OF_SUBSCRIPTION.to_owned(), FieldValue::string(selector))]);
+            BindingRecord { arguments, ..plain.clone() }
+        };
+        let mut header = Vec::new();
+        Properties::default().encode(0, &mut header);
+        let route = |topology: &Topology, key| {
+            let (mut result, header) = (RouteResult::default(), HeaderView::parse(&header).ok());
+            topology.route("amq.topic", Routed { key, header, ..Routed::default() }, &mut result).unwrap();
+            (result.queues().len(), result.is_per_message())
+        };
+        assert!(topology.bind(with("n =")).is_err());
+        topology.bind(with("JMSPriority = 9")).unwrap();
+        // Only the queue can decide the last one.
+        for other in [plain.clone(), with("JMSPriority = 4"), with("JMSXDeliveryCount = 1")] {
+            topology.bind(other.clone()).unwrap();
+            assert_eq!([route(&topology, "a.b"), route(&topology, "b")], [(1, true), (0, false)]);
+            topology.unbind(other).unwrap();
+            assert_eq!(route(&topology, "a.b"), (0, true));
+        }
+        topology.bind(plain.clone()).unwrap();
+        topology.unbind(with("JMSPriority = 9")).unwrap();
+        assert_eq!(route(&topology, "a.b"), (1, false));
     }
 
     #[test]

@@ -20,7 +20,7 @@ use crate::topology::destinations::DenseSet;
 use crate::topology::router::consistent_hash::ConsistentHash;
 use crate::topology::router::headers::HeadersTable;
 use crate::topology::router::modulus_hash::ModulusHash;
-use crate::topology::router::selectors::SelectorTable;
+use crate::topology::router::selectors::{SelectorTable, Subscriptions};
 use crate::topology::trie::Trie;
 
 /// How an exchange finds the destinations of a message.
@@ -32,8 +32,8 @@ pub(super) enum Router {
     Direct(HashMap<Name, DenseSet<Destination>, RandomState>),
     /// All of them.
     Fanout(Everything),
-    /// By key with wildcards.
-    Topic(Trie<Destination>),
+    /// By key with wildcards, and for some subscriptions by a selector too.
+    Topic(Trie<Destination>, Option<Box<Subscriptions>>),
     /// By topic filters of MQTT.
     MqttTopic(MqttFilters),
     /// By headers.
@@ -109,7 +109,7 @@ impl Router {
                 Everything::default(),
                 Box::new(HopFilter::of_arguments(&arguments.table)),
             ),
-            ExchangeKind::Topic => Self::Topic(Trie::default()),
+            ExchangeKind::Topic => Self::Topic(Trie::default(), None),
             ExchangeKind::MqttTopic => Self::MqttTopic(MqttFilters::default()),
             ExchangeKind::Headers => Self::Headers(HeadersTable::default()),
             ExchangeKind::JmsTopic => Self::JmsTopic(SelectorTable::default()),
@@ -140,6 +140,11 @@ impl Router {
         match self {
             Self::Headers(table) => table.insert(to, key, arguments),
             Self::JmsTopic(table) => table.insert(to, key, arguments),
+            Self::Topic(trie, subscriptions) => {
+                if !Subscriptions::insert(subscriptions, to, key, arguments) {
+                    trie.insert(long_keys::of_binding(key, arguments), to);
+                }
+            }
             _ if !first => {}
             Self::ByQueueName => {}
             Self::Direct(keys) => {
@@ -152,9 +157,6 @@ impl Router {
             | Self::Deduplication(everything, _) => {
                 everything.insert(to);
             }
-            Self::Topic(trie) => {
-                trie.insert(long_keys::of_binding(key, arguments), to);
-            }
             Self::MqttTopic(filters) => {
                 let pattern = topic_keys::translate(key);
                 filters.of(key).insert(&pattern, to);
@@ -164,12 +166,18 @@ impl Router {
         }
     }
 
-    /// Removes a binding; `last` when no other has this destination and key.
-    pub(super) fn remove(&mut self, to: Destination, key: &Name, arguments: &FieldTable, last: bool) {
+    /// Removes a binding; `left` others have this destination and key.
+    pub(super) fn remove(&mut self, to: Destination, key: &Name, arguments: &FieldTable, left: usize) {
         match self {
             Self::Headers(table) => table.remove(to, key, arguments),
             Self::JmsTopic(table) => table.remove(to, key, arguments),
-            _ if !last => {}
+            Self::Topic(trie, subscriptions) => {
+                if subscriptions.as_mut().map_or(0, |all| all.remove(to, key, arguments)) == left {
+                    trie.remove(long_keys::of_binding(key, arguments), to);
+                }
+                subscriptions.take_if(|all| all.keys.is_empty());
+            }
+            _ if left > 0 => {}
             Self::ByQueueName => {}
             Self::Direct(keys) => {
                 if let Some(destinations) = keys.get_mut(key) {
@@ -185,9 +193,6 @@ impl Router {
             | Self::FederationUpstream(everything, _)
             | Self::Deduplication(everything, _) => {
                 everything.remove(to);
-            }
-            Self::Topic(trie) => {
-                trie.remove(long_keys::of_binding(key, arguments), to);
             }
             Self::MqttTopic(filters) => {
                 let pattern = topic_keys::translate(key);

@@ -1,17 +1,22 @@
-//! The JMS topic exchange: the selectors of its bindings against messages. Keys are not looked at: topics were already
-//! matched by the topic exchange that it is bound to.
+//! Bindings with selectors.
+//!
+//! The JMS topic exchange does not look at keys: topics were already matched by the topic exchange that it is bound to.
+//! In a topic exchange, the binding of a subscription has both a key and a selector.
 
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
+use posthouse_model::args::selection;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::name::Name;
+use posthouse_model::text::long_keys;
 use posthouse_model::text::selector::{InvalidSelector, Selector, Steps};
 
 use crate::dense_map::DenseMap;
 use crate::topology::Destination;
 use crate::topology::arguments::argument_bytes;
+use crate::topology::trie::Trie;
 
 /// The binding argument with a selector as RabbitMQ's JMS client compiles it.
 const COMPILED: &str = "rjms_erlang_selector";
@@ -96,6 +101,64 @@ impl SelectorTable {
                 })
             })
             .map(|(destination, _)| *destination)
+    }
+}
+
+/// The bindings of a topic exchange that have a [selector](selection::OF_SUBSCRIPTION). They are kept apart, so that the
+/// routes of all other keys can be cached.
+#[derive(Debug, Default)]
+pub(in crate::topology) struct Subscriptions {
+    /// Leads to a number for each pair of a destination and a key.
+    pub(in crate::topology) keys: Trie<u64>,
+    numbers: HashMap<(Destination, Name), u64, RandomState>,
+    bindings: HashMap<u64, (Destination, Selectors), RandomState>,
+    last_number: u64,
+}
+
+impl Subscriptions {
+    /// Adds a binding to a table that is made for the first one. Returns false if it has no selector.
+    pub(super) fn insert(
+        table: &mut Option<Box<Self>>,
+        to: Destination,
+        key: &Name,
+        arguments: &FieldTable,
+    ) -> bool {
+        let Ok(Some(selector)) = selection::of_binding(arguments) else { return false };
+        let table = table.get_or_insert_default();
+        table.last_number += 1;
+        let number = *table.numbers.entry((to, key.clone())).or_insert(table.last_number);
+        table.keys.insert(long_keys::of_binding(key, arguments), number);
+        let (_, selectors) = table.bindings.entry(number).or_insert_with(|| (to, Selectors::default()));
+        selectors.insert((key.clone(), argument_bytes(arguments)), selector);
+        true
+    }
+
+    /// Removes a binding if it is here. Returns how many with its destination and key are left.
+    pub(super) fn remove(&mut self, to: Destination, key: &Name, arguments: &FieldTable) -> usize {
+        let Some(&number) = self.numbers.get(&(to, key.clone())) else { return 0 };
+        let Some((_, selectors)) = self.bindings.get_mut(&number) else { return 0 };
+        selectors.remove(&(key.clone(), argument_bytes(arguments)));
+        let left = selectors.len();
+        if left == 0 {
+            self.bindings.remove(&number);
+            self.numbers.remove(&(to, key.clone()));
+            self.keys.remove(long_keys::of_binding(key, arguments), number);
+        }
+        left
+    }
+
+    /// Returns the destination of a number in [`Self::keys`], unless its selectors exclude the message. The consumer
+    /// compares again, so a doubt costs some room, but never a message.
+    pub(in crate::topology) fn wanting(
+        &self,
+        number: u64,
+        header: Option<HeaderView<'_>>,
+        steps: &Steps,
+    ) -> Option<Destination> {
+        let (to, selectors) = self.bindings.get(&number)?;
+        let is_excluded =
+            header.is_some_and(|header| selectors.values().all(|it| it.excludes(header, steps)));
+        (!is_excluded).then_some(*to)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Attaching a link on which the broker sends. Its steps, each of which may be left out or wait: end a subscription
-//! whose topic has changed, declare the queue, bind it, and consume. The members of a composite source take them
-//! one after the other.
+//! whose topic or selector has changed, declare the queue, bind it, and consume. The members of a composite source take
+//! them one after the other.
 
 use posthouse_amqp10::address::{self, Address, Hint};
 use posthouse_amqp10::composites::performatives::{Attach, SETTLED, UNSETTLED};
@@ -22,10 +22,12 @@ use posthouse_node::session::consuming::{Others, Subscription};
 use posthouse_node::session::defining::Request;
 use posthouse_node::session::permissions::{Operation, ReadableQueue};
 use posthouse_node::session::reply::Reply;
+use posthouse_queue::topology::BindingRecord;
 
 use super::returns::Returns;
 use super::subscriptions::{
-    binding, first_key, named_queue, private_queue, queue_name, stored_keys, temporary_topic,
+    binding, changes_selector, first_key, named_queue, private_queue, queue_name, stored_keys,
+    temporary_topic,
 };
 use super::{Attaching, Lifetime, Link, Member, Outbound, Replies};
 use crate::amqp10::connection::Connection;
@@ -162,7 +164,15 @@ impl Plan {
         Ok(Self { kind: Kind::Subscription, queue, address, lifetime, ..Self::default() })
     }
 
-    /// Whether it is for a subscription that exists with another topic, or with none.
+    /// The binding for a topic. Only a named subscription needs its selector there: others are never without consumer.
+    fn binding(&self, topic: &str, client: &Client) -> BindingRecord {
+        match self.kind == Kind::Subscription && QueueRole::of(&self.queue).is_subscription() {
+            true => client.with_selector(binding(&self.queue, topic), &self.arguments),
+            false => binding(&self.queue, topic),
+        }
+    }
+
+    /// Whether it is for a subscription that exists with another topic or selector, or with no topic.
     fn changes_topic(&self, client: &Client) -> bool {
         let Some(topic) = self.topic.as_ref().filter(|_| self.kind == Kind::Subscription) else {
             return false;
@@ -174,7 +184,9 @@ impl Plan {
             return exists
                 && client.check_same_topic(&binding(&self.queue, topic), &FieldTable::default()).is_err();
         }
-        exists && stored.iter().all(|stored| **stored != *key)
+        exists
+            && (stored.iter().all(|stored| **stored != *key)
+                || changes_selector(client, &self.binding(topic, client)))
     }
 
     fn with_arguments(
@@ -247,7 +259,7 @@ impl Connection {
         }
     }
 
-    /// A named subscription whose topic has changed begins afresh, unless it has consumers.
+    /// A named subscription whose topic or selector has changed begins afresh, unless it has consumers.
     fn renew_subscription(&mut self, attaching: Attaching, plan: Plan) {
         if !plan.changes_topic(&self.client) {
             return self.declare_source(attaching, plan);
@@ -279,7 +291,7 @@ impl Connection {
 
     fn bind_source(&mut self, attaching: Attaching, plan: Plan) {
         let Some(topic) = &plan.topic else { return self.find_source(attaching, plan) };
-        let binding = binding(&plan.queue, topic);
+        let binding = plan.binding(topic, &self.client);
         let made_for = first_key(&self.client, &plan.queue);
         if plan.changes_topic(&self.client) {
             return self.refuse_topic(&attaching, &plan);
@@ -319,7 +331,7 @@ impl Connection {
         self.deny(attaching, action, &plan.queue, error);
     }
 
-    fn consume(&mut self, attaching: Attaching, mut plan: Plan, queue: ReadableQueue) {
+    fn consume(&mut self, attaching: Attaching, plan: Plan, queue: ReadableQueue) {
         let (at, request, settings) = (attaching.at, attaching.request(), self.client.broker.settings());
         let Some(session) = self.sessions.get(at.channel) else { return };
         let (limit, largest) =
@@ -339,7 +351,7 @@ impl Connection {
         let others = if plan.is_exclusive { Others::Refused } else { Others::Allowed };
         let returns = Returns::of(request.source.and_then(|it| it.default_outcome).as_ref(), &queue);
         let is_single = !queue.is_stream && queue.lock().setup.settings().single_active_consumer;
-        let (tag, arguments) = (tag.into(), std::mem::take(&mut plan.arguments));
+        let (tag, arguments) = (tag.into(), plan.arguments.clone());
         let new = Subscription {
             queue,
             tag,
@@ -410,6 +422,9 @@ impl Connection {
     }
 
     fn accept_source(&mut self, attaching: &Attaching, plan: &Plan, slot: u32) {
+        if let Some(topic) = plan.topic.as_ref().filter(|_| plan.kind == Kind::Subscription) {
+            self.client.drop_former_selectors(&plan.binding(topic, &self.client));
+        }
         let Some(Link::Outbound(link)) = self.sessions.link(attaching.at) else { return };
         let slots = Vec::from_iter(link.members.iter().map(|member| member.slot));
         slots.iter().for_each(|slot| self.consuming.start(&self.client, *slot));

@@ -70,6 +70,13 @@ pub(super) fn stored_keys(client: &Client, queue: &str) -> Vec<Name> {
     bindings.into_iter().map(|binding| binding.routing_key).collect()
 }
 
+/// Whether a subscription is known to have another selector than this binding. One without any may be of release 0.3,
+/// which stored none, and must keep its messages.
+pub(super) fn changes_selector(client: &Client, wanted: &BindingRecord) -> bool {
+    let stored = client.variants_of(wanted);
+    !stored.is_empty() && stored.iter().all(|binding| binding != wanted && !binding.arguments.is_empty())
+}
+
 /// The key that a subscription's queue was made for. None if an operator or an earlier release has declared it.
 pub(super) fn first_key(client: &Client, queue: &str) -> Option<Name> {
     client

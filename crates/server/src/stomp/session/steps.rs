@@ -40,6 +40,8 @@ pub(super) enum Step {
     AddTopic(Box<BindingRecord>, FieldTable),
     /// Waits until the changes of definitions up to this position are committed.
     Committed(u64),
+    /// Removes the bindings that differ from this one only in their selector.
+    DropFormerSelectors(Box<BindingRecord>),
     /// Removes all other bindings of this binding's queue.
     UnbindOthers(Box<BindingRecord>),
     /// Deletes a queue.
@@ -178,6 +180,11 @@ impl Session {
                 let needs = Positions { meta: *meta, ..Positions::default() };
                 if self.client.has_passed(needs) { Progress::Done } else { Progress::Waits }
             }
+            Step::DropFormerSelectors(kept) => {
+                self.client.drop_former_selectors(kept);
+                self.await_definitions();
+                Progress::Done
+            }
             Step::UnbindOthers(kept) => {
                 for binding in self.other_bindings(kept) {
                     self.client.unbind(binding)?;
@@ -228,7 +235,8 @@ impl Session {
     /// Returns the bindings that [`Step::UnbindOthers`] removes.
     pub(super) fn other_bindings(&self, kept: &BindingRecord) -> Vec<BindingRecord> {
         let mut all = self.client.vhost.with_topology(|topology| topology.bindings_to(&kept.destination));
-        all.retain(|binding| binding != kept && Topic::in_mark(binding).is_none());
+        let variants = self.client.variants_of(kept);
+        all.retain(|binding| !variants.contains(binding) && Topic::in_mark(binding).is_none());
         all
     }
 }

@@ -111,7 +111,7 @@ impl Session {
     /// Returns the steps for one member of a destination; none if it is a temporary one that has no queue yet.
     fn plan_member(&self, frame: &Frame<'_>, terms: Subscribe) -> Option<Vec<Step>> {
         let (destination, origin) = (terms.identity.destination.clone(), terms.origin.clone());
-        let is_browser = terms.is_browser;
+        let (is_browser, arguments) = (terms.is_browser, terms.arguments.clone());
         let consume = |queue: &str| Step::Consume(Box::new(NewConsumer { queue: queue.to_owned(), terms }));
         let steps = match origin {
             Origin::Existing(name) => vec![consume(&name)],
@@ -123,7 +123,7 @@ impl Session {
                 vec![declare(queue.clone()), consume(&queue.name), bind(&queue.name, &topic)]
             }
             Origin::Bound { mut queue, exchange, key, is_named } => {
-                let binding = BindingRecord {
+                let mut binding = BindingRecord {
                     source: Name::truncated(&exchange),
                     destination: DestinationName::Queue(Name::truncated(&queue.name)),
                     routing_key: Name::truncated(&key),
@@ -132,6 +132,10 @@ impl Session {
                 let has_one_topic = is_named || queue.durable && frame.header("x-queue-name").is_none();
                 let (mut steps, mut as_consumer) = (Vec::new(), Vec::new());
                 if has_one_topic {
+                    // A browser leaves the subscription's selector as it is.
+                    let stored = self.client.variants_of(&binding).into_iter().filter(|_| is_browser);
+                    let widest = stored.min_by_key(|it| it.arguments.0.len());
+                    binding = widest.unwrap_or_else(|| self.client.with_selector(binding, &arguments));
                     (steps, as_consumer) =
                         self.topic_steps(&binding, &queue.arguments, is_named && !is_browser);
                     queue.arguments.0.extend(arguments_for(&binding).0);
@@ -141,6 +145,8 @@ impl Session {
                 steps.extend([declare(queue.clone()), consume(&queue.name)]);
                 steps.extend(as_consumer);
                 steps.push(Step::define(Request::Binding { binding: binding.clone(), nowait: false }));
+                let selects = has_one_topic && !is_browser;
+                steps.extend(selects.then(|| Step::DropFormerSelectors(Box::new(binding.clone()))));
                 steps.extend(is_named.then(|| Step::UnbindOthers(Box::new(binding))));
                 steps
             }

@@ -410,6 +410,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
             Self::Queue(queue) => {
                 let removed = queue.consumers.remove(consumer);
                 queue.remove_selecting(consumer);
+                queue.leave_groups(consumer);
                 wake_others(queue, wakes);
                 queue.enforce_limits();
                 removed

@@ -215,7 +215,7 @@ fn selector_filters_a_stream() {
 
 #[test]
 fn invalid_selectors_and_senseless_combinations_are_refused_by_name() {
-    let (mut peer, _, queue) = queue(table([("x-message-groups", YES)]));
+    let (mut peer, _, queue) = queue(table([]));
     let invalid = |argument: &str, why: &str| {
         format!("invalid arg '{argument}' for queue '{queue}' in vhost '/': \"{why}\"")
     };
@@ -224,10 +224,6 @@ fn invalid_selectors_and_senseless_combinations_are_refused_by_name() {
             selecting(&queue, "n = "),
             "invalid JMS selector: x-selector: expected a name, a literal or (, got the end at byte 4"
                 .to_owned(),
-        ),
-        (
-            selecting(&queue, "n = 1"),
-            invalid("x-selector", "a selector would break the order of x-message-groups"),
         ),
         (
             Consume { exclusive: true, ..browsing(&queue, "") },

@@ -77,7 +77,7 @@ pub const FLAG_OF_BROKER: u16 = 1 << 9;
 pub const FLAG_PACKED: u16 = 1 << 10;
 
 /// It has a `JMSXGroupID`, which [counts in every queue](crate::message::headers::group). Release 0.3 ignores this.
-pub const FLAG_JMS_GROUP: u16 = 1 << 12;
+pub const FLAG_JMS_GROUP: u16 = 1 << 11;
 
 /// A view of one record. Built only from bytes that [`Record::parse`] has checked.
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,7 @@
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::QueueId;
-use posthouse_model::message::headers::delivery_time;
+use posthouse_model::message::headers::{delivery_time, group};
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::{FLAG_DELIVERY_TIME, FLAG_OF_BROKER, FLAG_PERSISTENT};
 use posthouse_queue::topology::DestinationName;
@@ -190,8 +190,9 @@ impl Publishing {
         body: &[u8],
         origin: Origin,
     ) {
-        let is_timed = HeaderView::parse(header).ok().and_then(delivery_time::in_header).is_some();
-        let flags = if is_timed { flags | FLAG_DELIVERY_TIME } else { flags };
+        let view = HeaderView::parse(header).ok();
+        let is_timed = view.and_then(delivery_time::in_header).is_some();
+        let flags = flags | view.map_or(0, group::flag) | if is_timed { FLAG_DELIVERY_TIME } else { 0 };
         self.publisher.append_flagged(slot, flags, route, header, body);
         if self.publisher.may_refuse(slot) {
             self.publisher.note_origin(slot, origin);

@@ -11,6 +11,10 @@ use crate::queue::services::Services;
 use crate::queue::update::{Ranges, update, update_current};
 use crate::queue::{expiry, paging};
 
+/// So many chunks are read from disk to find out whether held messages have groups. Reading all would delay a new
+/// leader by as much as its clients hold, in every queue.
+const PROBED_CHUNKS: usize = 64;
+
 /// Marks the ready messages in these ranges as unacknowledged, because they were delivered to clients of another node
 /// before a restart or a lost connection. Returns the marked ranges.
 pub(crate) fn mark_delivered(
@@ -23,25 +27,39 @@ pub(crate) fn mark_delivered(
         if let Some(machine) = state.machine.queue() {
             ranges.iter().for_each(|&(first, last)| machine.mark_delivered(first, last, &mut claimed));
         }
-        (claimed, state.machine.settings().message_groups)
+        claimed
     });
-    let (claimed, has_groups) = claimed.unwrap_or_default();
-    for &(mut next, last) in claimed.iter().filter(|_| has_groups) {
-        while next <= last {
-            // The chunk may just have moved. One that cannot be read leaves the groups of its messages open.
-            let restore = || restore_groups(services, queue, (next, last));
-            next = restore().or_else(restore).unwrap_or(next + 1);
-        }
-    }
+    let claimed = claimed.unwrap_or_default();
+    restore_groups(services, queue, &claimed);
     claimed
 }
 
-/// Reads the groups of the messages with which a range begins. Returns where to go on.
-fn restore_groups(services: &Services, queue: &Arc<QueueHandle>, range: (Seq, Seq)) -> Option<Seq> {
-    let (first_seq, page_state) = queue.lock().machine.queue()?.locate(range.0)?;
-    let read = || paging::read_chunk(services, queue, first_seq, page_state.location()?).ok();
-    let chunk = page_state.chunk().cloned().or_else(read)?;
-    Some(queue.lock().machine.queue()?.restore_groups(range, first_seq, &chunk))
+/// Reads the groups of the messages in these ranges. A chunk that cannot be read leaves its groups open.
+fn restore_groups(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges) {
+    let (mut reads, mut last_read) = (0, None);
+    let mut restore = |range: (Seq, Seq)| {
+        let (has_groups, place) =
+            queue.lock().machine.queue().map(|it| (it.has_groups(), it.locate(range.0)))?;
+        let (first_seq, page_state) = place?;
+        let known = last_read.take().filter(|(of, _)| *of == first_seq).map(|(_, chunk)| chunk);
+        let chunk = match page_state.chunk().cloned().or(known) {
+            Some(chunk) => chunk,
+            None if !has_groups && reads >= PROBED_CHUNKS => return Some(range.1 + 1),
+            None => {
+                reads += 1;
+                paging::read_chunk(services, queue, first_seq, page_state.location()?).ok()?
+            }
+        };
+        let next = queue.lock().machine.queue()?.restore_groups(range, first_seq, &chunk);
+        last_read = Some((first_seq, chunk));
+        Some(next)
+    };
+    for &(mut next, last) in ranges {
+        while next <= last {
+            // The chunk may just have moved.
+            next = restore((next, last)).or_else(|| restore((next, last))).unwrap_or(next + 1);
+        }
+    }
 }
 
 /// Names the consumer that has messages which were [marked](mark_delivered).

@@ -5,8 +5,6 @@ use std::sync::Arc;
 use posthouse_model::args::selection::Selection;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::ids::Seq;
-use posthouse_model::policy::PolicySettings;
-use posthouse_model::queue_settings::QueueSettings;
 use posthouse_queue::delivery::consumers::ConsumerId;
 
 use crate::queue::handle::QueueHandle;
@@ -22,10 +20,6 @@ pub(crate) fn check(queue: &QueueHandle, selection: &Selection, exclusive: bool)
     let resource = Resource::queue(&queue.definition.vhost, &queue.definition.name);
     if selection.browses() && exclusive {
         return Err(selection.refusal(resource, "a browser cannot be exclusive"));
-    }
-    let arguments = queue.lock().setup.arguments.clone();
-    if !selection.browses() && QueueSettings::of(&arguments, &PolicySettings::default()).message_groups {
-        return Err(selection.refusal(resource, "a selector would break the order of x-message-groups"));
     }
     Ok(())
 }

@@ -67,7 +67,7 @@ impl<L> Common<L> {
         if settings.unique != self.values.is_some() {
             self.values = settings.unique.then(Box::default);
         }
-        if settings.message_groups != self.groups.is_some() {
+        if settings.message_groups != self.settings.message_groups {
             // The queue is declared, so nothing was delivered before.
             self.groups = settings.message_groups.then(Box::default);
         }

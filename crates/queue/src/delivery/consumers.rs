@@ -231,6 +231,14 @@ impl<W: Clone> Consumers<W> {
         0
     }
 
+    /// Returns the [sharers](Self::sharers) of a consumer without a selector.
+    pub(crate) fn peers(&self, id: ConsumerId) -> Vec<ConsumerId> {
+        let priority = self.standing(id).filter(|_| self.sharers(id) > 0).map(|(priority, _)| priority);
+        let active =
+            self.iter().filter(|(_, it)| Some(it.priority) == priority && it.standing != Standing::Blocked);
+        active.map(|(id, _)| id).filter(|&id| self.may_take(id)).collect()
+    }
+
     /// Returns whether a consumer is parked, and others of its priority were woken for all `ready` messages. It would
     /// take their turn if it looked now, as it does whenever it gets credit.
     pub(crate) fn is_out_of_turn(&self, id: ConsumerId, ready: u64) -> bool {

@@ -7,12 +7,13 @@ use posthouse_model::message::chunk::Chunk;
 use crate::backlog::Backlog;
 use crate::backlog::common::Common;
 use crate::delivery::consumers::ConsumerId;
-use crate::delivery::groups::group_of;
+use crate::delivery::groups::Taker;
+use crate::delivery::groups::starting::has_jms_groups;
 use crate::queue::Queue;
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// Marks the ready messages in `first..=last` as unacknowledged, and appends them to `claimed`. In a queue with
-    /// message groups, [`Self::restore_groups`] must follow.
+    /// Marks the ready messages in `first..=last` as unacknowledged, and appends them to `claimed`.
+    /// [`Self::restore_groups`] must follow.
     pub fn mark_delivered(&mut self, first: Seq, last: Seq, claimed: &mut Vec<(Seq, Seq)>) {
         if self.is_following() {
             return;
@@ -25,12 +26,18 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     /// Closes the groups of the messages in `first..=last`, which were just marked as delivered, to all consumers.
     /// Covers only those in `chunk`, which begins at `first_seq`. Returns the number after the last of them.
     pub fn restore_groups(&mut self, (first, last): (Seq, Seq), first_seq: Seq, chunk: &Chunk) -> Seq {
+        if !self.has_groups() && has_jms_groups(chunk) {
+            self.start_groups();
+        }
+        let Some(groups) = &mut self.common.groups else {
+            return self.chunk_at(first_seq).map_or(0, |held| held.end_seq()).clamp(first + 1, last + 1);
+        };
         let mut next = first + 1;
-        self.begin_taking_without_consumer(false);
+        groups.begin(Taker::default(), Vec::new);
         let records = chunk.records().map(|record| (first_seq + Seq::from(record.delta()), record));
         for (seq, record) in records.skip_while(|(seq, _)| *seq < first).take_while(|(seq, _)| *seq <= last) {
-            if let Some((groups, group)) = self.common.groups.as_mut().zip(group_of(&record)) {
-                groups.take_new(seq, group);
+            if let Some(label) = groups.label_of(&record) {
+                groups.take_new(seq, label.group);
             }
             next = seq + 1;
         }
@@ -41,10 +48,12 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     /// single active consumer, unless messages have gone to another one meanwhile.
     pub fn restore_holder(&mut self, consumer: ConsumerId, first: Seq, last: Seq, wakes: &mut Vec<W>) {
         if let Some(groups) = &mut self.common.groups {
-            groups.restore_owner(consumer, first, last);
+            let team = self.common.searches.as_ref().and_then(|searches| searches.team_of(consumer));
+            groups.restore_owner(consumer, self.consumers.standing(consumer).map(|_| team), first, last);
         }
         self.consumers.restore_active(consumer, first, last);
         self.consumers.wake_one(consumer, wakes);
+        self.wake_searches(wakes);
     }
 }
 
@@ -61,11 +70,14 @@ impl<L: Copy> Backlog<L> {
             // The cursor passes them, and leaves the others behind as ready.
             self.close_tail();
             let from = self.cursor;
-            if let Some(groups) = &mut common.groups {
-                self.pass_to(last + 1);
-                self.returned.within(from, last).for_each(|(first, last)| groups.enter_unread(first, last));
-            } else {
-                self.pass_through(first, last);
+            self.pass_through(first, last);
+            if let Some(groups) = common.groups.as_mut().filter(|_| self.cursor > from) {
+                for (first, last) in self.not_ahead(from, last) {
+                    self.returned
+                        .within(first, last)
+                        .for_each(|(first, last)| groups.enter_unread(first, last));
+                }
+                groups.note_reached(from, self.cursor);
             }
         }
         let ready: Vec<_> = self.returned.within(first, last).collect();

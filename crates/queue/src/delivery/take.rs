@@ -9,6 +9,7 @@ use crate::backlog::common::Common;
 use crate::backlog::counts::Amount;
 use crate::chunks::{Held, Settled};
 use crate::delivery::consumers::{ConsumerId, Standing};
+use crate::delivery::groups::starting::has_jms_groups;
 use crate::delivery::groups::take_or_pass::Batch;
 use crate::delivery::run::{Limits, Run, TakeEnd};
 use crate::queue::Queue;
@@ -21,6 +22,8 @@ pub(crate) enum Step {
     Empty,
     /// More must be read first.
     NeedsPageIn,
+    /// The queue must start to track groups first.
+    NeedsGroups,
 }
 
 impl<L: Copy, W: Clone> Queue<L, W> {
@@ -67,6 +70,13 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         if !settle {
             self.consumers.note_taken(&runs[from..]);
         }
+        if end == TakeEnd::Searching {
+            self.start_groups();
+            return match runs.len() > from {
+                true => (TakeEnd::Limit, settled),
+                false => self.take_of_groups(consumer, limits, settle, runs, wakes),
+            };
+        }
         let turn_is_over = end == TakeEnd::Limit && share < limits.messages;
         if turn_is_over {
             // Before this one is parked, so that it is not woken itself. If no other consumer is parked, another one is
@@ -87,12 +97,19 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             return (TakeEnd::Parked, Settled::default());
         }
         self.begin_taking_without_consumer(settle);
-        self.take_by_priority(limits, settle, runs)
+        let from = runs.len();
+        let (end, settled) = self.take_by_priority(limits, settle, runs);
+        if end != TakeEnd::Searching {
+            return (end, settled);
+        }
+        self.start_groups();
+        if runs.len() > from { (TakeEnd::Limit, settled) } else { self.take_any(limits, settle, runs) }
     }
 }
 
 impl<L: Copy> Backlog<L> {
-    /// Takes messages until nothing is `left` to be taken. The runs from `from` on count as taken before.
+    /// Takes messages until nothing is `left` to be taken. The runs from `from` on count as taken before. Ends with
+    /// [`TakeEnd::Searching`] before the first groups of a queue that does not track any.
     pub(crate) fn take(
         &mut self,
         left: &mut Limits,
@@ -117,6 +134,7 @@ impl<L: Copy> Backlog<L> {
                 Step::Took => {}
                 Step::Empty => break TakeEnd::Parked,
                 Step::NeedsPageIn => break TakeEnd::NeedsPageIn,
+                Step::NeedsGroups => break TakeEnd::Searching,
             }
         };
         (end, self.account(&runs[here..], settle, common))
@@ -143,6 +161,9 @@ impl<L: Copy> Backlog<L> {
         let index = self.chunks.index_at_or_after(first);
         let Some(held) = self.chunks.get(index) else { return Step::Empty };
         let Some(chunk) = held.page_state.chunk() else { return Step::NeedsPageIn };
+        if has_jms_groups(chunk) {
+            return Step::NeedsGroups;
+        }
         let Some(place) = chunk.find((first - held.first_seq) as u32) else { return Step::Empty };
         let (attempts, last) = self.attempts.run_at(first, last.min(held.end_seq() - 1));
         let (redelivered, last) = self.repeated_run(first, last, true);
@@ -182,7 +203,8 @@ impl<L: Copy> Backlog<L> {
         held.live == 0 || held.page_state.chunk().is_none() && held.next_live(from).is_none()
     }
 
-    fn take_at_cursor(&mut self, left: &mut Limits, runs: &mut Vec<Run>) -> Step {
+    #[inline]
+    pub(crate) fn take_at_cursor(&mut self, left: &mut Limits, runs: &mut Vec<Run>) -> Step {
         let Some(index) = self.index_at_cursor() else { return Step::Empty };
         let Some(held) = self.chunks.get(index) else { return Step::Empty };
         if self.is_done_with(held) {
@@ -193,6 +215,9 @@ impl<L: Copy> Backlog<L> {
         }
         let Some(held) = self.chunks.get(index) else { return Step::Empty };
         let Some(chunk) = held.page_state.chunk() else { return Step::NeedsPageIn };
+        if has_jms_groups(chunk) {
+            return Step::NeedsGroups;
+        }
         let Some(place) = self.cursor_place(held, chunk) else { return self.skip_to(held.end_seq()) };
         let first_seq = held.first_seq + Seq::from(place.delta);
         let mut redelivered = first_seq < self.redelivered_below;

@@ -10,6 +10,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
 
     /// Wakes consumers for the ready messages.
     pub fn wake(&mut self, wakes: &mut Vec<W>) {
+        self.unpin_inactive();
         self.wake_owed(wakes);
         if self.common.searches.is_some() {
             self.wake_searches(wakes);

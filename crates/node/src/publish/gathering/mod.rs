@@ -13,7 +13,7 @@ use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::message::chunk::buffers::BUFFER_BYTES;
 use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::message::props::has_expiration;
-use posthouse_model::message::record::{self, FLAG_DELIVERY_TIME, FLAG_EXPIRES, FLAG_PERSISTENT, stamp};
+use posthouse_model::message::record::{self, FLAG_EXPIRES, FLAG_PERSISTENT, stamp};
 use posthouse_model::queue_settings::durability::Durability;
 use smallvec::SmallVec;
 
@@ -231,14 +231,8 @@ impl Publisher {
         self.gather(id, if persistent { FLAG_PERSISTENT } else { 0 }, route, header, body);
     }
 
-    /// Like [`Self::append`], for a message with a [delivery time](posthouse_model::message::headers::delivery_time).
-    pub fn append_timed(&mut self, id: SlotId, persistent: bool, route: &[u8], header: &[u8], body: &[u8]) {
-        let flags = FLAG_DELIVERY_TIME | if persistent { FLAG_PERSISTENT } else { 0 };
-        self.append_flagged(id, flags, route, header, body);
-    }
-
     /// Like [`Self::append`], with any [flags](posthouse_model::message::record).
-    pub(super) fn append_flagged(
+    pub(crate) fn append_flagged(
         &mut self,
         id: SlotId,
         flags: u16,

@@ -4,8 +4,10 @@
 use std::borrow::Cow;
 
 use posthouse_model::errors::BrokerError;
+use posthouse_model::message::headers::group;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::stamp;
+use posthouse_model::message::record::{FLAG_DELIVERY_TIME, FLAG_PERSISTENT};
 use posthouse_queue::topology::Routed;
 
 use crate::monitoring::spans::{Span, SpanSink};
@@ -122,13 +124,12 @@ impl Publishing {
             bytes.to_mut().extend_from_slice(&special.hidden_keys);
         }
         let (persistent, kept) = (header.is_persistent(), special.header_to_store(header));
-        match special.is_timed {
-            true => {
-                self.headers.warn_of_seconds(header, &client.info.name);
-                self.publisher.append_timed(slot, persistent, &bytes, kept, body);
-            }
-            false => self.publisher.append(slot, persistent, &bytes, kept, body),
+        let mut flags = group::flag(header) | if persistent { FLAG_PERSISTENT } else { 0 };
+        if special.is_timed {
+            self.headers.warn_of_seconds(header, &client.info.name);
+            flags |= FLAG_DELIVERY_TIME;
         }
+        self.publisher.append_flagged(slot, flags, &bytes, kept, body);
         if !entries.is_empty() {
             self.note_entries(client, (slot, persistent), entries, source);
         }

@@ -1,12 +1,12 @@
 //! Properties of a published message that the broker acts on: `user-id`, `expiration`, `reply-to`, and the headers
-//! `CC`, `BCC`, `x-delay`, `x-deliver-at` and `x-opt-delivery-time`.
+//! `CC`, `BCC`, `x-delay`, `x-deliver-at`, `x-opt-delivery-time` and `JMSXGroupID`.
 
 use posthouse_auth::authorities::Identity;
 use posthouse_model::args::parse_expiration;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldValue;
 use posthouse_model::field::raw_table::{RawTable, RawValue};
-use posthouse_model::message::headers::{delay, delivery_time};
+use posthouse_model::message::headers::{delay, delivery_time, group};
 use posthouse_model::message::props::{HeaderView, Property};
 use posthouse_queue::publisher_names::{REFERENCE, REFERENCE_BYTES_MAX, publishing_of};
 use tracing::warn;
@@ -108,16 +108,17 @@ impl HeaderCheck {
 
 fn has_special_header(header: HeaderView<'_>, is_tracing: bool) -> bool {
     let Some(headers) = header.headers() else { return true };
-    let mut entries = headers.iter();
+    let (mut entries, mut has_group) = (headers.iter(), false);
     loop {
         match entries.next_entry() {
             Ok(Some((b"x-delay", value))) if delay::is_none(value) => {}
             Ok(Some((b"CC" | b"BCC" | b"x-delay" | b"x-deliver-at", _))) => return true,
             Ok(Some((delivery_time::HEADER, value))) if delivery_time::read(value).is_some() => return true,
+            Ok(Some((group::HEADER, _))) => has_group = true,
             Ok(Some((name, _))) if name == REFERENCE => return true,
             Ok(Some((PARENT_HEADER, _))) if is_tracing => return true,
             Ok(Some(_)) => {}
-            Ok(None) => return false,
+            Ok(None) => return has_group && group::flag(header) != 0,
             Err(_) => return true,
         }
     }

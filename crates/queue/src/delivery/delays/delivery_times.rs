@@ -52,7 +52,10 @@ impl<L: Copy> Backlog<L> {
             self.counts.ready -= Amount { messages: 1, bytes };
             self.counts.delayed += Amount { messages: 1, bytes };
         }
-        self.pass_delayed(self.cursor);
+        // Message groups must notice when the cursor passes messages that were taken ahead.
+        if !self.has_ahead(self.cursor, self.cursor) {
+            self.pass_delayed(self.cursor);
+        }
         self.forget_no_times();
     }
 

@@ -165,16 +165,21 @@ impl<L: Copy> Backlog<L> {
         for _ in 0..ENTRIES_AT_ONCE {
             let due = self.delays.as_mut().and_then(|delays| delays.pop_due(now_ms));
             let Some(DelayRange { first, last, .. }) = due else { break };
-            self.note_ready(first, last);
-            self.returned.insert(first, last);
-            self.offer_again(first, last, common);
-            if let Some(groups) = &mut common.groups {
-                groups.end_delay(first, last);
-            }
+            self.end_delay(first, last, common);
             any = true;
         }
         self.forget_no_delays();
         any
+    }
+
+    /// Makes retries ready that were taken out of the delayed ones.
+    pub(crate) fn end_delay(&mut self, first: Seq, last: Seq, common: &mut Common<L>) {
+        self.note_ready(first, last);
+        self.returned.insert(first, last);
+        self.offer_again(first, last, common);
+        if let Some(groups) = &mut common.groups {
+            groups.end_delay(first, last);
+        }
     }
 
     /// Counts messages as ready that were delayed.
@@ -197,7 +202,7 @@ impl<L: Copy> Backlog<L> {
     }
 
     /// Frees the memory when no message is delayed.
-    fn forget_no_delays(&mut self) {
+    pub(crate) fn forget_no_delays(&mut self) {
         self.delays.take_if(|delays| delays.is_empty());
     }
 }

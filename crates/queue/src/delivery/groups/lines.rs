@@ -2,7 +2,7 @@
 
 use posthouse_model::ids::{Seq, backlog_of, first_of_backlog};
 
-use super::{Entry, Group, GroupId, Groups, State};
+use super::{Claim, Entry, Group, GroupId, Groups, State};
 
 impl Groups {
     /// Returns a group's first waiting message in the backlog of `seq`.
@@ -25,9 +25,25 @@ impl Groups {
         heads
     }
 
+    /// Returns the state of a group that is about to get a message.
+    pub(super) fn enter_group(&mut self, group: GroupId) -> &mut Group {
+        let keeper = self.keeper(None, group);
+        self.groups.entry(group).or_insert(Group { keeper, ..Group::default() })
+    }
+
+    /// Notes the consumers for which messages in `first..end` wait. Selectors had taken these ahead of the cursor, so
+    /// other consumers could not have them until it has passed them.
+    pub(crate) fn note_reached(&mut self, first: Seq, end: Seq) {
+        for (_, entry) in self.entries.range(first..end).filter(|(_, entry)| entry.state == State::Returned) {
+            if let Claim::Only(consumer) = self.claim(None, entry.group) {
+                self.owed.push(consumer);
+            }
+        }
+    }
+
     /// Marks a message of a group as waiting.
     pub(super) fn wait(&mut self, group: GroupId, seq: Seq) {
-        let state = self.groups.entry(group).or_default();
+        let state = self.enter_group(group);
         state.waiting += 1;
         let state = *state;
         if state.unacked > 0 {
@@ -106,12 +122,7 @@ impl Groups {
 
     /// Updates the indexes and counts for a group that was assigned to a consumer, or freed.
     pub(super) fn hand_over(&mut self, group: GroupId, before: Group, after: Group) {
-        if !self.lines.is_empty() {
-            for head in self.heads(group) {
-                self.remove_head(before, head);
-                self.insert_head(after, head);
-            }
-        }
+        self.move_heads(group, before, after);
         let waiting = u64::from(after.waiting);
         if after.unacked > 0 {
             self.waiting_for_owner += waiting;
@@ -133,22 +144,37 @@ impl Groups {
         }
     }
 
+    /// Updates the indexes for a group whose claim has changed.
+    pub(super) fn move_heads(&mut self, group: GroupId, before: Group, after: Group) {
+        if !self.lines.is_empty() {
+            for head in self.heads(group) {
+                self.remove_head(before, head);
+                self.insert_head(after, head);
+            }
+        }
+    }
+
     pub(super) fn insert_head(&mut self, group: Group, seq: Seq) {
         if self.entries.get(&seq).is_some_and(|entry| entry.state == State::Delayed) {
             return;
         }
-        match group.owner {
-            _ if group.unacked == 0 => drop(self.free.insert(seq)),
-            Some(owner) => drop(self.reserved.insert((owner, seq))),
-            None => {}
+        match group.claim() {
+            Claim::Anybody => drop(self.free.insert(seq)),
+            Claim::Only(consumer) => {
+                self.reserved.insert((consumer, seq));
+                if group.unacked == 0 && self.owed.last() != Some(&consumer) {
+                    self.owed.push(consumer);
+                }
+            }
+            Claim::Nobody => {}
         }
     }
 
     pub(super) fn remove_head(&mut self, group: Group, seq: Seq) {
-        match group.owner {
-            _ if group.unacked == 0 => drop(self.free.remove(&seq)),
-            Some(owner) => drop(self.reserved.remove(&(owner, seq))),
-            None => {}
+        match group.claim() {
+            Claim::Anybody => drop(self.free.remove(&seq)),
+            Claim::Only(consumer) => drop(self.reserved.remove(&(consumer, seq))),
+            Claim::Nobody => {}
         }
     }
 }

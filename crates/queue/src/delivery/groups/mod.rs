@@ -10,11 +10,18 @@
 //!
 //! A delayed retry blocks its group: later messages are not delivered before it.
 //!
+//! A queue that is not declared for groups has only those of JMS, from the first one that it meets (`starting.rs`).
+//! These also stay with their consumers between messages (`pins.rs`). Consumers with a selector share the owners with
+//! all others, and have lines of their own (`selected.rs`).
+//!
 //! Only groups with a message that waits or is unacknowledged are known here. All backlogs of a queue with priorities
 //! share it.
 
 mod delayed;
 mod lines;
+mod pins;
+mod selected;
+pub(crate) mod starting;
 pub(crate) mod take_or_pass;
 mod unread;
 
@@ -24,14 +31,15 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::ids::Seq;
-use posthouse_model::message::record::Record;
+use posthouse_model::message::headers::group;
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::record::{FLAG_JMS_GROUP, Record};
 
 use crate::chunks::ranges::SeqRanges;
 use crate::delivery::consumers::ConsumerId;
 use crate::header_value;
-
-/// The header with a message's group.
-const HEADER: &[u8] = b"x-message-group";
+use pins::Pins;
+use selected::Skipped;
 
 /// Messages passed over at most.
 pub(crate) const WINDOW_MESSAGES: usize = 10_000;
@@ -42,13 +50,23 @@ pub(crate) const WINDOW_BYTES: u64 = 64 << 20;
 /// A group's name, hashed. Groups with the same hash are treated as one, which only reduces their parallelism.
 pub(crate) type GroupId = u64;
 
-/// Returns the group of a message: none without the header, or where its value is no scalar.
-pub(crate) fn group_of(record: &Record<'_>) -> Option<GroupId> {
-    let value = header_value::find(record, HEADER)?;
-    match value {
-        RawValue::Array(_) | RawValue::Table(_) | RawValue::Void => None,
-        value => header_value::hash(value).map(|hash| hash as GroupId),
-    }
+/// The consumers that want the same messages: those of a search, by its key, or those without a selector.
+pub(crate) type Team = Option<ConsumerId>;
+
+/// What a message says about its group.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Label {
+    pub(crate) group: GroupId,
+    /// Whether it ends the group's pin.
+    closes: bool,
+}
+
+/// Who may take the next message of a group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Claim {
+    Anybody,
+    Only(ConsumerId),
+    Nobody,
 }
 
 /// A message of a group.
@@ -79,6 +97,17 @@ struct Group {
     unacked: u32,
     waiting: u32,
     delayed: u32,
+    /// The consumer without a selector that it is pinned to.
+    keeper: Option<ConsumerId>,
+}
+
+impl Group {
+    fn claim(self) -> Claim {
+        match self.unacked {
+            0 => self.keeper.map_or(Claim::Anybody, Claim::Only),
+            _ => self.owner.map_or(Claim::Nobody, Claim::Only),
+        }
+    }
 }
 
 /// The consumer that is taking messages, and its restrictions.
@@ -86,6 +115,7 @@ struct Group {
 pub(crate) struct Taker {
     /// The consumer; none for a `basic.get`.
     pub(crate) consumer: Option<ConsumerId>,
+    pub(crate) team: Team,
     /// How many consumers share the groups, itself included.
     pub sharers: usize,
     /// Consumers of a higher priority are active, so this one gets only the groups it already owns.
@@ -128,11 +158,35 @@ pub(crate) struct Groups {
     wanted: Option<Seq>,
     /// Consumers with newly waiting messages.
     owed: Vec<ConsumerId>,
+    /// Present unless the queue is declared for groups.
+    pins: Option<Pins>,
+    skipped: Skipped,
 }
 
 impl Groups {
-    /// Sets the current taker.
-    pub(crate) fn begin(&mut self, taker: Taker) {
+    /// Returns the group of a message: none without the header, or where its value is no scalar.
+    pub(crate) fn label_of(&self, record: &Record<'_>) -> Option<Label> {
+        if self.are_of_jms() && record.flags() & FLAG_JMS_GROUP == 0 {
+            return None;
+        }
+        let group = match header_value::find(record, group::HEADER)? {
+            RawValue::Array(_) | RawValue::Table(_) | RawValue::Void => return None,
+            value => header_value::hash(value)? as GroupId,
+        };
+        let sequence = || group::sequence(HeaderView::parse(record.header()).ok()?);
+        Some(Label { group, closes: self.are_of_jms() && sequence().is_some_and(i32::is_negative) })
+    }
+
+    /// Returns whether only the groups of JMS count, because the queue is not declared for groups.
+    pub(crate) fn are_of_jms(&self) -> bool {
+        self.pins.is_some()
+    }
+
+    /// Sets the current taker. `peers` returns the consumers of its team that have credit.
+    pub(crate) fn begin(&mut self, taker: Taker, peers: impl FnOnce() -> Vec<ConsumerId>) {
+        if let Some(pins) = &mut self.pins {
+            pins.peers = peers();
+        }
         self.taker = taker;
         self.left_to_others = false;
     }
@@ -196,10 +250,12 @@ impl Groups {
     }
 
     fn may_acquire(&mut self) -> bool {
-        let Taker { consumer, sharers, own_only, settles } = self.taker;
+        let Taker { consumer, sharers, own_only, settles, .. } = self.taker;
         match consumer {
             _ if own_only => false,
-            Some(consumer) if sharers > 1 && !settles => self.has_capacity(consumer, sharers),
+            Some(consumer) if sharers > 1 && !settles && !self.are_of_jms() => {
+                self.has_capacity(consumer, sharers)
+            }
             _ => true,
         }
     }
@@ -229,14 +285,15 @@ impl Groups {
         }
     }
 
-    /// Returns whether the taker may have a message of a group that comes behind all that wait in its backlog.
+    /// Returns whether the taker may have a message of a group that is not in its line.
     pub(crate) fn may_take(&mut self, group: GroupId, seq: Seq) -> bool {
-        if self.head(group, seq).is_some() {
+        if self.head(group, seq).is_some_and(|head| head < seq) {
             return false;
         }
-        match self.groups.get(&group).filter(|group| group.unacked > 0) {
-            Some(group) => group.owner.is_some() && group.owner == self.taker.consumer,
-            None => {
+        match self.assign(group) {
+            Claim::Only(consumer) => Some(consumer) == self.taker.consumer,
+            Claim::Nobody => false,
+            Claim::Anybody => {
                 let may = self.may_acquire();
                 self.left_to_others |= !may;
                 may
@@ -272,13 +329,14 @@ impl Groups {
 
     /// Gives the taker a message of a group that follows all waiting ones.
     pub(crate) fn take_new(&mut self, seq: Seq, group: GroupId) {
+        self.unskip(seq, seq);
         if self.taker.settles {
             self.entries.remove(&seq);
             return;
         }
         self.entries.insert(seq, Entry { group, bytes: 0, state: State::Unacked });
         let consumer = self.taker.consumer;
-        let entry = self.groups.entry(group).or_default();
+        let entry = self.enter_group(group);
         entry.unacked += 1;
         if entry.unacked == 1 {
             entry.owner = consumer;
@@ -287,8 +345,9 @@ impl Groups {
         }
     }
 
-    /// Gives a consumer those groups of the unacknowledged messages in `first..=last` that have no owner.
-    pub(crate) fn restore_owner(&mut self, consumer: ConsumerId, first: Seq, last: Seq) {
+    /// Gives a consumer those groups of the unacknowledged messages in `first..=last` that have no owner. It has
+    /// no team if it was cancelled.
+    pub(crate) fn restore_owner(&mut self, consumer: ConsumerId, team: Option<Team>, first: Seq, last: Seq) {
         let held = self.entries.range(first..=last).filter(|(_, entry)| entry.state == State::Unacked);
         for id in held.map(|(_, entry)| entry.group).collect::<Vec<_>>() {
             let Some(group) = self.groups.get_mut(&id).filter(|group| group.owner.is_none()) else {
@@ -299,6 +358,9 @@ impl Groups {
             let after = *group;
             self.hand_over(id, before, free);
             self.hand_over(id, free, after);
+            if let Some(team) = team {
+                self.pin(team, id, consumer);
+            }
         }
     }
 
@@ -339,6 +401,7 @@ impl Groups {
 
     /// Forgets messages that were settled or removed.
     pub(crate) fn forget(&mut self, first: Seq, last: Seq) {
+        self.unskip(first, last);
         while let Some((seq, entry)) = self.remove_first_entry(first, last) {
             match entry.state {
                 State::Unacked => self.uncount_unacked(entry.group),
@@ -374,12 +437,13 @@ impl Groups {
             + self.reserved.len() * size_of::<(ConsumerId, Seq)>();
         size_of::<Self>()
             + of_trees * 3 / 2
+            + self.pins.as_ref().map_or(0, Pins::memory_bytes)
+            + self.skipped.memory_bytes()
             + self.groups.capacity() * size_of::<(GroupId, Group)>()
             + self.owned.capacity() * size_of::<(ConsumerId, usize)>()
     }
 
     /// Returns whether no messages and no owners are tracked.
-    #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
             && self.lines.is_empty()
@@ -389,6 +453,7 @@ impl Groups {
             && self.unread.is_empty()
             && self.groups.is_empty()
             && self.owned.is_empty()
+            && self.skipped.is_empty()
             && (self.all_owned, self.passed, self.passed_bytes, self.waiting_for_owner) == (0, 0, 0, 0)
     }
 

@@ -12,11 +12,15 @@ use posthouse_model::queue_record::attempts::Attempts;
 
 use crate::backlog::Backlog;
 use crate::chunks::Settled;
-use crate::delivery::consumers::{ConsumerId, Standing};
-use crate::delivery::groups::{Groups, Taker, group_of};
+use crate::delivery::consumers::{ConsumerId, Consumers, Standing};
+use crate::delivery::groups::starting::has_jms_groups;
+use crate::delivery::groups::{Groups, Label, Taker};
 use crate::delivery::run::{Limits, Run, TakeEnd};
 use crate::delivery::take::Step;
 use crate::queue::Queue;
+
+/// Stands for every `basic.get` among the groups of JMS, so that a tool can hold all messages of an ordinary queue.
+const GETTER: ConsumerId = ConsumerId::MAX;
 
 /// A message that is about to be delivered.
 struct Found {
@@ -46,11 +50,10 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
         let share = if sharers <= 1 { u32::MAX } else { self.round.next_share(self.open().max(1), sharers) };
         let shared = Limits { messages: limits.messages.min(share), ..limits };
-        if let Some(groups) = &mut self.common.groups {
-            groups.begin(Taker { consumer: Some(consumer), sharers, own_only, settles: settle });
-        }
+        let taker = Taker { consumer: Some(consumer), team: None, sharers, own_only, settles: settle };
+        self.begin_taking(taker, |consumers| consumers.peers(consumer));
         let from = runs.len();
-        let (end, settled) = self.take_by_priority(shared, settle, runs);
+        let (mut end, settled) = self.take_by_priority(shared, settle, runs);
         if !settle {
             self.consumers.note_taken(&runs[from..]);
         }
@@ -62,16 +65,41 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         // No other consumer would wake this one for messages of its own groups.
         if end != TakeEnd::Limit || (share_is_over && !self.waits_for(consumer)) {
             self.consumers.set(consumer, Standing::Parked);
-            return (if end == TakeEnd::Limit { TakeEnd::Parked } else { end }, settled);
+            end = if end == TakeEnd::Limit { TakeEnd::Parked } else { end };
+        }
+        // Taking can end a pin, or make room for a search.
+        if (self.common.searches.is_some() || !self.settings().message_groups) && self.take_freed() {
+            self.wake(wakes);
         }
         (end, settled)
+    }
+
+    /// Prepares to take messages for a consumer. `peers` returns those of its team that have credit.
+    pub(crate) fn begin_taking(
+        &mut self,
+        taker: Taker,
+        peers: impl FnOnce(&Consumers<W>) -> Vec<ConsumerId>,
+    ) {
+        self.unpin_inactive();
+        if let Some(groups) = &mut self.common.groups {
+            groups.begin(taker, || peers(&self.consumers));
+        }
+    }
+
+    /// Ends the pins of consumers that have lost the queue to a single active one.
+    #[inline]
+    pub(crate) fn unpin_inactive(&mut self) {
+        if let Some(groups) = self.common.groups.as_mut().filter(|_| self.consumers.single.is_some()) {
+            groups.unpin_where(|keeper| !self.consumers.may_take(keeper));
+        }
     }
 
     /// Prepares to take messages without a consumer.
     #[inline]
     pub(crate) fn begin_taking_without_consumer(&mut self, settle: bool) {
         if let Some(groups) = &mut self.common.groups {
-            groups.begin(Taker { settles: settle, ..Taker::default() });
+            let consumer = groups.are_of_jms().then_some(GETTER);
+            groups.begin(Taker { consumer, settles: settle, ..Taker::default() }, Vec::new);
         }
     }
 
@@ -84,12 +112,13 @@ impl<L: Copy> Backlog<L> {
     /// Takes or passes over one message.
     pub(crate) fn take_or_pass(&mut self, groups: &mut Groups, batch: &mut Batch<'_>) -> Step {
         let first = first_of_backlog(self.number());
-        let last = first + (first_of_backlog(1) - 1);
-        let unread = groups.next_unread(first, last);
+        // A message that a selector has taken ahead, and returned, must not overtake those from the cursor on.
+        let last = self.cursor.checked_sub(1).filter(|&last| last >= first);
+        let unread = last.and_then(|last| groups.next_unread(first, last));
         if let Some(seq) = unread.filter(|_| !groups.is_window_full()) {
             // Its group must be read first, because it may precede other messages of that group.
             self.take_or_pass_unread(groups, seq, batch)
-        } else if let Some(seq) = groups.next_waiting(first, last) {
+        } else if let Some(seq) = last.and_then(|last| groups.next_waiting(first, last)) {
             self.take_waiting(groups, seq, batch)
         } else if groups.takes_own_only() || unread.is_some() {
             Step::Empty
@@ -114,11 +143,14 @@ impl<L: Copy> Backlog<L> {
             Ok(found) => found,
             Err(step) => return step,
         };
-        if !batch.add(&found) {
+        let label = groups.are_of_jms().then(|| found.label(groups)).flatten();
+        let claim = groups.entries.get(&seq).map(|entry| entry.group).map(|group| groups.assign(group));
+        if claim.is_some_and(|claim| !groups.allows_taker(claim)) || !batch.add(&found) {
             return Step::Took;
         }
         self.returned.take_within(seq, seq);
         let is_new = groups.take_waiting(seq);
+        label.into_iter().for_each(|label| groups.note_use(label));
         self.deliver(found, !is_new, batch);
         Step::Took
     }
@@ -131,7 +163,9 @@ impl<L: Copy> Backlog<L> {
         if self.is_done_with(held) {
             return self.skip_to(end);
         }
+        let before = self.cursor;
         if self.pass_delayed_in(index) {
+            groups.note_reached(before, self.cursor);
             return Step::Took;
         }
         let Some(held) = self.chunks.get(index) else { return Step::Empty };
@@ -139,6 +173,9 @@ impl<L: Copy> Backlog<L> {
             groups.want(self.cursor.max(chunk_first));
             return Step::NeedsPageIn;
         };
+        if groups.are_of_jms() && !has_jms_groups(chunk) {
+            return self.take_at_cursor(batch.left, batch.runs);
+        }
         let Some(place) = self.cursor_place(held, chunk) else { return self.skip_to(end) };
         let seq = chunk_first + Seq::from(place.delta);
         let Some(found) = Found::at(chunk, seq, place.offset) else { return Step::Empty };
@@ -173,9 +210,8 @@ impl<L: Copy> Backlog<L> {
 
     /// Gives an unexamined message to the taker, or leaves it for the owner of its group.
     fn take_or_pass_new(&mut self, groups: &mut Groups, found: Found, batch: &mut Batch<'_>) -> New {
-        let record = found.chunk.record_at(found.offset);
-        match record.and_then(|record| group_of(&record)) {
-            Some(group) if !groups.may_take(group, found.seq) => {
+        match found.label(groups) {
+            Some(Label { group, .. }) if !groups.may_take(group, found.seq) => {
                 match groups.pass(found.seq, group, found.bytes) {
                     true => New::Passed,
                     false => New::Left(Step::Empty),
@@ -186,11 +222,14 @@ impl<L: Copy> Backlog<L> {
                 New::Passed
             }
             _ if !batch.add(&found) => New::Left(Step::Took),
-            group => {
-                if let Some(group) = group {
-                    groups.take_new(found.seq, group);
+            label => {
+                if let Some(label) = label {
+                    groups.take_new(found.seq, label.group);
+                    groups.note_use(label);
                 }
-                self.deliver(found, false, batch);
+                // It may have been requeued before the queue met its first group.
+                let was_handed_out = label.is_none() && groups.are_of_jms() && found.seq < self.cursor;
+                self.deliver(found, was_handed_out, batch);
                 New::Taken
             }
         }
@@ -227,6 +266,10 @@ enum New {
 }
 
 impl Found {
+    fn label(&self, groups: &Groups) -> Option<Label> {
+        groups.label_of(&self.chunk.record_at(self.offset)?)
+    }
+
     fn at(chunk: &Arc<Chunk>, seq: Seq, offset: u32) -> Option<Self> {
         let bytes = chunk.record_at(offset)?.len();
         Some(Self { chunk: chunk.clone(), seq, offset, bytes })

@@ -11,7 +11,7 @@
 mod scan;
 pub(crate) mod search;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use posthouse_model::args::selection::{Mode, Selection, rank};
@@ -22,6 +22,7 @@ use crate::backlog::Backlog;
 use crate::backlog::common::Common;
 use crate::chunks::Settled;
 use crate::delivery::consumers::{ConsumerId, Role, Standing};
+use crate::delivery::groups::{Claim, Taker, Team};
 use crate::delivery::run::{Limits, Run, TakeEnd};
 use crate::queue::Queue;
 use scan::Turn;
@@ -104,24 +105,39 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         let has_ended = search.members == 0;
         if let Some(member) = searches.members.remove(&id).filter(|_| has_ended) {
             searches.all.remove(&member.search);
+            self.common.groups.iter_mut().for_each(|groups| groups.forget_team(Some(member.search)));
         }
         self.common.searches.take_if(|searches| searches.members.is_empty());
     }
 
-    /// Wakes one consumer of each search that has messages to look at.
+    /// Wakes consumers of each search that has messages to look at.
     #[cold]
     pub(crate) fn wake_searches(&mut self, wakes: &mut Vec<W>) {
-        let all = self.common.searches.iter().flat_map(|searches| searches.all.values());
-        let has_news = |search: &&Search| {
-            search.wanted.is_none()
-                && self
-                    .backlogs()
-                    .any(|backlog| backlog.counts.ready.messages > 0 && search.is_behind(backlog.next_seq))
-        };
-        let next = |search: &Search| search.parked.iter().copied().find(|&id| self.has_turn(id));
-        for id in all.filter(has_news).filter_map(next).collect::<Vec<_>>() {
+        let all = self.common.searches.iter().flat_map(|searches| &searches.all);
+        let idle = all.filter(|(_, search)| search.wanted.is_none() && !search.parked.is_empty());
+        for id in idle.flat_map(|(&key, search)| self.to_wake(Some(key), search)).collect::<Vec<_>>() {
             self.run_selecting(id, wakes);
         }
+    }
+
+    /// Returns the parked consumers for whose groups a search has messages, and one for all other messages.
+    fn to_wake(&self, team: Team, search: &Search) -> Vec<ConsumerId> {
+        let groups = self.common.groups.as_deref();
+        let has_news =
+            |backlog: &Backlog<L>| backlog.counts.ready.messages > 0 && search.is_behind(backlog.next_seq);
+        let mut needs_any =
+            self.backlogs().any(has_news) && !groups.is_some_and(|groups| groups.stalls(team));
+        let mut owners = BTreeSet::new();
+        for claim in groups.into_iter().flat_map(|groups| groups.claims_on_skipped(team)) {
+            match claim {
+                Claim::Only(owner) => _ = owners.insert(owner),
+                Claim::Anybody => needs_any = true,
+                Claim::Nobody => {}
+            }
+        }
+        let most = owners.len() + usize::from(needs_any);
+        let parked = search.parked.iter().copied().filter(|&id| self.has_turn(id));
+        parked.filter(|id| std::mem::take(&mut needs_any) || owners.contains(id)).take(most).collect()
     }
 
     fn run_selecting(&mut self, id: ConsumerId, wakes: &mut Vec<W>) {
@@ -131,10 +147,9 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         wakes.extend(self.consumers.waker(id).cloned());
     }
 
-    /// Returns false while a consumer must leave all messages to others. Taking messages from the middle would break
-    /// the order of message groups.
+    /// Returns false while a consumer must leave all messages to others.
     fn has_turn(&self, id: ConsumerId) -> bool {
-        self.consumers.is_browser(id) || self.consumers.sharers(id) > 0 && self.common.groups.is_none()
+        self.consumers.is_browser(id) || self.consumers.sharers(id) > 0
     }
 
     /// As [`Self::take`], for a consumer with a selector or a browser.
@@ -149,15 +164,22 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         // Outside the queue meanwhile, whose backlogs are changed with all that they share.
         let Some(mut searches) = self.common.searches.take() else { return Default::default() };
         let (mut end, mut settled, mut successors) = (TakeEnd::Parked, Settled::default(), Vec::new());
-        if let Some(search) = searches.set(id, Standing::Running).filter(|_| self.has_turn(id)) {
+        let (team, mut needs_groups) = (searches.team_of(id), false);
+        searches.set(id, Standing::Running);
+        self.begin_taking(
+            Taker { consumer: Some(id), team, settles: settle, ..Taker::default() },
+            |consumers| searches.active_in(team).filter(|&peer| consumers.may_take(peer)).collect(),
+        );
+        if let Some(search) = team.and_then(|key| searches.all.get_mut(&key)).filter(|_| self.has_turn(id)) {
             let others = search.parked.iter().copied().filter(|&other| self.has_turn(other));
             let share = match others.count() {
                 0 => u32::MAX,
                 others => search.round.next_share(self.ready(), others + 1),
             };
             let from = runs.len();
-            let mut turn = Turn::new(Limits { messages: limits.messages.min(share), ..limits }, settle, runs);
-            (end, settled) = (self.scan(search, &mut turn), turn.settled);
+            let mut turn =
+                Turn::new(Limits { messages: limits.messages.min(share), ..limits }, settle, team, runs);
+            (end, settled, needs_groups) = (self.scan(search, &mut turn), turn.settled, turn.needs_groups);
             if !settle && !search.browses() {
                 self.consumers.note_taken(&runs[from..]);
             }
@@ -180,6 +202,14 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
         self.common.searches = Some(searches);
         successors.into_iter().for_each(|id| self.run_selecting(id, wakes));
+        if needs_groups {
+            self.start_groups();
+        }
+        if self.take_freed() {
+            self.wake(wakes);
+        } else if self.common.groups.as_ref().is_some_and(|groups| groups.has_skipped(team)) {
+            self.wake_searches(wakes);
+        }
         (end, settled)
     }
 

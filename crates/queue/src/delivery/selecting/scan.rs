@@ -5,7 +5,6 @@ use std::sync::Arc;
 use posthouse_model::args::selection::Mode;
 use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::{Chunk, Records};
-use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::Record;
 use posthouse_model::queue_settings::priorities::PriorityOrder;
 use posthouse_model::text::selector::{Selector, Steps};
@@ -14,7 +13,8 @@ use super::search::{Place, Search, TailPlace};
 use crate::backlog::Backlog;
 use crate::backlog::common::Common;
 use crate::chunks::Settled;
-use crate::delivery::groups::Groups;
+use crate::delivery::groups::starting::has_jms_groups;
+use crate::delivery::groups::{Groups, Team};
 use crate::delivery::run::{Limits, Run, TakeEnd};
 use crate::queue::Queue;
 
@@ -32,12 +32,18 @@ pub(super) struct Turn<'a> {
     runs: &'a mut Vec<Run>,
     /// Where the runs of this turn begin.
     from: usize,
+    team: Team,
+    /// The matches that the last comparison has left to the owners of their groups.
+    skipped: Vec<Seq>,
     pub(super) settled: Settled,
+    /// Whether it has ended because the queue must start to track groups.
+    pub(super) needs_groups: bool,
 }
 
 impl<'a> Turn<'a> {
-    pub(super) fn new(left: Limits, settle: bool, runs: &'a mut Vec<Run>) -> Self {
-        Self { left, steps: TURN_STEPS, settle, from: runs.len(), runs, settled: Settled::default() }
+    pub(super) fn new(left: Limits, settle: bool, team: Team, runs: &'a mut Vec<Run>) -> Self {
+        let (skipped, settled, needs_groups) = Default::default();
+        Self { left, steps: TURN_STEPS, settle, from: runs.len(), runs, team, skipped, settled, needs_groups }
     }
 
     /// Returns why the turn is over, if it is.
@@ -53,11 +59,9 @@ impl<'a> Turn<'a> {
     }
 
     /// Compares a message with a selector. It gets all its steps, so that the result does not depend on the turn.
-    fn matches(&mut self, selector: Option<&Selector>, record: &Record<'_>) -> bool {
+    fn matches(&mut self, selector: Option<&Selector>, record: &Record<'_>, failures: u32) -> bool {
         let steps = Steps::new(Steps::OF_A_SELECTOR);
-        let matches = selector.is_none_or(|selector| {
-            HeaderView::parse(record.header()).is_ok_and(|header| selector.matches_within(header, &steps))
-        });
+        let matches = selector.is_none_or(|selector| selector.matches_stored(*record, failures, &steps));
         self.spend(Steps::OF_A_SELECTOR - steps.left());
         matches
     }
@@ -84,7 +88,10 @@ impl<L: Copy, W: Clone> Queue<L, W> {
                 None => finished.is_empty().then_some((0, u32::MAX)),
             };
             let Some((number, share)) = next else {
-                search.places.values_mut().for_each(|place| place.page = None);
+                // Another consumer may be about to recall messages from the page.
+                if !self.common.groups.as_ref().is_some_and(|groups| groups.has_skipped(turn.team)) {
+                    search.places.values_mut().for_each(|place| place.page = None);
+                }
                 return TakeEnd::Parked;
             };
             let (before, part) = (turn.left.messages, turn.left.messages.min(share));
@@ -108,7 +115,19 @@ impl<L: Copy> Backlog<L> {
     fn scan(&mut self, search: &mut Search, turn: &mut Turn<'_>, common: &mut Common<L>) -> TakeEnd {
         let Search { selector, mode, places, wanted, .. } = search;
         let (selector, place) = (selector.as_ref(), Place::among(places, self.number()));
-        while let Some((first, last)) = place.unseen(self.next_seq) {
+        let mut may_recall = true;
+        loop {
+            if let Some(groups) = common.groups.as_deref_mut().filter(|groups| groups.has_skipped(turn.team))
+            {
+                if let Some(end) = turn.end() {
+                    return end;
+                }
+                may_recall = may_recall && place.recall(groups, turn.team, turn.left.messages);
+                if groups.stalls(turn.team) {
+                    return TakeEnd::Parked;
+                }
+            }
+            let Some((first, last)) = place.unseen(self.next_seq) else { return TakeEnd::Parked };
             if let Some(end) = turn.end() {
                 return end;
             }
@@ -132,18 +151,21 @@ impl<L: Copy> Backlog<L> {
                 *wanted = Some(held.first_seq);
                 return TakeEnd::NeedsPageIn;
             };
+            if *mode != Mode::Browse && common.groups.is_none() && has_jms_groups(&chunk) {
+                turn.needs_groups = true;
+                return TakeEnd::Searching;
+            }
             let (candidates, from) =
                 (Candidates { chunk, chunk_first: held.first_seq, first, last }, turn.runs.len());
-            let seen = self.compare(&candidates, selector, turn, common.groups.as_deref());
+            let seen = self.compare(&candidates, (selector, *mode), turn, common.groups.as_deref_mut());
             place.advance(seen);
             if *mode != Mode::Browse {
                 self.take_matches(from, turn, common);
             }
             if *mode == Mode::Discard {
-                self.discard_others((first, seen), &turn.runs[from..], common);
+                self.discard_others((first, seen), &turn.runs[from..], &turn.skipped, common);
             }
         }
-        TakeEnd::Parked
     }
 
     /// Looks at the open tail, and closes it at the first match. Closing it for every message that arrives would leave
@@ -164,7 +186,8 @@ impl<L: Copy> Backlog<L> {
         };
         let mut has_match = false;
         for record in Records::new(&self.tail.bytes()[offset..]) {
-            has_match = turn.matches(selector, &record);
+            has_match =
+                turn.matches(selector, &record, self.attempts.run_at(place.next, place.next).0.failed);
             if has_match {
                 break;
             }
@@ -183,10 +206,11 @@ impl<L: Copy> Backlog<L> {
     fn compare(
         &self,
         candidates: &Candidates,
-        selector: Option<&Selector>,
+        (selector, mode): (Option<&Selector>, Mode),
         turn: &mut Turn<'_>,
-        groups: Option<&Groups>,
+        mut groups: Option<&mut Groups>,
     ) -> Seq {
+        turn.skipped.clear();
         let &Candidates { ref chunk, chunk_first, first, last } = candidates;
         let Some(mut offset) = chunk.find((first - chunk_first) as u32).map(|place| place.offset) else {
             return last;
@@ -194,13 +218,21 @@ impl<L: Copy> Backlog<L> {
         let (are_returned, from) = (self.returned.touches(first, first), turn.runs.len());
         for seq in first..=last {
             let Some(record) = chunk.record_at(offset) else { break };
-            if turn.matches(selector, &record) {
+            let (attempts, _) = self.attempts.run_at(seq, seq);
+            let was_delivered = are_returned && !groups.as_ref().is_some_and(|groups| groups.is_passed(seq));
+            let matches = turn.matches(selector, &record, attempts.failed);
+            if let Some(groups) = groups.as_deref_mut().filter(|_| matches && mode != Mode::Browse)
+                && !groups.take_or_skip(seq, groups.label_of(&record))
+            {
+                turn.skipped.push(seq);
+                if groups.stalls(turn.team) {
+                    return seq;
+                }
+            } else if matches {
                 turn.left.messages -= 1;
                 turn.left.bytes = turn.left.bytes.saturating_sub(record.len());
-                let was_delivered = are_returned && !groups.is_some_and(|groups| groups.is_passed(seq));
                 let (redelivered, _) =
                     self.repeated_run(seq, seq, was_delivered || seq < self.redelivered_below);
-                let (attempts, _) = self.attempts.run_at(seq, seq);
                 match turn.runs[from..].last_mut() {
                     Some(run)
                         if run.last_seq() + 1 == seq
@@ -241,13 +273,22 @@ impl<L: Copy> Backlog<L> {
         turn.settled.add(self.account(&turn.runs[from..], turn.settle, common));
     }
 
-    /// Removes the messages in `first..=last` that are not among the `taken` ones. All of them are ready.
-    fn discard_others(&mut self, (first, last): (Seq, Seq), taken: &[Run], common: &mut Common<L>) {
+    /// Removes the messages in `first..=last` that are neither `taken` nor `skipped`. All of them are ready.
+    fn discard_others(
+        &mut self,
+        (first, last): (Seq, Seq),
+        taken: &[Run],
+        skipped: &[Seq],
+        common: &mut Common<L>,
+    ) {
         let mut next = first;
-        for (end, after) in taken.iter().map(|run| (run.first_seq, run.last_seq() + 1)).chain([(last + 1, 0)])
-        {
+        let taken = taken.iter().map(|run| (run.first_seq, run.last_seq() + 1));
+        let mut kept: Vec<_> = taken.chain(skipped.iter().map(|&seq| (seq, seq + 1))).collect();
+        kept.sort_unstable();
+        for (end, after) in kept.into_iter().chain([(last + 1, 0)]) {
             if next < end {
                 self.uncount(next, end - 1);
+                common.forget_groups(next, end - 1);
                 self.drop_permanently(next, end - 1, common);
             }
             next = after;

@@ -10,6 +10,7 @@ use posthouse_model::text::selector::Selector;
 
 use crate::chunks::ranges::SeqRanges;
 use crate::delivery::consumers::{ConsumerId, Standing};
+use crate::delivery::groups::{Groups, Team};
 use crate::delivery::run::Round;
 
 /// So many ranges to look at again are kept without checking whether their messages are still ready.
@@ -33,6 +34,17 @@ impl Searches {
     /// Returns the bytes of memory that grow with their work.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.all.values().map(Search::memory_bytes).sum()
+    }
+
+    /// Returns the team of any consumer.
+    pub(crate) fn team_of(&self, id: ConsumerId) -> Team {
+        self.members.get(&id).map(|member| member.search)
+    }
+
+    /// Returns the consumers of a search that have credit.
+    pub(super) fn active_in(&self, team: Team) -> impl Iterator<Item = ConsumerId> {
+        let active = self.members.iter().filter(|(_, member)| member.standing != Standing::Blocked);
+        active.filter(move |(_, member)| Some(member.search) == team).map(|(&id, _)| id)
     }
 
     /// Changes a consumer's standing, and returns its search. Parking puts it last in line.
@@ -153,6 +165,17 @@ impl Place {
     /// Returns the first messages to look at in a backlog whose numbers end before `end`.
     pub(super) fn unseen(&self, end: Seq) -> Option<(Seq, Seq)> {
         self.again.first().or_else(|| (self.next < end).then(|| (self.next, end - 1)))
+    }
+
+    /// [Recalls](Groups::recall) up to `most` messages, unless it can look at others again. Returns false if it has
+    /// tried in vain.
+    pub(super) fn recall(&mut self, groups: &mut Groups, team: Team, most: u32) -> bool {
+        if !self.again.is_empty() && !groups.stalls(team) {
+            return true;
+        }
+        let recalled = groups.recall(backlog_of(self.next), most);
+        recalled.iter().for_each(|&seq| self.again.insert(seq, seq));
+        !recalled.is_empty()
     }
 
     /// Records that it has seen the [unseen](Self::unseen) messages up to `last`.

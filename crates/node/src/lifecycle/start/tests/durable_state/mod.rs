@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use posthouse_model::args::streams::{StreamConsumerArguments, StreamOffset};
 use posthouse_model::ids::{Lsn, QueueId, Seq};
+use posthouse_model::message::record::{FLAG_DELIVERY_TIME, FLAG_PERSISTENT};
 use posthouse_model::queue_record::QueueRecord;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_model::queue_settings::QueueSettings;
@@ -249,7 +250,10 @@ impl World {
             let due_ms = kind.is_multiple_of(11).then(|| publisher.received_ms + HOUR_MS);
             let header = self.header(kind, due_ms, persistent, body.len());
             match due_ms {
-                Some(_) => publisher.append_timed(slot, persistent, b"\0\0", &header, &body),
+                Some(_) => {
+                    let flags = FLAG_DELIVERY_TIME | if persistent { FLAG_PERSISTENT } else { 0 };
+                    publisher.append_flagged(slot, flags, b"\0\0", &header, &body);
+                }
                 None => publisher.append(slot, persistent, b"\0\0", &header, &body),
             }
             publisher.note_numbered(slot, (0, 0));

@@ -1,15 +1,19 @@
 //! Message groups: ownership, wake-ups, and a comparison with a simple model.
 
+use posthouse_model::args::selection::{Mode, Selection};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::ids::first_of_backlog;
 use posthouse_model::message::props::Properties;
+use posthouse_model::message::record::FLAG_JMS_GROUP;
 use posthouse_model::queue_settings::delayed_retry::{DelayedRetry, RetryType};
+use posthouse_model::text::selector::{Dialect, Selector};
 
 use crate::delivery::consumers::ConsumerId;
 use crate::delivery::groups::WINDOW_MESSAGES;
 use crate::queue::browse::{MessageRun, Which};
 use crate::queue::tests::*;
 
+mod jms;
 mod model;
 
 const NOTHING: [Seq; 0] = [];
@@ -35,7 +39,13 @@ fn records_of(first: Seq, groups: &[Option<FieldValue>]) -> Chunk {
         let headers = group.as_ref().map(|value| FieldTable(vec![entry(value)]));
         let mut header = Vec::new();
         Properties { headers, ..Properties::default() }.encode(8, &mut header);
-        builder.push(0, 0, b"\0\x01q", &header, &seq.to_le_bytes());
+        builder.push(
+            if group.is_some() { FLAG_JMS_GROUP } else { 0 },
+            0,
+            b"\0\x01q",
+            &header,
+            &seq.to_le_bytes(),
+        );
     }
     builder.finish()
 }
@@ -55,6 +65,17 @@ fn join(queue: &mut TestQueue, id: ConsumerId, priority: i64) {
     queue.consumers.set(id, Standing::Parked);
 }
 
+fn join_selecting(queue: &mut TestQueue, id: ConsumerId, selector: &str, mode: Mode) {
+    let selector = Some(Selector::parse_as(selector, Dialect::Jms).unwrap());
+    queue.add_selecting(
+        id,
+        id as u32,
+        false,
+        Selection { selector, mode, arguments: FieldTable::default() },
+        &[],
+    );
+}
+
 /// Returns the messages that a consumer with a credit of `messages` gets, and the consumers that this wakes.
 fn take_as(queue: &mut TestQueue, id: ConsumerId, messages: u32) -> (Vec<Seq>, Vec<u32>) {
     let (mut runs, mut wakes, mut left) = (Vec::new(), Vec::new(), messages);
@@ -62,12 +83,13 @@ fn take_as(queue: &mut TestQueue, id: ConsumerId, messages: u32) -> (Vec<Seq>, V
         let limits = Limits { messages: left, bytes: usize::MAX };
         let (end, _) = queue.take(id, limits, false, &mut runs, &mut wakes);
         left = messages - runs.iter().map(|run| run.count).sum::<u32>();
-        if end != TakeEnd::Limit {
+        if !matches!(end, TakeEnd::Limit | TakeEnd::Searching) {
             break;
         }
     }
     if left == 0 {
         queue.consumers.set(id, Standing::Blocked);
+        queue.block_selecting(id);
     }
     (taken(&runs).into_iter().map(|(seq, _)| seq).collect(), wakes)
 }

@@ -1,8 +1,8 @@
 //! Simulated sessions, compared with a list of messages and their holders.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use posthouse_model::message::record::FLAG_DELIVERY_TIME;
+use posthouse_model::message::record::{FLAG_DELIVERY_TIME, FLAG_JMS_GROUP};
 
 use crate::delivery::retries::due_ms;
 use crate::machine::Machine;
@@ -11,6 +11,14 @@ use crate::queue::tests::delivery::groups::*;
 const DELAY_MS: u64 = 80;
 const RETRY: DelayedRetry =
     DelayedRetry { kind: Some(RetryType::Failed), min_ms: Some(DELAY_MS), max_ms: None };
+
+/// A message's kind is its number modulo 3. Each team wants some kinds, and the first has no selector.
+const TEAMS: [&[Seq]; 3] = [&[0, 1, 2], &[0, 1], &[1, 2]];
+
+/// Whether a message has `JMSXGroupSeq` -1.
+fn closes(seq: Seq) -> bool {
+    seq % 11 == 10
+}
 
 /// The state of a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +34,8 @@ enum Fate {
 
 #[derive(Clone, Debug)]
 struct Session {
+    team: usize,
+    no_ack: bool,
     prefetch: u32,
     /// Will be served.
     listed: bool,
@@ -43,6 +53,8 @@ enum Op {
     Join {
         priority: i64,
         prefetch: u32,
+        team: usize,
+        no_ack: bool,
     },
     Serve(usize),
     Get,
@@ -68,7 +80,9 @@ fn op() -> impl Strategy<Value = Op> {
     let why = prop_oneof![Just(Return::Failed), Just(Return::Released)];
     prop_oneof![
         4 => ((0u8..2), messages).prop_map(|(backlog, messages)| Op::Publish { backlog: backlog * 3, messages }),
-        1 => ((0i64..2), (1u32..6)).prop_map(|(priority, prefetch)| Op::Join { priority, prefetch }),
+        1 => (1usize..5).prop_map(|count| Op::Publish { backlog: 0, messages: vec![(0, None); count] }),
+        2 => (0i64..2, 1u32..6, 0usize..4, prop::bool::weighted(0.1))
+            .prop_map(|(priority, prefetch, team, no_ack)| Op::Join { priority, prefetch, team: team % 3, no_ack }),
         4 => (0usize..9).prop_map(Op::Serve),
         1 => Just(Op::Get),
         4 => (0usize..99).prop_map(Op::Settle),
@@ -90,13 +104,17 @@ struct World {
     disk: Disk,
     next: BTreeMap<u8, Seq>,
     now_ms: u64,
+    is_declared: bool,
+    /// The consumer that must get a team's next message of a group.
+    pins: BTreeMap<(usize, u8), ConsumerId>,
+    delivered: BTreeSet<Seq>,
 }
 
 impl World {
-    fn new() -> Self {
+    fn new(is_declared: bool) -> Self {
         let mut machine: Machine<u32, u32> = Machine::default();
         machine.set_settings(QueueSettings {
-            message_groups: true,
+            message_groups: is_declared,
             max_priority: 3,
             delayed_retry: RETRY,
             ..QueueSettings::default()
@@ -108,6 +126,9 @@ impl World {
             disk: Disk::default(),
             next: BTreeMap::new(),
             now_ms: 0,
+            is_declared,
+            pins: BTreeMap::new(),
+            delivered: BTreeSet::new(),
         }
     }
 
@@ -134,22 +155,35 @@ impl World {
     /// Returns whether the rules allow `who` to take a message.
     fn may_have(&self, seq: Seq, who: Option<ConsumerId>) -> bool {
         let (group, fate) = self.messages[&seq];
-        let Some(group) = group else { return fate == Fate::Ready };
+        let team = who.map_or(0, |id| self.sessions[&id].team);
+        let is_wanted = |seq: Seq, fate| fate == Fate::Ready && TEAMS[team].contains(&(seq % 3));
+        let Some(group) = group else { return is_wanted(seq, fate) };
         let backlog = seq >> 56;
         let mut before = self.messages.range(backlog << 56..seq);
-        let waits = |fate| matches!(fate, Fate::Ready | Fate::Until(_));
-        let is_first = !before.any(|(_, &(of, fate))| of == Some(group) && waits(fate));
+        let waits = |seq, fate| is_wanted(seq, fate) || matches!(fate, Fate::Until(_));
+        let is_first = !before.any(|(&seq, &(of, fate))| of == Some(group) && waits(seq, fate));
         let is_free = match self.owner(group) {
-            None => true,
-            Some(owner) => owner.is_some() && owner == who,
+            None => self.pins.get(&(team, group)).is_none_or(|&keeper| Some(keeper) == who),
+            Some(owner) => (owner.is_some() || !self.is_declared) && owner == who,
         };
-        fate == Fate::Ready && is_first && is_free
+        is_wanted(seq, fate) && is_first && is_free
     }
 
     fn hand_out(&mut self, runs: &[Run], who: Option<ConsumerId>) {
-        for (seq, _) in taken(runs) {
+        for (seq, redelivered) in taken(runs) {
+            assert!(self.delivered.insert(seq) || redelivered, "{seq} is not marked");
             assert!(self.may_have(seq, who), "{seq} went to {who:?}: {:?}", self.messages);
             self.messages.get_mut(&seq).unwrap().1 = Fate::With(who);
+            let Some(id) = who else { continue };
+            let Session { team, no_ack, .. } = self.sessions[&id];
+            match self.messages[&seq].0.filter(|_| !self.is_declared) {
+                Some(group) if closes(seq) => _ = self.pins.remove(&(team, group)),
+                Some(group) => _ = self.pins.insert((team, group), id),
+                None => {}
+            }
+            if no_ack {
+                self.messages.remove(&seq);
+            }
         }
     }
 
@@ -169,8 +203,8 @@ impl World {
             return self.woken(wakes);
         }
         session.blocked = false;
-        let limits = Limits { messages: credit, bytes: 150 };
-        let (end, _) = self.machine.take(id, limits, false, &mut runs, &mut wakes);
+        let limits = Limits { messages: credit, bytes: 300 };
+        let (end, _) = self.machine.take(id, limits, session.no_ack, &mut runs, &mut wakes);
         self.hand_out(&runs, Some(id));
         self.woken(wakes);
         if end == TakeEnd::Limit {
@@ -185,8 +219,13 @@ impl World {
             let chunk = self.disk.stored[&location].clone();
             self.queue().loaded(first_seq, chunk, &mut wakes);
         }
+        let wanted = self.queue().wanted_by_searches();
+        for &(first_seq, location) in &wanted {
+            let chunk = location.map(|location| self.disk.stored[&location].clone());
+            self.queue().read_for_searches(first_seq, chunk.as_ref(), &mut wakes);
+        }
         self.woken(wakes);
-        !plan.is_empty()
+        !plan.is_empty() || !wanted.is_empty()
     }
 
     fn settle_down(&mut self) {
@@ -205,7 +244,9 @@ impl World {
     fn check_that_nobody_starves(&self) {
         for (&id, session) in self.sessions.iter().filter(|(_, session)| !session.is_gone) {
             if session.prefetch > self.unacked_of(id) {
-                let missed = self.messages.keys().find(|&&seq| self.may_have(seq, Some(id)));
+                let is_missed =
+                    |&&seq: &&Seq| self.may_have(seq, Some(id)) && !self.may_be_promised(seq, session.team);
+                let missed = self.messages.keys().find(is_missed);
                 assert_eq!(
                     missed, None,
                     "{id} was not woken for it: {:?} {:?}",
@@ -213,6 +254,13 @@ impl World {
                 );
             }
         }
+    }
+
+    /// Returns whether a message's group may be pinned to a consumer that has used up its credit before it got to it.
+    fn may_be_promised(&self, seq: Seq, team: usize) -> bool {
+        let is_new = |group| self.owner(group).is_none() && !self.pins.contains_key(&(team, group));
+        let mut peers = self.sessions.values().filter(|it| it.team == team && !it.is_gone);
+        !self.is_declared && self.messages[&seq].0.is_some_and(is_new) && peers.any(|peer| peer.blocked)
     }
 
     /// Returns a run of consecutive messages that one has: the `at`-th and up to `count` in all.
@@ -260,7 +308,9 @@ impl World {
         let due_ms = |delay_ms: &Option<u64>| delay_ms.map(|delay_ms| self.now_ms + delay_ms);
         let mut builder = ChunkBuilder::default();
         for (seq, (group, delay_ms)) in (next..).zip(messages) {
-            let mut headers = FieldTable::default();
+            let numbers = [("kind", (seq % 3) as i32), ("JMSXGroupSeq", -i32::from(closes(seq)))];
+            let mut headers =
+                FieldTable(numbers.map(|(name, it)| (name.to_owned(), FieldValue::I32(it))).into());
             if *group > 0 {
                 let name = FieldValue::string(names[usize::from(*group)]);
                 headers.0.push(("x-message-group".to_owned(), name));
@@ -269,6 +319,7 @@ impl World {
                 headers.0.push(("x-opt-delivery-time".to_owned(), FieldValue::I64(due_ms as i64)));
             }
             let flags = if delay_ms.is_some() { FLAG_DELIVERY_TIME } else { 0 };
+            let flags = flags | if *group > 0 { FLAG_JMS_GROUP } else { 0 };
             let mut header = Vec::new();
             Properties { headers: Some(headers), ..Properties::default() }.encode(8, &mut header);
             builder.push(flags, self.now_ms, b"\0\x01q", &header, &seq.to_le_bytes());
@@ -303,11 +354,24 @@ impl World {
         self.woken(wakes);
     }
 
+    fn join(&mut self, priority: i64, prefetch: u32, team: usize, no_ack: bool) {
+        let id = self.sessions.len() as u64 + 1;
+        match TEAMS[team] {
+            [one, other] => {
+                join_selecting(self.queue(), id, &format!("kind IN ({one}, {other})"), Mode::Take)
+            }
+            _ => self.queue().consumers.add(id, id as u32, priority, false),
+        }
+        let session = Session { team, no_ack, prefetch, listed: true, blocked: false, is_gone: false };
+        self.sessions.insert(id, session);
+    }
+
     fn cancel(&mut self, at: usize) {
         let there: Vec<ConsumerId> =
             self.sessions.iter().filter(|(_, session)| !session.is_gone).map(|(&id, _)| id).collect();
         let Some(&id) = there.get(at % there.len().max(1)) else { return };
         self.sessions.get_mut(&id).unwrap().is_gone = true;
+        self.pins.retain(|_, keeper| *keeper != id);
         let mut wakes = Vec::new();
         self.machine.remove_consumer(id, &mut wakes);
         self.woken(wakes);
@@ -316,12 +380,7 @@ impl World {
     fn apply(&mut self, op: &Op) {
         match op {
             Op::Publish { backlog, messages } => self.publish(*backlog, messages),
-            &Op::Join { priority, prefetch } => {
-                let id = self.sessions.len() as u64 + 1;
-                self.queue().consumers.add(id, id as u32, priority, false);
-                let session = Session { prefetch, listed: true, blocked: false, is_gone: false };
-                self.sessions.insert(id, session);
-            }
+            &Op::Join { priority, prefetch, team, no_ack } => self.join(priority, prefetch, team, no_ack),
             Op::Serve(at) => {
                 let mut listed = self.sessions.iter().filter(|(_, s)| s.listed && !s.is_gone);
                 if let Some((&id, _)) = listed.nth(*at) {
@@ -403,7 +462,7 @@ impl World {
         }
         self.pass(DELAY_MS * 2);
         (0..self.sessions.len()).for_each(|_| self.cancel(0));
-        self.apply(&Op::Join { priority: 0, prefetch: 5 });
+        self.apply(&Op::Join { priority: 0, prefetch: 5, team: 0, no_ack: false });
         while !self.messages.is_empty() {
             self.settle_down();
             let before = self.messages.len();
@@ -411,7 +470,7 @@ impl World {
             assert!(self.messages.len() < before, "nothing comes: {:?}", self.messages);
         }
         assert_eq!(self.queue().first.chunks.memory_bytes(), 0);
-        assert!(self.queue().common.groups.as_ref().unwrap().is_empty());
+        assert!(self.queue().common.groups.as_ref().is_none_or(|groups| groups.is_empty()));
     }
 }
 
@@ -419,8 +478,8 @@ proptest! {
     #![proptest_config(crate::test_cases())]
 
     #[test]
-    fn groups_agree_with_the_model(ops in prop::collection::vec(op(), 1..150)) {
-        let mut world = World::new();
+    fn groups_agree_with_the_model(ops in prop::collection::vec(op(), 1..150), is_declared: bool) {
+        let mut world = World::new(is_declared);
         for op in &ops {
             world.apply(op);
         }

@@ -35,4 +35,9 @@ final class Flow {
     static void received(Object id) {
         System.out.println("received " + id);
     }
+
+    /** For a subscriber whose queue ends with its connection. */
+    static void overheard() {
+        System.out.println("overheard");
+    }
 }

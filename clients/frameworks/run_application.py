@@ -7,6 +7,7 @@ An application finds its broker by AMQP_URI, HTTP_ADDRESS, STOMP_ADDRESS and STR
 * `scenarios`: it checks its own results, and exits with 0 if they are right. ORIGINAL_BROKER is set if the broker is
   not Posthouse.
 * `flow`: it sends and receives until it is killed, and prints `confirmed ID` and `received ID` for each message.
+  A subscriber whose queue ends with its connection prints `overheard`. It may miss messages, but must come back.
 """
 
 import contextlib
@@ -40,6 +41,7 @@ class Flow:
         self._process = process
         self._confirmed: list[str] = []
         self._received: list[str] = []
+        self._overheard = 0
         threading.Thread(target=self._collect, daemon=True).start()
 
     def _collect(self) -> None:
@@ -49,6 +51,8 @@ class Flow:
                     self._confirmed.append(message)
                 case ["received", message]:
                     self._received.append(message)
+                case ["overheard"]:
+                    self._overheard += 1
                 case _:
                     print(line, end="", flush=True)
 
@@ -62,6 +66,8 @@ class Flow:
         self.await_confirms(when)
         confirmed = {*self._confirmed}
         self._await_none(lambda: sorted(confirmed - {*self._received}), f"confirmed messages that are missing {when}")
+        if before := self._overheard:
+            self._await_none(lambda: self._overheard == before, f"the transient subscriber is silent {when}")
         received = self._received.copy()
         counts = f"{len(confirmed)} confirmed and received, {len(received) - len({*received})} received again"
         print(f"ok {when}, after {time.monotonic() - began:.0f} s: {counts}", flush=True)

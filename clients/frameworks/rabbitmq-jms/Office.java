@@ -212,6 +212,7 @@ public final class Office {
         for (var consumer : List.of(session.createConsumer(queue), subscriber)) {
             consumer.setMessageListener(message -> Flow.received(textOf(message)));
         }
+        session.createConsumer(topic, "JMSPriority = 4").setMessageListener(message -> Flow.overheard());
         Flow.send(id -> send(Long.parseLong(id) % 2 == 0 ? queue : topic, sending.createTextMessage(id)));
     }
 

@@ -24,12 +24,10 @@ class Listeners {
     final BlockingQueue<MessageProperties> payments = new LinkedBlockingQueue<>();
     final BlockingQueue<Integer> parcels = new LinkedBlockingQueue<>();
 
-    @RabbitListener(
-            bindings =
-                    @QueueBinding(
-                            value = @Queue("orders"),
-                            exchange = @Exchange(name = "shop", type = "topic"),
-                            key = "order.*"))
+    @RabbitListener(bindings = @QueueBinding(
+            value = @Queue("orders"),
+            exchange = @Exchange(name = "shop", type = "topic"),
+            key = "order.*"))
     void order(Order order) {
         orders.add(order);
     }
@@ -71,9 +69,15 @@ class Listeners {
         parcels.add(number);
     }
 
-    @RabbitListener(
-            queuesToDeclare = @Queue(name = "flow", arguments = @Argument(name = "x-queue-type", value = "quorum")))
+    @RabbitListener(bindings = @QueueBinding(
+            value = @Queue(name = "flow", arguments = @Argument(name = "x-queue-type", value = "quorum")),
+            exchange = @Exchange("numbers")))
     void flow(String id) {
         Flow.received(id);
+    }
+
+    @RabbitListener(bindings = @QueueBinding(value = @Queue, exchange = @Exchange("numbers")))
+    void overhear(String id) {
+        Flow.overheard();
     }
 }

@@ -82,7 +82,7 @@ public final class Shop {
         try (var context = SpringApplication.run(Beans.class)) {
             var shop = new Shop(context);
             if (Flow.isAskedFor(arguments)) {
-                Flow.send(id -> shop.send("", "flow", id));
+                Flow.send(id -> shop.send("numbers", "", id));
             }
             Checks.run("orders", shop::orders);
             Checks.run("refusals", shop::refusals);

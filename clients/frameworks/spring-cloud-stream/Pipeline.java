@@ -80,6 +80,11 @@ public final class Pipeline {
         Consumer<String> flow() {
             return Flow::received;
         }
+
+        @Bean
+        Consumer<String> overhear() {
+            return id -> Flow.overheard();
+        }
     }
 
     private final StreamBridge bridge;

@@ -4,7 +4,7 @@ spring:
     addresses: ${AMQP_URI}
     publisher-confirm-type: correlated
     publisher-returns: true
-  cloud.function.definition: shout;billingA;billingB;shipping;watcher;even;odd;republishing;rejecting;flow
+  cloud.function.definition: shout;billingA;billingB;shipping;watcher;even;odd;republishing;rejecting;flow;overhear
   cloud.stream:
     bindings:
       shout-in-0: {destination: drafts, group: editors}
@@ -28,6 +28,7 @@ spring:
       rejecting-in-0: {destination: claims, group: rejecting}
       numbers-out-0: {destination: numbers}
       flow-in-0: {destination: numbers, group: flow}
+      overhear-in-0: {destination: numbers}
     rabbit.bindings:
       readings-out-0.producer: {use-confirm-header: true}
       republishing-in-0.consumer: {auto-bind-dlq: true}

@@ -6,11 +6,12 @@ use posthouse_testkit::kafka::Record;
 use posthouse_testkit::stream::{Code, key};
 use posthouse_testkit::{
     Amqp10Peer, Broker, FieldValue, KafkaPeer, Method, Options, Properties, Publish, Queue, StompPeer,
-    StreamPeer, eventually, table, text,
+    StreamPeer, table, text,
 };
 use serde_json::json;
 
 use super::validation::{INVALID, ORDER, VALID, set_rule, with_file};
+use crate::management::eventually;
 use crate::mqtt::client;
 
 const TOMBSTONE: &str = "x-kafka-tombstone";

@@ -8,6 +8,7 @@ use posthouse_testkit::{Amqp10Peer, Broker, Consume, Options, StompPeer};
 use serde_json::{Value, json};
 
 use crate::access::User;
+use crate::amqp10::destinations::with_defaults;
 use crate::amqp10::jms::durable;
 
 /// Adds a user who may not read the topic `secret`, and one who may not read its exchange.
@@ -154,4 +155,24 @@ fn policymakers_shovel_needs_a_login_to_read_a_subscription() {
         ann.http("PUT", "parameters/shovel/%2F/early", &json!({"value": value}))
     });
     assert_eq!(allowed, [false, true]);
+}
+
+#[test]
+fn virtual_topics_and_their_dead_letters_are_closed_to_those_who_may_not_read_them() {
+    let (mut broker, queue) =
+        (Broker::start(with_defaults().stomp().http()), "Consumer.a.VirtualTopic.secret");
+    // The broker declares the queue for dead letters, which this user may neither configure nor write to.
+    User::add(&broker, "owner", "", "^(Consumer|amq.topic)");
+    let mut owner = Amqp10Peer::log_in(broker.address(), "owner", "owner").unwrap();
+    owner.receiver("in", source(queue)).unwrap();
+    drop(owner);
+    broker.stop();
+    broker.start_again_with(Options::log().stomp().http());
+    assert!(broker.ctl(&["list_queues"]).contains("ActiveMQ.DLQ"));
+    for user in outsiders(&broker) {
+        [queue, "ActiveMQ.DLQ"].into_iter().for_each(|queue| assert_closed_by_name(user, queue));
+    }
+    let mut ann = StompPeer::log_in(broker.stomp_address(), &[("login", "ann"), ("passcode", "ann")]);
+    ann.refused("SEND destination:open,topic://secret", "for both or neither");
+    assert!(broker.peer().drain(1, "open").is_empty());
 }

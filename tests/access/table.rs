@@ -195,6 +195,10 @@ const BY_AMQP10: &[Way] = &[
     ("send to another's topic", "---++", |user| user.sends("topic://bob.x")),
     ("send to x-mqtt-topic", "---++", |user| user.sends("/exchanges/devices/bob.x")),
     ("send to a session", "---++", |user| user.sends(away(user))),
+    ("send to a composite", "---++", |user| user.sends("work,topic://bob.x")),
+    ("relay to a composite", "---++", |user| user.relays("work,topic://bob.x", &[])),
+    ("receive from a composite", "---++", |user| user.receives(source("work,topic://bob.x"))),
+    ("receive from a virtual topic", "---++", |user| user.receives(source("Consumer.a.VirtualTopic.x"))),
     ("relay to an own topic", "--+++", |user| user.relays("topic://ann.x", &[])),
     ("relay to another's topic", "---++", |user| user.relays("topic://bob.x", &[])),
     ("CC to another's topic", "---++", |user| user.relays("topic://ann.x", &["bob.x"])),
@@ -244,6 +248,10 @@ const BY_STOMP: &[Way] = &[
         let headers = format!("activemq.subscriptionName:{name} x-dead-letter-exchange:amq.direct");
         subscribe(user, "/topic/ann.z", &headers)
     }),
+    ("send to a composite", "---++", |user| send(user, "work,/topic/bob.x")),
+    ("subscribe to a composite", "---++", |user| subscribe(user, "work,/topic/bob.x", "")),
+    ("subscribe to a virtual topic", "---++", |user| subscribe(user, "Consumer.a.VirtualTopic.x", "")),
+    ("bind another's topic by a name", "---++", |user| subscribe(user, "bob.y::work", "")),
     ("send a reply", "--+++", |user| send(user, "/reply-queue/work")),
     ("send to an own topic", "--+++", |user| send(user, "/topic/ann.x")),
     ("send to another's topic", "---++", |user| send(user, "/topic/bob.x")),

@@ -1,6 +1,7 @@
 //! AMQP 1.0. The conversations in `clients/amqp10/` compare it with RabbitMQ; these tests are about what they cannot
 //! show.
 
+pub(crate) mod destinations;
 mod flows;
 pub(crate) mod jms;
 mod links;

@@ -163,6 +163,47 @@ def wildcards(talk: Talk) -> None:
 
 
 @conversation
+def virtual_topics(talk: Talk) -> None:
+    topic, client = f"VirtualTopic.{talk.q('t')}", talk.client("one")
+    client.subscribe(f"/queue/Consumer.away.{topic}")
+    client.call("UNSUBSCRIBE", "id:s")
+    client.subscribe(f"/queue/Consumer.here.{topic}", name="queue")
+    client.subscribe(f"/topic/{topic}", name="topic")
+    client.fill(f"/topic/{topic}", b"order")
+    client.gather(2)
+    client.subscribe(f"/queue/Consumer.late.{topic}", name="late")
+    client.subscribe(f"/queue/Consumer.away.{topic}", name="away")
+    client.get()
+    client.rest()
+
+
+@conversation
+def composite_destinations(talk: Talk) -> None:
+    first, second, topic = f"/queue/{talk.q('a')}", f"/queue/{talk.q('b')}", f"/topic/{talk.q('t')}"
+    client = talk.client("one")
+    client.subscribe(f"{first},{talk.q('b')}", name="queues")
+    client.subscribe(f"{topic},{topic}.other", name="topics")
+    for queue in (first, second):
+        client.fill(f"{queue},{topic},{queue}", b"copied")
+        client.gather(2)
+    client.call("UNSUBSCRIBE", "id:queues")
+    client.fill(f"{first},{second}", b"left")
+    client.rest()
+
+
+@conversation
+def exclusive_consumer_of_a_used_queue(talk: Talk) -> None:
+    queue, client = f"/queue/{talk.q()}", talk.client("one")
+    client.subscribe(queue, name="plain")
+    for name in ("first", "second"):
+        client.subscribe(queue, "activemq.exclusive:true", name=name)
+    for name in ("first", "second", "plain"):
+        client.fill(f"{queue}?consumer.exclusive=true", b"one", b"two")
+        client.take(2)
+        client.call("UNSUBSCRIBE", f"id:{name}")
+
+
+@conversation
 def acks_within_a_subscription(talk: Talk) -> None:
     client = talk.client("one")
     for name in ("a", "b"):

@@ -136,7 +136,7 @@ fn commit_is_rolled_back_after_any_refusal_of_its_work() {
             "rejected" => {
                 let target = Some(Terminus::Target(Target::default()));
                 let (relay, _) = peer.attach(Attach { target, ..Attach::default() }).unwrap();
-                assert_eq!(transaction.send(&mut peer, relay, "to nowhere"), "amqp:invalid-field");
+                assert_eq!(transaction.send(&mut peer, relay, "to nowhere"), "amqp:precondition-failed");
             }
             "format" => peer.send(&Transfer { message_format: Some(1), ..transfer }, &payload),
             "incomplete" => peer.send(&Transfer { more: Flag(true), ..transfer }, &payload),

@@ -178,30 +178,15 @@ impl<'a> Send<'a> {
     fn write_others(&self, header: &mut HeaderWriter<'_>, now_ms: u64) -> Result<Option<u64>, StompError> {
         let start = header.out.len();
         header.property(Property::Headers, &[0; 4]);
-        let (mut expires_ms, mut delay_ms, mut names) = (0, 0, Names::default());
+        let (mut expires_ms, mut names) = (0, Names::default());
         for (name, value) in self.frame.headers().filter(|(name, _)| matches!(Role::of(name), Role::Other)) {
             if !names.insert(name.clone()) {
                 continue;
             }
             match &*name {
                 "expires" => expires_ms = number(&name, &value, "milliseconds since 1970")?,
-                "AMQ_SCHEDULED_DELAY" => {
-                    delay_ms = number(&name, &value, "milliseconds")?;
-                    // ActiveMQ removes it too, so that a message which is sent on is not delayed again.
-                    if delay_ms > 0 && self.frame.header("x-delay").is_none() {
-                        header.entry("x-delay", Digits::of(delay_ms).as_ref())?;
-                    }
-                    continue;
-                }
                 "JMSXGroupID" if self.frame.header("x-message-group").is_none() => {
                     header.entry("x-message-group", value.as_bytes())?;
-                }
-                "AMQ_SCHEDULED_REPEAT" | "AMQ_SCHEDULED_CRON" if !matches!(&*value, "" | "0") => {
-                    return Err(StompError::invalid_header(
-                        &name,
-                        "absent, as no message is repeated",
-                        &value,
-                    ));
                 }
                 "message-id" => {
                     return Err(StompError::new(
@@ -215,8 +200,8 @@ impl<'a> Send<'a> {
         }
         let bytes = (header.out.len() - start - 4) as u32;
         header.out[start..start + 4].copy_from_slice(&bytes.to_be_bytes());
-        // A time to live begins when a delay has ended. A longer one than the broker has is none.
-        let lifetime_ms = u64::saturating_sub(expires_ms, now_ms.saturating_add(delay_ms));
+        // A longer time to live than the broker has is none.
+        let lifetime_ms = u64::saturating_sub(expires_ms, now_ms);
         Ok(Some(lifetime_ms).filter(|lifetime_ms| expires_ms > 0 && *lifetime_ms <= MAX_TTL_MS))
     }
 }
@@ -355,12 +340,12 @@ mod tests {
     fn activemqs_headers_reach_the_brokers_features() {
         let expiration = |headers| properties(headers).unwrap().expiration;
         assert_eq!(expiration("expires:1500").unwrap(), "500");
-        assert_eq!(expiration("expires:1500 AMQ_SCHEDULED_DELAY:200").unwrap(), "300");
+        assert_eq!(expiration("expires:1500 AMQ_SCHEDULED_DELAY:200").unwrap(), "500");
         assert_eq!(expiration("expires:5").unwrap(), "0");
         assert_eq!(expiration("expires:1500 expiration:7").unwrap(), "7");
         assert_eq!([expiration("expires:0"), expiration("expires:9000000000000000")], [None, None]);
-        let expected = texts([("x-delay", "200"), ("x-message-group", "g"), ("JMSXGroupID", "g")]);
-        assert_eq!(properties("AMQ_SCHEDULED_DELAY:200 JMSXGroupID:g").unwrap().headers, expected);
+        let expected = texts([("x-message-group", "g"), ("JMSXGroupID", "g")]);
+        assert_eq!(properties("JMSXGroupID:g").unwrap().headers, expected);
     }
 
     #[test]
@@ -370,7 +355,6 @@ mod tests {
             ("priority:256", "\"priority\" to be 0 to 255, got \"256\""),
             ("persistent:yes", "true or false"),
             ("message-id:m", "not allowed"),
-            ("AMQ_SCHEDULED_REPEAT:3", "no message is repeated"),
             (&format!("type:{long}"), "value of the header \"type\" to have at most 255 bytes, got 256"),
             (&format!("{long}:1"), "name of the header"),
         ] {

@@ -26,6 +26,7 @@ use posthouse_node::queue::services::Services;
 use posthouse_node::session::client::check_key;
 use posthouse_node::transfer::extra_keys;
 use posthouse_node::transfer::schedule::Schedule;
+use posthouse_node::transfer::schedule::route::{Series, hidden_keys, recurs};
 use posthouse_node::transfer::schedule::walk::walk;
 use posthouse_node::vhost::VirtualHost;
 use posthouse_queue::queue::browse::ChunkView;
@@ -93,6 +94,18 @@ pub struct ScheduledRow {
     pub properties: Value,
     /// Bytes of its body.
     pub payload_bytes: usize,
+    /// When it recurs, in words.
+    pub rule: Option<String>,
+    /// How often it is still delivered; none if there is no end.
+    #[serde(default = "once")]
+    pub remaining: Option<u64>,
+    /// The user who publishes its copies, if it recurs.
+    pub user: Option<String>,
+}
+
+/// What remains of a message that a node of an earlier release lists.
+fn once() -> Option<u64> {
+    Some(1)
 }
 
 /// Parses the id of a [`ScheduledRow`].
@@ -322,16 +335,36 @@ impl QueueCommand for CancelScheduled {
 }
 
 fn cancel_in(services: &Services, vhost: &VirtualHost, schedule: &Schedule, which: &Which) -> u64 {
-    let mut cancelled = 0;
+    match remove(services, vhost, schedule, which, |_| true) {
+        // A recurring message may have moved on since it was listed.
+        0 if which.id.is_some() && which.due_ms.is_some() => {
+            remove(services, vhost, schedule, &Which { due_ms: None, ..which.clone() }, recurs)
+        }
+        cancelled => cancelled,
+    }
+}
+
+/// Removes the selected messages for which `is_meant` holds. Returns their number.
+fn remove(
+    services: &Services,
+    vhost: &VirtualHost,
+    schedule: &Schedule,
+    which: &Which,
+    is_meant: fn(&Record<'_>) -> bool,
+) -> u64 {
+    let (mut cancelled, mut may_have_twin) = (0, false);
     walk(services, schedule, |chunk_view, records| {
         let Some(records) = records else { return ControlFlow::Continue(which.may_be_in(chunk_view)) };
-        let selected = records.iter().filter(|(waiting, record)| which.matches(vhost, waiting, record));
+        let selected = records
+            .iter()
+            .filter(|(waiting, record)| is_meant(record) && which.matches(vhost, waiting, record));
+        let selected = selected.inspect(|(_, record)| may_have_twin |= recurs(record));
         let ranges: Vec<(Seq, Seq)> = selected.map(|(waiting, _)| (waiting.seq, waiting.seq)).collect();
         if !ranges.is_empty() {
             cancelled += operations::remove(services, schedule.queue(), &ranges);
         }
         // An id identifies one message. If another thread had claimed it, it is visited again unless it is delivered.
-        match which.id.is_some() && cancelled > 0 {
+        match which.id.is_some() && cancelled > 0 && !may_have_twin {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(true),
         }
@@ -343,8 +376,7 @@ fn cancel_in(services: &Services, vhost: &VirtualHost, schedule: &Schedule, whic
 fn queues_of(vhost: &VirtualHost, record: &Record<'_>) -> SmallVec<[QueueId; 8]> {
     let (exchange, key) = record.exchange_and_key();
     let (exchange, key) = (String::from_utf8_lossy(exchange), String::from_utf8_lossy(key));
-    // The first hidden key is its id.
-    let extra_keys = extra_keys(record, record.hidden_keys().skip(1));
+    let extra_keys = extra_keys(record, hidden_keys(record));
     let extra_keys: SmallVec<[&str; 4]> = extra_keys.iter().map(String::as_str).collect();
     let header = HeaderView::parse(record.header()).ok();
     let routed = Routed { key: &key, extra_keys: &extra_keys, header, ..Routed::default() };
@@ -355,6 +387,7 @@ fn row(waiting: &Waiting, record: &Record<'_>) -> ScheduledRow {
     let (exchange, key) = record.exchange_and_key();
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let published = HeaderView::parse(record.header()).ok().and_then(delay::as_published);
+    let series = Series::of(record);
     ScheduledRow {
         id: format!("{:016x}", waiting.id),
         due_at: waiting.due_ms,
@@ -363,6 +396,9 @@ fn row(waiting: &Waiting, record: &Record<'_>) -> ScheduledRow {
         persistent: record.persistent(),
         properties: properties(published.as_deref().unwrap_or(record.header())),
         payload_bytes: record.body().len(),
+        rule: series.as_ref().map(|series| series.recurrence.to_string()),
+        remaining: series.as_ref().map_or(once(), |series| series.recurrence.remaining()),
+        user: series.map(|series| series.owner.user.to_string()),
     }
 }
 

@@ -8,6 +8,7 @@
 //!  1 protocol      "amqp1"
 //!  3 properties    those that selectors cannot find in the content header
 //!  4 amended       empty: a consumer has set headers, which replace annotations of their names
+//!  5 scheduled     empty: a delivery changes the bare message as ActiveMQ's scheduler does
 //! 16 annotations   bytes of the headers table u32 | entries u32 | keys and values of the message annotations
 //! 17 prefix        the bare message up to the bytes that are the record's body
 //! 18 data heads    for each of several data sections: bytes of its head u8 | of its data u32 | the head
@@ -28,6 +29,7 @@ mod incoming;
 mod lenient;
 mod original;
 mod outgoing;
+mod scheduled;
 mod sections;
 #[cfg(test)]
 mod tests;

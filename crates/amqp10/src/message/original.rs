@@ -131,6 +131,8 @@ pub(super) struct Original<'a> {
     pub(super) is_imported: bool,
     /// See [`section::AMENDED`].
     pub(super) is_amended: bool,
+    /// See [`section::SCHEDULED`].
+    pub(super) is_scheduled: bool,
     /// See [`Annotations::table_bytes`].
     pub(super) table_bytes: usize,
     /// How many annotations there are.
@@ -154,6 +156,7 @@ impl<'a> Original<'a> {
                 section::PROTOCOL => is_ours = bytes == PROTOCOL,
                 section::IMPORTED => original.is_imported = true,
                 section::AMENDED => original.is_amended = true,
+                section::SCHEDULED => original.is_scheduled = true,
                 ANNOTATIONS => {
                     let (table_bytes, rest) = bytes.split_first_chunk()?;
                     let (count, rest) = rest.split_first_chunk()?;

@@ -6,7 +6,7 @@ use posthouse_model::queue_record::attempts::Attempts;
 
 use super::original::Original;
 use super::sections::{HEADER, MESSAGE_ANNOTATIONS};
-use super::{Reader, annotations, foreign};
+use super::{Reader, annotations, foreign, scheduled};
 use crate::types::{Descriptor, Writer};
 
 /// What a queue knows about one delivery of a message.
@@ -116,6 +116,9 @@ impl<'a> Outgoing<'_, 'a> {
 
     #[inline]
     fn write_original(&self, out: &mut Vec<u8>, original: &Original<'a>) -> Rest<'a> {
+        if original.is_scheduled {
+            return self.write_scheduled(out, original);
+        }
         self.write_annotations(out, |map| {
             if original.is_amended {
                 return annotations::write_added(map, self, original);
@@ -127,6 +130,24 @@ impl<'a> Outgoing<'_, 'a> {
             }
         });
         write_bare(out, original, self.record.body())
+    }
+
+    #[cold]
+    fn write_scheduled(&self, out: &mut Vec<u8>, published: &Original<'a>) -> Rest<'a> {
+        let (count, annotations) = scheduled::annotations(published.annotations);
+        let prefix = scheduled::prefix(self, published.prefix);
+        self.write_annotations(out, |map| {
+            if !published.is_amended {
+                map.encoded(2 * count, &annotations);
+            }
+            annotations::write_added(
+                map,
+                self,
+                &Original { annotations: &annotations, prefix: &prefix, ..*published },
+            );
+        });
+        out.extend_from_slice(&prefix);
+        write_bare(out, &Original { prefix: &[], ..*published }, self.record.body())
     }
 
     /// Whether a section from a file gives a message, with the record's body and with the user that was checked. The

@@ -75,6 +75,9 @@ pub(crate) struct AmqpArgs {
     /// Give every message an x-delay of this many milliseconds; latencies exclude the delay
     #[arg(long, value_name = "MS")]
     delay: Option<u64>,
+    /// Let every message recur with this period in milliseconds, until it is cancelled
+    #[arg(long, value_name = "MS", requires = "publish_only")]
+    every: Option<u64>,
     /// Only publish, and leave the queues behind
     #[arg(long, conflicts_with_all = ["consume_only", "backlog"])]
     publish_only: bool,
@@ -151,6 +154,7 @@ impl AmqpArgs {
             unique: self.unique,
             dead_letter: self.dead_letter,
             delay_ms: self.delay,
+            every_ms: self.every,
             roles,
             keep: self.keep,
             name: self.name.unwrap_or_else(unique),

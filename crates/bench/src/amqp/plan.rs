@@ -100,6 +100,8 @@ pub(crate) struct Plan {
     pub(crate) dead_letter: Option<DeadLetter>,
     /// `x-delay` of every message, in milliseconds.
     pub(crate) delay_ms: Option<u64>,
+    /// `x-deliver-every`, in milliseconds.
+    pub(crate) every_ms: Option<u64>,
     /// Whether the run publishes, consumes, or both.
     pub(crate) roles: Roles,
     /// Leave queues behind.

@@ -175,7 +175,12 @@ impl<'s> Run<'s> {
             size: plan.size,
             persistent: plan.persistent,
             priorities: plan.priorities,
-            headers: Headers { unique: plan.unique, groups: plan.groups as u64, delay_ms: plan.delay_ms },
+            headers: Headers {
+                unique: plan.unique,
+                groups: plan.groups as u64,
+                delay_ms: plan.delay_ms,
+                every_ms: plan.every_ms,
+            },
             max_payload: client.max_payload,
         });
         let task = publishing::Task {

@@ -53,6 +53,8 @@ pub(crate) struct Headers {
     pub(crate) groups: u64,
     /// `x-delay`, in milliseconds.
     pub(crate) delay_ms: Option<u64>,
+    /// `x-deliver-every`, in milliseconds.
+    pub(crate) every_ms: Option<u64>,
 }
 
 /// The form of a producer's messages.
@@ -199,6 +201,7 @@ fn write_table(out: &mut Vec<u8>, headers: Headers) -> Places {
         |name: &str, value: u64| (name.to_owned(), FieldValue::I64(value.try_into().unwrap_or(i64::MAX)));
     let mut entries = Vec::new();
     entries.extend(headers.delay_ms.map(|delay_ms| entry("x-delay", delay_ms)));
+    entries.extend(headers.every_ms.map(|every_ms| entry("x-deliver-every", every_ms)));
     // Last, so that their values end the table.
     entries.extend((headers.groups > 0).then(|| entry("x-message-group", 0)));
     entries.extend(headers.unique.then(|| entry(UNIQUE, 0)));
@@ -310,7 +313,7 @@ mod tests {
         for headers in [
             Headers { unique: true, ..Headers::default() },
             Headers { groups: 3, ..Headers::default() },
-            Headers { unique: true, groups: 3, delay_ms: Some(7) },
+            Headers { unique: true, groups: 3, delay_ms: Some(7), every_ms: Some(100) },
         ] {
             let shape = Shape {
                 producer: 3,

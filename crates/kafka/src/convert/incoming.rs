@@ -10,11 +10,14 @@ use super::{HEADERS, KEY_HEADER, PROTOCOL, TIME, TIME_KIND, TOMBSTONE_HEADER};
 use crate::batch::{Record, TimeKind};
 
 /// Headers that the broker acts on or writes itself. A producer's own of these names are for Kafka's consumers only.
-const RESERVED: [&[u8]; 9] = [
+const RESERVED: [&[u8]; 12] = [
     b"CC",
     b"BCC",
     b"x-delay",
     b"x-deliver-at",
+    b"x-deliver-cron",
+    b"x-deliver-every",
+    b"x-deliver-repeat",
     b"x-opt-delivery-time",
     b"x-death",
     b"x-stream-offset",

@@ -500,6 +500,8 @@ export const chinese = {
   'nothing': '无',
   'Nothing has happened yet.': '还没有发生任何事。',
   'Nothing is published.': '不会发布任何消息。',
+  'No further copies are delivered.': '不再投递后续副本。',
+  'Remaining': '剩余次数',
   'Nothing is scheduled for this queue.': '此队列没有定时消息。',
   'Nothing is scheduled in virtual host {vhost}.': '虚拟主机 {vhost} 中没有定时消息。',
   'Nothing needs your attention.': '没有需要处理的问题。',

@@ -5,6 +5,7 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use crate::broker::Broker;
+use crate::publish::owners::KnownOwners;
 use crate::queue::dead_letter_requests::Request;
 use crate::transfer::{dead_letters, schedule};
 use crate::workers::Workers;
@@ -53,7 +54,11 @@ pub(super) fn start_schedules(broker: &Arc<Broker>) -> std::io::Result<()> {
                 Broker::await_cluster(&weak)
             };
             // Without a result the log has failed, and the process is about to end.
-            let Some(next_ms) = worker.work(broker.mover(), &schedules, may_step) else { return };
+            let Some(next_ms) =
+                worker.work(broker.mover(), &schedules, &mut KnownOwners::new(&broker), may_step)
+            else {
+                return;
+            };
             drop(schedules);
             drop(broker);
             worker.sleep(&waker, next_ms);

@@ -72,8 +72,9 @@ impl Publishing {
             client.rehearse_route(exchange, key);
         }
         let special = header.filter(|header| self.headers.is_special(*header));
-        let special =
-            special.and_then(|header| Special::read(header, &client.identity, reply_queue, now_ms()).ok());
+        let special = special.and_then(|header| {
+            Special::read(header, &client.identity, self.headers.dialect, reply_queue, now_ms()).ok()
+        });
         let copies = special.map(|special| special.extra_keys).unwrap_or_default();
         let _ = client.check_further_keys((&strip_cr_lf(exchange), key), header, &copies);
     }

@@ -17,6 +17,7 @@ pub mod lazy;
 mod of_logs;
 pub(crate) mod outbox_rows;
 mod own_messages;
+pub(crate) mod owners;
 pub mod publishing;
 pub mod quotas;
 pub(crate) mod refusing;

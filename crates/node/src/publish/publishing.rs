@@ -152,7 +152,7 @@ impl Publishing {
         Self {
             publisher,
             routes: Routes::default(),
-            headers: HeaderCheck::new(client.broker.spans().is_some()),
+            headers: HeaderCheck::new(client.info.protocol, client.broker.spans().is_some()),
             random: Random::seeded(),
             duplicates: Duplicates::default(),
             throttle: Throttle::new(client),

@@ -181,6 +181,8 @@ pub struct DroppedLetters {
     pub cycle: u64,
     /// Their targets were full, and their queue holds no more dead letters.
     pub full: u64,
+    /// They were copies of a recurring message whose publisher has lost the permission.
+    pub forbidden: u64,
 }
 
 impl Unchanged for QueueCounters {
@@ -194,14 +196,20 @@ impl Unchanged for QueueCounters {
         got_nothing: 0,
         acknowledged: 0,
         followed: 0,
-        dead_letters_dropped: DroppedLetters { no_exchange: 0, unroutable: 0, cycle: 0, full: 0 },
+        dead_letters_dropped: DroppedLetters {
+            no_exchange: 0,
+            unroutable: 0,
+            cycle: 0,
+            full: 0,
+            forbidden: 0,
+        },
     };
 }
 
 impl DroppedLetters {
     /// Their number for all reasons.
     pub fn total(self) -> u64 {
-        self.no_exchange + self.unroutable + self.cycle + self.full
+        self.no_exchange + self.unroutable + self.cycle + self.full + self.forbidden
     }
 }
 
@@ -211,6 +219,7 @@ impl std::ops::AddAssign for DroppedLetters {
         self.unroutable += other.unroutable;
         self.cycle += other.cycle;
         self.full += other.full;
+        self.forbidden += other.forbidden;
     }
 }
 

@@ -44,7 +44,7 @@ impl Transfer<'_> {
         }
         match self.mode {
             Mode::Copied => 0,
-            _ if group.is_late => 0,
+            _ if group.is_late || group.is_renewed => 0,
             _ => self.settle_at_source(group, logged),
         }
     }
@@ -119,7 +119,7 @@ impl Transfer<'_> {
     ) -> Logged {
         let persisted = self.source.definition.durable
             && (group.persistent || self.source.persists_all() || self.was_persisted(group));
-        let removes = persisted && self.mode != Mode::Copied && !group.is_late;
+        let removes = persisted && self.mode != Mode::Copied && !group.is_late && !group.is_renewed;
         let count = chunk.map_or(group.builder.count(), |chunk| chunk.count());
         let payload = || match chunk {
             Some(chunk) => Payload::Shared(chunk.clone()),

@@ -118,6 +118,8 @@ pub(super) struct Group {
     pub(super) traces: Vec<Traces>,
     /// Whether a database has yet to answer, so that the messages [stay](super::late) in their source.
     pub(super) is_late: bool,
+    /// Whether these are copies, whose originals a [later move](super::renewing) takes from their source.
+    pub(super) is_renewed: bool,
 }
 
 /// The number of messages in some ranges.
@@ -139,8 +141,16 @@ impl Group {
 
     /// Creates a group for the same queues, without messages.
     pub(super) fn another(&self) -> Self {
-        let Self { from_backlog, persistent, reason, failures, .. } = *self;
-        Self { from_backlog, targets: self.targets.clone(), persistent, reason, failures, ..Self::default() }
+        let Self { from_backlog, persistent, reason, failures, is_renewed, .. } = *self;
+        Self {
+            from_backlog,
+            targets: self.targets.clone(),
+            persistent,
+            reason,
+            failures,
+            is_renewed,
+            ..Self::default()
+        }
     }
 
     /// Appends a message of another group.

@@ -52,6 +52,7 @@ mod fitting;
 mod group;
 pub(crate) mod late;
 mod losses;
+mod renewing;
 pub mod schedule;
 mod to_leaders;
 mod unfinished;
@@ -192,6 +193,8 @@ pub(crate) struct Transfer<'a> {
     behind: Vec<(Run, StallReason)>,
     stayed: Vec<((Seq, Seq), StallReason)>,
     dropped: Vec<(Seq, Seq)>,
+    /// What takes the place of the messages that recur.
+    renewals: BTreeMap<Seq, renewing::Renewal>,
     now_ms: u64,
     /// For each priority, the end of the numbers of messages from before the broker's start: they may have been
     /// delivered.
@@ -236,6 +239,7 @@ impl<'a> Transfer<'a> {
             behind: Vec::new(),
             stayed: Vec::new(),
             dropped: Vec::new(),
+            renewals: BTreeMap::new(),
             now_ms,
             before_start,
             untouched_from_ms: mover.untouched_from_ms(source),
@@ -261,7 +265,7 @@ impl<'a> Transfer<'a> {
         self.full.extend(queues.map(|queue| (queue, None)));
     }
 
-    /// Adds a message that goes to `targets`, of which there is at least one unless exchanges record the message.
+    /// Adds a message that goes to `targets`, or without any is only removed, renewed or recorded by exchanges.
     pub(crate) fn add(&mut self, targets: &Targets, message: Moving<'_>) {
         if let Some(full) = targets.iter().find(|target| self.full.contains_key(&target.queue.id)) {
             let obstacle = StallReason::Full(full.queue.id);
@@ -270,8 +274,10 @@ impl<'a> Transfer<'a> {
         self.note_departure(&message);
         let persistent = message.flags & FLAG_PERSISTENT != 0;
         let from_backlog = backlog_of(message.seq);
+        let is_renewed = self.renewals.contains_key(&message.seq);
         let fits = |group: &Group| {
             (group.persistent, group.reason) == (persistent, message.reason)
+                && group.is_renewed == is_renewed
                 && group.failures == message.failures
                 && group.from_backlog == from_backlog
                 && group.traces.is_empty() == message.traces.is_none()
@@ -285,7 +291,8 @@ impl<'a> Transfer<'a> {
             let targets =
                 targets.iter().map(|target| (target.queue.clone(), target.backlog(message.header))).collect();
             let Moving { reason, failures, .. } = message;
-            let group = Group { from_backlog, targets, persistent, reason, failures, ..Group::default() };
+            let group =
+                Group { from_backlog, targets, persistent, reason, failures, is_renewed, ..Group::default() };
             self.groups.push_back(group);
         }
         let Some(group) = self.groups.back_mut() else { return };
@@ -368,20 +375,12 @@ impl<'a> Transfer<'a> {
             }
         }
         let mut late = self.send_to_leaders(&mut entering);
+        let mut renewals = self.take_renewals(&entering);
         self.stalled.append(&mut self.behind);
         let mut done = Done::default();
         {
             let mut recorder = services.recorder();
-            if self.mode != Mode::Copied && self.is_deposed() {
-                // The claims have ended with the leadership: the next leader may have moved the same messages, and in a
-                // schedule they would be in two slots.
-                entering.retain(|group| group.targets.iter().all(|(queue, _)| !queue.is_shared_schedule()));
-                entering.iter_mut().for_each(Group::mark_as_redelivered);
-            }
-            for group in &mut entering {
-                done.moved += count(&group.ranges);
-                done.until = self.commit_group(group, recorder.as_mut()).max(done.until);
-            }
+            self.commit_groups(&mut entering, &mut renewals, recorder.as_mut(), &mut done);
             let dropped = count(&self.dropped);
             self.settle_stalled();
             done.dropped = count(&self.dropped);
@@ -395,6 +394,7 @@ impl<'a> Transfer<'a> {
             self.settle_dropped(recorder.as_mut());
             late.iter_mut().zip(&recorder).for_each(|(late, recorder)| late.until = recorder.position());
         }
+        self.commit_renewals(renewals, &mut done);
         late.into_iter().for_each(|late| self.mover.late_moves.add(late));
         let decided = self.forget_unmoved();
         // No session is woken while the staging lock is held.

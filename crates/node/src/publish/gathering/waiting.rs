@@ -12,7 +12,8 @@ use posthouse_queue::schedule::wheel::{self, Place};
 use super::{BATCH_BYTES_MAX, Publisher, Slot, SlotId};
 use crate::publish::quotas::account::Account;
 use crate::queue::handle::QueueHandle;
-use crate::transfer::schedule::{Schedule, route_of, route_with_id};
+use crate::transfer::schedule::Schedule;
+use crate::transfer::schedule::route::{Series, id_of, route_of, route_with_id};
 use crate::vhost::VirtualHost;
 
 /// The schedule's part of a slot.
@@ -59,6 +60,10 @@ pub struct Later<'a> {
     pub persistent: bool,
     /// Whether it must survive the loss of this node until then.
     pub replicated: bool,
+    /// Its rule and its owner, if it recurs.
+    pub series: Option<&'a Series>,
+    /// The id that it already has.
+    pub id: Option<u64>,
     /// The keys of its `BCC` header, as short strings.
     pub hidden_keys: &'a [u8],
     /// The publisher's queue of marks, which gets the message at once, in the same log record as the schedule.
@@ -104,7 +109,18 @@ impl Publisher {
             let route = route_of(&record);
             let (route, hidden_keys) = route.split_at(record.route().len());
             let (due_ms, persistent) = (record.received_ms(), record.persistent());
-            let later = Later { due_ms, persistent, replicated, hidden_keys, also: None };
+            let series = Series::of(&record);
+            // A recurring message keeps its id when a node hands it on.
+            let id = Some(id_of(&record)).filter(|&id| series.is_some() && Schedule::is_id_of_node(id));
+            let later = Later {
+                due_ms,
+                persistent,
+                replicated,
+                series: series.as_ref(),
+                id,
+                hidden_keys,
+                also: None,
+            };
             let stamp = record::stamp(later.due_ms, record.publisher());
             let head = (record.flags() & record::FLAG_MAYBE_DELIVERED, stamp);
             let id =
@@ -131,7 +147,8 @@ impl Publisher {
             None => wheel::place(self.received_ms, later.due_ms),
         };
         let id = self.schedule_slot(vhost, schedule, backlog, later.also);
-        let route = route_with_id(route, schedule.next_id(self.received_ms), later.hidden_keys);
+        let message_id = later.id.unwrap_or_else(|| schedule.next_id(self.received_ms));
+        let route = route_with_id(route, message_id, later.series, later.hidden_keys);
         let slot = &self.slots[id as usize];
         let record = record::FIXED_BYTES + route.len() + header.len() + body.len();
         let full = slot.builder.bytes().len() + record > BATCH_BYTES_MAX;

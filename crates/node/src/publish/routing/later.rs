@@ -9,6 +9,7 @@ use crate::publish::publishing::{Message, Outcome, Publishing, Source};
 use crate::publish::routing::routes::Route;
 use crate::publish::routing::special::Special;
 use crate::session::client::Client;
+use crate::transfer::schedule::route::Series;
 use crate::vhost::VirtualHost;
 
 fn is_delayed_exchange(vhost: &VirtualHost, name: &str) -> bool {
@@ -49,14 +50,28 @@ impl Publishing {
         if slot.is_none() && route.mandatory && !is_delayed_exchange(vhost, route.exchange()) {
             return Ok(route.no_queue(true));
         }
-        let persistent = header.is_persistent() || slot.is_some_and(|slot| self.publisher.persists_all(slot));
+        let series = special
+            .recurrence
+            .as_deref()
+            .map(|times| Series { recurrence: times.clone(), owner: client.as_owner() });
+        let persistent = series.is_some()
+            || header.is_persistent()
+            || slot.is_some_and(|slot| self.publisher.persists_all(slot));
         let replicated = match slot {
-            Some(slot) => self.publisher.has_replicated(slot),
-            // Its queue may yet be declared on any node.
-            None => client.broker.is_in_cluster() && client.broker.minority().is_none(),
+            Some(slot) if self.publisher.has_replicated(slot) => true,
+            Some(_) if series.is_none() || route.exchange().is_empty() => false,
+            // Its queues may yet be declared on any node.
+            _ => client.broker.is_in_cluster() && client.broker.minority().is_none(),
         };
-        let later =
-            Later { due_ms, persistent, replicated, hidden_keys: &special.hidden_keys, also: route.also };
+        let later = Later {
+            due_ms,
+            persistent,
+            replicated,
+            series: series.as_ref(),
+            id: None,
+            hidden_keys: &special.hidden_keys,
+            also: route.also,
+        };
         let kept = special.header_to_store(header);
         // Other rows of an outbox are checked in advance and must enter, but a full schedule has to refuse this one.
         let is_limited_row = self.outbox.is_some() && vhost.max_scheduled_messages().is_some();

@@ -280,10 +280,14 @@ impl Publishing {
     ) -> Result<Special, BrokerError> {
         let received_ms = self.publisher.received_ms;
         let note = |error: &BrokerError| client.note_refusal(("publish", route.exchange()), error);
-        let special = Special::read(header, &client.identity, reply_queue, received_ms).inspect_err(note)?;
+        let special = Special::read(header, &client.identity, self.headers.dialect, reply_queue, received_ms)
+            .inspect_err(note)?;
         client
             .check_further_keys((route.exchange(), route.key()), Some(header), &special.extra_keys)
             .inspect_err(note)?;
+        if special.recurrence.is_some() {
+            client.check_recurring(special.header_to_store(header))?;
+        }
         Ok(special)
     }
 }

@@ -1,11 +1,12 @@
 //! Properties of a published message that the broker acts on: `user-id`, `expiration`, `reply-to`, and the headers
-//! `CC`, `BCC`, `x-delay`, `x-deliver-at`, `x-opt-delivery-time` and `JMSXGroupID`.
+//! `CC`, `BCC`, `x-opt-delivery-time`, `JMSXGroupID` and those that schedule it.
 
 use posthouse_auth::authorities::Identity;
 use posthouse_model::args::parse_expiration;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldValue;
 use posthouse_model::field::raw_table::{RawTable, RawValue};
+use posthouse_model::message::headers::recurrence::{Dialect, Recurrence, Request, is_instruction};
 use posthouse_model::message::headers::{delay, delivery_time, group};
 use posthouse_model::message::props::{HeaderView, Property};
 use posthouse_queue::publisher_names::{REFERENCE, REFERENCE_BYTES_MAX, publishing_of};
@@ -13,6 +14,7 @@ use tracing::warn;
 
 use crate::monitoring::spans::PARENT_HEADER;
 use crate::session::client::IMPERSONATOR;
+use crate::session::protocol::Protocol;
 use crate::vhost::REPLY_QUEUE;
 
 /// Flags of the properties above.
@@ -35,6 +37,8 @@ pub(in crate::publish) struct HeaderCheck {
     plain: Vec<u8>,
     /// Whether traces of messages matter.
     is_tracing: bool,
+    /// The names by which the client schedules messages.
+    pub(in crate::publish) dialect: Dialect,
     /// Whether the warning about a delivery time in seconds was logged.
     has_warned: bool,
 }
@@ -44,8 +48,13 @@ const PLAIN_BYTES_MAX: usize = 1 << 10;
 
 impl HeaderCheck {
     /// Creates the check for one client's messages. `is_tracing` is whether span export is enabled.
-    pub(in crate::publish) fn new(is_tracing: bool) -> Self {
-        Self { is_tracing, ..Self::default() }
+    pub(in crate::publish) fn new(protocol: Protocol, is_tracing: bool) -> Self {
+        // Programs of other protocols may carry ActiveMQ's headers along, and RabbitMQ ignores them.
+        let dialect = match protocol {
+            Protocol::Amqp10 | Protocol::Stomp10 | Protocol::Stomp11 | Protocol::Stomp12 => Dialect::ActiveMq,
+            _ => Dialect::Native,
+        };
+        Self { is_tracing, dialect, ..Self::default() }
     }
 
     /// Whether the headers, if there are any, can be stored as they are: every client can read them to their end.
@@ -97,7 +106,7 @@ impl HeaderCheck {
     }
 
     fn looks_special(&mut self, header: HeaderView<'_>) -> bool {
-        let is_special = has_special_header(header, self.is_tracing);
+        let is_special = has_special_header(header, self.dialect, self.is_tracing);
         if !is_special && header.property_bytes().len() <= PLAIN_BYTES_MAX {
             self.plain.clear();
             self.plain.extend_from_slice(header.property_bytes());
@@ -106,7 +115,7 @@ impl HeaderCheck {
     }
 }
 
-fn has_special_header(header: HeaderView<'_>, is_tracing: bool) -> bool {
+fn has_special_header(header: HeaderView<'_>, dialect: Dialect, is_tracing: bool) -> bool {
     let Some(headers) = header.headers() else { return true };
     let (mut entries, mut has_group) = (headers.iter(), false);
     loop {
@@ -115,7 +124,7 @@ fn has_special_header(header: HeaderView<'_>, is_tracing: bool) -> bool {
             Ok(Some((b"CC" | b"BCC" | b"x-delay" | b"x-deliver-at", _))) => return true,
             Ok(Some((delivery_time::HEADER, value))) if delivery_time::read(value).is_some() => return true,
             Ok(Some((group::HEADER, _))) => has_group = true,
-            Ok(Some((name, _))) if name == REFERENCE => return true,
+            Ok(Some((name, _))) if name == REFERENCE || is_instruction(name, dialect) => return true,
             Ok(Some((PARENT_HEADER, _))) if is_tracing => return true,
             Ok(Some(_)) => {}
             Ok(None) => return has_group && group::flag(header) != 0,
@@ -135,6 +144,8 @@ pub(in crate::publish) struct Special {
     pub header: Option<Vec<u8>>,
     /// When the message is to be routed, in milliseconds since the Unix epoch; none for now.
     pub due_ms: Option<u64>,
+    /// Its times, if it recurs.
+    pub recurrence: Option<Box<Recurrence>>,
     /// Whether the message has a delivery time for its queues.
     pub is_timed: bool,
 }
@@ -145,6 +156,7 @@ impl Special {
     pub(in crate::publish) fn read(
         header: HeaderView<'_>,
         identity: &Identity,
+        dialect: Dialect,
         reply_queue: Option<&str>,
         now_ms: u64,
     ) -> Result<Self, BrokerError> {
@@ -152,12 +164,11 @@ impl Special {
         let mut special = Self::default();
         if let Some(table) = header.headers() {
             special.read_extra_keys(header, table)?;
-            special.due_ms = delay::due_ms(table, now_ms)?;
             special.is_timed = delivery_time::in_header(header).is_some();
-            if special.due_ms.is_some() {
-                let current = special.header.take();
-                let view = view_of(&current, header);
-                special.header = delay::with_delay_negated(view).or(current);
+            if let Some(request) = Request::read(view_of(&special.header, header), dialect, now_ms)? {
+                special.due_ms = Some(request.due_ms);
+                special.recurrence = request.recurrence.map(Box::new);
+                special.header = request.header.or(special.header);
             }
         }
         if header.reply_to() == Some(REPLY_QUEUE.as_bytes()) {

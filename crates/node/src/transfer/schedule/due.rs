@@ -18,8 +18,9 @@ use crate::memory::MemoryUse;
 use crate::queue::handle::QueueHandle;
 use crate::queue::paging::{self, READ_AGAIN_AFTER, Unread};
 use crate::queue::services::Services;
-use crate::transfer::schedule::{Schedule, id_of};
-use crate::transfer::{Mode, Mover, Moving, Target, Targets, Transfer};
+use crate::transfer::schedule::Schedule;
+use crate::transfer::schedule::route::id_of;
+use crate::transfer::{Mode, Mover, Moving, Outcome, Target, Targets, Transfer};
 
 /// Bytes of records read in one step.
 const STEP_BYTES: usize = 1 << 20;
@@ -173,7 +174,7 @@ pub(super) fn read_slot(
             next = next.max(waiting.seq + 1);
         }
     }
-    let until = commit(schedule, transfer);
+    let until = commit(schedule, transfer).done.until;
     let mut agenda = schedule.agenda.lock();
     moved.into_iter().for_each(|place| agenda.arrived(place));
     agenda.end(&pass, next, more);
@@ -221,18 +222,18 @@ pub(super) fn add_move(
     transfer.add(&targets, moving);
 }
 
-/// Moves messages within the schedule's queue. Returns the position up to which the log must be on disk before their
-/// former places are settled, 0 for none.
-pub(super) fn commit(schedule: &Schedule, transfer: Transfer<'_>) -> Lsn {
+/// Carries out a transfer that moves messages within the schedule's queue.
+pub(super) fn commit(schedule: &Schedule, transfer: Transfer<'_>) -> Outcome {
     let mut moves = schedule.moves.lock();
     let Mover { services, workers, .. } = transfer.mover;
-    let done = transfer.commit();
+    let outcome = transfer.commit_listing();
+    let done = outcome.done;
     if let Some(groups) = services.groups().filter(|_| schedule.queue.is_shared_schedule()) {
         // Until then they are in neither slot: later messages would overtake them, and a walk would miss them.
         groups.wait_until_applied(done.until, || workers.are_stopping());
     }
     *moves += u64::from(done.moved > 0);
-    done.until
+    outcome
 }
 
 #[cfg(test)]

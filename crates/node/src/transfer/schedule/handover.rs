@@ -12,7 +12,7 @@ use posthouse_model::name::Name;
 use posthouse_queue::admission::limits::Capacity;
 use posthouse_queue::removal::moves::stalled::{Line, StallReason};
 use posthouse_queue::schedule::Waiting;
-use posthouse_queue::schedule::wheel::place;
+use posthouse_queue::schedule::wheel::{Place, place};
 use posthouse_queue::topology::Routed;
 use smallvec::SmallVec;
 
@@ -23,7 +23,9 @@ use crate::queue::paging::{READ_AGAIN_AFTER, Unread};
 use crate::random::Random;
 use crate::transfer::losses::{Destination, Losses};
 use crate::transfer::schedule::due::{Cache, KEPT_FLAGS, add_move, commit, read_chunk};
-use crate::transfer::schedule::{Schedule, WaitingMessages, route_of};
+use crate::transfer::schedule::recurring::{self, Admission, Owners};
+use crate::transfer::schedule::route::{Series, hidden_keys, route_of};
+use crate::transfer::schedule::{Schedule, WaitingMessages};
 use crate::transfer::{self, Mode, Mover, Moving, Outcome, Target, Targets, Transfer, extra_keys};
 use crate::vhost::VirtualHost;
 use crate::vhost::routing::Traces;
@@ -36,7 +38,7 @@ const STEP_BYTES: usize = 1 << 20;
 const RETRY_LATER_MS: u64 = 60_000;
 const CROWDED: usize = 256 << 10;
 
-/// Pause of a message that cannot be read now, or of which it is not certain that it is a duplicate.
+/// Pause of a message that cannot be read or admitted now, or of which it is not certain that it is a duplicate.
 const SOON_MS: u64 = 1_000;
 
 /// State that the thread shares between all steps.
@@ -44,6 +46,7 @@ pub(super) struct StepContext<'a> {
     pub(super) cache: &'a mut Cache,
     pub(super) random: &'a mut Random,
     pub(super) losses: &'a mut Losses,
+    pub(super) owners: &'a mut dyn Owners,
 }
 
 pub(super) struct Handover<'a> {
@@ -60,6 +63,11 @@ pub(super) struct Handover<'a> {
     /// Unroutable messages, and the destination of the first one.
     unroutable: Vec<(Seq, Seq)>,
     lost: Option<(Destination, DroppedLetters)>,
+    /// Where recurring messages go for their next times.
+    renewed: Vec<Place>,
+    /// Recurring messages that wait for an alarm or a quota.
+    unadmitted: Vec<Waiting>,
+    last_recurring: Option<Waiting>,
     /// The last route that other messages may share.
     known: Option<Route>,
     /// Whether the messages may come from nodes that know later definitions.
@@ -98,6 +106,9 @@ impl<'a> Handover<'a> {
             capacity,
             unroutable: Vec::new(),
             lost: None,
+            renewed: Vec::new(),
+            unadmitted: Vec::new(),
+            last_recurring: None,
             known: None,
             may_lack_routes: schedule.queue.is_shared_schedule(),
         }
@@ -109,9 +120,9 @@ impl<'a> Handover<'a> {
         let epoch = self.vhost.epoch();
         let (mut bytes, mut chunks) = (0, BTreeMap::new());
         let mut rest = messages;
-        while bytes < STEP_BYTES
-            && self.has_capacity()
-            && let [waiting, after @ ..] = rest
+        while let [waiting, after @ ..] = rest
+            && (bytes < STEP_BYTES && self.has_capacity()
+                || self.last_recurring.is_some_and(|last| last.id == waiting.id))
         {
             match self.chunk_of(waiting, &mut chunks) {
                 Ok(Some((first_seq, chunk))) => bytes += self.add(waiting, first_seq, &chunk),
@@ -127,7 +138,9 @@ impl<'a> Handover<'a> {
             rest = after;
         }
         let Self { mover, vhost, schedule, now_ms, lent, transfer, from, unroutable, lost, .. } = self;
-        let Outcome { done, stayed, full } = transfer.commit_listing();
+        let Outcome { done, stayed, full } =
+            if self.renewed.is_empty() { transfer.commit_listing() } else { commit(schedule, transfer) };
+        self.renewed.into_iter().for_each(|place| schedule.agenda.lock().arrived(place));
         if !unroutable.is_empty() {
             operations::remove(mover.services, &schedule.queue, &unroutable);
         }
@@ -135,7 +148,8 @@ impl<'a> Handover<'a> {
             lent.losses.add(&schedule.queue, to, dropped, Instant::now());
         }
         let tried = &messages[..messages.len() - rest.len()];
-        let stayed = put_back(schedule, from, tried, &stayed, rest);
+        let mut stayed = put_back(schedule, from, tried, &stayed, rest);
+        stayed.extend(self.unadmitted.into_iter().map(|waiting| (waiting, StallReason::Unreadable)));
         let mut until = done.until;
         if schedule.agenda.lock().noted() > CROWDED {
             let without_capacity: Vec<Waiting> = stayed.into_iter().map(|(waiting, _)| waiting).collect();
@@ -182,46 +196,82 @@ impl<'a> Handover<'a> {
         let place = chunk.find((waiting.seq - first_seq) as u32);
         let Some(record) = place.and_then(|place| chunk.record_at(place.offset)) else { return 0 };
         debug_assert_eq!(first_seq + Seq::from(record.delta()), waiting.seq);
-        let route = route_of(&record);
-        let (targets, traces) = self.find_targets(&record, &route);
-        if targets.is_empty() && traces.is_none() {
-            if let Some(definitions) = self.mover.definitions.get()
-                && std::mem::take(&mut self.may_lack_routes)
-            {
-                Definitions::catch_up_patiently(definitions);
-                return self.add(waiting, first_seq, chunk);
-            }
-            self.unroutable.push((waiting.seq, waiting.seq));
-            self.count_lost(&record);
-            return record.len();
+        match Series::of(&record) {
+            Some(series) => self.add_recurring(waiting, &record, series),
+            None if self.add_routed(waiting.seq, &record) => {}
+            None => self.unroutable.push((waiting.seq, waiting.seq)),
         }
-        let flags = record.flags() & KEPT_FLAGS;
-        let moving = Moving { flags, traces, route: &route, ..Moving::of(waiting.seq, &record) };
-        self.transfer.add(&targets, moving);
-        self.capacity.take_up(record.body().len() as u64);
         record.len()
     }
 
-    /// Counts an unroutable message.
-    fn count_lost(&mut self, record: &Record<'_>) {
+    /// Adds the due copy of a recurring message, and the message for its next time.
+    fn add_recurring(&mut self, waiting: &Waiting, record: &Record<'_>, series: Series) {
+        let without_copy = Moving::of(waiting.seq, record);
+        // A backup, or a crash while a node hands its messages on, can leave one twice. Both come to be due together.
+        if self.last_recurring.is_some_and(|last| last.id == waiting.id && last.seq != waiting.seq) {
+            return self.transfer.add(&Targets::new(), without_copy);
+        }
+        self.last_recurring = Some(*waiting);
+        let mut admission = self.lent.owners.admit(self.vhost, &series.owner, record);
+        if admission == Admission::Forbidden && self.catch_up() {
+            admission = self.lent.owners.admit(self.vhost, &series.owner, record);
+        }
+        if admission == Admission::Later {
+            return self.unadmitted.push(*waiting);
+        }
+        let copy = recurring::copy(record, &series);
+        if let Some((renewal, place)) = recurring::renewed(record, series, self.now_ms) {
+            self.transfer.renew(waiting.seq, renewal);
+            self.renewed.push(place);
+        }
+        if admission == Admission::Forbidden {
+            self.losses_of(record).forbidden += 1;
+        } else if Record::parse(copy.bytes()).is_some_and(|copy| self.add_routed(waiting.seq, &copy)) {
+            return;
+        }
+        self.transfer.add(&Targets::new(), without_copy);
+    }
+
+    /// Adds a message for the queues that it is routed to. Without any, counts it and returns false.
+    fn add_routed(&mut self, seq: Seq, record: &Record<'_>) -> bool {
+        let route = route_of(record);
+        let (targets, traces) = self.find_targets(record, &route);
+        if targets.is_empty() && traces.is_none() {
+            if self.catch_up() {
+                return self.add_routed(seq, record);
+            }
+            match self.vhost.has_exchange(&String::from_utf8_lossy(record.exchange_and_key().0)) {
+                true => self.losses_of(record).unroutable += 1,
+                false => self.losses_of(record).no_exchange += 1,
+            }
+            return false;
+        }
+        let flags = record.flags() & KEPT_FLAGS;
+        let moving = Moving { flags, traces, route: &route, ..Moving::of(seq, record) };
+        self.transfer.add(&targets, moving);
+        self.capacity.take_up(record.body().len() as u64);
+        true
+    }
+
+    /// Learns the latest definitions, once in a step. Returns whether they may have changed.
+    fn catch_up(&mut self) -> bool {
+        let definitions = self.mover.definitions.get().filter(|_| std::mem::take(&mut self.may_lack_routes));
+        definitions.map(Definitions::catch_up_patiently).is_some()
+    }
+
+    /// Returns the counts for a message that is dropped.
+    fn losses_of(&mut self, record: &Record<'_>) -> &mut DroppedLetters {
         let (exchange, key) = record.exchange_and_key();
         let name = |bytes| Name::truncated(&String::from_utf8_lossy(bytes));
-        let exchange = name(exchange);
-        let has_exchange = self.vhost.has_exchange(&exchange);
-        let to = || (Destination { exchange, routing_key: Some(name(key)) }, DroppedLetters::default());
-        let (_, dropped) = self.lost.get_or_insert_with(to);
-        match has_exchange {
-            true => dropped.unroutable += 1,
-            false => dropped.no_exchange += 1,
-        }
+        let to = || Destination { exchange: name(exchange), routing_key: Some(name(key)) };
+        &mut self.lost.get_or_insert_with(|| (to(), DroppedLetters::default())).1
     }
 
     /// Routes a message.
     fn find_targets(&mut self, record: &Record<'_>, route: &[u8]) -> (Targets, Option<Traces>) {
         // Stored headers were checked when they arrived.
         let Ok(header) = HeaderView::parse(record.header()) else { return Default::default() };
-        // The first hidden key is its id.
-        let extra_keys = extra_keys(record, record.hidden_keys().skip(1));
+        let extra_keys = extra_keys(record, hidden_keys(record));
         let epoch = self.vhost.epoch();
         if let Some(known) = &self.known
             && known.epoch == epoch
@@ -323,7 +373,7 @@ fn postpone(
             Err(_) => schedule.agenda.lock().again(Waiting { due_ms: now_ms + SOON_MS, ..*waiting }),
         }
     }
-    let until = commit(schedule, transfer);
+    let until = commit(schedule, transfer).done.until;
     schedule.agenda.lock().arrived(place);
     until
 }
@@ -340,7 +390,7 @@ mod tests {
     use crate::lifecycle::start::StorageMode;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
     use crate::transfer::schedule::handover::*;
-    use crate::transfer::schedule::route_with_id;
+    use crate::transfer::schedule::route::route_with_id;
 
     #[test]
     fn redelivered_flag_survives_moves_within_the_schedule() {
@@ -351,7 +401,7 @@ mod tests {
         let schedule = broker.schedule_of(&vhost).unwrap();
         let (mut header, mut builder) = (Vec::new(), ChunkBuilder::default());
         Properties::default().encode(4, &mut header);
-        builder.push(FLAG_MAYBE_DELIVERED, 1_000, &route_with_id(b"\0\x01q", 1, &[]), &header, b"body");
+        builder.push(FLAG_MAYBE_DELIVERED, 1_000, &route_with_id(b"\0\x01q", 1, None, &[]), &header, b"body");
         let (bytes, mut wakes) = (builder.bytes(), Vec::new());
         let mut state = schedule.queue.lock();
         let seq = state.machine.push_copied(3, bytes, 1, Persistence::Transient, 0, &mut wakes);
@@ -365,7 +415,8 @@ mod tests {
         let seq = first_of_backlog(place(now_ms, now_ms + RETRY_LATER_MS).slot);
         let waiting = Waiting { seq, ..waiting };
         let due = (Line::New, Capacity::UNLIMITED);
-        let lent = StepContext { cache: &mut cache, random: &mut random, losses: &mut losses };
+        let owners = &mut crate::publish::owners::KnownOwners::new(&broker);
+        let lent = StepContext { cache: &mut cache, random: &mut random, losses: &mut losses, owners };
         let handover = Handover::new(broker.mover(), &vhost, &schedule, due, now_ms, lent);
         handover.hand_over(&[waiting]);
         let run = operations::get(broker.services(), &queue, true, &Arc::default()).1.unwrap();

@@ -1,4 +1,4 @@
-//! Scheduled messages: `x-delay` and `x-deliver-at`.
+//! Scheduled messages: those that are delivered later, once or again and again.
 //!
 //! The scheduled messages of a virtual host are in one hidden queue. Each of its backlogs is a slot of the timing wheel
 //! in [`posthouse_queue::schedule`], so they are stored, paged out, checkpointed and recovered like those of any other
@@ -8,8 +8,7 @@
 //! A message is stored as it was published, but for three things in its record:
 //!
 //! * its time is when it is due, not when it was received;
-//! * its route has the exchange, the routing key, its id (8 bytes, big-endian), and the keys of a `BCC` header, each as
-//!   a short string;
+//! * its [route] has its id, and its rule if it recurs;
 //! * it cannot expire: its time to live begins when it enters a queue.
 //!
 //! It is routed when it is due, by the bindings of that time.
@@ -23,7 +22,6 @@ use std::time::Duration;
 
 use posthouse_model::ids::{QueueId, backlog_of};
 use posthouse_model::message::chunk::Records;
-use posthouse_model::message::record::Record;
 use posthouse_model::queue_record::{Payload, QueueRecord};
 use posthouse_model::sync::{Condvar, Mutex};
 use posthouse_queue::schedule::Agenda;
@@ -38,6 +36,8 @@ use crate::queue::handle::QueueHandle;
 mod due;
 mod handover;
 mod leaving;
+pub(crate) mod recurring;
+pub mod route;
 pub mod walk;
 pub(crate) mod worker;
 
@@ -104,6 +104,11 @@ impl Schedule {
             false => u64::from(NodeNumber::of(self.queue.id).0) << NODE_SHIFT,
         };
         last.ok().and_then(next).unwrap_or_default() | schedule
+    }
+
+    /// Whether an id is from the schedule of a single node.
+    pub(crate) fn is_id_of_node(id: u64) -> bool {
+        id.is_multiple_of(2)
     }
 
     /// Notes that messages have entered a slot, and wakes the thread in time for it.
@@ -174,32 +179,6 @@ impl AwaitsCapacity for WaitingMessages {
     fn is_gone(&self) -> bool {
         self.0.strong_count() == 0
     }
-}
-
-/// The id of a scheduled message.
-fn id_of(record: &Record<'_>) -> u64 {
-    let id = record.hidden_keys().next().and_then(|key| key.try_into().ok());
-    id.map_or(0, u64::from_be_bytes)
-}
-
-/// The exchange, the routing key and the keys of a `BCC` header, without the id between them.
-pub(crate) fn route_of(record: &Record<'_>) -> Vec<u8> {
-    let mut route = record.route().to_vec();
-    for key in record.hidden_keys().skip(1) {
-        route.push(key.len() as u8);
-        route.extend_from_slice(key);
-    }
-    route
-}
-
-/// The route with the id inserted.
-pub(crate) fn route_with_id(route: &[u8], id: u64, hidden_keys: &[u8]) -> Vec<u8> {
-    let mut all = Vec::with_capacity(route.len() + 9 + hidden_keys.len());
-    all.extend_from_slice(route);
-    all.push(8);
-    all.extend_from_slice(&id.to_be_bytes());
-    all.extend_from_slice(hidden_keys);
-    all
 }
 
 /// Wakes the schedules' thread.

@@ -16,12 +16,16 @@ use crate::transfer::schedule::due::{Cache, read_chunk, ready_records};
 /// Bytes of records looked at under one lock.
 const STEP_BYTES: usize = 1 << 20;
 
+/// Limit of the rounds of a walk. Each visits the messages that have moved during the one before.
+const ROUNDS: u32 = 3;
+
 /// Visits all messages, perhaps some twice. For each chunk `look` is first called to decide whether to read it, then
 /// with its messages; it may end the walk.
 ///
 /// Slots are visited from the coarsest to the finest, so a message that moves to a finer slot meanwhile is visited
 /// there. One that is postponed to a coarser slot, or is moving when it is looked for, is behind the visited part:
-/// while any has moved, the walk continues from where it ended.
+/// while any has moved, the walk continues from where it ended. Recurring messages never stop moving, so they wait
+/// for the last round.
 pub fn walk(
     services: &Services,
     schedule: &Schedule,
@@ -29,14 +33,15 @@ pub fn walk(
 ) {
     let mut next: Vec<Seq> = (0..=u8::MAX).map(first_of_backlog).collect();
     let mut cache = Cache::new(services);
-    loop {
-        let moves = *schedule.moves.lock();
+    for round in 1..=ROUNDS {
+        let lock = schedule.moves.lock();
+        let (moves, held) = (*lock, (round == ROUNDS).then_some(lock));
         for (slot, from) in (0..=u8::MAX).zip(&mut next).rev() {
             if walk_slot(services, schedule, (slot, from), &mut cache, &mut look).is_break() {
                 return;
             }
         }
-        if *schedule.moves.lock() == moves {
+        if held.is_some() || *schedule.moves.lock() == moves {
             return;
         }
     }
@@ -94,7 +99,7 @@ pub mod testing {
     use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
     use posthouse_queue::chunks::Persistence;
 
-    use crate::transfer::schedule::route_with_id;
+    use crate::transfer::schedule::route::route_with_id;
     use crate::transfer::schedule::walk::*;
 
     const HEADER: [u8; 14] = [0, 60, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0];
@@ -102,7 +107,7 @@ pub mod testing {
     /// Adds a message with that id. Returns its number and its chunk.
     pub fn push(schedule: &Schedule, slot: u8, id: u64) -> (Seq, Arc<Chunk>) {
         let mut builder = ChunkBuilder::default();
-        builder.push(0, 1_000 * id, &route_with_id(b"\0\x01q", id, &[]), &HEADER, b"x");
+        builder.push(0, 1_000 * id, &route_with_id(b"\0\x01q", id, None, &[]), &HEADER, b"x");
         let chunk = Arc::new(builder.finish());
         let mut state = schedule.queue.lock();
         let seq = state.machine.push_shared(slot, chunk.clone(), Persistence::Transient, 0, &mut Vec::new());

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use posthouse_model::ids::Lsn;
 use posthouse_queue::admission::limits::Capacity;
 use posthouse_queue::chunks::times::NEVER_MS;
 use posthouse_queue::removal::moves::stalled::Line;
-use posthouse_queue::schedule::{Step, Waiting};
+use posthouse_queue::schedule::Step;
 
 use crate::clock::now_ms;
 use crate::queue::services::Services;
@@ -16,9 +15,9 @@ use crate::transfer::Mover;
 use crate::transfer::losses::Losses;
 use crate::transfer::schedule::due::{self, Cache};
 use crate::transfer::schedule::handover::{Handover, StepContext};
+use crate::transfer::schedule::recurring::Owners;
 use crate::transfer::schedule::{Schedule, ScheduleWaker};
 use crate::transfer::unfinished::Unfinished;
-use crate::vhost::VirtualHost;
 
 /// Messages moved in one step.
 const HANDED_OVER_MAX: usize = 4096;
@@ -58,9 +57,10 @@ impl Worker {
         &mut self,
         mover: Mover<'_>,
         schedules: &[Arc<Schedule>],
+        owners: &mut dyn Owners,
         may_step: impl Fn() -> bool,
     ) -> Option<u64> {
-        let next_ms = schedules.iter().map(|schedule| self.turn(mover, schedule, &may_step)).min();
+        let next_ms = schedules.iter().map(|schedule| self.turn(mover, schedule, owners, &may_step)).min();
         self.losses.log_due(Instant::now());
         self.unfinished.finish(mover.services, false).then_some(next_ms.unwrap_or(NEVER_MS))
     }
@@ -82,7 +82,13 @@ impl Worker {
 
     /// Runs one turn of a schedule: moves due messages and reads upcoming slots, for a bounded number of steps. Returns
     /// when the next turn is due.
-    fn turn(&mut self, mover: Mover<'_>, schedule: &Arc<Schedule>, may_step: impl Fn() -> bool) -> u64 {
+    fn turn(
+        &mut self,
+        mover: Mover<'_>,
+        schedule: &Arc<Schedule>,
+        owners: &mut dyn Owners,
+        may_step: impl Fn() -> bool,
+    ) -> u64 {
         let Ok(vhost) = mover.vhosts.get(&schedule.queue.definition.vhost) else { return NEVER_MS };
         let Some(_turn) = schedule.turn.try_lock() else { return NEVER_MS };
         for _ in 0..STEPS {
@@ -100,14 +106,15 @@ impl Worker {
                 Step::Read(slot) => due::read_slot(mover, schedule, slot, now_ms, &mut self.cache),
                 Step::HandOver(due) => {
                     let from = (Line::New, Capacity::UNLIMITED);
-                    self.hand_over(mover, &vhost, schedule, from, now_ms, &due)
+                    Handover::new(mover, &vhost, schedule, from, now_ms, self.lend(owners)).hand_over(&due)
                 }
                 Step::GoOn(queue) => {
                     let target = vhost.queue_by_id(queue);
                     let capacity = target.map_or(Capacity::UNLIMITED, |target| mover.capacity_of(&target));
                     let most = capacity.messages.clamp(1, HANDED_OVER_MAX as u64) as usize;
                     let first = schedule.agenda.lock().take_line(queue, most);
-                    self.hand_over(mover, &vhost, schedule, (Line::Behind(queue), capacity), now_ms, &first)
+                    let from = (Line::Behind(queue), capacity);
+                    Handover::new(mover, &vhost, schedule, from, now_ms, self.lend(owners)).hand_over(&first)
                 }
             };
             self.unfinished.add(until, &schedule.queue);
@@ -115,16 +122,7 @@ impl Worker {
         0
     }
 
-    fn hand_over(
-        &mut self,
-        mover: Mover<'_>,
-        vhost: &VirtualHost,
-        schedule: &Arc<Schedule>,
-        from: (Line, Capacity),
-        now_ms: u64,
-        messages: &[Waiting],
-    ) -> Lsn {
-        let lent = StepContext { cache: &mut self.cache, random: &mut self.random, losses: &mut self.losses };
-        Handover::new(mover, vhost, schedule, from, now_ms, lent).hand_over(messages)
+    fn lend<'a>(&'a mut self, owners: &'a mut dyn Owners) -> StepContext<'a> {
+        StepContext { cache: &mut self.cache, random: &mut self.random, losses: &mut self.losses, owners }
     }
 }

@@ -311,7 +311,7 @@ pub(super) const COMMANDS: &[Command] = &[
         rest: Rest::Columns,
         answer: Answer::Rows {
             title: "Listing scheduled messages for vhost {vhost} ...",
-            shown: &["id", "due_at", "exchange", "routing_key", "payload_bytes"],
+            shown: &["id", "due_at", "exchange", "routing_key", "payload_bytes", "rule", "remaining"],
             columns: &[
                 "id",
                 "due_at",
@@ -320,6 +320,9 @@ pub(super) const COMMANDS: &[Command] = &[
                 "persistent",
                 "properties",
                 "payload_bytes",
+                "rule",
+                "remaining",
+                "user",
             ],
         },
         about: "scheduled messages, earliest first",

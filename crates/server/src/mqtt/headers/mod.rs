@@ -12,6 +12,7 @@
 //! | Message Expiry Interval | `expiration` |
 //! | Payload Format Indicator 1 | header `x-mqtt-utf8` |
 //! | User Property | a header of that name; `x-opt-delivery-time` is a number |
+//! | User Properties of a recurring message | those headers alone |
 //! | User Property `x-mqtt-received-from` | that header alone, which only bridges get |
 //!
 //! Headers that begin with `x-`, `CC` and `BCC` mean something to the broker. User properties with such names, and
@@ -24,6 +25,7 @@ use std::sync::Arc;
 
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::headers::delivery_time;
+use posthouse_model::message::headers::recurrence::{Dialect, is_instruction};
 use posthouse_model::message::props::Properties;
 use posthouse_model::name::Name;
 use posthouse_model::queue_settings::topic::{KEY_HEADER, TOMBSTONE_HEADER};
@@ -202,6 +204,11 @@ fn describe(about: About, properties: property::Properties<'_>, client_id: &str)
             (Property::PayloadFormat, Value::Number(1)) => add(UTF8, FieldValue::Bool(true)),
             (Property::User, Value::Pair(RECEIVED_FROM, value)) if value.len() <= PATH_BYTES_MAX => {
                 path = Some(value);
+            }
+            (Property::User, Value::Pair(name, value))
+                if is_instruction(name.as_bytes(), Dialect::Native) =>
+            {
+                add(name, FieldValue::string(value));
             }
             (Property::User, Value::Pair(name, value)) => {
                 users.push((name, value));

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::headers::delivery_time;
+use posthouse_model::message::headers::recurrence::{Dialect, is_instruction};
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::text::{long_keys, topic_keys};
 use posthouse_mqtt::errors::PacketError;
@@ -112,7 +113,9 @@ impl Session {
         };
         // In a cluster, the schedule and the marks share no log.
         let is_alone = !self.client.broker.is_in_cluster();
-        let also = also.filter(|marks| delay_ms.is_none() || is_alone && marks.definition.group.is_none());
+        let also = also.filter(|marks| {
+            delay_ms.is_none() && !recurs(publish) || is_alone && marks.definition.group.is_none()
+        });
         let also = also.map(|marks| marks.id);
         self.published.publish += 1;
         let is_bridge = self.is_any_bridge();
@@ -232,7 +235,11 @@ impl Publisher<'_> {
         if retain == Retain::No {
             return self.send(name, publish, about, also);
         }
-        if delay_ms.is_some() || is_due_later(publish) || named_queues::target(name).is_some() {
+        if delay_ms.is_some()
+            || recurs(publish)
+            || is_due_later(publish)
+            || named_queues::target(name).is_some()
+        {
             let text = "expected no retained message: it is delayed, or for a queue";
             return Err(Failure::new(Reason::IMPLEMENTATION_SPECIFIC_ERROR, text));
         }
@@ -298,7 +305,9 @@ impl Publisher<'_> {
         }
         // The client sends a refused message again, and the other queues would get it twice.
         let is_resent_if_refused = self.is_bridge && head.qos != Qos::AtMostOnce;
-        let is_checked = (head.qos == Qos::ExactlyOnce || is_resent_if_refused) && about.delay_ms.is_none();
+        let is_checked = (head.qos == Qos::ExactlyOnce || is_resent_if_refused)
+            && about.delay_ms.is_none()
+            && !recurs(publish);
         if is_checked && self.publishing.refuses_now(route, payload.len()) {
             return Ok(Published::Refused);
         }
@@ -382,6 +391,14 @@ pub(in crate::mqtt) fn rehearse_topic(client: &mut Client, mqtt: &Mqtt, name: &s
 /// The packet that answers a message.
 fn answer_to(qos: Qos) -> Kind {
     if qos == Qos::ExactlyOnce { Kind::PubRec } else { Kind::PubAck }
+}
+
+/// Whether a message has a property of recurring ones.
+fn recurs(publish: &Publish<'_>) -> bool {
+    let mut values = publish.properties.iter().map(|(_, value)| value);
+    values.any(
+        |value| matches!(value, Value::Pair(name, _) if is_instruction(name.as_bytes(), Dialect::Native)),
+    )
 }
 
 /// Whether a message has a delivery time that has not come yet.

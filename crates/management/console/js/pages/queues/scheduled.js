@@ -21,7 +21,7 @@ function Cancel({ vhost, message, onClose }) {
   const submit = () => call('DELETE', path('scheduled', vhost, message.id) + search({ due_at: message.due_at }));
   return html`
     <${Dialog} title=${t('Cancel the message')} action=${t('Cancel it')} cancel=${t('Keep it')} isDanger onSubmit=${submit} onClose=${onClose}>
-      <p>${t('It is lost, and never delivered.')}</p>
+      <p>${message.rule ? t('No further copies are delivered.') : t('It is lost, and never delivered.')}</p>
     <//>`;
 }
 
@@ -40,6 +40,7 @@ export function ScheduledMessages({ vhost, queue, query, children }) {
     refine({ filter: asFilter(filter) });
   };
   const rows = live.data ?? [];
+  const anyRecurs = rows.some((/** @type {any} */ row) => row.rule);
   return html`
     <form class="row" onSubmit=${submit}>
       <input type="search" style=${{ flex: '0 1 320px' }} aria-label=${t('Filter')} placeholder=${t('Text, header, key or property')} value=${filter}
@@ -54,6 +55,8 @@ export function ScheduledMessages({ vhost, queue, query, children }) {
       <//>` : html`
       <${Table} label=${t('Scheduled')} rows=${rows} isOld=${live.isOld} id="id" columns=${columns([
         { name: t('Due'), cell: (row) => html`${time(row.due_at)} <span class="soft small">${t('in {time}', { time: duration(Math.max(0, row.due_at - Date.now()) / 1000) })}</span>` },
+        anyRecurs && { name: t('Rule'), cell: (row) => row.rule ? html`<code>${row.rule}</code> <span class="soft small">${row.user}</span>` : '–' },
+        anyRecurs && { name: t('Remaining'), kind: 'number', cell: (row) => row.remaining ?? '∞' },
         { name: t('Exchange'), cell: (row) => html`<${ExchangeLink} vhost=${vhost} name=${row.exchange} />` },
         { name: t('Routing key'), cell: (row) => html`<code>${row.routing_key}</code>` },
         { name: t('Headers'), kind: 'wide', cell: (row) => html`<span class="small">${tableText(row.properties.headers)}</span>` },

@@ -208,7 +208,15 @@ impl Node {
         let vhost = self.broker.vhost("/").unwrap();
         for number in numbers {
             let (later, body) = (
-                Later { due_ms, persistent: true, replicated: false, hidden_keys: &[], also: None },
+                Later {
+                    due_ms,
+                    persistent: true,
+                    replicated: false,
+                    series: None,
+                    id: None,
+                    hidden_keys: &[],
+                    also: None,
+                },
                 body(number),
             );
             publisher.append_later(&vhost, later, b"\0\x01a", &header(&body), &body).unwrap();

@@ -296,7 +296,15 @@ impl World {
         for _ in 0..count {
             self.published += 1;
             let (later, body) = (
-                Later { due_ms, persistent: true, replicated: false, hidden_keys: &[], also: None },
+                Later {
+                    due_ms,
+                    persistent: true,
+                    replicated: false,
+                    series: None,
+                    id: None,
+                    hidden_keys: &[],
+                    also: None,
+                },
                 body(self.published),
             );
             publisher.append_later(&vhost, later, b"\0\x04dead", &header(&body), &body).unwrap();

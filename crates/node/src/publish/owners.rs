@@ -1,0 +1,130 @@
+//! The publishers of recurring messages, whose permissions and quotas apply to every copy.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use posthouse_model::errors::BrokerError;
+use posthouse_model::message::headers::recurrence::COPY_GROWTH_BYTES;
+use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::record::Record;
+use posthouse_model::name::Name;
+
+use crate::broker::Broker;
+use crate::clock::monotonic_us;
+use crate::publish::check_properties;
+use crate::publish::quotas::Quota;
+use crate::publish::quotas::account::Published;
+use crate::session::client::Client;
+use crate::session::connections::ConnectionInfo;
+use crate::session::protocol::Protocol;
+use crate::transfer::extra_keys;
+use crate::transfer::schedule::recurring::{Admission, Owners};
+use crate::transfer::schedule::route::{Login, Owner, hidden_keys};
+use crate::vhost::VirtualHost;
+
+/// Limit of the owners that are remembered.
+const KNOWN_MAX: usize = 256;
+
+impl Client {
+    /// Checks that it can publish a recurring message with this content header.
+    pub(super) fn check_recurring(&self, header: &[u8]) -> Result<(), BrokerError> {
+        // The definitions also know it while a node is down.
+        let is_upgraded = !self.broker.services().may_have_earlier_node()
+            || self.broker.shared_definitions().is_some_and(|definitions| definitions.relies_on_ids());
+        if !is_upgraded {
+            return Err(BrokerError::OlderNode("recurring messages"));
+        }
+        if self.info.client_id().is_some_and(|id| id.len() > usize::from(u8::MAX)) {
+            let expected = "at most 255 bytes in a recurring message";
+            return Err(BrokerError::InvalidPublishing { header: "x-mqtt-client-id", expected });
+        }
+        self.check_header_size(header.len() + COPY_GROWTH_BYTES)
+    }
+
+    pub(super) fn as_owner(&self) -> Owner {
+        let login = match &self.identity {
+            _ if self.is_operator() => Login::Foreign,
+            identity if identity.authz().is_internal() => Login::Stored,
+            identity if identity.authn().is_internal() => Login::StoredUser,
+            _ => Login::Foreign,
+        };
+        let client_id = self.info.client_id().filter(|_| self.info.protocol.is_mqtt());
+        Owner {
+            user: self.identity.user.clone(),
+            login,
+            connection: Name::truncated(&self.info.name),
+            client_id: Name::truncated(client_id.unwrap_or_default()),
+        }
+    }
+
+    /// Returns a client with the present permissions of a stored user; none without access to the virtual host.
+    fn of_owner(broker: &Arc<Broker>, vhost: &str, owner: &Owner) -> Option<Self> {
+        let identity = broker.authorities().identity(&owner.user)?;
+        let protocol = if owner.client_id.is_empty() { Protocol::default() } else { Protocol::Mqtt50 };
+        let mut info = ConnectionInfo::of(&identity, 0, owner.connection.to_string(), protocol, vhost);
+        info.client_id = protocol.is_mqtt().then(|| Arc::from(&*owner.client_id));
+        let mut client = Self::new(broker.clone(), identity, broker.vhost(vhost).ok()?, None, Arc::new(info));
+        client.renew_access().ok().map(|()| client)
+    }
+
+    fn check_copy(&mut self, record: &Record<'_>) -> Result<(), BrokerError> {
+        let (exchange, key) = record.exchange_and_key();
+        let (exchange, key) = (String::from_utf8_lossy(exchange), String::from_utf8_lossy(key));
+        let header = HeaderView::parse(record.header()).ok();
+        self.check_destination(&exchange, &key)?;
+        self.check_further_keys((&exchange, &key), header, &extra_keys(record, hidden_keys(record)))?;
+        header.map_or(Ok(()), |header| check_properties(header, &self.identity))
+    }
+}
+
+/// The owners that one turn of the schedules has met.
+pub(crate) struct KnownOwners<'a> {
+    broker: &'a Arc<Broker>,
+    /// The generation of the users that the clients were made of.
+    generation: u64,
+    clients: BTreeMap<(Name, Owner), Option<Client>>,
+}
+
+impl<'a> KnownOwners<'a> {
+    pub(crate) fn new(broker: &'a Arc<Broker>) -> Self {
+        Self { broker, generation: 0, clients: BTreeMap::new() }
+    }
+
+    fn client(&mut self, vhost: &Name, owner: &Owner) -> Option<&mut Client> {
+        let generation = self.broker.authorities().generation();
+        if std::mem::replace(&mut self.generation, generation) != generation || self.clients.len() > KNOWN_MAX
+        {
+            self.clients.clear();
+        }
+        let known = self.clients.entry((vhost.clone(), owner.clone()));
+        known.or_insert_with(|| Client::of_owner(self.broker, vhost, owner)).as_mut()
+    }
+}
+
+impl Owners for KnownOwners<'_> {
+    fn admit(&mut self, vhost: &VirtualHost, owner: &Owner, record: &Record<'_>) -> Admission {
+        let broker = self.broker;
+        if broker.alarms().any() {
+            return Admission::Later;
+        }
+        let may_publish = |client: &mut Client| client.unrecorded(|client| client.check_copy(record)).is_ok();
+        let is_permitted = match owner.login {
+            Login::Stored => self.client(vhost.name(), owner).is_some_and(may_publish),
+            Login::StoredUser => broker.authorities().identity(&owner.user).is_some(),
+            Login::Foreign => true,
+        };
+        if !is_permitted {
+            return Admission::Forbidden;
+        }
+        if let Some(quota) = Quota::of(broker.authorities(), broker.accounts(), vhost, &owner.user) {
+            let now_us = monotonic_us();
+            let (_, used_up) = quota.charge(now_us, Published::default());
+            if !used_up.and(quota.full()).is_none() {
+                return Admission::Later;
+            }
+            let bytes = record.route().len() + record.header().len() + record.body().len();
+            quota.charge(now_us, Published { messages: 1, bytes: bytes as u64 });
+        }
+        Admission::Granted
+    }
+}

@@ -173,3 +173,43 @@ fn starting_node_moves_and_expires_nothing_before_it_has_joined() {
         found.iter().eq(["due", "expired"]).then_some(())
     });
 }
+
+#[test]
+fn recurring_message_keeps_its_id_and_its_rhythm_when_its_leader_dies_between_two_steps() {
+    const POINT: &str = "schedule.renewing";
+    let mut cluster = Cluster::start();
+    let mut peer = confirming(&cluster, 0);
+    peer.declare(1, &quorum("orders"));
+    let headers = Some(table([("x-deliver-every", FieldValue::I32(200))]));
+    let properties = Properties { headers, message_id: Some("m".to_owned()), ..persistent() };
+    peer.publish_with(1, &Publish { properties, ..Publish::to("", "orders") });
+    peer.confirmed_up_to(1, 1);
+    let listed = |node: &Broker| {
+        let row = node.ctl(&["list_scheduled", "id", "due_at"]);
+        row.trim()
+            .split_once('\t')
+            .map(|(id, due)| (id.to_owned(), due.parse::<u64>().unwrap() % 200))
+            .unwrap()
+    };
+    let before = listed(&cluster.nodes[0]);
+    cluster.nodes.iter().for_each(|node| node.fail_at(POINT, "pause"));
+    let leader = eventually(|| cluster.nodes.iter().position(|node| node.has_reached(POINT)));
+    let others = [1, 2].map(|step| (leader + step) % 3);
+    others.iter().for_each(|&node| cluster.nodes[node].fail_at(POINT, "off"));
+    cluster.nodes[leader].kill();
+
+    let other = &cluster.nodes[others[0]];
+    let (mut consumer, mut last, mut repeated) = (other.peer(), 0, None);
+    consumer.consume(1, &Consume::no_ack("orders"));
+    while repeated.is_none_or(|repeated| last < repeated + 3) {
+        let copy = consumer.message(1);
+        let number: u32 = copy.properties().message_id.unwrap()["m:".len()..].parse().unwrap();
+        match number - std::mem::replace(&mut last, number) {
+            0 => assert!(copy.redelivered && repeated.replace(number).is_none()),
+            step => assert!(step == 1 && number < 500),
+        }
+    }
+    assert_eq!(listed(other), before);
+    other.ctl(&["cancel_scheduled", "--id", &before.0]);
+    assert_eq!(other.ctl(&["list_scheduled", "id"]), "");
+}

@@ -15,9 +15,10 @@ pub use crate::definitions::fuzz as definitions;
 use crate::messages::lines::{self, Message};
 use crate::messages::scheduled;
 
-/// Reads a `traceparent`, and the identifier of a scheduled message.
+/// Reads a `traceparent`, and the times and the identifier of a scheduled message.
 pub fn identifiers(text: &str) {
     node::traceparent(text);
+    node::recurrence(text);
     black_box(scheduled::parse_id(text).is_ok());
 }
 

@@ -3,8 +3,12 @@
 use std::hint::black_box;
 
 use bytes::Bytes;
+use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::fuzzing::rewritten;
-use posthouse_model::message::chunk::Chunk;
+use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
+use posthouse_model::message::headers::recurrence;
+use posthouse_model::message::props::{HeaderView, Properties};
+use posthouse_model::message::record::Record;
 use posthouse_storage::meta::MetaOp;
 
 pub use crate::cluster::exchanges::commands::fuzz as exchange_contents;
@@ -18,6 +22,7 @@ use crate::definitions::records;
 use crate::links;
 use crate::monitoring::spans;
 use crate::publish::route_bytes;
+use crate::transfer::schedule::route::Series;
 use crate::vhost::recent_history::Publication;
 
 /// Reads a `traceparent`.
@@ -122,4 +127,20 @@ pub fn link_parameter(text: &str) {
 pub fn stored(exchange: &str, routing_key: &str, header: &[u8], body: &[u8]) -> std::sync::Arc<Chunk> {
     let route = &route_bytes(exchange, routing_key);
     Publication { route, is_persistent: false, header, body }.to_kept()
+}
+
+/// Reads headers that schedule a message, as `name=value;...`, and the route of a recurring one.
+pub fn recurrence(text: &str) {
+    let entries = text.split(';').filter_map(|entry| entry.split_once('='));
+    let headers =
+        Some(FieldTable(entries.map(|(name, value)| (name.to_owned(), FieldValue::string(value))).collect()));
+    let (mut header, mut records) = (Vec::new(), ChunkBuilder::default());
+    Properties { headers, ..Properties::default() }.encode(0, &mut header);
+    let read = |header| recurrence::Request::read(header, recurrence::Dialect::ActiveMq, 1 << 40).ok()?;
+    let published = HeaderView::parse(&header).ok().and_then(read).and_then(|request| request.recurrence);
+    records.push(0, 0, &text.as_bytes()[..text.len().min(2_048)], &[], &[]);
+    let stored = Record::parse(records.bytes()).and_then(|record| Series::of(&record));
+    for times in published.into_iter().chain(stored.map(|series| series.recurrence)) {
+        assert!(times.advanced(0).is_none_or(|next| next.due_ms > times.due_ms), "{times}");
+    }
 }

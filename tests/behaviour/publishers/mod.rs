@@ -7,6 +7,7 @@ mod delivery_times;
 mod idempotent_publishers;
 mod promises;
 mod publishing;
+mod recurring;
 mod scheduled;
 mod scheduled_for_full_queues;
 mod scheduled_limit;

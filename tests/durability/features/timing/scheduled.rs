@@ -224,3 +224,31 @@ fn collect(broker: &Broker, from: u64, confirmed: u64, sent: u64) {
     // Until the broker has noticed that this consumer is gone, it would get messages of the next cycle.
     peer.close();
 }
+
+#[test]
+fn recurring_messages_give_each_copy_once_across_crashes() {
+    const SERIES: u64 = 20;
+    const COPIES: u64 = 150;
+    let mut broker = Broker::start(small_files());
+    let mut peer = confirming(&broker);
+    for series in 0..SERIES {
+        let repeats = FieldValue::U32(COPIES as u32 - 1);
+        let headers = Some(table([("x-deliver-every", FieldValue::U32(5)), ("x-deliver-repeat", repeats)]));
+        let properties = Properties { headers, message_id: Some(series.to_string()), ..persistent() };
+        publish(&mut peer, properties, &"x".repeat(1_000));
+    }
+    peer.confirmed_up_to(1, SERIES);
+    for fifth in 1..=5 {
+        let queued = || broker.ctl(&["list_queues", "messages"]).trim().parse::<u64>().ok();
+        crate::management::eventually(|| queued().filter(|&count| count >= SERIES * COPIES * fifth / 5));
+        broker.kill();
+        broker.start_again();
+    }
+    let (mut peer, mut seen) = (broker.peer(), HashSet::new());
+    peer.consume(1, &Consume::no_ack("q"));
+    for _ in 0..SERIES * COPIES {
+        assert_eq!(seen.replace(peer.message(1).properties().message_id), None);
+    }
+    assert_eq!(broker.ctl(&["list_scheduled", "id"]), "");
+    peer.expect_quiet(1);
+}

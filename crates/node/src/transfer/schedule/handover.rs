@@ -1,9 +1,11 @@
 //! Moves due messages: each is routed, and moved to the queues that it goes to.
 
 use std::collections::BTreeMap;
+use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::Instant;
 
+use foldhash::fast::FixedState;
 use posthouse_model::ids::{Lsn, QueueId, Seq};
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::message::props::HeaderView;
@@ -67,7 +69,8 @@ pub(super) struct Handover<'a> {
     renewed: Vec<Place>,
     /// Recurring messages that wait for an alarm or a quota.
     unadmitted: Vec<Waiting>,
-    last_recurring: Option<Waiting>,
+    /// The last recurring message, with a hash of its content.
+    last_recurring: Option<(Waiting, u64)>,
     /// The last route that other messages may share.
     known: Option<Route>,
     /// Whether the messages may come from nodes that know later definitions.
@@ -122,7 +125,7 @@ impl<'a> Handover<'a> {
         let mut rest = messages;
         while let [waiting, after @ ..] = rest
             && (bytes < STEP_BYTES && self.has_capacity()
-                || self.last_recurring.is_some_and(|last| last.id == waiting.id))
+                || self.last_recurring.is_some_and(|(last, _)| last.id == waiting.id))
         {
             match self.chunk_of(waiting, &mut chunks) {
                 Ok(Some((first_seq, chunk))) => bytes += self.add(waiting, first_seq, &chunk),
@@ -208,10 +211,15 @@ impl<'a> Handover<'a> {
     fn add_recurring(&mut self, waiting: &Waiting, record: &Record<'_>, series: Series) {
         let without_copy = Moving::of(waiting.seq, record);
         // A backup, or a crash while a node hands its messages on, can leave one twice. Both come to be due together.
-        if self.last_recurring.is_some_and(|last| last.id == waiting.id && last.seq != waiting.seq) {
+        // The id alone could be that of another message, after the clock was set back.
+        let content = FixedState::default().hash_one((record.route(), record.header(), record.body()));
+        let is_twin = |(last, hash): (Waiting, u64)| {
+            (last.id, hash) == (waiting.id, content) && last.seq != waiting.seq
+        };
+        if self.last_recurring.is_some_and(is_twin) {
             return self.transfer.add(&Targets::new(), without_copy);
         }
-        self.last_recurring = Some(*waiting);
+        self.last_recurring = Some((*waiting, content));
         let mut admission = self.lent.owners.admit(self.vhost, &series.owner, record);
         if admission == Admission::Forbidden && self.catch_up() {
             admission = self.lent.owners.admit(self.vhost, &series.owner, record);

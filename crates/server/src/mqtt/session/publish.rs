@@ -113,9 +113,8 @@ impl Session {
         };
         // In a cluster, the schedule and the marks share no log.
         let is_alone = !self.client.broker.is_in_cluster();
-        let also = also.filter(|marks| {
-            delay_ms.is_none() && !recurs(publish) || is_alone && marks.definition.group.is_none()
-        });
+        let is_now = || delay_ms.is_none() && !recurs(publish);
+        let also = also.filter(|marks| is_now() || is_alone && marks.definition.group.is_none());
         let also = also.map(|marks| marks.id);
         self.published.publish += 1;
         let is_bridge = self.is_any_bridge();

@@ -20,14 +20,14 @@ use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::consuming::{Others, Subscription};
 use posthouse_node::session::defining::Request;
+use posthouse_node::session::made_by_use::topic_binding;
 use posthouse_node::session::permissions::{Operation, ReadableQueue};
 use posthouse_node::session::reply::Reply;
 use posthouse_queue::topology::BindingRecord;
 
 use super::returns::Returns;
 use super::subscriptions::{
-    binding, changes_selector, first_key, named_queue, private_queue, queue_name, stored_keys,
-    temporary_topic,
+    changes_selector, first_key, named_queue, private_queue, queue_name, stored_keys, temporary_topic,
 };
 use super::{Attaching, Lifetime, Link, Member, Outbound, Replies};
 use crate::amqp10::connection::Connection;
@@ -167,8 +167,8 @@ impl Plan {
     /// The binding for a topic. Only a named subscription needs its selector there: others are never without consumer.
     fn binding(&self, topic: &str, client: &Client) -> BindingRecord {
         match self.kind == Kind::Subscription && QueueRole::of(&self.queue).is_subscription() {
-            true => client.with_selector(binding(&self.queue, topic), &self.arguments),
-            false => binding(&self.queue, topic),
+            true => client.with_selector(topic_binding(&self.queue, topic), &self.arguments),
+            false => topic_binding(&self.queue, topic),
         }
     }
 
@@ -182,7 +182,9 @@ impl Plan {
         let (key, stored) = (address::binding_key(topic), stored_keys(client, &self.queue));
         if stored.is_empty() {
             return exists
-                && client.check_same_topic(&binding(&self.queue, topic), &FieldTable::default()).is_err();
+                && client
+                    .check_same_topic(&topic_binding(&self.queue, topic), &FieldTable::default())
+                    .is_err();
         }
         exists
             && (stored.iter().all(|stored| **stored != *key)

@@ -1,12 +1,11 @@
 //! The queues behind subscriptions to topics, and behind temporary destinations.
 
-use posthouse_amqp10::address;
 use posthouse_model::errors::BrokerError;
-use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
 use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::session::client::Client;
 use posthouse_node::session::defining::Request;
+use posthouse_node::session::made_by_use::topic_binding;
 use posthouse_node::session::permissions::Operation;
 use posthouse_node::session::subscriptions::arguments_for;
 use posthouse_node::vhost::subscription_topics::Topic;
@@ -33,19 +32,9 @@ pub(super) fn queue_name(is_durable: bool, container: Option<&str>, name: &str) 
     format!("jms.{kind}.{container}.{name}")
 }
 
-/// The binding by which a queue gets the messages of a topic.
-pub(super) fn binding(queue: &str, topic: &str) -> BindingRecord {
-    BindingRecord {
-        source: Name::truncated(TOPIC_EXCHANGE),
-        destination: DestinationName::Queue(Name::truncated(queue)),
-        routing_key: Name::truncated(&address::binding_key(topic)),
-        arguments: FieldTable::default(),
-    }
-}
-
 /// The request for the queue of a named subscription.
 pub(super) fn named_queue(name: String, is_durable: bool, topic: &str) -> Request {
-    let arguments = arguments_for(&binding(&name, topic));
+    let arguments = arguments_for(&topic_binding(&name, topic));
     Request::QueueIfMissing(QueueDeclaration {
         name,
         durable: true,

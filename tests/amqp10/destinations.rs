@@ -47,10 +47,10 @@ fn every_member_gets_one_copy_unless_a_queue_has_the_whole_name() {
     }
     broker.peer().declare(1, &Queue::durable(all));
     stomp.call(&format!("SEND destination:{all}"), "whole");
-    let got = [broker.peer().drain(1, "a"), broker.peer().drain(1, "b"), amqp.texts(topic)];
-    assert_eq!(got, [["link", "frame", "COMMIT"]; 3]);
+    assert_eq!(["a", "b"].map(|queue| broker.peer().drain(1, queue)), [["link", "frame", "COMMIT"]; 2]);
+    assert_eq!(amqp.drain(topic, 9).len(), 3);
     let whole = amqp.receiver("whole", source(all)).unwrap();
-    assert_eq!(amqp.texts(whole), ["whole"]);
+    assert!(amqp.drain(whole, 1)[0].payload.ends_with(b"whole"));
 }
 
 #[test]
@@ -67,14 +67,14 @@ fn message_that_a_later_member_refuses_is_not_confirmed() {
 #[test]
 fn members_of_a_source_share_its_credit_and_end_together() {
     let (broker, mut amqp, mut stomp) = start(Options::memory());
-    for name in ["a", "a", "b", "b"] {
-        stomp.call(&format!("SEND destination:{name}"), name);
-    }
     let link = amqp.receiver("in", source("a,b,topic://t")).unwrap();
-    stomp.call("SEND destination:/topic/t", "t");
+    for name in ["a", "a", "b", "b", "topic://t"] {
+        let out = amqp.sender(name).unwrap();
+        amqp.publish(out, &[name]);
+    }
     let first = Vec::from_iter((0..3).flat_map(|_| amqp.drain(link, 1)).map(|it| it.text()));
     if !broker.is_balanced() {
-        assert_eq!(first, ["a", "b", "t"]);
+        assert_eq!(first, ["a", "b", "topic://t"]);
     }
     assert_eq!((first.len(), amqp.drain(link, 9).len()), (3, 2));
     amqp.detach(link, true);

@@ -72,7 +72,7 @@ fn forwarded(input: &[u8]) {
         annotations: table(),
         dropped: vec!["x-delay"],
     };
-    if let (Ok(changed), Ok(before)) = (changes.apply(input), message::Sections::parse(input)) {
+    if let (Ok(changed), Ok(before)) = (changes.apply(input, 0), message::Sections::parse(input)) {
         assert!(changed.ends_with(&[before.body, before.footer].concat()));
     }
 }

@@ -73,7 +73,7 @@ impl Carried {
 pub(crate) fn to_amqp091(payload: &[u8], connection: &Connection) -> Result<Message, String> {
     let (changes, mut reader) =
         (Changes { dropped: SCHEDULE.to_vec(), ..Changes::default() }, Reader::default());
-    let payload = changes.apply(payload).map_err(|problem| problem.to_string())?;
+    let payload = changes.apply(payload, now_ms()).map_err(|problem| problem.to_string())?;
     let read = reader.read(&payload, now_ms()).map_err(|problem| problem.to_string())?;
     let header = match connection.endpoint.is_local() {
         true => read.header.payload().to_vec(),
@@ -135,7 +135,7 @@ impl Encoder {
             Carried::Amqp091(message) => Cow::Owned(to_amqp10(message).ok_or("it cannot be converted")?),
             Carried::Amqp10(payload) => Cow::Borrowed(&payload[..]),
         };
-        let payload = self.changes.apply(&payload).map_err(|problem| problem.to_string())?;
+        let payload = self.changes.apply(&payload, now_ms()).map_err(|problem| problem.to_string())?;
         match max.filter(|max| payload.len() as u64 > *max) {
             Some(max) => Err(format!("expected a message of at most {max} bytes, got {}", payload.len())),
             None => Ok(payload),

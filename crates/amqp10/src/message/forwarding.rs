@@ -1,9 +1,11 @@
 //! Prepares a payload for its next broker. Sections that need no change keep their bytes.
 
+use std::borrow::Cow;
+
 use posthouse_model::field::{FieldTable, FieldValue};
 
-use super::MessageError;
 use super::sections::{APPLICATION_PROPERTIES, DATA, HEADER, MESSAGE_ANNOTATIONS, PROPERTIES, code_of, map};
+use super::{MessageError, Sections};
 use crate::tables::write_value;
 use crate::types::{Described, Descriptor, Items, Pairs, Reader, Value, Writer};
 
@@ -24,6 +26,8 @@ const PROPERTY_NAMES: [&str; 13] = [
     "reply_to_group_id",
 ];
 
+const JMS_TYPE: &str = "x-opt-jms-msg-type";
+
 /// Entries that replace those of a message, or are added to it.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
@@ -38,12 +42,18 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Returns the changed payload. It has no delivery annotations, which are for one hop.
+    /// Returns the changed payload at `now_ms`. It has no delivery annotations, which are for one hop.
     ///
     /// # Errors
     /// A section before the body is malformed.
-    pub fn apply(&self, payload: &[u8]) -> Result<Vec<u8>, MessageError> {
+    pub fn apply(&self, payload: &[u8], now_ms: u64) -> Result<Vec<u8>, MessageError> {
         let (mut rest, mut out) = (payload, Vec::with_capacity(payload.len()));
+        let (sections, mut annotations) =
+            (Sections::parse(payload).unwrap_or_default(), Cow::Borrowed(&self.annotations));
+        if let Some(kind) = missing_jms_type(&sections).filter(|_| annotations.get(JMS_TYPE).is_none()) {
+            annotations.to_mut().0.push((JMS_TYPE.to_owned(), FieldValue::I8(kind)));
+        }
+        let expiry_ms = sections.properties.absolute_expiry_time.and_then(|ms| u64::try_from(ms).ok());
         for code in HEADER..DATA {
             let (section, bytes) = take_section(&mut rest, code)?.unzip();
             match code {
@@ -51,7 +61,7 @@ impl Changes {
                     let own =
                         section.map_or(Ok(Pairs::EMPTY), |section| map(&section, "a message section"))?;
                     let new = if code == MESSAGE_ANNOTATIONS {
-                        &self.annotations
+                        &*annotations
                     } else {
                         &self.application_properties
                     };
@@ -66,6 +76,13 @@ impl Changes {
                 PROPERTIES if !self.properties.is_empty() => {
                     let own = section.map_or(Ok(Items::EMPTY), |section| section.fields("properties"))?;
                     self.write_properties(&mut out, own)?;
+                }
+                // A `ttl` has at most 49 days. ActiveMQ lets a longer one wrap around, which would end the message early.
+                HEADER if expiry_ms.is_some_and(|ms| ms.saturating_sub(now_ms) > u32::MAX.into()) => {
+                    let own = sections.header;
+                    Writer::new(&mut out).composite(HEADER, |new| {
+                        _ = new.bool(own.durable).optional(own.priority, Writer::ubyte)
+                    });
                 }
                 HEADER | PROPERTIES => out.extend_from_slice(bytes.unwrap_or_default()),
                 _ => {}
@@ -83,6 +100,28 @@ impl Changes {
         Writer::new(out)
             .composite(PROPERTIES, |fields| values.into_iter().for_each(|it| _ = fields.value(it)));
         Ok(())
+    }
+}
+
+/// Returns the type of a JMS message that names none, as those that ActiveMQ has converted from OpenWire. Without it a
+/// map or a stream would arrive as an object, and the default priority would not be that of JMS.
+fn missing_jms_type(sections: &Sections<'_>) -> Option<i8> {
+    let [plain, object, map, bytes, stream, text] = [0, 1, 2, 3, 4, 5];
+    let has = |name| matches!(sections.annotations.get(name), Ok(Some(_)));
+    if has(JMS_TYPE) || !has("x-opt-jms-dest") {
+        return None;
+    }
+    let is_data = matches!(take_section(&mut { sections.body }, DATA), Ok(Some(_)));
+    match (sections.value(), sections.properties.content_type) {
+        (_, None) if sections.body.is_empty() => Some(plain),
+        (_, None) if is_data => Some(bytes),
+        (_, Some("application/x-java-serialized-object")) if is_data => Some(object),
+        (Ok(Value::Map(pairs)), _) if pairs.flatten().all(|(key, _)| matches!(key, Value::String(_))) => {
+            Some(map)
+        }
+        (Ok(Value::List(_)), _) => Some(stream),
+        (Ok(Value::String(_)), _) => Some(text),
+        _ => None,
     }
 }
 
@@ -122,4 +161,34 @@ fn write_map(out: &mut Vec<u8>, code: u64, own: Pairs<'_>, new: &FieldTable, dro
             write_value(if code == MESSAGE_ANNOTATIONS { map.symbol(name) } else { map.string(name) }, value);
         }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::sections::VALUE;
+
+    #[test]
+    fn map_of_openwire_gets_its_type_and_loses_its_delay_and_a_wrapped_ttl() {
+        let mut payload = Vec::new();
+        let mut writer = Writer::new(&mut payload);
+        writer.composite(HEADER, |header| _ = header.bool(true).ubyte(7).uint(5));
+        writer
+            .descriptor(Descriptor::Code(MESSAGE_ANNOTATIONS))
+            .map(|map| _ = map.symbol("x-opt-jms-dest").int(0));
+        writer.composite(PROPERTIES, |fields| {
+            _ = (0..8).fold(fields, |it, _| it.null()).timestamp((1 << 32) + 5)
+        });
+        writer.descriptor(Descriptor::Code(APPLICATION_PROPERTIES)).map(|map| _ = map.string("delay").int(9));
+        writer.descriptor(Descriptor::Code(VALUE)).map(|map| _ = map.string("key").int(1));
+        for (now_ms, ttl_ms) in [(0, None), (1 << 32, Some(5))] {
+            let changed =
+                Changes { dropped: vec!["delay"], ..Changes::default() }.apply(&payload, now_ms).unwrap();
+            let Sections { header, annotations, application_properties, .. } =
+                Sections::parse(&changed).unwrap();
+            assert_eq!((header.durable, header.priority, header.ttl_ms), (true, Some(7), ttl_ms));
+            assert_eq!(annotations.get(JMS_TYPE), Ok(Some(Value::Byte(2))));
+            assert!(application_properties.is_empty());
+        }
+    }
 }

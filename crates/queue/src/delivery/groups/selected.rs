@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use posthouse_model::ids::{Seq, backlog_of, first_of_backlog};
 
 use super::{Claim, GroupId, Groups, Label, State, Team, WINDOW_MESSAGES};
+use crate::delivery::consumers::ConsumerId;
 
 /// Messages that are recalled at once at most.
 const RECALLED_MAX: u32 = 256;
@@ -100,6 +101,11 @@ impl Groups {
     pub(crate) fn claims_on_skipped(&self, team: Team) -> impl Iterator<Item = Claim> {
         let heads = self.skipped.heads(team).filter(|&(group, seq)| !self.follows_retry(group, seq));
         heads.map(move |(group, _)| self.claim(team, group))
+    }
+
+    /// Returns whether a consumer has unacknowledged messages of any group.
+    pub(crate) fn is_owner(&self, consumer: ConsumerId) -> bool {
+        self.owned.contains_key(&consumer)
     }
 
     /// Returns whether a search has skipped messages.

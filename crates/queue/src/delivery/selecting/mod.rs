@@ -147,9 +147,13 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         wakes.extend(self.consumers.waker(id).cloned());
     }
 
-    /// Returns false while a consumer must leave all messages to others.
+    /// Returns false while a consumer must leave all messages to others. The owner of a group does not wait for higher
+    /// priorities, which may not take its messages.
     fn has_turn(&self, id: ConsumerId) -> bool {
-        self.consumers.is_browser(id) || self.consumers.sharers(id) > 0
+        let is_owner = || self.common.groups.as_ref().is_some_and(|groups| groups.is_owner(id));
+        self.consumers.is_browser(id)
+            || self.consumers.sharers(id) > 0
+            || is_owner() && self.consumers.may_take(id)
     }
 
     /// As [`Self::take`], for a consumer with a selector or a browser.
@@ -207,7 +211,12 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
         if self.take_freed() {
             self.wake(wakes);
-        } else if self.common.groups.as_ref().is_some_and(|groups| groups.has_skipped(team)) {
+        } else if self
+            .common
+            .groups
+            .as_ref()
+            .is_some_and(|groups| groups.has_skipped(team) || !self.has_turn(id))
+        {
             self.wake_searches(wakes);
         }
         (end, settled)

@@ -122,6 +122,19 @@ fn shared_subscription_in_use_refuses_another_selector_or_topic() {
 }
 
 #[test]
+fn absent_subscriber_stores_only_matches_and_begins_afresh_with_another_selector() {
+    let (broker, mut peer) = start();
+    let out = peer.sender("topic://t").unwrap();
+    // The first is as release 0.3 has left any subscription, so the second keeps its messages.
+    for (selector, stored) in [("", 3), ("text <> 'a'", 5), ("text <> 'a'", 7), ("text = 'a'", 1), ("", 3)] {
+        let link = join(&mut peer, "t", selector).unwrap();
+        peer.detach(link, false);
+        peer.publish(out, &["a", "b", "c"]);
+        broker.peer().await_counts(1, "jms.durable..s", (stored, 0));
+    }
+}
+
+#[test]
 fn shared_subscription_that_clients_begin_at_once_has_one_topic() {
     let (broker, mut publisher) = start();
     let topics = ["t", "u", "v"];

@@ -1,7 +1,7 @@
 //! Acknowledgements, durable subscriptions, selectors and browsers.
 
 use posthouse_testkit::amqp10::source;
-use posthouse_testkit::{Amqp10Peer, Broker, Options, StompPeer};
+use posthouse_testkit::{Amqp10Peer, Broker, Options, Queue, StompPeer};
 
 use super::{guest, start};
 
@@ -141,6 +141,61 @@ fn unselected_messages_of_a_topic_do_not_pile_up() {
     ["3", "12"].iter().for_each(|size| peer.call(&format!("SEND destination:/topic/t size:{size}"), size));
     assert_eq!(peer.message().text(), "12");
     broker.peer().await_counts(1, "stomp-subscription-:n", (0, 1));
+}
+
+#[test]
+fn absent_subscriber_stores_only_the_matches_of_its_last_selector() {
+    let broker = start();
+    let (mut peer, subscribe) =
+        (guest(&broker), "SUBSCRIBE id:s destination:/topic/t activemq.subscriptionName:n");
+    for (headers, stored) in
+        [("", 3), (" selector:size>5", 2), (" browser:true", 2), (" selector:size>20", 1), ("", 3)]
+    {
+        let mut subscriber = guest(&broker);
+        subscriber.call(&format!("{subscribe}{headers}"), "");
+        if headers.contains("browser") {
+            assert_eq!(subscriber.message().header("browser"), "end");
+        }
+        subscriber.disconnect();
+        [3, 12, 40].iter().for_each(|size| peer.call(&format!("SEND destination:/topic/t size:{size}"), ""));
+        let mut amqp = broker.peer();
+        amqp.await_counts(1, "stomp-subscription-:n", (stored, 0));
+        (0..stored).for_each(|_| drop(amqp.get(1, "stomp-subscription-:n", true)));
+    }
+}
+
+#[test]
+fn group_stays_with_its_worker_until_it_is_closed_or_the_worker_leaves() {
+    let broker = start();
+    let mut peer = guest(&broker);
+    for (queue, selector) in [("all", ""), ("some", " selector:JMSPriority=4")] {
+        let mut join = |group: &str| {
+            let mut worker = guest(&broker);
+            worker.call(&format!("SUBSCRIBE id:s destination:{queue}{selector}"), "");
+            peer.call(&format!("SEND destination:{queue} JMSXGroupID:{group}"), group);
+            assert_eq!(worker.message().text(), group);
+            worker
+        };
+        let mut workers = [join("a"), join("b")];
+        // A scheduled message takes another way into its queue.
+        let groups = [
+            ("a", 0),
+            ("a", 0),
+            ("a AMQ_SCHEDULED_DELAY:1", 0),
+            ("b", 1),
+            ("b JMSXGroupSeq:-1", 1),
+            ("b", 0),
+        ];
+        for (group, worker) in groups {
+            peer.call(&format!("SEND destination:{queue} JMSXGroupID:{group}"), group);
+            assert_eq!(workers[worker].message().text(), group);
+        }
+        let [mut first, mut second] = workers;
+        first.call("UNSUBSCRIBE id:s", "");
+        peer.call(&format!("SEND destination:{queue} JMSXGroupID:a"), "left");
+        assert_eq!(second.message().text(), "left");
+        broker.peer().declare(1, &Queue::durable(queue));
+    }
 }
 
 #[test]

@@ -14,13 +14,16 @@ import contextlib
 import os
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
 
 import balanced
+import brokers
 import checks
 import framework_programs
+import install
 import kafka_nodes
 import listening
 from framework_programs import Application
@@ -107,9 +110,28 @@ def load_balancer(nodes: list[kafka_nodes.Node]) -> Variables:
     return addresses | {"AMQP_URI": f"amqp://guest:guest@{relay('--amqp')}/"}
 
 
+def enable_tls(files: str) -> None:
+    """Has the next broker demand a certificate at AMQPS_ADDRESS, and makes one that names no user."""
+    install.command([os.environ["POSTHOUSE"], "ctl", "make_certificates", "--client", "nobody", files])
+    [port] = brokers.free_ports(1)
+    os.environ.update(
+        AMQPS_ADDRESS=f"localhost:{port}",
+        CERTIFICATES=files,
+        POSTHOUSE__AMQP__TLS_LISTENERS=f"127.0.0.1:{port}",
+        POSTHOUSE__TLS__CACERTFILE=f"{files}/ca_certificate.pem",
+        POSTHOUSE__TLS__CERTFILE=f"{files}/server_certificate.pem",
+        POSTHOUSE__TLS__FAIL_IF_NO_PEER_CERT="true",
+        POSTHOUSE__TLS__KEYFILE=f"{files}/server_key.pem",
+        POSTHOUSE__TLS__VERIFY="verify_peer",
+    )
+
+
 def alone(application: Application) -> None:
-    with listening.posthouse() as variables:
-        run_scenarios(application, variables)
+    with tempfile.TemporaryDirectory() as files:
+        if application.has_tls:
+            enable_tls(files)
+        with listening.posthouse() as variables:
+            run_scenarios(application, variables)
 
 
 def cluster(application: Application) -> None:
@@ -134,7 +156,7 @@ def cluster(application: Application) -> None:
 def original(application: Application) -> None:
     for broker in application.originals:
         with broker() as variables:
-            run_scenarios(application, variables | {"ORIGINAL_BROKER": "1"})
+            run_scenarios(application, {"ORIGINAL_BROKER": "rabbitmq"} | variables)
 
 
 def main() -> None:

@@ -2,7 +2,8 @@
 
     lib/activemq.py activemq|artemis PROGRAM [ARGUMENT...]
 
-The program finds the broker by the variables AMQP_URI and STOMP_ADDRESS, as with `listening.py`.
+The program finds the broker by the variables AMQP_URI and STOMP_ADDRESS, as with `listening.py`. ORIGINAL_BROKER has
+the first argument.
 """
 
 import contextlib
@@ -63,7 +64,7 @@ def broker(kind: str = "activemq") -> Iterator[dict[str, str]]:
     """A broker with its files in a temporary directory. Yields the variables by which a program finds it."""
     amqp, stomp = (f"127.0.0.1:{port}" for port in brokers.free_ports(2))
     with tempfile.TemporaryDirectory(prefix=f"{kind}-") as directory, running(kind, directory, [amqp, stomp]):
-        yield {"AMQP_URI": f"amqp://guest:guest@{amqp}", "STOMP_ADDRESS": stomp}
+        yield {"AMQP_URI": f"amqp://guest:guest@{amqp}", "STOMP_ADDRESS": stomp, "ORIGINAL_BROKER": kind}
 
 
 def main() -> int:

@@ -1,6 +1,6 @@
 """Building the clients in Java and Go beforehand, so that a program's time is its own.
 
-Their libraries are Debian's, except Qpid JMS, which Maven fetches.
+Their libraries are Debian's, unless a Maven project or a Go module names them.
 """
 
 import os
@@ -16,8 +16,6 @@ GO_PROGRAM = TARGET / "go-client"
 # Without modules, Go takes the library from Debian's directory and downloads nothing.
 GO_SETTINGS = {"GO111MODULE": "off", "GOPATH": str(GO_PATH), "GOCACHE": str(TARGET / "go-cache"), "CGO_ENABLED": "0"}
 CLASS_PATH = ":".join(map(str, [TARGET / "java", *JARS]))
-JMS_LIBRARIES = TARGET / "jms-libraries"
-JMS_CLASS_PATH = f"{TARGET / 'jms'}:{JMS_LIBRARIES}/*:{CLASS_PATH}"
 COPY_DEPENDENCIES = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
 
 
@@ -47,12 +45,6 @@ def fetch_libraries(project: pathlib.Path, directory: pathlib.Path) -> None:
         command(["mvn", "--batch-mode", "--file", project, COPY_DEPENDENCIES, f"-DoutputDirectory={directory}"])
 
     unless_stamped(directory / "stamp", [project], fetch)
-
-
-def build_jms() -> None:
-    fetch_libraries(CLIENTS / "jms/pom.xml", JMS_LIBRARIES)
-    sources = [CLIENTS / "jms/QpidJms.java", CLIENTS / "java/Checks.java"]
-    command(["javac", "-Xlint:all,-path", "-Werror", "-cp", JMS_CLASS_PATH, "-d", TARGET / "jms", *sources])
 
 
 def go_packages() -> dict[str, str]:

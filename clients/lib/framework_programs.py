@@ -2,11 +2,13 @@
 
 import contextlib
 import dataclasses
+import functools
 import os
 import pathlib
 import shutil
 from collections.abc import Callable, Mapping
 
+import activemq
 import apache_kafka
 import compiled
 import listening
@@ -35,6 +37,8 @@ class Application:
     is_replicated: bool = True
     # Whether it runs on one node without POSTHOUSE_LONG.
     is_in_ci: bool = False
+    # Whether one node also listens at AMQPS_ADDRESS, and asks for the client's certificate in CERTIFICATES.
+    has_tls: bool = False
     # Relative to its directory.
     maven_project: str | pathlib.Path = "pom.xml"
 
@@ -69,11 +73,17 @@ class Application:
         return os.pathsep.join(map(str, [target / "classes", SOURCES / self.name, target / "libraries/*"]))
 
 
+ACTIVEMQS = tuple(functools.partial(activemq.broker, kind) for kind in activemq.MAIN_CLASSES)
+AS_ACTIVEMQ = {"POSTHOUSE__SERVER__ACTIVEMQ_DEFAULTS": "true"}
 APPLICATIONS: list[Application] = [
+    Application("go-amqp", None, ACTIVEMQS, AS_ACTIVEMQ),
     Application("perf-test", "Loads", maven_project=ROOT / "benches/programs/perf-test.xml"),
+    Application("qpid-jms", "QpidJms", ACTIVEMQS, AS_ACTIVEMQ, is_in_ci=True, has_tls=True),
+    Application("rabbitmq-amqp10", "Depot"),
     Application("rabbitmq-jms", "Office", is_replicated=False),
     Application("spring-amqp", "Shop", is_in_ci=True),
     Application("spring-cloud-stream", "Pipeline", is_replicated=False),
+    Application("spring-jms", "Warehouse", ACTIVEMQS, AS_ACTIVEMQ),
     Application("spring-stomp", "Chat"),
     Application("stream-client", "StreamClient"),
 ]

@@ -1,10 +1,15 @@
-<!-- Names the libraries of QpidJms.java. clients/lib/compiled.py fetches them and compiles the program. -->
+<!-- Names Qpid JMS. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>posthouse</groupId>
-  <artifactId>qpid-jms-checks</artifactId>
+  <artifactId>qpid-jms</artifactId>
   <version>0</version>
   <dependencies>
+    <dependency>
+      <groupId>org.slf4j</groupId>
+      <artifactId>slf4j-simple</artifactId>
+      <version>2.0.17</version>
+    </dependency>
     <dependency>
       <groupId>org.apache.qpid</groupId>
       <artifactId>qpid-jms-client</artifactId>

@@ -11,26 +11,22 @@ import java.net.HttpURLConnection;
 import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.util.Base64;
-import java.util.List;
 import java.util.Map;
-import java.util.TreeMap;
-import org.apache.qpid.jms.JmsConnectionFactory;
 
-/** Qpid JMS against the broker of lib/listening.py. Arguments name the scenarios to run; the default is all. */
-final class QpidJms {
-    private QpidJms() {}
+/** Scenarios that need Posthouse's HTTP API, or check what only Posthouse promises. */
+final class Administered extends Scenarios {
+    private Administered() {}
 
-    public static void main(String[] names) {
-        Map<String, Checks.Scenario> all = new TreeMap<>(Map.of(
-            "consumers", QpidJms::eachConsumerTakesOne,
-            "sessions", QpidJms::eachSessionOrConnectionTakesOne,
-            "failures", QpidJms::unacknowledgedMessagesCountAsFailed,
-            "shared", QpidJms::sharedSubscriptionHasOneSelector,
-            "temporary", QpidJms::temporaryTopicIsPrivate,
-            "durable", QpidJms::durableSubscriptionNeedsItsTopic));
-        for (String name : names.length == 0 ? all.keySet() : List.of(names)) {
-            Checks.run(name, all.get(name));
-        }
+    static void runAll() {
+        Checks.run("short-lived consumers", Administered::eachConsumerTakesOne);
+        Checks.run("short-lived sessions", Administered::eachSessionOrConnectionTakesOne);
+        Checks.run("delivery counts", Administered::unacknowledgedMessagesCountAsFailed);
+        Checks.run("selector of a shared subscription", Administered::sharedSubscriptionHasOneSelector);
+        Checks.run("private temporary topic", Administered::temporaryTopicIsPrivate);
+        Checks.run("topic permissions", Administered::durableSubscriptionNeedsItsTopic);
+        Checks.run("permissions", Administered::permissionsHold);
+        run("existing queue", Administered::existingQueueWinsOverTheSyntaxInItsName);
+        Checks.run("absent subscriber", Administered::absentSubscriberStoresOnlyMatches);
     }
 
     static void eachConsumerTakesOne() throws Exception {
@@ -137,15 +133,37 @@ final class QpidJms {
         }
     }
 
-    private static Connection connect(String user, String clientId) throws JMSException {
-        URI broker = URI.create(System.getenv("AMQP_URI"));
-        String address = "amqp://" + broker.getHost() + ":" + broker.getPort();
-        Connection connection = new JmsConnectionFactory(user, user, address).createConnection();
-        if (clientId != null) {
-            connection.setClientID(clientId);
+    static void permissionsHold() throws Exception {
+        put("users/bob", "{'password': 'bob', 'tags': ''}");
+        put("permissions/%2f/bob", "{'configure': '^$', 'write': '^$', 'read': '^$'}");
+        Queue queue = quorumQueue(1);
+        try (Connection connection = connect("bob", "bob")) {
+            Session session = connection.createSession();
+            refused(JMSSecurityException.class, () -> session.createConsumer(queue));
+            refused(JMSSecurityException.class, () -> session.createBrowser(queue).getEnumeration());
+            refused(JMSSecurityException.class, () -> session.createDurableConsumer(session.createTopic("t"), "s"));
         }
-        connection.start();
-        return connection;
+    }
+
+    static void existingQueueWinsOverTheSyntaxInItsName(Session session) throws Exception {
+        put("queues/%2f/salt,pepper", "{'durable': true}");
+        send(session, session.createQueue("salt,pepper"), "both");
+        expectOnly(session, session.createQueue("salt"));
+        expectOnly(session, session.createQueue("/queues/salt%2Cpepper"), "both");
+    }
+
+    static void absentSubscriberStoresOnlyMatches() throws Exception {
+        // What the selector excludes would push the match out, if it were stored.
+        put("policies/%2f/short", "{'pattern': 'absent', 'definition': {'max-length': 2}}");
+        try (Connection connection = connect("guest", "absent")) {
+            Session session = connection.createSession();
+            Topic topic = session.createTopic("alarms");
+            session.createDurableConsumer(topic, "urgent", "level = 0", false).close();
+            for (int level = 0; level < 5; level++) {
+                send(session, topic, "level " + level, Map.of("level", level));
+            }
+            expect(session.createDurableConsumer(topic, "urgent", "level = 0", false), "level 0");
+        }
     }
 
     /** A new quorum queue with the messages m0, m1 and so on. */
@@ -161,28 +179,6 @@ final class QpidJms {
             }
             return queue;
         }
-    }
-
-    private static void send(Session session, Topic topic, String text) throws JMSException {
-        session.createProducer(topic).send(session.createTextMessage(text));
-    }
-
-    private static Message expect(MessageConsumer consumer, String text) throws JMSException {
-        Message message = consumer.receive(Checks.PATIENCE_SECONDS * 1000L);
-        Checks.equal(message == null ? null : message.getBody(String.class), text, "the next message");
-        return message;
-    }
-
-    private static void refused(Class<? extends JMSException> kind, Checks.Scenario action) throws Exception {
-        try {
-            action.run();
-        } catch (JMSException refusal) {
-            if (kind.isInstance(refusal)) {
-                return;
-            }
-            throw refusal;
-        }
-        throw new AssertionError("expected a " + kind.getSimpleName() + ", got none");
     }
 
     /** Makes an object by the HTTP API. The JSON has single quotes for double ones. */

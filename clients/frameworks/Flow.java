@@ -1,7 +1,10 @@
+import java.util.concurrent.Semaphore;
+
 /** The task `flow` of an application: it reports its messages to run_application.py, which kills nodes meanwhile. */
 final class Flow {
     private static final int PAUSE_MILLISECONDS = 10;
     private static final int PAUSE_AFTER_FAILURE_MILLISECONDS = 500;
+    private static final Semaphore HEAD_START = new Semaphore(10);
 
     interface Sender {
         /** Returns once the broker has confirmed the message, and throws otherwise. */
@@ -28,12 +31,26 @@ final class Flow {
         }
     }
 
+    /** Stays a few messages ahead of a receiver that commits each, and would otherwise fall ever further behind. */
+    static void sendInStep(Sender sender) throws InterruptedException {
+        send(id -> {
+            HEAD_START.acquire();
+            try {
+                sender.send(id);
+            } catch (Exception failure) {
+                HEAD_START.release();
+                throw failure;
+            }
+        });
+    }
+
     static void confirmed(Object id) {
         System.out.println("confirmed " + id);
     }
 
     static void received(Object id) {
         System.out.println("received " + id);
+        HEAD_START.release();
     }
 
     /** For a subscriber whose queue ends with its connection. */

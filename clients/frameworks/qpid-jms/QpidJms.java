@@ -20,7 +20,7 @@ final class QpidJms extends Scenarios {
         }
         Specification.runAll();
         if (!KIND.equals("activemq")) {
-            Specification.runThoseThatClassicFails();
+            Specification.runThoseThatClassicLacks();
         }
         if (!KIND.equals("artemis")) {
             ClassicHabits.runAll();
@@ -52,7 +52,7 @@ final class QpidJms extends Scenarios {
         });
         JMSConsumer results = sender.createContext(JMSContext.AUTO_ACKNOWLEDGE).createConsumer(out);
         new Thread(() -> Stream.generate(() -> results.receiveBody(String.class)).forEach(Flow::received)).start();
-        Flow.send(id -> sender.createProducer().send(in, id));
+        Flow.sendInStep(id -> sender.createProducer().send(in, id));
     }
 
     private static void certificateAndPassword() throws Exception {

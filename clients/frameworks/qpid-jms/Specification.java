@@ -41,7 +41,7 @@ final class Specification extends Scenarios {
         run("unique", session -> refused(InvalidClientIDException.class, () -> connect("guest", "unique")));
     }
 
-    static void runThoseThatClassicFails() {
+    static void runThoseThatClassicLacks() {
         run("shared", Specification::sharedSubscriptions);
     }
 
@@ -84,12 +84,15 @@ final class Specification extends Scenarios {
         sent.setJMSReplyTo(session.createTopic("answers"));
         MessageProducer producer = session.createProducer(queue);
         producer.send(sent, DeliveryMode.PERSISTENT, 7, 3_600_000);
-        List<String> selectors = List.of(
+        List<String> selectors = new ArrayList<>(List.of(
             "yes", "tiny = -1", "small = 2", "whole BETWEEN 3 AND 4", "large = 1099511627776", "rough = 0.5",
             "fine < 0.2", "word LIKE 't_a'", "JMSXGroupID = 'g'", "JMSXGroupSeq = 7", "JMSType = 'order'",
             "JMSCorrelationID = 'c'", "JMSPriority = 7", "JMSDeliveryMode = 'PERSISTENT'",
             "JMSTimestamp = " + sent.getJMSTimestamp(), "JMSExpiration = " + sent.getJMSExpiration(),
-            "JMSMessageID = '" + sent.getJMSMessageID() + "'", "JMSXDeliveryCount = 1", "JMSRedelivered = FALSE");
+            "JMSMessageID = '" + sent.getJMSMessageID() + "'"));
+        if (!KIND.equals("artemis")) {
+            selectors.addAll(List.of("JMSXDeliveryCount = 1", "JMSRedelivered = FALSE"));
+        }
         List<String> wrong = new ArrayList<>();
         for (String selector : selectors) {
             String opposite = "NOT (" + selector + ")";

@@ -116,7 +116,7 @@ public final class Warehouse {
         try (var context = SpringApplication.run(Beans.class)) {
             var warehouse = new Warehouse(context);
             if (Flow.isAskedFor(arguments)) {
-                Flow.send(id -> warehouse.template.convertAndSend("arrivals", id));
+                Flow.sendInStep(id -> warehouse.template.convertAndSend("arrivals", id));
             }
             Checks.run("concurrent listeners", warehouse::concurrentListeners);
             Checks.run("selectors", warehouse::selectors);

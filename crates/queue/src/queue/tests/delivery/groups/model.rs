@@ -243,7 +243,10 @@ impl World {
     /// Checks that no consumer with credit waits while it could take a message.
     fn check_that_nobody_starves(&self) {
         for (&id, session) in self.sessions.iter().filter(|(_, session)| !session.is_gone) {
-            if session.prefetch > self.unacked_of(id) {
+            let is_owner =
+                self.messages.values().any(|&(group, fate)| group.is_some() && fate == Fate::With(Some(id)));
+            let is_outranked = session.team > 0 && !is_owner && self.machine.consumers().any_active_from(1);
+            if session.prefetch > self.unacked_of(id) && !is_outranked {
                 let is_missed =
                     |&&seq: &&Seq| self.may_have(seq, Some(id)) && !self.may_be_promised(seq, session.team);
                 let missed = self.messages.keys().find(is_missed);

@@ -47,6 +47,17 @@ async function shovel(page, broker, { evil }) {
   await button(page, 'Cancel').click();
 }
 
+async function shovelOfAmqp10(page) {
+  const login = 'amqp://policymaker:secret@';
+  await button(page, 'Add a shovel').click();
+  for (const end of ['Source', 'Destination']) await page.getByLabel(`${end} protocol`).selectOption('amqp10');
+  await save(page, { Name: 'jms', 'Source URI': login, 'Source address': 'topic://sales', 'Destination URI': login, 'Destination address': 'first' });
+  await button(page, 'Change jms').click();
+  await save(page, { 'Destination address': 'second' });
+  await row(page, 'topic://sales', 'second', 'running').waitFor();
+  await remove(page, 'jms');
+}
+
 async function federation(page, broker, { barriers }) {
   await broker.call('PUT', 'queues/%2F/out', { durable: true });
   await button(page, 'Add an upstream').click();
@@ -84,6 +95,7 @@ export async function tryLinks(page, helpers) {
     await enter('policymaker', 'secret');
     await page.getByLabel('Refresh', { exact: true }).selectOption('2');
     await federation(page, broker, helpers);
+    await shovelOfAmqp10(page);
     await shovel(page, broker, helpers);
     assert.equal(await page.locator('img[src="x"]').count(), 0);
     await page.setViewportSize({ width: 390, height: 844 });

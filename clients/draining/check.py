@@ -12,7 +12,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Callable
-from typing import Any
+from typing import IO, Any
 
 import activemq
 import apache_kafka
@@ -41,10 +41,10 @@ def build() -> list[str]:
 class Draining:
     """Both brokers, the JMS client, and the scenarios."""
 
-    def __init__(self, kind: str, stack: contextlib.ExitStack) -> None:
+    def __init__(self, kind: str, log: IO[str], stack: contextlib.ExitStack) -> None:
         self.kind, self.stack = kind, stack
         self.directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="posthouse-draining-"))
-        self.log = stack.enter_context(pathlib.Path(self.directory, "log").open("w+"))
+        self.log = log
         self.address, http, *self.addresses = (f"127.0.0.1:{port}" for port in brokers.free_ports(5))
         self.api, self.ours, self.theirs = Api(http), f"amqp://{self.address}", f"amqp://{self.addresses[0]}"
         self.native = f"tcp://{self.addresses[2]}" if kind == "activemq" else self.theirs
@@ -155,8 +155,8 @@ class Draining:
 
 
 def main() -> None:
-    with contextlib.ExitStack() as stack:
-        it = Draining(sys.argv[1], stack)
+    with tempfile.NamedTemporaryFile("w+") as log, contextlib.ExitStack() as stack:
+        it = Draining(sys.argv[1], log, stack)
         checks.run(it.queues, it.count_into_a_dest_queue_leaves_the_rest, it.durable_subscription, it.dead_letters)
         checks.run(it.scheduled_messages, it.way_back, it.full_destination_and_kills_lose_nothing)
 

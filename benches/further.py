@@ -41,13 +41,6 @@ def across(name: str, side: str) -> Row:
     return Row(name, f"`mqtt --{side}-amqp`", load, MOVED)
 
 
-def recurring(turn: Turn) -> Values:
-    """The peak includes two copies of each message, and so its moves to the next times."""
-    words = f"{PERSISTENT} --size=16 --keep".split()
-    turn.bench(*words, "--publish-only", "--messages=1000000", "--every=20000")
-    return turn.bench(*words, "--consume-only", "--messages=2000000")
-
-
 PIKA = confirm_each(lambda: workloads.python("confirm_each.py"))
 ROWS = (
     Row("transient-1k", "transient", Queues(), MOVED, rows.TRANSIENT),
@@ -92,7 +85,7 @@ ROWS = (
     alone("bindings", "amqp --bindings=1000000", *BINDINGS),
     alone("bindings-durable", "amqp --persistent --bindings=100000", *BINDINGS),
     alone("scheduled", f"{PERSISTENT} --size=16 --publish-only --messages=10000000 --delay=86400000", PEAK, PUBLISHED),
-    footprint("recurring", "a million messages that recur every 20 s", recurring, PEAK),
+    footprint("recurring", "a million messages that recur every 20 s", workloads.recurring, PEAK),
     restart("start-queues", "amqp --persistent --declare-queues=100000 --keep"),
     restart("start-backlog", f"{PERSISTENT} --publish-only --messages=10000000"),
 )

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import checks
 import compiled
 import install
 import jetstream
@@ -254,6 +255,20 @@ def events(turn: Turn) -> Values:
         fetched = librdkafka(turn, "read", topic, count)["bytes"]
         times = {"write_s": between - began, "read_s": server.cpu_seconds() - between}
     return {"sent": sent, "stored": stored / sent, "written": written / sent, "fetched": fetched / sent, **times}
+
+
+def recurring(turn: Turn) -> Values:
+    """The peak includes two copies of each message, and so its moves to the next times."""
+    assert isinstance(turn.contestant, Posthouse)
+    node, count = turn.contestant.nodes[0], 1_000_000
+    flags = "--persistent --size=16 --confirm=1000 --publish-only --every=20000"
+    turn.bench("amqp", *flags.split(), f"--messages={count}")
+
+    def has_recurred() -> bool:
+        return sum(int(copies) for [copies] in node.ctl("list_queues", "messages")) >= 2 * turn.scaled(count)
+
+    checks.until(has_recurred, "each message has come twice", LONG_PATIENCE)
+    return {"broker.rss_peak": memory_bytes(node.pid, "VmHWM")}
 
 
 def partitions(turn: Turn) -> Values:

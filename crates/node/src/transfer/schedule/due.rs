@@ -75,15 +75,22 @@ impl Cache {
         Some(chunk.clone())
     }
 
+    /// Forgets a chunk.
+    pub(super) fn remove(&mut self, key: (u64, Seq)) {
+        if let Some((chunk, used)) = self.chunks.remove(&key) {
+            self.by_use.remove(&used);
+            self.bytes -= chunk.memory_bytes();
+            self.memory.change(chunk.memory_bytes(), 0);
+        }
+    }
+
     fn insert(&mut self, key: (u64, Seq), chunk: Arc<Chunk>) {
+        self.remove(key);
         self.clock += 1;
         let before = self.bytes;
         self.bytes += chunk.memory_bytes();
         self.by_use.insert(self.clock, key);
-        if let Some((former, used)) = self.chunks.insert(key, (chunk, self.clock)) {
-            self.by_use.remove(&used);
-            self.bytes -= former.memory_bytes();
-        }
+        self.chunks.insert(key, (chunk, self.clock));
         let is_tight = self.memory.total_bytes() > self.budget_bytes;
         let most = if is_tight { CACHE_BYTES_TIGHT } else { CACHE_BYTES };
         while self.bytes > most
@@ -161,6 +168,8 @@ pub(super) fn read_slot(
                     break;
                 }
             };
+        // It is cached again when its messages are due, if they stay in this slot.
+        cache.remove((queue.id.0, chunk_view.first_seq));
         let records = ready_records(&chunk, chunk_view.first_seq, &chunk_view.ready);
         let fates: Vec<Fate> = {
             let mut agenda = schedule.agenda.lock();

@@ -151,6 +151,10 @@ impl<'a> Handover<'a> {
             lent.losses.add(&schedule.queue, to, dropped, Instant::now());
         }
         let tried = &messages[..messages.len() - rest.len()];
+        if let Some(last) = tried.last().filter(|_| from == Line::New && stayed.is_empty()) {
+            let passed = chunks.iter().filter(|(_, chunk)| chunk.received().last_ms <= last.due_ms);
+            passed.for_each(|(&first_seq, _)| lent.cache.remove((schedule.queue.id.0, first_seq)));
+        }
         let mut stayed = put_back(schedule, from, tried, &stayed, rest);
         stayed.extend(self.unadmitted.into_iter().map(|waiting| (waiting, StallReason::Unreadable)));
         let mut until = done.until;

@@ -68,6 +68,7 @@ fn walk_slot(
             if look(chunk_view, None)? {
                 match read_chunk(services, queue, chunk_view.first_seq, &chunk_view.page_state, cache) {
                     Ok(chunk) => {
+                        cache.clear();
                         look(
                             chunk_view,
                             Some(&ready_records(&chunk, chunk_view.first_seq, &chunk_view.ready)),

@@ -19,6 +19,7 @@ final class QpidJms extends Scenarios {
             flow();
         }
         Specification.runAll();
+        Selecting.runAll();
         if (!KIND.equals("activemq")) {
             Specification.runThoseThatClassicLacks();
         }

@@ -94,9 +94,9 @@ class Draining:
 
     def count_into_a_dest_queue_leaves_the_rest(self) -> None:
         sent = self.jms("kinds", self.native, "some")
-        self.drain("some", {"dest-protocol": None, "dest-address": None, "dest-queue": "some", "src-delete-after": 4})
-        self.expect("receive", self.ours, "some", sent[:4])
-        self.expect("receive", self.theirs, "some", sent[4:])
+        self.drain("some", {"dest-protocol": None, "dest-address": None, "dest-queue": "some", "src-delete-after": 5})
+        self.expect("receive", self.ours, "some", sent[:5])
+        self.expect("receive", self.native, "some", sent[5:])
 
     def durable_subscription(self) -> None:
         for uri in (self.native, self.ours):

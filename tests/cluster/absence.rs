@@ -27,6 +27,27 @@ fn expect_cancel(peer: &mut Peer) {
 }
 
 #[test]
+fn declarations_wait_for_a_restarting_node_to_delete_its_transient_queues() {
+    let mut cluster = Cluster::start();
+    let [mut home, mut next, mut subscriber] = [2, 1, 1].map(|node| cluster.nodes[node].peer());
+    let news = Exchange { auto_delete: true, ..Exchange::named("news", "fanout") };
+    home.declare_exchange(1, &news);
+    home.declare(1, &Queue::exclusive("mine"));
+    home.bind(1, "mine", "news", "");
+    cluster.nodes[2].kill();
+    let slow = cluster.options[2].clone().set("FAILPOINTS", "rejoin.caught_up=sleep(2000)");
+    let starting = cluster.nodes[2].attempt_start(&slow);
+    eventually(|| starting.has_reached("rejoin.caught_up").then_some(()));
+
+    subscriber.send(1, &news.method());
+    next.declare(1, &Queue::exclusive("mine"));
+    subscriber.method(1);
+    next.bind(1, "mine", "news", "");
+    store(&mut subscriber, ("news", ""), "new", persistent());
+    next.await_counts(1, "mine", (1, 0));
+}
+
+#[test]
 fn names_of_a_dead_nodes_transient_queues_become_free() {
     let mut cluster = Cluster::start();
     let transient = [

@@ -245,6 +245,7 @@ impl Prepared {
         condition::exchange(&node.members);
         log_mark::start(broker, &node.members, self.settings.sync_twice);
         node.catch_up();
+        posthouse_model::fail_points::reach("rejoin.caught_up");
         broker.finish_deletions();
         if self.settings.pause_minority {
             condition::pause_in_minority(&node.members, broker);

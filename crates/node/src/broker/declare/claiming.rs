@@ -13,6 +13,7 @@ use posthouse_storage::meta::MetaOp;
 use super::{
     Declared, NAME_PREFIX, QueueDeclaration, is_reserved, new_machine, redeclare, with_default_type,
 };
+use crate::cluster::absence::doomed::are_doomed;
 use crate::cluster::shared::Definitions;
 use crate::cluster::shared::claims::Claim;
 use crate::definitions::declarations::DeclarationId;
@@ -65,8 +66,7 @@ impl Client {
         declaration: &QueueDeclaration,
     ) -> Result<Option<Arc<QueueHandle>>, BrokerError> {
         self.check(declaration.into())?;
-        let is_doomed = self.vhost.find_queue(&declaration.name).is_some_and(|queue| self.is_doomed(&queue));
-        if is_doomed && self.awaits_deletion(claim) {
+        if self.awaits_deletion(claim, self.vhost.find_queue(&declaration.name).as_slice()) {
             return Ok(None);
         }
         let mut declaration = declaration.clone();
@@ -102,8 +102,7 @@ impl Client {
             return Ok(Some(()));
         }
         self.check(exchange.into())?;
-        if exchange.auto_delete && self.has_only_doomed_queues(&exchange.name) && self.awaits_deletion(claim)
-        {
+        if exchange.auto_delete && self.awaits_deletion(claim, &self.sustaining_queues(&exchange.name)) {
             return Ok(None);
         }
         self.vhost.check_not_deleted()?;
@@ -116,32 +115,28 @@ impl Client {
         Ok(claim.existed.then_some(()))
     }
 
-    /// Whether a queue ends with its node, and that is out of reach.
-    fn is_doomed(&self, queue: &QueueHandle) -> bool {
-        !queue.definition.durable
-            && self.vhost.home_elsewhere(queue.id).is_some_and(|home| !self.broker.is_online(&home))
-    }
-
-    /// Whether an exchange is about to lose its last binding.
-    fn has_only_doomed_queues(&self, exchange: &str) -> bool {
-        if self.broker.nodes().others().all(|(_, node)| self.broker.is_online(node)) {
-            return false;
+    /// The queues without which an exchange has no binding; none if it also leads to an exchange.
+    fn sustaining_queues(&self, exchange: &str) -> Vec<Arc<QueueHandle>> {
+        let mut queues = Vec::new();
+        for binding in self.vhost.with_topology(|topology| topology.bindings_from(exchange)) {
+            let DestinationName::Queue(name) = &binding.destination else { return Vec::new() };
+            queues.extend(self.vhost.find_queue(name));
         }
-        let bindings = self.vhost.with_topology(|topology| topology.bindings_from(exchange));
-        !bindings.is_empty()
-            && bindings.iter().all(|binding| match &binding.destination {
-                DestinationName::Queue(name) => {
-                    self.vhost.find_queue(name).is_none_or(|queue| self.is_doomed(&queue))
-                }
-                DestinationName::Exchange(_) => false,
-            })
+        queues
     }
 
-    /// Whether to wait until doomed queues are deleted, or their node is back. A client that fails over would otherwise
-    /// be locked out of its own exclusive queue, or lose what it has just declared.
-    fn awaits_deletion(&self, claim: &mut Claim) -> bool {
-        let Some(absences) = self.broker.absences.get() else { return false };
-        let waits = absences.has_majority()
+    /// Whether to wait until these queues are deleted, or one is known to stay. A client that fails over would
+    /// otherwise be locked out of its own exclusive queue, or lose what it has just declared.
+    fn awaits_deletion(&self, claim: &mut Claim, queues: &[Arc<QueueHandle>]) -> bool {
+        let asked = claim.is_obstructed.take();
+        let Some(absences) = self.broker.absences.get().filter(|_| !queues.is_empty()) else { return false };
+        let mut reply = asked.unwrap_or_else(|| are_doomed(&self.broker, &self.vhost, queues));
+        let Some(is_obstructed) = reply.check(self.waker()) else {
+            claim.is_obstructed = Some(reply);
+            return true;
+        };
+        let waits = is_obstructed
+            && absences.has_majority()
             && claim.obstructed_since.get_or_insert_with(Instant::now).elapsed() < OBSTRUCTION_TIMEOUT;
         if waits {
             absences.wake_after_next_check(self.waker());

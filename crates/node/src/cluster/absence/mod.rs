@@ -8,6 +8,7 @@
 
 mod buffers;
 mod checks;
+pub(crate) mod doomed;
 pub(crate) mod mqtt_departures;
 pub(crate) mod mqtt_sessions;
 

@@ -23,6 +23,7 @@ use crate::actions::AdminError;
 use crate::monitoring::events;
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
+use crate::session::reply::Reply;
 use crate::session::waker::{Inbox, SessionWaker};
 
 /// A client proposes again if the winner is gone already. The limit is for a winner that this node cannot adopt.
@@ -40,6 +41,8 @@ pub struct Claim {
     pub existed: bool,
     /// Since when the name belongs to something that is about to be deleted.
     pub(crate) obstructed_since: Option<Instant>,
+    /// Whether that is so, while other nodes are being asked.
+    pub(crate) is_obstructed: Option<Reply<bool>>,
 }
 
 /// A definition that a client of this node has proposed.

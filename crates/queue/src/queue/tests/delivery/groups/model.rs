@@ -259,11 +259,14 @@ impl World {
         }
     }
 
-    /// Returns whether a message's group may be pinned to a consumer that has used up its credit before it got to it.
+    /// Returns whether a message's group may be pinned to a consumer that has run out of credit, or is outranked.
     fn may_be_promised(&self, seq: Seq, team: usize) -> bool {
         let is_new = |group| self.owner(group).is_none() && !self.pins.contains_key(&(team, group));
+        let is_outranked = team > 0 && self.machine.consumers().any_active_from(1);
         let mut peers = self.sessions.values().filter(|it| it.team == team && !it.is_gone);
-        !self.is_declared && self.messages[&seq].0.is_some_and(is_new) && peers.any(|peer| peer.blocked)
+        !self.is_declared
+            && self.messages[&seq].0.is_some_and(is_new)
+            && (is_outranked || peers.any(|peer| peer.blocked))
     }
 
     /// Returns a run of consecutive messages that one has: the `at`-th and up to `count` in all.

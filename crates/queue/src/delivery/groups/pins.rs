@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
+use super::take_or_pass::GETTER;
 use super::{Claim, Group, GroupId, Groups, Label, Team};
 use crate::delivery::consumers::ConsumerId;
 
@@ -23,7 +24,7 @@ pub(super) struct Pins {
     /// The tick at which each consumer got its newest group.
     served: BTreeMap<ConsumerId, u64>,
     tick: u64,
-    /// Who may get the free groups that the taker meets. If nobody may, nothing is pinned.
+    /// Who may get the free groups that the taker meets.
     pub(super) peers: Vec<ConsumerId>,
 }
 
@@ -60,10 +61,9 @@ impl Groups {
 
     /// Renews or ends the pin of a group whose message the taker has got.
     pub(super) fn note_use(&mut self, Label { group, closes }: Label) {
-        let Some(pins) = &self.pins else { return };
         match self.taker.consumer {
             _ if closes => self.unpin(self.taker.team, group),
-            Some(consumer) if !pins.peers.is_empty() => self.pin(self.taker.team, group, consumer),
+            Some(consumer) if consumer != GETTER => self.pin(self.taker.team, group, consumer),
             _ => {}
         }
     }

@@ -20,7 +20,7 @@ use crate::delivery::take::Step;
 use crate::queue::Queue;
 
 /// Stands for every `basic.get` among the groups of JMS, so that a tool can hold all messages of an ordinary queue.
-const GETTER: ConsumerId = ConsumerId::MAX;
+pub(super) const GETTER: ConsumerId = ConsumerId::MAX;
 
 /// A message that is about to be delivered.
 struct Found {

@@ -114,7 +114,9 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     #[cold]
     pub(crate) fn wake_searches(&mut self, wakes: &mut Vec<W>) {
         let all = self.common.searches.iter().flat_map(|searches| &searches.all);
-        let idle = all.filter(|(_, search)| search.wanted.is_none() && !search.parked.is_empty());
+        let idle = all.filter(|(_, search)| {
+            search.wanted.is_none() && search.reader.is_none() && !search.parked.is_empty()
+        });
         for id in idle.flat_map(|(&key, search)| self.to_wake(Some(key), search)).collect::<Vec<_>>() {
             self.run_selecting(id, wakes);
         }
@@ -169,12 +171,14 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         let Some(mut searches) = self.common.searches.take() else { return Default::default() };
         let (mut end, mut settled, mut successors) = (TakeEnd::Parked, Settled::default(), Vec::new());
         let (team, mut needs_groups) = (searches.team_of(id), false);
+        let reader = team.and_then(|key| searches.all.get(&key)?.reader);
+        let has_turn = self.has_turn(id) && reader.is_none_or(|reader| reader == id);
         searches.set(id, Standing::Running);
         self.begin_taking(
             Taker { consumer: Some(id), team, settles: settle, ..Taker::default() },
             |consumers| searches.active_in(team).filter(|&peer| consumers.may_take(peer)).collect(),
         );
-        if let Some(search) = team.and_then(|key| searches.all.get_mut(&key)).filter(|_| self.has_turn(id)) {
+        if let Some(search) = team.and_then(|key| searches.all.get_mut(&key)).filter(|_| has_turn) {
             let others = search.parked.iter().copied().filter(|&other| self.has_turn(other));
             let share = match others.count() {
                 0 => u32::MAX,
@@ -191,6 +195,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
                 successors.extend(search.parked.iter().copied());
                 end = TakeEnd::Parked;
             }
+            search.reader = (end == TakeEnd::NeedsPageIn && self.has_groups()).then_some(id);
             search.waiting.retain(|&other| other != id);
             match end {
                 TakeEnd::NeedsPageIn => search.waiting.push(id),
@@ -215,7 +220,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             .common
             .groups
             .as_ref()
-            .is_some_and(|groups| groups.has_skipped(team) || !self.has_turn(id))
+            .is_some_and(|groups| groups.has_skipped(team) || !has_turn || reader.is_some())
         {
             self.wake_searches(wakes);
         }

@@ -51,6 +51,7 @@ impl Searches {
     pub(super) fn set(&mut self, id: ConsumerId, standing: Standing) -> Option<&mut Search> {
         let member = self.members.get_mut(&id)?;
         let search = self.all.get_mut(&member.search)?;
+        search.reader.take_if(|reader| *reader == id);
         match (std::mem::replace(&mut member.standing, standing), standing) {
             (Standing::Parked, Standing::Parked) => {}
             (Standing::Parked, _) => search.parked.retain(|&other| other != id),
@@ -69,6 +70,9 @@ pub(super) struct Search {
     pub(super) places: BTreeMap<u8, Place>,
     /// The chunk that must be read before it can go on.
     pub(super) wanted: Option<Seq>,
+    /// With message groups, the consumer that has asked for a chunk, and has the next turn. Two that replace each
+    /// other's page for their own groups would otherwise never get a message.
+    pub(super) reader: Option<ConsumerId>,
     /// How many consumers it has.
     pub(super) members: usize,
     /// Those with credit that have found nothing, in the order in which they are woken.
@@ -104,7 +108,7 @@ pub(super) struct TailPlace {
 impl Search {
     pub(super) fn new(Selection { selector, mode, .. }: Selection) -> Self {
         let (places, parked, waiting, round) = Default::default();
-        Self { selector, mode, places, wanted: None, members: 0, parked, waiting, round }
+        Self { selector, mode, places, wanted: None, reader: None, members: 0, parked, waiting, round }
     }
 
     pub(super) fn browses(&self) -> bool {

@@ -79,3 +79,20 @@ fn single_active_consumer_takes_over_the_pins() {
     join(&mut queue, 2, 5);
     assert_eq!((settle(&mut queue, &[0]), take_as(&mut queue, 2, 1).0), (vec![2], vec![1]));
 }
+
+#[test]
+fn consumers_of_one_search_do_not_replace_each_others_page() {
+    let (mut queue, mut writes) = (TestQueue::default(), Vec::new());
+    (1..=3).for_each(|id| join_selecting(&mut queue, id, "TRUE", Mode::Take));
+    ["ab", "a", "b"].iter().for_each(|groups| drop(publish(&mut queue, groups)));
+    assert_eq!([1, 2, 3].map(|id| take_as(&mut queue, id, 1).0), [vec![0], vec![1], vec![]]);
+    queue.plan_page_out(0, usize::MAX, &mut writes);
+    (0..).zip(&writes).for_each(|(at, write)| queue.written(write.first_seq, at, true));
+    let taken = [1, 2, 1, 2, 1, 2].map(|id| {
+        for (first_seq, at) in queue.wanted_by_searches() {
+            queue.read_for_searches(first_seq, at.map(|at| &writes[at as usize].chunk), &mut Vec::new());
+        }
+        take_as(&mut queue, id, 1).0
+    });
+    assert_eq!(taken.concat(), [2, 3]);
+}

@@ -9,8 +9,8 @@ use posthouse_mqtt::reason::Reason;
 use posthouse_testkit::amqp10::{message, source};
 use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{
-    Amqp10Peer, Broker, Consume, FieldValue, Handshake, MqttPeer, Options, Peer, Properties, Queue,
-    StompPeer, table, text,
+    Amqp10Peer, Broker, Consume, FieldValue, Handshake, Method, MqttPeer, Options, Peer, Properties, Queue,
+    StompPeer, expect_method, table, text,
 };
 
 use super::scheduled::publish;
@@ -98,6 +98,26 @@ fn copies_follow_the_permissions_and_quotas_of_their_publisher() {
     assert_eq!(peer.message(1).text(), "tick");
     broker.ctl(&["delete_user", "ann"]);
     await_more_dropped(&broker);
+}
+
+#[test]
+fn message_counts_for_the_limit_while_it_moves_to_its_next_time() {
+    const POINT: &str = "schedule.renewing";
+    let broker = Broker::start(Options::log().standalone("it pauses the thread of one process"));
+    let mut peer = broker.peer();
+    peer.declare(1, &Queue::durable("q"));
+    broker.ctl(&["set_vhost_limits", r#"{"max-scheduled-messages":1}"#]);
+    broker.fail_at(POINT, "pause");
+    publish(&mut peer, "", "q", every(1, 1), "tick");
+    broker.await_fail_point(POINT);
+    let scheduled = || broker.ctl(&["list_vhosts", "messages_scheduled"]);
+    assert_eq!(scheduled().trim(), "1");
+    peer.select_confirms(1);
+    publish(&mut peer, "", "q", every(1, 1), "too many");
+    expect_method!(peer, 1, Method::BasicNack { .. });
+    broker.fail_at(POINT, "off");
+    peer.await_counts(1, "q", (2, 0));
+    assert_eq!(scheduled().trim(), "0");
 }
 
 #[test]

@@ -28,6 +28,9 @@ impl Transfer<'_> {
             // Consumers may take the messages behind the claimed ones.
             machine.wake_after_settling(&mut self.effects.consumers);
         }
+        if group.is_renewed || group.targets.iter().any(|(queue, _)| queue.id == self.source.id) {
+            self.expect_back(count(&claimed));
+        }
         drop(state);
         if count(&claimed) == count(&group.ranges) {
             return;
@@ -49,6 +52,9 @@ impl Transfer<'_> {
         let mut claimed = Vec::new();
         if let Some(machine) = self.source.lock().machine.queue() {
             machine.claim(seq, seq, &mut claimed);
+            if self.renewals.contains_key(&seq) {
+                self.expect_back(count(&claimed));
+            }
             machine.wake_after_settling(&mut self.effects.consumers);
         }
         !claimed.is_empty()

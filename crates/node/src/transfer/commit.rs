@@ -1,6 +1,7 @@
 //! Adds groups to their queues and to the log, with the log's staging lock held.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use posthouse_model::ids::{Lsn, QueueId, Seq};
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
@@ -75,6 +76,9 @@ impl Transfer<'_> {
                 Some(chunk) => state.machine.push_shared(*backlog, chunk.clone(), persistence, lsn, wakes),
                 None => state.machine.push_copied(*backlog, records, count, persistence, lsn, wakes),
             };
+            if let Some(returning) = self.returning.filter(|_| queue.id == self.source.id) {
+                returning.fetch_sub(count.into(), Ordering::Relaxed);
+            }
             state.tails.show_records(records, count);
             if durable {
                 entered.add(queue, first);

@@ -7,6 +7,7 @@
 //! states without the log's tail, could contain only half of the move.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
 use posthouse_model::ids::{Lsn, QueueId, Seq, backlog_of, join};
@@ -195,6 +196,8 @@ pub(crate) struct Transfer<'a> {
     dropped: Vec<(Seq, Seq)>,
     /// What takes the place of the messages that recur.
     renewals: BTreeMap<Seq, renewing::Renewal>,
+    /// A schedule's count of the claimed messages that will enter it again.
+    returning: Option<&'a AtomicU64>,
     now_ms: u64,
     /// For each priority, the end of the numbers of messages from before the broker's start: they may have been
     /// delivered.
@@ -240,6 +243,7 @@ impl<'a> Transfer<'a> {
             stayed: Vec::new(),
             dropped: Vec::new(),
             renewals: BTreeMap::new(),
+            returning: None,
             now_ms,
             before_start,
             untouched_from_ms: mover.untouched_from_ms(source),

@@ -4,6 +4,7 @@
 //! between them repeats it and never leaves it out.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use posthouse_model::fail_points;
 use posthouse_model::ids::{Seq, backlog_of, join};
@@ -26,6 +27,13 @@ impl Transfer<'_> {
     /// Lets a message that is about to be added return to its source if it leaves.
     pub(super) fn renew(&mut self, seq: Seq, renewal: Renewal) {
         self.renewals.insert(seq, renewal);
+    }
+
+    /// Keeps claimed messages in the count of their schedule. The source is locked.
+    pub(super) fn expect_back(&self, messages: u64) {
+        if let Some(returning) = self.returning {
+            returning.fetch_add(messages, Ordering::Relaxed);
+        }
     }
 
     /// Returns the moves of the claimed messages that recur, also of those whose copies an exchange has dropped.

@@ -44,8 +44,8 @@ impl Waits {
 
     /// Appends to `refused` the positions of those of `count` messages that exceed the limit besides `waiting` others.
     pub(super) fn refuse(&self, waiting: u64, count: u32, refused: &mut Vec<u32>) {
-        let waiting =
-            waiting.saturating_add(self.account.scheduled_beside(self.schedule.queue().is_shared_schedule()));
+        let elsewhere = self.account.scheduled_beside(self.schedule.queue().is_shared_schedule());
+        let waiting = waiting.saturating_add(elsewhere + self.schedule.returning());
         let capacity = self.most.map_or(u64::MAX, |most| most.saturating_sub(waiting));
         refused.extend(u32::try_from(capacity).unwrap_or(u32::MAX).min(count)..count);
     }

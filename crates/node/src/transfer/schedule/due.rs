@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use posthouse_model::ids::{Lsn, Seq};
 use posthouse_model::message::chunk::Chunk;
@@ -232,10 +233,13 @@ pub(super) fn add_move(
 }
 
 /// Carries out a transfer that moves messages within the schedule's queue.
-pub(super) fn commit(schedule: &Schedule, transfer: Transfer<'_>) -> Outcome {
+pub(super) fn commit<'a>(schedule: &'a Schedule, mut transfer: Transfer<'a>) -> Outcome {
     let mut moves = schedule.moves.lock();
     let Mover { services, workers, .. } = transfer.mover;
+    transfer.returning = Some(&schedule.returning);
     let outcome = transfer.commit_listing();
+    // Some are left if the leadership has ended.
+    schedule.returning.store(0, Ordering::Relaxed);
     let done = outcome.done;
     if let Some(groups) = services.groups().filter(|_| schedule.queue.is_shared_schedule()) {
         // Until then they are in neither slot: later messages would overtake them, and a walk would miss them.

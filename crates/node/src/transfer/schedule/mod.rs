@@ -52,6 +52,8 @@ pub struct Schedule {
     agenda: Mutex<Agenda>,
     /// How often messages were moved within the queue; locked while some are.
     moves: Mutex<u64>,
+    /// See [`Self::returning`].
+    returning: AtomicU64,
     /// Held by the thread that moves its messages.
     turn: Mutex<()>,
     last_id: AtomicU64,
@@ -67,6 +69,7 @@ impl Schedule {
             queue,
             agenda: Mutex::default(),
             moves: Mutex::default(),
+            returning: AtomicU64::new(0),
             turn: Mutex::default(),
             last_id: AtomicU64::new(0),
             waker,
@@ -82,7 +85,13 @@ impl Schedule {
 
     /// Number of scheduled messages.
     pub fn messages(&self) -> u64 {
-        self.queue.lock().machine.ready()
+        let state = self.queue.lock();
+        state.machine.ready() + self.returning()
+    }
+
+    /// Number of messages that have left one slot and not entered the next. Read it with the queue locked.
+    pub(crate) fn returning(&self) -> u64 {
+        self.returning.load(Ordering::Relaxed)
     }
 
     /// How many messages were unroutable when they were due, since the broker started.

@@ -121,6 +121,25 @@ fn message_counts_for_the_limit_while_it_moves_to_its_next_time() {
 }
 
 #[test]
+fn copies_wait_for_the_bytes_in_queues_but_not_for_those_of_their_own_message() {
+    for command in [&["set_vhost_limits"][..], &["set_user_limits", "guest"]] {
+        let (broker, mut peer) = start();
+        broker.ctl(&[command, &[r#"{"max-stored-bytes":50000}"#]].concat());
+        publish(&mut peer, "", "q", every(100, -1), &"x".repeat(60_000));
+        let is_held_up = || {
+            let now_ms = UNIX_EPOCH.elapsed().unwrap().as_millis();
+            let due_ms: u128 = broker.ctl(&["list_scheduled", "due_at"]).trim().parse().ok()?;
+            (due_ms + 300 < now_ms).then_some(())
+        };
+        eventually(is_held_up);
+        broker.ctl(&["purge_queue", "q"]);
+        let mut consumer = broker.peer();
+        consumer.consume(1, &Consume::no_ack("q"));
+        assert_eq!(consumer.message(1).text().len(), 60_000);
+    }
+}
+
+#[test]
 fn stomp_and_mqtt_repeat_messages_and_amqp_0_9_1_carries_activemqs_headers_along() {
     let (broker, mut peer) = start();
     let headers =

@@ -119,7 +119,8 @@ impl Owners for KnownOwners<'_> {
         if let Some(quota) = Quota::of(broker.authorities(), broker.accounts(), vhost, &owner.user) {
             let now_us = monotonic_us();
             let (_, used_up) = quota.charge(now_us, Published::default());
-            if !used_up.and(quota.full()).is_none() {
+            // If recurring messages counted, they could wait for ever for the space that they take themselves.
+            if !used_up.is_none() || quota.has_full_queues() {
                 return Admission::Later;
             }
             let bytes = record.route().len() + record.header().len() + record.body().len();

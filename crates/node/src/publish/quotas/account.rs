@@ -116,6 +116,10 @@ pub struct Account {
     pub(in crate::publish) meter: Meter,
     pub(in crate::publish) stored: Stored,
     pub(super) stored_shares: Shares,
+    /// The stored bytes outside of schedules.
+    pub(super) queued_shares: Shares,
+    /// Whether those alone exceed the quota.
+    pub(super) has_full_queues: AtomicBool,
     /// The scheduled messages of a virtual host.
     pub(super) scheduled_shares: Shares,
     pub(super) beside_own_schedule: AtomicU64,

@@ -7,6 +7,7 @@
 //! Unroutable messages are not counted.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use posthouse_auth::authorities::Authorities;
@@ -70,6 +71,11 @@ impl Quota {
             }
         }
         (longest, used_up)
+    }
+
+    /// Whether a stored-bytes quota is exceeded even without the scheduled messages.
+    pub(super) fn has_full_queues(&self) -> bool {
+        self.0.iter().any(|part| part.account.has_full_queues.load(Ordering::Relaxed))
     }
 
     /// Returns the stored-bytes quotas that are exceeded.

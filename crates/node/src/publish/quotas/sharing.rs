@@ -37,6 +37,8 @@ struct Use {
     stored_bytes: Option<u64>,
     /// Likewise.
     scheduled: Option<u64>,
+    /// Likewise, and from release 0.3.
+    queued_bytes: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -72,8 +74,15 @@ impl QuotaReport {
             let published = account.meter.take_unreported();
             let stored_bytes = account.stored_shares.take_unreported();
             let scheduled = account.scheduled_shares.take_unreported();
-            if published != Published::default() || stored_bytes.is_some() || scheduled.is_some() {
-                uses.push(Use { owner: owner(name.to_owned()), published, stored_bytes, scheduled });
+            let queued_bytes = account.queued_shares.take_unreported();
+            if published != Published::default() || stored_bytes.or(scheduled).or(queued_bytes).is_some() {
+                uses.push(Use {
+                    owner: owner(name.to_owned()),
+                    published,
+                    stored_bytes,
+                    scheduled,
+                    queued_bytes,
+                });
             }
         };
         for vhost in broker.vhosts().list() {
@@ -88,10 +97,11 @@ impl QuotaReport {
 
     /// Charges another node's report to the accounts of this one.
     pub(crate) fn charge(self, broker: &Broker) {
-        for Use { owner, published, stored_bytes, scheduled } in self.uses {
+        for Use { owner, published, stored_bytes, scheduled, queued_bytes } in self.uses {
             let Some((account, limits)) = owner.quota(broker) else { continue };
             account.meter.charge_reported(monotonic_us(), limits, published);
             account.stored_shares.set_reported(self.node, stored_bytes);
+            account.queued_shares.set_reported(self.node, queued_bytes);
             account.scheduled_shares.set_reported(self.node, scheduled);
         }
     }

@@ -3,6 +3,7 @@
 //! nothing is read from disk, and the sums are right after a restart.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use posthouse_auth::authorities::Identity;
@@ -45,7 +46,30 @@ struct LimitedUser {
     identity: Arc<Identity>,
     account: Arc<Account>,
     max: u64,
-    bytes: u64,
+    bytes: Sum,
+}
+
+/// The bytes of an account on this node.
+#[derive(Debug, Default)]
+struct Sum {
+    all: u64,
+    /// Those outside of schedules.
+    queued: u64,
+}
+
+impl Sum {
+    fn add(&mut self, bytes: u64, is_scheduled: bool) {
+        self.all += bytes;
+        self.queued += if is_scheduled { 0 } else { bytes };
+    }
+
+    /// Makes it this node's share of an account with the quota `max`. Returns the bytes of all nodes.
+    fn share(self, account: &Account, max: Option<u64>) -> u64 {
+        let Self { all, queued } = if max.is_some() { self } else { Self::default() };
+        let queued = account.queued_shares.set_own(queued);
+        account.has_full_queues.store(max.is_some_and(|max| max < queued), Ordering::Relaxed);
+        account.stored_shares.set_own(all)
+    }
 }
 
 impl StoredBytes {
@@ -59,21 +83,23 @@ impl StoredBytes {
         let mut chunks = 0;
         for vhost in broker.vhosts().list() {
             let max = vhost.max_stored_bytes();
-            let mut bytes = 0;
+            let mut bytes = Sum::default();
             if max.is_some() || !self.users.is_empty() {
                 // The leader reports a replicated queue.
                 let counts = |queue: &Arc<QueueHandle>| {
                     queue.definition.group.is_none() || vhost.home_elsewhere(queue.id).is_none()
                 };
+                let schedules = vhost.schedules();
                 for queue in vhost.all_queues().into_iter().filter(counts) {
+                    let is_scheduled = schedules.iter().any(|schedule| schedule.queue().id == queue.id);
                     let machine = &queue.lock().machine;
-                    self.add_shares(machine);
-                    bytes += stored(machine, &mut chunks);
+                    self.add_shares(machine, is_scheduled);
+                    bytes.add(stored(machine, &mut chunks), is_scheduled);
                 }
             }
             let whose = |info: &ConnectionInfo| info.vhost == **vhost.name();
             let account = vhost.account();
-            let bytes = account.stored_shares.set_own(if max.is_some() { bytes } else { 0 });
+            let bytes = bytes.share(account, max);
             let vhost = vhost.name();
             match set(broker.connections(), account, bytes, max, whose) {
                 Some(Quota::Exceeded) => {
@@ -84,7 +110,7 @@ impl StoredBytes {
             }
         }
         for LimitedUser { identity, account, max, bytes } in &mut self.users {
-            let (user, bytes) = (&identity.user, account.stored_shares.set_own(std::mem::take(bytes)));
+            let (user, bytes) = (&identity.user, std::mem::take(bytes).share(account, Some(*max)));
             match set(broker.connections(), account, bytes, Some(*max), |info| info.user == **user) {
                 Some(Quota::Exceeded) => {
                     tracing::info!(%user, bytes, max, "publishers throttled: {EXCEEDED}")
@@ -111,13 +137,13 @@ impl StoredBytes {
             .into_iter()
             .map(|(identity, max)| {
                 let account = broker.accounts().of(&identity.user);
-                LimitedUser { identity, account, max, bytes: 0 }
+                LimitedUser { identity, account, max, bytes: Sum::default() }
             })
             .collect();
         self.users.sort_unstable_by_key(|user| user.identity.number);
         for LimitedUser { identity, account, .. } in before {
             if self.find(identity.number).is_none() {
-                account.stored_shares.set_own(0);
+                Sum::default().share(&account, None);
                 set(broker.connections(), &account, 0, None, |info| info.user == *identity.user);
             }
         }
@@ -128,13 +154,13 @@ impl StoredBytes {
         self.users.get_mut(at)
     }
 
-    fn add_shares(&mut self, machine: &Machine) {
+    fn add_shares(&mut self, machine: &Machine, is_scheduled: bool) {
         if self.users.is_empty() {
             return;
         }
         let mut add = |number, bytes| {
             if let Some(user) = self.find(number) {
-                user.bytes += bytes;
+                user.bytes.add(bytes, is_scheduled);
             }
         };
         match machine {

@@ -213,3 +213,25 @@ fn recurring_message_keeps_its_id_and_its_rhythm_when_its_leader_dies_between_tw
     other.ctl(&["cancel_scheduled", "--id", &before.0]);
     assert_eq!(other.ctl(&["list_scheduled", "id"]), "");
 }
+
+#[test]
+fn recurring_message_is_not_doubled_by_a_crash_during_a_drain() {
+    const POINT: &str = "schedule.handed_on";
+    let mut cluster = Cluster::start();
+    let mut peer = confirming(&cluster, 0);
+    peer.declare(1, &Queue::durable("classic"));
+    let headers = Some(table([("x-deliver-every", FieldValue::I32(200))]));
+    let properties = Properties { headers, ..persistent() };
+    peer.publish_with(1, &Publish { properties, ..Publish::to("", "classic") });
+    peer.confirmed_up_to(1, 1);
+    let node = &mut cluster.nodes[0];
+    let id = node.ctl(&["list_scheduled", "id"]);
+    node.fail_at(POINT, "abort");
+    node.ctl_refused(&["drain"]);
+    node.kill();
+    node.start_again();
+    eventually(|| (node.ctl(&["list_vhosts", "messages_scheduled"]).trim() == "1").then_some(()));
+    assert_eq!(node.ctl(&["list_scheduled", "id"]), id);
+    node.ctl(&["cancel_scheduled", "--id", id.trim()]);
+    assert_eq!(node.ctl(&["list_scheduled", "id"]), "");
+}

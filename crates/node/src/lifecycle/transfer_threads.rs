@@ -42,6 +42,7 @@ pub(super) fn start_schedules(broker: &Arc<Broker>) -> std::io::Result<()> {
         if !Broker::await_cluster(&weak) {
             return;
         }
+        weak.upgrade().inspect(|broker| hand_on_doubtful(broker));
         while let Some(schedules) = waker.schedules() {
             let Some(broker) = weak.upgrade() else { return };
             let may_step = || {
@@ -65,4 +66,12 @@ pub(super) fn start_schedules(broker: &Arc<Broker>) -> std::io::Result<()> {
         }
         worker.end();
     })
+}
+
+fn hand_on_doubtful(broker: &Broker) {
+    for vhost in broker.vhosts().list().into_iter().filter(|_| broker.is_in_cluster()) {
+        if let Some((own, shared)) = vhost.schedule().zip(vhost.shared_schedule()) {
+            own.hand_on_doubtful(broker.mover(), &shared);
+        }
+    }
 }

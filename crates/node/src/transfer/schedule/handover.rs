@@ -1,5 +1,6 @@
 //! Moves due messages: each is routed, and moved to the queues that it goes to.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -123,14 +124,12 @@ impl<'a> Handover<'a> {
         let epoch = self.vhost.epoch();
         let (mut bytes, mut chunks) = (0, BTreeMap::new());
         let mut rest = messages;
-        while let [waiting, after @ ..] = rest
-            && (bytes < STEP_BYTES && self.has_capacity()
-                || self.last_recurring.is_some_and(|(last, _)| last.id == waiting.id))
-        {
-            match self.chunk_of(waiting, &mut chunks) {
-                Ok(Some((first_seq, chunk))) => bytes += self.add(waiting, first_seq, &chunk),
-                // It was cancelled.
-                Ok(None) => {}
+        for same in messages.chunk_by(|a, b| a.id == b.id) {
+            if bytes >= STEP_BYTES || !self.has_capacity() {
+                break;
+            }
+            match self.add(same, &mut chunks) {
+                Ok(added) => bytes += added,
                 Err(unread) => {
                     if matches!(unread, Unread::Later) {
                         std::thread::sleep(READ_AGAIN_AFTER);
@@ -138,7 +137,7 @@ impl<'a> Handover<'a> {
                     break;
                 }
             }
-            rest = after;
+            rest = &rest[same.len()..];
         }
         let Self { mover, vhost, schedule, now_ms, lent, transfer, from, unroutable, lost, .. } = self;
         let Outcome { done, stayed, full } =
@@ -198,17 +197,31 @@ impl<'a> Handover<'a> {
         Ok(Some((first_seq, chunk)))
     }
 
-    /// Adds a message to the transfer. Returns its bytes.
-    fn add(&mut self, waiting: &Waiting, first_seq: Seq, chunk: &Chunk) -> usize {
-        let place = chunk.find((waiting.seq - first_seq) as u32);
-        let Some(record) = place.and_then(|place| chunk.record_at(place.offset)) else { return 0 };
-        debug_assert_eq!(first_seq + Seq::from(record.delta()), waiting.seq);
-        match Series::of(&record) {
-            Some(series) => self.add_recurring(waiting, &record, series),
-            None if self.add_routed(waiting.seq, &record) => {}
-            None => self.unroutable.push((waiting.seq, waiting.seq)),
+    /// Adds the messages of one id to the transfer, unless they were cancelled. Returns their bytes.
+    fn add(&mut self, same: &[Waiting], chunks: &mut BTreeMap<Seq, Arc<Chunk>>) -> Result<usize, Unread> {
+        let mut found = SmallVec::<[_; 1]>::new();
+        for waiting in same {
+            found.extend(self.chunk_of(waiting, chunks)?.map(|chunk| (waiting, chunk)));
         }
-        record.len()
+        let records = found.iter().filter_map(|(waiting, (first_seq, chunk))| {
+            let record = chunk.record_at(chunk.find((waiting.seq - first_seq) as u32)?.offset)?;
+            debug_assert_eq!(first_seq + Seq::from(record.delta()), waiting.seq);
+            Some((*waiting, Series::of(&record), record))
+        });
+        let (mut records, mut bytes) = (records.collect::<SmallVec<[_; 1]>>(), 0);
+        // The first of twins stays. If that were the one that has fallen behind, it would repeat the other's copies.
+        records.sort_unstable_by_key(|(waiting, series, _)| {
+            (waiting.due_ms, Reverse(series.as_ref().map(|series| series.recurrence.copies)))
+        });
+        for (waiting, series, record) in records {
+            match series {
+                Some(series) => self.add_recurring(waiting, &record, series),
+                None if self.add_routed(waiting.seq, &record) => {}
+                None => self.unroutable.push((waiting.seq, waiting.seq)),
+            }
+            bytes += record.len();
+        }
+        Ok(bytes)
     }
 
     /// Adds the due copy of a recurring message, and the message for its next time.

@@ -3,11 +3,13 @@
 use std::ops::ControlFlow;
 
 use posthouse_cluster::lanes::BATCH_BYTES;
+use posthouse_model::fail_points;
 use posthouse_model::ids::{Seq, backlog_of, join};
 use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, stamp};
 
 use super::Schedule;
+use super::route::recurs;
 use super::walk::walk;
 use crate::cluster::remote::{Moves, Outgoing};
 use crate::queue::operations;
@@ -17,10 +19,26 @@ impl Schedule {
     /// Moves the messages to the replicated schedule. Blocks until its leader has answered, or the broker stops.
     /// None becomes due here meanwhile.
     pub(crate) fn hand_on(&self, mover: Mover<'_>, shared: &Self) {
+        self.hand_on_some(mover, shared, false);
+    }
+
+    /// Hands on the recurring messages, if the node's last run may have ended while it did so. The replicated schedule
+    /// drops those that it has already, which would otherwise recur in both schedules for ever.
+    pub(crate) fn hand_on_doubtful(&self, mover: Mover<'_>, shared: &Self) {
+        self.hand_on_some(mover, shared, true);
+    }
+
+    fn hand_on_some(&self, mover: Mover<'_>, shared: &Self, only_doubtful: bool) {
         let turn = self.turn.lock();
         let mut step = (ChunkBuilder::default(), Vec::new());
         walk(mover.services, self, |chunk, records| {
+            if only_doubtful && chunk.ready.iter().all(|run| !run.redelivered) {
+                return ControlFlow::Continue(false);
+            }
             for (waiting, record) in records.unwrap_or_default() {
+                if only_doubtful && !recurs(record) {
+                    continue;
+                }
                 // An earlier start may have handed it on, too.
                 let run = chunk.ready.get(chunk.ready.partition_point(|run| run.last < waiting.seq));
                 let mark = if run.is_some_and(|run| run.redelivered) { FLAG_MAYBE_DELIVERED } else { 0 };
@@ -56,6 +74,7 @@ impl Schedule {
             }
             return ControlFlow::Break(());
         }
+        fail_points::reach("schedule.handed_on");
         let (mut refused, mut taken) = (moves.session.take_refused().into_iter().peekable(), Vec::new());
         for seq in seqs.into_iter().filter(|&seq| refused.next_if_eq(&(0, seq)).is_none()) {
             join(&mut taken, seq, seq);

@@ -111,7 +111,7 @@ impl Publisher {
             let (due_ms, persistent) = (record.received_ms(), record.persistent());
             let series = Series::of(&record);
             // A recurring message keeps its id when a node hands it on.
-            let id = Some(id_of(&record)).filter(|&id| series.is_some() && Schedule::is_id_of_node(id));
+            let id = (series.is_some() && record.flags() & record::FLAG_MOVED != 0).then(|| id_of(&record));
             let later = Later {
                 due_ms,
                 persistent,

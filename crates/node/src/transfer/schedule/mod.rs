@@ -115,11 +115,6 @@ impl Schedule {
         last.ok().and_then(next).unwrap_or_default() | schedule
     }
 
-    /// Whether an id is from the schedule of a single node.
-    pub(crate) fn is_id_of_node(id: u64) -> bool {
-        id.is_multiple_of(2)
-    }
-
     /// Notes that messages have entered a slot, and wakes the thread in time for it.
     pub(crate) fn arrived(&self, place: Place) {
         self.agenda.lock().arrived(place);

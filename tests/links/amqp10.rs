@@ -184,6 +184,7 @@ fn what_cannot_be_honoured_or_is_not_allowed_is_refused_by_name() {
         ("src-uri", json!("amqp://?transfer_limit_margin=1"), "transfer_limit_margin"),
         ("src-delete-after", json!("queue-length"), "queue-length is not supported"),
         ("src-subscription", json!("s"), "expected src-selector"),
+        ("src-uri", json!("amqp://?container_id=billing"), "expected src-subscription"),
         ("dest-queue", json!("q"), "dest-queue: it is not supported with the dest-protocol amqp10"),
         ("dest-properties", json!({"userid": "a"}), "the nearest is user_id"),
         ("dest-application-properties", json!({"a": [1]}), "a: expected no list"),

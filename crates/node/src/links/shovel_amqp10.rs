@@ -89,10 +89,9 @@ pub(super) fn check_source(plan: &Plan) -> Result<(), &'static str> {
         Err("src-subscription: expected the subscriber's client id as container_id in src-uri")
     } else if is_resumed && is_named {
         Err("expected either src-subscription or src-consumer-name, got both")
-    } else if is_named && is_topic && plan.sources.iter().any(has_container) {
-        Err(
-            "src-consumer-name: with container_id it could empty a subscription of that name; use src-subscription",
-        )
+    } else if !is_resumed && is_topic && plan.sources.iter().any(has_container) {
+        // The link would have the name of the shovel or its consumer, and empty a subscription of that name.
+        Err("container_id: expected src-subscription and src-selector with it, because the source is a topic")
     } else {
         Ok(())
     }

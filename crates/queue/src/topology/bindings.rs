@@ -122,8 +122,13 @@ impl Topology {
         if source.is_empty() {
             return sorted(self.queue_names.keys().map(by_its_name));
         }
+        sorted(self.unsorted_bindings_from(source))
+    }
+
+    /// Yields the bindings from an exchange other than the default one, for callers that may stop early.
+    pub fn unsorted_bindings_from(&self, source: &str) -> impl Iterator<Item = BindingRecord> {
         let exchange = self.exchange_id(source).and_then(|source| self.at(source));
-        sorted(exchange.into_iter().flat_map(|exchange| self.outgoing(exchange)))
+        exchange.into_iter().flat_map(|exchange| self.outgoing(exchange))
     }
 
     /// Returns the bindings to one queue or exchange.

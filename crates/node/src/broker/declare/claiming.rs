@@ -115,14 +115,17 @@ impl Client {
         Ok(claim.existed.then_some(()))
     }
 
-    /// The queues without which an exchange has no binding; none if it also leads to an exchange.
+    /// The queues without which an exchange has no binding, if all are transient and on other nodes; otherwise none.
+    /// Each of thousands of subscribers may declare the exchange, so this stops at the first binding that stays.
     fn sustaining_queues(&self, exchange: &str) -> Vec<Arc<QueueHandle>> {
-        let mut queues = Vec::new();
-        for binding in self.vhost.with_topology(|topology| topology.bindings_from(exchange)) {
-            let DestinationName::Queue(name) = &binding.destination else { return Vec::new() };
-            queues.extend(self.vhost.find_queue(name));
-        }
-        queues
+        self.vhost.look(|inner| {
+            let queues = inner.topology.unsorted_bindings_from(exchange).map(|binding| {
+                let DestinationName::Queue(name) = &binding.destination else { return None };
+                let queue = inner.queues.get(&inner.topology.queue_id(name)?)?;
+                (!queue.definition.durable && inner.elsewhere.contains_key(&queue.id)).then(|| queue.clone())
+            });
+            queues.collect::<Option<_>>().unwrap_or_default()
+        })
     }
 
     /// Whether to wait until these queues are deleted, or one is known to stay. A client that fails over would

@@ -19,7 +19,6 @@ import apache_kafka
 import brokers
 import checks
 import compiled
-import install
 import pika
 from api import Api
 
@@ -27,15 +26,6 @@ HERE = pathlib.Path(__file__).resolve().parent
 GUIDE = (HERE / "../../docs/guides/coming-from-activemq.md").read_text()
 SHOVELS = {name: json.loads(keys) for name, keys in re.findall(r"set_parameter shovel (\S+) '(.*?)'", GUIDE, re.S)}
 PATIENCE = 120
-
-
-def build() -> list[str]:
-    libraries, source = compiled.TARGET / "draining-libraries", HERE / "Messages.java"
-    compiled.fetch_libraries(HERE / "pom.xml", libraries)
-    class_path = f"{libraries}:{libraries}/*"
-    javac = ["javac", "-proc:none", "-cp", class_path, "-d", libraries, source]
-    install.unless_stamped(libraries / "compiled", [source], lambda: install.command(javac))
-    return apache_kafka.java("Messages", class_path)
 
 
 class Draining:
@@ -48,8 +38,9 @@ class Draining:
         self.address, http, *self.addresses = (f"127.0.0.1:{port}" for port in brokers.free_ports(5))
         self.api, self.ours, self.theirs = Api(http), f"amqp://{self.address}", f"amqp://{self.addresses[0]}"
         self.native = f"tcp://{self.addresses[2]}" if kind == "activemq" else self.theirs
+        client = apache_kafka.java("Messages", compiled.build_draining())
         self.client = stack.enter_context(
-            subprocess.Popen(build(), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+            subprocess.Popen(client, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         )
         self.start_theirs()
         self.start_ours()

@@ -29,11 +29,7 @@ def build(kind: str) -> list[str]:
     """Fetches and compiles a broker, with `mvn` and `javac`. Returns the command that runs it."""
     main_class = MAIN_CLASSES[kind]
     source, libraries = SOURCES / f"{main_class}.java", compiled.TARGET / f"{kind}-libraries"
-    compiled.fetch_libraries(source.with_suffix(".xml"), libraries)
-    class_path = f"{libraries}:{libraries}/*"
-    javac = ["javac", "-proc:none", "-cp", class_path, "-d", libraries, source]
-    install.unless_stamped(libraries / "compiled", [source], lambda: install.command(javac))
-    return apache_kafka.java(main_class, class_path)
+    return apache_kafka.java(main_class, compiled.build_class(source, source.with_suffix(".xml"), libraries))
 
 
 @contextlib.contextmanager

@@ -47,6 +47,20 @@ def fetch_libraries(project: pathlib.Path, directory: pathlib.Path) -> None:
     unless_stamped(directory / "stamp", [project], fetch)
 
 
+def build_class(source: pathlib.Path, project: pathlib.Path, directory: pathlib.Path) -> str:
+    """Compiles one file into the directory, beside the libraries of its Maven project. Returns the class path."""
+    fetch_libraries(project, directory)
+    class_path = f"{directory}:{directory}/*"
+    javac = ["javac", "-proc:none", "-cp", class_path, "-d", directory, source]
+    unless_stamped(directory / "compiled", [source], lambda: command(javac))
+    return class_path
+
+
+def build_draining() -> str:
+    """Returns the class path of the client in `draining/`."""
+    return build_class(CLIENTS / "draining/Messages.java", CLIENTS / "draining/pom.xml", TARGET / "draining-libraries")
+
+
 def go_packages() -> dict[str, str]:
     packages = {"go": "golang-go"}
     if not (GO_PATH / "src/github.com/rabbitmq/amqp091-go").exists():

@@ -89,6 +89,7 @@ APPLICATIONS: list[Application] = [
 ]
 # By their names in clients/run.
 RUNS = {f"frameworks/{it.name}/{place}": (it, place) for it in APPLICATIONS for place in PLACES}
+ON_ACTIVEMQ = {name for name, (it, place) in RUNS.items() if place == "original" and it.originals == ACTIVEMQS}
 
 
 def needed_by(selected: list[str]) -> list[Application]:

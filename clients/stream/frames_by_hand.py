@@ -326,10 +326,8 @@ def filters_cost_few_credits() -> None:
         publish(publisher, *entries, version=2)
     for platform, asked, is_exact in (
         ("", {"exact-filters": "false"}, False),
-        ("Java", {}, False),
-        ("Golang", {}, False),
-        (".NET", {}, False),
-        ("Java", {"exact-filters": "true"}, True),
+        ("Golang", {"exact-filters": "false"}, False),
+        ("Java", {}, True),
         ("Python", {}, True),
     ):
         peer, offsets = Peer(str(publisher.leader("inexact")), platform).log_in().open(), [0]
@@ -343,9 +341,9 @@ def filtered_consumer_is_never_far_behind_its_chunks() -> None:
     publisher = create("behind")
     entries = (struct.pack(">Q", n) + text(value) + sized(data(b"m")) for n, value in enumerate("ab" * 2000))
     publish(publisher, *entries, version=2)
-    for platform, most in (("Python", 512), ("Golang", 1)):
+    for platform, most in (("Python", 512), ("Golang", 1), (".NET", 1)):
         peer = Peer(str(publisher.leader("behind")), platform).log_in().open()
-        peer.subscribe("behind", credit=1, properties={"filter.0": "a", "exact-filters": "true"})
+        peer.subscribe("behind", credit=1, properties={"filter.0": "a"})
         for _ in range(12):
             peer.messages(50)
             peer.call(Key.STATS, text("behind"))

@@ -108,7 +108,9 @@ public final class StreamClient {
         try (Producer producer = builder.build()) {
             send(producer, range(0, 10_000));
         }
-        var filter = consumer().stream(stream).filter().values("emea").postFilter(it -> region(it).equals("emea"));
+        boolean isExact = System.getenv("ORIGINAL_BROKER") == null;
+        var filter = consumer().stream(stream).filter().values("emea");
+        filter.postFilter(it -> isExact || region(it).equals("emea"));
         try (Inbox inbox = new Inbox(filter.builder())) {
             inbox.expect(ofRegion("emea", 10_000));
         }

@@ -8,6 +8,13 @@ use std::collections::VecDeque;
 /// How many shared credits are tracked separately. Further ones are added to the last.
 const SHARED_MAX: usize = 256;
 
+/// Whether a client with these peer properties can take chunks that share a credit. RabbitMQ's libraries for Go and
+/// .NET have room for one chunk per credit, and would read no responses while further chunks wait.
+pub fn can_share(properties: &[(&str, &str)]) -> bool {
+    !properties.contains(&("product", "RabbitMQ Stream"))
+        || !properties.iter().any(|it| matches!(it, ("platform", "Golang" | ".NET")))
+}
+
 /// What a subscription may send. It never runs out before the client has a chunk for every credit that it has granted.
 #[derive(Debug)]
 pub struct Credit {

@@ -13,7 +13,6 @@ pub mod chunk;
 pub mod credit;
 pub mod entry;
 pub mod group;
-pub mod library;
 pub mod pack;
 #[cfg(test)]
 mod pack_tests;

@@ -24,7 +24,7 @@ pub(crate) struct Stream {
     /// How long a single active consumer may take to answer that its turn begins or ends.
     pub(crate) request_timeout: Duration,
     /// Whether a filtered subscription gets only the messages that match, unless it says otherwise.
-    pub(crate) exact_filters: Option<bool>,
+    pub(crate) exact_filters: bool,
     /// Whether sub-entries are decompressed for a subscription, unless it says otherwise.
     pub(crate) unpack_sub_entries: bool,
     /// Whether connections begin with a header of the PROXY protocol.
@@ -43,7 +43,7 @@ impl Default for Stream {
             frame_max: 1 << 20,
             heartbeat: Duration::from_secs(60),
             request_timeout: Duration::from_secs(60),
-            exact_filters: None,
+            exact_filters: true,
             unpack_sub_entries: true,
             proxy_protocol: false,
         }

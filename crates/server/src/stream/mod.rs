@@ -26,9 +26,8 @@ pub struct StreamSettings {
     pub heartbeat_s: u16,
     /// How long a single active consumer may take to answer that its turn begins or ends.
     pub request_timeout: Duration,
-    /// Whether a filtered subscription gets only the messages that match, unless it says otherwise. With none, that
-    /// depends on its client's library.
-    pub exact_filters: Option<bool>,
+    /// Whether a filtered subscription gets only the messages that match, unless it says otherwise.
+    pub exact_filters: bool,
     /// Whether sub-entries are decompressed for a subscription, unless it says otherwise.
     pub unpack_sub_entries: bool,
 }

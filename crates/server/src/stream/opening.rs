@@ -13,7 +13,7 @@ use posthouse_node::session::connections::Terms;
 use posthouse_node::session::logins::admission::Admitted;
 use posthouse_node::session::protocol::Protocol;
 use posthouse_stream::arguments::NAME_BYTES_MAX;
-use posthouse_stream::library::Library;
+use posthouse_stream::credit;
 use posthouse_stream::request::{Call, Command, Request};
 use posthouse_stream::response::{self, Response};
 use posthouse_stream::wire::{Frame, Writer};
@@ -38,7 +38,8 @@ pub(crate) struct Agreed {
     pub(super) shared: Arc<Shared>,
     pub(super) arrival: Arrival,
     pub(super) frame_max: u32,
-    pub(super) library: Library,
+    /// Whether several chunks may be sent for one credit.
+    pub(super) shares_credit: bool,
 }
 
 type Step = protocol::Step<Agreed>;
@@ -50,7 +51,7 @@ pub(super) struct Opening {
     arrival: Arrival,
     mechanisms: Mechanisms,
     client_properties: FieldTable,
-    library: Library,
+    shares_credit: bool,
     terms: Terms,
     /// The last request.
     call: Call,
@@ -66,7 +67,7 @@ impl Opening {
             arrival: Arrival { kind, local: None },
             mechanisms: Mechanisms::default(),
             client_properties: FieldTable::default(),
-            library: Library::default(),
+            shares_credit: true,
             terms: Terms { frame_max, heartbeat_s, ..Terms::default() },
             call: Call { key: 0, correlation: 0 },
             identity: None,
@@ -100,7 +101,7 @@ impl Opening {
     fn on_request(&mut self, request: Request<'_>, out: &mut Vec<u8>) -> Option<Step> {
         match (request, &self.identity) {
             (Request::PeerProperties(properties), None) => {
-                self.library = Library::of(&properties);
+                self.shares_credit = credit::can_share(&properties);
                 let properties = properties.into_iter().filter(|(name, _)| name.len() <= NAME_BYTES_MAX);
                 self.client_properties.0 =
                     properties.map(|(name, text)| (name.to_owned(), FieldValue::string(text))).collect();
@@ -192,7 +193,7 @@ impl protocol::Opening for Opening {
                 shared: self.shared.clone(),
                 arrival: self.arrival,
                 frame_max: self.terms.frame_max,
-                library: self.library,
+                shares_credit: self.shares_credit,
             },
             terms: std::mem::take(&mut self.terms),
         }))

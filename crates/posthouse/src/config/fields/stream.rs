@@ -58,8 +58,8 @@ pub(super) const FIELDS: &[Field] = &[
     field!(
         stream.exact_filters,
         "a filter selects single messages rather than whole chunks",
-        |g| word(g, &[("auto", None), ("true", Some(true)), ("false", Some(false))]),
-        |v| v.map_or_else(|| "\"auto\"".to_owned(), |it| it.to_string())
+        |g| word(g, FLAG),
+        |v| v.to_string()
     ),
     field!(
         stream.unpack_sub_entries,

@@ -13,6 +13,9 @@ use crate::net::outbox::{BY_REFERENCE_BYTES, Outbox};
 /// What a subscription with an exact filter takes at once. Each of these may need a chunk of its own.
 const FILTERED_MESSAGES: u32 = 512;
 
+/// The same if each chunk costs a credit. A message keeps its block in memory until there is credit for it.
+const UNSHARED_MESSAGES: u32 = 64;
+
 impl Session {
     /// Lets a subscription be served, if it may have something to send.
     pub(super) fn schedule(&mut self, id: u8) {
@@ -75,7 +78,11 @@ impl Subscription {
         if !self.runs.is_empty() {
             return Ok(());
         }
-        let messages = if self.is_filtered { FILTERED_MESSAGES } else { u16::MAX.into() };
+        let messages = match (self.is_filtered, self.shares_credit) {
+            (true, true) => FILTERED_MESSAGES,
+            (true, false) => UNSHARED_MESSAGES,
+            (false, _) => u16::MAX.into(),
+        };
         let mut runs = Vec::from(std::mem::take(&mut self.runs));
         let taken = self.reader.take(Limits { messages, bytes }, &mut runs)?;
         (self.runs, self.is_parked, self.end) = (runs.into(), !taken.has_more, taken.ends.stable);

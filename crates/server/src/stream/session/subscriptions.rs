@@ -79,10 +79,8 @@ impl Session {
         let values = Vec::from_iter(filter_values.iter().map(|value| value.as_bytes().into()));
         let filter = (!values.is_empty()).then_some(Filter { values, match_unfiltered });
         let (watch, settings) = (log.watch(client, WATCH_SLOT)?, &self.agreed.shared.settings);
-        let library = self.agreed.library;
-        let is_filtered =
-            filter.is_some() && exact_filters.or(settings.exact_filters).unwrap_or(!library.filters_again);
-        let shares_credit = filter.is_some() && !library.buffers_by_credit;
+        let is_filtered = filter.is_some() && exact_filters.unwrap_or(settings.exact_filters);
+        let shares_credit = filter.is_some() && self.agreed.shares_credit;
         let packs = Some(PackTerms::Entries {
             max_bytes: self.agreed.frame_max.saturating_sub(OVERHEAD_BYTES as u32),
             takes_sub_entries: !unpack_sub_entries.unwrap_or(settings.unpack_sub_entries),

@@ -245,7 +245,6 @@ impl Prepared {
         condition::exchange(&node.members);
         log_mark::start(broker, &node.members, self.settings.sync_twice);
         node.catch_up();
-        posthouse_model::fail_points::reach("rejoin.caught_up");
         broker.finish_deletions();
         if self.settings.pause_minority {
             condition::pause_in_minority(&node.members, broker);
@@ -502,6 +501,7 @@ impl Node {
         while let Err(problem) = self.definitions.catch_up() {
             tracing::warn!(%problem, "waiting for a majority of the cluster's nodes");
         }
+        posthouse_model::fail_points::reach("rejoin.caught_up");
     }
 
     /// Stops taking part in the cluster, transferring leadership to other nodes.

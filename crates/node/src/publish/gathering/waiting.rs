@@ -86,13 +86,24 @@ impl Publisher {
         if later.replicated && self.shared_schedule.is_none() {
             self.shared_schedule = self.broker.shared_schedule_of(vhost)?;
         }
-        let schedule =
-            match self.shared_schedule.as_ref().filter(|_| later.replicated).or(self.schedule.as_ref()) {
-                Some(schedule) => schedule.clone(),
-                None => self.schedule.insert(self.broker.schedule_of(vhost)?).clone(),
-            };
+        let schedule = match self.shared_schedule.clone().filter(|_| later.replicated) {
+            Some(schedule) => schedule,
+            None => self.own_schedule(vhost)?,
+        };
+        let later = match later.series {
+            // The leader will not replace this id, so it has to be one that no other node gives.
+            Some(_) => Later { id: Some(self.own_schedule(vhost)?.next_id(self.received_ms)), ..later },
+            None => later,
+        };
         let stamp = record::stamp(later.due_ms, self.user);
         Ok(self.gather_waiting((vhost, &schedule), later, (0, stamp), route, header, body))
+    }
+
+    fn own_schedule(&mut self, vhost: &VirtualHost) -> Result<Arc<Schedule>, BrokerError> {
+        match &self.schedule {
+            Some(schedule) => Ok(schedule.clone()),
+            None => Ok(self.schedule.insert(self.broker.schedule_of(vhost)?).clone()),
+        }
     }
 
     /// Gathers, on the leader of a schedule, a batch that a session has gathered for it. Their origins are their
@@ -110,8 +121,8 @@ impl Publisher {
             let (route, hidden_keys) = route.split_at(record.route().len());
             let (due_ms, persistent) = (record.received_ms(), record.persistent());
             let series = Series::of(&record);
-            // A recurring message keeps its id when a node hands it on.
-            let id = (series.is_some() && record.flags() & record::FLAG_MOVED != 0).then(|| id_of(&record));
+            // A recurring message keeps its id, by which it is recognised if a drain or a commit repeats it.
+            let id = series.is_some().then(|| id_of(&record));
             let later = Later {
                 due_ms,
                 persistent,

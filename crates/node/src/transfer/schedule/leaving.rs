@@ -6,7 +6,7 @@ use posthouse_cluster::lanes::BATCH_BYTES;
 use posthouse_model::fail_points;
 use posthouse_model::ids::{Seq, backlog_of, join};
 use posthouse_model::message::chunk::ChunkBuilder;
-use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, FLAG_MOVED, stamp};
+use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, stamp};
 
 use super::Schedule;
 use super::route::recurs;
@@ -43,8 +43,7 @@ impl Schedule {
                 let run = chunk.ready.get(chunk.ready.partition_point(|run| run.last < waiting.seq));
                 let mark = if run.is_some_and(|run| run.redelivered) { FLAG_MAYBE_DELIVERED } else { 0 };
                 let stamp = stamp(waiting.due_ms, record.publisher());
-                let flags = record.flags() | mark | FLAG_MOVED;
-                step.0.push(flags, stamp, record.routes(), record.header(), record.body());
+                step.0.push(record.flags() | mark, stamp, record.routes(), record.header(), record.body());
                 step.1.push(waiting.seq);
             }
             if step.0.bytes().len() >= BATCH_BYTES {

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use posthouse_testkit::calls::Consume;
 use posthouse_testkit::{FieldValue, Peer, Properties, Publish, Queue, table, text};
+use rustix::process::Signal;
 
 use super::replicated::quorum;
 use super::schedules::{now_ms, schedule};
@@ -167,5 +168,26 @@ fn scheduled_messages_and_dead_letters_that_only_waited_are_not_marked() {
     cluster.nodes[0].ctl(&["set_policy", "none", "waiting", r#"{"message-ttl":1}"#]);
     for queue in ["dead", "due"] {
         expect_numbers(&mut cluster.consumer_on(1, 0, &Consume::from(queue)), 0..20, false);
+    }
+}
+
+#[test]
+fn exclusive_consumer_of_activemq_keeps_its_queue_while_a_node_is_slow_to_answer() {
+    let mut cluster = Cluster::start();
+    let arguments = table([("x-queue-type", text("quorum")), ("x-preset", text("activemq"))]);
+    // With the preset, the slow node may even be its own.
+    for (queue, node) in [(quorum("plain"), 0), (Queue { arguments, ..Queue::durable("preset") }, 2)] {
+        cluster.nodes[1].peer().declare(1, &queue);
+        cluster.move_leaders(&[queue.queue], 0);
+        let mut other = cluster.consumer_on(1, 9, &Consume::from(queue.queue));
+        let arguments = table([("x-exclusive-consumer", YES)]);
+        let mut owner = cluster.consumer_on(node, 9, &Consume { arguments, ..Consume::from(queue.queue) });
+        cluster.nodes[2].process().signal(Signal::STOP);
+        cluster.move_leaders(&[queue.queue], 1);
+        cluster.publish_range(queue.queue, 0..1);
+        cluster.nodes[2].process().signal(Signal::CONT);
+        expect_numbers(&mut owner, 0..1, false);
+        owner.close_channel(1);
+        expect_numbers(&mut other, 0..1, true);
     }
 }

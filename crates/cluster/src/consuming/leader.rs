@@ -25,6 +25,8 @@ pub struct Leader {
     is_opened: bool,
     /// During the roll call: the consumers that wait for its end, with their nodes, in the order of their requests.
     roll: Option<Vec<(u64, ConsumerId)>>,
+    /// The queues for which a consumer of an earlier leader is on the roll. It may outrank those that were added.
+    reserved: BTreeSet<QueueId>,
     /// The highest rank of any consumer so far.
     last_rank: u64,
 }
@@ -78,6 +80,14 @@ impl Leader {
             Some((application.standing.is_none(), seat.rank == 0, seat.rank))
         });
         roll.into_iter().for_each(|(node, consumer)| self.admit(node, consumer, queues));
+        let reserved = std::mem::take(&mut self.reserved);
+        for (&node, known) in &self.nodes {
+            for (&consumer, seat) in &known.consumers {
+                if seat.is_attached() && reserved.contains(&seat.queue) {
+                    queues.serve(node, consumer, seat.queue);
+                }
+            }
+        }
     }
 
     /// Registers a reconnected node, welcomed with this epoch. Its consumers must attach again.
@@ -218,7 +228,10 @@ impl Leader {
         self.last_rank = self.last_rank.max(seat.rank);
         known.consumers.insert(consumer, seat);
         match roll {
-            Some(roll) => roll.push((node, consumer)),
+            Some(roll) => {
+                roll.push((node, consumer));
+                self.reserved.extend(rank.map(|_| queue));
+            }
             None => self.admit(node, consumer, queues),
         }
     }
@@ -251,11 +264,12 @@ impl Leader {
 
     /// Returns how much a consumer can take now; `None` if it must wait until it is served.
     pub fn limits(&self, node: u64, consumer: ConsumerId) -> Option<Limits> {
-        let Seat { credit, sent, .. } =
+        let Seat { credit, sent, queue, is_reader, .. } =
             self.nodes.get(&node)?.consumers.get(&consumer).filter(|seat| seat.is_attached())?;
         let messages = credit.messages.saturating_sub(sent.messages).min(u32::MAX.into()) as u32;
         let bytes = credit.bytes.saturating_sub(sent.bytes) as usize;
-        (self.is_open() && messages > 0 && bytes > 0).then_some(Limits { messages, bytes })
+        let is_open = self.is_open() && (*is_reader || !self.reserved.contains(queue));
+        (is_open && messages > 0 && bytes > 0).then_some(Limits { messages, bytes })
     }
 
     /// Makes a frame of messages that a consumer has taken. `None` if the consumer has ended: they must be requeued.

@@ -9,6 +9,7 @@ use posthouse_cluster::consuming::{Attached, Queues, Settlement};
 use posthouse_model::args::selection::{EXCLUSIVE_RANK_MIN, rank};
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::headers::amendment::Amendment;
+use posthouse_model::queue_settings::presets::Preset;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::stream::progress::Progress;
 
@@ -246,7 +247,10 @@ impl Queues for Changing<'_> {
     fn must_wait(&mut self, queue: QueueId, arguments: &Bytes, is_new: bool) -> bool {
         let is_ordered = self.find(queue).is_some_and(|queue| {
             let state = queue.lock();
-            state.machine.settings().single_active_consumer || state.machine.settings().message_groups
+            // A node that has yet to answer may have an exclusive consumer, or hold groups of JMS.
+            Preset::of(&state.setup.arguments).is_some()
+                || state.machine.settings().single_active_consumer
+                || state.machine.settings().message_groups
         });
         match Terms::decode(arguments) {
             Some(Terms::Reader(reader, _)) => reader.name.is_some(),

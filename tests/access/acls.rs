@@ -9,8 +9,10 @@ use serde_json::{Value, json};
 
 use super::User;
 use super::attempts::{kafka_allows, stream_allows};
+use super::subscriptions::assert_closed_by_name;
 use super::table::{Way, bind, dead_lettering, with_copy};
 use super::table_of_logs::{BY_KAFKA, spare_topic, start_with_logs};
+use crate::amqp10::destinations::with_defaults;
 use crate::audit::{Audit, lines, search};
 use crate::behaviour::unique;
 
@@ -116,6 +118,8 @@ const DETOURS: &[Way] = &[
         stream_allows(user.stream_peer().subscribe("keyed-bob.x", 0))
     }),
     ("receive", "read", |user| user.receives(source("/queues/log-0"))),
+    ("receive from a composite", "read", |user| user.receives(source("work,log-0"))),
+    ("receive with an option", "read", |user| user.receives(source("log-0?consumer.prefetchSize=1"))),
     ("browse", "read", |user| user.http("GET", "queues/%2F/log-0/messages", &Value::Null)),
     ("tail the exchange", "read", |user| user.http("HEAD", "exchanges/%2F/log/tail", &Value::Null)),
     ("bind a queue", "read", |user| user.amqp(&bind("work", "log", "none"))),
@@ -134,6 +138,11 @@ const DETOURS: &[Way] = &[
     ("publish by name", "write", |user| user.amqp_with(|peer| peer.publish(1, "", "\nlog-0", "m"))),
     ("CC", "write", |user| with_copy(user, "", "CC", "log-0")),
     ("send by STOMP", "write", |user| user.stomp("SEND destination:/amq/queue/log-0")),
+    ("send to a composite by STOMP", "write", |user| user.stomp("SEND destination:work,log-0")),
+    ("send to a qualified name", "write", |user| user.stomp("SEND destination:t::log-0")),
+    ("send to a composite", "write", |user| user.sends("work,log-0")),
+    ("relay to a composite", "write", |user| user.relays("work,log-0", &[])),
+    ("bind by a qualified name", "write", |user| user.receives(source("t::log-0"))),
     ("publish by MQTT", "write", |user| user.publishes("$queue/log-0")),
     ("import", "write", |user| {
         user.http("POST", "queues/%2F/log-0/messages/import", &json!({"payload": "m"}))
@@ -309,4 +318,13 @@ fn acls_survive_a_kill_and_an_export_but_not_their_user() {
     assert_eq!((http.send("POST", "definitions", &mistyped).0, count()), (400, 1));
     assert!(http.send("POST", "definitions", &exported).0 < 300);
     assert_eq!((sees(), count()), ([false, false, true], 4));
+}
+
+#[test]
+fn denial_of_any_topic_closes_activemqs_dead_letters() {
+    let broker = Broker::start(with_defaults().http());
+    let ann = User::add(&broker, "ann", "management", ".*");
+    assert!(ann.receives(source("ActiveMQ.DLQ")));
+    assert_closed_by_name(ann.with_acl(0, "deny read topic log"), "ActiveMQ.DLQ");
+    assert!(ann.receives(source("q")) && !ann.receives(source("q,ActiveMQ.DLQ")));
 }

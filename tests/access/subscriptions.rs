@@ -176,3 +176,17 @@ fn virtual_topics_and_their_dead_letters_are_closed_to_those_who_may_not_read_th
     ann.refused("SEND destination:open,topic://secret", "for both or neither");
     assert!(broker.peer().drain(1, "open").is_empty());
 }
+
+#[test]
+fn policymakers_shovel_gets_no_dead_letter_exchange_by_a_preset() {
+    let broker = Broker::start(Options::memory().http());
+    let ann = User::add(&broker, "ann", "policymaker", "^own|^amq.direct$");
+    let allowed = [json!({"x-preset": "activemq"}), json!({})].map(|arguments| {
+        let value = json!({
+            "src-uri": "amqp://", "src-queue": "own", "src-queue-args": arguments,
+            "dest-uri": "amqp://", "dest-exchange": "amq.direct",
+        });
+        ann.http("PUT", "parameters/shovel/%2F/s", &json!({"value": value}))
+    });
+    assert_eq!(allowed, [false, true]);
+}

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use posthouse_admin::definitions::export;
 use posthouse_admin::{self as admin, links};
+use posthouse_model::queue_settings::presets::Preset;
 use posthouse_node::clock::now_ms;
 use posthouse_node::links::endpoint::Endpoint;
 use posthouse_node::links::plan::{Feed, LinkQueue, Plan, Stamp, Target};
@@ -244,7 +245,9 @@ pub(super) fn check_author(
 
 fn check_declaration(client: &mut Client, queue: &LinkQueue, is_own: bool) -> Result<(), Refusal> {
     let Some(declaration) = &queue.declaration else { return Ok(()) };
-    if declaration.arguments.get("x-dead-letter-exchange").is_some() {
+    if declaration.arguments.get("x-dead-letter-exchange").is_some()
+        || Preset::of(&declaration.arguments) == Some(Preset::ActiveMq)
+    {
         return Err(Refusal::not_allowed(
             "only administrators may give a link's queue here a dead-letter exchange",
         ));

@@ -1,6 +1,7 @@
 //! ActiveMQ's destinations, between AMQP 1.0 and STOMP.
 
 use posthouse_amqp10::composites::OwnedMap;
+use posthouse_amqp10::types::{Descriptor, Writer};
 use posthouse_testkit::amqp10::{message, source};
 use posthouse_testkit::{Amqp10Peer, Broker, FieldValue, Options, Queue, StompPeer, table, text};
 
@@ -168,4 +169,40 @@ fn defaults_yield_to_a_policy_and_need_not_be_redeclared() {
     stomp.call("SEND destination:q expires:1", "transient");
     assert_eq!(stomp.texts(1), ["transient"]);
     broker.peer().declare(1, &Queue::durable("q"));
+}
+
+/// The payload of a message with this application property.
+pub(crate) fn with_property(name: &str) -> Vec<u8> {
+    let mut payload = Vec::new();
+    let mut writer = Writer::new(&mut payload);
+    writer.descriptor(Descriptor::Code(0x74)).map(|map| _ = map.string(name).string("1"));
+    writer.descriptor(Descriptor::Code(0x77)).string(name);
+    payload
+}
+
+#[test]
+fn names_that_would_have_no_effect_are_refused_only_with_the_defaults() {
+    let (broker, mut strict, _) = start(with_defaults());
+    let (_other, mut lenient, mut stomp) = start(Options::memory());
+    for (frame, cause) in [
+        ("SEND destination:q _AMQ_DUPL_ID:1", "_AMQ_DUPL_ID"),
+        ("SEND destination:q _AMQ_LVQ_NAME:1", "_AMQ_LVQ_NAME"),
+        ("SEND destination:q transformation:jms-map-json", "transformation"),
+        ("SUBSCRIBE id:1 destination:r transformation:jms-map-json", "transformation"),
+        ("SEND destination:a::b destination-type:ANYCAST", "a::b"),
+        ("SUBSCRIBE id:2 destination:a::c subscription-type:ANYCAST", "a::c"),
+    ] {
+        assert!(StompPeer::guest(broker.stomp_address()).refused(frame, "").1.contains(cause), "{frame}");
+        stomp.call(frame, "");
+    }
+    for (peer, outcome) in [(&mut strict, "amqp:not-implemented"), (&mut lenient, "accepted")] {
+        let out = peer.sender("q").unwrap();
+        for name in ["_AMQ_DUPL_ID", "_AMQ_LVQ_NAME"] {
+            assert_eq!(peer.outcome(out, &with_property(name), None), outcome);
+        }
+        assert_eq!(peer.receiver("in", source("queue://a::d")).is_ok(), outcome == "accepted");
+        for name in ["queue://a::a", "queue://a::q", "queue://VirtualTopic.t::Consumer.a.VirtualTopic.t"] {
+            peer.receiver(name, source(name)).unwrap();
+        }
+    }
 }

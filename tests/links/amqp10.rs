@@ -11,6 +11,7 @@ use posthouse_testkit::{
 use serde_json::{Value, json};
 
 use super::{await_error, await_links, declare, links, numbers, set, start, take, uri};
+use crate::amqp10::destinations::{with_defaults, with_property};
 use crate::management::eventually;
 use crate::mqtt::bridges::relay::Relay;
 use crate::protection::send;
@@ -247,4 +248,14 @@ fn certificate_logs_in_over_tls() {
     set(&broker, "shovel", "s", ends([&far, "queue://a"], [&far, "queue://b"]), &json!({}));
     publish(&broker, "a", &[&large]);
     assert!(receive(&broker, "b", 1)[0].text() == large);
+}
+
+#[test]
+fn shovel_brings_properties_of_artemis_that_a_sender_may_not_set() {
+    let (far, broker) = (start(), Broker::start(with_defaults().http()));
+    let (mut peer, sent) = (Amqp10Peer::guest(far.address()), with_property("_AMQ_DUPL_ID"));
+    let out = peer.sender("a").unwrap();
+    assert_eq!(peer.outcome(out, &sent, None), "accepted");
+    set(&broker, "shovel", "in", ends([&uri(&far), "queue://a"], ["amqp://", "queue://a"]), &json!({}));
+    assert_eq!(bare(&receive(&broker, "a", 1)[0].payload), sent);
 }

@@ -4,6 +4,7 @@
 //! [`consuming::Consuming`]. The broker reaches it through its [`waker::SessionWaker`].
 
 mod acl_rules;
+mod artemis;
 pub mod audit;
 pub mod batch;
 pub mod channel_counts;

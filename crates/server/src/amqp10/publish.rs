@@ -173,6 +173,7 @@ impl Connection {
         let message = Message { header, body: incoming.body };
         let sizes = client.check_message_size(message.body.len() as u64);
         sizes.and_then(|()| client.check_header_size(header.payload().len())).map_err(fatal)?;
+        client.check_artemis_properties(header).map_err(|refusal| Detour::Invalid(refusal.into()))?;
         let route = resolve(client, publishing, &mut link.route, (is_relay, is_answered), message)?;
         let publishing = publishing.get(client);
         publishing.note_publish(client);

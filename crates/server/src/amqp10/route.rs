@@ -38,11 +38,11 @@ impl Route {
     pub(super) fn read(&mut self, client: &Client, text: &str, hint: Hint) -> Result<(), Fault> {
         self.others.clear();
         let Some(Composite { members, .. }) = read_composite(client, text, hint)? else {
-            return self.set(&Address::parse(text, hint)?);
+            return self.set(&read_member(client, text, hint)?);
         };
         self.others.resize_with(members.len() - 1, Self::default);
         let mut members = members.iter().enumerate();
-        members.try_for_each(|(index, text)| self.member(index).set(&Address::parse(text, hint)?))
+        members.try_for_each(|(index, text)| self.member(index).set(&read_member(client, text, hint)?))
     }
 
     /// The routes of all members, of which it is the first.
@@ -87,6 +87,15 @@ impl Route {
 /// Returns the members and the options of an address, unless it is a single one without options.
 pub(super) fn read_composite(client: &Client, text: &str, hint: Hint) -> Result<Option<Composite>, Fault> {
     Ok(Composite::read(text, hint == Hint::Topic, &|name| client.vhost.find_queue(name).is_some())?)
+}
+
+/// Reads a single address, or a member of a composite one.
+pub(super) fn read_member<'a>(client: &Client, text: &'a str, hint: Hint) -> Result<Address<'a>, Fault> {
+    let address = Address::parse(text, hint)?;
+    if let Address::LazyQueue(_) = address {
+        client.check_anycast(text.strip_prefix("queue://").unwrap_or(text))?;
+    }
+    Ok(address)
 }
 
 /// The request for a durable queue that is made on first use.

@@ -33,7 +33,7 @@ use super::{Attaching, Lifetime, Link, Member, Outbound, Replies};
 use crate::amqp10::connection::Connection;
 use crate::amqp10::outgoing::Credit;
 use crate::amqp10::publish::CONTAINER_HEADER;
-use crate::amqp10::route::{TOPIC_EXCHANGE, lazy_queue, read_composite};
+use crate::amqp10::route::{TOPIC_EXCHANGE, lazy_queue, read_composite, read_member};
 
 const OUTCOMES: [&str; 4] =
     ["amqp:accepted:list", "amqp:rejected:list", "amqp:released:list", "amqp:modified:list"];
@@ -113,7 +113,7 @@ impl Plan {
     ) -> Result<Self, Fault> {
         let hint = Hint::of_capabilities(&source.capabilities);
         let queue = |name: &str, declaration| Self { queue: name.to_owned(), declaration, ..Self::default() };
-        let plan = match address.map(|address| Address::parse(address, hint)).transpose()? {
+        let plan = match address.map(|address| read_member(client, address, hint)).transpose()? {
             None if !source.dynamic => return Err(Fault::invalid("expected a source with an address")),
             None if source.capabilities.has("rabbitmq:volatile-queue") => {
                 Self { kind: Kind::Replies, ..Self::default() }

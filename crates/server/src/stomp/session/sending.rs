@@ -25,6 +25,9 @@ impl Session {
     #[inline]
     pub(super) fn on_send(&mut self, frame: &Frame<'_>, now_ms: u64) -> Result<Handled, Failure> {
         let send = Send::read(frame)?;
+        if self.client.broker.settings().defaults.of_activemq {
+            self.check_activemq_headers(frame, "destination-type")?;
+        }
         let temporary = send.reply_to.as_deref().filter(|reply_to| is_temporary(reply_to));
         if let Some(reply_to) = temporary
             && let Some(pending) = self.prepare_replies(frame, reply_to)?
@@ -46,6 +49,8 @@ impl Session {
         self.client.check_header_size(header.len())?;
         let view = HeaderView::parse(&header)
             .map_err(|error| StompError::new("Invalid header", error.to_string()))?;
+        let checked = self.client.check_artemis_properties(view);
+        checked.map_err(|refusal| StompError::new("Invalid header", refusal.to_string()))?;
         let message = Message { header: view, body: frame.body };
         match cached {
             Some(route) => self.publish(&send, (&send.destination, route), &[], message)?,
@@ -147,6 +152,29 @@ impl Session {
         }
         self.has_declared = true;
         self.run(Pending::preparing(frame, ("declare_queue", text), steps)).map(|_| None)
+    }
+
+    /// Refuses what ActiveMQ or Artemis would do for a SEND or SUBSCRIBE, and this broker does not. `routing_type` is
+    /// the header that can say `ANYCAST`.
+    pub(super) fn check_activemq_headers(
+        &self,
+        frame: &Frame<'_>,
+        routing_type: &str,
+    ) -> Result<(), StompError> {
+        if let Some(kind) = frame.header("transformation").filter(|kind| kind != "jms-byte") {
+            return Err(StompError::invalid_header(
+                "transformation",
+                "absent, as it is not supported",
+                &kind,
+            ));
+        }
+        if frame.header(routing_type).is_some_and(|kind| kind == "ANYCAST") {
+            for member in self.members_of(&frame.required("destination")?)? {
+                let checked = self.client.check_anycast(&member);
+                checked.map_err(|refusal| StompError::new("Invalid destination", refusal.to_string()))?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn members_of(&self, text: &str) -> Result<Vec<String>, StompError> {

@@ -94,6 +94,9 @@ impl Session {
         // It is the same each time that the frame is planned: an identity provider is asked about the queue's name.
         let unique = format!("{}.{}", self.agreed.session, self.subscriptions);
         let is_strict = self.client.broker.settings().defaults.of_activemq;
+        if is_strict {
+            self.check_activemq_headers(frame, "subscription-type")?;
+        }
         let subscriber = Subscriber { client_id: &self.agreed.client_id, unique: &unique, is_strict };
         let members =
             Subscribe::read(frame, subscriber, &|name| self.client.vhost.find_queue(name).is_some())?;

@@ -311,7 +311,7 @@ pub(super) const COMMANDS: &[Command] = &[
         rest: Rest::Columns,
         answer: Answer::Rows {
             title: "Listing scheduled messages for vhost {vhost} ...",
-            shown: &["id", "due_at", "exchange", "routing_key", "payload_bytes", "rule", "remaining"],
+            shown: &["id", "due_at", "exchange", "routing_key", "payload_bytes"],
             columns: &[
                 "id",
                 "due_at",

@@ -85,6 +85,37 @@ pub(crate) fn assert_no_thread_has_waited(broker: &Broker) {
 }
 
 #[test]
+fn long_recurring_message_needs_a_tag() {
+    // Each user has the tag of the same name.
+    let server = WebServer::start(|request| match request["path"].as_str() {
+        "/user" => Some((200, format!("allow {}", request["username"]))),
+        _ => Some((200, "allow".to_owned())),
+    });
+    let broker = Broker::start(asking(&server));
+    let publish = |user: &str, headers| {
+        let mut peer = peer(&broker, user, "secret");
+        peer.select_confirms(1);
+        let properties = Properties { headers: Some(headers), ..Properties::default() };
+        peer.publish_with(1, &Publish { properties, ..Publish::to("amq.fanout", "") });
+        peer
+    };
+    let every = |days: i64, repeats| {
+        table([
+            ("x-deliver-every", FieldValue::I64(days * 86_400_000)),
+            ("x-deliver-repeat", FieldValue::I32(repeats)),
+        ])
+    };
+    publish("management", every(1, 1_000)).confirmed_up_to(1, 1);
+    for long in
+        [every(1, -1), every(1, 1_001), every(365, 11), table([("x-deliver-cron", text("0 0 * * *"))])]
+    {
+        assert_eq!(publish("management", long.clone()).channel_closed(1).reply_code, 406);
+        publish("scheduler", long).confirmed_up_to(1, 1);
+    }
+    assert_eq!(broker.ctl(&["list_scheduled", "id"]).lines().count(), 5);
+}
+
+#[test]
 fn amqp_session_asks_about_each_use_without_blocking() {
     let Setup { server, broker, .. } = start(|options| options);
     let mut ann = peer(&broker, ANN.0, ANN.1);

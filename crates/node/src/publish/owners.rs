@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use posthouse_model::errors::BrokerError;
-use posthouse_model::message::headers::recurrence::COPY_GROWTH_BYTES;
+use posthouse_model::message::headers::delay::DELAY_MS_MAX;
+use posthouse_model::message::headers::recurrence::{COPY_GROWTH_BYTES, Recurrence};
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::Record;
 use posthouse_model::name::Name;
 
 use crate::broker::Broker;
-use crate::clock::monotonic_us;
+use crate::clock::{monotonic_us, now_ms};
 use crate::publish::check_properties;
 use crate::publish::quotas::Quota;
 use crate::publish::quotas::account::Published;
@@ -25,9 +26,21 @@ use crate::vhost::VirtualHost;
 /// Limit of the owners that are remembered.
 const KNOWN_MAX: usize = 256;
 
+/// Limit of the repeats that a user may ask for whose permissions cannot be checked again.
+const UNCHECKED_REPEATS_MAX: u64 = 1_000;
+
+/// The tag of such a user whom the operator trusts with any recurring message.
+const SCHEDULER: &str = "scheduler";
+
+/// Whether a publisher could as well have scheduled each copy by itself now.
+fn is_short(times: &Recurrence) -> bool {
+    let last_ms = times.due_ms.saturating_add(times.period_ms.saturating_mul(times.repeats));
+    times.cron.is_empty() && times.repeats <= UNCHECKED_REPEATS_MAX && last_ms <= now_ms() + DELAY_MS_MAX
+}
+
 impl Client {
-    /// Checks that it can publish a recurring message with this content header.
-    pub(super) fn check_recurring(&self, header: &[u8]) -> Result<(), BrokerError> {
+    /// Checks that it can publish a recurring message with these times and this content header.
+    pub(super) fn check_recurring(&self, times: &Recurrence, header: &[u8]) -> Result<(), BrokerError> {
         // The definitions also know it while a node is down.
         let is_upgraded = !self.broker.services().may_have_earlier_node()
             || self.broker.shared_definitions().is_some_and(|definitions| definitions.relies_on_ids());
@@ -37,6 +50,13 @@ impl Client {
         if self.info.client_id().is_some_and(|id| id.len() > usize::from(u8::MAX)) {
             let expected = "at most 255 bytes in a recurring message";
             return Err(BrokerError::InvalidPublishing { header: "x-mqtt-client-id", expected });
+        }
+        let is_unchecked = !self.is_operator() && !self.identity.authz().is_internal();
+        if is_unchecked && !self.identity.has_tag(SCHEDULER) && !is_short(times) {
+            let header = if times.cron.is_empty() { "x-deliver-repeat" } else { "x-deliver-cron" };
+            let expected = "an end within 1000 repeats and ten years, or the user tag 'scheduler', \
+                            because the broker does not store this user's permissions";
+            return Err(BrokerError::InvalidPublishing { header, expected });
         }
         self.check_header_size(header.len() + COPY_GROWTH_BYTES)
     }

@@ -285,8 +285,8 @@ impl Publishing {
         client
             .check_further_keys((route.exchange(), route.key()), Some(header), &special.extra_keys)
             .inspect_err(note)?;
-        if special.recurrence.is_some() {
-            client.check_recurring(special.header_to_store(header))?;
+        if let Some(times) = &special.recurrence {
+            client.check_recurring(times, special.header_to_store(header))?;
         }
         Ok(special)
     }

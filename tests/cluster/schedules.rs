@@ -180,9 +180,15 @@ fn recurring_message_keeps_its_id_and_its_rhythm_when_its_leader_dies_between_tw
     let mut cluster = Cluster::start();
     let mut peer = confirming(&cluster, 0);
     peer.declare(1, &quorum("orders"));
-    let headers = Some(table([("x-deliver-every", FieldValue::I32(200))]));
+    let mut unique = quorum("unique");
+    unique.arguments.0.push(("x-message-deduplication".to_owned(), FieldValue::Bool(true)));
+    peer.declare(1, &unique);
+    peer.bind(1, "orders", "amq.fanout", "");
+    peer.bind(1, "unique", "amq.fanout", "");
+    let headers =
+        Some(table([("x-deliver-every", FieldValue::I32(200)), ("x-deduplication-header", text("d"))]));
     let properties = Properties { headers, message_id: Some("m".to_owned()), ..persistent() };
-    peer.publish_with(1, &Publish { properties, ..Publish::to("", "orders") });
+    peer.publish_with(1, &Publish { properties, ..Publish::to("amq.fanout", "") });
     peer.confirmed_up_to(1, 1);
     let listed = |node: &Broker| {
         let row = node.ctl(&["list_scheduled", "id", "due_at"]);
@@ -209,23 +215,67 @@ fn recurring_message_keeps_its_id_and_its_rhythm_when_its_leader_dies_between_tw
             step => assert!(step == 1 && number < 500),
         }
     }
+    // A queue with deduplication has dropped the repeated copy, because it still had the first.
+    let mut consumer = other.peer();
+    consumer.consume(1, &Consume::no_ack("unique"));
+    for number in 1..=last {
+        assert_eq!(consumer.message(1).properties().message_id, Some(format!("m:{number}")));
+    }
     assert_eq!(listed(other), before);
     other.ctl(&["cancel_scheduled", "--id", &before.0]);
     assert_eq!(other.ctl(&["list_scheduled", "id"]), "");
 }
 
-#[test]
-fn recurring_message_is_not_doubled_by_a_crash_during_a_drain() {
-    const POINT: &str = "schedule.handed_on";
-    let mut cluster = Cluster::start();
+/// Starts a cluster whose first node has a recurring message alone. Returns the line with its id, too.
+fn with_unreplicated_series() -> (Cluster, String) {
+    let cluster = Cluster::start();
     let mut peer = confirming(&cluster, 0);
     peer.declare(1, &Queue::durable("classic"));
     let headers = Some(table([("x-deliver-every", FieldValue::I32(200))]));
     let properties = Properties { headers, ..persistent() };
     peer.publish_with(1, &Publish { properties, ..Publish::to("", "classic") });
     peer.confirmed_up_to(1, 1);
+    let id = cluster.nodes[0].ctl(&["list_scheduled", "id"]);
+    (cluster, id)
+}
+
+#[test]
+fn recurring_message_that_is_cancelled_during_a_drain_is_gone() {
+    const POINT: &str = "schedule.handed_on";
+    let (cluster, id) = with_unreplicated_series();
+    let node = &cluster.nodes[0];
+    node.fail_at(POINT, "pause");
+    node.fail_at("schedule.cancelling", "pause");
+    thread::scope(|scope| {
+        scope.spawn(|| node.ctl(&["drain"]));
+        node.await_fail_point(POINT);
+        scope.spawn(|| node.ctl(&["cancel_scheduled", "--id", id.trim()]));
+        node.await_fail_point("schedule.cancelling");
+        node.fail_at("schedule.cancelling", "off");
+        node.fail_at(POINT, "off");
+    });
+    assert_eq!(cluster.nodes[1].ctl(&["list_scheduled", "id"]), "");
+}
+
+#[test]
+fn recurring_message_is_not_reported_as_cancelled_while_a_failed_node_has_its_twin() {
+    let (mut cluster, id) = with_unreplicated_series();
+    cluster.nodes[0].fail_at("schedule.handed_on", "abort");
+    cluster.nodes[0].ctl_refused(&["drain"]);
+    cluster.nodes[0].kill();
+    let cancel = ["cancel_scheduled", "--id", id.trim()];
+    eventually(|| cluster.nodes[1].ctl_refused(&cancel).contains("not confirmed by").then_some(()));
+    cluster.nodes[0].start_again();
+    eventually(|| cluster.nodes[1].ctl(&["list_scheduled", "id"]).contains(id.trim()).then_some(()));
+    cluster.nodes[1].ctl(&cancel);
+    assert_eq!(cluster.nodes[1].ctl(&["list_scheduled", "id"]), "");
+}
+
+#[test]
+fn recurring_message_is_not_doubled_by_a_crash_during_a_drain() {
+    const POINT: &str = "schedule.handed_on";
+    let (mut cluster, id) = with_unreplicated_series();
     let node = &mut cluster.nodes[0];
-    let id = node.ctl(&["list_scheduled", "id"]);
     node.fail_at(POINT, "abort");
     node.ctl_refused(&["drain"]);
     node.kill();

@@ -265,20 +265,37 @@ fn may_read(access: &mut Access, vhost: &VirtualHost, record: &Record<'_>) -> bo
 ///
 /// # Errors
 /// There is no such virtual host or no scheduled message with the id that is selected, a node that may have some does
-/// not answer, or the log has failed.
+/// not answer, a recurring message may be left, or the log has failed.
 pub fn cancel(broker: &Broker, vhost: &str, which: &Which) -> Result<u64, AdminError> {
     let host = crate::find_vhost(broker.vhosts(), vhost)?;
     let command = CancelUnreplicated { vhost: vhost.to_owned(), which: which.clone() };
-    let (mut cancelled, mut answers) = (command.run(broker)?, Vec::new());
-    if cancelled == 0 || which.id.is_none() {
-        answers = Inquiry::of_others(broker, &command).answers();
+    let mut cancelled = command.run(broker)?;
+    let goes_on = |cancelled| cancelled == 0 || which.id.is_none();
+    let mut confirmed = Ok(());
+    if goes_on(cancelled) {
+        let answers = Inquiry::of_others(broker, &command).answers();
         cancelled += answers.iter().map(|(_, cancelled)| cancelled).sum::<u64>();
+        confirmed = check_confirmed(broker, &answers);
     }
-    if host.shared_schedule().is_some() && (cancelled == 0 || which.id.is_none()) {
+    if goes_on(cancelled) && confirmed.is_ok() {
+        // A drain may have created it a moment ago.
+        broker
+            .find_in_cluster(|| host.shared_schedule())
+            .map_err(|why| uncertain(broker, &why.to_string()))?;
+    }
+    let mut may_have_twin = false;
+    // This comes last, because messages move there from the other schedules.
+    if goes_on(cancelled) && host.shared_schedule().is_some() {
+        if confirmed.is_err() && which.id.is_some_and(Schedule::began_unreplicated) {
+            // A node that has failed while it handed a recurring message on will do that again.
+            let list = ListScheduled { which: Which { id: which.id, ..Which::default() }, count: 1 };
+            may_have_twin =
+                on_leader(broker, vhost, SHARED_SCHEDULE, &list)?.iter().any(|row| row.rule.is_some());
+        }
         cancelled += on_leader(broker, vhost, SHARED_SCHEDULE, &CancelScheduled(which.clone()))?;
     }
-    if cancelled == 0 || which.id.is_none() {
-        check_confirmed(broker, &answers)?;
+    if goes_on(cancelled) || may_have_twin {
+        confirmed?;
     }
     match which.id.filter(|_| cancelled == 0) {
         Some(id) => Err(AdminError::NotScheduled { id, vhost: vhost.to_owned() }),
@@ -301,12 +318,16 @@ impl Command for CancelUnreplicated {
 impl CancelUnreplicated {
     fn run(&self, broker: &Broker) -> Result<u64, AdminError> {
         let (services, vhost) = (broker.services(), crate::find_vhost(broker.vhosts(), &self.vhost)?);
-        let cancelled =
-            vhost.schedule().map_or(0, |schedule| cancel_in(services, &vhost, &schedule, &self.which));
-        if cancelled > 0 {
+        let Some(schedule) = vhost.schedule() else { return Ok(0) };
+        let removed = schedule.without_handing_on(|| cancel_in(broker, &vhost, &schedule, &self.which))?;
+        if removed.count > 0 {
             services.sync().map_err(AdminError::Unreadable)?;
         }
-        Ok(cancelled)
+        if removed.has_recurring && self.which.id.is_some() && vhost.shared_schedule().is_some() {
+            // The caller looks no further for an id that was found, but a crash may have left a twin there.
+            on_leader(broker, &self.vhost, SHARED_SCHEDULE, &CancelScheduled(self.which.clone()))?;
+        }
+        Ok(removed.count)
     }
 }
 
@@ -325,8 +346,8 @@ impl QueueCommand for CancelScheduled {
 
     fn run(&self, broker: &Broker, vhost: &VirtualHost, queue: &Arc<QueueHandle>) -> Result<u64, AdminError> {
         let (services, term) = (broker.services(), broker.term_of(queue));
-        let cancelled =
-            vhost.shared_schedule().map_or(0, |schedule| cancel_in(services, vhost, &schedule, &self.0));
+        let Some(schedule) = vhost.shared_schedule() else { return Ok(0) };
+        let cancelled = cancel_in(broker, vhost, &schedule, &self.0)?.count;
         services.sync().map_err(AdminError::Unreadable)?;
         // The next leader may not have the removals.
         let is_deposed = queue.lock().machine.is_following() || broker.term_of(queue) != term;
@@ -334,24 +355,49 @@ impl QueueCommand for CancelScheduled {
     }
 }
 
-fn cancel_in(services: &Services, vhost: &VirtualHost, schedule: &Schedule, which: &Which) -> u64 {
-    match remove(services, vhost, schedule, which, |_| true) {
-        // A recurring message may have moved on since it was listed.
-        0 if which.id.is_some() && which.due_ms.is_some() => {
-            remove(services, vhost, schedule, &Which { due_ms: None, ..which.clone() }, recurs)
-        }
-        cancelled => cancelled,
+/// What was cancelled in one schedule.
+struct Removed {
+    count: u64,
+    /// Whether a recurring message was among the selected ones.
+    has_recurring: bool,
+}
+
+fn cancel_in(
+    broker: &Broker,
+    vhost: &VirtualHost,
+    schedule: &Schedule,
+    which: &Which,
+) -> Result<Removed, AdminError> {
+    let (services, unsettled) = (broker.services(), broker.unsettled_renewals(schedule.queue()));
+    let mut removed = remove(services, vhost, schedule, which, |_| true);
+    if which.id.is_some() && removed.count > 0 && !removed.has_recurring {
+        return Ok(removed);
+    }
+    if which.id.is_some() && which.due_ms.is_some() {
+        // A recurring message, or its twin, may have moved on since it was listed.
+        let moved = remove(services, vhost, schedule, &Which { due_ms: None, ..which.clone() }, recurs);
+        removed.count += moved.count;
+        removed.has_recurring |= moved.has_recurring;
+    }
+    match unsettled.or_else(|| broker.unsettled_renewals(schedule.queue())) {
+        Some(why) => Err(uncertain(broker, why)),
+        None => Ok(removed),
     }
 }
 
-/// Removes the selected messages for which `is_meant` holds. Returns their number.
+fn uncertain(broker: &Broker, why: &str) -> AdminError {
+    let reason = format!("a message may still be scheduled, so cancel it again later: {why}");
+    AdminError::OnNode { node: broker.settings().node_name.as_str().to_owned(), reason }
+}
+
+/// Removes the selected messages for which `is_meant` holds.
 fn remove(
     services: &Services,
     vhost: &VirtualHost,
     schedule: &Schedule,
     which: &Which,
     is_meant: fn(&Record<'_>) -> bool,
-) -> u64 {
+) -> Removed {
     let (mut cancelled, mut may_have_twin) = (0, false);
     walk(services, schedule, |chunk_view, records| {
         let Some(records) = records else { return ControlFlow::Continue(which.may_be_in(chunk_view)) };
@@ -369,7 +415,7 @@ fn remove(
             false => ControlFlow::Continue(true),
         }
     });
-    cancelled
+    Removed { count: cancelled, has_recurring: may_have_twin }
 }
 
 /// The queues that a scheduled message would enter if it was due now.

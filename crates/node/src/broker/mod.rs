@@ -399,6 +399,14 @@ impl Broker {
         Mover { services, vhosts, shards, definitions, exchange_claims, late_moves, workers }
     }
 
+    /// Says why a schedule may have recurring messages that a walk does not find, and that a restart would bring back.
+    pub fn unsettled_renewals(&self, schedule: &crate::queue::handle::QueueHandle) -> Option<&'static str> {
+        if self.workers().are_stopping() {
+            return Some("the node is stopping");
+        }
+        self.mover().late_moves.has_renewed(schedule).then_some("a database has yet to confirm a copy")
+    }
+
     /// Open connections.
     pub fn connections(&self) -> &Connections {
         &self.connections

@@ -28,7 +28,15 @@ impl Schedule {
         self.hand_on_some(mover, shared, true);
     }
 
+    /// Runs `cancel` while no message is on its way to the replicated schedule.
+    pub fn without_handing_on<T>(&self, cancel: impl FnOnce() -> T) -> T {
+        fail_points::reach("schedule.cancelling");
+        let _leaving = self.leaving.lock();
+        cancel()
+    }
+
     fn hand_on_some(&self, mover: Mover<'_>, shared: &Self, only_doubtful: bool) {
+        let _leaving = self.leaving.lock();
         let turn = self.turn.lock();
         let mut step = (ChunkBuilder::default(), Vec::new());
         walk(mover.services, self, |chunk, records| {

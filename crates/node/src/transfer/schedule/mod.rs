@@ -56,6 +56,8 @@ pub struct Schedule {
     returning: AtomicU64,
     /// Held by the thread that moves its messages.
     turn: Mutex<()>,
+    /// Held while messages are handed on or cancelled.
+    leaving: Mutex<()>,
     last_id: AtomicU64,
     /// The agenda is outdated, because the queue is replicated and its leader has changed.
     has_new_role: AtomicBool,
@@ -71,6 +73,7 @@ impl Schedule {
             moves: Mutex::default(),
             returning: AtomicU64::new(0),
             turn: Mutex::default(),
+            leaving: Mutex::default(),
             last_id: AtomicU64::new(0),
             waker,
         });
@@ -113,6 +116,11 @@ impl Schedule {
             false => u64::from(NodeNumber::of(self.queue.id).0) << NODE_SHIFT,
         };
         last.ok().and_then(next).unwrap_or_default() | schedule
+    }
+
+    /// Whether the message with this id was published into the schedule of a single node.
+    pub fn began_unreplicated(id: u64) -> bool {
+        id.is_multiple_of(2)
     }
 
     /// Notes that messages have entered a slot, and wakes the thread in time for it.

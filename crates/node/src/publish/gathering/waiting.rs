@@ -92,7 +92,10 @@ impl Publisher {
         };
         let later = match later.series {
             // The leader will not replace this id, so it has to be one that no other node gives.
-            Some(_) => Later { id: Some(self.own_schedule(vhost)?.next_id(self.received_ms)), ..later },
+            Some(_) => Later {
+                id: Some(self.own_schedule(vhost)?.next_id_for(&schedule, self.received_ms)),
+                ..later
+            },
             None => later,
         };
         let stamp = record::stamp(later.due_ms, self.user);

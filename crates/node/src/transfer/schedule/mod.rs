@@ -44,6 +44,9 @@ pub(crate) mod worker;
 /// The hidden queue's name, where a text has to name it.
 pub(crate) const QUEUE_NAME: &str = "amq.posthouse.schedule";
 
+/// In an id, the bits above the time tell the schedules of single nodes apart.
+const NODE_SHIFT: u32 = 58;
+
 /// The scheduled messages of a virtual host.
 #[derive(Debug)]
 pub struct Schedule {
@@ -107,8 +110,6 @@ impl Schedule {
     pub(crate) fn next_id(&self, now_ms: u64) -> u64 {
         /// The ids available per millisecond without running ahead of the clock, in bits.
         const PER_MS_BITS: u32 = 16;
-        /// The bits above the time tell the schedules of single nodes apart.
-        const NODE_SHIFT: u32 = 58;
         let next = |last: u64| Some((last + 2).max(now_ms << PER_MS_BITS));
         let last = self.last_id.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
         let schedule = match self.queue.is_shared_schedule() {
@@ -118,7 +119,14 @@ impl Schedule {
         last.ok().and_then(next).unwrap_or_default() | schedule
     }
 
-    /// Whether the message with this id was published into the schedule of a single node.
+    /// Returns an id of this node's schedule for a message that enters `target`. It is odd if that is replicated,
+    /// unless it has no node's number, and so could be one that the leader gives.
+    pub(crate) fn next_id_for(&self, target: &Self, now_ms: u64) -> u64 {
+        let id = self.next_id(now_ms);
+        id | u64::from(target.queue.is_shared_schedule() && id >> NODE_SHIFT != 0)
+    }
+
+    /// Whether the message with this id may have been published into the schedule of a single node.
     pub fn began_unreplicated(id: u64) -> bool {
         id.is_multiple_of(2)
     }

@@ -163,7 +163,10 @@ impl Subscribe {
                 &options,
                 Subscriber { unique: &unique, ..subscriber },
             )?;
-            let is_named = matches!(&terms.origin, Origin::Bound { queue, .. } if queue.name != hashed_name(&unique, ""));
+            let is_named = match &terms.origin {
+                Origin::Bound { queue, .. } => queue.name != hashed_name(&unique, ""),
+                _ => false,
+            };
             if members.len() > 1 && (terms.is_browser || is_named) {
                 let detail =
                     "a composite destination cannot have a browser, or a durable or named subscription";

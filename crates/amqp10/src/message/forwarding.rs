@@ -77,7 +77,7 @@ impl Changes {
                     let own = section.map_or(Ok(Items::EMPTY), |section| section.fields("properties"))?;
                     self.write_properties(&mut out, own)?;
                 }
-                // A `ttl` has at most 49 days. ActiveMQ lets a longer one wrap around, which would end the message early.
+                // A `ttl` has at most 49 days. ActiveMQ lets a longer one wrap around, which ends the message early.
                 HEADER if expiry_ms.is_some_and(|ms| ms.saturating_sub(now_ms) > u32::MAX.into()) => {
                     let own = sections.header;
                     Writer::new(&mut out).composite(HEADER, |new| {

@@ -1,5 +1,5 @@
-//! Changes a message that the broker has [scheduled](posthouse_model::message::section::SCHEDULED), as ActiveMQ does. It
-//! loses what would schedule it again, expires as from its arrival in its queue, and as a copy has its own id.
+//! Changes a message that the broker has [scheduled](posthouse_model::message::section::SCHEDULED), as ActiveMQ does.
+//! It loses what would schedule it again, expires as from its arrival in its queue, and as a copy has its own id.
 
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::message::headers::recurrence::{ACTIVEMQ_ID, Dialect, ID, is_instruction};

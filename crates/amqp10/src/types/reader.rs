@@ -44,7 +44,7 @@ impl<'a> Reader<'a> {
         Ok(self.since(before))
     }
 
-    /// Passes over the next value as a decoder does that goes by the counts of compound values, and ignores their sizes.
+    /// Passes over the next value as a decoder does that goes by the counts of compound values, not by their sizes.
     pub(crate) fn skip_by_counts(&mut self) -> Result<(), DecodeError> {
         let format = self.byte()?;
         self.skip_counted(format, 0)

@@ -67,8 +67,8 @@ impl Transfer<'_> {
         closed
     }
 
-    /// Commits groups, and in the same record their renewals. Leaves these for [`Self::commit_renewals`] if a copy is in
-    /// another log.
+    /// Commits groups, and in the same record their renewals. Leaves these for [`Self::commit_renewals`] if a copy is
+    /// in another log.
     pub(super) fn commit_groups(
         &mut self,
         entering: &mut Vec<Group>,

@@ -207,7 +207,7 @@ impl Connection {
         self.send(channel, &End { error: Some(fault.error()) });
     }
 
-    /// Detaches all links of a session, which requeues their deliveries and rolls back the transactions that it declared.
+    /// Detaches all links of a session, which requeues their deliveries and rolls back its own transactions.
     pub(super) fn release_session(&mut self, channel: u16) {
         let Some(session) = self.sessions.get(channel) else { return };
         session.links.handles().for_each(|handle| drop(self.release_link(At { channel, handle })));

@@ -4,8 +4,8 @@
 //! MEMBER[,MEMBER...][?OPTION=VALUE[&OPTION=VALUE...]]
 //! ```
 //!
-//! A member is a name after `queue://`, `topic://`, STOMP's `/queue/` or `/topic/`, or alone. Its protocol reads it like
-//! any other destination. A text that begins with another path is RabbitMQ's, and has no such syntax.
+//! A member is a name after `queue://`, `topic://`, STOMP's `/queue/` or `/topic/`, or alone. Its protocol reads it
+//! like any other destination. A text that begins with another path is RabbitMQ's, and has no such syntax.
 
 mod options;
 
@@ -191,7 +191,8 @@ mod tests {
 
     #[test]
     fn existing_queues_and_rabbitmqs_keys_are_taken_literally() {
-        let texts = "old,b old?x=1 old.> why? a*b /topic/1,5 /topic/page?id=1 /exchange/x/a,b t.#::q Consumer.a.VirtualTopic.>";
+        let texts = "old,b old?x=1 old.> why? a*b /topic/1,5 /topic/page?id=1 /exchange/x/a,b t.#::q \
+                     Consumer.a.VirtualTopic.>";
         texts.split(' ').for_each(|text| assert_eq!(read(text), Ok(None), "{text}"));
     }
 

@@ -104,8 +104,8 @@ impl SelectorTable {
     }
 }
 
-/// The bindings of a topic exchange that have a [selector](selection::OF_SUBSCRIPTION). They are kept apart, so that the
-/// routes of all other keys can be cached.
+/// The bindings of a topic exchange that have a [selector](selection::OF_SUBSCRIPTION). They are kept apart, so that
+/// the routes of all other keys can be cached.
 #[derive(Debug, Default)]
 pub(in crate::topology) struct Subscriptions {
     /// Leads to a number for each pair of a destination and a key.

@@ -291,7 +291,9 @@ impl QueueTerms {
 
 /// Adds ActiveMQ's headers to the options of a destination.
 fn read_options(frame: &Frame<'_>, options: &mut ConsumerOptions, is_strict: bool) -> Result<(), StompError> {
-    let is_option = |name: &str| name.starts_with("activemq.") && !SUBSCRIPTION_NAMES.contains(&name);
+    let is_read_elsewhere =
+        |name: &str| name == "activemq.prefetchSize" || SUBSCRIPTION_NAMES.contains(&name);
+    let is_option = |name: &str| name.starts_with("activemq.") && !is_read_elsewhere(name);
     for (name, value) in frame.headers().filter(|(name, _)| is_option(name)) {
         let is_known =
             options.set(&name, &value).map_err(|it| StompError::new("Invalid header", it.to_string()))?;
@@ -500,6 +502,12 @@ mod tests {
         assert!(discards("destination:/topic/t selector:a=1"));
         assert!(!discards("destination:/topic/t selector:a=1 x-queue-name:q"));
         assert!(!discards("destination:/queue/q selector:a=1"));
+    }
+
+    #[test]
+    fn prefetch_count_overrides_any_prefetch_size() {
+        let headers = "destination:/queue/q prefetch-count:5 activemq.prefetchSize:100000";
+        assert_eq!(subscribe(headers, "").unwrap().prefetch, 5);
     }
 
     #[test]

@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<Option<Composite>, Refusal> {
-        Composite::read(text, false, &|name| name.starts_with("old"))
+        Composite::read(text, false, &|name| name.starts_with("old") && !name.contains("?consumer."))
     }
 
     #[test]

@@ -11,6 +11,7 @@ import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "lib"))
 import hosts
+import mixed
 import pika
 from audit import audit
 from checks import true
@@ -82,7 +83,10 @@ def upgrade(cluster: Cluster, clients: Clients) -> None:
             clients.await_confirms()
             clients.await_deliveries()
             print(f"ok {node.name} is upgraded", flush=True)
+            if node is cluster.founders[0]:
+                mixed.check_mixed(cluster, node, cluster.founders[-1])
         cluster.is_mixed = False
+        mixed.check_upgraded(cluster.founders[0])
         clients.await_other_clients()
     for backlog in [*full, *absent.values()]:
         backlog.check()

@@ -43,6 +43,7 @@ mod panics;
 mod pausing;
 mod placement;
 mod races;
+pub(crate) mod recurring;
 mod remote_consumers;
 mod replica_commands;
 mod replicated;

@@ -176,19 +176,13 @@ fn starting_node_moves_and_expires_nothing_before_it_has_joined() {
 
 #[test]
 fn recurring_message_keeps_its_id_and_its_rhythm_when_its_leader_dies_between_two_steps() {
-    const POINT: &str = "schedule.renewing";
+    const POINT: &str = "commit.decided";
     let mut cluster = Cluster::start();
     let mut peer = confirming(&cluster, 0);
     peer.declare(1, &quorum("orders"));
-    let mut unique = quorum("unique");
-    unique.arguments.0.push(("x-message-deduplication".to_owned(), FieldValue::Bool(true)));
-    peer.declare(1, &unique);
-    peer.bind(1, "orders", "amq.fanout", "");
-    peer.bind(1, "unique", "amq.fanout", "");
-    let headers =
-        Some(table([("x-deliver-every", FieldValue::I32(200)), ("x-deduplication-header", text("d"))]));
+    let headers = Some(table([("x-deliver-every", FieldValue::I32(200))]));
     let properties = Properties { headers, message_id: Some("m".to_owned()), ..persistent() };
-    peer.publish_with(1, &Publish { properties, ..Publish::to("amq.fanout", "") });
+    peer.publish_with(1, &Publish { properties, ..Publish::to("", "orders") });
     peer.confirmed_up_to(1, 1);
     let listed = |node: &Broker| {
         let row = node.ctl(&["list_scheduled", "id", "due_at"]);
@@ -205,20 +199,10 @@ fn recurring_message_keeps_its_id_and_its_rhythm_when_its_leader_dies_between_tw
     cluster.nodes[leader].kill();
 
     let other = &cluster.nodes[others[0]];
-    let (mut consumer, mut last, mut repeated) = (other.peer(), 0, None);
-    consumer.consume(1, &Consume::no_ack("orders"));
-    while repeated.is_none_or(|repeated| last < repeated + 3) {
-        let copy = consumer.message(1);
-        let number: u32 = copy.properties().message_id.unwrap()["m:".len()..].parse().unwrap();
-        match number - std::mem::replace(&mut last, number) {
-            0 => assert!(copy.redelivered && repeated.replace(number).is_none()),
-            step => assert!(step == 1 && number < 500),
-        }
-    }
-    // A queue with deduplication has dropped the repeated copy, because it still had the first.
     let mut consumer = other.peer();
-    consumer.consume(1, &Consume::no_ack("unique"));
-    for number in 1..=last {
+    let earlier = consumer.counts(1, "orders").0;
+    consumer.consume(1, &Consume::no_ack("orders"));
+    for number in 1..=earlier + 4 {
         assert_eq!(consumer.message(1).properties().message_id, Some(format!("m:{number}")));
     }
     assert_eq!(listed(other), before);

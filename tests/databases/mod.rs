@@ -9,6 +9,7 @@ mod kills;
 mod outbox;
 mod publications;
 mod queues;
+mod recurring;
 mod standbys;
 mod transactions;
 pub(crate) mod urls;

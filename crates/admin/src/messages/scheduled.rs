@@ -368,7 +368,7 @@ fn cancel_in(
     schedule: &Schedule,
     which: &Which,
 ) -> Result<Removed, AdminError> {
-    let (services, unsettled) = (broker.services(), broker.unsettled_renewals(schedule.queue()));
+    let services = broker.services();
     let mut removed = remove(services, vhost, schedule, which, |_| true);
     if which.id.is_some() && removed.count > 0 && !removed.has_recurring {
         return Ok(removed);
@@ -379,7 +379,7 @@ fn cancel_in(
         removed.count += moved.count;
         removed.has_recurring |= moved.has_recurring;
     }
-    match unsettled.or_else(|| broker.unsettled_renewals(schedule.queue())) {
+    match broker.unsettled_renewals() {
         Some(why) => Err(uncertain(broker, why)),
         None => Ok(removed),
     }

@@ -400,11 +400,8 @@ impl Broker {
     }
 
     /// Says why a schedule may have recurring messages that a walk does not find, and that a restart would bring back.
-    pub fn unsettled_renewals(&self, schedule: &crate::queue::handle::QueueHandle) -> Option<&'static str> {
-        if self.workers().are_stopping() {
-            return Some("the node is stopping");
-        }
-        self.mover().late_moves.has_renewed(schedule).then_some("a database has yet to confirm a copy")
+    pub fn unsettled_renewals(&self) -> Option<&'static str> {
+        self.workers().are_stopping().then_some("the node is stopping")
     }
 
     /// Open connections.

@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn notes_are_stable() {
         let batch = Batch { queues: vec![7], replies_in: None, is_numbered: false, records: Bytes::new() };
-        let part = Part { batches: vec![batch], removals: vec![(8, vec![(1, 2)])] };
+        let part = Part { batches: vec![batch], removals: vec![(8, vec![(1, 2)])], is_move: false };
         let prepared = Note { key: key_of(258), value: write_part(Place::Group(3), &part, false) };
         assert_eq!(prepared.key, b"commit\x02\x01\0\0\0\0\0\0");
         let expected = concat!(

@@ -18,7 +18,6 @@ use crate::cluster::requests::BACKOFF;
 use crate::cluster::requests::format::{Request, decode};
 use crate::cluster::requests::relay::{BRIEF_TIME, CallError, CallResult, Command, SUCCESSOR_TIME, request};
 use crate::cluster::requests::serving::register;
-use crate::cluster::shared::replies;
 use crate::memory::{Charge, CommitTurn, Role};
 use crate::publish::Collected;
 use crate::queue::handle::QueueHandle;
@@ -107,17 +106,10 @@ impl Pending {
 fn divide(shards: &Shards, messages: Collected, settling: &Settling) -> BTreeMap<Place, Part> {
     let (mut parts, own) = (BTreeMap::<Place, Part>::new(), shards.own_place());
     messages.consume(|portion| {
-        let (records, mut batches) = (Bytes::copy_from_slice(portion.records()), BTreeMap::new());
-        for (queue, is_led) in portion.queues() {
-            let place = if is_led { shards.lane_to(queue).place() } else { own };
-            let batch = batches.entry(place).or_insert_with(|| Batch {
-                queues: Vec::new(),
-                replies_in: replies::vhost_of_way(queue).map(|vhost| vhost.to_string()),
-                is_numbered: portion.is_numbered(),
-                records: records.clone(),
-            });
-            batch.queues.push(queue.id.0);
-        }
+        let place_of = |queue, is_led| if is_led { shards.lane_to(queue).place() } else { own };
+        let queues = portion.queues().map(|(queue, is_led)| (place_of(&**queue, is_led), &**queue));
+        let batches =
+            Batch::by_place(queues, &Bytes::copy_from_slice(portion.records()), portion.is_numbered());
         batches.into_iter().for_each(|(place, batch)| parts.entry(place).or_default().batches.push(batch));
     });
     for (queue, ranges) in settling.removals() {
@@ -232,7 +224,7 @@ impl Coordinator<'_> {
             if !part.removals.is_empty() {
                 return Err(if self.begun.elapsed() > NODE_TIME { Answer::Refused } else { Answer::Later });
             }
-            if !self.is_down(place) {
+            if !is_down(broker, place) {
                 return Err(Answer::Later);
             }
             // The home node compares publishers' numbers, and finds the callers of replies.
@@ -245,15 +237,6 @@ impl Coordinator<'_> {
             true => Ok(parts),
             false => Err(Answer::Later),
         }
-    }
-
-    /// Whether a place is another node that this one cannot reach.
-    fn is_down(&self, place: Place) -> bool {
-        let broker = &self.client.broker;
-        let name = || self.shards.at(broker, place)?.leader_name();
-        matches!(place, Place::Node(_))
-            && place != self.shards.own_place()
-            && name().is_none_or(|name| !broker.is_online(&name))
     }
 
     /// Repeats the decisive step until it has an answer: any failure may hide a commit.
@@ -274,7 +257,7 @@ impl Coordinator<'_> {
                 Err(CallError::UnknownNode) if matches!(decider, Place::Node(_)) => return Answer::Refused,
                 Err(_) => is_first = false,
             }
-            if since.elapsed() > NODE_TIME && self.is_down(decider) {
+            if since.elapsed() > NODE_TIME && is_down(broker, decider) {
                 let name = self.shards.at(broker, decider).and_then(|shard| shard.leader_name());
                 let name = name.map(|name| name.to_string()).unwrap_or_default();
                 self.client.waker().close(BrokerError::CommitInDoubt(name));
@@ -287,13 +270,22 @@ impl Coordinator<'_> {
     async fn finish(&self, place: Place, id: CommitId, is_committed: bool) -> bool {
         let mut backoff = BACKOFF;
         while call(&self.client.broker, place, Step::Finish { id, is_committed }).await != Ok(Answer::Done) {
-            if !is_committed || self.is_down(place) || self.is_orphaned() {
+            if !is_committed || is_down(&self.client.broker, place) || self.is_orphaned() {
                 return false;
             }
             sleep(backoff.next_pause()).await;
         }
         true
     }
+}
+
+/// Whether a place is another node that this one cannot reach.
+pub(super) fn is_down(broker: &Broker, place: Place) -> bool {
+    let Some(shards) = broker.shards.get() else { return false };
+    let name = || shards.at(broker, place)?.leader_name();
+    matches!(place, Place::Node(_))
+        && place != shards.own_place()
+        && name().is_none_or(|name| !broker.is_online(&name))
 }
 
 /// Whether a majority confirms this node's definitions now. Without one it may not buffer messages.
@@ -309,7 +301,7 @@ pub(super) fn request_of(place: Place, step: Step) -> CallResult<Request> {
     Ok(Request { group, is_bulky: request.arguments.bytes() > BULKY_BYTES, ..request })
 }
 
-async fn call(broker: &Broker, place: Place, step: Step) -> CallResult<Answer> {
+pub(super) async fn call(broker: &Broker, place: Place, step: Step) -> CallResult<Answer> {
     send(broker, place, &request_of(place, step)?, Order::PATIENCE).await
 }
 

@@ -29,11 +29,14 @@
 pub(crate) mod book;
 pub(crate) mod coordinating;
 pub mod copies;
+pub(crate) mod courier;
 mod decider;
 pub(crate) mod markers;
 pub(crate) mod own;
 mod serving;
 pub(crate) mod sweeping;
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use posthouse_cluster::lanes::Messages;
@@ -45,6 +48,8 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::cluster::requests::attached::Attached;
+use crate::cluster::shared::replies;
+use crate::queue::handle::QueueHandle;
 
 /// Identifies one attempt to commit. The deciding place draws it at random.
 type CommitId = u64;
@@ -66,6 +71,9 @@ pub struct Part {
     pub batches: Vec<Batch>,
     /// Those that it removes.
     pub removals: Removals,
+    /// Whether a schedule moves the messages. They enter even full queues, and those that it removes are ready.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_move: bool,
 }
 
 /// Acknowledged deliveries, by the ids of their queues.
@@ -150,7 +158,33 @@ pub(crate) enum Answer {
     Refused,
 }
 
+impl Batch {
+    /// Addresses records to queues, with one batch for each of their places.
+    pub(crate) fn by_place<'a>(
+        queues: impl Iterator<Item = (Place, &'a QueueHandle)>,
+        records: &Bytes,
+        is_numbered: bool,
+    ) -> BTreeMap<Place, Self> {
+        let mut batches = BTreeMap::new();
+        for (place, queue) in queues {
+            let batch = batches.entry(place).or_insert_with(|| Self {
+                queues: Vec::new(),
+                replies_in: replies::vhost_of_way(queue).map(|vhost| vhost.to_string()),
+                is_numbered,
+                records: records.clone(),
+            });
+            batch.queues.push(queue.id.0);
+        }
+        batches
+    }
+}
+
 impl Part {
+    /// An empty part of a schedule's move.
+    pub(crate) fn of_move() -> Self {
+        Self { is_move: true, ..Self::default() }
+    }
+
     fn bytes(&self) -> u64 {
         let ranges = self.removals.iter().map(|(_, ranges)| size_of_val(&ranges[..]));
         self.batches.iter().map(|batch| batch.records.len()).chain(ranges).sum::<usize>() as u64

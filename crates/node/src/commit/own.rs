@@ -8,8 +8,8 @@ use posthouse_model::sync::Mutex;
 use posthouse_storage::checkpoint::QueueState;
 use posthouse_storage::engine::OWN_NOTES;
 
-use super::CommitId;
 use super::book::Book;
+use super::{CommitId, Place};
 use crate::queue::capacity::Reservations;
 use crate::queue::handle::QueueHandle;
 
@@ -18,6 +18,9 @@ pub(super) type OfQueue = (Arc<QueueHandle>, Vec<(Seq, Seq)>);
 
 /// Deliveries by queue.
 pub(super) type Deliveries = Vec<OfQueue>;
+
+/// Commits that have happened, with the places that may not have finished them.
+pub(super) type Decisions = Vec<(CommitId, Vec<Place>)>;
 
 /// A node's own state of commits. Its locks are leaves.
 #[derive(Default)]
@@ -28,6 +31,8 @@ pub(crate) struct Commits {
     pub(super) running: Mutex<HashSet<CommitId>>,
     /// Those of the prepared parts in the places that it leads, by group; 0 for its log.
     claims: Mutex<BTreeMap<(u16, CommitId), Claim>>,
+    /// Those that were decided before this start or leadership, by group.
+    inherited: Mutex<BTreeMap<u16, Decisions>>,
 }
 
 /// What a prepared part keeps from others.
@@ -45,6 +50,14 @@ impl Commits {
     pub(crate) fn state(&self) -> Option<QueueState> {
         let notes = self.book.notes();
         (!notes.is_empty()).then(|| QueueState::of_notes(OWN_NOTES, notes))
+    }
+
+    pub(super) fn put_inherited(&self, group: u16, decisions: Decisions) {
+        self.inherited.lock().insert(group, decisions);
+    }
+
+    pub(super) fn take_inherited(&self, group: u16) -> Decisions {
+        self.inherited.lock().remove(&group).unwrap_or_default()
     }
 
     pub(super) fn put_claim(&self, group: u16, id: CommitId, claim: Claim) {

@@ -26,7 +26,7 @@ use crate::cluster::requests::relay::{CallError, CallResult};
 use crate::memory::{CommitTurn, Role};
 use crate::publish::Collected;
 use crate::queue::capacity::Reservations;
-use crate::queue::operations::settle_locked;
+use crate::queue::operations::{is_unclaimed, remove_locked, settle_locked};
 use crate::queue::remote_deliveries::mark_delivered;
 use crate::queue::seized::Obstacle;
 use crate::queue::update::Effects;
@@ -94,10 +94,7 @@ impl Order {
         };
         let _memory = self.await_memory(broker, book)?;
         let outcome = match self.step {
-            Step::Open { bytes } => {
-                let mib = u32::try_from(bytes >> 20).unwrap_or(u32::MAX);
-                Ok(Answer::Opened(book.open(TICKET_TIME + TIME_PER_MIB * mib)))
-            }
+            Step::Open { bytes } => Ok(Answer::Opened(book.open(TICKET_TIME + time_for(bytes)))),
             Step::Prepare { id, decider, part } => leader.prepare(id, decider, part),
             Step::Decide { id, coordinator, others, part } => {
                 leader.decide(id, &Head::Committed { coordinator, others }, part)
@@ -145,9 +142,13 @@ impl Broker {
     pub(crate) fn resume_commits(&self, group: u16, book: &Book) {
         let Some(commits) = self.commits.get() else { return };
         self.suspend_commits(group, book);
+        let mut decisions = Vec::new();
         for (id, value) in book.values() {
             let part = match book::read_head(&value) {
-                Some(Head::Committed { .. }) => continue,
+                Some(Head::Committed { others, .. }) => {
+                    decisions.push((id, others));
+                    continue;
+                }
                 head => head.and_then(|_| book::read_part(&value)),
             };
             let Some(part) = part else {
@@ -163,6 +164,7 @@ impl Broker {
             }
             commits.put_claim(group, id, claim);
         }
+        commits.put_inherited(group, decisions);
     }
 
     /// Forgets what only the leader of a group knows of its commits.
@@ -238,6 +240,7 @@ impl<'a> Leader<'a> {
         }
         fail_points::reach("commit.deciding");
         let Admitted { mut messages, collected, capacity, removals } = self.admit(&part)?;
+        let is_move = part.is_move;
         drop(part);
         free_records(&mut messages);
         let targets = self.targets_in_log(&messages);
@@ -247,8 +250,13 @@ impl<'a> Leader<'a> {
             if is_divisible && broker.passes_on_any(&targets) {
                 return Err(Halt::Answer(Answer::Refused));
             }
-            seize_all(broker, &removals, effects)?;
-            remove_all(broker, removals, effects);
+            match &removals[..] {
+                [source] if is_move => remove_ready(broker, source, effects)?,
+                _ => {
+                    seize_all(broker, &removals, effects)?;
+                    remove_all(broker, removals, effects);
+                }
+            }
             Ok(book::write_head(head))
         })?;
         drop(capacity);
@@ -333,8 +341,11 @@ impl<'a> Leader<'a> {
         }
         let messages = part.messages();
         let (collected, are_current) = self.entrance.collect(&messages);
-        let capacity = are_current.then(|| collected.reserve(self.broker.services())).flatten();
-        let capacity = capacity.ok_or(Halt::Answer(Answer::Refused))?;
+        let reserve = || match part.is_move {
+            true => Some(Reservations::default()),
+            false => collected.reserve(self.broker.services()),
+        };
+        let capacity = are_current.then(reserve).flatten().ok_or(Halt::Answer(Answer::Refused))?;
         let mut removals = Vec::new();
         for (id, ranges) in part.removals.iter().map(|(id, ranges)| (QueueId(*id), ranges)) {
             let is_converted =
@@ -414,6 +425,11 @@ impl<'a> Leader<'a> {
     }
 }
 
+/// The additional time that places get for so many bytes.
+pub(super) fn time_for(bytes: u64) -> Duration {
+    TIME_PER_MIB * u32::try_from(bytes >> 20).unwrap_or(u32::MAX)
+}
+
 /// Leaves only the addresses of messages that are collected.
 fn free_records(messages: &mut [Messages]) {
     messages.iter_mut().for_each(|it| it.records = Bytes::new());
@@ -456,6 +472,20 @@ fn remove_all(broker: &Broker, deliveries: Deliveries, effects: &mut Effects<'st
             settle_locked(&queue, state, ranges.into(), effects);
         });
     }
+}
+
+/// Removes all of these messages from a schedule, or none.
+fn remove_ready(
+    broker: &Broker,
+    (queue, ranges): &OfQueue,
+    effects: &mut Effects<'static>,
+) -> Result<(), Halt> {
+    let removed = effects.update(broker.services(), queue, |state, effects| {
+        let are_ready =
+            ranges.iter().flat_map(|&(first, last)| first..=last).all(|seq| is_unclaimed(state, seq));
+        are_ready.then(|| _ = remove_locked(queue, state, ranges, effects))
+    });
+    removed.flatten().ok_or(Halt::Answer(Answer::Gone))
 }
 
 fn give_all_back(broker: &Broker, deliveries: &[OfQueue], effects: &mut Effects<'static>) {

@@ -5,6 +5,7 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use crate::broker::Broker;
+use crate::commit::courier::Courier;
 use crate::publish::owners::KnownOwners;
 use crate::queue::dead_letter_requests::Request;
 use crate::transfer::{dead_letters, schedule};
@@ -37,7 +38,7 @@ pub(super) fn start_dead_letters(broker: &Arc<Broker>, inbox: Receiver<Request>)
 /// Starts the thread for scheduled messages; it ends when it is stopped, or with the broker.
 pub(super) fn start_schedules(broker: &Arc<Broker>) -> std::io::Result<()> {
     let (weak, waker) = (Arc::downgrade(broker), broker.schedule_waker().clone());
-    let mut worker = schedule::worker::Worker::new(broker.services());
+    let mut worker = schedule::worker::Worker::new(broker.services(), Courier::new(broker));
     broker.workers().spawn("schedule", move |stopping| {
         if !Broker::await_cluster(&weak) {
             return;

@@ -297,22 +297,36 @@ pub fn purge(services: &Services, queue: &Arc<QueueHandle>) -> Result<u64, Broke
 
 /// Removes the ready messages in these ranges. Returns their number.
 pub fn remove(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges) -> u64 {
-    let purged = update(services, queue, |state, effects| {
-        let machine = state.machine.queue()?;
-        let mut claimed = Vec::new();
-        ranges.iter().for_each(|&(first, last)| machine.claim(first, last, &mut claimed));
-        let (mut count, mut persistent) = (0, false);
-        for &(first, last) in &claimed {
-            let settled = machine.settle_moving(first, last);
-            count += settled.count;
-            persistent |= settled.persistent;
-        }
-        if persistent {
-            effects.removed(queue, claimed);
-        }
-        Some(count)
-    });
-    purged.flatten().unwrap_or(0)
+    update(services, queue, |state, effects| remove_locked(queue, state, ranges, effects)).unwrap_or(0)
+}
+
+/// Like [`remove`], for a queue that is locked.
+pub(crate) fn remove_locked(
+    queue: &QueueHandle,
+    state: &mut QueueState,
+    ranges: &Ranges,
+    effects: &mut Effects<'_>,
+) -> u64 {
+    let Some(machine) = state.machine.queue() else { return 0 };
+    let mut claimed = Vec::new();
+    ranges.iter().for_each(|&(first, last)| machine.claim(first, last, &mut claimed));
+    let (mut count, mut persistent) = (0, false);
+    for &(first, last) in &claimed {
+        let settled = machine.settle_moving(first, last);
+        count += settled.count;
+        persistent |= settled.persistent;
+    }
+    if persistent {
+        effects.removed(queue, claimed);
+    }
+    count
+}
+
+/// Whether this node leads a queue, and a message of it is neither settled nor moving.
+pub(crate) fn is_unclaimed(state: &mut QueueState, seq: Seq) -> bool {
+    !state.deleted
+        && !state.machine.is_following()
+        && state.machine.queue().is_some_and(|it| it.locate(seq).is_some())
 }
 
 /// Makes the queue skip a consumer until its next [`take`].

@@ -18,7 +18,7 @@ use crate::vhost::routing::{Entry, Traces};
 impl Transfer<'_> {
     /// Claims a group's messages in their queue, and takes those out of the group that are not ready any more.
     pub(super) fn claim(&mut self, group: &mut Group) {
-        if self.mode != Mode::Ready {
+        if self.mode != Mode::Ready || self.is_joint {
             return;
         }
         let mut claimed = Vec::new();
@@ -46,7 +46,7 @@ impl Transfer<'_> {
 
     /// Claims one message. Returns whether it was ready.
     fn claim_one(&mut self, seq: Seq) -> bool {
-        if self.mode != Mode::Ready {
+        if self.mode != Mode::Ready || self.is_joint {
             return true;
         }
         let mut claimed = Vec::new();

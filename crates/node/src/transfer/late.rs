@@ -31,8 +31,6 @@ pub(super) struct LateMove {
     /// This node's leadership of the source. The next leader moves the messages again.
     pub(super) leadership: Option<Leadership>,
     pub(super) ranges: Vec<(Seq, Seq)>,
-    /// Whether some of the messages recur.
-    pub(super) has_renewed: bool,
     /// The log's position after their entry into other queues.
     pub(super) until: Lsn,
 }
@@ -45,11 +43,6 @@ impl LateMoves {
     /// Whether a database owes an answer.
     pub(super) fn awaits(&self, group: GroupId) -> bool {
         self.0.lock().iter().any(|late| late.groups.contains(&group))
-    }
-
-    /// Whether a database owes the answer for a copy of a recurring message of this schedule.
-    pub(crate) fn has_renewed(&self, schedule: &QueueHandle) -> bool {
-        self.0.lock().iter().any(|late| late.has_renewed && late.source.id == schedule.id)
     }
 
     /// Removes the messages that are answered from their sources.

@@ -29,6 +29,7 @@ use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::bounds::Departure;
 use crate::cluster::replicated::groups::Leadership;
 use crate::cluster::shared::Definitions;
+use crate::commit::courier::Courier;
 use crate::database::Database;
 use crate::queue::capacity::{AwaitsCapacity, Reservations, Room, await_capacity};
 use crate::queue::handle::QueueHandle;
@@ -51,6 +52,7 @@ pub mod dead_letters;
 mod departures;
 mod fitting;
 mod group;
+mod joint;
 pub(crate) mod late;
 mod losses;
 mod renewing;
@@ -196,6 +198,10 @@ pub(crate) struct Transfer<'a> {
     dropped: Vec<(Seq, Seq)>,
     /// What takes the place of the messages that recur.
     renewals: BTreeMap<Seq, renewing::Renewal>,
+    /// Present if some of the messages recur, or have done so until now.
+    courier: Option<&'a Courier>,
+    /// Whether the messages move by a [commit](joint), and so are not claimed.
+    is_joint: bool,
     /// A schedule's count of the claimed messages that will enter it again.
     returning: Option<&'a AtomicU64>,
     now_ms: u64,
@@ -243,6 +249,8 @@ impl<'a> Transfer<'a> {
             stayed: Vec::new(),
             dropped: Vec::new(),
             renewals: BTreeMap::new(),
+            courier: None,
+            is_joint: false,
             returning: None,
             now_ms,
             before_start,
@@ -365,7 +373,7 @@ impl<'a> Transfer<'a> {
                 groups.into_iter().for_each(|group| self.hold_back_all(group, StallReason::NoLeader));
             }
         }
-        let mut entering = Vec::new();
+        let (joint, mut entering) = (self.begin_joint(), Vec::new());
         self.claim_exchanges();
         while let Some(mut group) = self.groups.pop_front() {
             self.make_fit(&mut group);
@@ -378,10 +386,11 @@ impl<'a> Transfer<'a> {
                 }
             }
         }
+        let moved = joint.map_or(0, |joint| self.commit_joint(&joint, std::mem::take(&mut entering)));
+        let mut done = Done { moved, ..Done::default() };
         let mut late = self.send_to_leaders(&mut entering);
         let mut renewals = self.take_renewals(&entering);
         self.stalled.append(&mut self.behind);
-        let mut done = Done::default();
         {
             let mut recorder = services.recorder();
             self.commit_groups(&mut entering, &mut renewals, recorder.as_mut(), &mut done);

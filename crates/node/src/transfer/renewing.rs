@@ -1,7 +1,6 @@
 //! Recurring messages: while a copy enters its queues, the message itself moves on to its next time in the schedule.
 //!
-//! Where one log has both steps, a crash leaves both or neither. Otherwise the copy is safe first, so that a failure
-//! between them repeats it and never leaves it out.
+//! Where one log has both steps, a crash leaves both or neither. Otherwise they are [one commit](super::joint).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -42,23 +41,22 @@ impl Transfer<'_> {
             return Vec::new();
         }
         let dropped = std::mem::take(&mut self.dropped);
-        let copied =
-            entering.iter().filter(|group| group.is_renewed).map(|group| (&group.ranges, group.is_late));
+        let copied = entering.iter().filter(|group| group.is_renewed).map(|group| &group.ranges);
         let (mut open, mut closed) = (BTreeMap::new(), Vec::new());
-        for (ranges, is_late) in copied.chain([(&dropped, false)]) {
+        for ranges in copied.chain([&dropped]) {
             for seq in ranges.iter().flat_map(|&(first, last)| first..=last) {
                 let Some(Renewal { slot, record }) = self.renewals.remove(&seq) else {
                     join(&mut self.dropped, seq, seq);
                     continue;
                 };
                 let from_backlog = backlog_of(seq);
-                let group = open.entry((from_backlog, slot, is_late)).or_insert_with(|| {
+                let group = open.entry((from_backlog, slot)).or_insert_with(|| {
                     let targets = [(self.source.clone(), slot)].into();
-                    Group { from_backlog, targets, persistent: true, is_late, ..Group::default() }
+                    Group { from_backlog, targets, persistent: true, ..Group::default() }
                 });
                 group.push(seq, record.bytes());
                 if group.builder.bytes().len() >= GROUP_BYTES_MAX {
-                    closed.extend(open.remove(&(from_backlog, slot, is_late)));
+                    closed.extend(open.remove(&(from_backlog, slot)));
                 }
             }
         }
@@ -68,7 +66,7 @@ impl Transfer<'_> {
     }
 
     /// Commits groups, and in the same record their renewals. Leaves these for [`Self::commit_renewals`] if a copy is
-    /// in another log.
+    /// in one of the replication groups that tests can give to a standalone broker.
     pub(super) fn commit_groups(
         &mut self,
         entering: &mut Vec<Group>,

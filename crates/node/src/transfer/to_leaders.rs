@@ -49,17 +49,8 @@ impl Transfer<'_> {
             group.is_late
         });
         let (source, leadership) = (self.source.clone(), self.leadership);
-        let has_renewed = groups.iter().any(|group| group.is_late && group.is_renewed);
         let Sent { to_databases: Moves { session }, databases: groups, .. } = sent;
-        (!ranges.is_empty()).then_some(LateMove {
-            groups,
-            session,
-            source,
-            leadership,
-            ranges,
-            has_renewed,
-            until: 0,
-        })
+        (!ranges.is_empty()).then_some(LateMove { groups, session, source, leadership, ranges, until: 0 })
     }
 
     /// Returns the numbers of the last answers that the group waits for, of nodes and of databases; 0 for none.

@@ -20,6 +20,7 @@ use posthouse_queue::topology::Routed;
 use smallvec::SmallVec;
 
 use crate::cluster::shared::Definitions;
+use crate::commit::courier::Courier;
 use crate::queue::handle::DroppedLetters;
 use crate::queue::operations;
 use crate::queue::paging::{READ_AGAIN_AFTER, Unread};
@@ -50,6 +51,7 @@ pub(super) struct StepContext<'a> {
     pub(super) random: &'a mut Random,
     pub(super) losses: &'a mut Losses,
     pub(super) owners: &'a mut dyn Owners,
+    pub(super) courier: &'a Courier,
 }
 
 pub(super) struct Handover<'a> {
@@ -244,6 +246,7 @@ impl<'a> Handover<'a> {
         if admission == Admission::Later {
             return self.unadmitted.push(*waiting);
         }
+        self.transfer.exactly_once(self.lent.courier);
         let copy = recurring::copy(record, &series);
         if let Some((renewal, place)) = recurring::renewed(record, series, self.now_ms) {
             self.transfer.renew(waiting.seq, renewal);
@@ -441,7 +444,9 @@ mod tests {
         let waiting = Waiting { seq, ..waiting };
         let due = (Line::New, Capacity::UNLIMITED);
         let owners = &mut crate::publish::owners::KnownOwners::new(&broker);
-        let lent = StepContext { cache: &mut cache, random: &mut random, losses: &mut losses, owners };
+        let courier = &Courier::new(&broker);
+        let lent =
+            StepContext { cache: &mut cache, random: &mut random, losses: &mut losses, owners, courier };
         let handover = Handover::new(broker.mover(), &vhost, &schedule, due, now_ms, lent);
         handover.hand_over(&[waiting]);
         let run = operations::get(broker.services(), &queue, true, &Arc::default()).1.unwrap();

@@ -9,6 +9,7 @@ use posthouse_queue::removal::moves::stalled::Line;
 use posthouse_queue::schedule::Step;
 
 use crate::clock::now_ms;
+use crate::commit::courier::Courier;
 use crate::queue::services::Services;
 use crate::random::Random;
 use crate::transfer::Mover;
@@ -36,16 +37,18 @@ pub(crate) struct Worker {
     /// Schedules whose moved messages are not settled yet.
     unfinished: Unfinished,
     cache: Cache,
+    courier: Courier,
     random: Random,
     /// Messages that were unroutable when they were due.
     losses: Losses,
 }
 
 impl Worker {
-    pub(crate) fn new(services: &Services) -> Self {
+    pub(crate) fn new(services: &Services, courier: Courier) -> Self {
         Self {
             unfinished: Unfinished::default(),
             cache: Cache::new(services),
+            courier,
             random: Random::seeded(),
             losses: Losses::new("scheduled messages dropped"),
         }
@@ -123,6 +126,7 @@ impl Worker {
     }
 
     fn lend<'a>(&'a mut self, owners: &'a mut dyn Owners) -> StepContext<'a> {
-        StepContext { cache: &mut self.cache, random: &mut self.random, losses: &mut self.losses, owners }
+        let Self { cache, random, losses, courier, .. } = self;
+        StepContext { cache, random, losses, owners, courier }
     }
 }

@@ -13,14 +13,14 @@ const REPLICATED: [&str; 4] = ["first", "second", "third", "stream"];
 /// One on each node.
 const CLASSIC: [&str; 3] = ["c0", "c1", "c2"];
 
-/// What [`publish_series`] gives, in this order.
-pub(crate) const COPIES: [&str; 5] = ["last:1", "m:1", "m:2", "m:3", "m:4"];
+/// What [`publish_series`] gives.
+pub(crate) const COPIES: [&str; 6] = ["a:1", "a:2", "m:1", "m:2", "m:3", "m:4"];
 
-/// Publishes a recurring message with one copy and one with four, which begin together.
+/// Publishes a recurring message with two copies and one with four, which begin together.
 pub(crate) fn publish_series(broker: &Broker, exchange: &str, key: &str) {
     let (mut peer, first_ms) = (broker.peer(), now_ms() as i64 + 200);
     peer.select_confirms(1);
-    for (id, repeats) in [("last", 0), ("m", 3)] {
+    for (id, repeats) in [("a", 1), ("m", 3)] {
         let headers = [("x-deliver-at", first_ms), ("x-deliver-every", 20), ("x-deliver-repeat", repeats)];
         let headers = Some(table(headers.map(|(name, value)| (name, FieldValue::I64(value)))));
         let properties = Properties { headers, message_id: Some(id.to_owned()), ..persistent() };
@@ -29,15 +29,16 @@ pub(crate) fn publish_series(broker: &Broker, exchange: &str, key: &str) {
     peer.confirmed_up_to(1, 2);
 }
 
-/// Waits for as many messages as there are [`COPIES`], and returns their ids. The queue must have no more.
+/// Waits for as many messages as there are [`COPIES`], and returns their ids by series. The queue must have no more.
 pub(crate) fn copies_in(broker: &Broker, queue: &str) -> Vec<String> {
     let mut peer = broker.peer();
     let arguments = if queue == "stream" { table([("x-stream-offset", text("first"))]) } else { table([]) };
     peer.prefetch(1, 100, false);
     peer.consume(1, &Consume { arguments, ..Consume::from(queue) });
-    let ids = COPIES.map(|_| peer.message(1).properties().message_id.unwrap());
+    let mut ids = COPIES.map(|_| peer.message(1).properties().message_id.unwrap());
     peer.publish_with(1, &Publish { body: b"end", ..Publish::to("", queue) });
     assert_eq!(peer.message(1).text(), "end", "{queue} has more than {ids:?}");
+    ids.sort_by_key(|id| id.chars().next());
     ids.into()
 }
 

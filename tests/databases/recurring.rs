@@ -44,7 +44,5 @@ fn target_that_does_not_answer_holds_up_only_its_own_series() {
     assert_eq!(copies_in(&broker, "plain"), COPIES);
     assert_eq!(broker.ctl(&["list_scheduled", "id"]).lines().count(), 2);
     broker.fail_at("commit.prepared", "off");
-    let mut copies = copies_in(&broker, "orders");
-    copies.sort();
-    assert_eq!(copies, COPIES);
+    assert_eq!(copies_in(&broker, "orders"), COPIES);
 }

@@ -172,6 +172,8 @@ fn clients_of_the_api_leave_metrics_their_places() {
     );
     let silent: Vec<_> = (0..4).map(|_| TcpStream::connect(broker.http_address()).unwrap()).collect();
     let scrape = || broker.metrics().text("metrics");
-    eventually(|| scrape().1.contains("\nposthouse_connections_turned_away_total 2\n").then_some(()));
+    // The address gets at most half of the places, and fewer while refused sockets still hold theirs.
+    let refused = [2, 3, 4].map(|count| format!("\nposthouse_connections_turned_away_total {count}\n"));
+    eventually(|| refused.iter().any(|line| scrape().1.contains(line)).then_some(()));
     drop(silent);
 }

@@ -11,10 +11,6 @@ use crate::queue::services::Services;
 use crate::queue::update::{Ranges, update, update_current};
 use crate::queue::{expiry, paging};
 
-/// So many chunks are read from disk to find out whether held messages have groups. Reading all would delay a new
-/// leader by as much as its clients hold, in every queue.
-const PROBED_CHUNKS: usize = 64;
-
 /// Marks the ready messages in these ranges as unacknowledged, because they were delivered to clients of another node
 /// before a restart or a lost connection. Returns the marked ranges.
 pub(crate) fn mark_delivered(
@@ -36,19 +32,16 @@ pub(crate) fn mark_delivered(
 
 /// Reads the groups of the messages in these ranges. A chunk that cannot be read leaves its groups open.
 fn restore_groups(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges) {
-    let (mut reads, mut last_read) = (0, None);
+    let mut last_read = None;
     let mut restore = |range: (Seq, Seq)| {
-        let (has_groups, place) =
-            queue.lock().machine.queue().map(|it| (it.has_groups(), it.locate(range.0)))?;
-        let (first_seq, page_state) = place?;
+        let (first_seq, page_state) = queue.lock().machine.queue()?.locate(range.0)?;
+        if let Some(end) = queue.lock().machine.queue()?.end_without_groups(first_seq) {
+            return Some(end);
+        }
         let known = last_read.take().filter(|(of, _)| *of == first_seq).map(|(_, chunk)| chunk);
         let chunk = match page_state.chunk().cloned().or(known) {
             Some(chunk) => chunk,
-            None if !has_groups && reads >= PROBED_CHUNKS => return Some(range.1 + 1),
-            None => {
-                reads += 1;
-                paging::read_chunk(services, queue, first_seq, page_state.location()?).ok()?
-            }
+            None => paging::read_chunk(services, queue, first_seq, page_state.location()?).ok()?,
         };
         let next = queue.lock().machine.queue()?.restore_groups(range, first_seq, &chunk);
         last_read = Some((first_seq, chunk));

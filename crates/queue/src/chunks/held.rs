@@ -6,7 +6,7 @@ use posthouse_model::ids::{Lsn, Seq};
 use posthouse_model::message::chunk::bitmap::SeqBitmap;
 use posthouse_model::message::chunk::shares::Shares;
 use posthouse_model::message::chunk::{Chunk, Received};
-use posthouse_model::message::record::FLAG_EXPIRES;
+use posthouse_model::message::record::{FLAG_EXPIRES, FLAG_JMS_GROUP};
 
 use crate::chunks::details::{Details, Wanted};
 use crate::chunks::times::NEVER_MS;
@@ -89,6 +89,8 @@ pub struct Held<L> {
     pub received: Received,
     /// Whether a message in it may have a time to live of its own.
     pub expires: bool,
+    /// Whether a message in it may have a group of JMS. Checkpoints do not record that, so a recovered block may.
+    pub(crate) may_have_groups: bool,
     /// The bytes that each user published.
     pub shares: Shares,
     /// Whether each message's time of arrival is wanted.
@@ -181,6 +183,7 @@ impl<L: Copy> Held<L> {
             prefix: 0,
             live: span - settled.as_ref().map_or(0, SeqBitmap::count),
             settled: settled.map(Box::new),
+            may_have_groups: page_state.chunk().is_none_or(|chunk| chunk.flags() & FLAG_JMS_GROUP != 0),
             page_state,
             persistence: Persistence::Persistent,
             lsn: 0,

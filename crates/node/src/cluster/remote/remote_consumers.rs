@@ -246,11 +246,12 @@ impl Queues for Changing<'_> {
 
     fn must_wait(&mut self, queue: QueueId, arguments: &Bytes, is_new: bool) -> bool {
         let is_ordered = self.find(queue).is_some_and(|queue| {
-            let state = queue.lock();
+            let mut state = queue.lock();
             // A node that has yet to answer may have an exclusive consumer, or hold groups of JMS.
             Preset::of(&state.setup.arguments).is_some()
                 || state.machine.settings().single_active_consumer
                 || state.machine.settings().message_groups
+                || state.machine.queue().is_some_and(|machine| machine.may_have_groups())
         });
         match Terms::decode(arguments) {
             Some(Terms::Reader(reader, _)) => reader.name.is_some(),

@@ -3,11 +3,13 @@
 //! It starts just before the first message is taken from a chunk with a group of JMS. So no message of a group is
 //! unacknowledged by then, and other queues pay one test of a flag per run.
 
+use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::message::record::FLAG_JMS_GROUP;
 use posthouse_model::queue_record::delays::DelayRange;
 
 use super::{Groups, Pins};
+use crate::chunks::Held;
 use crate::delivery::consumers::ConsumerId;
 use crate::queue::Queue;
 
@@ -21,6 +23,20 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     /// Returns whether the queue is declared for message groups, or has met some.
     pub fn has_groups(&self) -> bool {
         self.common.groups.is_some()
+    }
+
+    /// Returns whether a message may have a group, even if this node has delivered none.
+    pub fn may_have_groups(&self) -> bool {
+        self.has_groups()
+            || self.backlogs().any(|backlog| {
+                backlog.tail.flags() & FLAG_JMS_GROUP != 0 || backlog.held().any(|held| held.may_have_groups)
+            })
+    }
+
+    /// Returns the end of the chunk that begins at `first_seq`, if it is known to have no groups.
+    pub fn end_without_groups(&self, first_seq: Seq) -> Option<Seq> {
+        let is_declared = self.common.groups.as_ref().is_some_and(|groups| !groups.are_of_jms());
+        self.chunk_at(first_seq).filter(|held| !is_declared && !held.may_have_groups).map(Held::end_seq)
     }
 
     /// Starts to track groups. Delayed retries from before a restart end, for the reason in [`Self::restore_delays`].

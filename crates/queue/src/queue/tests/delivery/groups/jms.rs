@@ -22,6 +22,18 @@ fn tracking_lasts_from_the_first_group_to_the_last_consumer() {
 }
 
 #[test]
+fn groups_are_known_without_delivering_or_reading_them() {
+    let (mut queue, mut writes) = (TestQueue::default(), Vec::new());
+    publish(&mut queue, "--");
+    assert!(!queue.may_have_groups());
+    publish(&mut queue, "-a");
+    queue.plan_page_out(0, usize::MAX, &mut writes);
+    (0..).zip(&writes).for_each(|(at, write)| queue.written(write.first_seq, at, true));
+    assert!(queue.may_have_groups() && !queue.has_groups());
+    assert_eq!([0, 2].map(|first| queue.end_without_groups(first)), [Some(2), None]);
+}
+
+#[test]
 fn pins_are_bounded() {
     let mut queue = TestQueue::default();
     join(&mut queue, 1, 0);

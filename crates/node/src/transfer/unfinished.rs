@@ -10,7 +10,7 @@ use crate::queue::services::Services;
 use crate::transfer;
 
 /// Log bytes of moves that may wait for the disk; no more are begun above that.
-const WAITING_BYTES: u64 = 16 << 20;
+const WAITING_BYTES: u64 = 4 << 20;
 
 /// The moves of one thread, in the order of the log.
 #[derive(Default)]

@@ -19,7 +19,7 @@ use crate::reserve::Purpose;
 use crate::segment::{BlockIn, Class, Location, SegmentId, Thrift, is_gone};
 
 /// Bytes of chunks that are gathered for one write.
-const BATCH_BYTES: usize = 8 << 20;
+const BATCH_BYTES: usize = 2 << 20;
 
 /// The same on a low disk, where a write that fails wastes what it has written.
 const LOW_BATCH_BYTES: usize = 128 << 10;

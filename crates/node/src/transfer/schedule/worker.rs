@@ -121,6 +121,10 @@ impl Worker {
                 }
             };
             self.unfinished.add(until, &schedule.queue);
+            // A whole turn's moves would stay in memory twice, in their queues and in the log's buffers.
+            if !self.unfinished.finish(mover.services, false) {
+                break;
+            }
         }
         0
     }

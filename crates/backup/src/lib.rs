@@ -7,6 +7,8 @@
 //! ```
 //!
 //! What the pieces mean is the business of `posthouse-storage` and `posthouse-node`. All calls block.
+//!
+//! [`tiered`] keeps the old messages of streams in such a place.
 
 mod locks;
 pub mod manifest;
@@ -19,6 +21,7 @@ pub mod target;
 #[cfg(test)]
 #[cfg(feature = "stores")]
 mod tests;
+pub mod tiered;
 mod upload;
 
 pub use objects::{Digest, PIECE_BYTES};
@@ -39,6 +42,18 @@ pub type Result<T> = std::result::Result<T, Error>;
 
 /// See [`Repository::report_delays`].
 type Watcher = Box<dyn Fn(Option<&str>) + Send + Sync>;
+
+/// Takes a range of an object; none if that is missing.
+type OnRange = Box<dyn FnOnce(Result<Option<&[u8]>>) + Send>;
+
+/// What a target is opened for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Purpose {
+    /// Requests have a low priority, and outlast an outage.
+    Backups,
+    /// Clients wait for requests, and the callers repeat them.
+    Streams,
+}
 
 /// Leaves the calling thread a tenth of the share that a thread of clients has. It must hold no lock that they need for
 /// long.

@@ -1,4 +1,4 @@
-//! The manifest of a backup, version 1, which is JSON and is never encrypted. It has no name of a queue or a user.
+//! The manifest of a backup, which is JSON and is never encrypted. It has no name of a queue or a user.
 //!
 //! ```text
 //! {"format":1, "sha256":"of the bytes of the next value, in hexadecimal", "backup":{
@@ -8,6 +8,8 @@
 //!              "files":[{"kind":"states", "pieces":[{"name":"9f86...", "bytes":812}]},
 //!                       {"kind":{"segment":7}, "pieces":[...]}, ...]}]}}
 //! ```
+//!
+//! A backup with tiered streams has version 2, and `"tiered":{"to":"s3://bucket/prod", "bytes":..., "pieces":[...]}`.
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -15,8 +17,8 @@ use time::OffsetDateTime;
 
 use crate::objects::Digest;
 
-/// The version that is written, and the newest that is read.
-const FORMAT: u32 = 1;
+/// The newest version.
+const FORMAT: u32 = 2;
 
 /// What a backup consists of.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -41,6 +43,20 @@ pub struct Manifest {
     pub written_bytes: u64,
     /// One for each node. The definitions of the first count for the cluster.
     pub images: Vec<NodeImage>,
+    /// The objects of its streams, if they have any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tiered: Option<Tiered>,
+}
+
+/// The part of a backup that stays in the store of [tiered streams](crate::tiered).
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Tiered {
+    /// That store. Only a partial backup may not know it.
+    pub to: Option<String>,
+    /// The size of the objects there.
+    pub bytes: u64,
+    /// Their handles, one after the other.
+    pub pieces: Vec<Piece>,
 }
 
 /// The share of one node.
@@ -122,7 +138,13 @@ impl Manifest {
 
     /// All its objects; some may repeat.
     pub fn pieces(&self) -> impl Iterator<Item = &Piece> {
-        self.images.iter().flat_map(|image| &image.files).flat_map(|file| &file.pieces)
+        let of_images = self.images.iter().flat_map(|image| &image.files).flat_map(|file| &file.pieces);
+        of_images.chain(self.tiered.iter().flat_map(|tiered| &tiered.pieces))
+    }
+
+    /// The bytes that it needs in the store of tiered streams.
+    pub fn tiered_bytes(&self) -> u64 {
+        self.tiered.as_ref().map_or(0, |tiered| tiered.bytes)
     }
 
     /// The bytes that a restore reads.
@@ -133,7 +155,7 @@ impl Manifest {
     pub(crate) fn encode(&self) -> serde_json::Result<Vec<u8>> {
         let backup = &serde_json::value::to_raw_value(self)?;
         serde_json::to_vec(&Envelope {
-            format: FORMAT,
+            format: if self.tiered.is_some() { FORMAT } else { 1 },
             sha256: Digest::of(backup.get().as_bytes()).to_string(),
             backup,
         })

@@ -1,11 +1,12 @@
 //! Stands in for `store/` in a build without backups.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use crate::target::{S3Settings, Target};
-use crate::{Error, Result, Watcher};
+use crate::{Error, OnRange, Purpose, Result, Watcher};
 
 pub(crate) enum Store {}
 
@@ -18,7 +19,7 @@ pub(crate) struct Listed {
 }
 
 impl Store {
-    pub(crate) fn open(_: &Target, _: &S3Settings, _: bool) -> Result<Self> {
+    pub(crate) fn open(_: &Target, _: &S3Settings, _: Purpose, _: bool) -> Result<Self> {
         Err(Error("this build has no backups".to_owned()))
     }
 
@@ -50,6 +51,22 @@ impl Store {
         match *self {}
     }
 
+    pub(crate) fn has(&self, _: &str) -> Result<bool> {
+        match *self {}
+    }
+
+    pub(crate) fn get_range(&self, _: &str, _: Range<u64>) -> Result<Option<Vec<u8>>> {
+        match *self {}
+    }
+
+    pub(crate) fn begin_get_range(&self, _: String, _: Range<u64>, _: OnRange) {
+        match *self {}
+    }
+
+    pub(crate) fn each(&self, _: &str, _: &mut dyn FnMut(Listed)) -> Result<()> {
+        match *self {}
+    }
+
     pub(crate) fn list(&self, _: &str) -> Result<Vec<Listed>> {
         match *self {}
     }
@@ -58,7 +75,7 @@ impl Store {
         match *self {}
     }
 
-    pub(crate) fn delete_unfinished(&self) {
+    pub(crate) fn delete_unfinished(&self, _: &str, _: &dyn Fn(&str) -> bool, _: Duration) {
         match *self {}
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::num::NonZeroUsize;
+use std::time::Duration;
 
 use crate::locks::{self, Lock};
 use crate::manifest::Manifest;
@@ -47,14 +48,18 @@ impl Repository {
             })?;
             let newer: &mut usize = newer.entry(manifest.broker.clone()).or_default();
             if may_go(&manifest) && *newer >= keep.get() {
-                old.push(id);
+                old.push((id, Manifest { images: Vec::new(), ..manifest }));
             } else {
                 let is_there = manifest.pieces().all(|piece| present.get(&piece.name) == Some(&piece.bytes));
                 *newer += usize::from(may_go(&manifest) && manifest.is_whole() && is_there);
                 needed.extend(manifest.pieces().map(|piece| piece.name.clone()));
             }
         }
-        for id in old {
+        for (id, manifest) in old {
+            // First, because only the manifest makes the next pruning try again.
+            if manifest.tiered.as_ref().is_some_and(|tiered| tiered.to.is_some()) {
+                self.tier_of(&manifest)?.release_backup(&manifest)?;
+            }
             delete(manifest_path(&id))?;
             pruned.backups += 1;
         }
@@ -67,7 +72,7 @@ impl Repository {
             delete(objects::path(name))?;
             pruned.bytes += bytes;
         }
-        self.store.delete_unfinished();
+        self.store.delete_unfinished(objects::FOLDER, &objects::is_name, Duration::ZERO);
         Ok(pruned)
     }
 }

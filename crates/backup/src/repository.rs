@@ -9,7 +9,7 @@ use posthouse_storage::keys::{Key, KeyId, Keyring};
 use crate::manifest::{Manifest, Piece};
 use crate::store::Store;
 use crate::target::{S3Settings, Target};
-use crate::{Error, Result, objects};
+use crate::{Error, Purpose, Result, objects};
 
 const FOLDER: &str = "backups";
 const ENDING: &str = ".json";
@@ -19,6 +19,9 @@ pub struct Repository {
     pub(crate) store: Arc<Store>,
     pub(crate) target: Target,
     pub(crate) keys: Option<Keyring>,
+    pub(crate) s3: S3Settings,
+    /// See [`Self::with_tier`].
+    pub(crate) tier: Option<Target>,
 }
 
 pub(crate) fn manifest_path(id: &str) -> String {
@@ -31,7 +34,7 @@ impl Repository {
     /// # Errors
     /// The directory is missing, or the settings for S3 are incomplete.
     pub fn open(target: &Target, s3: &S3Settings, keys: Option<Keyring>) -> Result<Self> {
-        Ok(Self { store: Arc::new(Store::open(target, s3, false)?), target: target.clone(), keys })
+        Self::new(target, s3, keys, false)
     }
 
     /// As [`Self::open`], but makes a missing directory. New backups are sealed with the newest of the keys.
@@ -39,7 +42,12 @@ impl Repository {
     /// # Errors
     /// That fails, or the settings for S3 are incomplete.
     pub fn create(target: &Target, s3: &S3Settings, keys: Option<Keyring>) -> Result<Self> {
-        Ok(Self { store: Arc::new(Store::open(target, s3, true)?), target: target.clone(), keys })
+        Self::new(target, s3, keys, true)
+    }
+
+    fn new(target: &Target, s3: &S3Settings, keys: Option<Keyring>, creates: bool) -> Result<Self> {
+        let store = Arc::new(Store::open(target, s3, Purpose::Backups, creates)?);
+        Ok(Self { store, target: target.clone(), keys, s3: s3.clone(), tier: None })
     }
 
     /// Makes every wait for the target fail soon after this flag is set.
@@ -124,6 +132,11 @@ impl Repository {
                 }
             }
             progress(piece.bytes);
+        }
+        if manifest.tiered.is_some() {
+            problems.extend(
+                self.verify_tiered(manifest, sound, progress).unwrap_or_else(|problem| vec![problem]),
+            );
         }
         problems
     }

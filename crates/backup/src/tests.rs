@@ -150,5 +150,5 @@ fn objects_are_private_and_count_once_they_are_written() {
 #[test]
 fn ids_sort_by_time_and_newer_manifests_are_refused() {
     assert_eq!(Manifest::id_at(1_798_578_493_042), "20261229T210813.042Z");
-    assert!(Manifest::decode(br#"{"format":2}"#).unwrap_err().starts_with("has format 2"));
+    assert!(Manifest::decode(br#"{"format":3}"#).unwrap_err().starts_with("has format 3"));
 }

@@ -1,5 +1,6 @@
 //! Blocking calls of `object_store`. An object appears whole or not at all, and is durable when its write returns.
 
+mod ranges;
 mod requests;
 mod s3;
 
@@ -19,7 +20,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 
 use crate::target::{S3Settings, Target};
-use crate::{Error, Result, Watcher, yield_to_clients};
+use crate::{Error, Purpose, Result, Watcher, yield_to_clients};
 
 /// How often a wait looks whether it is cancelled. A quicker call still ends, such as the deletion of a lock.
 const CANCEL_PERIOD: Duration = Duration::from_secs(1);
@@ -27,7 +28,7 @@ const CANCEL_PERIOD: Duration = Duration::from_secs(1);
 /// An open target.
 pub(crate) struct Store {
     objects: Arc<dyn ObjectStore>,
-    runtime: Runtime,
+    runtime: Arc<Runtime>,
     target: Target,
     is_cancelled: OnceLock<Arc<AtomicBool>>,
     delays: Arc<Delays>,
@@ -69,18 +70,17 @@ pub(crate) struct Listed {
 
 impl Store {
     /// Opens a target. Only if it `creates`, a missing directory is made.
-    pub(crate) fn open(target: &Target, s3: &S3Settings, creates: bool) -> Result<Self> {
+    pub(crate) fn open(target: &Target, s3: &S3Settings, purpose: Purpose, creates: bool) -> Result<Self> {
         let failed = |problem: String| Error(format!("{target}: {problem}"));
         let delays = Arc::<Delays>::default();
         let objects: Arc<dyn ObjectStore> = match target {
-            Target::Directory(path) => Arc::new(directory(path, creates).map_err(failed)?),
-            Target::S3 { bucket, prefix } => {
-                Arc::new(PrefixStore::new(s3::open(bucket, s3, delays.clone()).map_err(failed)?, &**prefix))
-            }
+            Target::Directory(path) => Arc::new(directory(path, purpose, creates).map_err(failed)?),
+            Target::S3 { bucket, prefix } => Arc::new(PrefixStore::new(
+                s3::open(bucket, s3, purpose, delays.clone()).map_err(failed)?,
+                &**prefix,
+            )),
         };
-        let mut threads = Builder::new_multi_thread();
-        threads.worker_threads(1).thread_name("backup").on_thread_start(yield_to_clients).enable_all();
-        let runtime = threads.build().map_err(|error| failed(format!("cannot start a thread: {error}")))?;
+        let runtime = runtime(purpose).map_err(|error| failed(format!("cannot start a thread: {error}")))?;
         Ok(Self { objects, runtime, target: target.clone(), is_cancelled: OnceLock::new(), delays })
     }
 
@@ -155,13 +155,19 @@ impl Store {
     }
 
     pub(crate) fn list(&self, folder: &str) -> Result<Vec<Listed>> {
+        let mut all = Vec::new();
+        self.each(folder, &mut |object| all.push(object)).map(|()| all)
+    }
+
+    pub(crate) fn each(&self, folder: &str, visit: &mut dyn FnMut(Listed)) -> Result<()> {
         let listed = |object: ObjectMeta| Listed {
             name: object.location.filename().unwrap_or_default().to_owned(),
             bytes: object.size,
             modified_ms: object.last_modified.timestamp_millis(),
         };
+        let visit = |object| visit(listed(object));
         let all =
-            self.wait(async { self.objects.list(Some(&folder.into())).map_ok(listed).try_collect().await })?;
+            self.wait(async { self.objects.list(Some(&folder.into())).map_ok(visit).try_collect().await })?;
         all.map_err(|error| self.failed("list", folder, &error))
     }
 
@@ -174,21 +180,38 @@ impl Store {
         }
     }
 
-    /// Deletes what interrupted writes have left in a directory, which no list shows. No backup may be under way.
-    pub(crate) fn delete_unfinished(&self) {
+    /// Deletes what interrupted writes have left in a directory, which no list shows, if it has this age.
+    pub(crate) fn delete_unfinished(&self, folder: &str, is_name: &dyn Fn(&str) -> bool, age: Duration) {
         let Target::Directory(path) = &self.target else { return };
-        let files = std::fs::read_dir(path.join(crate::objects::FOLDER)).into_iter().flatten().flatten();
+        let files = std::fs::read_dir(path.join(folder)).into_iter().flatten().flatten();
         let is_unfinished = |path: &PathBuf| {
             let name = path.file_name().and_then(|name| name.to_str()?.split_once('#'));
-            name.is_some_and(|(name, _)| crate::objects::is_name(name))
+            let found_age = || path.metadata().ok()?.modified().ok()?.elapsed().ok();
+            name.is_some_and(|(name, _)| is_name(name)) && found_age().unwrap_or_default() >= age
         };
-        // The next pruning tries again.
+        // The next call tries again.
         files.map(|file| file.path()).filter(is_unfinished).for_each(|path| _ = std::fs::remove_file(path));
     }
 
     fn failed(&self, action: &str, name: &str, error: &object_store::Error) -> Error {
         Error(format!("cannot {action} {}/{name}: {}", self.target, cause(error)))
     }
+}
+
+fn runtime(purpose: Purpose) -> std::io::Result<Arc<Runtime>> {
+    /// Never dropped, because the last owner of a store may be one of its own tasks.
+    static OF_STREAMS: Mutex<Option<Arc<Runtime>>> = Mutex::new(None);
+    let (mut threads, mut shared) = (Builder::new_multi_thread(), OF_STREAMS.lock());
+    threads.enable_all();
+    Ok(match (purpose, &*shared) {
+        (Purpose::Backups, _) => Arc::new(
+            threads.worker_threads(1).thread_name("backup").on_thread_start(yield_to_clients).build()?,
+        ),
+        (Purpose::Streams, Some(runtime)) => runtime.clone(),
+        (Purpose::Streams, None) => {
+            shared.insert(Arc::new(threads.worker_threads(2).thread_name("tiering-io").build()?)).clone()
+        }
+    })
 }
 
 /// The innermost error, in one line.
@@ -198,12 +221,15 @@ fn cause(error: &(dyn std::error::Error + 'static)) -> String {
     )
 }
 
-fn directory(path: &Path, creates: bool) -> std::result::Result<LocalFileSystem, String> {
+fn directory(path: &Path, purpose: Purpose, creates: bool) -> std::result::Result<LocalFileSystem, String> {
     if path.exists() && !path.is_dir() {
         return Err("expected a directory, got a file".to_owned());
     }
     // The objects are messages and password hashes, and the directory itself may have been made for all to read.
-    let objects = path.join(crate::objects::FOLDER);
+    let objects = path.join(match purpose {
+        Purpose::Backups => crate::objects::FOLDER,
+        Purpose::Streams => crate::tiered::STREAMS,
+    });
     if creates && !objects.is_dir() {
         let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(objects);
         let mut parents = path.ancestors().take(2).filter_map(|parent| std::fs::File::open(parent).ok());

@@ -22,9 +22,13 @@ use posthouse_outbound::jitter::with_jitter;
 
 use super::s3::{brief, element};
 use super::{Delays, cause};
+use crate::Purpose;
 
 /// How long a request is repeated after its first failure.
 const RETRY_TIME: Duration = Duration::from_secs(300);
+
+/// The same for streams.
+const BRIEF_RETRY_TIME: Duration = Duration::from_secs(1);
 
 /// How long it is tried while the server has never answered, as with a mistyped address.
 const FIRST_CONTACT_TIME: Duration = Duration::from_secs(5);
@@ -47,6 +51,7 @@ pub(super) struct Bucket {
     pub(super) has_proxy: bool,
     pub(super) credentials: AwsCredentialProvider,
     pub(super) region: String,
+    pub(super) purpose: Purpose,
     pub(super) delays: Arc<Delays>,
     pub(super) contact: Arc<Contact>,
 }
@@ -90,8 +95,11 @@ impl Bucket {
             };
             let failing_for = first_failure.get_or_insert_with(Instant::now).elapsed();
             let is_outage = has_answered.load(Ordering::Relaxed);
-            let is_late =
-                if is_outage { failing_for > RETRY_TIME } else { began.elapsed() > FIRST_CONTACT_TIME };
+            let is_late = match self.purpose {
+                Purpose::Streams => failing_for > BRIEF_RETRY_TIME,
+                Purpose::Backups if is_outage => failing_for > RETRY_TIME,
+                Purpose::Backups => began.elapsed() > FIRST_CONTACT_TIME,
+            };
             if is_late || is_given_up.load(Ordering::Relaxed) {
                 is_given_up.store(true, Ordering::Relaxed);
                 return result;

@@ -11,6 +11,7 @@ use posthouse_tls::outgoing::read_password;
 
 use super::Delays;
 use super::requests::{Bucket, Connector, Roles};
+use crate::Purpose;
 use crate::target::{Credentials, S3Settings};
 
 /// The names in a file, and in the environment in capitals.
@@ -18,7 +19,12 @@ const KEY_ID: &str = "aws_access_key_id";
 const SECRET: &str = "aws_secret_access_key";
 const TOKEN: &str = "aws_session_token";
 
-pub(super) fn open(bucket: &str, settings: &S3Settings, delays: Arc<Delays>) -> Result<AmazonS3, String> {
+pub(super) fn open(
+    bucket: &str,
+    settings: &S3Settings,
+    purpose: Purpose,
+    delays: Arc<Delays>,
+) -> Result<AmazonS3, String> {
     let mut builder = match &settings.credentials {
         Credentials::Instance => AmazonS3Builder::from_env(),
         Credentials::Environment => with_login(|name| std::env::var(name.to_uppercase()).ok()).ok_or(
@@ -42,11 +48,16 @@ pub(super) fn open(bucket: &str, settings: &S3Settings, delays: Arc<Delays>) -> 
     // Not every server that speaks S3 deletes in bulk.
     let builder =
         builder.with_bucket_name(bucket).with_region(&settings.region).with_disable_bulk_delete(true);
-    connect(builder, settings, delays)
+    connect(builder, settings, purpose, delays)
 }
 
 /// Leaves signatures and retries to [`Bucket`].
-fn connect(builder: AmazonS3Builder, settings: &S3Settings, delays: Arc<Delays>) -> Result<AmazonS3, String> {
+fn connect(
+    builder: AmazonS3Builder,
+    settings: &S3Settings,
+    purpose: Purpose,
+    delays: Arc<Delays>,
+) -> Result<AmazonS3, String> {
     let proxy = settings.proxy.as_deref().map(str::parse::<Proxy>).transpose();
     let proxy = proxy.map_err(|expected| format!("s3.proxy: expected {expected}"))?;
     let through = |proxy| {
@@ -59,7 +70,7 @@ fn connect(builder: AmazonS3Builder, settings: &S3Settings, delays: Arc<Delays>)
     let store = builder.clone().with_http_connector(roles).build().map_err(|error| error.to_string())?;
     let (credentials, region) = (store.credentials().clone(), settings.region.clone());
     let builder = builder.with_credentials(credentials.clone()).with_skip_signature(true);
-    let bucket = Bucket { client, has_proxy, credentials, region, delays, contact: Arc::default() };
+    let bucket = Bucket { client, has_proxy, credentials, region, purpose, delays, contact: Arc::default() };
     builder.with_http_connector(Connector(bucket)).build().map_err(|error| error.to_string())
 }
 

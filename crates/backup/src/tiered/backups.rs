@@ -1,0 +1,111 @@
+//! A backup does not copy the objects of streams. It has their handles, and holds them until it is pruned.
+
+use std::collections::{BTreeSet, HashSet};
+
+use super::list::List;
+use super::{Handle, Tier};
+use crate::manifest::{Manifest, Tiered};
+use crate::target::Target;
+use crate::{Digest, Error, PIECE_BYTES, Repository, Result, Upload};
+
+fn hold_name(manifest: &Manifest) -> String {
+    format!("backup-{}-{}", manifest.broker, manifest.id)
+}
+
+impl Tier {
+    /// Holds the objects of a backup that is being written to `to`, and checks that they are there.
+    ///
+    /// # Errors
+    /// The store cannot be written, or lacks one.
+    pub fn hold_for_backup(&self, manifest: &Manifest, to: &Target, objects: &[Handle]) -> Result<()> {
+        let numbers = objects.iter().map(|object| object.name.id).collect();
+        let list = List { lifetime_ms: 0, about: format!("a backup in {to}"), numbers };
+        self.write_hold(&hold_name(manifest), &list)?;
+        self.check_present(objects)
+    }
+
+    /// Deletes the hold of a backup.
+    ///
+    /// # Errors
+    /// The store cannot be written.
+    pub fn release_backup(&self, manifest: &Manifest) -> Result<()> {
+        self.delete_hold(&hold_name(manifest))
+    }
+}
+
+impl Upload<'_> {
+    /// Adds the handles of objects in the store `to`, and names their keys in the manifest.
+    ///
+    /// # Errors
+    /// The target cannot be written.
+    pub fn add_tiered(
+        &mut self,
+        manifest: &mut Manifest,
+        to: Option<&Target>,
+        objects: &[Handle],
+    ) -> Result<()> {
+        let (handles, mut pieces) = (objects.iter().flat_map(Handle::encode).collect::<Vec<_>>(), Vec::new());
+        for piece in handles.chunks(PIECE_BYTES as usize) {
+            pieces.extend(self.add(Digest::of(piece), piece.len() as u64, |out| {
+                out.extend_from_slice(piece);
+                Ok(())
+            })?);
+        }
+        let keys: BTreeSet<_> = objects.iter().filter_map(|object| object.key).collect();
+        manifest.keys.extend(keys.iter().map(ToString::to_string));
+        let bytes = objects.iter().map(|object| object.bytes).sum();
+        manifest.tiered = Some(Tiered { to: to.map(Target::to_string), bytes, pieces });
+        Ok(())
+    }
+}
+
+impl Repository {
+    /// Looks for the objects of streams there, and not where each backup has seen them.
+    pub fn with_tier(self, tier: Option<Target>) -> Self {
+        Self { tier, ..self }
+    }
+
+    /// Opens the store of a backup's tiered part.
+    ///
+    /// # Errors
+    /// It is unknown, or cannot be opened.
+    pub fn tier_of(&self, manifest: &Manifest) -> Result<Tier> {
+        let to = self.tier.clone().or_else(|| manifest.tiered.as_ref()?.to.as_ref()?.parse().ok());
+        let unknown = || Error(format!("backup {} has tiered streams: set tiering.to", manifest.id));
+        Tier::open(&to.ok_or_else(unknown)?, &self.s3, false)
+    }
+
+    /// Returns the objects of a backup's tiered part.
+    ///
+    /// # Errors
+    /// Their list cannot be read.
+    pub fn tiered_objects(&self, manifest: &Manifest) -> Result<Vec<Handle>> {
+        let (key, pieces) =
+            (self.key_of(manifest)?, manifest.tiered.iter().flat_map(|tiered| &tiered.pieces));
+        let pieces = pieces.map(|piece| self.read(piece, key.as_deref())).collect::<Result<Vec<_>>>()?;
+        let unknown = || Error(format!("backup {} has objects of a newer version", manifest.id));
+        Handle::decode_all(&pieces.concat()).ok_or_else(unknown)
+    }
+
+    /// The tiered part of [`Self::verify`].
+    pub(crate) fn verify_tiered(
+        &self,
+        manifest: &Manifest,
+        sound: &mut HashSet<String>,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<Vec<Error>> {
+        let (tier, name, mut problems) = (self.tier_of(manifest)?, hold_name(manifest), Vec::new());
+        if tier.holds()?.iter().all(|hold| hold.name != name) {
+            problems
+                .push(Error(format!("{} lacks the hold {name}, so its objects may be deleted", tier.target)));
+        }
+        for object in self.tiered_objects(manifest)? {
+            let place = tier.place(object.name);
+            if !sound.contains(&place) {
+                problems.extend(tier.verify(&object, self.keys.as_ref()).map(|()| sound.insert(place)).err());
+            }
+            progress(object.bytes);
+        }
+        Ok(problems)
+    }
+}

@@ -1,0 +1,152 @@
+//! Deletes the objects that nobody needs, whether retention has released them or their upload was never recorded.
+//!
+//! A sweep *marks* each object of the broker's folders that is neither in its census nor in a hold. A later sweep
+//! deletes it if that has stayed so for long enough. The object is then older than the census, which therefore knows
+//! whether its upload counts. Holds are read after the census, so a backup is either in them or lacks the object.
+//!
+//! The marks are a [list](super::list) of ids, each followed by its time. Losing them only delays deletions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::list::List;
+use super::{Name, Tier};
+use crate::{Error, Result};
+
+/// After this time nobody is still writing a file in a directory.
+const UNFINISHED_AGE: Duration = Duration::from_secs(86_400);
+
+/// What all nodes of a broker need.
+#[derive(Clone, Debug, Default)]
+pub struct Census {
+    /// The broker's id.
+    pub owner: u64,
+    /// The ids that its nodes had as standalone brokers.
+    pub former_owners: BTreeSet<u64>,
+    /// The numbers of their processes.
+    pub runs: BTreeSet<u64>,
+    /// The ids of the objects that streams have.
+    pub recorded: BTreeSet<u64>,
+    /// The owners of those.
+    pub folders: BTreeSet<u64>,
+    /// The ids of uploads that may yet be recorded.
+    pub pending: BTreeSet<u64>,
+}
+
+/// The result of a sweep.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Swept {
+    /// How many objects it has deleted.
+    pub deleted: u64,
+    /// The ids of recorded objects that the store lacks.
+    pub missing: BTreeSet<u64>,
+}
+
+/// What one sweep passes to the next.
+#[derive(Debug, Default)]
+pub struct Sweeper {
+    /// Whether the last one has brought the marks up to date.
+    has_marked: bool,
+    /// When unknown processes with the broker's id had written their holds, as first seen.
+    strangers: BTreeMap<String, i64>,
+}
+
+impl Sweeper {
+    /// Notes that a sweep was left out. The next one only marks.
+    pub fn skip(&mut self) {
+        self.has_marked = false;
+    }
+
+    /// Marks objects, and deletes those that were marked `delete_after` ago. The census must have begun after the last
+    /// sweep. Returns none while an earlier process of the broker may still run.
+    ///
+    /// # Errors
+    /// The store fails, a hold cannot be read, or a copy of the broker runs.
+    pub fn sweep(
+        &mut self,
+        tier: &Tier,
+        census: Census,
+        now_ms: u64,
+        delete_after: Duration,
+    ) -> Result<Option<Swept>> {
+        let (may_delete, path) = (std::mem::take(&mut self.has_marked), marks_path(census.owner));
+        let Some(own) = self.sole_folders(tier, &census)? else { return Ok(None) };
+        let (mut unneeded, mut missing) = (BTreeMap::new(), census.recorded.clone());
+        for &owner in own.union(&census.folders) {
+            tier.each_object(owner, &mut |name, _| {
+                missing.remove(&name.id);
+                if own.contains(&owner)
+                    && !census.recorded.contains(&name.id)
+                    && !census.pending.contains(&name.id)
+                {
+                    unneeded.insert(name.id, name);
+                }
+            })?;
+        }
+        if !unneeded.is_empty() {
+            for hold in tier.holds()? {
+                tier.read_hold(&hold)?.numbers.iter().for_each(|id| _ = unneeded.remove(id));
+            }
+        }
+        let before = read_marks(tier, &path)?;
+        let marks: BTreeMap<_, _> = unneeded
+            .keys()
+            .map(|id| (*id, before.get(id).map_or(now_ms, |since| now_ms.min(*since))))
+            .collect();
+        if marks != before {
+            let numbers = marks.iter().flat_map(|(id, since)| [*id, *since]).collect();
+            tier.put(&path, List { numbers, ..List::default() }.encode())?;
+        }
+        self.has_marked = true;
+        unneeded.retain(|id, _| may_delete && Duration::from_millis(now_ms - marks[id]) > delete_after);
+        unneeded.values().try_for_each(|name| tier.delete(&name.to_string()))?;
+        for owner in own {
+            let is_object = |file: &str| Name::parse(owner, file).is_some();
+            tier.store().delete_unfinished(&Name::folder(owner), &is_object, UNFINISHED_AGE);
+        }
+        Ok(Some(Swept { deleted: unneeded.len() as u64, missing }))
+    }
+
+    /// Returns the owners of the broker's folders, unless a process outside the census may be using one. Deletes the
+    /// holds of its stopped processes, which those of the present ones have replaced.
+    fn sole_folders(&mut self, tier: &Tier, census: &Census) -> Result<Option<BTreeSet<u64>>> {
+        let (holds, mut own) = (tier.holds()?, tier.folders_of(census.owner)?);
+        let runs = || holds.iter().filter_map(|hold| Some((hold, hold.run?)));
+        if !census.runs.iter().all(|number| runs().any(|(_, run)| run.number == *number)) {
+            return Ok(None);
+        }
+        for (_, run) in runs() {
+            if census.former_owners.contains(&run.owner) && !own.contains(&run.owner) {
+                tier.inherit(census.owner, run.owner)?;
+                own = tier.folders_of(census.owner)?;
+            }
+        }
+        self.strangers.retain(|name, _| holds.iter().any(|hold| hold.name == *name));
+        let mut is_sole = true;
+        for (hold, _) in
+            runs().filter(|(_, run)| own.contains(&run.owner) && !census.runs.contains(&run.number))
+        {
+            let List { lifetime_ms, about, .. } = tier.read_hold(hold)?;
+            if hold.age_ms >= lifetime_ms {
+                tier.delete_hold(&hold.name)?;
+            } else if *self.strangers.entry(hold.name.clone()).or_insert(hold.written_ms) == hold.written_ms {
+                is_sole = false;
+            } else {
+                tier.delete(&marks_path(census.owner))?;
+                return Err(Error(format!("a copy of this broker ({about}) also uses {}", tier.target)));
+            }
+        }
+        Ok(is_sole.then_some(own))
+    }
+}
+
+fn marks_path(owner: u64) -> String {
+    format!("marks/{owner:016x}")
+}
+
+fn read_marks(tier: &Tier, path: &str) -> Result<BTreeMap<u64, u64>> {
+    let store = tier.store();
+    let bytes = if store.has(path)? { store.get(path)? } else { Vec::new() };
+    let numbers = List::decode(&bytes).unwrap_or_default().numbers;
+    Ok(numbers.as_chunks().0.iter().map(|&[id, since]| (id, since)).collect())
+}

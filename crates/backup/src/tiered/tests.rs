@@ -1,0 +1,177 @@
+use std::fs;
+use std::sync::mpsc;
+use std::time::{Duration, SystemTime};
+
+use tempfile::TempDir;
+
+use super::*;
+
+const DELETE_AFTER: Duration = Duration::from_millis(100);
+const PERIOD: Duration = Duration::from_secs(60);
+const OWN: Run = Run { owner: 1, number: 1 };
+
+struct Site {
+    dir: TempDir,
+    tier: Tier,
+    sweeper: Sweeper,
+    census: Census,
+    now_ms: u64,
+}
+
+fn name(owner: u64, id: u64) -> Name {
+    Name { owner, stream: 2, first: 3, end: 4, id }
+}
+
+impl Site {
+    /// Has objects with these owners and ids.
+    fn with(objects: &[(u64, u64)]) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let tier = Tier::open(&Target::Directory(dir.path().into()), &S3Settings::default(), true).unwrap();
+        for &(owner, id) in objects {
+            tier.upload(Packing::new(name(owner, id), None), &|| true, || {}).unwrap();
+        }
+        let census = Census { owner: OWN.owner, runs: [OWN.number].into(), ..Census::default() };
+        let site = Self { dir, tier, sweeper: Sweeper::default(), census, now_ms: 0 };
+        site.hold(OWN, 0, &[]);
+        site
+    }
+
+    fn hold(&self, run: Run, periods_ago: u32, ids: &[u64]) {
+        self.tier.hold(run, "node n".to_owned(), PERIOD, ids.to_vec()).unwrap();
+        let path = self.dir.path().join(format!("holds/broker-{:016x}-{:016x}", run.owner, run.number));
+        fs::File::open(path).unwrap().set_modified(SystemTime::now() - PERIOD * periods_ago).unwrap();
+    }
+
+    fn sweep_after(&mut self, ms: u64) -> Result<Option<Swept>> {
+        self.now_ms += ms;
+        self.sweeper.sweep(&self.tier, self.census.clone(), self.now_ms, DELETE_AFTER)
+    }
+
+    /// Returns the ids that are left after a long time.
+    fn survivors(&mut self) -> Vec<u64> {
+        (0..3).for_each(|_| _ = self.sweep_after(1000));
+        let mut ids = BTreeSet::new();
+        (1..4)
+            .for_each(|owner| self.tier.each_object(owner, &mut |name, _| _ = ids.insert(name.id)).unwrap());
+        ids.into_iter().collect()
+    }
+}
+
+#[test]
+fn bytes_are_fixed() {
+    let mut object = Packing::new(name(1, 5), None);
+    assert_eq!(object.push(b"ab"), 16..26);
+    let (handle, bytes) = object.finish();
+    assert_eq!(bytes, b"PHTO\x01\0\0\0\0\0\0\0\0\0\0\0\x02\0\0\0\xca\x0e\xf8\x05ab");
+    let numbers = [1, 2, 3, 4, 5, 26].map(u64::to_le_bytes);
+    assert_eq!(handle.encode(), [&[1], numbers.as_flattened(), &[0; 4]].concat());
+    assert_eq!(Handle::decode_all(&handle.encode().repeat(2)), Some(vec![handle; 2]));
+    let path = "streams/0000000000000001/2-00000000000000000003-00000000000000000004-0000000000000005";
+    assert_eq!(handle.name.to_string(), path);
+    let list = list::List { lifetime_ms: 2, about: "n".to_owned(), numbers: vec![3] };
+    assert_eq!(
+        list.encode(),
+        b"PHTL\x01\0\0\0\x02\0\0\0\0\0\0\0\x01\0\0\0n\x03\0\0\0\0\0\0\0\x17\x8b\x81\x82"
+    );
+}
+
+#[test]
+fn every_change_of_an_object_is_noticed() {
+    for key in [None, Some(Arc::new(Key::new(&[1; 32])))] {
+        let mut object = Packing::new(name(1, 5), key.clone());
+        ["first", "", "last"].iter().for_each(|unit| _ = object.push(unit.as_bytes()));
+        let (handle, bytes) = object.finish();
+        let is_sound = |handle, bytes: &[u8]| format::check(&handle, key.as_deref(), bytes).is_ok();
+        assert!(is_sound(handle, &bytes) && !is_sound(Handle { name: name(1, 6), ..handle }, &bytes));
+        for at in 0..bytes.len() {
+            let mut changed = bytes.clone();
+            changed[at] ^= 1;
+            assert!(!is_sound(handle, &changed) && !is_sound(handle, &bytes[..at]), "byte {at}");
+        }
+    }
+}
+
+#[test]
+fn damage_costs_only_its_unit_and_is_named() {
+    let (site, keys) = (Site::with(&[]), Keyring::new([Key::new(&[1; 32])]));
+    let mut object = Packing::new(name(1, 5), keys.as_ref().map(Keyring::newest));
+    let units = ["a", "b", "c"].map(|unit| object.push(unit.as_bytes()));
+    let handle = site.tier.upload(object, &|| true, || {}).unwrap();
+    let read = |keys, from: usize| {
+        let (sender, receiver) = mpsc::channel();
+        site.tier.read(&handle, keys, units[from..].to_vec(), Box::new(move |all| sender.send(all).unwrap()));
+        let shown = receiver.recv().unwrap().into_iter().map(|unit| match unit {
+            Ok(content) => String::from_utf8(content).unwrap(),
+            Err(ObjectError { text, is_lasting }) => {
+                text.strip_prefix(&site.tier.place(handle.name)).filter(|_| is_lasting).unwrap().to_owned()
+            }
+        });
+        shown.collect::<Vec<_>>()
+    };
+    assert_eq!(read(keys.as_ref(), 1), ["b", "c"]);
+    assert!(read(None, 2)[0].starts_with(" needs the encryption key"));
+    let path = site.dir.path().join(handle.name.to_string());
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[24] ^= 1;
+    fs::write(&path, &bytes[..114]).unwrap();
+    assert_eq!(read(keys.as_ref(), 0), [" is damaged at byte 16", "b", " is damaged at byte 114"]);
+    assert_eq!(read(keys.as_ref(), 2), [" is damaged at byte 114"]);
+    assert!(site.tier.check_present(&[handle]).is_err());
+    fs::remove_file(path).unwrap();
+    assert_eq!(read(keys.as_ref(), 2), [" is missing"]);
+}
+
+#[test]
+fn only_own_objects_that_nobody_needs_are_deleted() {
+    let mut site = Site::with(&[(1, 10), (1, 11), (1, 12), (1, 13), (2, 20), (2, 21)]);
+    (site.census.recorded, site.census.folders, site.census.pending) =
+        ([10, 20, 99].into(), [1, 2].into(), [11].into());
+    site.hold(Run { owner: 2, number: 7 }, 1000, &[12]);
+    assert_eq!(site.survivors(), [10, 11, 12, 20, 21]);
+    assert_eq!(site.sweep_after(0).unwrap().unwrap().missing, [99].into());
+    assert!(site.tier.release("broker-0000000000000001", 1).unwrap_err().0.contains("lately"));
+    site.tier.release("broker-0000000000000002", 1).unwrap();
+    assert_eq!(site.survivors(), [10, 11, 20]);
+    // It was not gone after all.
+    site.hold(Run { owner: 2, number: 8 }, 1000, &[]);
+    site.census.recorded.clear();
+    assert_eq!(site.survivors(), [11, 20]);
+}
+
+#[test]
+fn time_counts_from_the_last_need_and_over_restarts() {
+    let mut site = Site::with(&[(1, 10)]);
+    let mut deleted = |ms, is_needed: bool, is_restarted| {
+        site.census.recorded = is_needed.then_some(10).into_iter().collect();
+        if is_restarted {
+            site.sweeper = Sweeper::default();
+        }
+        site.sweep_after(ms).unwrap().unwrap().deleted
+    };
+    assert_eq!([deleted(0, false, false), deleted(500, true, false), deleted(500, false, false)], [0; 3]);
+    assert_eq!([deleted(99, false, false), deleted(2, false, true), deleted(0, false, false)], [0, 0, 1]);
+}
+
+#[test]
+fn nothing_is_deleted_beside_a_copy_of_the_broker_or_a_damaged_hold() {
+    let (mut site, copy) = (Site::with(&[(1, 10)]), Run { number: 2, ..OWN });
+    site.hold(copy, 2, &[]);
+    assert_eq!(site.survivors(), [10]);
+    site.hold(copy, 1, &[]);
+    assert!(site.sweep_after(0).unwrap_err().0.contains("a copy of this broker (node n)"));
+    site.hold(copy, 5, &[]);
+    fs::write(site.dir.path().join("holds/backup-x"), "?").unwrap();
+    assert_eq!(site.survivors(), [10]);
+    site.tier.release("backup-x", 1).unwrap();
+    assert!(site.survivors().is_empty());
+}
+
+#[test]
+fn cluster_keeps_the_folder_of_its_founder() {
+    let mut site = Site::with(&[(3, 30), (3, 31)]);
+    site.hold(Run { owner: 3, number: 7 }, 5, &[]);
+    (site.census.former_owners, site.census.recorded) = ([3].into(), [30].into());
+    assert_eq!(site.survivors(), [30]);
+    (site.census.former_owners, site.census.recorded) = Default::default();
+    assert!(site.survivors().is_empty());
+}

@@ -98,6 +98,11 @@ groups:
         expr: posthouse_certificate_expires_at_seconds - time() < 30 * 86400
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires within a month"
+      - alert: PosthouseTieringFailing
+        expr: posthouse_tiering_failing == 1
+        for: 10m
+        annotations:
+          summary: "The tiering of {{ $labels.instance }} has a problem; see tiering_status"
       - alert: PosthouseBackupFailing
         # A scheduled backup is tried again within four minutes.
         expr: posthouse_backup_failing == 1

@@ -10,6 +10,7 @@ mod s3_hosted;
 mod s3_mock;
 mod scrub;
 pub(crate) mod standbys;
+pub(crate) mod tiering;
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};

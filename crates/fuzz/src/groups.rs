@@ -98,6 +98,7 @@ pub(crate) fn files(input: &[u8]) {
         b'S' => storage::spare_definitions(input),
         b'u' => posthouse_audit::fuzzing::file(input),
         b'L' => as_text(input, node::link_parameter),
+        b'O' => node::tiered_object(input),
         b'Z' => node::compressed_records(input),
         _ => {}
     }

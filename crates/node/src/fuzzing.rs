@@ -3,6 +3,7 @@
 use std::hint::black_box;
 
 use bytes::Bytes;
+pub use posthouse_backup::tiered::fuzz as tiered_object;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::fuzzing::rewritten;
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder};

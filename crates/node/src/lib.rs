@@ -27,6 +27,7 @@ pub mod store;
 mod striped;
 #[cfg(any(test, feature = "testing"))]
 pub mod test_broker;
+pub mod tiering;
 pub mod topics;
 pub mod transfer;
 pub mod vhost;

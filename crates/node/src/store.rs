@@ -23,6 +23,11 @@ const QUEUE_ID_STEP: u64 = 1024;
 /// The key of [`Store::identity`] in the table `system`.
 const IDENTITY: &[u8] = b"identity";
 
+/// Returns the definition that gives a store its [identity](Store::identity).
+pub fn put_identity(identity: u64) -> MetaOp {
+    MetaOp::Put { table: MetaTable::System, key: IDENTITY.to_vec(), value: identity.to_string().into_bytes() }
+}
+
 /// The store of messages and definitions.
 pub struct Store {
     meta: Arc<MetaStore>,
@@ -64,8 +69,7 @@ impl Store {
             let Ok(system) = self.meta.scan(MetaTable::System) else { return identity };
             let stored = system.iter().find(|(key, _)| key == IDENTITY);
             stored.and_then(|(_, value)| str::from_utf8(value).ok()?.parse().ok()).unwrap_or_else(|| {
-                let (key, value) = (IDENTITY.to_vec(), identity.to_string().into_bytes());
-                self.persist(vec![MetaOp::Put { table: MetaTable::System, key, value }]);
+                self.persist(vec![put_identity(identity)]);
                 identity
             })
         })

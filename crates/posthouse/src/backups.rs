@@ -87,7 +87,7 @@ pub(crate) struct RestoreArgs {
     /// The backup; by default the newest, if all are of one broker
     #[arg(long)]
     id: Option<String>,
-    /// Accept a backup that was made without some nodes or files
+    /// Accept a backup that was made without some nodes or files, or whose tiered part is out of reach
     #[arg(long)]
     partial: bool,
     #[command(flatten)]
@@ -107,7 +107,8 @@ impl Place {
         let target = self.target.clone().or(settings.backup.to);
         let target =
             target.ok_or("expected a directory or s3://BUCKET/PREFIX, or --config with backup.to")?;
-        let repository = Repository::open(&target, &settings.s3, keys.clone())?;
+        let repository =
+            Repository::open(&target, &settings.s3, keys.clone())?.with_tier(settings.tiering.to);
         repository.report_delays(|reason| {
             reason.into_iter().for_each(|reason| warn(format_args!("warning: {reason}")))
         });
@@ -175,6 +176,8 @@ fn list(repository: &Repository, is_json: bool) -> Result<String> {
                 "nodes": manifest.images.iter().map(|image| &*image.node).collect::<Vec<_>>().join(","),
                 "bytes": manifest.bytes(),
                 "written_bytes": manifest.written_bytes,
+                "tiered_bytes": manifest.tiered_bytes(),
+                "tiered_to": manifest.tiered.as_ref().map(|tiered| &tiered.to),
                 "keys": manifest.keys.join(","),
                 "problem": manifest.missing.join("; "),
                 "broker": manifest.broker,
@@ -201,7 +204,8 @@ fn verify(opened: &Opened, id: Option<&String>) -> Result<String> {
                     first_missing.get_or_insert(missing);
                     continue;
                 }
-                let problems = opened.repository.verify(&manifest, &mut sound, &mut metered(&manifest));
+                let mut meter = metered(manifest.bytes().saturating_add(manifest.tiered_bytes()));
+                let problems = opened.repository.verify(&manifest, &mut sound, &mut meter);
                 (problems, if manifest.is_whole() { "ok" } else { "ok, but partial" })
             }
             Err(problem) => (vec![problem], ""),
@@ -217,8 +221,8 @@ fn verify(opened: &Opened, id: Option<&String>) -> Result<String> {
 }
 
 /// Returns a function that takes the sizes of a backup's objects, and shows the progress.
-fn metered(manifest: &Manifest) -> impl FnMut(u64) + use<> {
-    let (all, mut done, mut meter) = (manifest.bytes(), 0, Meter::new());
+fn metered(all: u64) -> impl FnMut(u64) {
+    let (mut done, mut meter) = (0, Meter::new());
     move |bytes| {
         done += bytes;
         meter.show(done, all);
@@ -246,12 +250,23 @@ pub(crate) fn restore(args: &RestoreArgs) -> ExitCode {
             .into());
         }
         let into = (&*dir, opened.keys);
-        let Restored { queues, messages, warnings } =
-            restoring::restore(&opened.repository, &manifest, into, &mut metered(&manifest))?;
+        let Restored { queues, messages, warnings } = restoring::restore(
+            &opened.repository,
+            &manifest,
+            into,
+            args.partial,
+            &mut metered(manifest.bytes()),
+        )?;
         warnings.iter().for_each(|warning| warn(format_args!("restore: warning: {warning}")));
         let (queues, messages) = (counted(queues, "queue"), counted(messages, "message"));
+        let tiered = match manifest.tiered_bytes() {
+            0 => String::new(),
+            bytes => {
+                format!("Its streams have {} more in their store, so it needs tiering.to.\n", amount(bytes))
+            }
+        };
         Ok(format!(
-            "Restored {}backup {id} into {}: {queues}, {messages}.\n\
+            "Restored {}backup {id} into {}: {queues}, {messages}.\n{tiered}\
              Bridges, links, databases and backups are paused until posthouse ctl resume_external.\n",
             if manifest.is_whole() { "" } else { "the partial " },
             dir.display()

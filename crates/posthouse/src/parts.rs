@@ -66,6 +66,7 @@ const PARTS: &[Part] = &[
         command: None,
         section: Some("stream"),
     },
+    Part { is_there: cfg!(feature = "tiering"), name: "tiering", command: None, section: Some("tiering") },
     Part { is_there: cfg!(feature = "stomp"), name: "STOMP", command: None, section: Some("stomp") },
     Part { is_there: cfg!(feature = "kafka"), name: "Kafka", command: None, section: Some("kafka") },
     Part { is_there: cfg!(feature = "ldap"), name: "LDAP", command: None, section: Some("auth_ldap") },

@@ -154,6 +154,7 @@ fn measure(case: Case) -> u64 {
         definitions: None,
         event_vhost: None,
         databases: Vec::new(),
+        objects: None,
         nodes: None,
         storage_mode,
         serve_commands: |_| {},

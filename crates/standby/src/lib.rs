@@ -6,6 +6,7 @@
 
 mod copying;
 mod following;
+mod holding;
 mod operator;
 mod primary;
 mod scrubbing;
@@ -21,6 +22,7 @@ use posthouse_admin::backup::restoring::{self, DEFAULT_FILE};
 use posthouse_model::backoff::Backoff;
 use posthouse_node::clock::now_ms;
 use posthouse_node::repair::scrub::ScrubSettings;
+use posthouse_node::tiering::Objects;
 use posthouse_outbound::http::HttpClient;
 use posthouse_outbound::jitter::with_jitter;
 use posthouse_storage::StorageError;
@@ -29,6 +31,7 @@ use tokio::runtime::Handle;
 use tracing::{info, warn};
 
 use following::Following;
+use holding::Holding;
 use operator::Wish;
 pub use operator::{Operator, Promoted};
 use primary::Primary;
@@ -71,6 +74,8 @@ pub struct Settings {
     pub disk_free_bytes: u64,
     /// How the copy is verified.
     pub scrub: ScrubSettings,
+    /// The store of tiered streams.
+    pub objects: Option<Arc<Objects>>,
 }
 
 /// Why the standby cannot go on for now.
@@ -123,6 +128,7 @@ fn check_room(mirror: &Mirror, disk_free_bytes: u64, bytes: u64) -> Result<(), T
 pub struct Standby {
     site: Site,
     following: Option<Following>,
+    holding: Option<Holding>,
     wishes: Receiver<Wish>,
     backoff: Backoff,
     images_backoff: Backoff,
@@ -139,14 +145,16 @@ impl Standby {
     /// # Errors
     /// The directory cannot be used.
     pub fn open(settings: Settings, runtime: Handle) -> Result<Option<Self>, RestoreError> {
-        let Settings { name, urls, login, client, dir, storage, disk_free_bytes, scrub } = settings;
+        let Settings { name, urls, login, client, dir, storage, disk_free_bytes, scrub, objects } = settings;
         let is_encrypted = storage.keys.is_some();
         let Some(mut mirror) = Mirror::open(&dir, storage)? else { return Ok(None) };
         let standing = Standing::of(&mirror)?;
         standing.commit(&mut mirror, None)?;
         let id = StandbyId { name: name.clone(), number: standing.number };
         let (operator, wishes) = Operator::new(name, &urls[0], standing.as_of_ms());
-        let primary = Primary::new((urls, login, client), id, runtime, operator.watch_force())?;
+        let mut primary = Primary::new((urls, login, client), id, runtime, operator.watch_force())?;
+        primary.has_tiering = objects.is_some();
+        let holding = objects.map(|it| Holding::start(it, standing.number, operator.clone())).transpose()?;
         let following = standing.copy.clone().map(Following::new);
         Ok(Some(Self {
             site: Site {
@@ -159,6 +167,7 @@ impl Standby {
                 disk_free_bytes,
             },
             following,
+            holding,
             wishes,
             backoff: Backoff::new(RETRY),
             images_backoff: Backoff::new(RETRY_IMAGES),
@@ -199,6 +208,7 @@ impl Standby {
 
     /// Fetches images or reads one round, and reports the result. Returns the pause before the next step.
     fn step(&mut self, is_handover: bool) -> Result<Duration, RestoreError> {
+        self.holding.iter_mut().for_each(|holding| holding.update(&self.site.mirror));
         let (began, mut has_planned) = (Instant::now(), false);
         let stepped = self.tidy().and_then(|()| match &mut self.following {
             Some(following) => following.round(&mut self.site, is_handover).inspect(|_| self.backoff.reset()),
@@ -307,10 +317,11 @@ impl Standby {
         standing.database.map(|number| mirror.take_copy(DEFAULT_FILE, number)).transpose()?;
         mirror.delete_copies(DEFAULT_FILE, None)?;
         let restoring::Restored { queues, messages, mut warnings } =
-            restoring::promote(mirror, &sources, &earlier, is_forced)?;
+            restoring::promote(mirror, standing.number, &sources, &earlier, is_forced)?;
         let damaged = copy.sources.iter().filter(|source| scrubber.is_damaged(source));
         warnings
             .extend(damaged.map(|it| format!("messages of node {} are damaged in this copy", it.image.node)));
+        warnings.extend(operator.hold_problem());
         warnings.iter().for_each(|warning| warn!("{warning}"));
         if !is_forced {
             // A node that misses it keeps a feed that no longer grows.

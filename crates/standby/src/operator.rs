@@ -45,6 +45,8 @@ struct Status {
     as_of_ms: Option<u64>,
     bytes: Option<u64>,
     problem: String,
+    /// Why the objects of tiered streams are not held.
+    hold_problem: Option<String>,
     demoted_for: Option<String>,
 }
 
@@ -66,6 +68,7 @@ impl Operator {
             as_of_ms,
             bytes: None,
             problem,
+            hold_problem: None,
             demoted_for: None,
         });
         let (wishes, receiver) = mpsc::channel();
@@ -88,6 +91,7 @@ impl Operator {
             lag_bytes: status.bytes,
             problem: match &status.demoted_for {
                 Some(standby) if status.problem.is_empty() && !status.is_promoting => self.demotion(standby),
+                _ if status.problem.is_empty() => status.hold_problem.clone().unwrap_or_default(),
                 _ => status.problem.clone(),
             },
         }
@@ -147,7 +151,7 @@ impl Operator {
             State::Connecting | State::Copying => {
                 Some("the standby has not caught up with the primary".to_owned())
             }
-            State::Following => None,
+            State::Following => status.hold_problem.clone(),
         }
     }
 
@@ -171,6 +175,17 @@ impl Operator {
         }
         (status.state, status.bytes) = (State::Connecting, None);
         (status.problem, status.url) = (problem.to_owned(), next_url.to_owned());
+    }
+
+    pub(crate) fn hold_problem(&self) -> Option<String> {
+        self.status.lock().hold_problem.clone()
+    }
+
+    pub(crate) fn report_hold(&self, problem: Option<String>) {
+        let before = std::mem::replace(&mut self.status.lock().hold_problem, problem.clone());
+        if problem.is_some() && problem != before {
+            warn!(problem, "the standby has a problem with tiering, and will retry");
+        }
     }
 
     /// The problem stays: it says why there are new images.

@@ -38,6 +38,8 @@ pub(crate) struct Primary {
     current: Cell<usize>,
     /// Tells the primary that it must not cancel its demotion.
     pub(crate) is_promoting: Cell<bool>,
+    /// See [`Ask::has_tiering`].
+    pub(crate) has_tiering: bool,
     /// The last reading of each node's clock, and this clock's milliseconds when it arrived.
     clocks: RefCell<HashMap<String, (Moment, u64)>>,
     user: String,
@@ -86,6 +88,7 @@ impl Primary {
             runtime,
             is_forced,
             is_promoting: false.into(),
+            has_tiering: false,
         })
     }
 
@@ -150,6 +153,7 @@ impl Primary {
             standby: self.standby.clone(),
             session,
             is_promoting: self.is_promoting.get(),
+            has_tiering: self.has_tiering,
             step,
         };
         let answer = self.post("standby/feed/1", &ask, time).await?;

@@ -11,6 +11,7 @@ pub mod restoring;
 mod schedule;
 mod source;
 mod taking;
+mod tiered;
 
 use std::collections::VecDeque;
 use std::io;

@@ -26,6 +26,7 @@ use posthouse_storage::engine::{Image, Part, Storage};
 use posthouse_storage::segment::SegmentId;
 use serde::{Deserialize, Serialize};
 
+use super::tiered;
 use crate::audit::audit_head;
 
 /// How long a coordinator may be silent, and how often that is checked.
@@ -111,6 +112,9 @@ pub(super) struct Ended {
     pub(super) files: Vec<(Kind, u64)>,
     pub(super) keys: Vec<String>,
     pub(super) audit_head: Option<String>,
+    /// The handles of the objects that its tiered streams need.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) objects: Option<Attached>,
 }
 
 /// The part of an image that a file is, if any.
@@ -415,7 +419,7 @@ impl Session {
         files.extend(database.map(|file| (Kind::Database, file.len())));
         self.lengths.get_or_init(|| files.iter().copied().collect());
         let keys = image.keys().iter().map(ToString::to_string).collect();
-        Ok(Ended { files, keys, audit_head: audit_head(broker) })
+        Ok(Ended { files, keys, audit_head: audit_head(broker), objects: tiered::objects_of(image)? })
     }
 
     fn read(&self, kind: Kind, piece: u64, out: &mut Vec<u8>) -> Result<()> {

@@ -75,6 +75,8 @@ impl Job {
             return Err(Error(format!("expected a target outside the data directory, got {}", self.to)));
         }
         let repository = Repository::create(&self.to, &self.backups.s3, storage.messages.keys().cloned())?;
+        let repository =
+            repository.with_tier(self.broker.services().objects().map(|it| it.tier().target().clone()));
         repository.cancel_by(self.backups.is_cancelled.clone());
         let backups = self.backups.clone();
         repository.report_delays(move |reason| {
@@ -96,9 +98,14 @@ impl Job {
         let (id, began_ms) = (Manifest::id_at(self.began_ms), self.began_ms);
         let version = self.backups.version.to_owned();
         let mut manifest = Manifest { id, broker: own.clone(), version, began_ms, ..Manifest::default() };
-        self.copy_soundly(&mut manifest, &mut upload)?;
+        self.copy_soundly(&mut manifest, &mut upload).inspect_err(|_| self.release_tiered(&mut manifest))?;
         manifest.ended_ms = now_ms();
-        upload.finish(&mut manifest)?;
+        upload.finish(&mut manifest).inspect_err(|_| {
+            // A write that has failed may have arrived.
+            if manifest.tiered.is_some() && repository.ids().is_ok_and(|ids| !ids.contains(&manifest.id)) {
+                self.release_tiered(&mut manifest);
+            }
+        })?;
         self.backups.report(|row| (row.done_bytes, row.written_bytes) = (row.bytes, manifest.written_bytes));
         let mut warning = String::new();
         if let Some(keep) = self.keep {
@@ -186,7 +193,7 @@ impl Job {
     }
 
     /// Notes what a partial backup lacks. Any other fails.
-    fn do_without(&self, manifest: &mut Manifest, Error(problem): Error) -> Result<()> {
+    pub(super) fn do_without(&self, manifest: &mut Manifest, Error(problem): Error) -> Result<()> {
         if !self.partial {
             return Err(Error(format!("{problem}; --partial skips it")));
         }
@@ -250,6 +257,8 @@ impl Job {
     }
 
     fn copy(&self, manifest: &mut Manifest, upload: &mut Upload<'_>, damage: &mut Damage) -> Result<()> {
+        let (no_sweeps, mut handles) =
+            (self.broker.services().objects().map(|it| it.pause_sweeps()), Vec::new());
         let mut shares = self.gather(manifest, &damage.avoided)?;
         self.ask_all(&shares, |share| Step::Begin(share.replicas.clone()))?;
         let is_alone = !self.broker.is_in_cluster() && shares.iter().all(|share| !share.offer.has_database);
@@ -263,7 +272,10 @@ impl Job {
             let Answer::Ended(mut ended) = answer else { return Err(unexpected()) };
             manifest.keys.append(&mut ended.keys);
             (share.files, share.image.audit_head) = (ended.files, ended.audit_head);
+            handles.extend_from_slice(&ended.objects.unwrap_or_default().0);
         }
+        self.hold_tiered(&handles, manifest, upload)?;
+        drop(no_sweeps);
         let bytes = shares.iter().flat_map(|share| &share.files).map(|(_, length)| length).sum();
         self.backups.report(|row| row.bytes = bytes);
         yield_to_clients();

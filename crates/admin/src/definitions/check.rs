@@ -71,6 +71,9 @@ pub(super) fn check(
         if let Some(conflict) = policy.policy.conflict_with_earlier_node().filter(|_| check.is_mixed()) {
             return Err(Refusal::Conflict(format!("{}: {conflict}", label())));
         }
+        if let Some(conflict) = check.broker.tiering_conflict(&policy.policy) {
+            return Err(mistake(&label(), conflict));
+        }
         check.vhosts.find(&policy.vhost, label).map(drop)
     });
     check.retain(&mut all.exchanges, |check, (vhost, exchange)| check.exchange(vhost, exchange));
@@ -271,6 +274,7 @@ impl Check<'_> {
                 .map_err(|problem| kept(&label(), &problem)),
             None => declare::new_machine(queue, Resource::queue(vhost_name, name))
                 .and_then(|_| self.broker.check_database(queue, Resource::queue(vhost_name, name)))
+                .and_then(|()| self.broker.check_tiering(arguments, Resource::queue(vhost_name, name)))
                 .map_err(|problem| mistake(&label(), problem)),
         }
     }

@@ -24,7 +24,7 @@ pub use channels::{ChannelRow, channels};
 pub use cluster_queues::{all_queues, own_queues};
 pub use consumers::{ConsumerRow, consumers, consumers_of, consumers_of_unshared};
 pub use parameter_rows::{GlobalParameterRow, ParameterRow, global_parameters, parameters};
-pub use queue_sizes::SizeColumns;
+pub use queue_sizes::{SizeColumns, StreamColumns};
 pub use queues::{QueueRow, paced_queues, queue_row, queue_state, queues};
 pub use totals::{Totals, totals};
 pub use users::{

@@ -1,6 +1,7 @@
 //! How large the messages of a queue are, with RabbitMQ's names.
 
 use posthouse_model::message::props::HeaderView;
+use posthouse_node::clock::now_ms;
 use posthouse_node::queue::handle::QueueState;
 use posthouse_queue::machine::Machine;
 use serde::Serialize;
@@ -40,6 +41,29 @@ impl SizeColumns {
             message_bytes_persistent: Some(sizes.persistent.bytes),
             message_bytes_ram: Some(sizes.in_memory.bytes),
             head_message_timestamp: head_timestamp(state),
+        }
+    }
+}
+
+/// The bytes of a stream by their place. Absent in other queues.
+#[derive(Clone, Copy, PartialEq, Debug, Default, Serialize)]
+pub struct StreamColumns {
+    /// On the disk of each replica.
+    pub local_bytes: Option<u64>,
+    /// In the store of `tiering.to`.
+    pub tiered_bytes: Option<u64>,
+    /// Local ones beyond the local limits.
+    pub upload_lag_bytes: Option<u64>,
+}
+
+impl StreamColumns {
+    /// Reads the current sizes of a queue.
+    pub fn of(state: &QueueState) -> Self {
+        let Machine::Stream(stream) = &state.machine else { return Self::default() };
+        Self {
+            local_bytes: Some(stream.local_bytes()),
+            tiered_bytes: Some(stream.tiered_bytes()),
+            upload_lag_bytes: Some(stream.upload_lag(now_ms())),
         }
     }
 }

@@ -14,7 +14,7 @@ use posthouse_node::session::waker::ConsumerWaker;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::listings::queue_sizes::SizeColumns;
+use crate::listings::queue_sizes::{SizeColumns, StreamColumns};
 use crate::listings::{AppliedColumns, Result, channels};
 
 /// A queue.
@@ -46,6 +46,9 @@ pub struct QueueRow {
     /// How large its messages are.
     #[serde(flatten)]
     pub sizes: SizeColumns,
+    /// Where the messages of a stream are.
+    #[serde(flatten)]
+    pub stream: StreamColumns,
     /// Consumers.
     pub consumers: usize,
     /// Bytes of memory that its messages take, including the metadata of paged-out messages.
@@ -171,6 +174,7 @@ pub fn queue_row(services: &Services, queue: &QueueHandle, connections: &[Arc<Co
         messages_unacknowledged: unacked,
         messages_delayed: delayed,
         sizes,
+        stream: StreamColumns::of(&state),
         consumers: state.machine.consumers().len(),
         memory: state.machine.memory_bytes() + state.machine.descriptor_bytes(),
         kind: state.setup.kind().name(),

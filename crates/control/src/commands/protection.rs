@@ -1,4 +1,4 @@
-//! Backups, standbys, scrubbing and encryption at rest.
+//! Backups, standbys, scrubbing, tiering and encryption at rest.
 
 use std::num::NonZeroUsize;
 
@@ -9,6 +9,7 @@ use posthouse_node::broker::{demoted, restored};
 use posthouse_node::lifecycle::encryption;
 use posthouse_node::monitoring::events::OPERATOR;
 use posthouse_node::repair::scrub;
+use posthouse_node::tiering::status as tiering;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -42,6 +43,11 @@ pub(super) enum Command {
     },
     RotateEncryptionKey {},
     EncryptionStatus {},
+    TieringStatus {},
+    ListTieringHolds {},
+    ReleaseTieringHold {
+        name: String,
+    },
 }
 
 /// Runs the command.
@@ -88,5 +94,12 @@ pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Re
         }
         Command::RotateEncryptionKey {} => rows(facts.encryption.rotate(broker)?),
         Command::EncryptionStatus {} => rows(encryption::status(broker)),
+        Command::TieringStatus {} => rows(tiering::list(broker)),
+        Command::ListTieringHolds {} => {
+            rows(tiering::list_holds(broker).map_err(|error| Failure::state(error.0))?)
+        }
+        Command::ReleaseTieringHold { name } => tiering::release_hold(broker, &name)
+            .map(|()| Value::Null)
+            .map_err(|error| Failure::state(error.0))?,
     })
 }

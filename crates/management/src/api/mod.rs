@@ -6,7 +6,7 @@ mod document;
 mod messages;
 mod objects;
 pub(crate) mod registry;
-mod status;
+pub(crate) mod status;
 
 use posthouse_admin::AdminError;
 use posthouse_model::field::FieldTable;
@@ -74,6 +74,7 @@ pub(crate) const SUBJECTS: &[Subject] = &[
     ("Databases", databases::ROUTES),
     ("Shovels and federation", links::ROUTES),
     ("Backups and encryption", backups::ROUTES),
+    ("Tiered streams", status::tiering::ROUTES),
     ("Scrubbing", scrub::ROUTES),
     ("Standbys", standbys::ROUTES),
     ("Parameters", parameters::ROUTES),

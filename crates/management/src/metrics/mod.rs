@@ -35,6 +35,7 @@ mod queue_lines;
 mod queues;
 mod storage;
 mod text;
+mod tiering;
 mod validation;
 
 use queue_lines::{Chosen, Lines};
@@ -99,6 +100,7 @@ fn aggregated(call: &Call<'_>) -> Answer {
     validation::write(&mut text, &view);
     databases::write(&mut text, &view);
     protection::write(&mut text, &view);
+    tiering::write(&mut text, &view);
     cluster::write(&mut text, &view);
     consumer_groups::write(&mut text, &view, consumer_groups::Detail::Topics);
     Ok(Reply::Metrics(Box::new(once(text.into()))))
@@ -116,6 +118,7 @@ fn per_object(call: &Call<'_>) -> Answer {
     validation::write(&mut text, &view);
     databases::write(&mut text, &view);
     protection::write(&mut text, &view);
+    tiering::write(&mut text, &view);
     cluster::write(&mut text, &view);
     objects::write_connections(&mut text, &view);
     let channels = listings::channels(call.broker().connections(), |_| true)?;

@@ -1,6 +1,6 @@
 //! Metrics of single queues that have no total, or are too costly for every scrape.
 
-use posthouse_admin::listings::SizeColumns;
+use posthouse_admin::listings::{SizeColumns, StreamColumns};
 use posthouse_node::broker::Broker;
 use posthouse_node::monitoring::statistics::counts::{Counts, Stored};
 use posthouse_node::monitoring::statistics::{QueueStats, VhostStats};
@@ -34,6 +34,14 @@ impl Line<'_> {
     fn put_size(&mut self, read: fn(&SizeColumns) -> Option<u64>) {
         let sizes = SizeColumns::of(&self.queue.queue.lock());
         self.put(read(&sizes).map(Reading::Count));
+    }
+
+    /// Writes a size of a stream that this node leads.
+    fn put_stream_size(&mut self, read: fn(&StreamColumns) -> Option<u64>) {
+        if self.queue.queue.is_stream && self.queue.is_led_here {
+            let sizes = StreamColumns::of(&self.queue.queue.lock());
+            self.put(read(&sizes).map(Reading::Count));
+        }
     }
 
     fn put_rates(&mut self, count: fn(&Counts) -> u64) {
@@ -96,6 +104,10 @@ const RAM: Family = gauge("queue_messages_ram", "Messages whose bodies are in me
 const RAM_BYTES: Family = gauge("queue_messages_ram_bytes", "Bytes of the bodies of messages in memory");
 const HEAD: Family =
     gauge("queue_head_message_timestamp", "The timestamp property of the next message to deliver");
+const LOCAL: Family = gauge("stream_local_bytes", "Bytes of a stream on the disk of each replica");
+const TIERED: Family = gauge("stream_tiered_bytes", "Bytes of a stream in the store of tiering");
+const UPLOAD_LAG: Family =
+    gauge("stream_upload_lag_bytes", "Local bytes of a stream beyond its local limits");
 const PUBLISHED: Family = Family {
     name: "queue_exchange_messages_published_total",
     kind: Kind::Counter,
@@ -120,6 +132,9 @@ pub(super) const DETAILS: &[Detail] = &[
     on_request(&["queue_metrics"], RAM, |line| line.put_size(|sizes| sizes.messages_ram)),
     on_request(&["queue_metrics"], RAM_BYTES, |line| line.put_size(|sizes| sizes.message_bytes_ram)),
     on_request(&["queue_metrics"], HEAD, |line| line.put_size(|sizes| sizes.head_message_timestamp)),
+    on_request(&["stream_tiering"], LOCAL, |line| line.put_stream_size(|sizes| sizes.local_bytes)),
+    on_request(&["stream_tiering"], TIERED, |line| line.put_stream_size(|sizes| sizes.tiered_bytes)),
+    on_request(&["stream_tiering"], UPLOAD_LAG, |line| line.put_stream_size(|sizes| sizes.upload_lag_bytes)),
     on_request(&["queue_exchange_metrics"], PUBLISHED, |line| {
         line.put(Some(Reading::Count(line.queue.counts().publish)));
     }),

@@ -69,8 +69,13 @@ impl Lines {
                     _ => true,
                 }
         };
-        let prefix_of =
-            |group| if matches!(group, "queue_delay" | "queue_rates") { "posthouse_" } else { prefix };
+        let prefix_of = |group| {
+            if matches!(group, "queue_delay" | "queue_rates" | "stream_tiering") {
+                "posthouse_"
+            } else {
+                prefix
+            }
+        };
         let metrics = METRICS.iter().filter(is_wanted).map(|metric| Column {
             prefix: prefix_of(metric.group),
             family: &metric.family,

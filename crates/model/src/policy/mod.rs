@@ -224,8 +224,10 @@ impl Policy {
 
     /// Says why a cluster with a node of release 0.3 cannot have it. That node would not start with an unknown key.
     pub fn conflict_with_earlier_node(&self) -> Option<String> {
-        let mut keys = ["stream-compression", "stream-gzip-level", "stream-zstd-level"].into_iter();
-        let key = keys.find(|key| self.definition.contains_key(*key))?;
+        let keys = ["stream-compression", "stream-gzip-level", "stream-zstd-level"].into_iter();
+        let key = keys
+            .chain(crate::queue_settings::tiering::KEYS)
+            .find(|key| self.definition.contains_key(*key))?;
         Some(format!("expected keys that release 0.3 knows until all nodes are upgraded, got {key}"))
     }
 

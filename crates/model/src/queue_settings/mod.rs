@@ -10,6 +10,7 @@ mod origins;
 pub mod presets;
 pub mod priorities;
 mod table;
+pub mod tiering;
 pub mod topic;
 mod types;
 
@@ -27,6 +28,7 @@ use crate::queue_settings::durability::Durability;
 use crate::queue_settings::former_priorities::FormerPriorities;
 use crate::queue_settings::presets::Preset;
 use crate::queue_settings::priorities::{OverflowPriority, Priorities, PriorityOrder};
+use crate::queue_settings::tiering::Tiering;
 use crate::queue_settings::topic::{CompressionType, DEFAULT_COMPRESSION, TopicSettings};
 use crate::support::recent::Recent;
 
@@ -121,6 +123,8 @@ pub struct QueueSettings {
     pub initial_offset: u64,
     /// Compaction, and the other settings of a stream that come from Kafka's topics.
     pub topic: TopicSettings,
+    /// How much of a stream stays local.
+    pub tiering: Tiering,
     /// `x-single-active-consumer`: one consumer at a time gets messages.
     pub single_active_consumer: bool,
     /// `x-durability`: when its persistent messages count as stored, if it is durable.
@@ -230,6 +234,9 @@ impl QueueSettings {
         }
         if kind == QueueKind::Stream && self.durability == Durability::Memory {
             return refused("x-durability", "\"expected sync or relaxed for a stream, got 'memory'\"");
+        }
+        if self.tiering.is_on() && self.topic.cleanup.compacts() {
+            return refused("x-stream-cleanup-policy", "\"expected delete or none for a tiered stream\"");
         }
         match self.delayed_retry.check_arguments() {
             // RabbitMQ does not check these arguments of quorum queues, because a policy may complete them.

@@ -682,6 +682,58 @@ pub(crate) const SETTINGS: &[Setting] = &[
         ..ROW
     },
     Setting {
+        argument: Some("x-kafka-remote-storage"),
+        queues: Queues::streams(First),
+        values: Type::Flag,
+        set: |to, given| to.tiering.is_enabled = given.is_true(),
+        about: "Lets Kafka's two local limits count.",
+        ..ROW
+    },
+    Setting {
+        argument: Some("x-kafka-remote-copy-disable"),
+        queues: Queues::streams(First),
+        values: Type::Flag,
+        set: |to, given| to.tiering.is_copy_disabled = given.is_true(),
+        about: "Suspends Kafka's two local limits.",
+        ..ROW
+    },
+    Setting {
+        argument: Some("x-kafka-local-retention-ms"),
+        queues: Queues::streams(First),
+        values: Numbers::from(0).of("milliseconds").number(),
+        set: |to, given| to.tiering.retention_ms = given.number(),
+        about: "Kafka's form of `x-local-max-age`, which wins over it.",
+        ..ROW
+    },
+    Setting {
+        argument: Some("x-kafka-local-retention-bytes"),
+        queues: Queues::streams(First),
+        values: Type::BYTES,
+        set: |to, given| to.tiering.retention_bytes = given.number(),
+        about: "Kafka's form of `x-local-max-bytes`, which wins over it.",
+        ..ROW
+    },
+    Setting {
+        argument: Some("x-local-max-age"),
+        queues: Queues::streams(Second),
+        values: Type::Age,
+        policy: Some(own_key_of_streams("local-max-age", "local max age")),
+        is_own_key: true,
+        set: |to, given| to.tiering.max_age_ms = given.number(),
+        about: "The age at which messages are [tiered](tiering.md).",
+        ..ROW
+    },
+    Setting {
+        argument: Some("x-local-max-bytes"),
+        queues: Queues::streams(Second),
+        values: Type::BYTES,
+        policy: Some(own_key_of_streams("local-max-bytes", "local maximum in bytes")),
+        is_own_key: true,
+        set: |to, given| to.tiering.max_bytes = given.number(),
+        about: "The size beyond which the oldest messages are [tiered](tiering.md).",
+        ..ROW
+    },
+    Setting {
         argument: Some("x-stream-filter-size-bytes"),
         queues: Queues::streams(Second),
         values: Numbers::from(16).of("bytes").or_reply(255, BrokerError::InvalidValue).number(),

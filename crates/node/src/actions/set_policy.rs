@@ -17,6 +17,9 @@ pub fn set_policy(broker: &Broker, vhost: &str, kind: PolicyKind, policy: Policy
     if let Some(conflict) = policy.conflict_with_earlier_node().filter(|_| broker.may_have_earlier_node()) {
         return Err(AdminError::Invalid(conflict));
     }
+    if let Some(conflict) = broker.tiering_conflict(&policy) {
+        return Err(AdminError::Invalid(conflict));
+    }
     let name = policy.name.clone();
     put_policy(broker.store(), broker.events(), &vhost, kind, policy)?;
     apply_policies::apply(broker.services(), &vhost);

@@ -14,6 +14,7 @@ use crate::actions::AdminError;
 use crate::broker::Broker;
 use crate::cluster::all_nodes::{Inquiry, check_confirmed};
 use crate::cluster::requests::relay::Command;
+use crate::tiering::status as tiering;
 
 /// The pause between two looks for a rotation, and the shortest after a turn that has copied nothing.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -77,7 +78,8 @@ pub struct KeyRow {
     pub node: String,
     /// The id of the key, or `clear`.
     pub key: String,
-    /// `current` for the key of new data, `replacing` for older data, and `off` for a node without encryption.
+    /// `current` for the key of new data, `replacing` for older data, `tiered` for the objects of streams, and `off`
+    /// for a node without encryption.
     pub state: String,
     /// Bytes of files; unknown without encryption.
     pub bytes: Option<u64>,
@@ -128,7 +130,9 @@ impl Encryption {
             let (source, storage) = self.0.as_ref().zip(broker.store().storage()).ok_or(
                 "encryption is off: set encryption.key_file or encryption.key_command, and start the broker again",
             )?;
-            storage.messages.change_keys(&source.load()?).map_err(|problem| problem.to_string())?;
+            let keys = source.load()?;
+            tiering::check_keys(broker, Some(&keys))?;
+            storage.messages.change_keys(&keys).map_err(|problem| problem.to_string())?;
         }
         Ok(own_rows(broker))
     }
@@ -150,5 +154,13 @@ pub fn own_rows(broker: &Broker) -> Vec<KeyRow> {
     };
     let all = broker.store().storage().map(|storage| storage.key_usage()).unwrap_or_default();
     let Some((current, older)) = all.split_last() else { return vec![row(None, "off")] };
-    older.iter().map(|usage| row(Some(usage), "replacing")).chain([row(Some(current), "current")]).collect()
+    let tiered = tiering::key_usage(broker)
+        .into_iter()
+        .map(|(key, bytes)| row(Some(&KeyUsage { key, bytes }), "tiered"));
+    older
+        .iter()
+        .map(|usage| row(Some(usage), "replacing"))
+        .chain([row(Some(current), "current")])
+        .chain(tiered)
+        .collect()
 }

@@ -22,6 +22,7 @@ use crate::memory::MemoryUse;
 use crate::queue::dead_letter_requests::DeadLetterRequests;
 use crate::queue::paging::pager::Pager;
 use crate::queue::timers::Timers;
+use crate::tiering::{self, Objects};
 
 /// The services that all queues share. Changing a queue takes this and the queue, not the broker.
 pub struct Services {
@@ -40,6 +41,8 @@ pub struct Services {
     last_commit: AtomicU64,
     /// Knows the releases of the other nodes, once this one has joined them.
     pub(crate) membership: OnceLock<Weak<dyn Membership>>,
+    /// Set before the threads start, if the node has a store for tiered streams.
+    pub(crate) objects: OnceLock<Arc<Objects>>,
 }
 
 impl std::fmt::Debug for Services {
@@ -72,6 +75,7 @@ impl Services {
             stream_cache_bytes,
             last_commit: AtomicU64::new(0),
             membership: OnceLock::new(),
+            objects: OnceLock::new(),
         }
     }
 
@@ -93,6 +97,12 @@ impl Services {
             Some(nodes) => nodes.upgrade().is_none_or(|nodes| !nodes.all_speak(SELF_HEALING)),
             None => self.groups().is_some_and(Groups::are_shared),
         }
+    }
+
+    /// The store of tiered streams; none without `tiering.to`.
+    #[inline]
+    pub fn objects(&self) -> Option<&Arc<Objects>> {
+        self.objects.get().filter(|_| tiering::IS_BUILT)
     }
 
     /// The databases; none without a data directory.

@@ -12,6 +12,7 @@ use posthouse_model::policy::{Object, PolicySettings};
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::QueueSettings;
 use posthouse_model::queue_settings::durability::Durability;
+use posthouse_model::queue_settings::tiering::REMOTE_STORAGE;
 use posthouse_model::queue_settings::topic::{
     CONFIG_PREFIX, CompressionType, DEFAULT_COMPRESSION, TopicSettings,
 };
@@ -23,6 +24,7 @@ use super::settings::{NEVER, Value, items};
 use super::{Result, TopicError};
 use crate::broker::Broker;
 use crate::queue::handle::QueueHandle;
+use crate::tiering;
 use crate::vhost::VirtualHost;
 
 const INHERITED: &str = "default ";
@@ -177,7 +179,13 @@ fn unkept(broker: &Broker, setting: &Setting, text: &str, settings: &QueueSettin
             Some(format!("at most {}, the majority that confirms a record", majority(broker)))
         }
         "remote.storage.enable" if text == "true" => {
-            Some("false, because there is no tiered storage".to_owned())
+            tiering::absence(broker).map(|reason| format!("false, because {reason}"))
+        }
+        "remote.storage.enable" if settings.tiering.has_own_limit() => {
+            Some("true while local-max-age or local-max-bytes applies".to_owned())
+        }
+        "remote.log.copy.disable" if text == "true" && settings.tiering.has_own_limit() => {
+            Some("false while local-max-age or local-max-bytes applies".to_owned())
         }
         "compression.gzip.level" if text == "0" => Some("-1, or 1 to 9".to_owned()),
         _ => None,
@@ -190,6 +198,7 @@ fn is_new(setting: &Setting, text: &str) -> bool {
         "cleanup.policy" => text.is_empty(),
         "compression.type" => !["producer", "uncompressed"].contains(&text),
         "message.timestamp.after.max.ms" | "message.timestamp.before.max.ms" => text != NEVER,
+        "remote.storage.enable" => text == "true",
         _ => false,
     }
 }
@@ -240,6 +249,7 @@ pub(super) fn changed(
             changes.len()
         )));
     }
+    let was_tiered = own_settings(&arguments).tiering.is_on();
     for Change { name, operation } in changes {
         let setting = match find(name) {
             // MirrorMaker resets all that its source has not set, also what later versions of Kafka have dropped.
@@ -272,12 +282,54 @@ pub(super) fn changed(
         set(broker, policy, setting, &mut arguments, &text)
             .map_err(|expected| invalid(format!("expected {name} to be {expected}, got '{text:.300}'")))?;
     }
+    settle_tiering(was_tiered, changes, &mut arguments)?;
     let TopicSettings { min_lag_ms, max_lag_ms, .. } = own_settings(&arguments).topic;
     match max_lag_ms.filter(|max_lag_ms| *max_lag_ms < min_lag_ms) {
         Some(max) => Err(invalid(format!(
             "expected max.compaction.lag.ms to be at least min.compaction.lag.ms, {min_lag_ms}, got {max}"
         ))),
         None => Ok(arguments),
+    }
+}
+
+/// Checks the settings of tiering against the others, after these changes.
+fn settle_tiering(was_tiered: bool, changes: &[Change], arguments: &mut FieldTable) -> Result<()> {
+    let is_ended = was_tiered && !own_settings(arguments).tiering.is_on();
+    if is_ended && changes.iter().all(|change| change.name != "remote.storage.enable") {
+        // One of Kafka's limits has replaced an argument that needed no switch.
+        arguments.0.push((REMOTE_STORAGE.to_owned(), FieldValue::Bool(true)));
+    }
+    let QueueSettings { tiering, topic, max_age_ms, max_length_bytes, .. } = own_settings(arguments);
+    if !tiering.is_on() {
+        let deletes =
+            note_of(find("remote.log.delete.on.disable")?, arguments).is_some_and(|it| it.0 == "true");
+        let refusal =
+            "expected remote.log.delete.on.disable to be false: use DeleteRecords for the tiered records";
+        return if is_ended && deletes { Err(invalid(refusal.to_owned())) } else { Ok(()) };
+    }
+    if topic.cleanup.compacts() {
+        return Err(invalid("expected remote.storage.enable to be false for a compacted topic".to_owned()));
+    }
+    let limits =
+        [("ms", tiering.retention_ms, max_age_ms), ("bytes", tiering.retention_bytes, max_length_bytes)];
+    limits.into_iter().try_for_each(|(unit, local, whole)| match local.zip(whole) {
+        Some((local, whole)) if local > whole => Err(invalid(format!(
+            "expected local.retention.{unit} to be at most retention.{unit}, {whole}, got {local}"
+        ))),
+        _ => Ok(()),
+    })
+}
+
+/// Refuses arguments that would begin to compact a partition with tiered records.
+pub(super) fn check_compactable(partition: &QueueHandle, arguments: &FieldTable) -> Result<()> {
+    let mut state = partition.lock();
+    let has_objects = state.machine.stream().is_some_and(|stream| stream.tiered_objects() > 0);
+    let compacts = |arguments| own_settings(arguments).topic.cleanup.compacts();
+    match has_objects && compacts(arguments) && !compacts(&state.setup.arguments) {
+        true => {
+            Err(invalid("expected cleanup.policy to be delete while the topic has tiered records".to_owned()))
+        }
+        false => Ok(()),
     }
 }
 

@@ -213,7 +213,10 @@ impl Checked {
                 .unwrap_or(missing)
         })?;
         let policy = config::policy_of(vhost, &partitions[0].definition.name);
-        reconfigured(broker, &policy, &partitions, &changes)?;
+        for (partition, after) in partitions.iter().zip(reconfigured(broker, &policy, &partitions, &changes)?)
+        {
+            config::check_compactable(partition, &after)?;
+        }
         Ok(Self(Action::Configure(name.to_owned(), policy, changes)))
     }
 

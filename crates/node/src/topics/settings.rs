@@ -84,8 +84,11 @@ pub const SETTINGS: &[Setting] = &[
     inert(["follower.replication.throttled.replicas", ""], Replicas, ""),
     inert(["index.interval.bytes", "log.index.interval.bytes"], Int(0, i32::MAX), "4096"),
     inert(["leader.replication.throttled.replicas", ""], Replicas, ""),
-    inert(["local.retention.bytes", "log.local.retention.bytes"], Long(-2), "-2"),
-    inert(["local.retention.ms", "log.local.retention.ms"], Long(-2), "-2"),
+    row(["local.retention.bytes", "log.local.retention.bytes"], Long(-2),
+        &["x-kafka-local-retention-bytes", "x-local-max-bytes"],
+        |_, it| or(it.tiering.max_bytes.or(it.tiering.retention_bytes), "-2")),
+    row(["local.retention.ms", "log.local.retention.ms"], Long(-2), &["x-kafka-local-retention-ms", "x-local-max-age"],
+        |_, it| or(it.tiering.max_age_ms.or(it.tiering.retention_ms), "-2")),
     row(["max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms"], Long(1), &["x-stream-max-compaction-lag-ms"],
         |_, it| or(it.topic.max_lag_ms, NEVER)),
     row(["max.message.bytes", "message.max.bytes"], Int(0, i32::MAX), &["x-kafka-max-batch-bytes"],
@@ -103,9 +106,10 @@ pub const SETTINGS: &[Setting] = &[
         |_, it| it.topic.min_lag_ms.to_string()),
     row(["min.insync.replicas"; 2], Int(1, i32::MAX), &[], |broker, _| majority(broker).to_string()),
     inert(["preallocate", "log.preallocate"], Flag, "false"),
-    inert(["remote.log.copy.disable", ""], Flag, "false"),
+    row(["remote.log.copy.disable", ""], Flag, &["x-kafka-remote-copy-disable"],
+        |_, it| (it.tiering.is_copy_disabled && !it.tiering.has_own_limit()).to_string()),
     inert(["remote.log.delete.on.disable", ""], Flag, "false"),
-    inert(["remote.storage.enable", ""], Flag, "false"),
+    row(["remote.storage.enable", ""], Flag, &["x-kafka-remote-storage"], |_, it| it.tiering.is_on().to_string()),
     row(["retention.bytes", "log.retention.bytes"], Long(i64::MIN), &["x-max-length-bytes"],
         |_, it| or(it.max_length_bytes, "-1")),
     row(["retention.ms", "log.retention.ms"], Long(-1), &["x-stream-retention-ms", "x-max-age"],
@@ -164,7 +168,10 @@ impl Setting {
             Replicas => return Err("a list of PARTITION:BROKER, or *".to_owned()),
             Word(words) if words.contains(&text) => (text.to_owned(), Some(FieldValue::string(text))),
             Word(words) => return Err(words.join(" or ")),
-            Flag => (text.to_lowercase().parse::<bool>().map_err(|_| "true or false")?.to_string(), None),
+            Flag => {
+                let is_set: bool = text.to_lowercase().parse().map_err(|_| "true or false")?;
+                (is_set.to_string(), is_set.then_some(FieldValue::Bool(true)))
+            }
         };
         Ok(Value { text, argument: argument.filter(|_| !self.arguments.is_empty()) })
     }

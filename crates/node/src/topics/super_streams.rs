@@ -167,6 +167,8 @@ fn add(
     existing: usize,
 ) -> Result<Vec<Arc<QueueHandle>>> {
     check(wanted)?;
+    let tiering = broker.check_tiering(&wanted.arguments, Resource::queue(vhost.name(), &wanted.name));
+    tiering.map_err(|refusal| invalid(refusal.to_string()))?;
     vhost.change(|inner| {
         let declarations = check_free(inner, vhost, wanted, existing)?;
         let (partitions, made) = make(broker, inner, vhost, (wanted, existing), declarations)?;

@@ -1,4 +1,4 @@
-//! The values of `[backup]`, `[standby]` and `[s3]`.
+//! The values of `[backup]`, `[standby]`, `[tiering]` and `[s3]`.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -35,6 +35,10 @@ pub(super) fn every(given: &Given) -> Result<Option<Duration>, String> {
     }
     let range = Duration::from_secs(1)..=Duration::from_secs(366 * 86_400);
     given.duration(range).map(Some).map_err(|expected| format!("\"{NONE}\" or {expected}"))
+}
+
+pub(super) fn delete_after(given: &Given) -> Result<Duration, String> {
+    given.duration(Duration::from_secs(1)..=Duration::from_secs(3660 * 86_400))
 }
 
 pub(super) fn keep(given: &Given) -> Result<Option<NonZeroUsize>, String> {

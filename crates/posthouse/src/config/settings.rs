@@ -13,6 +13,7 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::database::DatabaseSettings;
 use posthouse_node::lifecycle::start::UndefinedQueues;
 use posthouse_node::repair::scrub::ScrubSettings;
+use posthouse_node::tiering::TieringSettings;
 use posthouse_server::mqtt::BridgeSettings;
 use posthouse_sockets::Address;
 use posthouse_tls::peer::AlternativeName;
@@ -61,6 +62,8 @@ pub(crate) struct Settings {
     pub(crate) encryption: Encryption,
     /// `[backup]`
     pub(crate) backup: BackupSettings,
+    /// `[tiering]`
+    pub(crate) tiering: TieringSettings,
     /// `[scrub]`
     pub(crate) scrub: ScrubSettings,
     /// `[standby]`
@@ -487,6 +490,7 @@ impl Settings {
             log: Log { file_size: 64 << 20, files: 8 },
             encryption: Encryption::default(),
             backup: BackupSettings::default(),
+            tiering: TieringSettings::default(),
             scrub: ScrubSettings::default(),
             standby: Standby::default(),
             s3: S3Settings::default(),

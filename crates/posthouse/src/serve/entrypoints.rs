@@ -104,6 +104,7 @@ pub(super) fn start_servers(
         env!("CARGO_PKG_VERSION"),
     );
     let backups = scrub::start(broker, settings.scrub)
+        .and_then(|()| posthouse_node::tiering::start(broker))
         .and(backups)
         .map_err(|problem| format!("cannot start a thread: {problem}"))?;
     let control = start_control(broker, settings, &titles, &endpoints, tls.clone(), backups.clone())?;

@@ -98,7 +98,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>, when_ready: &str)
     let audit = audit::prepare(settings)?;
     runtime.spawn(lasting::task("certificates", tls::follow(tls.clone(), hangup)));
     #[cfg(feature = "backups")]
-    let standby = standby::prepare(settings, &options.storage_mode)?;
+    let standby = standby::prepare(settings, &options)?;
     let mut cluster = cluster::prepare(settings)?;
     let sockets = Sockets::take(loaded)?;
     let control = cluster.as_ref().and_then(|cluster| cluster.answer_operators(runtime, settings));

@@ -8,6 +8,7 @@ use posthouse_node::broker;
 use posthouse_node::broker::defaults::Defaults;
 use posthouse_node::cluster::replicated::{FIRST_GROUPS, GroupId};
 use posthouse_node::lifecycle::start::{StartOptions, StorageMode};
+use posthouse_node::tiering::Objects;
 use posthouse_storage::wal::WalOptions;
 
 use crate::cli::absolute;
@@ -55,7 +56,9 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
         "" => new_password()?,
         given => given.to_owned(),
     };
+    let objects = Objects::open(&settings.tiering, &settings.s3, storage_mode.keys().cloned());
     Ok(StartOptions {
+        objects: objects.map_err(|problem| format!("tiering.to: {problem}"))?,
         settings: broker::Settings {
             max_message_bytes: settings.amqp.max_message_size,
             max_header_bytes: posthouse_amqp::messages::content::max_payload(settings.amqp.frame_max),

@@ -1,5 +1,6 @@
-//! Checks the settings of encryption and backups, before any file is changed.
+//! Checks the settings of encryption, backups and tiering, before any file is changed.
 
+use posthouse_backup::target::Target;
 use posthouse_node::database::check_encryptable;
 use posthouse_storage::encryption::check_keys;
 use posthouse_storage::keys::{KeySource, Keyring};
@@ -17,10 +18,18 @@ pub(super) fn check(settings: &Settings) -> Result<Option<Keyring>, String> {
     if settings.server.storage == Storage::Memory {
         return match source.is_some() || backup.to.is_some() {
             true => Err("server.storage: encryption and backups need \"log\", got \"memory\"".to_owned()),
+            false if settings.tiering.to.is_some() => {
+                Err("server.storage: tiering needs \"log\", got \"memory\"".to_owned())
+            }
             false => Ok(None),
         };
     }
     let dir = absolute(&settings.server.data_dir);
+    if let Some(to @ Target::Directory(path)) = &settings.tiering.to
+        && path.starts_with(&dir)
+    {
+        return Err(format!("tiering.to: expected a place outside the data directory, got {to}"));
+    }
     if let Some(KeySource::File(file)) = &source
         && file.canonicalize().is_ok_and(|file| dir.canonicalize().is_ok_and(|dir| file.starts_with(dir)))
     {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use posthouse_control::starting::{self, StartingControl, StartingNode};
-use posthouse_node::lifecycle::start::StorageMode;
+use posthouse_node::lifecycle::start::{StartOptions, StorageMode};
 use posthouse_standby::{Operator, Standby};
 use posthouse_storage::datadir::is_promoted;
 use posthouse_storage::engine::StorageOptions;
@@ -18,10 +18,10 @@ use crate::config::Settings;
 /// Returns the settings of a standby; none if a broker is to start.
 pub(super) fn prepare(
     settings: &Settings,
-    mode: &StorageMode,
+    options: &StartOptions,
 ) -> Result<Option<posthouse_standby::Settings>, String> {
     let own = &settings.standby;
-    let (path, wal, keys) = match mode {
+    let (path, wal, keys) = match &options.storage_mode {
         _ if own.of.is_empty() => return Ok(None),
         StorageMode::InDirectory { path, wal, keys, .. } => (path, wal, keys),
         StorageMode::InMemory => {
@@ -50,6 +50,7 @@ pub(super) fn prepare(
         storage: StorageOptions { wal: wal.clone(), keys: keys.clone(), ..StorageOptions::default() },
         disk_free_bytes: settings.disk.free_limit,
         scrub: settings.scrub,
+        objects: options.objects.clone(),
     }))
 }
 

@@ -38,6 +38,12 @@ impl<'a> CopiedNotes<'a> {
     pub fn of(self, queue: QueueId) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
         self.0.queues().get(&queue).into_iter().flat_map(|queue| queue.state.notes())
     }
+
+    /// Returns the keys and values of all queues, each after the floor of its queue.
+    pub fn all(self) -> impl Iterator<Item = (Seq, &'a [u8], &'a [u8])> {
+        let states = self.0.queues().values().map(|queue| &queue.state);
+        states.flat_map(|state| state.notes().map(|(key, value)| (state.recorded_floor(), key, value)))
+    }
 }
 
 impl Amendments {

@@ -21,7 +21,8 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use posthouse_model::ids::QueueId;
+use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::queue_record::QueueRecord;
 use posthouse_model::sync::Mutex;
 
 use super::MessageStore;
@@ -35,7 +36,14 @@ use crate::journal::Journal;
 use crate::keys::KeyId;
 use crate::reserve::Purpose;
 use crate::segment::{self, Class, SegmentId, SegmentStore};
-use crate::wal::Wal;
+use crate::wal::log_format::each_record;
+use crate::wal::{LogRecord, Wal};
+
+/// Bytes of the journal that are searched at a time.
+const SEARCH_BYTES: usize = 1 << 20;
+
+/// Takes a number below which a queue has no messages, and the key and the value of one of its notes.
+type VisitNote<'a> = &'a mut dyn FnMut(Seq, &[u8], &[u8]);
 
 /// A part of an image, which is a run of bytes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -192,6 +200,27 @@ impl Image {
         self.pinned.lock().values().filter_map(|pinned| pinned.key).collect()
     }
 
+    /// Visits every note that a restore may end up with, after the image's [end](Self::end).
+    ///
+    /// # Errors
+    /// The journal cannot be read.
+    pub fn each_note(&self, visit: VisitNote<'_>) -> Result<(), StorageError> {
+        let malformed = || StorageError::Image("it is malformed".to_owned());
+        for state in read_states(&self.states).ok_or_else(malformed)? {
+            state.notes.iter().for_each(|note| visit(state.floor, &note.key, &note.value));
+        }
+        let (end, mut pending) = (self.late.lock().end, Vec::new());
+        for at in (0..end).step_by(SEARCH_BYTES) {
+            self.journal.read(at..end.min(at + SEARCH_BYTES as u64), &mut pending)?;
+            let used = each_record(&pending, |record, _| {
+                visit_notes(record, visit);
+                Ok::<_, StorageError>(())
+            });
+            pending.drain(..used?.ok_or_else(malformed)?);
+        }
+        Ok(())
+    }
+
     /// Appends a range of a part to `out`.
     ///
     /// # Errors
@@ -253,6 +282,14 @@ impl Image {
 impl Drop for Image {
     fn drop(&mut self) {
         self.pinned.get_mut().keys().for_each(|&file| _ = self.segments.pin(file, false));
+    }
+}
+
+fn visit_notes(record: LogRecord<'_>, visit: VisitNote<'_>) {
+    match record {
+        LogRecord::Queue { record: QueueRecord::Note { key, value }, .. } => visit(0, &key, &value),
+        LogRecord::Group(group) => group.records().for_each(|record| visit_notes(record, visit)),
+        _ => {}
     }
 }
 

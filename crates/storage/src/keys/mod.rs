@@ -39,12 +39,12 @@ pub struct KeyId(NonZeroU32);
 
 impl KeyId {
     /// Reads the field of a header, which is zero for data in the clear.
-    pub(crate) fn of_field(field: u32) -> Option<Self> {
+    pub fn of_field(field: u32) -> Option<Self> {
         NonZeroU32::new(field).map(Self)
     }
 
     /// The inverse of [`Self::of_field`].
-    pub(crate) fn field(key: Option<Self>) -> [u8; 4] {
+    pub fn field(key: Option<Self>) -> [u8; 4] {
         key.map_or(0, |key| key.0.get()).to_le_bytes()
     }
 

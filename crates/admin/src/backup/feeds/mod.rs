@@ -131,6 +131,9 @@ impl Feeds {
         if !ask.is_promoting && ask.step != Step::Leave {
             demoted::note_follower(broker, &ask.standby.name);
         }
+        if !ask.has_tiering && ask.step != Step::Leave && broker.services().objects().is_some() {
+            return Err(failed("it tiers streams: give the standby its tiering.to").into());
+        }
         let Ask { standby, session: number, step, .. } = ask;
         let session = || {
             let all = self.sessions.lock();

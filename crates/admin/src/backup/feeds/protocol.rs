@@ -29,6 +29,9 @@ pub struct Ask {
     /// Whether the standby is about to take the broker's place.
     #[serde(default)]
     pub is_promoting: bool,
+    /// Whether it has a store for tiered streams. One of release 0.3 would silently lack their old messages.
+    #[serde(default)]
+    pub has_tiering: bool,
     /// What it wants.
     pub step: Step,
 }

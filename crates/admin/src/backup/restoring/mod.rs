@@ -8,6 +8,7 @@ mod commits;
 mod kafka;
 mod plan;
 mod promoting;
+mod tiered;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
@@ -19,6 +20,8 @@ use posthouse_model::ids::QueueId;
 use posthouse_node::actions::registry::skip_lost_ids;
 use posthouse_node::broker::restored;
 pub use posthouse_node::database::DEFAULT_FILE;
+use posthouse_node::random::Random;
+use posthouse_node::store::put_identity;
 use posthouse_storage::engine::{Part, RestoreError, Restoring, StoredImage};
 use posthouse_storage::keys::{Key, Keyring};
 use posthouse_storage::meta::read_dump;
@@ -38,12 +41,12 @@ pub struct Restored {
     pub queues: u64,
     /// Messages in those queues and scheduled ones, without those in databases outside the directory.
     pub messages: u64,
-    /// Why transactions may be there in part, for the operator.
+    /// What may be there only in part, for the operator.
     pub warnings: Vec<String>,
 }
 
 /// Restores a backup into an empty or missing directory, which is encrypted if there are `keys`. `progress` gets the
-/// size of each object that was read.
+/// size of each object that was read. A `partial` restore only warns if it cannot secure the tiered part.
 ///
 /// # Errors
 /// An object is missing or damaged, a key is missing, or the directory cannot be used. It is then as it was before.
@@ -51,6 +54,7 @@ pub fn restore(
     repository: &Repository,
     manifest: &Manifest,
     (dir, keys): (&Path, Option<Keyring>),
+    partial: bool,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Restored> {
     let (key, progress) = (repository.key_of(manifest)?, RefCell::new(progress));
@@ -68,12 +72,18 @@ pub fn restore(
         );
     }
     let restoring = Restoring::begin(dir, keys)?;
+    let identity = Random::seeded().next_number();
+    let mut hold = tiered::Hold::of(identity);
+    let unheld = match hold.take(repository, manifest, dir) {
+        Err(problem) if !partial => return Err(format!("{problem}; --partial restores the rest").into()),
+        held => held.err().map(|problem| format!("tiered messages may be unreadable: {problem}")),
+    };
     let dumps = images.iter().map(|image| image.whole(Kind::Definitions)).collect::<Result<Vec<_>>>()?;
     let entries = dumps.iter().map(|dump| read_dump(dump)).collect::<Option<Vec<_>>>();
     let entries = entries.ok_or("the backup has definitions in a form that this version cannot read")?;
     let mut plan = Plan::of(&manifest.images, &entries, None)?;
     plan.definitions.push(skip_lost_ids(&plan.definitions));
-    plan.definitions.push(restored::mark(&manifest.id));
+    plan.definitions.extend([restored::mark(&manifest.id), put_identity(identity)]);
     // Each image has a pseudo-queue with the same id, and groups have numbers of 16 bits.
     let places =
         |at: usize| places_of(&manifest.images[at]).map(move |id| (id, QueueId(id.0 + ((at as u64) << 16))));
@@ -88,7 +98,7 @@ pub fn restore(
         .missing
         .iter()
         .map(|problem| commits::torn_by(&format!("the backup is partial ({problem})")));
-    let warnings = RefCell::new(lacks.collect());
+    let warnings = RefCell::new(lacks.chain(unheld).collect());
     let written = restoring.add_messages(&all, &plan.appended, &|notes, traces| {
         let nodes = traces.into_iter().enumerate().map(|(at, trace)| NodeTrace {
             places: places(at).map(|(_, here)| here).collect(),
@@ -100,6 +110,7 @@ pub fn restore(
             .make_whole(&mut warnings.borrow_mut())
     })?;
     restoring.finish(plan.definitions)?;
+    hold.keep();
     Ok(Restored {
         queues: plan.queues,
         messages: count_messages(dir, &written, &plan.counted),

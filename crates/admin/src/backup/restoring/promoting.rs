@@ -9,6 +9,7 @@ use posthouse_node::actions::registry::skip_lost_ids;
 use posthouse_node::broker::restored;
 use posthouse_node::definitions::records;
 use posthouse_node::queue::role::QueueRole;
+use posthouse_node::store::put_identity;
 use posthouse_storage::engine::{Appended, Mirror, Promotion, Slot, SourceDefinitions};
 use posthouse_storage::meta::MetaTable;
 
@@ -49,12 +50,13 @@ impl Source<'_> {
 
 /// Promotes a standby with these sources, of which the first has the definitions that count. Messages that the queues
 /// have removed since the `earlier` sources return to them. If the primary `may_still_run`, the broker is paused as a
-/// restored one is.
+/// restored one is. It gets the `identity` under which the standby has held the objects of tiered streams.
 ///
 /// # Errors
 /// The definitions cannot be read, or the directory not written.
 pub fn promote(
     mirror: Mirror,
+    identity: u64,
     sources: &[Source<'_>],
     earlier: &[Source<'_>],
     may_still_run: bool,
@@ -74,6 +76,7 @@ pub fn promote(
     let Plan { mut definitions, ids, appended, queues, counted, .. } = plan;
     definitions.extend(may_still_run.then(|| skip_lost_ids(&definitions)));
     definitions.extend(may_still_run.then(|| restored::mark("standby")));
+    definitions.push(put_identity(identity));
     let kept =
         ids.into_iter().flat_map(HashMap::into_values).chain(appended.iter().map(|it| it.to)).collect();
     let mut all = Vec::new();

@@ -186,6 +186,12 @@ const LINES = {
     to: link(['backups']),
     action: t('See the backups'),
   }),
+  tiering: ({ reason }) => ({
+    tone: 'bad',
+    text: html`<strong>${t('Tiering has a problem:')}</strong> ${reason}`,
+    to: link(['streams']),
+    action: t('See the streams'),
+  }),
   demoted: () => ({
     tone: 'bad',
     text: html`<strong>${t('This broker was demoted, and refuses clients.')}</strong> ${t('Its standby has taken its place.')}`,

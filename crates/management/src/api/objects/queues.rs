@@ -283,9 +283,13 @@ fn value(
             ("single_active_consumer_tag", none_if_empty(&row.single_active_consumer_tag).into()),
         ];
         fields.extend(more.map(|(field, value)| (field.to_owned(), value)));
-        if row.kind == QueueKind::Stream.name() {
+        let sizes = if row.kind == QueueKind::Stream.name() {
             fields.insert("readers".to_owned(), json!({(node): row.consumers}));
-        } else if let Ok(Value::Object(sizes)) = serde_json::to_value(row.sizes) {
+            json!(row.stream)
+        } else {
+            json!(row.sizes)
+        };
+        if let Value::Object(sizes) = sizes {
             fields.extend(sizes);
         }
     }

@@ -14,11 +14,12 @@ use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Reply};
 
 /// The problems that nodes report, in the order of importance.
-const ORDER: [&str; 21] = [
+const ORDER: [&str; 22] = [
     "demoted",
     "alarm",
     "defect",
     "audit",
+    "tiering",
     "blocked",
     "throttled",
     "database",
@@ -38,10 +39,11 @@ const ORDER: [&str; 21] = [
     "certificate",
 ];
 /// Those among them that stay the problem of one node. The others are added up.
-const OF_NODES: [&str; 12] = [
+const OF_NODES: [&str; 13] = [
     "alarm",
     "defect",
     "audit",
+    "tiering",
     "database",
     "bridge",
     "link",
@@ -91,11 +93,11 @@ pub(super) fn merge(call: &Call<'_>, own: Value, others: Vec<Value>) -> Answer {
         }
         is_same
     });
-    // Each node reports a database that has no owner, and a standby that is behind.
+    // Each node reports a database that has no owner, a standby that is behind, and a stream that is not tiered.
     let mut seen = BTreeSet::new();
     reported.retain(|row| {
         let identity = ["problem", "name", "reason"].map(|field| row[field].to_string());
-        !matches!(row["problem"].as_str(), Some("database" | "standby")) || seen.insert(identity)
+        !matches!(row["problem"].as_str(), Some("database" | "standby" | "tiering")) || seen.insert(identity)
     });
     reported.iter_mut().for_each(keep_worst);
     reported.cold_sort_by_key(|row| ORDER.iter().position(|kind| row["problem"] == *kind));

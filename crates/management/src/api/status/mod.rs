@@ -13,3 +13,4 @@ pub(super) mod overview;
 pub(super) mod problems;
 pub(super) mod scrub;
 pub(super) mod standbys;
+pub(crate) mod tiering;

@@ -51,6 +51,7 @@ fn list(call: &Call<'_>) -> Answer {
     problems.extend(defects.iter().map(|defect| json!({"problem": "defect", "reason": defect.reason})));
     problems.extend(super::audit::problem(call));
     problems.extend(super::standbys::problems(call));
+    problems.extend(super::tiering::problem(call, &sample));
     problems.extend(publishers(call));
     problems.extend(databases::problems(call));
     problems.extend(bridges(call));

@@ -44,6 +44,7 @@ use crate::monitoring::statistics;
 use crate::queue::dead_letter_requests::{DeadLetterRequests, Request};
 use crate::queue::paging::pager::{self, Pager};
 use crate::store::Store;
+use crate::tiering::Objects;
 pub use first_definitions::{DefinitionsFile, FirstDefinitions, define_first};
 use first_definitions::{Hashing, define, hash_ahead};
 use log_events::LogEvents;
@@ -106,6 +107,8 @@ pub struct StartOptions {
     pub storage_mode: StorageMode,
     /// The databases that have settings. They need a data directory.
     pub databases: Vec<DatabaseSettings>,
+    /// The store of tiered streams. It needs a data directory, and [`crate::tiering::start`].
+    pub objects: Option<Arc<Objects>>,
     /// The nodes of the broker's cluster, without names if the cluster is still to be formed: [`define_first`] then
     /// creates its first definitions. `None` for a standalone broker.
     pub nodes: Option<Nodes>,
@@ -212,6 +215,9 @@ fn run(
     let store = (store, groups, databases);
     let broker = Broker::new(settings, store, pager, dead_letters, authorities, event_vhost);
     broker.set_on_fatal(options.on_fatal);
+    if let Some(objects) = &options.objects {
+        broker.services().objects.get_or_init(|| objects.clone());
+    }
     // It is set once.
     let _ = broker.serve_commands.set(options.serve_commands);
     if let Some(nodes) = options.nodes.as_ref().filter(|nodes| !nodes.names.is_empty()) {

@@ -495,6 +495,18 @@ const GENERAL: &[Field] = &[
         |g| g.size(1 << 20..=1 << 44),
         |v| size(*v)
     ),
+    field!(
+        tiering.to,
+        "s3://BUCKET/PREFIX or directory for the old messages of streams",
+        |g| protection::target(g),
+        |v| or_none(v.as_ref())
+    ),
+    field!(
+        tiering.delete_after,
+        "time that an object stays there after it was last needed",
+        |g| protection::delete_after(g),
+        |v| duration(*v)
+    ),
     field!(s3.endpoint, "URL of a server that is not Amazon's", |g| protection::endpoint(g), |v| {
         or_none(v.as_ref())
     }),

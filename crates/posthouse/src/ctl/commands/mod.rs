@@ -22,6 +22,8 @@ mod standby;
 #[cfg(feature = "cluster")]
 mod stopped;
 mod streams;
+#[cfg(feature = "tiering")]
+mod tiering;
 mod topology;
 mod upgrades;
 mod users;
@@ -42,6 +44,8 @@ pub(crate) const SUBJECTS: &[(&str, &[Command])] = &[
     ("Virtual hosts", vhosts::COMMANDS),
     ("Queues and messages", queues::COMMANDS),
     ("Streams", streams::COMMANDS),
+    #[cfg(feature = "tiering")]
+    ("Tiered streams", tiering::COMMANDS),
     ("Exchanges, bindings and consumers", topology::COMMANDS),
     ("Connections", connections::COMMANDS),
     ("MQTT clients", mqtt::COMMANDS),

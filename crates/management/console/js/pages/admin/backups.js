@@ -87,13 +87,14 @@ function Latest({ nodes }) {
 /** @param {{state: string}} row */
 function keyState({ state }) {
   if (state === 'current') return t('encrypts new data');
+  if (state === 'tiered') return t('in tiered streams');
   return state === 'off' ? tag('bad', t('encryption is off')) : tag('warn', t('being replaced'));
 }
 
 /** @param {{keys: any[]}} props */
 function Encryption({ keys }) {
   const isOn = keys.some((row) => row.state !== 'off');
-  const rows = keys.map((row) => ({ ...row, id: `${row.node} ${row.key}` }));
+  const rows = keys.map((row) => ({ ...row, id: `${row.node} ${row.key} ${row.state}` }));
   const [setting, command] = ['encryption.key_file', 'posthouse ctl rotate_encryption_key'].map(code);
   return html`
     <section class="stack">

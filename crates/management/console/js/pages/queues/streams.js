@@ -75,12 +75,18 @@ export function Readers({ vhost, name }) {
       </section>`}`;
 }
 
+/** A column of bytes. @param {string} name @param {string} field */
+function size(name, field) {
+  return { name, sort: field, kind: 'number wide', cell: (/** @type {any} */ row) => bytes(row[field]) };
+}
+
 /** @param {import('../../pages.js').PageProps} props */
 export function Streams({ query }) {
   const { page = '1', sort, sort_reverse } = query;
   const vhosts = useVhosts();
   const live = useLive(() => get('queues', { only: 'stream', page, sort, sort_reverse }), [query], { keeps: true });
   const { rows, tone, isMixed } = useSteady(live.data?.items ?? [], ({ vhost, name }) => `${vhost}/${name}`, live.turn);
+  const isTiered = rows.some((row) => row.tiered_bytes || row.upload_lag_bytes);
   return html`
     <${Head} title=${t('Streams')} about=${t('Logs that any number of consumers read, each from its own place.')}><${SortAgain} isMixed=${isMixed} /><//>
     ${!live.data ? html`<${Pending} of=${live} />` : !rows.length ? html`
@@ -91,6 +97,9 @@ export function Streams({ query }) {
         { name: t('Messages'), sort: 'messages', kind: 'number', cell: (row) => count(row.messages) },
         { name: t('In'), sort: 'message_stats.publish_details.rate', kind: 'number', cell: (row) => rate(row.message_stats.publish_details.rate) },
         { name: t('Consumers'), sort: 'consumers', kind: 'number wide', cell: (row) => count(row.consumers) },
+        size(t('Local size'), 'local_bytes'),
+        isTiered && size(t('Tiered'), 'tiered_bytes'),
+        isTiered && size(t('Upload lag'), 'upload_lag_bytes'),
         { name: t('Memory'), sort: 'memory', kind: 'number wide', cell: (row) => bytes(row.memory) },
       ])} />
       <${Pages} of=${live.data} />`}`;

@@ -68,6 +68,7 @@ fn options() -> StartOptions {
         definitions: None,
         event_vhost: None,
         databases: Vec::new(),
+        objects: None,
         nodes: None,
         storage_mode: StorageMode::InMemory,
         serve_commands: |_| {},

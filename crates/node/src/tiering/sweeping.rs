@@ -1,0 +1,129 @@
+//! Takes the census for a [sweep](Sweeper). The first node by name does, and only if all nodes answer, and an up-to-date
+//! replica has answered for every stream.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use posthouse_backup::tiered::{Census, Sweeper, Swept};
+use posthouse_backup::{Error, Result};
+use serde::{Deserialize, Serialize};
+
+use super::status::Area;
+use super::{Objects, Round, objects_of, streams};
+use crate::broker::Broker;
+use crate::clock::now_ms;
+use crate::cluster::all_nodes::Inquiry;
+use crate::cluster::requests::relay::Command;
+
+/// The longest pause after a sweep, and after one that was left out.
+const PERIOD: Duration = Duration::from_secs(3600);
+const RETRY: Duration = Duration::from_secs(60);
+
+/// How long the note of an upload may be under way.
+const PENDING_TIME: Duration = Duration::from_secs(86_400);
+
+#[derive(Serialize, Deserialize)]
+struct ListNeeds {}
+
+impl Command for ListNeeds {
+    const NAME: &str = "list_tiered_objects";
+    /// None if the node cannot tell now.
+    type Output = Option<Needs>;
+}
+
+/// One node's share of a [`Census`].
+#[derive(Default, Serialize, Deserialize)]
+struct Needs {
+    former_owner: u64,
+    run: u64,
+    recorded: Vec<u64>,
+    folders: BTreeSet<u64>,
+    pending: Vec<u64>,
+    /// The ids of the streams that it knows, and of those of which it has everything that is committed.
+    streams: Vec<u64>,
+    complete: Vec<u64>,
+}
+
+pub(super) fn serve_commands(broker: &Arc<Broker>) {
+    broker.serve_command(|broker, ListNeeds {}| Ok(needs(broker)));
+}
+
+pub(super) fn rounds() -> Round {
+    let mut sweeper = Sweeper::default();
+    Box::new(move |broker, objects| {
+        objects.pending.lock().retain(|_, (since, _)| since.elapsed() < PENDING_TIME);
+        let swept = sweep(&mut sweeper, broker, objects);
+        let problem = swept.as_ref().err().map(|problem| format!("old objects are not deleted: {problem}"));
+        objects.problems.set(Area::Sweeps, problem);
+        let Ok(Some(Swept { deleted, missing })) = swept else {
+            sweeper.skip();
+            return objects.settings.period(RETRY);
+        };
+        objects.counts.deleted.fetch_add(deleted, Ordering::Relaxed);
+        let (to, count) = (objects.tier.target(), missing.len());
+        let problem =
+            |id| format!("{to} lacks {count} of the streams' objects; the name of one ends in {id:016x}");
+        objects.problems.set(Area::Missing, missing.first().map(problem));
+        objects.settings.period(PERIOD)
+    })
+}
+
+/// Returns none if the sweep is another node's, or must wait for something that passes by itself.
+fn sweep(sweeper: &mut Sweeper, broker: &Broker, objects: &Objects) -> Result<Option<Swept>> {
+    let nodes = broker.other_names();
+    if nodes.iter().any(|node| node.as_str() < broker.settings().node_name.as_str()) {
+        objects.problems.set(Area::Missing, None);
+        return Ok(None);
+    }
+    if objects.others.lock().is_err() {
+        return Ok(None);
+    }
+    let answers = Inquiry::of_others(broker, &ListNeeds {}).answers();
+    if let Some(silent) = nodes.iter().find(|node| answers.iter().all(|(of, _)| of != *node)) {
+        return Err(Error(format!("node {silent} does not answer")));
+    }
+    let mut census = Census { owner: objects.run()?.owner, ..Census::default() };
+    let (mut streams, mut complete) = (BTreeSet::new(), BTreeSet::new());
+    for needs in answers.into_iter().map(|(_, needs)| needs).chain([needs(broker)]) {
+        let Some(needs) = needs else { return Ok(None) };
+        census.former_owners.insert(needs.former_owner);
+        census.runs.insert(needs.run);
+        census.recorded.extend(needs.recorded);
+        census.folders.extend(needs.folders);
+        census.pending.extend(needs.pending);
+        streams.extend(needs.streams);
+        complete.extend(needs.complete);
+    }
+    if streams != complete {
+        return Ok(None);
+    }
+    sweeper.sweep(&objects.tier, census, now_ms(), objects.settings.delete_after)
+}
+
+fn needs(broker: &Broker) -> Option<Needs> {
+    let objects = broker.services().objects()?;
+    // Before the streams are read, to which uploads pass from here.
+    let pending = objects.pending.lock().keys().copied().collect();
+    let (run, former_owner) = (objects.run.get()?.number, broker.store().identity());
+    let mut needs = Needs { former_owner, run, pending, ..Needs::default() };
+    broker.shared_definitions().map_or(Ok(()), |shared| shared.catch_up()).ok()?;
+    let (groups, mut caught_up) = (broker.services().groups().filter(|it| it.are_shared()), HashMap::new());
+    for stream in streams(broker) {
+        let group = stream.definition.group.zip(groups);
+        let has_replica = || group.is_none_or(|(group, groups)| groups.has_replica(group));
+        let is_current = has_replica()
+            && group
+                .is_none_or(|(group, all)| *caught_up.entry(group).or_insert_with(|| all.catch_up(group)));
+        for object in objects_of(&stream)? {
+            needs.recorded.push(object.name.id);
+            needs.folders.insert(object.name.owner);
+        }
+        needs.streams.push(stream.id.0);
+        if is_current && has_replica() && !stream.is_proxy && !stream.lock().deleted {
+            needs.complete.push(stream.id.0);
+        }
+    }
+    (Arc::strong_count(&objects.pauses) == 1 && !broker.workers().are_stopping()).then_some(needs)
+}

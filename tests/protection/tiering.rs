@@ -1,0 +1,208 @@
+//! The store of tiered streams: who may delete its objects, and what happens with wrong settings.
+
+use std::fs;
+use std::path::PathBuf;
+
+use posthouse_testkit::s3::{KEY_ID, S3, SECRET};
+use posthouse_testkit::{Broker, Options};
+use serde_json::json;
+
+use super::standbys::{Site, await_caught_up, await_problem};
+use super::{Vault, alone, files, files_with, run, run_with, send};
+use crate::durability::tiered::{Tier, await_local, declare, expect, keep};
+use crate::management::eventually;
+
+const MARKER: &str = "readable";
+
+pub(crate) fn hasty(options: Options) -> Options {
+    options.set("POSTHOUSE__TIERING__DELETE_AFTER", "1s")
+}
+
+pub(crate) fn publish(broker: &Broker, number: u32) {
+    send(broker, "orders", [[&number.to_le_bytes(), MARKER.repeat(20_000).as_bytes()].concat()]);
+}
+
+/// Gives the stream `orders` an object with one message.
+pub(crate) fn add_object(broker: &Broker, number: u32) {
+    declare(broker);
+    keep(broker, 0);
+    publish(broker, number);
+    await_local(broker, "orders", 0);
+}
+
+/// Waits for a problem in the overview.
+pub(crate) fn await_reason(broker: &Broker, expected: &str) {
+    eventually(|| {
+        let problems = broker.http().get("problems");
+        let mut rows = problems.as_array()?.iter().filter(|row| row["problem"] == "tiering");
+        rows.any(|row| row["reason"].as_str().unwrap().contains(expected)).then_some(())
+    });
+}
+
+/// Waits until the owners of these objects have deleted all that they could by now, as an unrecorded object shows.
+pub(crate) fn await_sweep(beside: &[PathBuf]) {
+    let name = format!("1-{0:020}-{0:020}-{1:x}", 0, u64::MAX);
+    let strays = Vec::from_iter(beside.iter().map(|object| object.with_file_name(&name)));
+    strays.iter().for_each(|stray| fs::write(stray, "?").unwrap());
+    eventually(|| strays.iter().all(|stray| !stray.exists()).then_some(()));
+}
+
+#[test]
+fn objects_stay_for_a_backup_and_then_for_its_restore() {
+    let (tier, vault, dir) = (Tier::new(), Vault::new(), tempfile::tempdir().unwrap());
+    let original = Broker::start(hasty(tier.of(alone())));
+    add_object(&original, 0);
+    original.ctl(&["backup", &vault.target()]);
+    original.ctl(&["delete_queue", "orders"]);
+    let objects = tier.objects();
+    await_sweep(&objects);
+
+    let (target, sound) = (vault.target(), fs::read(&objects[0]).unwrap());
+    let restore = || run(&["restore", &target, "--data-dir", dir.path().to_str().unwrap()]);
+    fs::write(&objects[0], &sound[..1000]).unwrap();
+    for refusal in [run(&["backup", "verify", &target]), restore()] {
+        assert!(refusal.unwrap_err().contains(objects[0].to_str().unwrap()));
+    }
+    fs::write(&objects[0], sound).unwrap();
+    run(&["backup", "verify", &target]).unwrap();
+    restore().unwrap();
+    original.ctl(&["backup", &target, "--keep", "1"]);
+    await_sweep(&objects);
+
+    let copy = Broker::start_on(hasty(tier.of(alone())), dir);
+    add_object(&copy, 1);
+    await_sweep(&tier.objects());
+    expect(&copy, 0..2);
+    copy.ctl(&["delete_queue", "orders"]);
+    eventually(|| tier.objects().is_empty().then_some(()));
+}
+
+#[test]
+fn standby_keeps_its_history_and_deletes_that_of_the_primary_only_as_its_heir() {
+    let tier = Tier::new();
+    let mut east = Broker::start(hasty(tier.of(alone())));
+    add_object(&east, 0);
+    let (site, hold) = (Site::of(&east), east.ctl(&["list_tiering_holds", "name"]));
+    let options = site.options([east.http_address()]);
+    await_problem(&Broker::start(options.clone()), "give the standby its tiering.to");
+    let mut west = Broker::start(hasty(tier.of(options)));
+    await_caught_up(&west);
+    add_object(&east, 1);
+    eventually(|| east.ctl(&["list_tiering_holds", "objects"]).contains('2').then_some(()));
+    await_caught_up(&west);
+    west.kill();
+    east.ctl(&["delete_queue", "orders"]);
+    let objects = tier.objects();
+    await_sweep(&objects);
+    assert!(east.ctl_refused(&["release_tiering_hold", hold.trim()]).contains("lately"));
+    east.kill();
+
+    west.start_again();
+    west.promote(&["--force"]);
+    add_object(&west, 2);
+    expect(&west, 0..3);
+    west.ctl(&["delete_queue", "orders"]);
+    eventually(|| (tier.objects() == objects).then_some(()));
+    eventually(|| west.ctl(&["list_tiering_holds", "running"]).contains("false").then_some(()));
+    west.ctl(&["release_tiering_hold", hold.trim()]);
+    eventually(|| tier.objects().is_empty().then_some(()));
+}
+
+#[test]
+fn objects_are_encrypted_and_keep_their_keys_listed() {
+    let (tier, vault) = (Tier::new(), Vault::new());
+    let old = vault.add_key();
+    let mut broker = Broker::start(vault.encrypting(tier.of(alone())));
+    add_object(&broker, 0);
+    let new = vault.add_key();
+    broker.ctl(&["rotate_encryption_key"]);
+    add_object(&broker, 1);
+    let rows = eventually(|| {
+        Some(broker.ctl(&["encryption_status", "key", "state"])).filter(|it| !it.contains("replacing"))
+    });
+    assert!([&old, &new].iter().all(|key| rows.contains(&format!("{key}\ttiered"))), "{rows}");
+    assert_eq!(files_with(tier.objects()[0].parent().unwrap(), MARKER), "");
+    expect(&broker, 0..2);
+    broker.ctl(&["backup", &vault.target()]);
+    assert!(vault.list()[0]["keys"].as_str().unwrap().contains(&old));
+    vault.drop_older_keys();
+    assert!(broker.ctl_refused(&["rotate_encryption_key"]).contains(&old));
+    broker.restart();
+    await_reason(&broker, &old);
+    expect(&broker, 1..2);
+}
+
+#[test]
+fn settings_without_an_effect_are_refused_or_reported() {
+    let (tier, vault) = (Tier::new(), Vault::new());
+    let tiering = Broker::start(tier.of(alone()));
+    add_object(&tiering, 0);
+    tiering.ctl(&["backup", &vault.target()]);
+    let plain = vault.restored(alone(), &[]);
+    await_reason(&plain, "'orders' in vhost '/' cannot read its tiered messages");
+    let stream = |cleanup: &str| json!({"durable": true, "arguments": {"x-queue-type": "stream", "x-stream-cleanup-policy": cleanup}});
+    for (broker, cleanup, reason) in [(&plain, "delete", "tiering.to"), (&tiering, "compact", "tiered")] {
+        let policy = json!({"local-max-age": "1h", "stream-cleanup-policy": cleanup}).to_string();
+        assert!(broker.ctl_refused(&["set_policy", "p", "s", &policy]).contains(reason));
+        let mut queue = stream(cleanup);
+        queue["arguments"]["x-local-max-bytes"] = 1.into();
+        let (status, body) = broker.http().send("PUT", "queues/%2F/s", &queue);
+        assert!(status == 400 && body.to_string().contains(reason), "{body}");
+    }
+    assert_eq!(plain.http().send("POST", "definitions", &tiering.http().get("definitions")).0, 400);
+    tiering.http().send("PUT", "queues/%2F/s", &stream("compact"));
+    await_reason(&tiering, "'s' in vhost '/' is not tiered, because it is compacted");
+}
+
+#[test]
+fn store_that_was_exchanged_gets_no_uploads() {
+    let vault = Vault::new();
+    let (store, away) = (vault.path("store"), vault.path("away"));
+    let mut broker = Broker::start(hasty(alone()).set("POSTHOUSE__TIERING__TO", &store));
+    add_object(&broker, 0);
+    broker.kill();
+    fs::rename(&store, &away).unwrap();
+    broker.start_again();
+    publish(&broker, 1);
+    await_reason(&broker, "not the store that the streams have used");
+    assert!(broker.http().get("queues/%2F/orders")["upload_lag_bytes"].as_u64() > Some(160_000));
+    assert!(broker.metrics().text("/metrics").1.contains("posthouse_tiering_failing 1"));
+    assert!(broker.ctl_refused(&["backup", &vault.target()]).contains("is missing"));
+    assert!(files(&store).is_empty());
+    fs::remove_dir_all(&store).and_then(|()| fs::rename(&away, &store)).unwrap();
+    let tiered = await_local(&broker, "orders", 0);
+    expect(&broker, 0..2);
+    let line = format!("posthouse_stream_tiered_bytes{{vhost=\"/\",queue=\"orders\"}} {tiered}\n");
+    assert!(broker.metrics().text("/metrics/detailed?family=stream_tiering").1.contains(&line));
+}
+
+#[test]
+fn s3_takes_new_credentials_backups_and_deletions() {
+    if std::env::var_os("POSTHOUSE_LONG").is_none() {
+        return;
+    }
+    let (mut server, vault) = (S3::start(), Vault::new());
+    let log_in = |secret: &str| {
+        let file = format!("aws_access_key_id = {KEY_ID}\naws_secret_access_key = {secret}\n");
+        fs::write(vault.path("credentials"), file).unwrap();
+    };
+    log_in("a-wrong-secret");
+    vault.add_key();
+    let options = vault
+        .encrypting(hasty(alone()))
+        .set("POSTHOUSE__TIERING__TO", "s3://streams/prod")
+        .set("POSTHOUSE__S3__ENDPOINT", server.endpoint())
+        .set("POSTHOUSE__S3__CREDENTIALS", vault.path("credentials"));
+    let broker = Broker::start(options.clone());
+    await_reason(&broker, "SignatureDoesNotMatch");
+    log_in(SECRET);
+    add_object(&broker, 0);
+    server.frozen(|| await_reason(&broker, "no answer"));
+    broker.ctl(&["backup", &vault.target()]);
+    add_object(&broker, 1);
+    broker.ctl(&["delete_queue", "orders"]);
+    eventually(|| (broker.http().get("tiering")[0]["deleted"] == 1).then_some(()));
+    run_with(&options, &["backup", "verify", &vault.target()]).unwrap();
+    expect(&vault.restored(options, &[]), 0..1);
+    assert!(!broker.log().contains(SECRET) && !broker.log().contains("a-wrong-secret"));
+}

@@ -144,6 +144,7 @@ fn mqtt_client(input: &[u8]) {
 
 fn note(input: &[u8]) {
     queue::note(input);
+    queue::index(input);
     cluster::note(input);
     node::bound_note(input);
 }

@@ -5,6 +5,7 @@ use std::hint::black_box;
 use posthouse_model::fuzzing::key_and_value;
 
 use crate::notes::{self, Note, Remembered};
+use crate::stream::tier::{Index, Object};
 
 /// Reads a queue's note of any kind, which must be written back byte for byte.
 pub fn note(input: &[u8]) {
@@ -21,4 +22,12 @@ pub fn note(input: &[u8]) {
         assert_eq!((&note.key[..], &note.value[..]), (key, value));
     }
     black_box(Note::read_values(key, value).map(|(_, values)| values.count()));
+    if let Some(object) = Object::of_note(key, value) {
+        assert_eq!(Object::of_note(key, &object.note().value), Some(object));
+    }
+}
+
+/// Reads the index of an object, which must be written back byte for byte.
+pub fn index(input: &[u8]) {
+    assert!(Index::read(input).is_none_or(|index| index.write() == input));
 }

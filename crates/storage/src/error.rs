@@ -135,7 +135,7 @@ pub enum StorageError {
         /// The data directory.
         dir: PathBuf,
     },
-    /// An intact block has a batch that cannot be unpacked. The text names the stream and the offsets.
+    /// A batch cannot be unpacked, or a tiered one not be read. The text names the stream and the offsets.
     #[error("{0}")]
     Unpack(String),
     /// An image for a backup lacks changes, and must be taken again.

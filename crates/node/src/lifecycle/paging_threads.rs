@@ -1,4 +1,4 @@
-//! The threads that page messages out to segments, and in again.
+//! The threads that page messages out to segments or objects, and in again.
 
 use std::collections::VecDeque;
 use std::sync::mpsc::Receiver;
@@ -9,19 +9,21 @@ use posthouse_model::sync::RwLock;
 use posthouse_storage::segment::SegmentStore;
 
 use crate::broker::Broker;
+use crate::log::uploading;
 use crate::queue::handle::QueueHandle;
 use crate::queue::paging::pager::{Excess, Work};
 use crate::queue::paging::stream_cache::{self, ROOM_PERIOD, Turns};
 use crate::queue::paging::{page_in, page_out};
+use crate::queue::tier::fetcher::{Fetcher, REVIEW_PERIOD, Turn};
 use crate::queue::update::update_current;
 use crate::workers::Stopping;
 
 /// Pause after the windows of streams could not be written. Their publishers wait meanwhile.
 const TRIM_AGAIN_AFTER: Duration = Duration::from_millis(250);
 
-/// Starts the two threads.
+/// Starts the threads.
 pub(crate) fn start(work: Work, broker: &Arc<Broker>, segments: Arc<SegmentStore>) -> std::io::Result<()> {
-    let Work { write, read, turns } = work;
+    let Work { write, read, fetch, turns } = work;
     let reading = turns.clone();
     let store = segments.clone();
     let (memory, budget) = (broker.memory().clone(), broker.services().memory_budget_bytes());
@@ -55,7 +57,20 @@ pub(crate) fn start(work: Work, broker: &Arc<Broker>, segments: Arc<SegmentStore
     broker
         .workers()
         .spawn("page-in", move |stopping| read_in_turns(&weak, &read, &segments, &reading, stopping))?;
-    Ok(())
+    if broker.services().objects().is_some() {
+        let weak = Arc::downgrade(broker);
+        broker.workers().spawn("fetch", move |stopping| fetch_in_turns(&weak, &fetch, stopping))?;
+    }
+    uploading::start(broker)
+}
+
+fn fetch_in_turns(broker: &Weak<Broker>, turns: &Receiver<Turn>, stopping: &Stopping) {
+    let mut fetcher = Fetcher::new();
+    while !stopping.is_requested() {
+        let turn = turns.recv_timeout(REVIEW_PERIOD).ok();
+        let Some(broker) = broker.upgrade() else { return };
+        fetcher.run(broker.services(), turn);
+    }
 }
 
 /// Serves a queue and a stream in turn. Streams also wait for room in their cache.

@@ -16,6 +16,7 @@ pub(crate) mod relaying;
 mod removing;
 pub(crate) mod shared;
 mod surveying;
+pub(crate) mod uploading;
 mod watching;
 
 use std::sync::Arc;
@@ -77,7 +78,7 @@ pub enum LogError {
     /// The stream remembers as many names of offsets, publishers or producers as it can.
     #[error("the stream has reached its limit of stored offsets, publishers or producers")]
     TooManyNames,
-    /// A stored batch cannot be unpacked. The text names the stream and the offsets.
+    /// A stored batch cannot be unpacked, or an object is damaged. The text names the stream and the offsets.
     #[error("{0}")]
     Unreadable(String),
     /// The broker refuses the messages.
@@ -264,6 +265,14 @@ impl Log {
     /// As [`Self::reign`].
     pub fn ends(&self) -> LogResult<Ends> {
         self.look(|stream| Ends::of(stream))
+    }
+
+    /// The offsets of the tiered messages. The local ones follow.
+    ///
+    /// # Errors
+    /// As [`Self::reign`].
+    pub fn tiered(&self) -> LogResult<std::ops::Range<Seq>> {
+        self.look(|stream| stream.floor()..stream.local_floor())
     }
 
     /// The transactions that hold up readers.

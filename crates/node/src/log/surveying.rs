@@ -14,7 +14,7 @@ use crate::broker::Broker;
 use crate::cluster::requests::relay::{CallError, Command, SURVEY_TIME};
 
 /// How many aborted messages are passed over in the search for [`Extent::last_committed`].
-const ABORTED_MAX: usize = 100;
+const ABORTED_MAX: usize = posthouse_queue::stream::tier::ABORTED_KEPT as usize;
 
 /// What a stream holds.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

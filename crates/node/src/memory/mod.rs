@@ -60,11 +60,13 @@ pub enum Purpose {
     Links,
     /// The table of keys of a pass of compaction, and the batch that it has unpacked.
     Compaction,
+    /// Objects that are being uploaded, and what was fetched of others.
+    Tiering,
 }
 
 impl Purpose {
     /// Each with its name in metrics.
-    pub const ALL: [(Self, &str); 12] = [
+    pub const ALL: [(Self, &str); 13] = [
         (Self::Unfinished, "unfinished"),
         (Self::Unpacked, "unpacked"),
         (Self::Transit, "transit"),
@@ -77,6 +79,7 @@ impl Purpose {
         (Self::Http, "http"),
         (Self::Links, "links"),
         (Self::Compaction, "compaction"),
+        (Self::Tiering, "tiering"),
     ];
 }
 

@@ -18,6 +18,7 @@ pub(crate) mod selecting;
 pub mod services;
 pub mod setup;
 pub mod streams;
+pub(crate) mod tier;
 pub(crate) mod timers;
 pub(crate) mod unpacking;
 pub(crate) mod update;

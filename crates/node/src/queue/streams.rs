@@ -15,10 +15,10 @@ use tracing::{error, warn};
 
 use crate::clock;
 use crate::queue::handle::{Machine, QueueHandle};
-use crate::queue::packing;
 use crate::queue::paging::{self, FailedRead, WRITE_BYTES};
 use crate::queue::services::Services;
 use crate::queue::update::{Ranges, update, update_in_log_order};
+use crate::queue::{packing, tier};
 use crate::session::waker::ConsumerWaker;
 use crate::workers::Stopping;
 
@@ -81,6 +81,9 @@ pub(crate) fn take(
 ) -> TakeEnd {
     stream.synced(services.durable());
     let end = stream.take(reader, limits, runs);
+    if end == TakeEnd::NeedsPageIn && services.objects().is_none() {
+        stream.refuse_fetch(reader, tier::NO_STORE);
+    }
     if let Some(wal) = services.wal().filter(|_| end == TakeEnd::Parked)
         && let Some((position, waker)) = stream.awaited_by(reader)
     {
@@ -137,7 +140,7 @@ pub(crate) fn page_out_to(
 }
 
 /// Writes all messages that are in no segment.
-pub(super) fn store_window(
+pub(crate) fn store_window(
     services: &Services,
     queue: &QueueHandle,
     messages: &MessageStore,

@@ -13,6 +13,7 @@ use posthouse_storage::segment::Location;
 use crate::queue::handle::QueueHandle;
 use crate::queue::paging::note_failed_read;
 use crate::queue::services::Services;
+use crate::queue::tier::Browsing;
 use crate::queue::{packing, unpacking};
 
 /// Bytes of records listed under one lock of the queue.
@@ -27,7 +28,7 @@ pub const TRIES_MAX: u32 = 10;
 ///
 /// # Errors
 /// A segment cannot be read. A chunk may have been settled or moved meanwhile: the caller must then retry. Or a
-/// pack cannot be unpacked.
+/// pack cannot be unpacked, or an object cannot be read.
 pub fn walk(
     services: &Services,
     queue: &QueueHandle,
@@ -35,13 +36,7 @@ pub fn walk(
     from: Seq,
     look: &mut dyn FnMut(Seq, &MessageRun, &Record<'_>) -> bool,
 ) -> Result<Option<Seq>, StorageError> {
-    let peeked = {
-        let mut state = queue.lock();
-        if state.deleted {
-            return Ok(None);
-        }
-        state.machine.peek(which, from, STEP_BYTES, |location: Location| location.len as usize)
-    };
+    let peeked = peek(services, queue, which, from).map_err(|failure| unreadable(queue, &failure))?;
     let (mut next, mut unpacked_bytes) = (None, 0);
     for chunk_view in &peeked {
         let Some(chunk) = read(services, queue, chunk_view)? else { continue };
@@ -75,10 +70,35 @@ pub fn walk(
     Ok(next)
 }
 
+fn peek(
+    services: &Services,
+    queue: &QueueHandle,
+    which: Which,
+    from: Seq,
+) -> Result<Vec<ChunkView<Location>>, Unreadable> {
+    let mut state = queue.lock();
+    if state.deleted {
+        return Ok(Vec::new());
+    }
+    if let Some(stream) = state.machine.stream().filter(|_| which != Which::Unacknowledged)
+        && let from = from.max(stream.floor())
+        && from < stream.local_floor()
+    {
+        let browsing = Browsing::new(&stream.object_with(from)?, from);
+        drop(state);
+        return browsing.peek(services);
+    }
+    Ok(state.machine.peek(which, from, STEP_BYTES, |location: Location| location.len as usize))
+}
+
+fn unreadable(queue: &QueueHandle, failure: &Unreadable) -> StorageError {
+    StorageError::Unpack(unpacking::describe(queue, failure))
+}
+
 fn unpack(queue: &QueueHandle, first: Seq, pack: &Record<'_>) -> Result<Chunk, StorageError> {
     packing::unpack(pack).map_err(|error| {
         let numbers = first..first + Seq::from(pack.span());
-        StorageError::Unpack(unpacking::describe(queue, &Unreadable { numbers, error }))
+        unreadable(queue, &Unreadable { numbers, error: error.to_string() })
     })
 }
 

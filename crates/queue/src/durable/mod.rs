@@ -25,6 +25,7 @@ use posthouse_model::queue_record::attempts::AttemptRange;
 use posthouse_model::queue_record::delays::{DelayMap, DelayRange};
 use posthouse_model::queue_record::{Payload, QueueRecord};
 
+use crate::stream::tier::Object;
 use apply::{Holder, Retries};
 pub use checkpoint::{BlockRef, QueueState};
 use chunk::Growing;
@@ -85,13 +86,7 @@ impl<L: Copy> Holder for DurableQueue<L> {
     fn remove(&mut self, first: Seq, last: Seq) {
         self.removed_below = self.removed_below.max(last.saturating_add(1));
         self.delivery_times.take_within(first, last);
-        let at = self.chunks.partition_point(|chunk| chunk.end() <= first);
-        for chunk in self.chunks.iter_mut().skip(at).take_while(|chunk| chunk.first_seq <= last) {
-            chunk.remove(first, last);
-        }
-        if let Some(growing) = &mut self.growing {
-            growing.remove(first, last);
-        }
+        self.remove_from_chunks(first, last);
     }
 
     fn set_note(&mut self, key: &[u8], value: Option<&[u8]>) {
@@ -99,6 +94,9 @@ impl<L: Copy> Holder for DurableQueue<L> {
             Some(value) => self.notes.insert(key.to_vec(), value.to_vec()),
             None => self.notes.remove(key),
         };
+        if let Some(object) = value.and_then(|value| Object::of_note(key, value)) {
+            self.replace_by(&object);
+        }
     }
 
     fn retries(&mut self) -> Option<&mut Retries> {
@@ -114,6 +112,28 @@ impl<L: Copy> DurableQueue<L> {
     /// Applies the next record of the log.
     pub fn apply(&mut self, record: QueueRecord<'_>) {
         apply::apply(self, record);
+    }
+
+    fn remove_from_chunks(&mut self, first: Seq, last: Seq) {
+        let at = self.chunks.partition_point(|chunk| chunk.end() <= first);
+        for chunk in self.chunks.iter_mut().skip(at).take_while(|chunk| chunk.first_seq <= last) {
+            chunk.remove(first, last);
+        }
+        if let Some(growing) = &mut self.growing {
+            growing.remove(first, last);
+        }
+    }
+
+    /// Drops the messages and notes that an object replaces. A standby runs for long, so the notes of removed objects
+    /// go as well.
+    fn replace_by(&mut self, object: &Object<'_>) {
+        self.reserve_below(object.numbers.end);
+        self.remove_from_chunks(0, object.numbers.end - 1);
+        let within = |keys: std::ops::Range<[u8; 9]>| keys.start.to_vec()..keys.end.to_vec();
+        for keys in object.replaced_keys() {
+            self.notes.extract_if(within(keys), |key, value| object.replaces(key, value)).for_each(drop);
+        }
+        self.notes.extract_if(within(Object::keys_below(self.removed_below)), |_, _| true).for_each(drop);
     }
 
     /// Returns whether no record had a message numbered `first` or above.

@@ -223,6 +223,9 @@ pub(crate) fn restore_stream<L: Copy, W: Clone>(
     for (key, value) in &state.notes {
         unknown_notes += usize::from(!stream.remember(key, value));
     }
+    if stream.local_floor() > floor {
+        stream.drop_blocks(&mut Vec::new());
+    }
     // Notes cover the publishers of messages in segments; for the others, the messages themselves are read.
     for (first_seq, source) in from_log {
         let records = match source {

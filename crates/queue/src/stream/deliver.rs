@@ -10,6 +10,7 @@ use crate::delivery::run::{Limits, Run, TakeEnd};
 use crate::stream::Stream;
 use crate::stream::reader::{Left, Reader, Stopped, Walked};
 use crate::stream::slices::Slice;
+use crate::stream::tier::Located;
 
 /// Bytes of messages that a reader may pass over in one taking.
 const PASSED_OVER_BYTES_MAX: usize = 1 << 20;
@@ -66,7 +67,23 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             }
             let ((cursor, below), slices_below) = (self.next_stretch(reader), reader.slices_below());
             left.below = below;
-            let found = if cursor < below { self.find(cursor, slices_below) } else { Found::End };
+            let found = if cursor >= below {
+                Found::End
+            } else if cursor >= self.local_floor() {
+                self.find_unpacked(cursor, slices_below).unwrap_or_else(|| self.find(cursor))
+            } else {
+                self.release(id);
+                match self.enter_tiered(id, cursor) {
+                    Located::In { numbers, chunk, below } => {
+                        left.below = left.below.min(below);
+                        let whole = Found::Chunk((numbers.start, numbers.end), chunk);
+                        self.find_unpacked(cursor, slices_below).unwrap_or(whole)
+                    }
+                    Located::After(_) => continue,
+                    Located::Failed(_) if left.took => return TakeEnd::Limit,
+                    Located::Absent | Located::Failed(_) => return TakeEnd::NeedsPageIn,
+                }
+            };
             let is_at_end = cursor >= self.next_seq();
             let Some(reader) = self.readers.get_mut(&id) else { return TakeEnd::Parked };
             (reader.cursor, reader.stopped) = (cursor, None);
@@ -82,7 +99,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
                 Found::Stored(first_seq) => return self.wait(id, Some(first_seq)),
                 Found::Unpacked(Slice { numbers, chunk }) => {
                     // A place in a slice must not be mistaken for one in the chunk with the same first number.
-                    (left.below, reader.place) = (below.min(slices_below), None);
+                    (left.below, reader.place) = (left.below.min(slices_below), None);
                     let covers = (numbers.start, numbers.end);
                     let walked = reader.walk(covers, &chunk, &mut left, runs);
                     reader.place = None;
@@ -136,12 +153,11 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    fn find(&mut self, cursor: Seq, slices_below: Seq) -> Found {
-        if cursor < slices_below
-            && let Some(slice) = self.cache.unpacked.get(cursor)
-        {
-            return Found::Unpacked(slice.clone());
-        }
+    fn find_unpacked(&mut self, cursor: Seq, slices_below: Seq) -> Option<Found> {
+        (cursor < slices_below).then(|| self.cache.unpacked.get(cursor).cloned().map(Found::Unpacked))?
+    }
+
+    fn find(&mut self, cursor: Seq) -> Found {
         let in_memory = self.window.first_seq();
         if cursor < in_memory {
             let index = self.blocks.index_at_or_after(cursor);

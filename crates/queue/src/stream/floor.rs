@@ -16,8 +16,16 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     }
 
     pub(super) fn remove_below(&mut self, floor: Seq, wakes: &mut Vec<W>) {
-        self.retention.remove_below(floor);
         self.floor = floor;
+        self.cache.unpacked.forget(0..floor);
+        self.drop_blocks(wakes);
+        self.resume_tiered(wakes);
+    }
+
+    /// Frees what this replica has of removed and tiered messages.
+    pub(crate) fn drop_blocks(&mut self, wakes: &mut Vec<W>) {
+        let floor = self.local_floor();
+        self.retention.remove_below(floor);
         self.blocks.truncate_below(floor);
         if self.window.first_seq() < floor {
             self.window.close_tail();
@@ -25,7 +33,6 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         // A block around the floor that is still to be written needs all of its messages.
         self.window.evict(self.blocks.evictable_below().min(floor), 0);
         self.recount_first_segment();
-        self.cache.unpacked.forget(0..floor);
         let blocks = &self.blocks;
         self.cache.forget(|first_seq| blocks.find(first_seq).is_none());
         self.ahead.retain(|first_seq| blocks.find(*first_seq).is_some());
@@ -35,6 +42,8 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         for id in freed {
             self.resume(id, wakes);
         }
+        // Readers may have waited for the cache.
+        self.has_work |= !self.waiting.is_empty();
     }
 
     /// Lets a block of a compressed stream count for the bytes that it takes at `location`, as a restart would.
@@ -44,7 +53,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     {
         if (self.has_compressed || self.settings.topic.compression.compresses())
             && let Some((end, before)) = self.blocks.resize(first_seq, location, bytes)
-            && (first_seq < self.floor
+            && (first_seq < self.local_floor()
                 || !self.retention.resize((first_seq, end), before.into(), bytes.into()))
         {
             self.recount((first_seq, end));
@@ -53,7 +62,9 @@ impl<L: Copy, W: Clone> Stream<L, W> {
 
     /// Corrects the size of the oldest segment, if the floor is inside it.
     pub(super) fn recount_first_segment(&mut self) {
-        if let Some(first_seq) = self.retention.first_seq().filter(|first_seq| *first_seq < self.floor) {
+        if let Some(first_seq) =
+            self.retention.first_seq().filter(|first_seq| *first_seq < self.local_floor())
+        {
             self.recount((first_seq, first_seq + 1));
         }
     }
@@ -61,7 +72,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// Sets the sizes of the segments with these numbers anew. The messages of one block count as equally large.
     pub(super) fn recount(&mut self, numbers: (Seq, Seq)) {
         self.window.close_tail();
-        let (blocks, window, floor) = (&self.blocks, &self.window, self.floor);
+        let (blocks, window, floor) = (&self.blocks, &self.window, self.local_floor());
         let after_blocks = blocks.get(blocks.len().saturating_sub(1)).map_or(0, |last| last.end_seq());
         self.retention.recount(numbers, |from, to| {
             let from = from.max(floor);

@@ -4,7 +4,7 @@
 //! Messages are numbered in order of arrival. The newest are in the `window` in memory, the older ones in blocks in
 //! segments, listed by the [`directory`]; blocks for readers of older messages are read back into a small `cache`. The
 //! window always has the messages that are in no block yet. So memory grows only by a descriptor per block and a cursor
-//! per reader.
+//! per reader. The oldest messages may be in a [`tier`] instead, with one note for many blocks.
 //!
 //! As [`crate::queue`], it knows no lock, no log and no clock: `L` is where a block lies in a segment, `W` is how a
 //! reader is woken.
@@ -24,6 +24,7 @@ pub mod retention;
 mod safety;
 mod slices;
 pub mod table;
+pub mod tier;
 mod times;
 pub mod transactions;
 pub mod unpacking;
@@ -68,6 +69,7 @@ pub struct Stream<L, W> {
     window: Window,
     blocks: Directory<L>,
     cache: Cache,
+    fetched: tier::Fetched,
     settings: QueueSettings,
     /// Earlier settings have had blocks compressed.
     has_compressed: bool,
@@ -162,6 +164,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             window: Window::starting_at(found.next_seq),
             blocks: Directory::new(filter_bytes),
             cache: Cache::default(),
+            fetched: tier::Fetched::default(),
             settings: QueueSettings::default(),
             has_compressed: false,
             replayed_below: None,
@@ -231,9 +234,9 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         Some(self.next_seq().saturating_sub(reader.cursor.max(self.floor)))
     }
 
-    /// Returns the bytes of the records that are kept.
+    /// Returns the bytes of the records that are kept, the tiered ones included.
     pub fn bytes(&self) -> u64 {
-        self.retention.bytes()
+        self.local_bytes() + self.tiered_bytes()
     }
 
     /// Reports the retained bytes that each user published.
@@ -304,7 +307,9 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
         self.retention.close_if_due(self.next_seq(), now_ms);
         self.has_work |= self.retention.unknown_time().is_some();
-        let Some(floor) = self.retention.floor_at(now_ms) else { return };
+        let Some(floor) = self.retention.floor_at(now_ms).or_else(|| self.tiered_floor_at(now_ms)) else {
+            return;
+        };
         match &mut self.replication {
             Some(replication) => replication.condemn(self.floor, floor),
             None => {
@@ -413,6 +418,9 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             StreamOffset::Number(seq) => reader.cursor = seq,
             StreamOffset::Since(ms) => reader.seek_ms = Some(ms),
         }
+        if reader.seek_ms.is_some() || !self.fetched.has(reader.cursor) {
+            reader.tier.start_anew();
+        }
     }
 
     /// Removes a reader and activates the next one of its group. Returns whether the reader existed.
@@ -428,6 +436,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.consumers.set(id, Standing::Blocked);
         self.waiting.retain(|other| *other != id);
         if let Some(reader) = self.readers.get_mut(&id) {
+            reader.tier.ticket = None;
             reader.stopped.take_if(|stopped| matches!(stopped, Stopped::AtPack(_)));
             self.has_work |= reader.claim.take().is_some() && !self.waiting.is_empty();
         }

@@ -14,11 +14,11 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.floor.checked_add(skip).filter(|seq| *seq < self.next_seq())
     }
 
-    /// Returns the next chunks with messages numbered `from` or above, until their records exceed `most` bytes; at
-    /// least one, unless no such message is left.
+    /// Returns the next local chunks with messages numbered `from` or above, until their records exceed `most` bytes;
+    /// at least one, unless no such message is left.
     pub fn peek(&mut self, from: Seq, most: usize) -> Vec<ChunkView<L>> {
         self.window.close_tail();
-        let from = from.max(self.floor);
+        let from = from.max(self.local_floor());
         let in_memory = self.window.first_seq();
         let (mut peeked, mut bytes, mut next) = (Vec::new(), 0, from);
         let mut add = |first_seq: Seq, end_seq: Seq, size: usize, page_state| {

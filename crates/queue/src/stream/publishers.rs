@@ -11,6 +11,7 @@
 //! it.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use hashbrown::HashMap;
 use posthouse_model::ids::Seq;
@@ -108,6 +109,14 @@ impl Publishers {
             while recent.pop_back_if(|highest| highest.seq >= first).is_some() {}
             !recent.is_empty()
         });
+    }
+
+    /// Logs the publishers whose last messages are about to be tiered, where no restart would look for them.
+    pub(super) fn note_within(&mut self, numbers: &Range<Seq>) {
+        self.changed.extend(self.by_name.iter().filter_map(|(name, recent)| {
+            let highest = recent.back().filter(|highest| numbers.contains(&highest.seq))?;
+            Some(Note::publisher(name, highest.id, highest.seq))
+        }));
     }
 
     /// Notes of the publishers of messages below `covered`.

@@ -12,6 +12,7 @@ use posthouse_model::text::selector::{Selector, Steps};
 use super::filter::Filter;
 use super::offsets::Tracking;
 use super::pack_terms::PackTerms;
+use super::tier::TierReader;
 use super::unpacking::{Unpacking, Unreadable};
 use crate::delivery::run::{Limits, Run};
 
@@ -42,9 +43,10 @@ pub(super) struct Reader {
     /// The end of the last pack that it could not use.
     pub(super) unpacks_below: Seq,
     pub(super) stopped: Option<Stopped>,
+    pub(super) tier: TierReader,
 }
 
-/// Why a reader does not get the messages of the pack at its cursor.
+/// Why a reader does not get the messages at its cursor.
 #[derive(Clone, Debug)]
 pub(super) enum Stopped {
     AtPack(Arc<Unpacking>),

@@ -14,7 +14,7 @@ use crate::replication::repair::unsettled;
 impl<L: Copy, W: Clone> Stream<L, W> {
     /// Returns the numbers within a range that compaction has removed.
     pub fn compacted_within(&self, Range { start, end }: Range<Seq>) -> SeqRanges {
-        let (start, end) = (start.max(self.floor), end.min(self.covered()));
+        let (start, end) = (start.max(self.local_floor()), end.min(self.covered()));
         let mut removed = SeqRanges::default();
         if start < end && self.may_be_compacted() {
             removed.insert(start, end - 1);
@@ -29,8 +29,8 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     pub(crate) fn needed_in(&self, first_seq: Seq) -> Option<SeqRanges> {
         let block = self.blocks.find(first_seq)?;
         let mut needed = unsettled(first_seq, block.stored?.1, block.settled.as_deref());
-        if self.floor > first_seq {
-            needed.take_within(first_seq, self.floor - 1);
+        if self.local_floor() > first_seq {
+            needed.take_within(first_seq, self.local_floor() - 1);
         }
         Some(needed)
     }

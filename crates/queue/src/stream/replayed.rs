@@ -21,7 +21,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// Returns whether it has more bytes than its limit would have left it.
     pub fn is_oversized(&self) -> bool {
         let Limits { max_bytes, segment_bytes, .. } = Limits::of(&self.settings);
-        max_bytes.is_some_and(|most| self.bytes() > most.saturating_add(segment_bytes))
+        max_bytes.is_some_and(|most| self.local_bytes() > most.saturating_add(segment_bytes))
     }
 
     /// Puts the limit of bytes in force.

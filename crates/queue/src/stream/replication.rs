@@ -17,6 +17,7 @@ use super::cache::Cache;
 use super::directory::Block;
 use super::offsets::Offsets;
 use super::table::{KIND_OPEN, Table};
+use super::tier::Object;
 use crate::delivery::consumers::Consumers;
 use crate::durable::apply::{Holder, apply};
 use crate::durable::restore::restore_stream;
@@ -251,6 +252,8 @@ impl<L: Copy, W: Clone> Holder for Replica<'_, L, W> {
             stream.table.commit(key, value.unwrap_or_default());
             if key.first() == Some(&KIND_OPEN) && value.is_none() {
                 stream.consumers.wake(u64::MAX, self.wakes);
+            } else if let Some(object) = Object::of_note(key, value.unwrap_or_default()) {
+                stream.replace_by(&object, self.wakes);
             }
         } else if let Some(Remembered::Publisher(name, id, seq)) = notes::read(key, value.unwrap_or_default())
         {

@@ -95,6 +95,10 @@ impl Retention {
         self.limits = limits;
     }
 
+    pub(super) fn limits(&self) -> Limits {
+        self.limits
+    }
+
     /// Returns the bytes of records in all segments.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes

@@ -157,11 +157,12 @@ impl<L: Copy, W: Clone> Stream<L, W> {
 
     /// Sets the cursor of a reader that starts at a time, or returns the block whose time must be read first.
     pub(super) fn seek(&mut self, id: ConsumerId) -> Option<(Seq, L)> {
+        let ms = self.readers.get(&id)?.seek_ms?;
+        let (tiered, local_floor) = (self.tiered_since(ms), self.local_floor());
         let reader = self.readers.get_mut(&id)?;
-        let ms = reader.seek_ms?;
         let recent = self.window.from(0).take_while(|recent| recent.first_ms() <= ms).last();
-        let cursor = match recent {
-            Some(recent) => recent.first_seq,
+        let cursor = match tiered.or(recent.map(|recent| recent.first_seq)) {
+            Some(first_seq) => first_seq,
             None => {
                 let (mut low, mut high) = (0, self.blocks.len());
                 while low < high {
@@ -176,6 +177,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
                 low.checked_sub(1).and_then(|last| self.blocks.get(last)).map_or(0, |block| block.first_seq)
             }
         };
+        let cursor = tiered.unwrap_or(cursor.max(local_floor));
         (reader.cursor, reader.seek_ms, reader.not_before_ms) = (cursor, None, Some(ms));
         None
     }

@@ -8,6 +8,7 @@
 //! kinds 10 and 11, transactions:    `transactions.rs`
 //! kind 12, producers' times:        `times.rs`
 //! kind 13, messages to be routed:   `unrouted.rs`
+//! kind 14, an object:               `tier/format.rs`
 //! ```
 //!
 //! Numbers in keys are big-endian, so that keys sort by them, and numbers in values little-endian. Version 1.
@@ -16,11 +17,12 @@
 //! stream that is not replicated a change is applied at once.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use posthouse_model::ids::Seq;
 
 use super::Stream;
+use super::tier::Totals;
 use crate::notes::Note;
 
 const KIND_OF_PROTOCOL: u8 = 8;
@@ -29,6 +31,7 @@ pub(super) const KIND_OPEN: u8 = 10;
 pub(super) const KIND_ABORTED: u8 = 11;
 pub(super) const KIND_TIMES: u8 = 12;
 pub(super) const KIND_UNROUTED: u8 = 13;
+pub(super) const KIND_OBJECT: u8 = 14;
 const KINDS: RangeInclusive<u8> = KIND_OF_PROTOCOL..=15;
 
 /// Bytes of memory that an entry takes beside its key and value, roughly.
@@ -51,6 +54,7 @@ pub(super) struct Table {
     memory_bytes: usize,
     /// How many of the applied entries are producers.
     pub(super) producers: usize,
+    pub(super) tiered: Totals,
 }
 
 /// See [`crate::notes::describes_messages`]. That messages were routed, or a group has read them, is like a removal.
@@ -120,6 +124,8 @@ impl Table {
         };
         if key.first() == Some(&KIND_PRODUCER) {
             self.producers = self.producers + usize::from(!value.is_empty()) - usize::from(before.is_some());
+        } else if key.first() == Some(&KIND_OBJECT) {
+            self.tiered.change(key, before.as_deref(), value);
         }
         self.memory_bytes -= before.as_deref().map_or(0, bytes);
         self.memory_bytes += if value.is_empty() { 0 } else { bytes(value) };
@@ -133,6 +139,11 @@ impl Table {
             Some((_, changes)) => *changes -= 1,
             None => {}
         }
+    }
+
+    /// Whether a change of this kind is not applied yet.
+    pub(super) fn has_proposed(&self, kind: u8) -> bool {
+        self.proposed.keys().any(|key| key.first() == Some(&kind))
     }
 
     /// Forgets what is not applied.
@@ -192,6 +203,14 @@ impl Table {
         of_kind.filter_map(|(key, value)| Some((number_in(key)?, &**value)))
     }
 
+    /// Deletes, on this replica alone, the `obsolete` entries within a range of keys.
+    pub(super) fn remove_within(&mut self, keys: Range<[u8; 9]>, obsolete: impl Fn(&[u8], &[u8]) -> bool) {
+        let within = self.applied.range(Box::<[u8]>::from(keys.start)..Box::from(keys.end));
+        let found: Vec<_> =
+            within.filter(|(key, value)| obsolete(key, value)).map(|(key, _)| key.clone()).collect();
+        found.iter().for_each(|key| self.apply(key, &[]));
+    }
+
     /// Deletes, on this replica alone, the first entries of a kind as long as they are `obsolete`.
     pub(super) fn trim(&mut self, kind: u8, obsolete: impl Fn(u64, &[u8]) -> bool) {
         let first = self.applied_from(kind, 0).take_while(|(number, value)| obsolete(*number, value));
@@ -236,6 +255,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         // After a crash, messages above the floor of the last checkpoint may be back.
         let floor = self.floor.min(self.covered());
         self.table.trim(KIND_ABORTED, |last, _| last < floor);
+        self.table.trim(KIND_OBJECT, |end, _| end <= floor);
         self.trim_times(floor);
         self.forget_producers(now_ms);
     }

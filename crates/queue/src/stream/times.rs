@@ -13,6 +13,9 @@ use super::table::{KIND_TIMES, key_of, numbers_in, value_of};
 /// Bytes of a span, and so about what a search reads.
 const SPAN_BYTES: u64 = 8 << 20;
 
+/// The first offset of a span, and the value of its note.
+pub(super) type Span = (Seq, [u64; 4]);
+
 impl<L: Copy, W: Clone> Stream<L, W> {
     /// Notes the greatest time of a batch that is added next.
     pub fn note_time(&mut self, greatest_ms: u64, count: u32, bytes: usize) {
@@ -28,18 +31,29 @@ impl<L: Copy, W: Clone> Stream<L, W> {
 
     /// Returns an offset before which no producer has given a time of `ms` or later; none if none has at all.
     pub fn first_reaching(&self, ms: u64) -> Option<Seq> {
-        self.spans().find(|(_, [_, greatest, ..])| *greatest >= ms).map(|(first, _)| first)
+        let tiered = self.objects().find(|it| it.greatest_ms >= Some(ms)).map(|it| it.numbers.start);
+        tiered.or_else(|| self.spans().find(|(_, [_, greatest, ..])| *greatest >= ms).map(|(first, _)| first))
     }
 
     /// Returns the first offset from `seq` on that is not known to have a producer's time before `ms`.
-    pub fn skip_earlier(&self, seq: Seq, ms: u64) -> Seq {
-        self.spans().fold(seq, |seq, (first, [end, greatest, _, timed])| {
+    pub fn skip_earlier(&self, mut seq: Seq, ms: u64) -> Seq {
+        let skip = |seq, (first, [end, greatest, _, timed]): Span| {
             let is_earlier = greatest < ms && end - first == timed;
             if is_earlier && (first..end).contains(&seq) { end } else { seq }
-        })
+        };
+        for object in self.objects_from(seq) {
+            if seq < object.numbers.start {
+                break;
+            } else if object.is_timed && object.greatest_ms < Some(ms) {
+                seq = seq.max(object.numbers.end);
+            } else if let Some(index) = self.fetched.index(object.numbers.end) {
+                seq = index.times.iter().copied().fold(seq, skip);
+            }
+        }
+        self.spans().fold(seq, skip)
     }
 
-    fn spans(&self) -> impl Iterator<Item = (Seq, [u64; 4])> {
+    pub(super) fn spans(&self) -> impl Iterator<Item = Span> {
         self.table.applied_from(KIND_TIMES, 0).filter_map(|(first, value)| Some((first, numbers_in(value)?)))
     }
 

@@ -8,20 +8,20 @@ use std::sync::{Arc, OnceLock};
 
 use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder, Records};
-use posthouse_model::message::pack::{Pack, Unpack, UnpackError};
+use posthouse_model::message::pack::{Pack, Unpack};
 
 use super::Stream;
 use super::reader::{Reader, Stopped};
 use super::slices::{HELD_BYTES, SLICE_BYTES, SPARE_BYTES, Slice};
 use crate::delivery::consumers::ConsumerId;
 
-/// A pack that cannot be unpacked. No reader passes over it.
+/// A pack that cannot be unpacked, or a part of an object that is missing or damaged. No reader passes over it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Unreadable {
     /// The numbers that it stands for.
     pub numbers: Range<Seq>,
     /// The cause.
-    pub error: UnpackError,
+    pub error: String,
 }
 
 /// A pack to be unpacked, with the records after it that fit into the same slice.
@@ -50,7 +50,9 @@ impl Unpacking {
                         return Ok(vec![Slice { numbers, chunk: Arc::new(all) }]);
                     }
                     Ok(unpacked) => parts.push((numbers, record, unpacked)),
-                    Err(error) if parts.is_empty() => return Err(Unreadable { numbers, error }),
+                    Err(error) if parts.is_empty() => {
+                        return Err(Unreadable { numbers, error: error.to_string() });
+                    }
                     // Readers get what precedes it, and then meet it first.
                     Err(_) => break 'pieces,
                 }
@@ -126,7 +128,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
-    /// Returns the pack at which a reader has stopped until it is moved.
+    /// Returns the messages at which a reader has stopped until it is moved.
     pub fn failure_of(&self, id: ConsumerId) -> Option<&Unreadable> {
         match self.readers.get(&id)?.stopped.as_ref()? {
             Stopped::Failed(failure) => Some(failure),

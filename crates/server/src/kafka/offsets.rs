@@ -58,8 +58,12 @@ async fn find(
     let end = if is_committed { ends.stable } else { ends.end };
     let search = match (time_ms, version) {
         (LATEST, _) => return Ok(((log.base() + end) as i64, NONE)),
-        (EARLIEST, _) | (EARLIEST_LOCAL, 8..) => return Ok(((log.base() + ends.first) as i64, NONE)),
-        (LATEST_TIERED, 9..) | (EARLIEST_TO_UPLOAD, 11..) => return Ok((NONE, NONE)),
+        (EARLIEST, _) => return Ok(((log.base() + ends.first) as i64, NONE)),
+        (EARLIEST_LOCAL, 8..) | (LATEST_TIERED, 9..) | (EARLIEST_TO_UPLOAD, 11..) => {
+            let tiered = log.tiered().map_err(|error| code_of(&error))?;
+            let offset = (log.base() + tiered.end) as i64 - i64::from(time_ms == LATEST_TIERED);
+            return Ok((if tiered.is_empty() && time_ms != EARLIEST_LOCAL { NONE } else { offset }, NONE));
+        }
         (GREATEST_TIME, 7..) => log.find_greatest_time(time_of),
         (0.., _) => log.find_time(time_ms as u64, time_of),
         _ => return Err(ErrorCode::UnsupportedVersion),

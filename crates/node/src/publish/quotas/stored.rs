@@ -188,7 +188,7 @@ fn stored(machine: &Machine, chunks: &mut usize) -> u64 {
                 on_disk.filter_map(|held| held.page_state.location()).map(|at| u64::from(at.len)).sum();
             on_disk + queue.memory_bytes() as u64
         }
-        Machine::Stream(stream) => stream.bytes(),
+        Machine::Stream(stream) => stream.local_bytes(),
     }
 }
 

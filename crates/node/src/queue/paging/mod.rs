@@ -147,7 +147,11 @@ pub fn request_page_in(services: &Services, queue: &Arc<QueueHandle>, state: &mu
 /// Pages in the blocks that consumers of a stream wait for. Called under its lock when a consumer has taken messages or
 /// was cancelled.
 pub(crate) fn read_for_stream(services: &Services, queue: &Arc<QueueHandle>, state: &mut QueueState) {
-    if state.machine.stream().is_some_and(|stream| stream.has_work()) {
+    let Some(stream) = state.machine.stream() else { return };
+    if stream.asks_for_fetches() {
+        services.pager().inspect(|pager| pager.fetch(queue));
+    }
+    if stream.has_work() {
         request_page_in(services, queue, state);
     }
 }

@@ -1,4 +1,4 @@
-//! Requests to the two threads that page messages out to segments and in again.
+//! Requests to the two threads that page messages out to segments and in again, and to the one that fetches.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,12 +7,14 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use posthouse_model::sync::{Mutex, RwLock};
 
 use crate::queue::handle::QueueHandle;
+use crate::queue::tier::fetcher::Turn;
 
-/// Sends requests to the two threads.
+/// Sends requests to the threads.
 #[derive(Debug)]
 pub struct Pager {
     write: RequestSender<Excess>,
     read: RequestSender<Arc<QueueHandle>>,
+    fetch: RequestSender<Turn>,
     /// Whether [`Excess::OfStreams`] is requested, and not begun.
     will_trim: AtomicBool,
     turns: Arc<RwLock<()>>,
@@ -35,7 +37,8 @@ pub(crate) enum Excess {
 pub struct Work {
     pub(crate) write: Receiver<Excess>,
     pub(crate) read: Receiver<Arc<QueueHandle>>,
-    /// Read-locked by each thread while it works on a queue, so that the numbers of its chunks stay valid meanwhile.
+    pub(crate) fetch: Receiver<Turn>,
+    /// Read-locked by each paging thread while it works on a queue, so that the numbers of its chunks stay valid.
     pub(crate) turns: Arc<RwLock<()>>,
 }
 
@@ -44,9 +47,11 @@ impl Pager {
     pub fn new() -> (Self, Work) {
         let ((write, write_work), (read, read_work)) = (channel(), channel());
         let (write, read) = (RequestSender::new(Some(write)), RequestSender::new(Some(read)));
+        let (fetch, fetch_work) = channel();
+        let fetch = RequestSender::new(Some(fetch));
         let turns = Arc::<RwLock<()>>::default();
-        let work = Work { write: write_work, read: read_work, turns: turns.clone() };
-        (Self { write, read, will_trim: AtomicBool::new(false), turns }, work)
+        let work = Work { write: write_work, read: read_work, fetch: fetch_work, turns: turns.clone() };
+        (Self { write, read, fetch, will_trim: AtomicBool::new(false), turns }, work)
     }
 
     /// Waits until neither thread works on a queue, and blocks both until the result is dropped.
@@ -76,10 +81,21 @@ impl Pager {
         request(&self.read, queue.clone());
     }
 
+    /// Requests that a stream plan what is fetched for its readers.
+    pub(crate) fn fetch(&self, queue: &Arc<QueueHandle>) {
+        request(&self.fetch, Turn { queue: queue.clone(), answered: None });
+    }
+
+    /// Returns where the answers of the store go.
+    pub(crate) fn fetching(&self) -> Option<Sender<Turn>> {
+        self.fetch.lock().clone()
+    }
+
     /// Ends the threads: there are no more requests.
     pub(crate) fn close(&self) {
         self.write.lock().take();
         self.read.lock().take();
+        self.fetch.lock().take();
     }
 }
 

@@ -131,7 +131,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             return None;
         }
         self.retention.close_if_due(self.next_seq(), now_ms);
-        let dirty_from = self.compaction.clean_below.max(self.floor);
+        let dirty_from = self.compaction.clean_below.max(self.local_floor());
         let until_ms = now_ms.saturating_sub(topic.min_lag_ms);
         let closed = self.retention.closed(dirty_from, until_ms);
         let end = closed.end.min(self.compactable_end()).max(dirty_from);
@@ -141,7 +141,9 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         let is_dirty = closed.dirty_bytes * 1000 >= closed.bytes * u64::from(topic.dirty_permille);
         let expired =
             self.compaction.horizons.iter().take_while(|(_, ms)| has_waited(*ms, topic.tombstone_ms));
-        let tombstones_below = expired.last().map_or(0, |(end, _)| *end);
+        // Objects are not rewritten, and may have the values that tombstones delete.
+        let tombstones_below =
+            expired.last().filter(|_| self.local_floor() == self.floor).map_or(0, |(end, _)| *end);
         let is_due = tombstones_below > 0 || end > dirty_from && (is_late || is_dirty);
         let token = Arc::downgrade(&self.compaction.token);
         is_due.then_some(Plan { token, dirty_from, end, until_ms, tombstones_below })
@@ -173,7 +175,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             Some(locations) => {
                 self.blocks.replace((from, to), rewrite.into_blocks(locations));
                 // The floor may have risen since they were read.
-                self.blocks.truncate_below(self.floor);
+                self.blocks.truncate_below(self.local_floor());
             }
             None => {
                 let runs =

@@ -17,6 +17,7 @@ mod compressing;
 mod named;
 mod producers;
 mod replicated;
+mod tiered;
 mod unpacked;
 
 const UNLIMITED: Limits =

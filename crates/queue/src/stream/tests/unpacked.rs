@@ -1,4 +1,4 @@
-//! Readers of packs. Here the body of every form is plain records.
+//! Readers of packs. Here the body of every form is plain records, unless the stream has compressed it.
 
 use std::cell::Cell;
 
@@ -13,6 +13,9 @@ thread_local! {
 
 pub(super) fn unpack(record: &Record<'_>) -> Result<Chunk, UnpackError> {
     UNPACKED.set(UNPACKED.get() + 1);
+    if Pack::of(record).is_some_and(|pack| pack.form == Form::Records && !pack.details.is_empty()) {
+        return compressing::unpack(record);
+    }
     let all = Chunk::parse(record.body().to_vec()).ok_or_else(|| UnpackError("no records".to_owned()))?;
     let (places, mut kept) =
         (Pack::of(record).unwrap().places(), ChunkBuilder::with_capacity(all.bytes().len()));

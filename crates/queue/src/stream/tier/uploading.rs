@@ -1,0 +1,148 @@
+//! Decides what the leader uploads, and notes an object once its store has it.
+
+use std::ops::Range;
+
+use posthouse_model::ids::Seq;
+
+use super::{Index, Object, TieredBlock};
+use crate::stream::Stream;
+use crate::stream::table::KIND_OBJECT;
+
+/// A small object waits so long for each small one that its stream has. So the first ones go at once, and a slow stream
+/// does not pile up notes.
+const SMALL_PAUSE_MS: u64 = 1000;
+const SMALL_PAUSE_MS_MAX: u64 = 60 * 60 * 1000;
+
+/// The messages of the next object.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Plan {
+    /// Their numbers.
+    pub numbers: Range<Seq>,
+    is_small: bool,
+}
+
+/// An object that its store has verified.
+#[derive(Debug)]
+pub struct Uploaded {
+    /// What it was made for.
+    pub plan: Plan,
+    /// Bytes of its records.
+    pub bytes: u64,
+    /// Its index, and the place of that.
+    pub index: (Index, Range<u64>),
+    /// What the store finds it by.
+    pub handle: Vec<u8>,
+}
+
+impl<L: Copy, W: Clone> Stream<L, W> {
+    /// Returns the limits of bytes and of age, if the stream uploads.
+    fn local_limits(&self) -> Option<(u64, u64)> {
+        let (bytes, age_ms) = self.settings.local_limits()?;
+        Some((bytes.unwrap_or(u64::MAX), age_ms.unwrap_or(u64::MAX)))
+    }
+
+    /// Returns the end, the bytes and the age of each local block, and then of each chunk that is in none.
+    fn local_pieces(&self, now_ms: u64) -> impl Iterator<Item = (Seq, u64, u64)> {
+        let floor = self.local_floor();
+        let after_blocks =
+            self.blocks.get(self.blocks.len().saturating_sub(1)).map_or(0, |last| last.end_seq());
+        let stored =
+            self.blocks.from(floor).map(|it| (it.first_seq, it.end_seq(), u64::from(it.bytes), it.first_ms));
+        let recent = self.window.from(floor.max(after_blocks));
+        let recent =
+            recent.map(|it| (it.first_seq, it.end_seq(), it.chunk.bytes().len() as u64, it.first_ms()));
+        stored.chain(recent).map(move |(first, end, bytes, ms)| {
+            (end, bytes * (end - first.max(floor)) / (end - first), now_ms.saturating_sub(ms))
+        })
+    }
+
+    /// Returns the bytes by which the local part exceeds its limits.
+    pub fn upload_lag(&self, now_ms: u64) -> u64 {
+        let Some((max_bytes, max_age_ms)) = self.local_limits() else { return 0 };
+        let old = self.local_pieces(now_ms).take_while(|(.., age_ms)| *age_ms > max_age_ms);
+        self.local_bytes().saturating_sub(max_bytes).max(old.map(|(_, bytes, _)| bytes).sum())
+    }
+
+    /// Returns the next object of about `most` bytes or less, if this is the leader and a local limit is exceeded.
+    /// Three quarters of each limit stay, so that readers near the end are not sent to the store.
+    pub fn plan_upload(&mut self, most: u64, now_ms: u64) -> Option<Plan> {
+        let (max_bytes, max_age_ms) = self.local_limits().filter(|_| self.may_note_object())?;
+        self.window.close_tail();
+        let (first, local) = (self.local_floor(), self.local_bytes());
+        let (most, decided) = (most.min(self.retention.limits().segment_bytes), self.compactable_end());
+        let (mut end, mut taken) = (first, 0);
+        for (piece_end, bytes, age_ms) in self.local_pieces(now_ms) {
+            let is_due = local.saturating_sub(taken) > max_bytes || age_ms > max_age_ms;
+            let is_spare =
+                local.saturating_sub(taken + bytes) >= max_bytes / 4 * 3 || age_ms > max_age_ms / 4 * 3;
+            if end >= decided || taken >= most || !(is_due || is_spare && end > first) {
+                break;
+            }
+            (end, taken) = (piece_end.min(decided), taken + bytes);
+        }
+        let (is_small, totals) = (taken < most / 2, &self.table.tiered);
+        let pause_ms = (totals.small_objects * SMALL_PAUSE_MS).min(SMALL_PAUSE_MS_MAX);
+        let is_early = is_small && now_ms.abs_diff(totals.uploaded_ms) < pause_ms;
+        (end > first && !is_early).then_some(Plan { numbers: first..end, is_small })
+    }
+
+    fn may_note_object(&self) -> bool {
+        !self.is_following() && !self.table.has_proposed(KIND_OBJECT)
+    }
+
+    /// Returns whether an object still continues the tiered part.
+    pub fn wants(&self, plan: &Plan) -> bool {
+        self.may_note_object()
+            && self.local_limits().is_some()
+            && self.table.tiered.end <= plan.numbers.start
+            && plan.numbers.contains(&self.local_floor())
+    }
+
+    /// Returns the numbers and the place of the first block that has numbers from `seq` on in a segment.
+    pub fn stored_from(&self, seq: Seq) -> Option<(Range<Seq>, L)> {
+        let block = self.blocks.at_or_after(seq).filter(|block| block.stored_end() > seq)?;
+        Some((block.first_seq..block.stored_end(), block.stored?.0))
+    }
+
+    /// Returns the index of an object with these blocks.
+    pub fn index_of(&self, Plan { numbers, .. }: &Plan, blocks: Vec<TieredBlock>) -> Index {
+        let runs =
+            std::iter::successors(self.aborted_from(numbers.start), |(_, last)| self.aborted_from(last + 1));
+        let times = self.spans().take_while(|(first, _)| *first < numbers.end);
+        Index {
+            blocks,
+            aborted: runs.take_while(|(first, _)| *first < numbers.end).collect(),
+            times: times.filter(|(_, [end, ..])| *end > numbers.start).collect(),
+        }
+    }
+
+    /// Notes an object, and returns false if it is no longer [wanted](Self::wants). [`Self::take_notes`] has the
+    /// changes, which must be logged all or none.
+    pub fn note_object(&mut self, uploaded: &Uploaded, now_ms: u64, wakes: &mut Vec<W>) -> bool {
+        let Uploaded { plan, bytes, index: (index, place), handle } = uploaded;
+        if !self.wants(plan) {
+            return false;
+        }
+        let timed_below = index.times.iter().fold(plan.numbers.start, |seq, &(first, [end, _, _, timed])| {
+            if first <= seq && end - first == timed { end } else { seq }
+        });
+        let object = Object {
+            numbers: plan.numbers.clone(),
+            bytes: *bytes,
+            index: place.clone(),
+            handle,
+            last_ms: index.blocks.iter().map(|block| block.last_ms).max().unwrap_or(0),
+            greatest_ms: index.times.iter().map(|(_, [_, greatest, ..])| *greatest).max(),
+            is_timed: timed_below >= plan.numbers.end,
+            uploaded_ms: now_ms,
+            is_small: plan.is_small,
+        };
+        let note = object.note();
+        self.table.set(&note.key, note.value);
+        self.publishers.note_within(&plan.numbers);
+        if !self.is_replicated() {
+            self.replace_by(&object, wakes);
+        }
+        true
+    }
+}

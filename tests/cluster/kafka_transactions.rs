@@ -14,6 +14,7 @@ use posthouse_testkit::{Broker, Options, free_address};
 
 use super::Cluster;
 use super::copied_commits::{read_stream, take_copies};
+use crate::durability::tiered::{Tier, await_local, keep};
 use crate::management::eventually;
 use crate::protection::{Vault, alone};
 
@@ -178,6 +179,21 @@ fn transaction_is_whole_or_aborted_after_a_crash_at_any_step() {
         }
         assert_eq!(last_whole(&broker), expected, "{point}");
     }
+}
+
+#[test]
+fn aborted_records_stay_hidden_in_objects() {
+    let tier = Tier::new();
+    let mut broker = Broker::start(tier.of(alone().kafka()));
+    let mut producer = Producer::start(from_ref(&broker));
+    (0..4).for_each(|number| producer.transact(number));
+    // A stream keeps the aborted runs among its last tiered messages in its notes.
+    connect(&broker).produce_compressed("left", &vec![Record::of("later"); 200]).unwrap();
+    keep(&broker, 0);
+    await_local(&broker, "left-0", 0);
+    broker.restart();
+    assert_eq!(read_stream(&broker, "left-0")[..4], ["0", "1", "3", "later"]);
+    assert_eq!(connect(&broker).fetch("left", 2), Ok(Record::of("2")), "with read_uncommitted");
 }
 
 #[test]

@@ -57,6 +57,7 @@ mod starting;
 mod stomp;
 mod streams;
 mod survivor;
+mod tiered;
 mod transactions;
 mod transfers;
 mod transient;

@@ -53,7 +53,7 @@ fn consumer<const N: usize>(broker: &Broker, prefetch: u16, arguments: [(&str, F
     peer
 }
 
-fn stomp_consumer(broker: &Broker, offset: &str) -> StompPeer {
+pub(crate) fn stomp_consumer(broker: &Broker, offset: &str) -> StompPeer {
     let mut stomp = StompPeer::guest(broker.stomp_address());
     stomp
         .call(&format!("SUBSCRIBE id:s destination:t-0 ack:client prefetch-count:100 {OFFSET}:{offset}"), "");

@@ -1,5 +1,6 @@
 //! A real S3 server, SeaweedFS. `./test` installs it.
 
+use std::io::{Read, Write};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -13,8 +14,9 @@ pub const KEY_ID: &str = "test";
 /// See [`KEY_ID`].
 pub const SECRET: &str = "a-secret-for-s3";
 
-/// Runs a server until its standard input ends, as it does when the tests end in any way.
-const WATCHED: &str = r#""$@" >>log 2>&1 & read -r _; kill -KILL $!; wait"#;
+/// Runs a server until its standard input ends, as it does when the tests end in any way. Each line is a signal for it.
+const WATCHED: &str =
+    r#""$@" >>log 2>&1 & while read -r it; do kill -"$it" $!; echo; done; kill -KILL $!; wait"#;
 
 /// A running server, which makes a bucket when that is first written to.
 pub struct S3 {
@@ -55,7 +57,7 @@ impl S3 {
             command.arg(format!("-{flag}={port}"));
         }
         command.env("AWS_ACCESS_KEY_ID", KEY_ID).env("AWS_SECRET_ACCESS_KEY", SECRET).current_dir(&directory);
-        let server = command.stdin(Stdio::piped()).spawn().expect("a shell");
+        let server = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("a shell");
         let since = Instant::now();
         while std::net::TcpStream::connect(&address).is_err() {
             let log = std::fs::read_to_string(directory.path().join("log")).unwrap_or_default();
@@ -66,6 +68,19 @@ impl S3 {
             std::thread::sleep(Duration::from_millis(50));
         }
         Self { server, address, _directory: directory }
+    }
+
+    /// Lets it answer nothing while `meanwhile` runs.
+    pub fn frozen<T>(&mut self, meanwhile: impl FnOnce() -> T) -> T {
+        self.signal("STOP");
+        let result = meanwhile();
+        self.signal("CONT");
+        result
+    }
+
+    fn signal(&mut self, name: &str) {
+        let (input, output) = self.server.stdin.as_mut().zip(self.server.stdout.as_mut()).expect("pipes");
+        writeln!(input, "{name}").and_then(|()| output.read_exact(&mut [0])).expect("a running shell");
     }
 
     /// Its URL.

@@ -150,6 +150,7 @@ impl Log {
     ) -> LogResult<Option<(Seq, u64)>> {
         let (waker, mut runs) = (Arc::default(), Vec::new());
         let mut reader = self.own_reader(&waker, start)?;
+        reader.with_stream(|stream, id| stream.make_impatient(id));
         loop {
             runs.clear();
             let taken = reader.take(PORTION, &mut runs)?;

@@ -3,9 +3,10 @@
 //! Consumers see only records that no change of the leader can lose. So a client may know an earlier epoch of the
 //! leader, and the log of every epoch ends where the partition does.
 
+use futures_util::{StreamExt, stream};
 use posthouse_kafka::convert::time_of;
 use posthouse_kafka::{ErrorCode, Reader};
-use posthouse_node::log::Searchable;
+use posthouse_node::log::{LogError, Searchable};
 use posthouse_node::session::client::Client;
 use posthouse_node::session::reply::Reply;
 
@@ -19,6 +20,9 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_TO_UPLOAD: i64 = -6;
 
+/// Searches by time that one request has under way. Each may have a block in memory, or wait for an object.
+const SEARCHES_MAX: usize = 16;
+
 /// Stands for an offset, a time or an epoch that there is not.
 const NONE: i64 = -1;
 
@@ -31,12 +35,15 @@ pub(super) fn list_offsets(context: &mut Context<'_>, request: &mut Reader<'_>) 
         writer.throttle_time(2).length(Some(topics.len()));
         for (topic, partitions) in topics {
             writer.string(&topic).length(Some(partitions.len()));
-            // One after the other, because a search by time may read from disk.
-            for (number, partition) in partitions {
-                let found = match partition {
-                    Ok((log, asked)) => find(&log, asked, is_committed, writer.version()).await,
-                    Err(code) => Err(code),
-                };
+            let version = writer.version();
+            let searches = stream::iter(partitions).map(move |(number, partition)| async move {
+                match partition {
+                    Ok((log, asked)) => (number, find(&log, asked, is_committed, version).await),
+                    Err(code) => (number, Err(code)),
+                }
+            });
+            let mut searches = searches.buffered(SEARCHES_MAX);
+            while let Some((number, found)) = searches.next().await {
                 let (offset, time_ms) = found.unwrap_or((NONE, NONE));
                 writer.i32(number).error(ErrorCode::of(&found)).i64(time_ms).i64(offset);
                 writer.since(4, |writer| writer.i32(NONE as i32)).tags();
@@ -68,7 +75,12 @@ async fn find(
         (0.., _) => log.find_time(time_ms as u64, time_of),
         _ => return Err(ErrorCode::UnsupportedVersion),
     };
-    let found = search.await.map_err(|error| code_of(&error))?.filter(|(offset, _)| *offset < end);
+    let code = |error| match error {
+        // Clients try again, and the store may be back by then.
+        LogError::Unreadable(_) => ErrorCode::KafkaStorageError,
+        other => code_of(&other),
+    };
+    let found = search.await.map_err(code)?.filter(|(offset, _)| *offset < end);
     Ok(found.map_or((NONE, NONE), |(offset, time_ms)| ((log.base() + offset) as i64, time_ms as i64)))
 }
 

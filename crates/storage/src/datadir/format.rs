@@ -13,7 +13,7 @@
 //! Formats 13 to 16 succeed 9 to 12 in that order. Opening a directory of an older format gives it one of them.
 //! They have the file `DURABLE`, and in a cluster the spares, which an older version would leave outdated.
 //! The note of a prepared commit has records where it had Base64. Streams may have packs, in log records of kind 12
-//! and blocks of version 4.
+//! and blocks of version 4, and notes of objects in place of their oldest blocks.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};

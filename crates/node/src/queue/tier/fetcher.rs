@@ -95,7 +95,7 @@ impl Fetcher {
                 }
                 Instant::now()
             });
-            if is_lasting { Failure::Lasting(text) } else { Failure::Outage }
+            if is_lasting { Failure::Lasting(text) } else { Failure::Outage(text) }
         };
         let units = answer.into_iter().map(|unit| unit.map_err(&mut judge)).collect();
         update(services, queue, |state, effects| {

@@ -107,7 +107,7 @@ impl Tiered {
         assert!(fetch.units.is_sorted_by(|(_, one), (_, next)| one.end == next.start));
         let units = fetch.units.iter().map(|(numbers, place)| {
             match &self.store[place.start as usize..place.end as usize] {
-                _ if !is_up => Err(Failure::Outage),
+                _ if !is_up => Err(Failure::Outage("away".into())),
                 bytes if fetch.is_index => Ok(Unit::Index(Arc::new(Index::read(bytes).unwrap()))),
                 _ if self.damaged.is_some_and(|seq| numbers.contains(&seq)) => {
                     Err(Failure::Lasting("damaged".into()))
@@ -360,6 +360,21 @@ fn damaged_block_stops_its_readers_until_it_is_put_back() {
     tiered.plan(PLENTY);
     tiered.rig.stream.move_reader(1, StreamOffset::Number(5));
     assert_eq!(tiered.drain(1, PLENTY).0, [5, 6, 7]);
+}
+
+#[test]
+fn outage_stops_only_impatient_readers() {
+    let mut tiered = Tiered::with_blocks(2);
+    for id in [1, 2] {
+        tiered.rig.add(id, StreamOffset::First, None);
+        tiered.rig.take(id, 1, 1);
+    }
+    tiered.rig.stream.make_impatient(2);
+    tiered.plan(PLENTY);
+    let fetch = tiered.requests.remove(0);
+    tiered.answer(&fetch, false);
+    assert_eq!(tiered.rig.woken, [2]);
+    assert_eq!([2, 1].map(|id| tiered.drain(id, PLENTY).0.len()), [0, 2]);
 }
 
 #[test]

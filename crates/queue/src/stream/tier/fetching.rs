@@ -45,8 +45,8 @@ pub enum Unit {
 /// Why a unit has not arrived.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// The store may have it later. Its readers wait.
-    Outage,
+    /// The store may have it later. Its readers wait, unless they are [impatient](Stream::make_impatient).
+    Outage(String),
     /// It is missing or damaged. Its readers are stopped with this text.
     Lasting(String),
 }
@@ -56,7 +56,7 @@ pub(super) enum State {
     Requested,
     Here(Unit),
     /// Not to be requested again so soon after this time.
-    Refused(u64),
+    Refused(u64, String),
     Failed(String),
 }
 
@@ -236,7 +236,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         (fetched.is_stale, fetched.is_announced) = (false, false);
         fetched
             .slots
-            .retain(|_, it| !matches!(it.state, State::Refused(ms) if now_ms.abs_diff(ms) >= RETRY_MS));
+            .retain(|_, it| !matches!(it.state, State::Refused(ms, _) if now_ms.abs_diff(ms) >= RETRY_MS));
         for tier in self.readers.values_mut().map(|reader| &mut reader.tier) {
             if std::mem::take(&mut tier.has_moved) || tier.ticket.is_some() {
                 tier.moved_ms = Some(now_ms);
@@ -290,7 +290,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             if let Some(slot) = self.fetched.slots.get_mut(&fetch.key(numbers.end)) {
                 slot.state = match unit {
                     Ok(unit) => State::Here(unit),
-                    Err(Failure::Outage) => State::Refused(now_ms),
+                    Err(Failure::Outage(text)) => State::Refused(now_ms, text),
                     Err(Failure::Lasting(text)) => State::Failed(text),
                 };
             }

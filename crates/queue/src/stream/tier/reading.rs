@@ -18,6 +18,7 @@ use crate::stream::unpacking::Unreadable;
 pub(in crate::stream) struct TierReader {
     /// Its place in line while it is to be woken by a fetch.
     pub(in crate::stream) ticket: Option<u64>,
+    is_impatient: bool,
     /// The end of the last block that it has entered.
     entered: Seq,
     /// Bytes of the blocks that it has entered in a row, by which its read-ahead grows.
@@ -82,7 +83,8 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             Err(failure) => return Located::Failed(failure),
         };
         let lacking = |state: Option<&State>, numbers: &Range<Seq>| match state {
-            Some(State::Failed(text)) => {
+            Some(State::Refused(..)) if !reader.tier.is_impatient => Located::Absent,
+            Some(State::Failed(text) | State::Refused(_, text)) => {
                 Located::Failed(Unreadable { numbers: numbers.clone(), error: text.clone() })
             }
             _ => Located::Absent,
@@ -144,6 +146,13 @@ impl<L: Copy, W: Clone> Stream<L, W> {
                 (reader.tier.ticket, reader.tier.has_moved) = (None, true);
             }
             wakes.extend(self.consumers.run(id));
+        }
+    }
+
+    /// Lets an outage of the store stop a reader, as damage does. That suits one that a request is waiting for.
+    pub fn make_impatient(&mut self, id: ConsumerId) {
+        if let Some(reader) = self.readers.get_mut(&id) {
+            reader.tier.is_impatient = true;
         }
     }
 

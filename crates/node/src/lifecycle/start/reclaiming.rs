@@ -20,6 +20,11 @@ const ALARM_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Number of segment files without a live message that prompts a checkpoint at once.
 const DEAD_FILES_MAX: usize = 16;
 
+/// The period and that number on a broker that tiers streams, whose disk is sized by their local limits. One upload
+/// empties so many files.
+pub(super) const PERIOD_TIERED: Duration = Duration::from_millis(100);
+const DEAD_FILES_MAX_TIERED: usize = 3;
+
 /// Fewer dead bytes prompt none without an alarm.
 const DEAD_BYTES_MIN: u64 = 1 << 20;
 
@@ -48,7 +53,8 @@ pub(super) struct Signs {
 }
 
 impl Signs {
-    pub(super) fn of(messages: &MessageStore, alarms: &Alarms) -> Self {
+    pub(super) fn of(messages: &MessageStore, alarms: &Alarms, is_tiered: bool) -> Self {
+        let dead_files_max = if is_tiered { DEAD_FILES_MAX_TIERED } else { DEAD_FILES_MAX };
         let (wal, segments) = (messages.wal(), messages.segments());
         let (is_wanted, worth_bytes) = (wal.checkpoint_wanted().is_some(), wal.bytes_worth_a_checkpoint());
         let dead_bytes = match alarms.disk() {
@@ -58,7 +64,7 @@ impl Signs {
         Self {
             alarm: alarms.disk().then_some(Thrift::Low).or(alarms.disk_elsewhere().then_some(Thrift::Idle)),
             is_needed: is_wanted && wal.is_congested()
-                || segments.retired().len() >= DEAD_FILES_MAX && dead_bytes >= worth_bytes
+                || segments.retired().len() >= dead_files_max && dead_bytes >= worth_bytes
                 || wal.shortage().is_some() && wal.could_release(),
             is_wanted,
             worth_bytes,

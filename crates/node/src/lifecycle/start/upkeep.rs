@@ -15,7 +15,7 @@ use crate::broker::Broker;
 use crate::cluster::replicated::groups::Groups;
 use crate::commit::sweeping;
 use crate::lifecycle::start::StartError;
-use crate::lifecycle::start::reclaiming::{Reclaiming, Signs};
+use crate::lifecycle::start::reclaiming::{PERIOD_TIERED, Reclaiming, Signs};
 use crate::log::forwarding;
 use crate::memory::Purpose;
 use crate::publish::quotas::StoredBytes;
@@ -44,6 +44,8 @@ pub(super) fn start_checkpoints(
     on_fatal: fn(&str),
 ) -> Result<(), StartError> {
     let Some(work) = work else { return Ok(()) };
+    let is_tiered = broker.services().objects().is_some();
+    let longest_pause = if is_tiered { PERIOD_TIERED } else { Duration::MAX };
     let broker = Arc::downgrade(broker);
     Workers::spawn_unmanaged("checkpoint", move || {
         // The first check is for records that a crash left in the log: nothing else requests it before more of the log
@@ -52,7 +54,7 @@ pub(super) fn start_checkpoints(
         let mut failed = false;
         let mut reclaiming = Reclaiming::new(Instant::now());
         loop {
-            let asked = if first { Ok(()) } else { work.recv_timeout(reclaiming.pause()) };
+            let asked = if first { Ok(()) } else { work.recv_timeout(reclaiming.pause().min(longest_pause)) };
             first = false;
             if asked == Err(RecvTimeoutError::Disconnected) {
                 return;
@@ -62,7 +64,7 @@ pub(super) fn start_checkpoints(
             if broker.has_waiting_groups() {
                 continue;
             }
-            let signs = || Signs::of(&storage.messages, broker.alarms());
+            let signs = || Signs::of(&storage.messages, broker.alarms(), is_tiered);
             let has_freed = has_freed.swap(false, Ordering::Relaxed);
             let Some(thrift) = reclaiming.due(Instant::now(), signs(), has_freed) else { continue };
             let failed_before = std::mem::take(&mut failed);

@@ -58,6 +58,7 @@ mod stomp;
 mod streams;
 mod survivor;
 mod tiered;
+mod tiering;
 mod transactions;
 mod transfers;
 mod transient;

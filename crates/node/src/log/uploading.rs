@@ -153,7 +153,7 @@ fn plan(broker: &Broker, queue: &QueueHandle) -> Option<Plan> {
 /// Uploads and notes the next object of a stream.
 fn upload(
     broker: &Arc<Broker>,
-    objects: &Objects,
+    objects: &Arc<Objects>,
     queue: &Arc<QueueHandle>,
     stopping: &Stopping,
 ) -> Result<(), Ended> {
@@ -177,7 +177,7 @@ fn upload(
 }
 
 impl Log {
-    fn store(&self, objects: &Objects, plan: Plan, stopping: &Stopping) -> Result<Uploaded, Ended> {
+    fn store(&self, objects: &Arc<Objects>, plan: Plan, stopping: &Stopping) -> Result<Uploaded, Ended> {
         let mut upload = objects.begin(&self.queue, plan.numbers.clone())?;
         let (covered, summary_bytes) =
             self.look(|stream| (stream.covered(), filter_bytes(stream.settings())))?;

@@ -87,7 +87,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             let is_at_end = cursor >= self.next_seq();
             let Some(reader) = self.readers.get_mut(&id) else { return TakeEnd::Parked };
             (reader.cursor, reader.stopped) = (cursor, None);
-            let (covers, chunk, walked) = match found {
+            let (walked, covers, chunk) = match found {
                 Found::End => {
                     // What lies between is removed.
                     reader.cursor = cursor.max(below);
@@ -100,22 +100,18 @@ impl<L: Copy, W: Clone> Stream<L, W> {
                 Found::Unpacked(Slice { numbers, chunk }) => {
                     // A place in a slice must not be mistaken for one in the chunk with the same first number.
                     (left.below, reader.place) = (left.below.min(slices_below), None);
-                    let covers = (numbers.start, numbers.end);
-                    let walked = reader.walk(covers, &chunk, &mut left, runs);
+                    let walked = reader.walk((numbers.start, numbers.end), &chunk, &mut left, runs);
                     reader.place = None;
-                    (covers, chunk, walked)
+                    (walked, (numbers.start, numbers.end), chunk)
                 }
-                Found::Chunk(covers, chunk) => {
-                    let walked = reader.walk(covers, &chunk, &mut left, runs);
-                    (covers, chunk, walked)
-                }
+                Found::Chunk(covers, chunk) => (reader.walk(covers, &chunk, &mut left, runs), covers, chunk),
                 Found::Cached(covers, chunk, index) => {
                     reader.claim = Some(covers.0);
                     let walked = reader.walk(covers, &chunk, &mut left, runs);
                     if reader.filter.is_none() {
                         self.read_ahead(index);
                     }
-                    (covers, chunk, walked)
+                    (walked, covers, chunk)
                 }
             };
             match walked {

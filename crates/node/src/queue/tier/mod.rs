@@ -28,7 +28,7 @@ const BROWSED_BYTES: u64 = 2 << 20;
 type Answer = Vec<Result<Unit, ObjectError>>;
 
 /// Makes a request without waiting for it. `done` runs on a thread of the store.
-fn begin(objects: &Objects, fetch: Fetch, done: impl FnOnce(Fetch, Answer) + Send + 'static) {
+fn begin(objects: &Arc<Objects>, fetch: Fetch, done: impl FnOnce(Fetch, Answer) + Send + 'static) {
     let (handle, name) = (fetch.handle.clone(), objects.name(&fetch.handle));
     let places = fetch.units.iter().map(|(_, place)| place.clone()).collect();
     let parse_all = move |units: Vec<Result<Vec<u8>, ObjectError>>| {

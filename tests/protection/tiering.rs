@@ -140,7 +140,10 @@ fn settings_without_an_effect_are_refused_or_reported() {
     tiering.ctl(&["backup", &vault.target()]);
     let plain = vault.restored(alone(), &[]);
     await_reason(&plain, "'orders' in vhost '/' cannot read its tiered messages");
-    let stream = |cleanup: &str| json!({"durable": true, "arguments": {"x-queue-type": "stream", "x-stream-cleanup-policy": cleanup}});
+    let stream = |cleanup: &str| {
+        let arguments = json!({"x-queue-type": "stream", "x-stream-cleanup-policy": cleanup});
+        json!({"durable": true, "arguments": arguments})
+    };
     for (broker, cleanup, reason) in [(&plain, "delete", "tiering.to"), (&tiering, "compact", "tiered")] {
         let policy = json!({"local-max-age": "1h", "stream-cleanup-policy": cleanup}).to_string();
         assert!(broker.ctl_refused(&["set_policy", "p", "s", &policy]).contains(reason));

@@ -70,8 +70,9 @@ impl Bucket {
         let login = login.map_err(|error| client::HttpError::new(HttpErrorKind::Connect, error))?;
         let mut signed: HttpRequest = request.clone().map(Into::into);
         AwsAuthorizer::new(&login, "s3", &self.region).try_authorize(&mut signed, None).map_err(invalid)?;
-        let may_be_piece =
-            request.method() == Method::GET && self.contact.has_answered.load(Ordering::Relaxed);
+        let may_be_piece = request.method() == Method::GET
+            && request.uri().query().is_none()
+            && self.contact.has_answered.load(Ordering::Relaxed);
         let bytes = if may_be_piece { crate::PIECE_BYTES } else { request.body().len() as u64 };
         let answer = send(&self.client, signed.map(|_| request.body().clone()), bytes).await?;
         // A proxy answers with an error of its own for a host that does not exist.

@@ -1,5 +1,5 @@
-//! A *hold* is a [list](super::list) of the ids of objects that their owner must not delete. It is in the store, because
-//! the owner may know nothing of its holder, and it does not expire, because the holder may be stopped for long.
+//! A *hold* is a [list](super::list) of the ids of objects that their owner must not delete. It is in the store,
+//! because the owner may know nothing of its holder, and never expires, because that may be stopped for long.
 //!
 //! ```text
 //! holds/backup-BROKER-ID   the objects of a backup, until that is pruned

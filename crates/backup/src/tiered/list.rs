@@ -1,7 +1,7 @@
 //! The bytes of a hold, and of the marks of a sweep. Little-endian, version 1:
 //!
 //! ```text
-//! magic "PHTL" | version u32 | lifetime u64 | length of the text u32 | text | number u64 x n | crc32c of all before u32
+//! magic "PHTL" | version u32 | lifetime u64 | text length u32 | text | number u64 x n | crc32c of all before u32
 //! ```
 
 const BEGINNING: &[u8] = b"PHTL\x01\0\0\0";

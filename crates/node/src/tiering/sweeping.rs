@@ -1,5 +1,5 @@
-//! Takes the census for a [sweep](Sweeper). The first node by name does, and only if all nodes answer, and an up-to-date
-//! replica has answered for every stream.
+//! Takes the census for a [sweep](Sweeper). The first node by name does, and only if all nodes answer, and an
+//! up-to-date replica has answered for every stream.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

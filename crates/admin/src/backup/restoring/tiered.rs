@@ -1,5 +1,5 @@
-//! A restored broker reads the objects of its tiered streams where they are. It needs a hold of its own before its first
-//! start, because the backup may be pruned until then.
+//! A restored broker reads the objects of its tiered streams where they are. It needs a hold of its own before its
+//! first start, because the backup may be pruned until then.
 
 use std::path::Path;
 use std::time::Duration;

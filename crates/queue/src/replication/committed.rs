@@ -32,11 +32,24 @@ impl<L: Copy, W: Clone> Holder for Replica<'_, L, W> {
     fn entered_below(&self, first: Seq) -> Seq {
         let unused = first_of_backlog(backlog_of(first));
         let next_seq = self.queue.backlog_with(first).map_or(unused, Backlog::next_seq);
-        debug_assert_eq!(next_seq, first, "messages enter in the order of their numbers");
+        debug_assert!(
+            next_seq == first || next_seq < first && self.queue.is_following(),
+            "messages enter in the order of their numbers"
+        );
         next_seq
     }
 
     fn add(&mut self, first: Seq, count: u32, messages: Payload<'_>) {
+        if self.entered_below(first) < first {
+            self.queue.make_backlog(backlog_of(first));
+            self.queue.in_backlog(backlog_of(first), |backlog, _| {
+                backlog.close_tail();
+                backlog.next_seq = first;
+            });
+        }
+        if count == 0 {
+            return;
+        }
         let (queue, lsn, last) = (&mut *self.queue, self.lsn, first + Seq::from(count) - 1);
         // A follower has no proposals.
         let proposals = queue.common.proposals.as_mut();

@@ -19,6 +19,7 @@ mod committed;
 pub(crate) mod copying;
 pub(crate) mod following;
 mod machine;
+pub mod moving;
 pub(crate) mod proposals;
 pub(crate) mod repair;
 pub mod salvage;

@@ -59,16 +59,17 @@ impl<L: Copy> Block<L> {
         Received { first_ms: self.first_ms, last_ms }
     }
 
-    /// Returns whether the numbers of a chunk follow its own, and are not too many.
-    fn continues_with(&self, recent: &Recent) -> bool {
-        recent.first_seq == self.end_seq() && recent.end_seq() - self.first_seq <= Seq::from(SPAN_MAX)
+    /// Returns whether it can cover the numbers up to the end of a later chunk.
+    fn can_reach(&self, recent: &Recent) -> bool {
+        recent.end_seq() - self.first_seq <= Seq::from(SPAN_MAX)
     }
 
-    /// Extends the block by the chunk that follows.
-    fn add(&mut self, chunk: &Chunk) {
+    /// Extends the block by the next chunk.
+    fn add(&mut self, recent: &Recent) {
+        let chunk = &recent.chunk;
         let bytes = chunk.bytes().len() as u32;
         self.shares = shares::joined(&self.shares, chunk.shares(), (self.bytes, bytes));
-        self.span += chunk.count();
+        self.span = (recent.end_seq() - self.first_seq) as u32;
         self.bytes += bytes;
         self.last_ms = chunk.received().last_ms;
     }
@@ -189,7 +190,10 @@ impl<L: Copy> Directory<L> {
             let is_due = || window.from(block.first_seq).next().is_none_or(|first| first.lsn < lsn);
             if block.stored.is_none_or(|(_, span)| span < block.span) && is_due() {
                 let within = window.within(block.first_seq, block.end_seq());
-                let pieces: Vec<_> = within.map(|recent| recent.chunk.clone()).collect();
+                let pieces = match block.settled {
+                    Some(_) => vec![Arc::new(join_with_holes(block.first_seq, within))],
+                    None => within.map(|recent| recent.chunk.clone()).collect(),
+                };
                 planned += block.bytes as usize;
                 let (first_seq, filter_bytes) = (block.first_seq, self.filter_bytes);
                 writes.push(ToStore { first_seq, pieces, filter_bytes });
@@ -217,10 +221,14 @@ impl<L: Copy> Directory<L> {
             if recent.lsn >= lsn || last.bytes as usize + bytes > BLOCK_BYTES {
                 break;
             }
-            if !last.continues_with(recent) {
+            if last.settled.is_some()
+                || recent.first_seq != last.end_seq()
+                || has_holes(&recent.chunk)
+                || !last.can_reach(recent)
+            {
                 break;
             }
-            last.add(&recent.chunk);
+            last.add(recent);
         }
         let grown = last.bytes - before;
         if grown > 0 {
@@ -239,17 +247,23 @@ impl<L: Copy> Directory<L> {
                 None => found = Some(starting_with(recent)),
                 Some(block) => {
                     let too_large = bytes >= ALONE_BYTES || block.bytes as usize + bytes > BLOCK_BYTES;
-                    if too_large || !block.continues_with(recent) {
+                    if too_large || !block.can_reach(recent) {
                         break;
                     }
-                    block.add(&recent.chunk);
+                    block.add(recent);
                 }
             }
             if bytes >= ALONE_BYTES {
                 break;
             }
         }
-        let Some(block) = found else { return false };
+        let Some(mut block) = found else { return false };
+        // The copy of a compacted stream has many short runs, which must not become a block each.
+        let within = window.within(block.first_seq, block.end_seq());
+        if within.map(|recent| recent.chunk.messages()).sum::<u32>() < block.span {
+            let joined = join_with_holes(block.first_seq, window.within(block.first_seq, block.end_seq()));
+            block.settled = joined.holes(block.span).map(Box::new);
+        }
         self.blocks.push_back(block);
         true
     }
@@ -332,6 +346,19 @@ impl<L: Copy> Directory<L> {
         let index = self.blocks.partition_point(|block| block.first_seq < first_seq);
         (self.blocks.get(index)?.first_seq == first_seq).then_some(index)
     }
+}
+
+fn has_holes(chunk: &Chunk) -> bool {
+    chunk.messages() < chunk.count()
+}
+
+fn join_with_holes<'a>(first_seq: Seq, runs: impl Iterator<Item = &'a Recent>) -> Chunk {
+    let mut builder = ChunkBuilder::default();
+    for run in runs {
+        builder.skip_to((run.first_seq - first_seq) as u32);
+        builder.append_records(run.chunk.bytes());
+    }
+    builder.finish()
 }
 
 fn starting_with<L>(recent: &Recent) -> Block<L> {

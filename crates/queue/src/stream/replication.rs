@@ -219,12 +219,20 @@ struct Replica<'a, L, W> {
 
 impl<L: Copy, W: Clone> Holder for Replica<'_, L, W> {
     fn entered_below(&self, first: Seq) -> Seq {
-        debug_assert_eq!(self.stream.next_seq(), first, "messages enter in the order of their numbers");
-        self.stream.next_seq()
+        let next_seq = self.stream.next_seq();
+        debug_assert!(
+            next_seq == first || next_seq < first && self.stream.is_following(),
+            "messages enter in the order of their numbers"
+        );
+        next_seq
     }
 
     fn add(&mut self, first: Seq, count: u32, messages: Payload<'_>) {
         let stream = &mut *self.stream;
+        stream.window.skip_to(first);
+        if count == 0 {
+            return;
+        }
         if stream.is_following() {
             // The leader knows them since it has proposed the messages.
             let covered = stream.covered();

@@ -75,6 +75,14 @@ impl Window {
         self.chunks.push_back(recent);
     }
 
+    /// Leaves the numbers below `seq` unused.
+    pub(super) fn skip_to(&mut self, seq: Seq) {
+        if self.next_seq < seq {
+            self.close_tail();
+            self.next_seq = seq;
+        }
+    }
+
     /// Adds a chunk whose deltas are `0..count`, by reference.
     pub(super) fn push_shared(&mut self, chunk: Arc<Chunk>, lsn: Lsn) {
         self.close_tail();

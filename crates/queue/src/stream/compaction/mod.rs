@@ -27,7 +27,7 @@ pub use keys::Keys;
 pub use pass::{Owner, compact};
 pub use rewrite::Rewrite;
 
-const NOTE_KEY: [u8; 1] = [32];
+pub(crate) const NOTE_KEY: [u8; 1] = [32];
 
 /// Limit of the passes whose tombstones are timed apart. Each costs one more pass when their time is over.
 const HORIZONS_MAX: usize = 16;

@@ -41,7 +41,7 @@ pub fn next_era(term: u32) -> u32 {
 }
 
 /// Whether a group may have been recovered between two of its terms; 0 stands for no earlier term.
-pub(crate) fn is_new_era(earlier: u32, later: u32) -> bool {
+pub fn is_new_era(earlier: u32, later: u32) -> bool {
     earlier > 0 && later >= next_era(earlier)
 }
 

@@ -34,7 +34,9 @@ impl Workers {
     ) -> std::io::Result<()> {
         let stopping = self.stopping.clone();
         let thread = Self::spawn_unmanaged(name, move || work(&stopping))?;
-        self.threads.lock().push(thread);
+        let mut threads = self.threads.lock();
+        threads.retain(|thread| !thread.is_finished());
+        threads.push(thread);
         Ok(())
     }
 

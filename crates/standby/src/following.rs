@@ -4,6 +4,9 @@
 //!
 //! A round that meets transactions cuts twice. Its first cuts are their *cutoffs*, and its second ones have all their
 //! parts.
+//!
+//! When a queue moves to another group, one node's cut may have its new id, and another's lack its last records. Such
+//! cuts are never applied by themselves.
 
 use std::time::{Duration, Instant};
 
@@ -32,6 +35,9 @@ pub(crate) struct Following {
     copy: Copy,
     /// How far the journal of each present source was read.
     read: Vec<u64>,
+    /// The [switches](Description::switches) of those sources, and whether they have changed since that was dealt with.
+    switches: Vec<u64>,
+    has_switched: bool,
     last: Option<Round>,
     /// The first cuts after the last round, once they are read.
     cutoffs: Option<Vec<u64>>,
@@ -57,7 +63,20 @@ impl Following {
         let read = present(&copy).map(|source| source.position).collect();
         let (last, is_at_the_end, database, summarized_at) = Default::default();
         let (stored_at, looked_at) = (Instant::now(), Instant::now());
-        Self { copy, read, last, cutoffs: None, is_at_the_end, database, summarized_at, stored_at, looked_at }
+        let switches = vec![0; present(&copy).count()];
+        Self {
+            copy,
+            read,
+            switches,
+            has_switched: false,
+            last,
+            cutoffs: None,
+            is_at_the_end,
+            database,
+            summarized_at,
+            stored_at,
+            looked_at,
+        }
     }
 
     /// Goes on from what is applied.
@@ -107,10 +126,26 @@ impl Following {
                 first_reading.unwrap_or(are_quiet)
             }
         };
+        if self.has_switched {
+            return self.pass_switch(site, began_ms).map(|()| Duration::ZERO);
+        }
         let is_quiet = are_quiet && is_handover;
         self.summarized_at = if summarizes { Some(began) } else { self.summarized_at };
         self.commit(site, Round { began_ms, cuts: self.read.clone(), is_quiet })?;
         Ok(period.saturating_sub(began.elapsed()))
+    }
+
+    /// Reads on until no queue has moved between two cuts, and makes one round of all that is not applied.
+    fn pass_switch(&mut self, site: &mut Site, began_ms: u64) -> Result<(), Trouble> {
+        let mut before = Vec::new();
+        while before != self.switches {
+            before.clone_from(&self.switches);
+            self.read_journals(site, false)?;
+        }
+        site.mirror.release_all();
+        self.last = Some(Round { began_ms, cuts: self.read.clone(), is_quiet: false });
+        (self.cutoffs, self.has_switched) = (None, false);
+        Ok(())
     }
 
     /// Whether any were read since the last round.
@@ -161,11 +196,14 @@ impl Following {
         });
         let (answers, mut ends, mut are_quiet) = (site.primary.ask_all(cuts), Vec::new(), true);
         let mut demoted_for = None;
-        for ((source, read), answer) in present(&self.copy).zip(&mut self.read).zip(answers) {
+        for (((source, read), switches), answer) in
+            present(&self.copy).zip(&mut self.read).zip(&mut self.switches).zip(answers)
+        {
             let (Answer::Cut { end, is_quiet, description }, bytes) = answer? else {
                 return Err(unexpected());
             };
             check(&self.copy, source, &description)?;
+            self.has_switched |= std::mem::replace(switches, description.switches) != description.switches;
             demoted_for = demoted_for.or(description.demoted_for);
             if !bytes.is_empty() {
                 site.mirror.receive(source.slot, *read, &bytes)?;

@@ -16,6 +16,7 @@ use posthouse_model::fail_points;
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
+use posthouse_node::cluster::moves;
 use posthouse_node::cluster::replicated::{GroupId, lanes};
 use posthouse_node::cluster::requests::relay::{Attached, Command};
 use posthouse_node::database::{DEFAULT, DEFAULT_FILE, group_of};
@@ -32,6 +33,9 @@ use crate::audit::audit_head;
 /// How long a coordinator may be silent, and how often that is checked.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(20);
 const WATCH_PERIOD: Duration = Duration::from_millis(100);
+
+/// How long a backup waits for a queue that is switching to another group, and moves wait for the other nodes' ends.
+const SWITCH_TIME: Duration = Duration::from_secs(3);
 
 /// A request of a coordinator.
 #[derive(Serialize, Deserialize)]
@@ -156,6 +160,8 @@ struct Session {
     heard_at: Mutex<Instant>,
     /// With the groups that it must catch up with.
     image: OnceLock<(Image, BTreeSet<u16>)>,
+    /// The [`switches`] before the image.
+    switches: OnceLock<u64>,
     /// It has no name.
     database: OnceLock<File>,
     definitions: OnceLock<Vec<u8>>,
@@ -197,8 +203,17 @@ impl Source {
         {
             self.hashes.lock().clear();
         }
+        if session.lengths.get().is_none() {
+            moves::hold_seals(
+                broker,
+                if matches!(step, Step::Release) { Duration::ZERO } else { SILENCE_MAX },
+            );
+        }
         match step {
-            Step::Offer => return offer(broker).map(Answer::Offered),
+            Step::Offer => {
+                moves::until_switched(broker, SWITCH_TIME);
+                return offer(broker).map(Answer::Offered);
+            }
             Step::Begin(groups) => session.begin(broker, groups)?,
             Step::Cutoff => return session.cutoff(broker).map(Answer::Cutoff),
             Step::CopyDatabase => {
@@ -207,6 +222,7 @@ impl Source {
             }
             Step::End { is_alone } => {
                 let ended = session.end(broker, is_alone)?;
+                moves::hold_seals(broker, SWITCH_TIME);
                 let present: HashSet<_> = ended.files.iter().collect();
                 self.hashes.lock().retain(|file, _| present.contains(file));
                 return Ok(Answer::Ended(ended));
@@ -247,6 +263,7 @@ impl Source {
         let session = Arc::new(Session {
             backup,
             heard_at: Mutex::new(Instant::now()),
+            switches: OnceLock::new(),
             image,
             database,
             definitions,
@@ -346,6 +363,11 @@ pub(super) fn store_definitions(broker: &Broker) -> Result<()> {
         .map_err(failed)
 }
 
+/// Counts the queues that have got a new group. Images from both sides of such a moment do not fit together.
+pub(super) fn switches(broker: &Broker) -> u64 {
+    broker.shared_definitions().map_or(0, |definitions| definitions.switches())
+}
+
 /// Returns which backlogs belong in the image of a node that contributes these groups.
 pub(super) fn backlogs_with(broker: &Broker, groups: &BTreeSet<u16>) -> impl Fn(QueueId) -> bool + use<> {
     let is_of_others = |group: GroupId| !groups.contains(&group.get());
@@ -391,6 +413,8 @@ impl Session {
     }
 
     fn begin(&self, broker: &Broker, Replicas { all: groups, current }: Replicas) -> Result<()> {
+        store_definitions(broker)?;
+        self.switches.get_or_init(|| switches(broker));
         catch_up(broker, &current)?;
         let wanted = backlogs_with(broker, &groups);
         let image = storage(broker)?.messages.begin_image(broker, groups.clone(), &wanted).map_err(failed)?;
@@ -413,6 +437,9 @@ impl Session {
         // After the end, so that they have the queue of every message.
         store_definitions(broker)?;
         let definitions = meta.dump().map_err(failed)?;
+        if self.switches.get() != Some(&switches(broker)) {
+            return Err(failed("a queue has moved to another replication group meanwhile; try again"));
+        }
         let mut files = vec![(Kind::Definitions, self.definitions.get_or_init(|| definitions).len() as u64)];
         files.extend(image.parts().into_iter().map(|(part, length)| (kind_of(part), length)));
         let database = self.database.get().map(File::metadata).transpose().map_err(failed)?;

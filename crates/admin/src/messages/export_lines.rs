@@ -66,7 +66,7 @@ impl Export {
                 let reason = format!("queue '{name}' was converted during the export: export it again");
                 return Err(AdminError::OnNode { node: self.broker.settings().node_name.clone(), reason });
             }
-            if self.queue.lock().deleted {
+            if self.queue.is_gone() {
                 return Err(BrokerError::no_queue(vhost, name).into());
             }
             self.left -= count;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::ChunkBuilder;
+use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run};
 
 use super::frames::{Delivered, Original};
@@ -13,6 +14,7 @@ use super::inquiries::Inquiry;
 use super::probes::Probe;
 use super::reading::Reading;
 use super::{Credit, Deliveries};
+use super::{Ranges, Request, Standing};
 
 #[derive(Debug)]
 pub(super) struct Consumer {
@@ -22,7 +24,7 @@ pub(super) struct Consumer {
     pub(super) reading: Option<Box<Reading>>,
     /// Whether its queue has ever accepted the consumer.
     pub(super) is_accepted: bool,
-    /// See [`Standing::rank`](super::Standing::rank).
+    /// See [`Standing::rank`].
     pub(super) rank: u64,
     /// Whether the leader has yet to confirm a recall. Deliveries until then are void.
     pub(super) is_recalling: bool,
@@ -83,6 +85,13 @@ impl Consumer {
             Some(reading) => reading.terms(&self.arguments),
             None => self.arguments.clone(),
         }
+    }
+
+    /// Returns the requests for a leader that may not know it. Its client holds these messages.
+    pub(super) fn announce(&self, id: ConsumerId, held: Ranges) -> impl Iterator<Item = Request> {
+        let standing = (self.is_accepted || !held.is_empty()).then_some(Standing { rank: self.rank, held });
+        let attach = Request::Attach { consumer: id, queue: self.queue, arguments: self.terms(), standing };
+        [attach].into_iter().chain(self.inquiry.is_open().then_some(Request::Inquire { consumer: id }))
     }
 
     /// Returns the buffered messages that the client has not taken; none for a stream reader.

@@ -33,6 +33,16 @@ pub trait Queues {
     /// Whether a consumer must not be added before the roll call has ended, because it could get ahead of another one.
     fn must_wait(&mut self, queue: QueueId, arguments: &Bytes, is_new: bool) -> bool;
 
+    /// Whether a queue takes no more requests, because it moves to another group or has done so.
+    fn is_sealed(&self, _queue: QueueId) -> bool {
+        false
+    }
+
+    /// Whether a queue has come from another group, and its [roll call](super::Leader::end_arrival) has not ended.
+    fn is_arriving(&mut self, _queue: QueueId) -> bool {
+        false
+    }
+
     /// Like [`Self::attach`], for a consumer that has stayed in its queue while its node was not connected.
     ///
     /// # Errors

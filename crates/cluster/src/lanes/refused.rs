@@ -3,10 +3,15 @@
 //! ```text
 //! runs u32 | (first position u32 | messages u32) x runs |
 //! ```
+//!
+//! If queues are sealed, this precedes: `0xffffffff | queues u32 | queue u64 x queues |`
 
 use bytes::{Buf, BufMut};
+use posthouse_model::ids::QueueId;
 
 use crate::link::body::{self, Malformed};
+
+const HAS_SEALED: [u8; 4] = [0xff; 4];
 
 /// Positions of messages in a batch, counted from 0 over all its parts. Stored as runs, because a full queue refuses
 /// every message.
@@ -14,12 +19,20 @@ use crate::link::body::{self, Malformed};
 pub struct Refused {
     /// The first position and the length of each, ascending and with gaps between them.
     runs: Vec<(u32, u32)>,
+    /// The queues that have taken none of the messages, because they move to another group.
+    pub(super) sealed: Vec<QueueId>,
 }
 
 impl Refused {
     /// Whether none was refused.
     pub fn is_empty(&self) -> bool {
-        self.runs.is_empty()
+        self.runs.is_empty() && self.sealed.is_empty()
+    }
+
+    /// Adds the sealed queues of the batch, whose messages are [returned](super::Answer::returned).
+    #[must_use]
+    pub fn with_sealed(self, sealed: Vec<QueueId>) -> Self {
+        Self { sealed, ..self }
     }
 
     /// The positions, ascending.
@@ -37,10 +50,15 @@ impl Refused {
             let (start, stop) = (start.max(first), (start + length).min(end));
             (start - first, stop - start)
         });
-        Self { runs: runs.collect() }
+        Self { runs: runs.collect(), sealed: Vec::new() }
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        if !self.sealed.is_empty() {
+            out.put_slice(&HAS_SEALED);
+            out.put_u32_le(self.sealed.len() as u32);
+            self.sealed.iter().for_each(|queue| out.put_u64_le(queue.0));
+        }
         out.put_u32_le(self.runs.len() as u32);
         for &(first, count) in &self.runs {
             out.put_u32_le(first);
@@ -49,6 +67,11 @@ impl Refused {
     }
 
     pub(super) fn decode(from: &mut impl Buf) -> Result<Self, Malformed> {
+        let mut sealed = Vec::new();
+        if from.chunk().starts_with(&HAS_SEALED) {
+            from.advance(HAS_SEALED.len());
+            sealed = body::list(from, 8, |from| Ok(QueueId(from.try_get_u64_le()?)))?;
+        }
         let mut free = Some(0);
         let runs = body::list(from, 8, |from| {
             let (first, count) = (from.try_get_u32_le()?, from.try_get_u32_le()?);
@@ -58,7 +81,7 @@ impl Refused {
             free = end.checked_add(1);
             Ok((first, count))
         })?;
-        Ok(Self { runs })
+        Ok(Self { runs, sealed })
     }
 }
 
@@ -75,7 +98,7 @@ impl FromIterator<u32> for Refused {
                 _ => runs.push((position, 1)),
             }
         }
-        Self { runs }
+        Self { runs, sealed: Vec::new() }
     }
 }
 

@@ -17,6 +17,8 @@ pub struct Answer<T> {
     pub ticket: T,
     /// The refused messages. Positions count from the first message that was pushed with the ticket.
     pub refused: Refused,
+    /// The messages with those of their queues that are sealed, if any. They must go to the groups that these move to.
+    pub returned: Option<Messages>,
 }
 
 /// A node's end of a lane. `T` identifies messages to the caller.
@@ -146,12 +148,16 @@ impl<T> Sender<T> {
             && let Some(batch) = self.unanswered.pop_front()
         {
             let refused = from.refused.iter().find(|(number, _)| *number == self.oldest);
+            let sealed = refused.map_or(&[][..], |(_, refused)| &refused.sealed);
             let mut first = 0;
             for Part { messages, ticket } in batch {
                 self.bytes -= messages.weight();
                 let refused = refused.map(|(_, refused)| refused.within(first, messages.count));
                 first += messages.count;
-                answers.push(Answer { ticket, refused: refused.unwrap_or_default() });
+                let queues: Vec<_> =
+                    sealed.iter().copied().filter(|id| messages.queues.contains(id)).collect();
+                let returned = (!queues.is_empty()).then(|| Messages { queues: queues.into(), ..messages });
+                answers.push(Answer { ticket, refused: refused.unwrap_or_default(), returned });
             }
             self.oldest += 1;
         }

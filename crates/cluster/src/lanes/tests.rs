@@ -49,7 +49,10 @@ fn answer(receiver: &mut Receiver, sender: &mut Sender<u32>) -> Vec<(u32, Vec<u3
         assert_eq!(node, NODE);
         sender.answer(answer, &mut answers).unwrap();
     }
-    answers.into_iter().map(|Answer { ticket, refused }| (ticket, refused.positions().collect())).collect()
+    answers
+        .into_iter()
+        .map(|Answer { ticket, refused, .. }| (ticket, refused.positions().collect()))
+        .collect()
 }
 
 #[test]

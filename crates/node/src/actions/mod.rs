@@ -68,6 +68,12 @@ pub enum AdminError {
     /// A queue cannot be converted: its name, the new type, and why.
     #[error("queue '{0}' cannot become a {1} queue: {2}")]
     NotConvertible(String, &'static str, String),
+    /// A queue cannot move to another replication group, with the reason.
+    #[error("queue '{0}' cannot move: {1}")]
+    NotMovable(String, String),
+    /// The move of a queue cannot be cancelled, with the reason.
+    #[error("the move of queue '{0}' cannot be cancelled: {1}")]
+    NotCancellable(String, &'static str),
     /// Messages would be removed from a stream.
     #[error("messages of stream '{0}' are removed only by retention; they can be copied")]
     LeavesStream(String),

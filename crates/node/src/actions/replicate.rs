@@ -84,7 +84,7 @@ fn begin(broker: &Broker, definitions: &Definitions, former: &Stored) -> Result<
 }
 
 /// Whether a running node has yet to move messages into the queue.
-pub(super) fn is_unfinished(broker: &Broker, queue: &QueueHandle) -> Result<bool, AdminError> {
+pub(crate) fn is_unfinished(broker: &Broker, queue: &QueueHandle) -> Result<bool, AdminError> {
     let Some(conversion) = broker.conversion_to(queue.id, &queue.definition) else { return Ok(false) };
     let (QueueDefinition { vhost, name, .. }, nodes) = (&queue.definition, broker.nodes());
     let filler = conversion.filler(&nodes);

@@ -24,6 +24,7 @@ use crate::broker::retained_topics::RetainedTopics;
 use crate::broker::thresholds::Thresholds;
 use crate::cluster::absence::Absences;
 use crate::cluster::converting::Remainders;
+use crate::cluster::moves::QueueMoves;
 use crate::cluster::nodes::{Membership, Nodes};
 use crate::cluster::of_cluster::OfCluster;
 use crate::cluster::remote::Shards;
@@ -177,6 +178,8 @@ pub struct Broker {
     late_moves: LateMoves,
     /// Queues that replicated ones have replaced, in a cluster.
     pub(crate) remainders: OfCluster<Remainders>,
+    /// The queues that move between replication groups.
+    pub(crate) queue_moves: OfCluster<QueueMoves>,
     /// Queues grouped by their leader, in a cluster.
     pub(crate) shards: OfCluster<Shards>,
     /// Commands for other nodes and from them, in a cluster.
@@ -257,6 +260,7 @@ impl Broker {
             commits: Commits::default().into(),
             late_moves: LateMoves::default(),
             remainders: OfCluster::new(),
+            queue_moves: OfCluster::new(),
             shards: OfCluster::new(),
             requests: OfCluster::new(),
             serve_commands: OfCluster::new(),

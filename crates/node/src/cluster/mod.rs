@@ -6,6 +6,7 @@ pub mod all_nodes;
 pub(crate) mod batches;
 pub(crate) mod converting;
 pub(crate) mod exchanges;
+pub mod moves;
 pub mod nodes;
 pub mod of_cluster;
 pub mod protocol_8;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
 use posthouse_queue::notes::Note;
 use posthouse_storage::engine::trace::COMMIT;
@@ -123,6 +124,14 @@ impl Book {
     /// The values of all notes.
     pub(super) fn values(&self) -> Vec<(CommitId, Bytes)> {
         self.0.lock().notes.iter().map(|(id, entry)| (*id, entry.value.clone())).collect()
+    }
+
+    /// Whether a prepared part changes this queue.
+    pub(crate) fn has_part_for(&self, queue: QueueId) -> bool {
+        self.values()
+            .iter()
+            .filter_map(|(_, value)| read_part(value))
+            .any(|part| part.queues().any(|id| id == queue))
     }
 
     /// The memory that the values of all notes take.

@@ -126,6 +126,7 @@ impl Coordinator<'_> {
     async fn run(&mut self) -> bool {
         let (mut backoff, mut has_reported) = (BACKOFF, false);
         loop {
+            self.follow_moves();
             match self.attempt().await {
                 Answer::Done => return true,
                 Answer::Refused => return false,
@@ -134,6 +135,34 @@ impl Coordinator<'_> {
                 Answer::Gone => return false,
                 _ if self.is_orphaned() || !is_known_to_all(&self.client.broker) => return false,
                 _ => sleep(backoff.next_pause()).await,
+            }
+        }
+    }
+
+    /// Gives what is meant for queues that have moved to the parts of their new groups.
+    fn follow_moves(&mut self) {
+        if self.client.vhost.look(|inner| inner.moved.is_empty()) {
+            return;
+        }
+        for (place, Part { batches, removals, .. }) in std::mem::take(&mut self.parts) {
+            let present = |id: u64| match self.client.vhost.present_queue(QueueId(id)) {
+                Some(queue) if queue.id.0 != id => (self.shards.lane_to(&queue).place(), queue.id.0),
+                _ => (place, id),
+            };
+            for batch in batches {
+                let mut by_place = BTreeMap::<Place, Vec<u64>>::new();
+                batch
+                    .queues
+                    .iter()
+                    .map(|id| present(*id))
+                    .for_each(|(place, id)| by_place.entry(place).or_default().push(id));
+                for (place, queues) in by_place {
+                    self.parts.entry(place).or_default().batches.push(Batch { queues, ..batch.clone() });
+                }
+            }
+            for (id, ranges) in removals {
+                let (place, id) = present(id);
+                self.parts.entry(place).or_default().removals.push((id, ranges));
             }
         }
     }

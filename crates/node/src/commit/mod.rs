@@ -190,6 +190,12 @@ impl Part {
         self.batches.iter().map(|batch| batch.records.len()).chain(ranges).sum::<usize>() as u64
     }
 
+    /// The queues that it changes.
+    fn queues(&self) -> impl Iterator<Item = QueueId> {
+        let targets = self.batches.iter().flat_map(|batch| &batch.queues);
+        targets.chain(self.removals.iter().map(|(queue, _)| queue)).map(|queue| QueueId(*queue))
+    }
+
     /// For a part that a crash may have undone. The queues of a node's log deliver messages before they are on disk.
     fn mark_as_redelivered(&mut self) {
         for batch in &mut self.batches {

@@ -49,6 +49,8 @@ struct Leader<'a> {
     group: Option<Led<'a>>,
     entrance: Entrance,
     waker: Arc<SessionWaker>,
+    /// The queues of the part that was admitted, if any.
+    admitted: Vec<QueueId>,
 }
 
 #[derive(Clone, Copy)]
@@ -61,6 +63,14 @@ struct Led<'a> {
 impl Led<'_> {
     fn has_ended(self) -> bool {
         self.groups.leadership(self.group) != Some(self.leadership)
+    }
+
+    /// Whether one of these queues moves to another group, and takes no more parts.
+    fn has_closed(self, queues: &[QueueId]) -> bool {
+        self.groups
+            .lanes()
+            .seals(self.group.get())
+            .is_some_and(|seals| queues.iter().any(|queue| seals.is_closed(*queue)))
     }
 }
 
@@ -200,6 +210,7 @@ impl<'a> Leader<'a> {
             group,
             entrance: Entrance::with_waker(broker, &shard, waker.clone()),
             waker,
+            admitted: Vec::new(),
         })
     }
 
@@ -339,8 +350,12 @@ impl<'a> Leader<'a> {
         if self.group.is_none() && !part.batches.is_empty() && self.broker.alarms().own_reason().is_some() {
             return Err(Halt::Answer(Answer::Later));
         }
+        self.admitted = part.queues().collect();
         let messages = part.messages();
         let (collected, are_current) = self.entrance.collect(&messages);
+        if self.group.is_some_and(|led| led.has_closed(&self.admitted)) {
+            return Err(Halt::Answer(Answer::Later));
+        }
         let reserve = || match part.is_move {
             true => Some(Reservations::default()),
             false => collected.reserve(self.broker.services()),
@@ -351,6 +366,7 @@ impl<'a> Leader<'a> {
             let is_converted =
                 || self.broker.shared_definitions().is_some_and(|all| all.converted_to(id).is_some());
             match self.broker.defined_queue(id) {
+                Some(queue) if self.broker.is_opening(&queue) => return Err(Halt::Answer(Answer::Later)),
                 Some(queue) => removals.push((queue, ranges.clone())),
                 None if is_converted() => return Err(Halt::Answer(Answer::Refused)),
                 // The deliveries of a deleted queue are gone in any case.
@@ -375,6 +391,9 @@ impl<'a> Leader<'a> {
         self.entrance.publisher().enqueue_with(messages, group, marker, |effects, recorder| {
             if led.is_some_and(Led::has_ended) {
                 return Err(Halt::Deposed);
+            }
+            if led.is_some_and(|led| led.has_closed(&self.admitted)) {
+                return Err(Halt::Answer(Answer::Later));
             }
             let value = Bytes::from(change(effects)?);
             recorder

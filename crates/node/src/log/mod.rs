@@ -34,6 +34,7 @@ use posthouse_storage::segment::Location;
 use serde::{Deserialize, Serialize};
 
 use crate::broker::Broker;
+use crate::cluster::moves::seals::Seal;
 use crate::cluster::replicated::recorder::Recorder;
 use crate::definitions::declarations::DeclarationId;
 use crate::queue::handle::{QueueHandle, QueueState};
@@ -175,7 +176,7 @@ impl Log {
             Some((inner.places(name)?, inner.departures(name), vhost.exchange_id(&Name::truncated(name))))
         })?;
         let logs = places.into_iter().enumerate().map(|(number, place)| {
-            let log = Self::of(broker, vhost, vhost.queue_by_id(place.queue?)?)?;
+            let log = Self::of(broker, vhost, vhost.present_queue(place.queue?)?)?;
             let generation =
                 departures.get(&number).map(|it| it.generation_of(&log.queue)).unwrap_or_default();
             Some(Self { generation, topic, key: Some(place.key), ..log })
@@ -237,7 +238,8 @@ impl Log {
     /// A standalone broker has none: it may succeed a cluster, and clients ignore a leader whose epoch has fallen.
     pub fn epoch(&self) -> Option<u32> {
         let groups = self.broker.services().groups().filter(|groups| groups.are_shared())?;
-        u32::try_from(groups.term(self.queue.definition.group?)?).ok()
+        let base = self.queue.lock().setup.moved.as_ref().map_or(0, |lineage| lineage.epoch_base);
+        u32::try_from(groups.term(self.queue.definition.group?)?).ok()?.checked_add(base)
     }
 
     /// A number that changes whenever this node begins to lead the stream anew.
@@ -327,7 +329,7 @@ impl Log {
     /// The stream of a locked queue, if this node leads it.
     fn led<'a>(&self, state: &'a mut QueueState) -> LogResult<&'a mut Stream> {
         if state.deleted {
-            return Err(LogError::Deleted);
+            return Err(self.queue.passage.get().map_or(LogError::Deleted, |_| LogError::NotLeader));
         }
         let stream = state.machine.stream().filter(|stream| !stream.is_following());
         let stream = stream.ok_or(LogError::NotLeader)?;
@@ -420,7 +422,11 @@ impl Log {
     /// If not, `waker` is notified of the stream's next change.
     fn has_applied(&self, reign: u64, proposed: Proposed, waker: &Arc<SessionWaker>) -> LogResult<bool> {
         let mut state = self.queue.lock();
-        let is_applied = self.led(&mut state)?.has_applied(proposed);
+        let is_applied = match self.led(&mut state) {
+            Ok(stream) => stream.has_applied(proposed),
+            // The seal follows all its changes in the log. An error would make clients repeat them.
+            Err(error) => self.broker.services().seal_of(&self.queue).ok_or(error)? == Seal::Applied,
+        };
         if !is_applied {
             state.getting.push(waker.clone());
         }

@@ -61,7 +61,7 @@ impl LogRequest {
     fn run(self, broker: &Arc<Broker>) -> CallResult<Answer> {
         let vhost = broker.vhost(&self.vhost).map_err(|_| CallError::NotLeader)?;
         // The other node may know a declaration that this one does not.
-        let found = broker.find_in_cluster(|| vhost.queue_by_id(QueueId(self.stream)));
+        let found = broker.find_in_cluster(|| vhost.present_queue(QueueId(self.stream)));
         let queue = found.map_err(|_| CallError::NotLeader)?;
         let Some(log) = queue.and_then(|queue| Log::of(broker, &vhost, queue)) else {
             return Ok(Answer::Deleted);
@@ -156,14 +156,16 @@ impl Log {
     fn relay(&self, operation: Operation) -> Reply<LogResult<Answer>> {
         let is_ordered = matches!(operation, Operation::StoreOffset { .. } | Operation::StoredOffset { .. });
         let lines = &self.broker.logs.offset_requests;
-        let must_relay =
-            || self.reign() == Err(LogError::NotLeader) || is_ordered && lines.has_line(self.id());
+        let must_relay = || {
+            self.reign() == Err(LogError::NotLeader) || is_ordered && lines.has_line(self.queue.lasting_id())
+        };
         let Some(requests) = self.broker.requests.get().filter(|_| must_relay()) else {
             return self.carry_out(operation);
         };
-        let command = LogRequest { vhost: self.vhost.name().to_string(), stream: self.id().0, operation };
+        let command =
+            LogRequest { vhost: self.vhost.name().to_string(), stream: self.queue.lasting_id().0, operation };
         let call = LeaderCall::new(requests, &self.vhost, &self.queue);
-        let (place, log) = (is_ordered.then(|| lines.join(self.id())), self.clone());
+        let (place, log) = (is_ordered.then(|| lines.join(self.queue.lasting_id())), self.clone());
         let (answer, answered) = oneshot::channel();
         requests.spawn(async move {
             let (earlier, done) = place.unzip();
@@ -173,7 +175,7 @@ impl Log {
             }
             let (_, result) = call.send(request(&command), LogRequest::PATIENCE).await;
             if done.is_some() {
-                log.broker.logs.offset_requests.leave(log.id());
+                log.broker.logs.offset_requests.leave(log.queue.lasting_id());
             }
             // Nobody may be waiting.
             let _ = answer.send(decode::<Answer>(result));

@@ -39,7 +39,7 @@ pub(super) fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, ListExtents(streams)| {
         let extents = streams.iter().map(|(vhost, id)| {
             let vhost = broker.vhost(vhost).ok()?;
-            Log::of(broker, &vhost, vhost.queue_by_id(QueueId(*id))?)?.extent()
+            Log::of(broker, &vhost, vhost.present_queue(QueueId(*id))?)?.extent()
         });
         Ok(extents.collect())
     });

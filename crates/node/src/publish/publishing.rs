@@ -484,7 +484,7 @@ impl Publishing {
             self.publisher.forget_routes();
             self.routes.forget();
         }
-        self.publisher.slot(queues, |id| client.vhost.queue_by_id(id))
+        self.publisher.slot(queues, |id| client.vhost.present_queue(id))
     }
 }
 

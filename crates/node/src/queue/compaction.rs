@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::hash::RandomState;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Chunk;
@@ -38,7 +39,8 @@ pub(crate) fn compact(
     queue: &Arc<QueueHandle>,
     stopping: &Stopping,
 ) -> u64 {
-    if !clock::is_trusted() {
+    // A copy must not get an old value and then miss its tombstone, and learns last which messages are aborted.
+    if !clock::is_trusted() || queue.is_moving.load(Ordering::Acquire) {
         return 0;
     }
     let [table, unpacked] = [0; 2].map(|bytes| services.memory().charge(Purpose::Compaction, bytes));

@@ -14,6 +14,8 @@ use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_queue::chunks::times::NEVER_MS;
 use posthouse_storage::segment::Location;
 
+use crate::cluster::of_cluster::OfCluster;
+use crate::cluster::remote::Passage;
 use crate::cluster::replicated::GroupId;
 use crate::memory::{Cached, MemoryUse};
 use crate::monitoring::tail::Tails;
@@ -79,6 +81,12 @@ pub struct QueueHandle {
     kind: AtomicU8,
     /// See [`Self::persists_all`].
     persists_all: AtomicBool,
+    /// Whether it is being copied to or from another replication group.
+    pub(crate) is_moving: AtomicBool,
+    /// See [`Self::is_dormant`].
+    pub(crate) dormant: AtomicBool,
+    /// Where it has moved. It then counts as deleted, but sessions keep their handles.
+    pub(crate) passage: OfCluster<Box<Passage>>,
     /// See [`Self::defined_at`].
     defined_at: AtomicU64,
     /// When its timer is due, in milliseconds since the Unix epoch. Written only by `queue/timers.rs`.
@@ -312,6 +320,9 @@ impl QueueHandle {
             is_numbered: has_stream_here || declared.publisher_deduplication,
             kind: AtomicU8::new(setup.kind() as u8),
             persists_all: persists_all.into(),
+            is_moving: false.into(),
+            dormant: false.into(),
+            passage: OfCluster::new(),
             defined_at: AtomicU64::new(0),
             timer_ms: AtomicU64::new(NEVER_MS),
             state: Mutex::new(QueueState::new(machine, setup)),
@@ -352,6 +363,34 @@ impl QueueHandle {
     /// The id that it was declared with. For a stream this survives a restore, so stored data may refer to it.
     pub fn first_id(&self) -> QueueId {
         self.lock().setup.first_id.get().unwrap_or(self.id)
+    }
+
+    /// The id that it had before it [moved](crate::cluster::moves), or else its own.
+    pub fn lasting_id(&self) -> QueueId {
+        self.lock().setup.lasting_id(self.id)
+    }
+
+    /// The queue that it has become by its moves, or else itself.
+    #[inline]
+    pub fn present(&self) -> &Self {
+        let mut queue = self;
+        while let Some(passage) = queue.passage.get() {
+            queue = &passage.successor;
+        }
+        queue
+    }
+
+    /// Whether it is deleted, and has not just moved.
+    pub fn is_gone(&self) -> bool {
+        let queue = self.present();
+        let is_deleted = queue.lock().deleted;
+        is_deleted && queue.passage.get().is_none()
+    }
+
+    /// Whether it is the copy of a moving queue. It has no name yet, and follows even on its group's leader.
+    #[inline]
+    pub fn is_dormant(&self) -> bool {
+        cfg!(feature = "cluster") && self.dormant.load(Ordering::Acquire)
     }
 
     /// The metadata store position that persists the queue's definition: its messages are not safe before that.

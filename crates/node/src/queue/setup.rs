@@ -10,6 +10,7 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::QueueSettings;
 use posthouse_model::queue_settings::former_priorities::FormerPriorities;
 use posthouse_model::support::recent::Recent;
+use serde::{Deserialize, Serialize};
 
 use crate::queue::mqtt_names::QOS_2_SENT;
 
@@ -25,8 +26,21 @@ pub struct QueueSetup {
     pub former_priorities: FormerPriorities,
     /// Whether deliveries are paused.
     pub paused: bool,
-    /// The id that a stream was declared with, if it was restored, which may have given it another.
+    /// The id that a stream was declared with, if it was restored or moved, which may have given it another.
     pub first_id: PackedId,
+    /// Present if it has moved between replication groups.
+    pub moved: Option<Box<Lineage>>,
+}
+
+/// The past of a queue that has moved. Each move gives it a new id, which clients must not notice.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Lineage {
+    /// Its id before its first move.
+    pub origin: u64,
+    /// Its id before its last move.
+    pub former: u64,
+    /// Added to the term of its group, so that the epoch of its leader never falls.
+    pub epoch_base: u32,
 }
 
 /// An optional id in the seven bytes that a setup has to spare. No queue has the id 0, or uses the top byte.
@@ -56,7 +70,18 @@ impl QueueSetup {
             former_priorities: FormerPriorities::default(),
             paused: false,
             first_id: PackedId::default(),
+            moved: None,
         }
+    }
+
+    /// The id that the queue had before any move, given its present one.
+    pub(crate) fn lasting_id(&self, id: QueueId) -> QueueId {
+        self.moved.as_ref().map_or(id, |lineage| QueueId(lineage.origin))
+    }
+
+    /// The ids before its moves by which it is still found.
+    pub(crate) fn earlier_ids(&self) -> impl Iterator<Item = QueueId> {
+        self.moved.iter().flat_map(|lineage| [lineage.origin, lineage.former]).map(QueueId)
     }
 
     /// Changes the arguments.

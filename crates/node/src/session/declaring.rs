@@ -82,7 +82,7 @@ impl Client {
                 Err(BrokerError::NotFound(_)) => {
                     let (done, caught_up) = oneshot::channel();
                     broker.catch_up_then(Box::new(move || _ = done.send(())));
-                    let is_gone = caught_up.await.is_ok() && declared.queue.lock().deleted;
+                    let is_gone = caught_up.await.is_ok() && declared.queue.is_gone();
                     (!is_gone).then_some(declared)
                 }
                 // The queue can be published to without its leader.

@@ -40,6 +40,8 @@ pub(crate) struct Batch {
     pub(crate) group: Option<GroupId>,
     pub(crate) begun: Instant,
     senders: SmallVec<[Sender; 4]>,
+    /// The answers that it needs before its last one.
+    other_parts: u32,
 }
 
 impl State {
@@ -71,7 +73,9 @@ impl InFlightBatches {
         let mut state = self.state.lock();
         state.last += 1;
         let number = state.last;
-        state.open.insert(number, Batch { group, begun: Instant::now(), senders: SmallVec::new() });
+        state
+            .open
+            .insert(number, Batch { group, begun: Instant::now(), senders: SmallVec::new(), other_parts: 0 });
         state.add_senders(number, senders);
         number
     }
@@ -81,12 +85,25 @@ impl InFlightBatches {
         self.state.lock().add_senders(number, [sender]);
     }
 
+    /// Lets a batch wait for one more response, because some of its queues have another leader now.
+    pub(crate) fn add_part(&self, number: u64) {
+        self.state
+            .lock()
+            .open
+            .entry(number)
+            .and_modify(|batch| (batch.group, batch.other_parts) = (None, batch.other_parts + 1));
+    }
+
     /// Records the response to a batch, with the publishes that were refused.
     pub(crate) fn end(&self, number: u64, refused: impl IntoIterator<Item = Origin>) {
         let mut guard = self.state.lock();
         let state = &mut *guard;
         let is_awaited = |origin: &Origin| state.by_sender.contains(&(Sender::of(*origin), number));
         state.refused.extend(refused.into_iter().filter(is_awaited));
+        if let Some(batch) = state.open.get_mut(&number).filter(|batch| batch.other_parts > 0) {
+            batch.other_parts -= 1;
+            return;
+        }
         for sender in state.open.remove(&number).into_iter().flat_map(|batch| batch.senders) {
             state.by_sender.remove(&(sender, number));
         }

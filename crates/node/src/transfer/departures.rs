@@ -48,7 +48,9 @@ impl Transfer<'_> {
     pub(super) fn may_depart(&self) -> bool {
         let (Mover { services, workers, .. }, since) = (self.mover, Instant::now());
         let is_late = || self.source.definition.is_in_database() && since.elapsed() > DATABASE_TIME;
-        if !self.departures.is_empty() && self.mover.lacks_database(self.source) {
+        if !self.departures.is_empty()
+            && (self.mover.lacks_database(self.source) || services.seal_of(self.source).is_some())
+        {
             return false;
         }
         let wait = || {

@@ -70,7 +70,7 @@ impl Transfer<'_> {
             }
             let room = self.room_on_leader(&queue);
             let mut state = queue.lock();
-            if state.deleted {
+            if state.deleted && queue.passage.get().is_none() {
                 continue;
             }
             any = true;

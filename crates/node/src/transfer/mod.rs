@@ -128,7 +128,11 @@ impl<'a> Mover<'a> {
 
     /// This node's leadership of a queue, if that is led here, and is replicated in a cluster or is in a database.
     fn leadership_of(self, queue: &QueueHandle) -> Option<Leadership> {
-        let group = self.shards.get().and(queue.definition.group)?;
+        let group = self
+            .shards
+            .get()
+            .and(queue.definition.group)
+            .filter(|_| self.services.seal_of(queue).is_none())?;
         self.services.groups_with(group)?.leadership(group)
     }
 }

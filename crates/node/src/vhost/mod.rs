@@ -112,7 +112,9 @@ pub struct Inner {
     pub(crate) tails: ExchangeTails,
     /// Proxies for queues on other nodes, with the names of those nodes.
     pub(crate) elsewhere: HashMap<QueueId, Name, foldhash::fast::RandomState>,
-    /// Queues that replicated ones have replaced. They are among the others, but no name leads to them.
+    /// The present ids of moved queues, by their earlier ones.
+    pub(crate) moved: BTreeMap<QueueId, QueueId>,
+    /// Queues that replicated ones have replaced, and dormant ones. They are among the others, but have no name.
     pub(crate) remainders: HashSet<QueueId, foldhash::fast::RandomState>,
     /// The queues for replies to callers of other nodes.
     pub(crate) replies: Vec<(NodeNumber, QueueId)>,
@@ -184,6 +186,7 @@ impl VirtualHost {
             replies: Vec::new(),
             tails: ExchangeTails::default(),
             elsewhere: HashMap::default(),
+            moved: BTreeMap::new(),
             remainders: HashSet::default(),
             deleted: false,
         };
@@ -278,6 +281,12 @@ impl VirtualHost {
     /// The queue with that id.
     pub fn queue_by_id(&self, id: QueueId) -> Option<Arc<QueueHandle>> {
         self.inner.read().queues.get(&id).cloned()
+    }
+
+    /// Like [`Self::queue_by_id`], but follows a queue that has moved since the id was found.
+    pub fn present_queue(&self, id: QueueId) -> Option<Arc<QueueHandle>> {
+        let inner = self.inner.read();
+        inner.queues.get(&id).or_else(|| inner.queues.get(inner.moved.get(&id)?)).cloned()
     }
 
     /// The queue of that name, or none.

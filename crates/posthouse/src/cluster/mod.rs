@@ -265,6 +265,7 @@ impl Prepared {
             wait_for_groups(broker);
         }
         node.serve_nodes(broker, relayed, NodeSettings { zone, replicas })?;
+        broker.start_moving_queues(members.catch_up_rate);
         warn_of_changed_settings(broker, is_new).map_err(text)?;
         tracing::info!(node = own_name, nodes = directory.ids().len(), "joined the cluster");
         Ok(node)

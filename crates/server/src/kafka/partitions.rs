@@ -82,17 +82,21 @@ pub(super) fn topic_id(name: &str, partitions: &[Option<Log>]) -> Uuid {
     let key = first.name().strip_prefix(name).and_then(|rest| rest.strip_prefix('-'));
     let random = match first.topic_declaration().0 {
         // A topic of release 0.3 keeps its id, unless another one may have that.
-        0 if key.is_some_and(|key| !key.contains('-')) && first.queue().first_id() == first.id() => 0,
+        0 if key.is_some_and(|key| !key.contains('-'))
+            && first.queue().first_id() == first.queue().lasting_id() =>
+        {
+            0
+        }
         0 => name.bytes().fold(ID_MARK, |hash, it| (hash ^ u64::from(it)).wrapping_mul(FNV_PRIME)),
         drawn => drawn,
     };
-    (u128::from(ID_MARK ^ (random >> 8)) << 64 | u128::from(first.id().0)).to_be_bytes()
+    (u128::from(ID_MARK ^ (random >> 8)) << 64 | u128::from(first.queue().lasting_id().0)).to_be_bytes()
 }
 
 /// Returns the name of the topic with an id, whatever the user may know. It looks at the bindings of one stream only.
 pub(super) fn topic_name(client: &Client, id: Uuid) -> Option<Name> {
     let number = u128::from_be_bytes(id);
-    let stream = client.vhost.queue_by_id(QueueId(number as u64)).filter(|queue| queue.is_stream)?;
+    let stream = client.vhost.present_queue(QueueId(number as u64)).filter(|queue| queue.is_stream)?;
     let destination = DestinationName::Queue(stream.definition.name.clone());
     let mut others = Vec::new();
     for binding in client.vhost.with_topology(|topology| topology.bindings_to(&destination)) {

@@ -238,6 +238,7 @@ fn describe(broker: &Broker, is_feeding: bool) -> Result<Description, Fault> {
         groups: groups.collect(),
         offer,
         is_feeding,
+        switches: super::source::switches(broker),
         clock: Moment::now(),
     })
 }

@@ -138,6 +138,9 @@ pub struct Description {
     pub offer: Offer,
     /// Whether it still feeds the image of the request.
     pub is_feeding: bool,
+    /// Changes whenever a queue has moved to another replication group.
+    #[serde(default)]
+    pub switches: u64,
     /// A reading of the node's clock.
     pub clock: Moment,
 }

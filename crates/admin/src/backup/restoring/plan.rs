@@ -170,6 +170,7 @@ impl Planner<'_> {
     }
 
     fn add_queue(&mut self, image: usize, (id, definition, mut setup): Stored) {
+        setup.moved = None;
         let (mut base, mut behind) = self.origins(image, id, &definition);
         let name = (!definition.is_shared_schedule()).then(|| standalone(&definition.name));
         match name.as_deref() {

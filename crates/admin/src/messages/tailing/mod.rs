@@ -138,7 +138,7 @@ impl Tailing {
     pub fn is_over(&self) -> bool {
         match &self.of {
             Of::Exchange(vhost, exchange) => !vhost.has_exchange(exchange),
-            Of::Queue(queue) => queue.lock().deleted,
+            Of::Queue(queue) => queue.is_gone(),
             // The thread that fetches its messages has ended.
             Of::Unshared => self.fetched.get().is_none_or(|fetched| Arc::weak_count(fetched) == 0),
         }

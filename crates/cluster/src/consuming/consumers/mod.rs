@@ -1,5 +1,7 @@
 //! A node's consumers of queues led by another node, and the messages they hold.
 
+mod moving;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -16,8 +18,9 @@ use super::held::Held;
 use super::holders::Holders;
 use super::probes::{Probe, Probes};
 use super::reading::Reading;
-use super::{Deliveries, Notices, Ranges, Request, Requests, Settlement, Standing, window_bytes};
+use super::{Deliveries, Notices, Ranges, Request, Requests, Settlement, window_bytes};
 use crate::lanes::Epoch;
+pub use moving::Movers;
 
 /// Maximum requests per frame, and ranges per hold request. Small in tests, so that connections can break between
 /// frames.
@@ -38,6 +41,10 @@ pub struct Consumers {
     holders: Holders,
     /// Unconfirmed settlements, oldest first.
     settled: VecDeque<Settled>,
+    /// The settlements that sealed queues have not taken, oldest first.
+    returned: Vec<Settled>,
+    /// As in the last [notices](Notices::sealed).
+    sealed: Vec<(QueueId, u64)>,
     /// Number of confirmed settlements.
     answered: u64,
     /// How many of `settled` were sent over this connection.
@@ -64,7 +71,7 @@ struct Settled {
     was_sent: bool,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum How {
     Settled(Settlement),
     Amended(Amendment),
@@ -401,6 +408,7 @@ impl Consumers {
         self.epoch = epoch;
         self.is_connected = true;
         self.sent = 0;
+        self.sealed.clear();
         self.is_holding = true;
         self.holds.clear();
         for (queue, ranges) in self.held.iter() {
@@ -410,12 +418,9 @@ impl Consumers {
         self.changes.clear();
         let mut holders = self.holders.by_consumer();
         for (&id, consumer) in &self.consumers {
-            let (queue, arguments) = (consumer.queue, consumer.terms());
-            let held: Ranges = holders.remove(&(queue, id)).unwrap_or_default().into();
-            let standing =
-                (consumer.is_accepted || !held.is_empty()).then_some(Standing { rank: consumer.rank, held });
-            self.changes.push_back(Request::Attach { consumer: id, queue, arguments, standing });
-            self.changes.extend(consumer.inquiry.is_open().then_some(Request::Inquire { consumer: id }));
+            self.changes.extend(
+                consumer.announce(id, holders.remove(&(consumer.queue, id)).unwrap_or_default().into()),
+            );
         }
         self.creditors = self.consumers.keys().copied().collect();
         self.consumers
@@ -483,7 +488,7 @@ impl Consumers {
         if notices.settled > last {
             return Err(ConsumerError::NeverSettled { expected: last, got: notices.settled });
         }
-        self.settled.drain(..answered as usize);
+        self.confirm(answered as usize, &notices.sealed);
         self.sent = self.sent.saturating_sub(answered as usize);
         self.answered += answered;
         for id in notices.attached {

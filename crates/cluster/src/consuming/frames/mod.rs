@@ -1,5 +1,5 @@
 //! The frames between a node with consumers and the leader of their queues. Little-endian, by their kinds; the parts
-//! with `*` are new in protocol 9:
+//! with `*` are new in protocol 9, those with `**` in protocol 10:
 //!
 //! ```text
 //! 0x30 requests:   epoch | requests u32 | request x requests |
@@ -16,6 +16,7 @@
 //!   probe *       11 u8 | consumer u64 | number u64 |
 //!   amend *       12 u8 | number u64 | queue u64 | ranges | bytes u32 | entries of a field table |
 //!   inquire *     13 u8 | consumer u64 |
+//!   moved **      14 u8 | queue u64 |
 //! 0x31 deliveries: epoch | consumer u64 | queue u64 | runs u32 | run x runs | records of all runs |
 //!                  messages left u64, the maximum for none | timeout in ms u64 * |
 //!   run            first number u64 | messages u32 | redelivered u8 | failed u32 | acquired u32 |
@@ -26,6 +27,7 @@
 //!                  ranks u32 * | (consumer u64 | rank u64) x ranks | recalled u32 * | consumer u64 x recalled |
 //!                  exhausted u32 * | (consumer u64 | number of its probe u64) x exhausted |
 //!                  outlooks u32 * | (consumer u64 | available u64, the maximum for none | active u8) x outlooks |
+//!                  sealed u32 ** | (queue u64 | number of a settlement u64) x sealed |
 //!
 //! epoch:           as in lanes/frames.rs
 //! ranges:          ranges u32 | (first u64 | last u64) x ranges |
@@ -152,6 +154,9 @@ pub struct Notices {
     pub exhausted: Vec<(ConsumerId, u64)>,
     /// The answers to [inquiries](Request::Inquire).
     pub outlooks: Vec<(ConsumerId, Outlook)>,
+    /// Sealed queues, each with the first of its settlements that had no effect. All notices repeat them until the node
+    /// has [moved on](Request::Moved).
+    pub sealed: Vec<(QueueId, u64)>,
 }
 
 /// A frame about consumers.
@@ -264,6 +269,11 @@ impl Deliveries {
 }
 
 impl Notices {
+    /// Returns notices with only what all of them repeat.
+    pub(super) fn next(&self) -> Self {
+        Self { epoch: self.epoch, settled: self.settled, sealed: self.sealed.clone(), ..Self::default() }
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         self.epoch.encode(out);
         out.put_u64_le(self.settled);
@@ -274,7 +284,8 @@ impl Notices {
             out.put_u64_le(*consumer);
             write_bytes(out, reason);
         }
-        let has_answers = !self.exhausted.is_empty() || !self.outlooks.is_empty();
+        let has_outlooks = !self.outlooks.is_empty() || !self.sealed.is_empty();
+        let has_answers = !self.exhausted.is_empty() || has_outlooks;
         let has_more = !self.ranks.is_empty() || !self.recalled.is_empty() || has_answers;
         if has_more || !self.begun.is_empty() {
             write_pairs(out, &self.begun);
@@ -287,13 +298,16 @@ impl Notices {
         if has_answers {
             write_pairs(out, &self.exhausted);
         }
-        if !self.outlooks.is_empty() {
+        if has_outlooks {
             out.put_u32_le(self.outlooks.len() as u32);
         }
         for (consumer, Outlook { available, is_active }) in &self.outlooks {
             out.put_u64_le(*consumer);
             out.put_u64_le(available.unwrap_or(u64::MAX));
             out.put_u8(is_active.map_or(0, |is_active| 1 + u8::from(is_active)));
+        }
+        if !self.sealed.is_empty() {
+            write_pairs(out, &Vec::from_iter(self.sealed.iter().map(|(queue, number)| (queue.0, *number))));
         }
     }
 
@@ -314,6 +328,7 @@ impl Notices {
                 true => body::list(from, 17, read_outlook)?,
                 false => Vec::new(),
             },
+            sealed: read_pairs(from)?.into_iter().map(|(queue, number)| (QueueId(queue), number)).collect(),
         })
     }
 }

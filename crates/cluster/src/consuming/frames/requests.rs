@@ -105,6 +105,11 @@ pub enum Request {
         /// Tells the answer from those to earlier probes.
         number: u64,
     },
+    /// The node has taken its consumers and holds from this queue to its successor, or has brought all of them to it.
+    Moved {
+        /// The sealed queue, or its successor.
+        queue: QueueId,
+    },
     /// A reader whose offset is stored has settled messages.
     Read {
         /// The reader.
@@ -125,6 +130,10 @@ impl Request {
                 write_ranges(out, ranges);
             }
             Self::Held => out.put_u8(2),
+            Self::Moved { queue } => {
+                out.put_u8(14);
+                out.put_u64_le(queue.0);
+            }
             Self::Settle { number, queue, ranges, how } => {
                 out.put_u8(3);
                 out.put_u64_le(*number);
@@ -220,7 +229,8 @@ impl Request {
                 amendment: Amendment::new(&read_bytes(from)?).ok_or(Malformed("an amendment"))?,
             },
             13 => Self::Inquire { consumer: from.try_get_u64_le()? },
-            _ => return Err(Malformed("a request of kind 1 to 13")),
+            14 => Self::Moved { queue: QueueId(from.try_get_u64_le()?) },
+            _ => return Err(Malformed("a request of kind 1 to 14")),
         })
     }
 }

@@ -86,9 +86,10 @@ fn consuming_frame() -> impl Strategy<Value = ConsumingFrame> {
                     timeout_ms,
                 })
             }),
-        (any::<u64>(), consumers(), ended, pairs(), pairs(), consumers(), pairs(), outlooks).prop_map(
-            |(settled, attached, ended, begun, ranks, recalled, exhausted, outlooks)| {
+        (any::<u64>(), consumers(), ended, pairs(), pairs(), consumers(), pairs(), outlooks, pairs())
+            .prop_map(|(settled, attached, ended, begun, ranks, recalled, exhausted, outlooks, sealed)| {
                 ConsumingFrame::Notices(Notices {
+                    sealed: sealed.into_iter().map(|(queue, number)| (QueueId(queue), number)).collect(),
                     epoch: EPOCH,
                     settled,
                     attached,
@@ -99,8 +100,7 @@ fn consuming_frame() -> impl Strategy<Value = ConsumingFrame> {
                     exhausted,
                     outlooks,
                 })
-            }
-        ),
+            }),
     ]
 }
 

@@ -1,5 +1,7 @@
 //! The leader's state for consumers on other nodes.
 
+mod moving;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
@@ -29,6 +31,8 @@ pub struct Leader {
     reserved: BTreeSet<QueueId>,
     /// The highest rank of any consumer so far.
     last_rank: u64,
+    /// The roll calls of single queues.
+    arrivals: BTreeMap<QueueId, moving::Arrival>,
 }
 
 #[derive(Debug)]
@@ -73,13 +77,8 @@ impl Leader {
     /// of nodes that answer later go to the end of the line.
     pub fn end_roll_call(&mut self, queues: &mut impl Queues) {
         self.awaited.clear();
-        let mut roll = self.roll.take().unwrap_or_default();
-        roll.sort_by_cached_key(|(node, consumer)| {
-            let seat = self.nodes.get(node)?.consumers.get(consumer)?;
-            let Phase::Waiting(application) = &seat.phase else { return None };
-            Some((application.standing.is_none(), seat.rank == 0, seat.rank))
-        });
-        roll.into_iter().for_each(|(node, consumer)| self.admit(node, consumer, queues));
+        let roll = self.roll.take().unwrap_or_default();
+        self.admit_by_rank(roll, queues);
         let reserved = std::mem::take(&mut self.reserved);
         for (&node, known) in &self.nodes {
             for (&consumer, seat) in &known.consumers {
@@ -88,6 +87,15 @@ impl Leader {
                 }
             }
         }
+    }
+
+    fn admit_by_rank(&mut self, mut roll: Vec<(u64, ConsumerId)>, queues: &mut impl Queues) {
+        roll.sort_by_cached_key(|(node, consumer)| {
+            let seat = self.nodes.get(node)?.consumers.get(consumer)?;
+            let Phase::Waiting(application) = &seat.phase else { return None };
+            Some((application.standing.is_none(), seat.rank == 0, seat.rank))
+        });
+        roll.into_iter().for_each(|(node, consumer)| self.admit(node, consumer, queues));
     }
 
     /// Registers a reconnected node, welcomed with this epoch. Its consumers must attach again.
@@ -101,7 +109,7 @@ impl Leader {
         known.epoch = epoch;
         known.forget_claims();
         known.claimed = Some(Held::default());
-        known.notices = Notices { epoch, settled: known.notices.settled, ..Notices::default() };
+        known.notices = Notices { epoch, ..known.notices.next() };
         known.has_news = known.notices.settled > 0;
     }
 
@@ -152,7 +160,11 @@ impl Leader {
             let Some(known) = self.nodes.get_mut(&node).filter(|known| known.epoch == requests.epoch) else {
                 return;
             };
+            if known.turns_away(&request, queues) {
+                continue;
+            }
             match request {
+                Request::Moved { queue } => self.note_moved(node, queue, queues),
                 Request::Hold { queue, ranges } => known.hold(queue, &ranges, queues),
                 Request::Held => {
                     known.requeue_lost(queues);
@@ -220,6 +232,9 @@ impl Leader {
         queues: &mut impl Queues,
     ) {
         let Some(known) = self.nodes.get_mut(&node) else { return };
+        if queues.is_arriving(queue) {
+            return self.enrol_arriving((node, consumer), queue, application);
+        }
         let rank = self.roll.as_ref().and(application.standing.as_ref()).map(|standing| standing.rank);
         let roll =
             self.roll.as_mut().filter(|_| queues.must_wait(queue, &application.arguments, rank.is_none()));
@@ -241,6 +256,9 @@ impl Leader {
         let Some(known) = self.nodes.get_mut(&node) else { return };
         let Some(seat) = known.consumers.get_mut(&consumer) else { return };
         let Phase::Waiting(application) = &mut seat.phase else { return };
+        if queues.is_sealed(seat.queue) {
+            return;
+        }
         let (standing, read) = (application.standing.take(), std::mem::take(&mut application.read));
         let (queue, has_wishes) = (seat.queue, seat.credit.messages > 0 || seat.is_asked);
         let verdict = queues.attach(node, consumer, queue, &application.arguments);
@@ -356,7 +374,7 @@ impl Leader {
         let mut news = Vec::new();
         for (&id, Node { notices, has_news, .. }) in &mut self.nodes {
             if std::mem::take(has_news) {
-                let next = Notices { epoch: notices.epoch, settled: notices.settled, ..Notices::default() };
+                let next = notices.next();
                 news.push((id, std::mem::replace(notices, next)));
             }
         }

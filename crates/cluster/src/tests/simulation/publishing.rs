@@ -54,7 +54,7 @@ impl Published {
     }
 
     /// Records the answer to a publish.
-    pub(super) fn answer(&mut self, Answer { ticket, refused }: Answer<usize>) {
+    pub(super) fn answer(&mut self, Answer { ticket, refused, .. }: Answer<usize>) {
         let before = self.pushes[ticket].refused.replace(refused);
         assert_eq!(before, None, "messages are answered once");
     }

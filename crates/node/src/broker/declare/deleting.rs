@@ -82,8 +82,8 @@ impl Broker {
                 return Ok(0);
             }
             let mut state = queue.lock();
-            // A remainder is deleted with its successor, which has the name.
-            if state.is_replaced() || !may(&state, &inner.topology)? || state.deleted {
+            // A remainder is deleted with its successor, which has the name, and a dormant queue with its move.
+            if state.is_replaced() || queue.is_dormant() || !may(&state, &inner.topology)? || state.deleted {
                 return Ok(0);
             }
             let messages = state.machine.ready() + state.machine.delayed();
@@ -91,6 +91,9 @@ impl Broker {
                 vhost.unsampled().count(queue, &state);
             }
             self.discard_queue(queue, &mut state, &mut effects);
+            if state.setup.moved.is_some() {
+                inner.moved.retain(|_, present| *present != queue.id);
+            }
             drop(state);
             let mut ops = Vec::new();
             if queue.is_stream && !self.shared_definitions().is_some_and(|all| all.is_adopter()) {

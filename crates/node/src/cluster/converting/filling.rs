@@ -85,7 +85,7 @@ impl Filling {
 
     /// Does what can be done now. Returns whether the remainder still exists.
     fn turn(&mut self, broker: &Arc<Broker>, stopping: &Stopping) -> bool {
-        if self.successor.lock().deleted {
+        if self.successor.is_gone() {
             self.delete(broker);
             return false;
         }
@@ -214,7 +214,7 @@ impl Filling {
     /// Sends messages to the successor's leader, and waits until they are committed. Returns `None` if the broker is
     /// stopping, or the successor was deleted.
     fn hand_over(&self, broker: &Arc<Broker>, records: &ChunkBuilder, stopping: &Stopping) -> Option<()> {
-        let goes_on = || (!stopping.is_requested() && !self.successor.lock().deleted).then_some(());
+        let goes_on = || (!stopping.is_requested() && !self.successor.is_gone()).then_some(());
         if records.is_empty() {
             return goes_on();
         }

@@ -130,6 +130,7 @@ impl Broker {
         match former {
             Some(former) if former.lock().has_intake(Intake::Closed) => (former.id, queue),
             Some(former) => (former.id, former),
+            None if queue.definition.group.is_some() => (queue.lasting_id(), queue),
             None => (queue.id, queue),
         }
     }

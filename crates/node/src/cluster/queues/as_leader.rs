@@ -187,16 +187,19 @@ impl Target {
             }
             false => broker.services().sync().is_ok() && groups.leadership(group) == Some(before),
         };
-        is_committed.then_some(Outcome::Messages(removed))
+        // A change that has met the seal may have come after it.
+        (is_committed && broker.services().seal_of(&queue).is_none()).then_some(Outcome::Messages(removed))
     }
 
     /// Whether the name is that of another queue than the one with the id, or its successor. `None` without a majority.
     fn is_replaced(&self, broker: &Broker) -> Option<bool> {
         let Some(meant) = self.id.map(QueueId) else { return Some(false) };
         let definitions = broker.shared_definitions()?;
-        let is_meant = |(id, definition, _): &Stored| {
+        let is_meant = |(id, definition, setup): &Stored| {
             let former = || broker.conversion_to(*id, definition)?.former();
-            *id == meant || former().is_some_and(|(id, ..)| id == meant)
+            *id == meant
+                || setup.earlier_ids().any(|id| id == meant)
+                || former().is_some_and(|(id, ..)| id == meant)
         };
         let named = || definitions.queue(&self.vhost, &self.queue);
         // This node may be the one that is behind.

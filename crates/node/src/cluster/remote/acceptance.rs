@@ -68,7 +68,7 @@ impl Acceptance {
             if queue.definition.durable && !is_exclusive {
                 return Ok(());
             }
-            let waker = shard.lock().wants.wakers.remove(&consumer);
+            let waker = shard.lock_for(&queue).state.wants.wakers.remove(&consumer);
             waker.inspect(|waker| waker.cancelled());
             Err(shard.out_of_reach(&queue))
         }))

@@ -70,7 +70,8 @@ impl Batches {
             Some((groups, group)) => {
                 groups.hold(group);
                 let receipt = self.entrance.enter(&batch.parts, &barred);
-                let mark = turn.mark(self.entrance.refused(receipt));
+                let mark =
+                    turn.mark(self.entrance.refused(receipt).with_sealed(self.entrance.sealed(&batch.parts)));
                 if let Some(mut recorder) = broker.services().recorder() {
                     recorder.end_batch(group, &mark);
                 }

@@ -14,6 +14,7 @@ use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use posthouse_queue::removal::removed::Reason;
 
 use super::acceptance::{Acceptance, NewConsumer};
+use super::passages::Locked;
 use super::remote_consumers::Arguments;
 use super::selecting::SelectingConsumer;
 use super::{Shard, Shards};
@@ -76,7 +77,7 @@ pub(crate) fn attach(
 /// Removes a consumer.
 pub(crate) fn detach(broker: &Broker, vhost: &VirtualHost, queue: &Arc<QueueHandle>, consumer: ConsumerId) {
     match remote(&broker.shards, queue) {
-        Some(shard) => shard.detach(consumer),
+        Some(shard) => shard.change_for(queue, |wants, _| wants.detach(consumer)),
         None => broker.remove_consumer(vhost, queue, consumer),
     }
 }
@@ -94,18 +95,11 @@ pub(crate) fn take(
         return operations::take(broker.services(), queue, consumer, limits, no_ack, runs);
     };
     let from = runs.len();
-    let (has_more, has_requests, timeout_ms) = {
-        let consumers = &mut shard.lock().wants.consumers;
+    let (has_more, timeout_ms) = with_consumers(&shard, queue, |consumers| {
         consumers.want(consumer, limits.messages);
-        (
-            consumers.take(consumer, limits, no_ack, runs),
-            consumers.has_requests(consumer),
-            consumers.timeout_ms(consumer),
-        )
-    };
-    if has_requests {
-        shard.waker.resume();
-    }
+        let has_more = consumers.take(consumer, limits, no_ack, runs);
+        ((has_more, consumers.timeout_ms(consumer)), consumers.has_requests(consumer))
+    });
     let taken: u32 = runs[from..].iter().map(|run| run.count).sum();
     // A consumer that ran out of credit must be notified, so that it asks again when it has more.
     let is_limit = has_more || taken == limits.messages;
@@ -115,7 +109,7 @@ pub(crate) fn take(
 /// Asks the leader of a remote queue to say when it has nothing more for a consumer.
 pub(crate) fn probe(broker: &Broker, queue: &QueueHandle, consumer: ConsumerId) {
     if let Some(shard) = remote(&broker.shards, queue) {
-        shard.change(|state| state.wants.consumers.probe(consumer));
+        shard.change_for(queue, |wants, _| wants.consumers.probe(consumer));
     }
 }
 
@@ -123,16 +117,16 @@ pub(crate) fn probe(broker: &Broker, queue: &QueueHandle, consumer: ConsumerId) 
 pub(crate) fn is_exhausted(broker: &Broker, queue: &QueueHandle, consumer: ConsumerId) -> bool {
     let Some(shard) = remote(&broker.shards, queue) else { return true };
     // It waited for its queue's definition when it was to be probed.
-    if shard.lock().wants.consumers.lacks_probe(consumer) {
+    if shard.lock_for(queue).state.wants.consumers.lacks_probe(consumer) {
         probe(broker, queue, consumer);
     }
-    shard.lock().wants.consumers.is_exhausted(consumer)
+    shard.lock_for(queue).state.wants.consumers.is_exhausted(consumer)
 }
 
 /// The last known outlook of a consumer whose queue has a single active one. It is woken when its activity changes.
 pub(crate) fn watch(broker: &Broker, queue: &QueueHandle, consumer: ConsumerId) -> Outlook {
     match remote(&broker.shards, queue) {
-        Some(shard) => inquire(&shard, |consumers| consumers.watch(consumer)),
+        Some(shard) => with_consumers(&shard, queue, |all| (all.watch(consumer), all.has_changes())),
         None => queue.lock().machine.outlook(consumer),
     }
 }
@@ -140,17 +134,20 @@ pub(crate) fn watch(broker: &Broker, queue: &QueueHandle, consumer: ConsumerId) 
 /// How many messages a consumer could get now, if that is known. While its leader is asked, it will be woken.
 pub(crate) fn available(broker: &Broker, queue: &QueueHandle, consumer: ConsumerId) -> Poll<Option<u64>> {
     match remote(&broker.shards, queue) {
-        Some(shard) => inquire(&shard, |consumers| consumers.available(consumer)),
+        Some(shard) => with_consumers(&shard, queue, |all| (all.available(consumer), all.has_changes())),
         None => Poll::Ready(queue.lock().machine.outlook(consumer).available),
     }
 }
 
-/// Wakes the shard's thread only if there is something to send.
-fn inquire<T>(shard: &Shard, ask: impl FnOnce(&mut Consumers) -> T) -> T {
-    let (answer, has_changes) = {
-        let consumers = &mut shard.lock().wants.consumers;
-        (ask(consumers), consumers.has_changes())
-    };
+/// Wakes the shard's thread only if `ask` says that there is something to send.
+fn with_consumers<T>(
+    shard: &Arc<Shard>,
+    queue: &QueueHandle,
+    ask: impl FnOnce(&mut Consumers) -> (T, bool),
+) -> T {
+    let Locked { shard, mut state, .. } = shard.lock_for(queue);
+    let (answer, has_changes) = ask(&mut state.wants.consumers);
+    drop(state);
     if has_changes {
         shard.waker.resume();
     }
@@ -160,7 +157,9 @@ fn inquire<T>(shard: &Shard, ask: impl FnOnce(&mut Consumers) -> T) -> T {
 /// Sets headers of messages that a consumer holds.
 pub(crate) fn amend(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges, amendment: &Amendment) {
     match remote(&broker.shards, queue) {
-        Some(shard) => shard.change(|state| state.wants.consumers.amend(queue.id, ranges, amendment.clone())),
+        Some(shard) => {
+            shard.change_for(queue, |wants, id| wants.consumers.amend(id, ranges, amendment.clone()))
+        }
         None => operations::amend(broker.services(), queue, ranges, amendment),
     }
 }
@@ -169,7 +168,7 @@ pub(crate) fn amend(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges, 
 pub(crate) fn settle(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges) {
     match remote(&broker.shards, queue) {
         Some(shard) => {
-            shard.change(|state| state.wants.consumers.settle(queue.id, ranges, Settlement::Acknowledged));
+            shard.change_for(queue, |wants, id| wants.consumers.settle(id, ranges, Settlement::Acknowledged));
         }
         None => operations::settle(broker.services(), queue, ranges),
     }
@@ -179,8 +178,9 @@ pub(crate) fn settle(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges)
 pub(crate) fn reject(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges, reason: Reason) {
     match remote(&broker.shards, queue) {
         Some(shard) => {
-            shard
-                .change(|state| state.wants.consumers.settle(queue.id, ranges, Settlement::Rejected(reason)));
+            shard.change_for(queue, |wants, id| {
+                wants.consumers.settle(id, ranges, Settlement::Rejected(reason))
+            });
         }
         None => operations::reject(broker.services(), queue, ranges, reason),
     }
@@ -190,7 +190,7 @@ impl Broker {
     /// Removes the given messages that no client holds, because they were delivered on another node or before a crash.
     pub fn remove_messages(&self, queue: &Arc<QueueHandle>, ranges: &Ranges) {
         match remote(&self.shards, queue) {
-            Some(shard) => shard.change(|state| state.wants.consumers.remove(queue.id, ranges)),
+            Some(shard) => shard.change_for(queue, |wants, id| wants.consumers.remove(id, ranges)),
             None => _ = operations::remove(self.services(), queue, ranges),
         }
     }
@@ -199,7 +199,7 @@ impl Broker {
     /// then.
     pub fn settled_at(&self, queue: &QueueHandle, session: &Arc<SessionWaker>) -> Positions {
         match remote(&self.shards, queue) {
-            Some(shard) => Positions { handed: shard.await_settled(session), ..Positions::default() },
+            Some(shard) => Positions { handed: shard.await_settled(queue, session), ..Positions::default() },
             None => Positions { lsn: self.appended(), ..Positions::default() },
         }
     }
@@ -209,7 +209,8 @@ impl Broker {
 pub(crate) fn requeue(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges, why: Return) {
     match remote(&broker.shards, queue) {
         Some(shard) => {
-            shard.change(|state| state.wants.consumers.settle(queue.id, ranges, Settlement::Requeued(why)));
+            shard
+                .change_for(queue, |wants, id| wants.consumers.settle(id, ranges, Settlement::Requeued(why)));
         }
         None => operations::requeue(broker.services(), queue, ranges, why),
     }
@@ -218,16 +219,10 @@ pub(crate) fn requeue(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges
 /// Makes the queue skip a consumer until its next [`take`].
 pub(crate) fn block(broker: &Broker, queue: &Arc<QueueHandle>, consumer: ConsumerId) {
     match remote(&broker.shards, queue) {
-        Some(shard) => {
-            let has_work = {
-                let consumers = &mut shard.lock().wants.consumers;
-                consumers.want(consumer, 0);
-                consumers.has_stuck() || consumers.has_requests(consumer)
-            };
-            if has_work {
-                shard.waker.resume();
-            }
-        }
+        Some(shard) => with_consumers(&shard, queue, |consumers| {
+            consumers.want(consumer, 0);
+            ((), consumers.has_stuck() || consumers.has_requests(consumer))
+        }),
         None => operations::block(broker.services(), queue, consumer),
     }
 }

@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 use super::Shard;
 use crate::broker::Broker;
 use crate::clock::now_ms;
+use crate::cluster::moves::seals::Seals;
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::replicated::GroupId;
 use crate::cluster::shared::listeners;
@@ -32,6 +33,7 @@ pub(crate) struct Entrance {
     waker: Arc<SessionWaker>,
     /// This node, unless the shard is a replication group.
     node: Option<NodeNumber>,
+    group: Option<GroupId>,
     publisher: Publisher,
     addresses: HashMap<QueueId, Address, foldhash::fast::RandomState>,
     /// The epochs under which the addresses and the publisher's slots hold.
@@ -51,6 +53,8 @@ enum Address {
     Queue(Arc<QueueHandle>),
     /// The MQTT sessions that only this node knows.
     Listeners(Arc<VirtualHost>),
+    /// It moves to another group, to which their node sends its messages.
+    Sealed,
     /// Its messages are dropped, like unroutable ones.
     Deleted,
     /// Its messages are refused: their node may have missed the declaration of the queue that they were meant for.
@@ -75,6 +79,7 @@ impl Entrance {
             broker: broker.clone(),
             waker: waker.clone(),
             node: group.is_none().then_some(shard.own),
+            group,
             publisher: Publisher::of_leader(broker.clone(), waker, group),
             addresses: HashMap::default(),
             epochs: Vec::new(),
@@ -97,12 +102,28 @@ impl Entrance {
         }
         let mut has_caught_up = false;
         for &id in parts.iter().filter(|part| part.replies_in.is_none()).flat_map(|part| part.queues.iter()) {
+            if self.seals().is_some_and(|seals| seals.of(id).is_some()) {
+                self.addresses.insert(id, Address::Sealed);
+                continue;
+            }
             // The name of a deleted queue can be declared again at any time.
             if matches!(self.addresses.get(&id), None | Some(Address::Deleted | Address::Replaced)) {
                 let address = self.address_of(id, &mut has_caught_up);
                 self.addresses.insert(id, address);
             }
         }
+    }
+
+    fn seals(&self) -> Option<&Seals> {
+        self.broker.services().groups()?.lanes().seals(self.group?.get())
+    }
+
+    /// The sealed queues of messages that were [resolved](Self::resolve).
+    pub(super) fn sealed(&self, parts: &[Messages]) -> Vec<QueueId> {
+        let all = parts.iter().flat_map(|part| part.queues.iter().copied());
+        let sealed: BTreeSet<_> =
+            all.filter(|id| matches!(self.addresses.get(id), Some(Address::Sealed))).collect();
+        sealed.into_iter().collect()
     }
 
     fn address_of(&mut self, id: QueueId, has_caught_up: &mut bool) -> Address {
@@ -126,6 +147,10 @@ impl Entrance {
             let is_replaced = broker.deleted_queues.get()?.is_replaced(broker.vhosts(), id)?;
             return Some(if is_replaced { Address::Replaced } else { Address::Deleted });
         };
+        if queue.is_dormant() {
+            // The other node has heard first that it has got its name.
+            return None;
+        }
         if self.epochs.iter().all(|(known, _)| !Arc::ptr_eq(known, &vhost)) {
             self.epochs.push((vhost.clone(), epoch));
         }
@@ -229,7 +254,7 @@ impl Entrance {
                         listeners::own_queues(&vhost, exchange, key, HeaderView::parse(record.header()).ok())
                     });
                 }
-                Some(Address::Deleted) => {}
+                Some(Address::Deleted | Address::Sealed) => {}
                 Some(Address::Replaced) | None => self.refused.extend(positions.clone()),
             }
         }

@@ -18,6 +18,7 @@ pub(crate) mod deliver;
 pub(crate) mod entering;
 mod moving;
 pub mod mqtt_clients;
+mod passages;
 mod places;
 pub mod quorum;
 pub(crate) mod reading;
@@ -64,6 +65,7 @@ use buffering::Buffers;
 pub use deliver::give_up_get;
 pub(crate) use moving::Moves;
 use mqtt_clients::MqttClients;
+pub(crate) use passages::Passage;
 pub(crate) use shard_client::Outgoing;
 use shard_client::ShardClient;
 
@@ -177,6 +179,8 @@ struct State {
     leadership: Option<u64>,
     /// The last leadership in which the nodes have reported their consumers and holds.
     opened: Option<u64>,
+    /// The queues that have come from other groups in this leadership, and when, until their roll calls end.
+    arriving: BTreeMap<QueueId, Instant>,
     /// The highest term of a welcome.
     latest_term: u32,
     /// The number of the next leadership.
@@ -326,11 +330,14 @@ impl Broker {
         queue.definition.group.and_then(|group| self.shards.get()?.group(group.get()))
     }
 
-    /// Whether this node, as a replicated queue's new leader, does not know its consumers and deliveries yet.
+    /// Whether this node, as a replicated queue's new leader, does not know its consumers and deliveries yet. Neither does
+    /// the leader of a queue that is between two groups.
     #[inline]
     pub(crate) fn is_opening(&self, queue: &QueueHandle) -> bool {
-        let state = self.replicated_shard_of(queue).map(|shard| shard.lock());
-        state.is_some_and(|state| !state.is_opened())
+        let Some(shard) = self.replicated_shard_of(queue) else { return false };
+        let is_between = queue.is_dormant() || self.services().seal_of(queue).is_some();
+        let state = shard.lock();
+        is_between || !state.is_opened() || state.arriving.contains_key(&queue.id)
     }
 
     /// Receives a frame from another node. The result resolves once the frame has been handled.
@@ -407,6 +414,7 @@ impl Shard {
             state.leadership = leads.then_some(state.next_leadership);
             state.next_leadership += 1;
             state.elected = leader;
+            state.arriving.clear();
             if state.leader != leader || leads {
                 state.leader = leader;
                 state.wants.disconnect();
@@ -419,6 +427,11 @@ impl Shard {
     /// effect, but under the next leadership it would take messages and batches that nobody accounts for.
     pub(crate) fn await_abdication(&self) {
         drop(self.leading.lock());
+    }
+
+    /// Keeps the thread from taking batches and requests as the leader.
+    pub(crate) fn between_turns(&self) -> MutexGuard<'_, ()> {
+        self.leading.lock()
     }
 
     /// Handles a message from a node.

@@ -107,7 +107,7 @@ pub(crate) fn attach(
 ) -> Result<Option<Acceptance>, BrokerError> {
     match remote(&broker.shards, queue) {
         Some(shard) => {
-            Ok(Some(shard.attach_reader(queue.id, consumer, waker, reader.encode(), reader.name.is_some())))
+            Ok(Some(shard.attach_reader(queue, consumer, waker, reader.encode(), reader.name.is_some())))
         }
         None => reader.attach(broker, queue, consumer, waker, Progress::default()).map(|_| None),
     }
@@ -128,7 +128,7 @@ pub(crate) fn settle(
         Outcome::Settled => Settlement::Acknowledged,
         Outcome::Requeued => Settlement::Requeued(Return::Nacked),
     };
-    shard.change(|state| state.wants.consumers.settle_read(consumer, ranges, how));
+    shard.change_for(queue, |wants, _| wants.consumers.settle_read(consumer, ranges, how));
 }
 
 #[cfg(test)]

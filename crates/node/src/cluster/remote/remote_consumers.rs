@@ -29,6 +29,7 @@ use crate::session::waker::{ConsumerWaker, SessionWaker};
 use crate::vhost::VirtualHost;
 
 pub(super) struct RemoteConsumers {
+    group: u16,
     waker: Arc<SessionWaker>,
     seats: Vec<Option<RemoteConsumer>>,
     free: Vec<u32>,
@@ -81,6 +82,7 @@ impl RemoteConsumers {
     pub(super) fn new(shard: &Shard) -> Self {
         shard.origins.lock().clear();
         Self {
+            group: shard.group,
             waker: shard.waker.clone(),
             origins: shard.origins.clone(),
             seats: Vec::new(),
@@ -151,6 +153,10 @@ impl Changing<'_> {
             return known.upgrade();
         }
         let queue = self.broker.vhosts().queue_by_id(id)?;
+        if queue.is_dormant() {
+            // The other node has heard first that it has got its name.
+            self.broker.catch_up_definitions();
+        }
         self.seats.queues.insert(id, Arc::downgrade(&queue));
         Some(queue)
     }
@@ -242,6 +248,16 @@ impl Queues for Changing<'_> {
         arguments: &Bytes,
     ) -> Result<Attached, Bytes> {
         self.add((node, consumer), queue, arguments).map_err(Bytes::from)
+    }
+
+    fn is_sealed(&self, queue: QueueId) -> bool {
+        let seals = self.broker.services().groups().and_then(|groups| groups.lanes().seals(self.seats.group));
+        seals.is_some_and(|seals| seals.of(queue).is_some())
+    }
+
+    fn is_arriving(&mut self, queue: QueueId) -> bool {
+        let shard = self.broker.shards.get().and_then(|shards| shards.group(self.seats.group));
+        shard.is_some_and(|shard| self.find(queue).is_some() && shard.lock().arriving.contains_key(&queue))
     }
 
     fn must_wait(&mut self, queue: QueueId, arguments: &Bytes, is_new: bool) -> bool {

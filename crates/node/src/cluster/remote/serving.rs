@@ -130,6 +130,7 @@ impl Serving {
     /// Whether it waits for something that may not wake the thread.
     pub(super) fn must_poll(&self, shard: &Shard) -> bool {
         self.is_leaving
+            || !shard.lock().arriving.is_empty()
             || self.entering.as_ref().is_some_and(Batches::must_poll)
             || self.buffering.as_ref().is_some_and(|buffering| buffering.must_poll(shard))
     }
@@ -249,6 +250,7 @@ impl Serving {
             }
         }
         self.open(broker, shard);
+        self.open_arrivals(broker, shard);
         let group = shard.groups(broker);
         self.is_leaving =
             !self.consumers.ready.is_empty() && group.is_some_and(|(groups, group)| groups.is_leaving(group));
@@ -299,10 +301,30 @@ impl Serving {
         }
     }
 
+    /// Does the same for the queues that have come from other groups.
+    fn open_arrivals(&mut self, broker: &Broker, shard: &Shard) {
+        let arriving = shard.lock().arriving.clone();
+        for (id, since) in arriving {
+            let mut nodes = broker.nodes().names;
+            nodes.retain(|(node, name)| *node == shard.own || broker.is_online(name));
+            let queue = broker.vhosts().queue_by_id(id);
+            let is_complete = nodes.iter().all(|(node, _)| self.leader.has_reported(node.0.into(), id));
+            if is_complete || since.elapsed() >= PATIENCE {
+                self.leader.end_arrival(id, &mut Changing { broker, seats: &mut self.consumers });
+                queue.inspect(|queue| broker.open_queue(queue));
+                shard.lock().arriving.remove(&id);
+            }
+        }
+    }
+
     fn deliver(&mut self, services: &Services, shard: &Arc<Shard>, slot: u32) {
         let Some(seat) = self.consumers.get(slot) else { return };
         let RemoteConsumer { node, consumer, id, gets, no_ack, browses, .. } = *seat;
         let queue = seat.queue.clone();
+        if services.seal_of(&queue).is_some() {
+            // Its node takes it to the successor.
+            return;
+        }
         if shard.is_congested(NodeNumber(node as u16)) {
             return self.postponed.push(slot);
         }
@@ -375,7 +397,7 @@ impl Serving {
         let seat = self.consumers.get(slot).filter(|seat| self.leader.is_watched(seat.node, seat.consumer));
         let Some(RemoteConsumer { node, consumer, id, queue, .. }) = seat else { return };
         let state = queue.lock();
-        match state.machine.is_following() {
+        match state.machine.is_following() || queue.passage.get().is_some() {
             true => self.postponed.push(slot),
             false => self.leader.inform(*node, *consumer, state.machine.outlook(*id)),
         }

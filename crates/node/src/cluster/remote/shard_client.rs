@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use tracing::debug;
 
 use super::acceptance::{self, Acceptance, NewConsumer};
+use super::passages::{Detours, Locked};
 use super::remote_consumers::Arguments;
 use super::sending::{PendingPublish, Sent};
 use super::{PeerMessage, Shard};
@@ -52,16 +53,17 @@ pub(super) struct ShardClient {
     /// Why streams could not be read, until their consumers are detached.
     pub(super) failures: HashMap<ConsumerId, String>,
     /// Consumers that no leader has accepted or refused yet.
-    attaching: HashMap<ConsumerId, oneshot::Sender<acceptance::Answer>>,
+    pub(super) attaching: HashMap<ConsumerId, oneshot::Sender<acceptance::Answer>>,
     /// Consumers that the leader would refuse because their queues are not yet defined on all nodes, each with the
     /// metadata store position of the definition. Also those that [would overtake](Self::would_overtake) messages.
-    undefined: Vec<(u64, NewConsumer)>,
+    pub(super) undefined: Vec<(u64, NewConsumer)>,
     /// Sessions waiting for settlements to be confirmed, by settlement number.
-    settling: VecDeque<(u64, Ticket)>,
+    pub(super) settling: VecDeque<(u64, QueueId, Ticket)>,
     /// Consumers of a single message, for `basic.get`, and when they began; by the addresses of their sessions' wakers.
-    gets: HashMap<usize, (ConsumerId, Instant)>,
+    pub(super) gets: HashMap<usize, (ConsumerId, Instant)>,
     /// The sessions that may hold deliveries, which outlast their consumers; by the addresses of their wakers.
-    recipients: HashMap<usize, Weak<SessionWaker>>,
+    pub(super) recipients: HashMap<usize, Weak<SessionWaker>>,
+    pub(super) detours: Detours,
     /// Whether the shard has ever been used.
     pub(super) is_used: bool,
 }
@@ -115,6 +117,7 @@ impl Default for ShardClient {
             settling: VecDeque::new(),
             gets: HashMap::new(),
             recipients: HashMap::new(),
+            detours: Detours::default(),
             is_used: false,
         }
     }
@@ -124,6 +127,12 @@ impl Ticket {
     /// Whether the messages are a client's. The others are confirmed already, and are moved from another queue.
     pub(super) fn can_be_refused(&self) -> bool {
         !self.origins.is_empty()
+    }
+
+    /// Returns another ticket for the same messages. The session waits for both.
+    pub(super) fn split(&self) -> Self {
+        self.session.handed().add_part(self.number);
+        Self { session: self.session.clone(), number: self.number, origins: self.origins.clone() }
     }
 
     pub(super) fn answer(self, refused: &Refused) {
@@ -207,7 +216,10 @@ impl ShardClient {
                 let mut answers = Vec::new();
                 self.lane.answer(from, &mut answers)?;
                 self.answer(answers);
-                Ok(has_buffers || self.lane.has_gathered() || !self.undefined.is_empty())
+                Ok(has_buffers
+                    || self.lane.has_gathered()
+                    || !self.undefined.is_empty()
+                    || self.detours.has_departures())
             }
             PeerMessage::Consuming(ConsumingFrame::Deliveries(deliveries)) => {
                 match self.consumers.receive(&deliveries)?.and_then(|id| self.wakers.get(&id)) {
@@ -230,9 +242,12 @@ impl ShardClient {
     }
 
     fn answer(&mut self, answers: Vec<Answer<Sent>>) {
-        for Answer { ticket, refused } in answers {
+        for Answer { ticket, refused, returned } in answers {
             match ticket {
-                Sent::Published(ticket, _) => ticket.answer(&refused),
+                Sent::Published(ticket, _) => {
+                    returned.inspect(|messages| self.detours.keep_returned(messages, &ticket));
+                    ticket.answer(&refused);
+                }
                 Sent::Buffered(number) => self.arrived.push((number, refused)),
             }
         }
@@ -247,11 +262,23 @@ impl ShardClient {
     }
 
     /// Notifies sessions whose settlements are in the leader's log.
-    fn answer_settled(&mut self) {
+    pub(super) fn answer_settled(&mut self) {
         let (_, answered) = self.consumers.settlements();
-        while let Some((_, ticket)) = self.settling.pop_front_if(|(number, _)| *number <= answered) {
-            ticket.end([]);
+        while let Some((_, queue, ticket)) = self.settling.pop_front_if(|(number, ..)| *number <= answered) {
+            match self.consumers.has_returned(queue) {
+                true => self.detours.keep_settling(queue, ticket),
+                false => ticket.end([]),
+            }
         }
+    }
+
+    /// Removes a consumer.
+    pub(super) fn detach(&mut self, id: ConsumerId) {
+        self.wakers.remove(&id);
+        self.failures.remove(&id);
+        self.attaching.remove(&id);
+        self.undefined.retain(|(_, new)| new.id != id);
+        self.consumers.detach(id);
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -294,6 +321,7 @@ impl ShardClient {
             .filter(|(_, sent)| matches!(sent, Sent::Published(ticket, _) if is_own(ticket)));
         coming.flat_map(|pending| &pending.messages.queues).any(|queue| queue.id == new.queue)
             || in_lane.any(|(messages, _)| messages.queues.contains(&new.queue))
+            || self.detours.contains(new.queue)
     }
 
     /// Takes out the messages whose queues are defined in the metadata store at `position`. Returns the position that
@@ -321,19 +349,20 @@ impl Broker {
     /// The id by which all nodes know a queue. It has another one if two nodes declared it at the same time.
     fn defined_id(&self, queue: &QueueHandle) -> QueueId {
         let definition = &queue.definition;
-        if definition.group.is_none() {
+        if definition.group.is_none() || queue.passage.get().is_some() {
             return queue.id;
         }
         if let Some(definitions) = self.shared_definitions().filter(|definitions| definitions.is_adopting())
-            && let Some((id, decided, _)) = definitions.queue(&definition.vhost, &definition.name)
+            && let Some((id, decided, setup)) = definitions.queue(&definition.vhost, &definition.name)
             && decided.group == definition.group
+            && setup.moved.is_none()
         {
             return id;
         }
         let defined =
             self.vhost(&definition.vhost).ok().and_then(|vhost| vhost.find_shared_queue(&definition.name));
         defined
-            .filter(|defined| defined.definition.group == definition.group)
+            .filter(|defined| defined.definition.group == definition.group && queue.passage.get().is_none())
             .map_or(queue.id, |defined| defined.id)
     }
 }
@@ -368,21 +397,18 @@ impl Shard {
         let senders = origins.iter().copied().map(sender::Sender::of).chain(unknown);
         let number = session.handed().begin_of(senders, GroupId::new(self.group));
         let ticket = Ticket { session: session.clone(), number, origins };
-        let wants = &mut self.lock().wants;
-        wants.is_used = true;
-        wants.coming_bytes += messages.records.len();
-        wants.coming.push_back(PendingPublish { messages, ticket, published_at: Instant::now() });
+        self.line_up(PendingPublish { messages, ticket, published_at: Instant::now() });
         number
     }
 
     /// Makes a session wait until all settlements so far are durable. Returns the number to wait for.
-    pub(super) fn await_settled(&self, session: &Arc<SessionWaker>) -> u64 {
+    pub(super) fn await_settled(self: &Arc<Self>, queue: &QueueHandle, session: &Arc<SessionWaker>) -> u64 {
         let number = session.handed().begin();
         let ticket = Ticket { session: session.clone(), number, origins: Vec::new() };
-        self.change(|state| {
-            let (last, _) = state.wants.consumers.settlements();
-            state.wants.settling.push_back((last, ticket));
-            state.wants.answer_settled();
+        self.change_for(queue, |wants, id| {
+            let (last, _) = wants.consumers.settlements();
+            wants.settling.push_back((last, id, ticket));
+            wants.answer_settled();
         });
         number
     }
@@ -390,7 +416,10 @@ impl Shard {
     /// Whether publishers of a queue must be throttled.
     pub(crate) fn is_throttling(&self, queue: QueueId) -> bool {
         let wants = &self.lock().wants;
-        wants.is_full() || wants.is_open && wants.lane.is_throttling(queue) || wants.held.contains(&queue)
+        wants.is_full()
+            || wants.is_open && wants.lane.is_throttling(queue)
+            || wants.held.contains(&queue)
+            || wants.detours.is_full(queue)
     }
 
     /// Notifies a session when the shard has capacity again.
@@ -410,8 +439,8 @@ impl Shard {
         new: NewConsumer,
         waker: ConsumerWaker,
     ) -> Acceptance {
-        self.add_consumer(new.id, waker, |wants| {
-            wants.undefined.push((queue.defined_at(), new));
+        self.add_consumer(queue, new.id, waker, |wants, id| {
+            wants.undefined.push((queue.defined_at(), NewConsumer { queue: id, ..new }));
             wants.attach_defined(store.meta().committed().0);
         })
     }
@@ -419,28 +448,31 @@ impl Shard {
     /// Adds a stream reader. It misses no message that is published after it was accepted.
     pub(super) fn attach_reader(
         self: &Arc<Self>,
-        queue: QueueId,
+        queue: &QueueHandle,
         id: ConsumerId,
         waker: ConsumerWaker,
         arguments: Bytes,
         is_named: bool,
     ) -> Acceptance {
-        self.add_consumer(id, waker, |wants| wants.consumers.attach_reader(id, queue, arguments, is_named))
+        self.add_consumer(queue, id, waker, |wants, queue| {
+            wants.consumers.attach_reader(id, queue, arguments, is_named)
+        })
     }
 
     fn add_consumer(
         self: &Arc<Self>,
+        queue: &QueueHandle,
         consumer: ConsumerId,
         waker: ConsumerWaker,
-        attach: impl FnOnce(&mut ShardClient),
+        attach: impl FnOnce(&mut ShardClient, QueueId),
     ) -> Acceptance {
         let (waiter, answer) = oneshot::channel();
-        self.change(|state| {
-            state.wants.is_used = true;
-            state.wants.note_recipient(waker.session());
-            state.wants.wakers.insert(consumer, waker);
-            state.wants.attaching.insert(consumer, waiter);
-            attach(&mut state.wants);
+        self.change_for(queue, |wants, id| {
+            wants.is_used = true;
+            wants.note_recipient(waker.session());
+            wants.wakers.insert(consumer, waker);
+            wants.attaching.insert(consumer, waiter);
+            attach(wants, id);
         });
         Acceptance { shard: self.clone(), consumer, answer }
     }
@@ -461,20 +493,29 @@ impl Shard {
         const NO_SLOT: u32 = u32::MAX;
         const NOT_YET: Taken = Taken { end: TakeEnd::NeedsPageIn, timeout_ms: None };
         let address = Arc::as_ptr(session).addr();
-        let Some((id, since)) = self.lock().wants.gets.get(&address).copied() else {
+        let Some((id, since)) = self.lock_for(queue).state.wants.gets.get(&address).copied() else {
             let id = broker.next_consumer_id();
             let waker = ConsumerWaker::new(session.clone(), NO_SLOT, 0, "".into());
             let vhost = queue.definition.vhost.to_string();
             let arguments = Arguments { priority: 0, others: Others::Allowed, gets: true, no_ack, vhost };
-            self.lock().wants.gets.insert(address, (id, Instant::now()));
-            let new =
-                NewConsumer { id, queue: queue.id, arguments: arguments.encode(), wanted: 1, browses: false };
-            self.attach(broker.store(), queue, new, waker);
+            self.add_consumer(queue, id, waker, |wants, present| {
+                let new = NewConsumer {
+                    id,
+                    queue: present,
+                    arguments: arguments.encode(),
+                    wanted: 1,
+                    browses: false,
+                };
+                wants.gets.insert(address, (id, Instant::now()));
+                wants.undefined.push((queue.defined_at(), new));
+                wants.attach_defined(broker.store().meta().committed().0);
+            });
             return Ok((NOT_YET, None, 0));
         };
         let (mut runs, one) = (Vec::new(), Limits { messages: 1, bytes: usize::MAX });
         let (has_ended, is_connected, left, timeout_ms) = {
-            let ShardClient { consumers, wakers, .. } = &mut self.lock().wants;
+            let Locked { mut state, .. } = self.lock_for(queue);
+            let ShardClient { consumers, wakers, .. } = &mut state.wants;
             consumers.take(id, one, no_ack, &mut runs);
             (
                 !wakers.contains_key(&id),
@@ -487,28 +528,24 @@ impl Shard {
         if !is_answered && (is_connected || self.group != 0 || self.may_answer(broker, queue, since)) {
             return Ok((NOT_YET, None, 0));
         }
-        self.give_up_get(session);
+        self.change_for(queue, |wants, _| {
+            wants.gets.remove(&address);
+            wants.detach(id);
+        });
         match is_answered {
             true => Ok((Taken { end: TakeEnd::Parked, timeout_ms }, runs.pop(), left.unwrap_or(0))),
             false => Err(self.out_of_reach(queue)),
         }
     }
 
-    /// Ends a session's `basic.get`, whether completed or abandoned.
+    /// Ends a session's `basic.get` that it has abandoned.
     pub(super) fn give_up_get(&self, session: &Arc<SessionWaker>) {
-        let id = self.lock().wants.gets.remove(&Arc::as_ptr(session).addr());
-        id.into_iter().for_each(|(id, _)| self.detach(id));
-    }
-
-    /// Removes a consumer.
-    pub(super) fn detach(&self, id: ConsumerId) {
-        self.change(|state| {
-            state.wants.wakers.remove(&id);
-            state.wants.failures.remove(&id);
-            state.wants.attaching.remove(&id);
-            state.wants.undefined.retain(|(_, new)| new.id != id);
-            state.wants.consumers.detach(id);
-        });
+        let mut state = self.lock();
+        if let Some((id, _)) = state.wants.gets.remove(&Arc::as_ptr(session).addr()) {
+            state.wants.detach(id);
+            drop(state);
+            self.waker.resume();
+        }
     }
 }
 

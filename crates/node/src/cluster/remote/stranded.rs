@@ -14,7 +14,7 @@ impl Broker {
                 consumers.into_iter().filter(|(_, queue)| self.vhosts().queue_by_id(*queue).is_none())
             {
                 let waker = shard.lock().wants.wakers.get(&id).cloned();
-                shard.detach(id);
+                shard.change(|state| state.wants.detach(id));
                 waker.inspect(|waker| waker.cancelled());
             }
         }

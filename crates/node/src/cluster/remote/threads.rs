@@ -148,16 +148,16 @@ impl Broker {
     pub fn has_ended(&self, queue: &QueueHandle, consumer: ConsumerId) -> bool {
         let shard = self.shards.get().and_then(|shards| shards.of(queue));
         // A statement of its own, so that the queue is not locked while the shard is.
-        let is_deleted = queue.lock().deleted;
+        let is_deleted = queue.is_gone();
         is_deleted
-            || shard.is_some_and(|shard| !shard.lock().wants.wakers.contains_key(&consumer))
+            || shard.is_some_and(|shard| !shard.lock_for(queue).state.wants.wakers.contains_key(&consumer))
             || self.failure_of(queue, consumer).is_some()
     }
 
     /// Returns the reason, if a stream has ended a consumer because its next message cannot be unpacked.
     pub fn failure_of(&self, queue: &QueueHandle, consumer: ConsumerId) -> Option<String> {
         match self.shards.get().and_then(|shards| shards.of(queue)) {
-            Some(shard) => shard.lock().wants.failures.get(&consumer).cloned(),
+            Some(shard) => shard.lock_for(queue).state.wants.failures.get(&consumer).cloned(),
             None => unpacking::failure_of(queue, &mut queue.lock(), consumer),
         }
     }
@@ -244,7 +244,8 @@ impl Shard {
                 if serving.is_busy() || stopping.is_requested() {
                     continue;
                 }
-                let poll_at = (has_ended || serving.must_poll(&shard)).then(|| Instant::now() + PAUSE);
+                let poll_at = (has_ended || serving.must_poll(&shard) || shard.has_departures())
+                    .then(|| Instant::now() + PAUSE);
                 match [retry_at, linger_end, poll_at, serving.review_at()].into_iter().flatten().min() {
                     Some(at) => _ = shard.waker.wait_at_most(at.saturating_duration_since(Instant::now())),
                     None => shard.waker.wait(),
@@ -285,6 +286,7 @@ impl Shard {
         serving.serve(broker, self);
         serving.review(broker, self);
         drop(leading);
+        self.pass_on(broker);
         self.send_pending(broker, &mut serving.buffering);
         self.advance(barriers);
         retry_at

@@ -67,6 +67,8 @@ pub(super) struct Gate {
 #[derive(Default)]
 pub(super) struct Moves {
     pub(super) are_stopped: bool,
+    /// They wait until one of the queues is sealed.
+    pub(super) await_seal: bool,
     /// The position up to which the log must be durable before they are settled. Each open move has a reference.
     pub(super) until: Arc<AtomicU64>,
 }

@@ -16,6 +16,7 @@ use posthouse_storage::checkpoint::QueueState;
 
 use super::GroupId;
 use super::bounds::Bounds;
+use crate::cluster::moves::seals::Seals;
 use crate::cluster::nodes::NodeNumber;
 use crate::commit::book::Book;
 
@@ -27,6 +28,8 @@ pub(crate) struct Lanes {
     bounds: BTreeMap<u16, Bounds>,
     /// And those of commits.
     books: BTreeMap<u16, Book>,
+    /// And those of moving queues.
+    seals: BTreeMap<u16, Seals>,
     /// The last entry of the snapshot installed for each group.
     copied: Mutex<BTreeMap<u16, EntryId>>,
     /// The log position at which each lost replica restarted.
@@ -56,12 +59,18 @@ impl Lanes {
         let bounds =
             receivers.keys().filter_map(|&group| Some((group, Bounds::new(GroupId::new(group)?)))).collect();
         let books = receivers.keys().map(|&group| (group, Book::default())).collect();
-        Self { receivers, bounds, books, ..Self::default() }
+        let seals = receivers.keys().map(|&group| (group, Seals::default())).collect();
+        Self { receivers, bounds, books, seals, ..Self::default() }
     }
 
     /// The unfinished commits of a group.
     pub(crate) fn book(&self, group: u16) -> Option<&Book> {
         self.books.get(&group)
+    }
+
+    /// The queues that have left a group, or are ready to enter it.
+    pub(crate) fn seals(&self, group: u16) -> Option<&Seals> {
+        self.seals.get(&group)
     }
 
     pub(super) fn bounds(&self, group: u16) -> Option<&Bounds> {
@@ -91,6 +100,7 @@ impl Lanes {
         let notes: Vec<_> = notes.collect();
         self.bounds(group.get()).inspect(|bounds| bounds.restore(&notes));
         self.book(group.get()).inspect(|book| book.restore(notes.iter().copied()));
+        self.seals(group.get()).inspect(|seals| seals.restore(&notes));
         let mut marks = Vec::new();
         for (key, value) in notes {
             if let Some((group, last)) = copying::of_note(key, value) {
@@ -115,6 +125,7 @@ impl Lanes {
         }
         self.bounds(group).inspect(|bounds| bounds.restore(&[]));
         self.book(group).inspect(|book| book.restore(std::iter::empty()));
+        self.seals(group).inspect(|seals| seals.restore(&[]));
         self.copied.lock().remove(&group);
         self.anew.lock().insert(group, from);
         self.fences.lock().extend(fence.map(|fence| (group, fence)));
@@ -135,6 +146,7 @@ impl Lanes {
                 Err(_) => {
                     self.bounds(group).inspect(|bounds| bounds.apply(key, value));
                     self.book(group).inspect(|book| book.apply(key, value));
+                    self.seals(group).inspect(|seals| seals.apply(key, value));
                 }
             }
         }
@@ -170,7 +182,12 @@ impl Lanes {
     }
 
     fn state<L>(&self, group: u16) -> Option<durable::QueueState<L>> {
-        let others = self.bounds(group)?.notes().into_iter().chain(self.book(group)?.notes());
+        let others = self
+            .bounds(group)?
+            .notes()
+            .into_iter()
+            .chain(self.book(group)?.notes())
+            .chain(self.seals(group)?.notes());
         let (id, receiver) = (queue_of(GroupId::new(group)?), self.lock(group)?);
         let marks = receiver.taken().marks().map(|mark| note(mark.to_note()));
         Some(durable::QueueState::of_notes(id, marks.chain(others).collect()))

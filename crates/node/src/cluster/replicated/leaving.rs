@@ -42,8 +42,10 @@ impl OpenMove {
 impl Services {
     /// Registers a move out of a queue, or its settling.
     pub(crate) fn open_move(&self, source: &QueueHandle) -> OpenMove {
-        let open =
-            |moves: &mut Moves| OpenMove { is_late: moves.are_stopped, until: Some(moves.until.clone()) };
+        let open = |moves: &mut Moves| OpenMove {
+            is_late: moves.are_stopped || moves.await_seal,
+            until: Some(moves.until.clone()),
+        };
         source
             .definition
             .group
@@ -84,6 +86,21 @@ impl Broker {
         Box::pin(async move {
             _ = timeout(patience, spawn_blocking(move || self.commit_all(group, deadline))).await
         })
+    }
+
+    /// Commits a group's open moves and proposals, and calls `seal` before another move begins. Returns none if the
+    /// time or the leadership ends first.
+    pub(crate) fn between_moves<T>(
+        &self,
+        group: u16,
+        deadline: Instant,
+        seal: impl FnOnce() -> Option<T>,
+    ) -> Option<T> {
+        let groups = self.services().groups()?;
+        groups.with_moves(group, |moves| moves.await_seal = true);
+        let sealed = self.commit_all(group, deadline).and_then(|()| seal());
+        groups.with_moves(group, |moves| moves.await_seal = false);
+        sealed
     }
 
     /// Commits a group's open moves and proposals. Returns none if the time or the leadership ends first.

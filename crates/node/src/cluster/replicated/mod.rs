@@ -1,6 +1,6 @@
 //! Quorum queues whose changes go through a replication group.
 //!
-//! Each such queue belongs to one group for good. Its changes are decided here as for any queue, but recorded for the
+//! Each such queue belongs to one group. Its changes are decided here as for any queue, but recorded for the
 //! next entry of its group (`groups`) instead of in the log; `recorder` is the one place that knows the difference.
 //! They are applied when the group has committed them (`apply`).
 //!

@@ -16,6 +16,7 @@ use super::apply::Applier;
 use super::groups::Groups;
 use crate::broker::Broker;
 use crate::clock::now_ms;
+use crate::cluster::moves::seals::Seals;
 use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::lifecycle::start::SegmentsOfQueue;
 use crate::queue::handle::QueueHandle;
@@ -84,14 +85,17 @@ impl Broker {
     /// Opens the queues of a group led by this node, once all nodes have reported their holds. The remaining messages
     /// may then expire or be dropped by limits.
     pub(crate) fn open_queues(&self, group: GroupId) {
-        for queue in self.queues_of(group.get()) {
-            update(self.services(), &queue, |state, _| {
-                if state.machine.end_opening() {
-                    paging::survey(self.services(), &queue, state);
-                    expiry::expire_now(self.services(), &queue, state);
-                }
-            });
-        }
+        self.queues_of(group.get()).for_each(|queue| self.open_queue(&queue));
+    }
+
+    /// Opens one of them.
+    pub(crate) fn open_queue(&self, queue: &Arc<QueueHandle>) {
+        update(self.services(), queue, |state, _| {
+            if state.machine.end_opening() {
+                paging::survey(self.services(), queue, state);
+                expiry::expire_now(self.services(), queue, state);
+            }
+        });
     }
 
     /// Records which node leads the queues of a group.
@@ -129,11 +133,14 @@ impl Broker {
         }
         let shard = self.shards.get().and_then(|shards| shards.group(group));
         shard.inspect(|shard| shard.await_abdication());
+        let seals = groups.lanes().seals(group);
+        let _roles = seals.map(Seals::lock_roles);
+        seals.inspect(|seals| seals.forget_proposed());
         groups.lead(group, term);
         if let Some(bounds) = groups.lanes().bounds(group) {
             bounds.lead(self.services(), self.queues_of(group), !self.may_have_earlier_node());
         }
-        self.in_all_queues(group, lead);
+        self.in_all_queues(group, lead_unless_moving);
         self.assert_role(group, true);
         fail_points::reach("handover.leading");
         groups.lanes().book(group).inspect(|book| self.resume_commits(group, book));
@@ -150,6 +157,7 @@ impl Broker {
         let Nodes { own, names, .. } = self.nodes();
         let leader = leader.filter(|leader| *leader != own);
         let name = names.into_iter().find(|(node, _)| Some(*node) == leader).map(|(_, name)| name);
+        let _roles = groups.lanes().seals(group).map(Seals::lock_roles);
         // Whoever holds the staging lock has a leadership for all of its changes, or for none.
         let staging = self.services().recorder();
         let sessions = groups.follow(group);
@@ -173,7 +181,8 @@ impl Broker {
     /// tests check that, because another pass over all queues prolongs the handover.
     fn assert_role(&self, group: u16, leads: bool) {
         if fail_points::IS_BUILT {
-            self.in_all_queues(group, |_, queue| {
+            self.in_all_queues(group, |services, queue| {
+                let leads = leads && may_lead(services, queue);
                 let (state, name) = (queue.lock(), &queue.definition.name);
                 assert!(state.deleted || state.machine.is_following() != leads, "{name} has kept its role");
             });
@@ -219,7 +228,9 @@ pub(crate) fn assume(
         machine.follow(now_ms());
         return Some(groups.leader(group));
     }
-    if machine.is_following() {
+    if !may_lead(services, queue) {
+        machine.follow(now_ms());
+    } else if machine.is_following() {
         let segments = services.segments().map(|all| &**all);
         machine.lead(&mut SegmentsOfQueue::new(queue, segments), now_ms());
         // The group may have opened its queues already.
@@ -228,8 +239,19 @@ pub(crate) fn assume(
     None
 }
 
+/// A queue that moves has a leader in at most one of its two groups.
+fn may_lead(services: &Services, queue: &QueueHandle) -> bool {
+    !queue.is_dormant() && services.seal_of(queue).is_none()
+}
+
+fn lead_unless_moving(services: &Services, queue: &Arc<QueueHandle>) {
+    if may_lead(services, queue) {
+        lead(services, queue);
+    }
+}
+
 /// Makes a queue the leader: enforces its settings and lets it decide on changes.
-fn lead(services: &Services, queue: &Arc<QueueHandle>) {
+pub(crate) fn lead(services: &Services, queue: &Arc<QueueHandle>) {
     let bounds = queue.definition.group.and_then(|group| services.bounds(group.get()));
     let inherited = bounds.filter(|_| !queue.is_shared_schedule()).map(|bounds| bounds.inherited(queue.id));
     update(services, queue, |state, effects| {
@@ -244,7 +266,12 @@ fn lead(services: &Services, queue: &Arc<QueueHandle>) {
 }
 
 /// Makes a queue a follower, which only applies its leader's changes.
-fn follow(services: &Services, queue: &Arc<QueueHandle>) {
+pub(crate) fn follow(services: &Services, queue: &Arc<QueueHandle>) {
+    begin_to_follow(queue).carry_out(services);
+}
+
+/// Like [`follow`], for a caller that holds the log's staging lock.
+pub(crate) fn begin_to_follow(queue: &QueueHandle) -> Effects<'static> {
     let mut effects = Effects::default();
     {
         let mut state = queue.lock();
@@ -258,5 +285,5 @@ fn follow(services: &Services, queue: &Arc<QueueHandle>) {
         effects.sessions.extend(state.waiting.take());
         effects.sessions.extend(state.getting.take());
     }
-    effects.carry_out(services);
+    effects
 }

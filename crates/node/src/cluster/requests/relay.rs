@@ -189,7 +189,7 @@ impl LeaderCall {
         let mut backoff = BACKOFF;
         loop {
             // The answer to a deletion may be lost. This node then answers for the queue that is gone.
-            let is_gone = self.queue.lock().deleted;
+            let is_gone = self.queue.is_gone();
             let leader = self.leader();
             let result = tokio::select! {
                 biased;
@@ -218,12 +218,12 @@ impl LeaderCall {
 
     /// Empty during an election.
     fn leader(&self) -> Name {
-        self.vhost.home_elsewhere(self.queue.id).unwrap_or_else(|| self.requests.own().clone())
+        self.vhost.home_elsewhere(self.queue.present().id).unwrap_or_else(|| self.requests.own().clone())
     }
 
     /// Returns when the queue has another leader. A node that hangs keeps its links for longer than its groups.
     async fn until_succeeded(&self, leader: &Name) {
-        while self.leader() == *leader || self.queue.lock().deleted {
+        while self.leader() == *leader || self.queue.is_gone() {
             sleep(SUCCESSOR_TIME).await;
         }
     }
@@ -234,7 +234,7 @@ pub fn out_of_reach(queue: &QueueHandle, leader: &str) -> BrokerError {
     let definition = &queue.definition;
     let resource = Resource::queue(&definition.vhost, &definition.name).into();
     match definition.group {
-        _ if queue.lock().deleted => BrokerError::NotFound(resource),
+        _ if queue.is_gone() => BrokerError::NotFound(resource),
         Some(_) if definition.is_in_database() => BrokerError::QueueAwaitsDatabase(resource),
         // The node may run, and only have lost its lead.
         Some(_) => BrokerError::QueueLeaderless(resource),

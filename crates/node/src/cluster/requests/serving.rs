@@ -34,6 +34,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     cluster::replicated::assignments::serve_commands(broker);
     cluster::remote::mqtt_clients::serve_commands(broker);
     cluster::remote::sending::serve_commands(broker);
+    cluster::moves::serve_commands(broker);
     commit::coordinating::serve_commands(broker);
     log::relaying::serve_commands(broker);
     mqtt::groups::serve_commands(broker);

@@ -13,6 +13,7 @@ use posthouse_storage::meta::MetaTable;
 use tracing::warn;
 
 use super::adopting_queues::{known_queue, put_queue};
+use super::moves;
 use super::ops::Key;
 use super::tables::names;
 use crate::actions::close_for_deleted_user;
@@ -49,6 +50,7 @@ pub(super) fn adopt(broker: &Arc<Broker>, (table, key): &Key, value: Option<&[u8
         Some(value) => put(broker, (*table, key), value, superseded),
         None => delete(broker, *table, key),
     };
+    moves::adopt(broker, *table, key);
     if let Err(problem) = adopted {
         let definition = String::from_utf8_lossy(key);
         warn!(table = table.name(), %definition, %problem, "cannot apply a definition from another node");

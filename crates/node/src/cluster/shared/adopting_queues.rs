@@ -15,6 +15,7 @@ use super::tables::{names, was_own};
 use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
 use crate::cluster::converting::Former;
+use crate::cluster::moves::successors;
 use crate::cluster::nodes::NodeNumber;
 use crate::definitions::declarations::DeclarationId;
 use crate::definitions::records;
@@ -41,6 +42,10 @@ pub(super) fn put_queue(
 ) -> Result<(), Problem> {
     let (id, mut definition, setup) = records::read_queue(key, value)?;
     let Ok(vhost) = broker.vhost(&definition.vhost) else { return Ok(()) };
+    if setup.moved.is_some() && successors::switch_if_moved(broker, &(id, definition.clone(), setup.clone()))
+    {
+        return Ok(());
+    }
     let is_deleted = |known: &Arc<QueueHandle>| {
         let conversion = || broker.conversion_to(id, &definition);
         let is_converted = || conversion().is_some_and(|conversion| conversion.has_replaced(known.id));
@@ -167,6 +172,11 @@ fn put_in_place(
                 former = Some(restore_empty(broker, vhost, id, (definition, setup), None)?);
             }
         }
+    }
+    if vhost.queue_by_id(id).is_some_and(|queue| queue.is_dormant()) {
+        successors::switch(broker, vhost, None, (id, definition, setup));
+        restore_routes(broker, vhost, routes);
+        return Ok(None);
     }
     let former = former.map(|queue| Former { queue, is_resumed: false });
     let queue = restore_empty(broker, vhost, id, (definition, setup), former)?;

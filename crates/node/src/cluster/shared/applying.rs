@@ -43,6 +43,7 @@ impl Definitions {
         }
         created.retain(|key| tables.get(key).is_some());
         self.succession.lock().note_changes(&done);
+        self.count_switches(&done, false);
         let changed = done.iter().cloned().map(key_of);
         if (origin.node, origin.boot) != self.own {
             let windows = self.succession.lock().note_outdated(deleted(&done));
@@ -51,11 +52,13 @@ impl Definitions {
             done.extend(windows);
             return (done, None, progress.changed_by_others(changed));
         }
+        let besides: Vec<_> = changed.filter(|key| !made.contains_key(key)).collect();
         if self.progress.lock().is_next_unapplied() {
-            let (position, changed) = self.progress.lock().decide(Vec::new(), made.into_keys().collect());
+            let (position, changed) =
+                self.progress.lock().decide(Vec::new(), made.into_keys().chain(besides).collect());
             return (done, position, changed);
         }
-        let besides = changed.filter(|key| !made.contains_key(key)).collect();
+
         let made = made.into_iter().map(|(key, value)| {
             if value.is_none() {
                 // This node has deleted it itself.
@@ -180,6 +183,7 @@ impl State for Replicated {
         let (new, mut tables) = (Tables::decode(&copy)?, definitions.tables.lock());
         let created = with_kept_sources(&new, tables.created_in(&new));
         let ops = tables.replace(new);
+        definitions.count_switches(&ops, true);
         let mut adopted: Vec<_> = ops.iter().cloned().map(key_of).collect();
         // As in the log, nodes and groups come before their queues.
         adopted.cold_sort_by_key(|(table, key)| *table != MetaTable::System || !tables::is_about_nodes(key));

@@ -154,7 +154,9 @@ impl Definitions {
         let tables = self.tables.lock();
         let mut all =
             tables.entries(MetaTable::System).filter_map(|(key, value)| Conversion::read(key, value));
-        all.find(|conversion| conversion.has_replaced(former))?.to["id"].as_u64().map(QueueId)
+        // It may have moved to another group since.
+        let key = (MetaTable::Queues, all.find(|conversion| conversion.has_replaced(former))?.queue);
+        records::read_queue(&key.1, tables.get(&key)?).ok().map(|(id, ..)| id)
     }
 
     /// Returns a queue as the nodes have agreed on it.
@@ -184,6 +186,11 @@ impl Broker {
     pub(crate) fn conversion_to(&self, id: QueueId, definition: &QueueDefinition) -> Option<Conversion> {
         let key = (MetaTable::System, key_for(&records::key(&[&definition.vhost, &definition.name])));
         let conversion = Conversion::read(&key.1, self.shared_definitions()?.tables.lock().get(&key)?);
-        conversion.filter(|conversion| conversion.to["id"] == id.0)
+        let has_moved = || {
+            let named =
+                self.shared_definitions().and_then(|all| all.queue(&definition.vhost, &definition.name));
+            named.is_some_and(|(named, _, setup)| named == id && setup.moved.is_some())
+        };
+        conversion.filter(|conversion| conversion.to["id"] == id.0 || has_moved())
     }
 }

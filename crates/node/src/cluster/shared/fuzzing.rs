@@ -26,5 +26,6 @@ pub fn system_record(input: &[u8]) {
     });
     black_box((members::number_in(input), placement::read_placement(input)));
     black_box((added_groups::group_in(input), added_groups::read_founders(input)));
+    black_box(super::moves::Move::read(br#"["moving","/","q"]"#, input));
     black_box(Conversion::read(br#"["converted","/","q"]"#, input).map(|read| read.predecessors().count()));
 }

@@ -20,6 +20,7 @@ mod inheriting;
 pub mod known;
 pub(crate) mod listeners;
 pub mod members;
+pub(crate) mod moves;
 mod ops;
 mod outcomes;
 pub mod placement;
@@ -93,6 +94,8 @@ pub struct Definitions {
     group: OnceLock<Arc<Shared>>,
     /// The last entry of its log that has changed anything here.
     entry: AtomicU64,
+    /// See [`Self::switches`].
+    switches: AtomicU64,
     /// When the last successful catch-up began.
     caught_up_at: Mutex<Option<Instant>>,
     work: Sender<Work>,
@@ -127,6 +130,7 @@ impl Definitions {
             decided: Condvar::new(),
             group: OnceLock::new(),
             entry: AtomicU64::new(0),
+            switches: AtomicU64::new(0),
             caught_up_at: Mutex::default(),
             work,
             unadopted: AtomicUsize::new(0),

@@ -25,6 +25,7 @@
 //! is the first backlog of the current type. In version 3 types have no first backlogs: the first type began at 0, and
 //! the others each after the one before. Streams of a replication group have version 5: other brokers would make quorum
 //! queues of them. Queues in a database have version 6: other brokers would take its group for a replication group.
+//! A queue that has moved between groups has `"moved":{"origin":7, "former":9, "epoch_base":103}`, in any version.
 //! A restored stream has its original id as `first_id`, in any version. Virtual hosts, exchanges and windows may have
 //! the field `declaration` (`../declarations.rs`).
 
@@ -44,7 +45,7 @@ use serde_json::{Map, Value};
 
 use crate::cluster::replicated::GroupId;
 use crate::queue::handle::QueueDefinition;
-use crate::queue::setup::{PackedId, QueueSetup};
+use crate::queue::setup::{Lineage, PackedId, QueueSetup};
 use crate::vhost::metadata::{InvalidMetadata, VhostMetadata};
 
 /// The version written, and the newest read, of everything but virtual hosts and queues with priorities.
@@ -107,6 +108,8 @@ struct QueueValue {
     exclusive: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     first_id: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    moved: Option<Box<Lineage>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -193,6 +196,7 @@ pub fn put_queue(id: QueueId, definition: &QueueDefinition, setup: &QueueSetup) 
         transient: !definition.durable,
         exclusive: definition.owner.is_some(),
         first_id: setup.first_id.get().map(|id| id.0),
+        moved: setup.moved.clone(),
     };
     put(MetaTable::Queues, &[&definition.vhost, &definition.name], &value)
 }
@@ -231,6 +235,7 @@ pub fn read_queue(
         former_priorities,
         paused: value.paused,
         first_id: PackedId::new(value.first_id.map(QueueId)),
+        moved: value.moved.clone(),
         ..declared
     };
     let settings = setup.settings();

@@ -28,6 +28,7 @@ use crate::broker::Broker;
 use crate::broker::global_parameters::GlobalParameters;
 use crate::clock;
 use crate::cluster::converting::{Former, Remainders};
+use crate::cluster::moves::successors;
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::replicated::groups::Groups;
 use crate::cluster::replicated::roles;
@@ -158,6 +159,7 @@ fn restore_queues(
     if groups.is_some() {
         // They are set once.
         let _ = broker.remainders.set(Remainders::default());
+        let _ = broker.queue_moves.set(Default::default());
         let _ = broker.deleted_queues.set(Default::default());
     }
     let conversions =
@@ -196,6 +198,7 @@ fn restore_queues(
     // A standalone broker has missed no definitions.
     if let Some(groups) = groups.filter(|_| !was_standalone) {
         restore_groups(groups, &mut found);
+        successors::restore(broker)?;
     }
     if let Some(storage) = broker.store().storage() {
         let orphans = found.into_values().flatten().collect();
@@ -307,6 +310,7 @@ pub(super) fn restore_queue(
         }
         broker.services().databases().inspect(|databases| databases.note_declared(&queue));
         inner.insert_queue(queue.clone());
+        inner.moved.extend(queue.lock().setup.earlier_ids().map(|earlier| (earlier, id)));
         inner.elsewhere.extend(home.or(leader).map(|node| (id, node)));
     });
     Ok(queue)

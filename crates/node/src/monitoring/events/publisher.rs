@@ -74,7 +74,7 @@ fn publish(broker: &Arc<Broker>, vhost: &VirtualHost, events: Vec<Event>) {
     let mut publisher = Publisher::new(broker.clone(), Arc::default());
     for event in events {
         let queues = vhost.route_own(EXCHANGE, event.key, None);
-        let Some(slot) = publisher.slot(&queues, |id| vhost.queue_by_id(id)) else { continue };
+        let Some(slot) = publisher.slot(&queues, |id| vhost.present_queue(id)) else { continue };
         let properties = Properties {
             delivery_mode: Some(2),
             timestamp: Some(event.at_ms / 1000),

@@ -21,7 +21,7 @@ use crate::vhost::VirtualHost;
 pub mod account;
 mod shares;
 pub(crate) mod sharing;
-mod stored;
+pub(crate) mod stored;
 
 pub(crate) use stored::StoredBytes;
 pub use stored::stored_bytes;

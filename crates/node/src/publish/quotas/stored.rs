@@ -87,7 +87,8 @@ impl StoredBytes {
             if max.is_some() || !self.users.is_empty() {
                 // The leader reports a replicated queue.
                 let counts = |queue: &Arc<QueueHandle>| {
-                    queue.definition.group.is_none() || vhost.home_elsewhere(queue.id).is_none()
+                    queue.definition.group.is_none()
+                        || vhost.home_elsewhere(queue.id).is_none() && !queue.is_dormant()
                 };
                 let schedules = vhost.schedules();
                 for queue in vhost.all_queues().into_iter().filter(counts) {
@@ -179,7 +180,7 @@ pub fn stored_bytes(machine: &Machine) -> u64 {
 }
 
 /// Like [`stored_bytes`], and adds the number of examined chunks to `chunks`.
-fn stored(machine: &Machine, chunks: &mut usize) -> u64 {
+pub(crate) fn stored(machine: &Machine, chunks: &mut usize) -> u64 {
     match machine {
         Machine::Queue(queue) => {
             let held = queue.backlogs().flat_map(|backlog| backlog.held()).inspect(|_| *chunks += 1);

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::Consuming;
+use crate::cluster::remote::Shard;
 use crate::cluster::remote::deliver::remote;
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
@@ -28,8 +29,9 @@ impl<W> Consuming<W> {
     /// Waits until the leaders within reach have handled what the session has published, settled and cancelled.
     pub fn until_handled(&self, client: &Client) -> Reply<()> {
         let Some(requests) = client.broker.requests.get() else { return Reply::ready(()) };
-        let shards: Vec<_> =
-            self.shards.iter().filter_map(Weak::upgrade).filter(|shard| shard.reaches_leader()).collect();
+        let mut shards: Vec<_> = self.shards.iter().filter_map(Weak::upgrade).collect();
+        Shard::add_destinations(&mut shards, client.waker());
+        shards.retain(|shard| shard.reaches_leader());
         let session = client.waker().clone();
         let handled = async move {
             join_all(shards.iter().map(|shard| shard.until_handled())).await;

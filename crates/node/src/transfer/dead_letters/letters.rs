@@ -66,7 +66,7 @@ pub(super) fn move_some(
             Some((target, Capacity { messages, ..Capacity::UNLIMITED }))
         }
         (Line::Behind(target), None) => {
-            let capacity = vhost.queue_by_id(target).map(|target| mover.capacity_of(&target));
+            let capacity = vhost.present_queue(target).map(|target| mover.capacity_of(&target));
             capacity.map(|capacity| (target, capacity))
         }
         (Line::New | Line::Apart, _) => None,
@@ -284,7 +284,7 @@ impl Letters<'_> {
         let draw = self.random.next_number();
         let routed = Routed { key: &key_text, extra_keys: &extra_keys, header: Some(header), draw };
         let way = self.vhost.find_own_route(&self.target.exchange, routed, false);
-        let queues = way.queues.iter().filter_map(|&queue| self.vhost.queue_by_id(queue));
+        let queues = way.queues.iter().filter_map(|&queue| self.vhost.present_queue(queue));
         let targets: Targets = queues.map(Target::new).collect();
         if !way.is_per_message {
             let (targets, tails) = (targets.clone(), way.tails.clone());

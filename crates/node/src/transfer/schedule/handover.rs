@@ -314,7 +314,7 @@ impl<'a> Handover<'a> {
         let draw = self.lent.random.next_number();
         let routed = Routed { key: &key, extra_keys: &extra_keys, header: Some(header), draw };
         let way = self.vhost.find_own_route(&exchange, routed, true);
-        let queues = way.queues.iter().filter_map(|&queue| self.vhost.queue_by_id(queue));
+        let queues = way.queues.iter().filter_map(|&queue| self.vhost.present_queue(queue));
         let targets: Targets = queues.map(Target::new).collect();
         if !way.is_per_message {
             self.known = Some(Route { epoch, route: route.to_vec(), targets: targets.clone() });

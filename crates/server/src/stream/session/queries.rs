@@ -120,7 +120,7 @@ impl Session {
         let (mut ids, places) = (found.queues, vhost.places(super_stream).unwrap_or_default());
         // Any reader may bind a stream of its own, to which producers must not be sent.
         ids.retain(|id| places.is_empty() || places.iter().any(|place| place.queue == Some(*id)));
-        let queues = ids.into_iter().filter_map(|id| vhost.queue_by_id(id));
+        let queues = ids.into_iter().filter_map(|id| vhost.present_queue(id));
         let streams = queues.filter(|queue| queue.is_stream).map(|queue| queue.definition.name.to_string());
         Ok(Work::Done(Response::Names(streams.collect())))
     }

@@ -209,6 +209,11 @@ impl Mirror {
         self.ripe.extend(self.fresh.extract_if(.., |(_, queue, _)| *queue == DEFINITIONS));
     }
 
+    /// Lets the next commit apply everything that has arrived. All sources must be read to a later cut first.
+    pub fn release_all(&mut self) {
+        self.ripe.append(&mut self.fresh);
+    }
+
     /// Forgets what is held. The journals must be read again from the cut before the last.
     pub fn rewind(&mut self) {
         (self.pending, self.fresh, self.ripe) = Default::default();

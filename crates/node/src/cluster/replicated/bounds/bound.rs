@@ -23,6 +23,10 @@ impl Bound {
         Self { used: below, proposed: [(entry, below)].into(), ..Self::default() }
     }
 
+    pub(super) fn used(&self) -> u64 {
+        self.used
+    }
+
     /// Records that the entries up to this one are applied.
     pub(super) fn note_applied(&mut self, applied: u64) {
         while let Some((_, below)) = self.proposed.pop_front_if(|(entry, _)| *entry <= applied) {

@@ -160,6 +160,25 @@ impl Bounds {
         }
     }
 
+    /// Returns how far messages may have left the backlogs of a queue that this node has sealed, or leads.
+    pub(crate) fn used(&self, queue: QueueId) -> Vec<u64> {
+        let leading = self.leading.lock();
+        leading.queues.get(&queue).iter().flat_map(|it| &it.backlogs).map(|(_, bound)| bound.used()).collect()
+    }
+
+    /// Takes over the bounds that a queue has brought from another group, before it begins to lead.
+    pub(crate) fn lead_successor(&self, queue: &Arc<QueueHandle>) {
+        let known = self.applied.lock().by_backlog.clone();
+        let brought = inherit(queue, Some(&known));
+        let mut leading = self.leading.lock();
+        let bounds = leading.of(queue);
+        // Otherwise this leadership has begun with them.
+        if bounds.inherited != brought {
+            let bound = |&below: &u64| (queue.id.with_backlog_of(below), Bound::inherited(below, 0));
+            (bounds.backlogs, bounds.inherited) = (brought.iter().map(bound).collect(), brought);
+        }
+    }
+
     /// Returns a function from a number of a queue to the bound that its backlog had when this node began to lead.
     pub(crate) fn inherited(&self, queue: QueueId) -> impl Fn(Seq) -> u64 + use<> {
         let all = self.leading.lock().queues.get(&queue).map(|bounds| bounds.inherited.clone());

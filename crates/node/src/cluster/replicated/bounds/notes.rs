@@ -35,7 +35,7 @@ pub(super) fn of_all_nodes(term: u32) -> Note {
     Note { key: KEY_ALL.to_vec(), ..of_term(term) }
 }
 
-pub(super) fn of_bound(backlog: QueueId, bound: Option<u64>) -> Note {
+pub(crate) fn of_bound(backlog: QueueId, bound: Option<u64>) -> Note {
     let value = bound.into_iter().flat_map(u64::to_le_bytes).collect();
     Note { key: [KEY_BOUND, &backlog.0.to_le_bytes()].concat(), value }
 }
@@ -74,6 +74,7 @@ impl AppliedBounds {
 #[cfg(feature = "fuzzing")]
 pub fn fuzz(input: &[u8]) {
     let (key, value) = posthouse_model::fuzzing::key_and_value(input);
+    crate::cluster::moves::seals::Seals::default().apply(key, value);
     let (mut applied, mut restored) = (AppliedBounds::default(), AppliedBounds::default());
     applied.apply(key, value);
     applied.notes().iter().for_each(|note| restored.restore(&note.key, &note.value));

@@ -7,6 +7,7 @@
 //! * A joining node replaces a departed node of the same name, and inherits its durable queues. Removing a node deletes
 //!   the unreplicated queues that it still has.
 //! * A conversion replaces a queue, unless that has changed meanwhile.
+//! * The move of a queue takes its steps in order.
 //! * A replication group is added once.
 //! * Otherwise the last change wins.
 
@@ -18,6 +19,7 @@ use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable, SECTIONS_
 
 use super::conversions::{self, Conversion};
 use super::members::{self, Member, MemberState, Members};
+use super::moves;
 use super::ops::{self, Key};
 use super::{added_groups, placement};
 use crate::cluster::nodes::NodeNumber;
@@ -58,7 +60,12 @@ pub(super) fn is_shared(table: MetaTable, key: &[u8]) -> bool {
         MetaTable::Bindings => names::<6>(key)
             .is_some_and(|[_, _, kind, to, ..]| kind == "queue" && QueueRole::of(&to).is_local()),
         MetaTable::System if key == SECTIONS_KEY || key == IDS_KEY => false,
-        MetaTable::System => !is_about_nodes(key) && !placement::is_key(key) && !conversions::is_key(key),
+        MetaTable::System => {
+            !is_about_nodes(key)
+                && !placement::is_key(key)
+                && !conversions::is_key(key)
+                && !moves::is_key(key)
+        }
         _ => false,
     };
     SHARED.contains(&table) && !is_own
@@ -125,7 +132,7 @@ impl Tables {
     }
 
     /// Whether a name belongs to another virtual host, exchange or queue than the one with this id. To its clients, a
-    /// converted queue is still the same.
+    /// converted or moved queue is still the same.
     pub(super) fn has_other_than(&self, key: &Key, id: u64) -> bool {
         let Some(value) = self.get(key) else { return false };
         if key.0 != MetaTable::Queues {
@@ -135,6 +142,8 @@ impl Tables {
         let conversion = self.get(&converted).and_then(|value| Conversion::read(&converted.1, value));
         id_of(&key.1, value) != Some(QueueId(id))
             && !conversion.is_some_and(|it| it.has_replaced(QueueId(id)))
+            && !records::read_queue(&key.1, value)
+                .is_ok_and(|(.., setup)| setup.earlier_ids().any(|it| it.0 == id))
     }
 
     /// Whether all nodes give declarations ids.
@@ -168,6 +177,17 @@ impl Tables {
     /// Applies a change. Returns its effects, which may be none or several.
     pub(super) fn apply(&mut self, op: MetaOp) -> Vec<MetaOp> {
         match op {
+            MetaOp::Put { table: MetaTable::System, key, value } if moves::is_key(&key) => {
+                let done = moves::effects(self, &key, &value).unwrap_or_default();
+                for op in done.clone() {
+                    let (MetaOp::Put { table, key, .. } | MetaOp::Delete { table, key }) = &op;
+                    self.remove(*table, key);
+                    if let MetaOp::Put { table, key, value } = op {
+                        self.insert(table, key, value);
+                    }
+                }
+                done
+            }
             MetaOp::Put { table, key, value } => {
                 let is_same = self.all.get(&(table, key.clone())) == Some(&value);
                 if is_same || !self.allows(table, &key, &value) {
@@ -407,6 +427,7 @@ impl Tables {
                 let mut gone: Vec<_> =
                     inside.into_iter().flat_map(|table| self.starting_with(table, key)).collect();
                 gone.extend(self.starting_with(MetaTable::System, &conversions::key_for(key)));
+                gone.extend(self.starting_with(MetaTable::System, &moves::key_for(key)));
                 let permissions =
                     self.of_table(MetaTable::Permissions).map(|key| (MetaTable::Permissions, key));
                 let topics =
@@ -431,6 +452,7 @@ impl Tables {
             MetaTable::Queues => {
                 let mut gone = self.bindings_to("queue", key);
                 gone.push((MetaTable::System, conversions::key_for(key)));
+                gone.push((MetaTable::System, moves::key_for(key)));
                 gone
             }
             MetaTable::Exchanges => {

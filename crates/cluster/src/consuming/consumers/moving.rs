@@ -1,0 +1,87 @@
+//! Takes a node's consumers from a queue to its successor in another group, which has the same message numbers.
+
+use posthouse_model::ids::{QueueId, Seq};
+use posthouse_queue::delivery::consumers::ConsumerId;
+
+use super::{Consumers, How, RANGES_MAX, Settled};
+use crate::consuming::consumer::Consumer;
+use crate::consuming::{Ranges, Request, Settlement};
+
+/// All that a node's clients have of one queue.
+#[derive(Debug)]
+pub struct Movers {
+    /// Each with the messages that it holds.
+    consumers: Vec<(ConsumerId, Consumer, Ranges)>,
+    held: Vec<(Seq, Seq)>,
+    settled: Vec<Settled>,
+}
+
+impl Movers {
+    /// The consumers.
+    pub fn ids(&self) -> impl Iterator<Item = ConsumerId> {
+        self.consumers.iter().map(|(id, ..)| *id)
+    }
+}
+
+impl Settled {
+    /// Whether it has come too late for its queue, given its number.
+    fn is_returned(&self, number: u64, sealed: &[(QueueId, u64)]) -> bool {
+        !self.ranges.is_empty() && sealed.iter().any(|&(queue, first)| queue == self.queue && first <= number)
+    }
+}
+
+impl Consumers {
+    /// Forgets so many of the oldest settlements, except those that sealed queues have not taken.
+    pub(super) fn confirm(&mut self, count: usize, sealed: &[(QueueId, u64)]) {
+        let confirmed = (self.answered + 1..).zip(self.settled.drain(..count));
+        self.returned
+            .extend(confirmed.filter(|(number, it)| it.is_returned(*number, sealed)).map(|(_, it)| it));
+        sealed.clone_into(&mut self.sealed);
+    }
+
+    /// Whether confirmed settlements of a queue wait for its successor.
+    pub fn has_returned(&self, queue: QueueId) -> bool {
+        self.returned.iter().any(|settled| settled.queue == queue)
+    }
+
+    /// Takes out what belongs to a sealed queue.
+    pub fn move_out(&mut self, queue: QueueId) -> Movers {
+        let mut settled: Vec<_> = self.returned.extract_if(.., |settled| settled.queue == queue).collect();
+        for (number, open) in (self.answered + 1..).zip(&mut self.settled).filter(|(_, it)| it.queue == queue)
+        {
+            // As for a new leader: a requeue must not count twice.
+            let may_count = open.was_sent
+                && matches!(open.how, How::Settled(Settlement::Requeued(_)))
+                && !open.is_returned(number, &self.sealed);
+            let ranges = std::mem::take(&mut open.ranges);
+            settled.extend((!may_count).then(|| Settled { ranges, how: open.how.clone(), ..*open }));
+        }
+        let (mut holders, held) = (self.holders.by_consumer(), self.held.take(queue, &[(0, Seq::MAX)]));
+        self.holders.remove(queue, &held);
+        let mut consumers = Vec::new();
+        for (id, consumer) in self.consumers.extract_if(.., |_, consumer| consumer.queue == queue) {
+            self.probes.forget(id);
+            consumers.push((id, consumer, holders.remove(&(queue, id)).unwrap_or_default().into()));
+        }
+        self.change(Request::Moved { queue });
+        Movers { consumers, held, settled }
+    }
+
+    /// Gives it to the successor, whose leader hears of it as a new leader would.
+    pub fn move_in(&mut self, queue: QueueId, Movers { consumers, held, settled }: Movers) {
+        for ranges in held.chunks(RANGES_MAX) {
+            self.held.add(queue, ranges);
+            self.holds.push_back(Request::Hold { queue, ranges: ranges.into() });
+        }
+        self.settled.extend(settled.into_iter().map(|settled| Settled { queue, was_sent: false, ..settled }));
+        for (id, mut consumer, held) in consumers {
+            consumer.reset();
+            (consumer.queue, consumer.is_creditor) = (queue, false);
+            self.holders.add(queue, &held, id);
+            consumer.announce(id, held).for_each(|request| self.change(request));
+            self.consumers.insert(id, consumer);
+            self.line_up(id);
+        }
+        self.change(Request::Moved { queue });
+    }
+}

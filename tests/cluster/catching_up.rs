@@ -227,6 +227,9 @@ fn node_of_protocol_9_gets_everything() {
         _ => short_log(options),
     });
     cluster.share_orders(&stream(), 20);
+    let refusals =
+        ["1", "2"].map(|group| cluster.nodes[0].ctl_refused(&["move_queue", "orders", "--group", group]));
+    assert!(refusals.concat().contains("not all nodes are upgraded"), "{refusals:?}");
     cluster.nodes[LATE].kill();
     cluster.outrun_log(20..120);
     cluster.nodes[LATE].start_again();

@@ -242,6 +242,40 @@ fn copies_under_load_have_whole_transactions_and_fence_their_producers() {
 }
 
 #[test]
+fn partitions_move_with_their_producers_offsets_and_identity() {
+    let (cluster, vault) = (Cluster::start_with(Options::kafka), Vault::new());
+    let mut producer = Producer::start(&cluster.nodes);
+    let identity = || {
+        eventually(|| {
+            connect(&cluster.nodes[0]).call_flexible(
+                (ApiKey::Metadata, 12),
+                |it| it.i8(2).i64(0).i64(0).string(TOPICS[0]).tags().bool(false).bool(false),
+                |it| {
+                    for _node in 1..it.i32().and_then(|_throttle| it.i8())? {
+                        let _ = (it.i32()?, it.string()?, it.i32()?, it.nullable_string()?, it.i8()?);
+                    }
+                    let _ = (it.nullable_string()?, it.i32()?, it.i8()?, it.i16()?, it.string()?);
+                    let (topic, _, _, code) = ((it.i64()?, it.i64()?), it.i8()?, it.i8()?, it.i16()?);
+                    Ok((code == 0).then_some((topic, (it.i32()?, it.i32()?, it.i32()?).2)))
+                },
+            )
+        })
+    };
+    for number in 0..6 {
+        // The transaction is open during the move, and its first batch is repeated afterwards.
+        producer.write(TOPICS[0], number);
+        let (topic, epoch) = identity();
+        cluster.move_on("left-0");
+        assert!(matches!(identity(), (same, later) if same == topic && later > epoch));
+        producer.transact(number);
+    }
+    cluster.move_on("left-0");
+    cluster.nodes[0].ctl(&["backup", &vault.target()]);
+    assert_eq!(read_stream(&cluster.nodes[1], "left-0"), ["0", "1", "3", "4"]);
+    assert_eq!(last_whole(&vault.restored(alone().kafka(), &[])), 4);
+}
+
+#[test]
 fn restore_aborts_a_transaction_in_a_partition_that_joined_it_after_the_cutoff() {
     let (cluster, vault) = (Cluster::start_with(Options::kafka), Vault::new());
     let mut producer = Producer::start(&cluster.nodes);

@@ -34,6 +34,7 @@ mod limits;
 mod links;
 mod maintenance;
 mod members;
+mod moving_queues;
 mod mqtt;
 mod mqtt_any_node;
 mod operators;

@@ -59,3 +59,21 @@ fn upload_of_a_deposed_leader_changes_nothing() {
         expect(&cluster.nodes[0], 0..40);
     }
 }
+
+#[test]
+fn move_to_another_group_carries_only_the_notes_and_the_local_part() {
+    let tier = Tier::new();
+    let mut cluster = start(&tier);
+    keep(&cluster.nodes[0], KEPT_BYTES);
+    await_local(&cluster.nodes[0], "orders", KEPT_BYTES);
+    let objects = tier.objects();
+    cluster.move_on("orders");
+    expect(&cluster.nodes[0], 0..40);
+    assert_eq!(tier.objects(), objects);
+    cluster.nodes[1].kill();
+    cluster.nodes[1].start_again();
+    cluster.let_lead(1);
+    publish(&mut cluster.nodes[0].peer(), 40..80);
+    await_local(&cluster.nodes[1], "orders", KEPT_BYTES);
+    expect(&cluster.nodes[1], 0..80);
+}

@@ -110,7 +110,11 @@ fn needs(broker: &Broker) -> Option<Needs> {
     let mut needs = Needs { former_owner, run, pending, ..Needs::default() };
     broker.shared_definitions().map_or(Ok(()), |shared| shared.catch_up()).ok()?;
     let (groups, mut caught_up) = (broker.services().groups().filter(|it| it.are_shared()), HashMap::new());
-    for stream in streams(broker) {
+    // The successor of a moving stream gets its objects last. It must not count as complete before that, because the
+    // replicas of its predecessor may answer when that is gone.
+    let mut streams = streams(broker);
+    streams.retain(|stream| !stream.is_dormant());
+    for stream in streams {
         let group = stream.definition.group.zip(groups);
         let has_replica = || group.is_none_or(|(group, groups)| groups.has_replica(group));
         let is_current = has_replica()

@@ -121,6 +121,10 @@ pub struct QueueSettings {
     pub filter_bytes: Option<u8>,
     /// `x-stream-initial-offset` of a stream: the number of its first message.
     pub initial_offset: u64,
+    /// `x-quorum-initial-group-size` or `x-initial-cluster-size`: the replicas that a new queue asks for.
+    pub initial_replicas: Option<u16>,
+    /// The policy key `target-group-size`: the replicas that an operator asks for.
+    pub target_replicas: Option<u16>,
     /// Compaction, and the other settings of a stream that come from Kafka's topics.
     pub topic: TopicSettings,
     /// How much of a stream stays local.

@@ -142,6 +142,10 @@ impl Queues {
 /// number have another use here.
 const INITIAL_OFFSET_MAX: u64 = (1 << 55) - 1;
 
+fn replicas(given: &Given) -> Option<u16> {
+    given.number().map(|replicas| replicas.try_into().unwrap_or(u16::MAX))
+}
+
 /// Defaults of the rows.
 const ROW: Setting = Setting {
     argument: None,
@@ -765,17 +769,20 @@ pub(crate) const SETTINGS: &[Setting] = &[
             skips: &[Classic, Quorum],
             called: "cluster size",
         }),
-        about: "Without effect: `cluster.replicas` is the number of replicas.",
+        set: |to, given| to.initial_replicas = replicas(&given),
+        about: "The [number of replicas](cluster.md#replicas-of-a-queue) in a cluster.",
         ..ROW
     },
     Setting {
         argument: Some("x-quorum-initial-group-size"),
         queues: Queues::quorum(First),
         values: Numbers::from(1).number(),
-        about: "Without effect: `cluster.replicas` and `cluster.zone` place the replicas.",
+        set: |to, given| to.initial_replicas = replicas(&given),
+        about: "The [number of replicas](cluster.md#replicas-of-a-queue) in a cluster.",
         ..ROW
     },
     Setting {
+        queues: Queues { classic: None, ..Queues::all(Larger) },
         values: Numbers::from(1).number(),
         policy: Some(Key {
             name: "target-group-size",
@@ -783,7 +790,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
             skips: &[Classic, Stream],
             called: "qq target count value",
         }),
-        about: "Without effect: `cluster.replicas` and `cluster.zone` place the replicas.",
+        set: |to, given| to.target_replicas = replicas(&given),
+        about: "The [number of replicas](cluster.md#replicas-of-a-queue) in a cluster.",
         ..ROW
     },
     Setting {

@@ -12,7 +12,7 @@ use super::placement::three_replicas;
 use super::replicated::quorum;
 use crate::management::eventually;
 
-const GROUPS: &str = "POSTHOUSE__CLUSTER__GROUPS";
+pub(super) const GROUPS: &str = "POSTHOUSE__CLUSTER__GROUPS";
 const EARLY_ELECTION: &str = "the connections to a group's leader have closed";
 
 /// Waits until there are so many groups, each with a leader and so many voters.
@@ -42,13 +42,14 @@ fn fill_groups(cluster: &Cluster, groups: usize) -> Vec<String> {
 
 #[test]
 fn one_node_adds_groups_which_keep_their_messages_and_reach_a_new_node() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::start_with(|options| options.set("POSTHOUSE__CLUSTER__REPLICAS", "all"));
     cluster.nodes[0].peer().declare(1, &quorum("orders"));
     let load = Load::start(&cluster.nodes[0]);
     cluster.nodes[2].stop();
     cluster.nodes[2].start_again_with(cluster.options[2].clone().set(GROUPS, 8));
     await_groups(&cluster.nodes[0], 8, 3);
     load.check(&cluster.nodes[1]);
+    cluster.nodes[0].peer().delete(1, "orders");
     let queues = fill_groups(&cluster, 8);
 
     // No node has the setting any more.
@@ -59,6 +60,7 @@ fn one_node_adds_groups_which_keep_their_messages_and_reach_a_new_node() {
         }
     });
     cluster.nodes.push(Broker::start(cluster.options_of("rabbit-4@test", 1)));
+    cluster.nodes[3].ctl(&["join_cluster", "rabbit-1@test"]);
     await_groups(&cluster.nodes[3], 8, 4);
     let mut peer = cluster.nodes[3].peer();
     queues.iter().for_each(|queue| assert_eq!(peer.drain(1, queue), ["0"], "{queue}"));

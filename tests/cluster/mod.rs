@@ -53,6 +53,7 @@ mod schedules;
 mod sections;
 mod selectors;
 mod silence;
+mod sizes;
 mod standbys;
 mod starting;
 mod stomp;
@@ -129,6 +130,8 @@ impl Cluster {
         let options = |(number, address): (usize, &String)| {
             Options::log()
                 .http()
+                // More groups would cost larger clusters time.
+                .set(groups::GROUPS, 6)
                 .flag("--cluster", address)
                 .flag("--cluster-peers", addresses.join(","))
                 .flag("--cluster-secret-file", file.display())

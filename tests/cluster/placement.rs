@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use posthouse_mqtt::packet::{Connect, Kind, PublishHead, Qos, Version};
 use posthouse_testkit::mqtt::connect;
 use posthouse_testkit::{
-    Broker, Consume, FieldValue, Method, MqttPeer, Options, Properties, Publish, Queue, expect_method, table,
-    text,
+    Broker, Consume, FieldValue, Method, MqttPeer, Options, Properties, Publish, expect_method, table, text,
 };
 use serde_json::{Value, json};
 
 use super::members::Load;
 use super::replicated::{await_confirm, quorum};
+use super::sizes::group_of;
 use super::{Cluster, publish};
 use crate::management::eventually;
 use crate::mqtt::client;
@@ -81,16 +81,16 @@ fn use_queue(node: &Broker) {
 
 /// Writes and reads a stream in the group of the queue `orders`.
 fn use_stream(node: &Broker) {
-    // Names whose hashes differ by a multiple of six.
-    const NAME: &str = "ordery";
+    // It has a partition in each group.
+    node.ctl(&["add_super_stream", "events", "--partitions", "6"]);
+    let mut partitions = (0..6).map(|number| format!("events-{number}"));
+    let name = &partitions.find(|name| group_of(node, name) == group_of(node, "orders")).unwrap();
     let mut peer = node.peer();
-    peer.declare(1, &Queue { arguments: table([("x-queue-type", text("stream"))]), ..Queue::durable(NAME) });
-    assert_eq!(await_members(node, NAME), await_members(node, "orders"));
-    publish(&mut peer, "", NAME, "event");
+    publish(&mut peer, "", name, "event");
     peer.prefetch(1, 10, false);
     peer.consume(
         1,
-        &Consume { arguments: table([("x-stream-offset", text("first"))]), ..Consume::from(NAME) },
+        &Consume { arguments: table([("x-stream-offset", text("first"))]), ..Consume::from(name) },
     );
     assert_eq!(peer.message(1).text(), "event");
 }
@@ -224,9 +224,9 @@ fn group_without_a_majority_is_reported_although_the_cluster_has_one() {
 }
 
 #[test]
-fn group_with_mqtt_queues_spreads_to_all_nodes() {
+fn mqtt_queues_are_on_all_nodes_and_spread_no_other_group() {
     let cluster = Cluster::start_nodes(4, |_, options| three_replicas(options));
-    // The group of the default virtual host's MQTT queues.
+    // The group that release 0.3 has for the default virtual host's MQTT queues.
     let members = &await_three_replicas(&cluster.nodes[0])[&6];
     let outsider = (0..4).find(|node| members.iter().all(|member| index(&member["node"]) != *node)).unwrap();
     let session = Connect { clean: false, ..connect("lamp", Version::V311, false) };
@@ -238,7 +238,7 @@ fn group_with_mqtt_queues_spreads_to_all_nodes() {
     writer.acknowledged(Kind::PubAck, 1);
     assert_eq!(&lamp.message().payload[..], b"on");
 
-    eventually(|| (cluster.nodes[0].http().get("replicas").as_array()?.len() == 19).then_some(()));
+    eventually(|| (cluster.nodes[0].http().get("replicas").as_array()?.len() == 6 * 3 + 4).then_some(()));
     let mut reader = client(&cluster.nodes[outsider], Version::V5);
     reader.subscribe("state", Qos::AtMostOnce);
     assert!(reader.message().retain);

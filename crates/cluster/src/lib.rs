@@ -19,6 +19,7 @@ pub mod peers;
 pub mod placement;
 mod replicas;
 pub mod shared;
+pub mod size;
 mod tasks;
 #[cfg(test)]
 mod tests;

@@ -18,7 +18,7 @@ pub struct Layout {
     pub zones: BTreeMap<u64, Option<String>>,
     /// The groups.
     pub groups: BTreeSet<u16>,
-    /// Replicas per group; `None` for one on every node.
+    /// Replicas of each group of the [usual size](crate::size); `None` for one on every node.
     pub replicas: Option<usize>,
     /// The groups that have a replica on every node regardless.
     pub everywhere: BTreeSet<u16>,
@@ -114,8 +114,7 @@ impl Draft<'_> {
 
     /// Removes the worst replicas of a group, or adds the best ones, until it has its size.
     fn resize(&mut self, group: u16) {
-        let size = self.layout.replicas.filter(|_| !self.layout.everywhere.contains(&group));
-        let size = size.unwrap_or(usize::MAX);
+        let size = self.layout.size_of(group).unwrap_or(usize::MAX);
         let mut nodes = std::mem::take(self.nodes_mut(group));
         let cost = |nodes: &BTreeSet<u64>, node: u64| (self.neighbours(nodes, node), self.load(node));
         while nodes.len() > size {

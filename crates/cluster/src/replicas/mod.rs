@@ -47,6 +47,7 @@ use crate::log::group_log::ReplicaLost;
 use crate::log::logs::Logs;
 use crate::peers::Peers;
 use crate::placement::Placement;
+use crate::size::is_single;
 use crate::tasks::{Beat, spawn};
 use leadership::Fitness;
 pub use progress::Lag;
@@ -309,7 +310,8 @@ impl Replicas {
             let voters = placement.nodes_of(*group).unwrap_or_else(|| nodes.clone());
             let wanted = GroupMembers { voters, learners: BTreeSet::new() };
             let report = self.context.reports.current(*group);
-            report.is_some_and(|report| report.is_settled && report.members == wanted)
+            // A group of one whose node is away holds up no change of the others.
+            report.map_or(is_single(*group), |report| report.is_settled && report.members == wanted)
         };
         placement.is_for(nodes) && self.slots.groups().iter().all(is_in_place)
     }

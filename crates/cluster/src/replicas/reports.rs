@@ -99,6 +99,11 @@ impl Replicas {
         Some(reported.unwrap_or(GroupMembers { voters: placed, learners: BTreeSet::new() }))
     }
 
+    /// Whether the leader of a placed group has reported lately.
+    pub fn is_led(&self, group: u16) -> bool {
+        self.context.reports.current(group).is_some()
+    }
+
     /// The nodes that are to have replicas of a group; `None` if the present ones stay.
     pub fn wanted(&self, group: u16) -> Option<BTreeSet<u64>> {
         self.context.members.as_ref()?.wanted_in(group)

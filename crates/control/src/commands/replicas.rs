@@ -151,7 +151,7 @@ fn replica<'a>(rows: &'a [ReplicaRow], group: u16, node: &str) -> Result<&'a Rep
         Some(_) => Err(Failure::state(format!("{node} does not answer: start it, or upgrade it"))),
         None => Err(Failure::state(format!(
             "{node} has no replica of replication group {group}, and the cluster places replicas by itself: raise \
-             cluster.replicas on all nodes for more of them"
+             cluster.replicas on all nodes, or the policy key target-group-size, for more of them"
         ))),
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use posthouse_cluster::size::is_single;
 use posthouse_model::errors::BrokerError;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
@@ -65,7 +66,9 @@ pub fn drain(broker: &Arc<Broker>) -> Result<usize, DrainError> {
         open.is_empty()
     });
     let Some(shards) = broker.shards.get().filter(|_| broker.is_in_cluster()) else { return Ok(closed) };
-    let led = || own_statuses(broker).filter(|status| status.state == "leader").count();
+    // A group of one has no other leader, and stays like a classic queue.
+    let led =
+        || own_statuses(broker).filter(|status| status.state == "leader" && !is_single(status.group)).count();
     let held = || {
         let schedules = broker.vhosts().list().into_iter().filter_map(|vhost| vhost.schedule());
         schedules.map(|schedule| schedule.messages()).sum::<u64>() + shards.count_buffered(broker.vhosts())

@@ -16,6 +16,7 @@ use crate::broker::Broker;
 use crate::cluster::requests::relay::{BRIEF_TIME, Command};
 use crate::cluster::shared::Definitions;
 use crate::cluster::shared::conversions::{Conversion, Stored};
+use crate::cluster::shared::occupancy::Occupancy;
 use crate::monitoring::events::declarations::queue_fields;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::queue::setup::QueueSetup;
@@ -62,9 +63,6 @@ pub(super) fn replicate(broker: &Broker, vhost: &str, name: &str) -> Result<Opti
 
 /// Proposes the queue's replacement, and waits until this node has adopted the decision.
 fn begin(broker: &Broker, definitions: &Definitions, former: &Stored) -> Result<(), AdminError> {
-    let Some(groups) = broker.services().groups() else {
-        return Ok(());
-    };
     let (id, definition, setup) = former;
     let (vhost, name) = (&*definition.vhost, &*definition.name);
     let arguments = setup.arguments_of(QueueKind::Quorum);
@@ -72,12 +70,10 @@ fn begin(broker: &Broker, definitions: &Definitions, former: &Stored) -> Result<
     if let Some(home) = broker.nodes().home_of(*id).filter(|home| !broker.is_online(home)) {
         return Err(refused(name, &format!("its node {home} is down")));
     }
-    let group = Some(groups.of_new_queue(&definition.vhost, &definition.name));
-    let successor = (
-        broker.store().next_queue_id(),
-        QueueDefinition { group, ..definition.clone() },
-        QueueSetup { paused: setup.paused, ..QueueSetup::declared(arguments) },
-    );
+    let setup = QueueSetup { paused: setup.paused, ..QueueSetup::declared(arguments) };
+    let choose = |inner: &mut _| broker.group_for(inner, definition, &setup, &Occupancy::default()).group;
+    let group = broker.vhost(vhost)?.change(choose);
+    let successor = (broker.store().next_queue_id(), QueueDefinition { group, ..definition.clone() }, setup);
     let conversion = Conversion::new(former, &successor).after(broker.conversion_to(*id, definition));
     broker.store().persist(vec![conversion.put()]);
     Ok(definitions.catch_up()?)

@@ -1,5 +1,7 @@
 //! The broker's view of the other cluster nodes: data and notification interfaces. The logic is in `shared`.
 
+use std::collections::BTreeSet;
+
 use posthouse_cluster::RecoveredGroup;
 use posthouse_cluster::membership::first_member::{FIRST, STANDALONE};
 use posthouse_model::ids::QueueId;
@@ -89,6 +91,12 @@ pub trait Membership: Send + Sync + 'static {
 
     /// Whether all nodes are known to support a version of the links.
     fn all_speak(&self, protocol: u16) -> bool;
+
+    /// The replicas of each group of the usual size; `None` for one on every node.
+    fn usual_replicas(&self) -> Option<usize>;
+
+    /// The nodes that begin a new replication group, by id.
+    fn founders(&self) -> BTreeSet<u64>;
 
     /// The node that leads the definitions, if this one knows any.
     fn leader_of_definitions(&self) -> Option<NodeNumber>;

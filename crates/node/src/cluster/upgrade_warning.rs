@@ -1,10 +1,12 @@
-//! Warns of stored settings that acted differently in clusters with version 8 of the links.
+//! Warns of stored settings that acted differently in clusters of earlier releases.
 
 use posthouse_model::limits::VhostLimits;
+use posthouse_model::policy::PolicyKind;
 use posthouse_storage::meta::MetaError;
 use serde_json::Value;
 
 use crate::broker::Broker;
+use crate::cluster::replicated::sizing::Sizing;
 use crate::lifecycle::warnings::{Change, warn_once};
 
 /// The key in this node's table `system` which says that it needs no warning. Earlier releases ignore it.
@@ -15,7 +17,35 @@ const CHECKED: &[u8] = b"settings_checked";
 /// # Errors
 /// The metadata store cannot be read.
 pub fn warn_of_changed_settings(broker: &Broker, is_new: bool) -> Result<(), MetaError> {
+    warn_once(broker, b"sizes_checked", || if is_new { Vec::new() } else { sizes(broker) })?;
     warn_once(broker, CHECKED, || if is_new { Vec::new() } else { changes(broker) })
+}
+
+/// The numbers of replicas that release 0.3 has ignored.
+fn sizes(broker: &Broker) -> Vec<Change> {
+    let (sizing, mut policies, mut queues) =
+        (Sizing { has_sizes: true, ..Sizing::of(broker) }, Vec::new(), Vec::new());
+    for vhost in broker.vhosts().list() {
+        let named = |name: &str| format!("'{name}' in '{}'", vhost.name());
+        vhost.look(|inner| {
+            let all = PolicyKind::ALL.into_iter().flat_map(|kind| inner.policies.list(kind));
+            let keys = ["target-group-size", "initial-cluster-size"];
+            let sized = all.filter(|policy| keys.iter().any(|key| policy.definition.contains_key(*key)));
+            policies.extend(sized.map(|policy| named(&policy.name)));
+        });
+        for queue in vhost.queues().iter().filter(|queue| queue.definition.replication_group().is_some()) {
+            if sizing.size_for(&queue.lock().setup.settings()).is_some() {
+                queues.push(named(&queue.definition.name));
+            }
+        }
+    }
+    vec![
+        (
+            "policies now set the replicas of new queues, and target-group-size adds replicas to existing ones",
+            policies,
+        ),
+        ("new queues get the replicas that their arguments ask for, while these keep theirs", queues),
+    ]
 }
 
 fn changes(broker: &Broker) -> Vec<Change> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use posthouse_cluster::size::is_single;
 use posthouse_database::address::Address;
 
 use super::{Part, Place};
@@ -23,7 +24,10 @@ fn is_on_one_node(broker: &Broker, place: Place) -> bool {
     let Place::Group(number) = place else { return true };
     match GroupId::new(number).and_then(|group| broker.services().databases()?.get(group)) {
         Some(database) => matches!(database.login.address, Address::Sqlite(_)),
-        None => broker.services().groups().is_none_or(|groups| groups.nodes_of(number).majority < 2),
+        None => {
+            is_single(number)
+                || broker.services().groups().is_none_or(|groups| groups.nodes_of(number).majority < 2)
+        }
     }
 }
 

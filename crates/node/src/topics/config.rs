@@ -6,6 +6,7 @@
 
 use std::collections::HashSet;
 
+use posthouse_cluster::size::Size;
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::policy::{Object, PolicySettings};
@@ -23,6 +24,8 @@ pub use super::settings::{Kind, SETTINGS, Setting};
 use super::settings::{NEVER, Value, items};
 use super::{Result, TopicError};
 use crate::broker::Broker;
+use crate::cluster::replicated::GroupId;
+use crate::cluster::replicated::sizing::Sizing;
 use crate::queue::handle::QueueHandle;
 use crate::tiering;
 use crate::vhost::VirtualHost;
@@ -85,7 +88,7 @@ pub struct Entry {
 /// Returns the configuration of a topic, which is that of its first partition.
 pub fn of_partition(broker: &Broker, vhost: &VirtualHost, queue: &QueueHandle) -> Vec<Entry> {
     let arguments = queue.lock().setup.arguments.clone();
-    of_arguments(broker, vhost, &queue.definition.name, &arguments)
+    entries(broker, &arguments, &policy_of(vhost, &queue.definition.name), queue.definition.group)
 }
 
 /// Returns the configuration that the stream of this name has, or would have, with these arguments.
@@ -95,7 +98,7 @@ pub fn of_arguments(
     stream: &str,
     arguments: &FieldTable,
 ) -> Vec<Entry> {
-    entries(broker, arguments, &policy_of(vhost, stream))
+    entries(broker, arguments, &policy_of(vhost, stream), None)
 }
 
 pub(super) fn policy_of(vhost: &VirtualHost, stream: &str) -> PolicySettings {
@@ -105,7 +108,7 @@ pub(super) fn policy_of(vhost: &VirtualHost, stream: &str) -> PolicySettings {
 
 /// Returns the configuration of a new topic for which nothing is set.
 pub fn defaults(broker: &Broker) -> Vec<Entry> {
-    entries(broker, &inherited(broker), &PolicySettings::default())
+    entries(broker, &inherited(broker), &PolicySettings::default(), None)
 }
 
 /// Returns the limit of a producer's batch in bytes.
@@ -113,20 +116,63 @@ pub fn max_batch_bytes(broker: &Broker, topic: &TopicSettings) -> u64 {
     topic.max_batch_bytes.unwrap_or_else(|| broker.settings().max_message_bytes)
 }
 
-/// Returns how many replicas a new partition gets.
+/// Returns how many replicas a new partition gets unless it asks for a number.
 pub fn replicas(broker: &Broker) -> usize {
-    let groups = broker.services().groups();
-    groups.and_then(|groups| Some(groups.nodes_of(*groups.all().first()?).voters.len())).unwrap_or(1).max(1)
+    Sizing::of(broker).replicas(None)
 }
 
-pub(super) fn majority(broker: &Broker) -> usize {
-    replicas(broker) / 2 + 1
+/// Returns the highest replication factor.
+pub fn most_replicas(broker: &Broker) -> usize {
+    let sizing = Sizing::of(broker);
+    if sizing.has_sizes { sizing.nodes } else { sizing.replicas(None) }
 }
 
-fn entries(broker: &Broker, arguments: &FieldTable, policy: &PolicySettings) -> Vec<Entry> {
+/// Returns how many replicas a new stream of this name gets with these arguments.
+pub fn replicas_of(broker: &Broker, vhost: &VirtualHost, stream: &str, arguments: &FieldTable) -> usize {
+    replicas_with(broker, &QueueSettings::of(&of_stream(arguments), &policy_of(vhost, stream)))
+}
+
+fn replicas_with(broker: &Broker, settings: &QueueSettings) -> usize {
+    let sizing = Sizing::of(broker);
+    sizing.replicas(sizing.size_for(settings))
+}
+
+/// Adds a replication factor to the arguments of a new topic, if it makes a difference: a program that declares a
+/// partition again must repeat the argument.
+pub(super) fn ask_for_replicas(
+    broker: &Broker,
+    policy: &PolicySettings,
+    arguments: &mut FieldTable,
+    factor: usize,
+) {
+    let size = |arguments: &FieldTable| {
+        Sizing::of(broker).size_for(&QueueSettings::of(&of_stream(arguments), policy))
+    };
+    let without = size(arguments);
+    arguments.0.push(("x-initial-cluster-size".to_owned(), FieldValue::I64(factor as i64)));
+    if size(arguments) == without {
+        arguments.0.pop();
+    }
+}
+
+pub(super) fn majority(broker: &Broker, settings: &QueueSettings) -> usize {
+    replicas_with(broker, settings) / 2 + 1
+}
+
+/// `group` is that of an existing partition, which may have another size than its settings ask for.
+fn entries(
+    broker: &Broker,
+    arguments: &FieldTable,
+    policy: &PolicySettings,
+    group: Option<GroupId>,
+) -> Vec<Entry> {
     let arguments = of_stream(arguments);
-    let (settings, origins) =
+    let (mut settings, origins) =
         (QueueSettings::of(&arguments, policy), QueueSettings::origins(&arguments, policy));
+    if let Some(group) = group {
+        let replicas = Sizing::of(broker).replicas(Size::of(group.get()));
+        (settings.initial_replicas, settings.target_replicas) = (None, replicas.try_into().ok());
+    }
     let entry = |setting: &'static Setting| {
         let given =
             origins.iter().rfind(|it| it.argument.is_some_and(|name| setting.arguments.contains(&name)));
@@ -175,8 +221,12 @@ fn unkept(broker: &Broker, setting: &Setting, text: &str, settings: &QueueSettin
             Some("unset while the durability is relaxed".to_owned())
         }
         // Kafka, too, asks for no more replicas than a partition has.
-        "min.insync.replicas" if text.parse().is_ok_and(|it| replicas(broker).min(it) > majority(broker)) => {
-            Some(format!("at most {}, the majority that confirms a record", majority(broker)))
+        "min.insync.replicas"
+            if text
+                .parse()
+                .is_ok_and(|it| replicas_with(broker, settings).min(it) > majority(broker, settings)) =>
+        {
+            Some(format!("at most {}, the majority that confirms a record", majority(broker, settings)))
         }
         "remote.storage.enable" if text == "true" => {
             tiering::absence(broker).map(|reason| format!("false, because {reason}"))

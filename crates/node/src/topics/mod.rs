@@ -131,14 +131,14 @@ pub fn create(
     partitions: usize,
     configs: &[Change],
 ) -> Reply<Result<()>> {
-    match Checked::creation(broker, vhost, name, partitions as i64, configs) {
+    match Checked::creation(broker, vhost, name, (partitions as i64, None), configs) {
         Ok(checked) => checked.carry_out(broker, vhost),
         Err(error) => Reply::ready(Err(error)),
     }
 }
 
 impl Checked {
-    /// Checks the creation of a topic.
+    /// Checks the creation of a topic with `count` partitions, and a replication factor if it names one.
     ///
     /// # Errors
     /// The name is taken or invalid, or the number of partitions or a setting is refused.
@@ -146,7 +146,7 @@ impl Checked {
         broker: &Broker,
         vhost: &VirtualHost,
         name: &str,
-        count: i64,
+        (count, factor): (i64, Option<usize>),
         configs: &[Change],
     ) -> Result<Self> {
         check_name(name)?;
@@ -159,7 +159,11 @@ impl Checked {
             )));
         }
         let policy = config::policy_of(vhost, &partition_name(name, 0));
-        let arguments = config::changed(broker, &policy, config::inherited(broker), configs)?;
+        let mut arguments = config::inherited(broker);
+        if let Some(factor) = factor {
+            config::ask_for_replicas(broker, &policy, &mut arguments, factor);
+        }
+        let arguments = config::changed(broker, &policy, arguments, configs)?;
         Self::extension(vhost, name, (0, count), arguments)
     }
 

@@ -104,7 +104,7 @@ pub const SETTINGS: &[Setting] = &[
         |_, it| format!("{:?}", f64::from(it.topic.dirty_permille) / 1000.0)),
     row(["min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms"], Long(0), &["x-stream-min-compaction-lag-ms"],
         |_, it| it.topic.min_lag_ms.to_string()),
-    row(["min.insync.replicas"; 2], Int(1, i32::MAX), &[], |broker, _| majority(broker).to_string()),
+    row(["min.insync.replicas"; 2], Int(1, i32::MAX), &[], |broker, it| majority(broker, it).to_string()),
     inert(["preallocate", "log.preallocate"], Flag, "false"),
     row(["remote.log.copy.disable", ""], Flag, &["x-kafka-remote-copy-disable"],
         |_, it| (it.tiering.is_copy_disabled && !it.tiering.has_own_limit()).to_string()),

@@ -16,6 +16,7 @@ use crate::actions::{AdminError, Result, find_vhost};
 use crate::broker::Broker;
 use crate::broker::declare::{QueueDeclaration, new_stream};
 use crate::cluster::shared::conditions::{if_absent, if_present};
+use crate::cluster::shared::occupancy::Occupancy;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::session::positions::Positions;
 use crate::session::reply::Reply;
@@ -338,6 +339,9 @@ fn make(
     let made = declarations.into_iter().zip(machines).zip(wanted.partitions.iter().map(|it| &it.key));
     // Orders need not be consecutive, and new partitions come last.
     let last = inner.places(&source).and_then(|places| Some(places.last()?.order));
+    let mut siblings = Occupancy::default();
+    let group_of = |queue: &QueueHandle| queue.definition.group.map_or(0, |group| group.get());
+    partitions_in(inner, &source).iter().flatten().for_each(|queue| siblings.add(group_of(queue), 1));
     for (order, ((declaration, machine), key)) in (last.map_or(0, |last| last + 1)..).zip(made) {
         let order = i64::try_from(order).unwrap_or(i64::MAX);
         let name = Name::truncated(&declaration.name);
@@ -349,7 +353,8 @@ fn make(
             owner: None,
             group: None,
         };
-        let (queue, more) = broker.insert_queue(inner, definition, declaration.arguments, machine);
+        let (queue, more) = broker.insert_queue(inner, definition, declaration.arguments, machine, &siblings);
+        siblings.add(group_of(&queue), 1);
         partitions.push(queue);
         ops.extend(more);
         changes.extend(inner.topology.bind(BindingRecord {

@@ -3,38 +3,60 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use posthouse_cluster::peers::ONE_PATH;
+use posthouse_cluster::peers::{ONE_PATH, SELF_HEALING};
+use posthouse_cluster::size::Size;
 use posthouse_model::lasting;
 use posthouse_node::cluster::nodes::Membership;
-use posthouse_node::cluster::shared::members::MemberState;
+use posthouse_node::cluster::replicated::sizing::DEFAULT_REPLICAS;
+use posthouse_node::cluster::replicated::{FIRST_GROUPS, GROUPS_MAX};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
 use super::members::MembershipManager;
 
-/// The pause between two attempts.
+/// The pause between two checks.
 const PAUSE: Duration = Duration::from_millis(500);
 
+/// The most groups that a cluster grows to by itself. The rest is room for groups of other sizes.
+const AUTOMATIC_MAX: u16 = 20;
+
 impl MembershipManager {
-    /// Adds groups until the cluster has `count`. If that is not possible yet, it is done later.
-    pub(super) fn grow_groups(self: &Arc<Self>, count: u16) {
-        let Err(problem) = self.add_missing_groups(count) else { return };
-        warn!(problem, "cluster.groups has no effect yet");
+    /// The replicas that this node wants for the usual groups; `None` for one on every node.
+    pub(super) fn own_replicas(&self) -> Option<usize> {
+        let default = || self.definitions.has_begun_with_sizes().then_some(DEFAULT_REPLICAS);
+        self.replicas.map_or_else(default, Size::replicas)
+    }
+
+    /// Adds groups until the cluster has `count`, or else two for each node: now, and whenever more become possible.
+    pub(super) fn grow_groups(self: &Arc<Self>, count: Option<u16>) {
+        let wanted = move |members: &Self| count.unwrap_or_else(|| members.automatic_groups());
+        if let Err(problem) = self.add_missing_groups(wanted(self)) {
+            warn!(problem, "cluster.groups has no effect yet");
+        }
         let members = self.clone();
         self.runtime.spawn(lasting::task("placement", async move {
             loop {
                 sleep(PAUSE).await;
-                let members = members.clone();
-                if !matches!(
-                    spawn_blocking(lasting::work("placement", move || members.add_missing_groups(count)))
-                        .await,
-                    Ok(Err(_))
-                ) {
-                    return;
+                let (count, members) = (wanted(&members), members.clone());
+                if count > FIRST_GROUPS.get() && !members.definitions.missing_groups(count).is_empty() {
+                    // A failure is tried again.
+                    let add = move || members.add_missing_groups(count);
+                    let _ = spawn_blocking(lasting::work("placement", add)).await;
                 }
             }
         }));
+    }
+
+    /// Two groups for each node, as far as there is room; 0 while a node is away or of release 0.3.
+    fn automatic_groups(&self) -> u16 {
+        let (all, online) = self.count();
+        if 2 * all <= FIRST_GROUPS.get().into() || online < all || !self.all_speak(SELF_HEALING) {
+            return 0;
+        }
+        let sized = self.definitions.added_groups().into_keys().filter_map(Size::of).count();
+        let most = GROUPS_MAX.saturating_sub(sized as u16).min(AUTOMATIC_MAX);
+        (2 * self.founders().len()).min(most.into()) as u16
     }
 
     fn add_missing_groups(&self, count: u16) -> Result<(), String> {
@@ -48,10 +70,7 @@ impl MembershipManager {
                     .to_owned(),
             );
         }
-        // A node that is joining may be given up, and the groups must begin without it.
-        let members = self.members().into_values().filter(|member| member.state == MemberState::Member);
-        let founders = members.map(|member| member.id).collect();
-        self.definitions.add_groups(missing, &founders).map_err(|problem| problem.to_string())?;
+        self.definitions.add_groups(missing, &self.founders()).map_err(|problem| problem.to_string())?;
         info!(groups = count, "added replication groups");
         Ok(())
     }
@@ -59,6 +78,9 @@ impl MembershipManager {
     /// Starts the groups that the cluster has added, and excludes versions that cannot.
     pub(super) fn adopt_groups(&self) {
         let added = self.definitions.added_groups();
+        if self.definitions.has_begun_with_sizes() || added.keys().any(|group| Size::of(*group).is_some()) {
+            self.peers.require(SELF_HEALING);
+        }
         let Some(broker) = self.broker.upgrade().filter(|_| !added.is_empty()) else { return };
         self.peers.require(ONE_PATH);
         if let Err(problem) = self.file.lock().require_added_groups() {

@@ -14,6 +14,7 @@ use posthouse_cluster::membership::node_file::{self, Cluster, NodeFile};
 use posthouse_cluster::peers::{Answer, ONE_PATH, Peers, SELF_HEALING, Service};
 use posthouse_cluster::placement::Placement;
 use posthouse_cluster::shared::Shared;
+use posthouse_cluster::size::Size;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::nodes::{ClusterIdentity, Membership, NodeNumber};
@@ -48,6 +49,8 @@ pub(super) struct MembershipManager {
     pub(super) want: watch::Sender<Option<BTreeSet<u64>>>,
     /// The committed placement.
     pub(super) place: watch::Sender<Option<Arc<Placement>>>,
+    /// This node's `cluster.replicas`.
+    pub(super) replicas: Option<Size>,
     /// Held while this node decides.
     pub(super) turn: Mutex<()>,
     pub(super) identity: OnceLock<ClusterIdentity>,
@@ -404,6 +407,18 @@ impl Membership for MembershipManager {
     fn all_speak(&self, protocol: u16) -> bool {
         let own = self.peers.identity().node;
         self.nodes.ids().into_iter().all(|id| id == own || self.peers.known_protocol(id) >= protocol)
+    }
+
+    fn usual_replicas(&self) -> Option<usize> {
+        let placed = self.place.borrow().as_ref().map(|placement| placement.layout.replicas);
+        // A new cluster gets its first queues before its first placement.
+        placed.unwrap_or_else(|| self.own_replicas().filter(|_| self.definitions.has_begun_with_sizes()))
+    }
+
+    fn founders(&self) -> BTreeSet<u64> {
+        // A node that is joining may be given up, and a group must begin without it.
+        let members = self.members().into_values().filter(|member| member.state == MemberState::Member);
+        members.map(|member| member.id).collect()
     }
 
     fn leader_of_definitions(&self) -> Option<NodeNumber> {

@@ -22,7 +22,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use posthouse_admin::cluster::own_replicas;
-use posthouse_cluster::Members;
 use posthouse_cluster::group::Timing;
 use posthouse_cluster::link::kind;
 use posthouse_cluster::link::{Frame, Identity, Refusal, Secret};
@@ -32,6 +31,7 @@ use posthouse_cluster::membership::node_file::{Cluster, NodeFile};
 use posthouse_cluster::membership::survivor::Forced;
 use posthouse_cluster::peers::{Answer, Options, Peers, Service};
 use posthouse_cluster::shared::{self, Shared, SharedOptions};
+use posthouse_cluster::{Members, Wanted};
 use posthouse_model::lasting;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
@@ -215,8 +215,7 @@ impl Prepared {
         let definitions = Definitions::new(broker, file.id(), boot).map_err(text)?;
         // The founders remain the groups' members until a membership change is committed.
         let (want, wanted) = watch::channel(None);
-        let shared = shared_options(wanted);
-        let group = share_definitions(broker, runtime, (&definitions, &shared), &peers, &file)?;
+        let group = share_definitions(broker, runtime, (&definitions, wanted), &peers, &file)?;
         remote::serve(broker, &peers, &directory);
         // A node that has joined later initializes no groups.
         let founders = if cluster.is_as_made { directory.ids() } else { BTreeSet::new() };
@@ -235,6 +234,7 @@ impl Prepared {
             file: Mutex::new(file),
             want,
             place: watch::Sender::new(None),
+            replicas,
             turn: Mutex::default(),
             identity: OnceLock::new(),
         });
@@ -252,11 +252,10 @@ impl Prepared {
         node.members.want_founders(&founders);
         node.members.grow_groups(groups);
         if is_first || cluster.has_only_first_member() || options.definitions.is_some() {
+            node.definitions.begin_with_sizes().map_err(text)?;
             start::define_first(broker, options).map_err(text)?;
         }
-        node.wait_for_first_definitions(&self.waiting);
-        node.definitions.share_formerly_own();
-        node.definitions.rely_on_ids();
+        node.complete_definitions(&self.waiting);
         let members = node.members_of_groups(broker, founders, &self.settings);
         broker.join_groups(&members, directory.clone(), is_survivor).map_err(text)?;
         if is_survivor {
@@ -264,7 +263,7 @@ impl Prepared {
         } else if is_new && cluster.is_as_made {
             wait_for_groups(broker);
         }
-        node.serve_nodes(broker, relayed, NodeSettings { zone, replicas })?;
+        node.serve_nodes(broker, relayed, NodeSettings { zone, replicas: node.members.own_replicas() })?;
         broker.start_moving_queues(members.catch_up_rate);
         warn_of_changed_settings(broker, is_new).map_err(text)?;
         tracing::info!(node = own_name, nodes = directory.ids().len(), "joined the cluster");
@@ -369,7 +368,7 @@ fn say_no_majority(peers: &Peers) {
 fn share_definitions(
     broker: &Broker,
     runtime: &Runtime,
-    (definitions, options): (&Arc<Definitions>, &SharedOptions),
+    (definitions, wanted): (&Arc<Definitions>, Wanted),
     peers: &Peers,
     file: &NodeFile,
 ) -> Result<Arc<Shared>, String> {
@@ -378,7 +377,7 @@ fn share_definitions(
     if survived.is_some() {
         shared::continue_alone(&store, file.id()).map_err(text)?;
     }
-    let group = runtime.block_on(Shared::start(store, definitions.state(), peers, options));
+    let group = runtime.block_on(Shared::start(store, definitions.state(), peers, &shared_options(wanted)));
     let group = Arc::new(group.map_err(text)?);
     runtime.spawn(lasting::task("agreement", exit_on_breakdown(group.clone())));
     definitions.share(group.clone());
@@ -474,12 +473,14 @@ impl Node {
             .general
             .spawn(lasting::task("placement", Placer { members: self.members.clone(), settings }.run()));
         self.threads.general.spawn(lasting::task("absences", absence::watch(self.members.clone())));
+        self.threads.general.spawn(lasting::task("placement", self.members.clone().restart_lost_singles()));
         condition::start(&self.members);
         Ok(())
     }
 
-    /// Waits until a new cluster has its first virtual host and user, and this node knows the time.
-    fn wait_for_first_definitions(&self, waiting: &Waiting) {
+    /// Waits until a new cluster has its first virtual host and user, and this node knows the time. Then adds what
+    /// earlier releases have left out.
+    fn complete_definitions(&self, waiting: &Waiting) {
         waiting.enter(Step::FirstDefinitions);
         if self.definitions.is_empty() {
             while self.definitions.is_empty() {
@@ -489,6 +490,8 @@ impl Node {
         }
         condition::wait_for_time(waiting);
         waiting.enter(Step::Groups(self.members.broker.clone()));
+        self.definitions.share_formerly_own();
+        self.definitions.rely_on_ids();
     }
 
     /// Waits for a majority of the nodes.

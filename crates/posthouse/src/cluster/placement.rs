@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use posthouse_cluster::placement::{Layout, Placement};
+use posthouse_cluster::size::Size;
 use posthouse_node::cluster::shared::placement::NodeSettings;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -49,10 +50,13 @@ impl Placer {
         }
     }
 
-    /// Whether this node must record its settings. No node does while all have the defaults.
+    /// Whether this node must record its settings. No node does while all groups are on all nodes.
     fn must_record(&self, recorded: &Recorded) -> bool {
         match recorded.is_empty() {
-            true => self.settings != NodeSettings::default(),
+            true => {
+                self.settings != NodeSettings::default()
+                    || has_sizes(self.members.definitions.added_groups().keys())
+            }
             false => recorded.get(&self.members.own()) != Some(&self.settings),
         }
     }
@@ -90,11 +94,21 @@ fn next_layout(
     let settings: Vec<&NodeSettings> = nodes.iter().map(|node| recorded.get(node)).collect::<Option<_>>()?;
     let first = settings.first()?.replicas;
     let is_agreed = settings.iter().all(|node| node.replicas == first);
-    let replicas = if is_agreed { first } else { before?.replicas };
+    let replicas = if is_agreed { first } else { before.and_then(|before| before.replicas) };
     // A group stays on all nodes, or sessions that come and go would have it copied again and again.
     everywhere.extend(before.into_iter().flat_map(|before| &before.everywhere));
     let zones = nodes.iter().copied().zip(settings.iter().map(|node| node.zone.clone())).collect();
-    (replicas.is_some() || before.is_some()).then_some(Layout { zones, groups, replicas, everywhere })
+    (replicas.is_some() || before.is_some() || has_sizes(groups.iter())).then_some(Layout {
+        zones,
+        groups,
+        replicas,
+        everywhere,
+    })
+}
+
+/// Whether any of these groups has a number of replicas of its own.
+fn has_sizes<'a>(mut groups: impl Iterator<Item = &'a u16>) -> bool {
+    groups.any(|group| Size::of(*group).and_then(Size::replicas).is_some())
 }
 
 #[cfg(test)]

@@ -1,9 +1,12 @@
 //! `posthouse ctl force_forget_cluster_nodes`: removes lost nodes although replication groups have no majority without
-//! them, and has those groups [recovered](posthouse_cluster::Replicas::recover).
+//! them, and has those groups [recovered](posthouse_cluster::Replicas::recover). A group of one needs no force.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
 use posthouse_cluster::peers::ONE_PATH;
+use posthouse_cluster::size::is_single;
 use posthouse_cluster::{RecoveredGroup, RecoveryError};
 use posthouse_node::cluster::replicated::status::shared_replicas;
 use posthouse_node::cluster::shared::members::{Member, MemberState};
@@ -11,7 +14,40 @@ use posthouse_node::cluster::shared::members::{Member, MemberState};
 use super::members::{MembershipManager, Removal};
 use super::text;
 
+/// How long a group of one must lack a leader before its replica is looked for. A new group has begun by then.
+const LEADERLESS_TIME: Duration = Duration::from_secs(5);
+
 impl MembershipManager {
+    /// Restarts the groups of one whose node was removed or replaced, while this node leads the definitions. Their
+    /// queues are then empty, like that node's classic queues.
+    pub(super) async fn restart_lost_singles(self: Arc<Self>) {
+        let mut before = BTreeSet::new();
+        loop {
+            tokio::time::sleep(LEADERLESS_TIME).await;
+            let Some(broker) = self.broker.upgrade() else { return };
+            let Some(replicas) = shared_replicas(broker.services()) else { return };
+            let groups = self.definitions.added_groups().into_keys();
+            let now: BTreeSet<_> = groups.filter(|it| is_single(*it) && !replicas.is_led(*it)).collect();
+            let leaderless = &now & &before;
+            before = now;
+            if leaderless.is_empty() || self.group.leader() != Some(self.own()) {
+                continue;
+            }
+            let members = self.members();
+            let [lost, remaining] = [true, false].map(|is_gone| {
+                let meant = members.values().filter(|member| (member.state == MemberState::Gone) == is_gone);
+                meant.map(|member| member.id).collect::<BTreeSet<_>>()
+            });
+            // This fails while any member is silent, because that one may have the replica.
+            if !lost.is_empty()
+                && let Err(problem) =
+                    replicas.recover(&remaining, &lost, &|it| leaderless.contains(&it)).await
+            {
+                tracing::debug!(?problem, "groups of one stay without a leader");
+            }
+        }
+    }
+
     /// See [`force_forget`](posthouse_node::cluster::nodes::Membership::force_forget).
     pub(super) fn recover_without(&self, names: &[String]) -> Result<Vec<(RecoveredGroup, String)>, String> {
         let broker = self.broker.upgrade().ok_or("the node is stopping")?;
@@ -49,7 +85,7 @@ impl MembershipManager {
             self.remove_node(&member.name, Removal::Forced)?;
         }
         let recovered =
-            self.runtime.block_on(replicas.recover(&remaining_ids, &lost_ids)).map_err(explain)?;
+            self.runtime.block_on(replicas.recover(&remaining_ids, &lost_ids, &|_| true)).map_err(explain)?;
         Ok(recovered.into_iter().map(|group| (group, self.name_of(group.node))).collect())
     }
 

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use posthouse_cluster::peers::is_address;
+use posthouse_cluster::size::Size;
 use posthouse_node::cluster::replicated::{FIRST_GROUPS, GROUPS_MAX};
 
 use super::settings::Settings;
@@ -38,10 +39,10 @@ pub(crate) struct Cluster {
     pub(crate) pause_minority: bool,
     /// Whether the log's mark is synced before each confirm even while all nodes are online.
     pub(crate) sync_twice: bool,
-    /// The cluster grows to so many replication groups.
-    pub(crate) groups: u16,
-    /// Replicas of each replication group; `None` for one on every node.
-    pub(crate) replicas: Option<usize>,
+    /// The cluster grows to so many replication groups of the usual size; `None` for twice its nodes.
+    pub(crate) groups: Option<u16>,
+    /// Replicas of each of those groups; `None` for the cluster's default.
+    pub(crate) replicas: Option<Size>,
     /// The nodes of a zone may fail together.
     pub(crate) zone: Option<String>,
 }
@@ -60,7 +61,7 @@ impl Default for Cluster {
             buffer_limit: 1 << 30,
             pause_minority: false,
             sync_twice: true,
-            groups: FIRST_GROUPS.get(),
+            groups: None,
             replicas: None,
             zone: None,
         }
@@ -129,16 +130,21 @@ pub(super) fn peers(given: &Given) -> Result<Vec<String>, String> {
     given.list()?.into_iter().flat_map(|text| text.split(',')).map(str::trim).map(read).collect()
 }
 
-pub(super) fn groups(given: &Given) -> Result<u16, String> {
-    small(given, FIRST_GROUPS.get().into(), GROUPS_MAX.into())
+pub(super) fn groups(given: &Given) -> Result<Option<u16>, String> {
+    if given.text("") == Ok("auto") {
+        return Ok(None);
+    }
+    let count = small(given, FIRST_GROUPS.get().into(), GROUPS_MAX.into());
+    count.map(Some).map_err(|expected| format!("{expected}, or \"auto\""))
 }
 
-pub(super) fn replicas(given: &Given) -> Result<Option<usize>, String> {
+pub(super) fn replicas(given: &Given) -> Result<Option<Size>, String> {
     // An even number tolerates no more failures than the odd one below it.
-    const EXPECTED: &str = "3, 5, 7 or \"all\"";
+    const EXPECTED: &str = "3, 5, 7, \"all\" or \"auto\"";
     match given.text(EXPECTED)? {
-        "all" => Ok(None),
-        text @ ("3" | "5" | "7") => Ok(text.parse().ok()),
+        "auto" => Ok(None),
+        "all" => Ok(Some(Size::Everywhere)),
+        text @ ("3" | "5" | "7") => Ok(text.parse().ok().map(Size::at_least)),
         _ => Err(EXPECTED.to_owned()),
     }
 }

@@ -78,7 +78,7 @@ impl Replicas {
     }
 
     /// Recovers the groups that have no majority among the remaining nodes, after the cluster has removed the lost
-    /// ones. Returns when all groups have a leader.
+    /// ones. Only groups for which `is_meant` holds count. Returns when all of them have a leader.
     ///
     /// # Errors
     /// Not all of them have; some may be recovered.
@@ -86,6 +86,7 @@ impl Replicas {
         &'a self,
         remaining: &'a BTreeSet<u64>,
         lost: &'a BTreeSet<u64>,
+        is_meant: &'a (dyn Fn(u16) -> bool + Sync),
     ) -> BoxFuture<'a, Result<Vec<RecoveredGroup>, RecoveryError>> {
         Box::pin(async move {
             let Some(members) = &self.context.members else { return Ok(Vec::new()) };
@@ -94,7 +95,7 @@ impl Replicas {
             loop {
                 let nodes = survivors.inspect_all(remaining, lost).await?;
                 let are_refused = nodes.values().all(|node| node.refuses_lost);
-                for group in self.slots.groups() {
+                for group in self.slots.groups().into_iter().filter(|group| is_meant(*group)) {
                     let replicas: BTreeMap<_, _> =
                         nodes.iter().filter_map(|(id, node)| Some((*id, node.groups.get(&group)?))).collect();
                     let need = if are_refused { need_of(&replicas) } else { Need::Time };

@@ -14,8 +14,10 @@ use super::{
     Declared, NAME_PREFIX, QueueDeclaration, is_reserved, new_machine, redeclare, with_default_type,
 };
 use crate::cluster::absence::doomed::are_doomed;
+use crate::cluster::replicated::choosing::Candidate;
 use crate::cluster::shared::Definitions;
 use crate::cluster::shared::claims::Claim;
+use crate::cluster::shared::occupancy::Occupancy;
 use crate::definitions::declarations::DeclarationId;
 use crate::definitions::records;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
@@ -77,7 +79,8 @@ impl Client {
             let found = redeclare(inner, &declaration, self.info.id)?;
             claim.existed = found.is_some();
             if found.is_none() {
-                definitions.claim(claim, self, self.new_queue_record(inner, definitions, declaration)?);
+                let (record, groups) = self.new_queue_record(inner, definitions, declaration)?;
+                definitions.claim(claim, self, record, &groups);
             }
             Ok(found)
         })
@@ -110,7 +113,7 @@ impl Client {
         if !claim.existed {
             let change = TopologyChange::PutExchange(exchange.clone());
             let record = records::topology_change(self.vhost.name(), &change);
-            definitions.claim(claim, self, DeclarationId::draw().stamp(record));
+            definitions.claim(claim, self, DeclarationId::draw().stamp(record), &[]);
         }
         Ok(claim.existed.then_some(()))
     }
@@ -147,13 +150,13 @@ impl Client {
         waits
     }
 
-    /// Checks the declaration of a new queue, and returns its definition.
+    /// Checks the declaration of a new queue, and returns its definition and the groups that it may get.
     fn new_queue_record(
         &self,
-        inner: &Inner,
+        inner: &mut Inner,
         definitions: &Definitions,
         declaration: QueueDeclaration,
-    ) -> Result<MetaOp, BrokerError> {
+    ) -> Result<(MetaOp, Vec<Candidate>), BrokerError> {
         let (vhost, name) = (self.vhost.name(), Name::truncated(&declaration.name));
         inner.check_queues_limit(vhost, &name, 1 + claimed_queues(inner, definitions, vhost, &name))?;
         let default = self.broker.settings.defaults.queue_type_in(inner.metadata.default_queue_type);
@@ -169,8 +172,9 @@ impl Client {
         let mut definition =
             QueueDefinition { vhost: vhost.clone(), name, durable, auto_delete, owner, group: None };
         let setup = QueueSetup::declared(arguments);
-        definition.group = self.broker.group_for(&definition, &setup);
-        Ok(records::put_queue(self.broker.store().next_queue_id(), &definition, &setup))
+        let choice = self.broker.group_for(inner, &definition, &setup, &Occupancy::default());
+        definition.group = choice.group;
+        Ok((records::put_queue(self.broker.store().next_queue_id(), &definition, &setup), choice.candidates))
     }
 }
 

@@ -21,7 +21,8 @@ use posthouse_storage::meta::MetaOp;
 
 use crate::broker::Broker;
 use crate::clock::now_ms;
-use crate::cluster::replicated::GroupId;
+use crate::cluster::replicated::choosing::Choice;
+use crate::cluster::shared::occupancy::Occupancy;
 use crate::cluster::shared::replies;
 use crate::database;
 use crate::definitions::records;
@@ -284,7 +285,7 @@ impl Broker {
         arguments: FieldTable,
         machine: Machine,
     ) -> Arc<QueueHandle> {
-        let (queue, ops) = self.insert_queue(inner, definition, arguments, machine);
+        let (queue, ops) = self.insert_queue(inner, definition, arguments, machine, &Occupancy::default());
         if !ops.is_empty() {
             self.store().persist(ops);
             queue.set_defined_at(self.store().applied());
@@ -292,10 +293,16 @@ impl Broker {
         queue
     }
 
-    /// The group of a new queue, if it belongs into a database or a replication group.
-    fn group_for(&self, definition: &QueueDefinition, setup: &QueueSetup) -> Option<GroupId> {
+    /// The group of a new queue, if it belongs into a database or a replication group. See [`Self::choose_group`].
+    pub(crate) fn group_for(
+        &self,
+        inner: &mut Inner,
+        definition: &QueueDefinition,
+        setup: &QueueSetup,
+        siblings: &Occupancy,
+    ) -> Choice {
         if let Some(database) = database_of(&setup.arguments) {
-            return Some(database::group_of(database));
+            return database::group_of(database).into();
         }
         // Some MQTT queues are local to their node.
         let is_replicated = match setup.kind() {
@@ -303,11 +310,11 @@ impl Broker {
             QueueKind::Quorum => definition.durable && !QueueRole::of(&definition.name).is_local(),
             QueueKind::Stream => true,
         };
-        let groups = self.services().groups().filter(|_| is_replicated)?;
-        Some(match setup.kind() {
-            QueueKind::Stream => groups.of_new_stream(&definition.vhost, &definition.name),
-            _ => groups.of_new_queue(&definition.vhost, &definition.name),
-        })
+        if !is_replicated || self.services().groups().is_none() {
+            return Choice::default();
+        }
+        let policy = inner.queue_policy(setup.kind(), &definition.name);
+        self.choose_group(definition, (setup.kind(), &effective_settings(setup, policy.as_deref())), siblings)
     }
 
     /// Adds a queue, to a replication group if it is replicated and there are any. `machine` has the settings of the
@@ -318,11 +325,12 @@ impl Broker {
         mut definition: QueueDefinition,
         arguments: FieldTable,
         mut machine: Machine,
+        siblings: &Occupancy,
     ) -> (Arc<QueueHandle>, Vec<MetaOp>) {
         let mut ops = Vec::new();
         let id = self.store().next_queue_id();
         let setup = QueueSetup::declared(arguments);
-        definition.group = self.group_for(&definition, &setup);
+        definition.group = self.group_for(inner, &definition, &setup, siblings).group;
         let groups = definition.group.and_then(|group| self.services().groups_with(group));
         groups.inspect(|groups| groups.placing.note_queue(&definition));
         let led = definition.group.zip(groups).filter(|(group, groups)| !groups.leads(*group));

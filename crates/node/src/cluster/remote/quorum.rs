@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use posthouse_cluster::size::is_single;
+
 use crate::broker::Broker;
 use crate::broker::condition::Minority;
 use crate::cluster::replicated::GroupId;
@@ -17,10 +19,11 @@ impl Broker {
         self.services().groups().is_none_or(|groups| groups.are_of(nodes))
     }
 
-    /// The offline voters of the queue replication groups that lack a majority.
+    /// The offline voters of the queue replication groups that lack a majority, except those of groups of one.
     pub fn voters_needed(&self) -> BTreeSet<String> {
         let Some(groups) = self.services().groups() else { return BTreeSet::new() };
-        let all = groups.all().into_iter().map(|group| groups.nodes_of(group));
+        let all =
+            groups.all().into_iter().filter(|group| !is_single(*group)).map(|group| groups.nodes_of(group));
         let voters =
             all.filter(|nodes| self.count_online(nodes) < nodes.majority).flat_map(|nodes| nodes.voters);
         voters.filter(|node| *node != self.settings().node_name && !self.is_online(node)).collect()
@@ -59,7 +62,8 @@ impl Broker {
     /// The [minority](Self::minority) in which a replicated queue cannot deliver through this node.
     pub fn minority_of(&self, queue: &QueueHandle) -> Option<Minority> {
         self.replicated_shard_of(queue)?;
-        self.minority().filter(|_| !self.can_elect(queue))
+        let is_single = queue.definition.group.is_some_and(|group| is_single(group.get()));
+        self.minority().or(is_single.then_some(Minority::InGroup)).filter(|_| !self.can_elect(queue))
     }
 
     /// Waits until this node has applied everything that a quorum queue had committed before the call. Returns false
@@ -116,7 +120,8 @@ pub fn queues_without_leader(broker: &Broker) -> Vec<Arc<QueueHandle>> {
     })
 }
 
-/// The quorum queues that would have no majority without this node and the replicas that are behind.
+/// The quorum queues that would have no majority without this node and the replicas that are behind. Those that have
+/// asked for one replica are left out, because no wait helps them.
 pub fn queues_that_need_this_node(
     broker: &Broker,
     is_behind: impl Fn(u16, &str) -> bool,
@@ -126,6 +131,8 @@ pub fn queues_that_need_this_node(
         let nodes = groups.nodes_of(group.get());
         let takes_over =
             |node: &&String| *node != own && broker.is_online(node) && !is_behind(group.get(), node);
-        nodes.voters.contains(own) && nodes.voters.iter().filter(takes_over).count() < nodes.majority
+        !is_single(group.get())
+            && nodes.voters.contains(own)
+            && nodes.voters.iter().filter(takes_over).count() < nodes.majority
     })
 }

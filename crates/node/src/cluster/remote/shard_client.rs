@@ -354,10 +354,19 @@ impl Broker {
         }
         if let Some(definitions) = self.shared_definitions().filter(|definitions| definitions.is_adopting())
             && let Some((id, decided, setup)) = definitions.queue(&definition.vhost, &definition.name)
-            && decided.group == definition.group
             && setup.moved.is_none()
         {
-            return id;
+            if decided.group == definition.group {
+                return id;
+            }
+            // The winner is in another group, and the loser must confirm nothing. Leaders refuse this id, which no
+            // queue has.
+            if queue.defined_at() > 0
+                && definitions.has_lost(queue)
+                && self.vhosts().queue_by_id(queue.id).is_some()
+            {
+                return QueueId(0);
+            }
         }
         let defined =
             self.vhost(&definition.vhost).ok().and_then(|vhost| vhost.find_shared_queue(&definition.name));

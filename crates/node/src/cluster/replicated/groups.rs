@@ -26,7 +26,7 @@ use super::gates::{Gate, Gates};
 use super::joining::Joining;
 use super::lanes::Lanes;
 use super::placement::{Placing, ReplicaNodes};
-use super::{GROUPS_MAX, GroupId};
+use super::{GroupId, possible_groups};
 use crate::cluster::of_cluster::OfCluster;
 use crate::session::waker::SessionWaker;
 
@@ -86,7 +86,7 @@ impl Groups {
     pub(crate) fn new(last: GroupId, found: impl IntoIterator<Item = u16>, are_shared: bool) -> Self {
         let first: BTreeSet<u16> = (1..=last.get()).chain(found).collect();
         // Recovery may find lanes of a group that the cluster has added, before this node learns of that again.
-        let possible = first.iter().copied().chain(1..=GROUPS_MAX);
+        let possible = first.iter().copied().chain(possible_groups());
         let lanes = if are_shared { Lanes::of_groups(&Vec::from_iter(possible)) } else { Lanes::default() };
         Self::of(last, first, lanes)
     }

@@ -10,9 +10,12 @@
 
 use std::num::NonZeroU16;
 
+use posthouse_cluster::size::Size;
+
 pub(crate) mod apply;
 pub mod assignments;
 pub(crate) mod bounds;
+pub(crate) mod choosing;
 pub(crate) mod copying;
 mod gates;
 pub(crate) mod groups;
@@ -23,6 +26,7 @@ pub(crate) mod leaving;
 pub mod placement;
 pub(crate) mod recorder;
 pub(crate) mod roles;
+pub mod sizing;
 pub mod status;
 
 /// The number of a replication group with queues, from 1.
@@ -32,5 +36,11 @@ pub type GroupId = NonZeroU16;
 /// to batch many changes.
 pub const FIRST_GROUPS: GroupId = GroupId::new(6).unwrap();
 
-/// The most groups that a cluster can grow to. Each has a thread on every node, and heartbeats of its own.
+/// The most groups that a cluster can grow to, apart from the first of each [`Size`] and those of MQTT. Each has a
+/// thread on every node, and heartbeats of its own.
 pub const GROUPS_MAX: u16 = 30;
+
+/// The numbers that groups can have.
+pub(crate) fn possible_groups() -> impl Iterator<Item = u16> {
+    (1..=GROUPS_MAX).chain(Size::ALL.into_iter().flat_map(Size::groups))
+}

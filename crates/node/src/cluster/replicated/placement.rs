@@ -1,6 +1,6 @@
 //! Which nodes have the replicas of a replication group, and which groups every node needs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use posthouse_cluster::GroupMembers;
 use posthouse_cluster::membership::directory::Directory;
@@ -28,6 +28,10 @@ pub struct Placing {
     /// Absent until the groups start in a cluster.
     pub(super) nodes: OfCluster<Directory>,
     everywhere: Mutex<BTreeSet<u16>>,
+    /// The groups that this node has proposed to add. Locked while a group is added.
+    pub(super) proposed: Mutex<BTreeSet<u16>>,
+    /// The bytes that each group had when the nodes were last asked.
+    bytes: Mutex<BTreeMap<u16, u64>>,
 }
 
 impl Placing {
@@ -42,6 +46,10 @@ impl Placing {
     /// The groups that must be on all nodes.
     pub(crate) fn everywhere(&self) -> BTreeSet<u16> {
         self.everywhere.lock().clone()
+    }
+
+    pub(super) fn bytes(&self) -> BTreeMap<u16, u64> {
+        self.bytes.lock().clone()
     }
 
     /// The identity of the node with this name.

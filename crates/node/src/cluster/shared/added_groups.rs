@@ -2,26 +2,33 @@
 //!
 //! ```text
 //! system   ["group", "7"]   {"v":1, "founders":[7, 8, 9]}
+//! system   begun-with-sizes
 //! ```
 //!
 //! The founders, named by their ids, are the group's first voters. Nodes that began a group with different voters could
 //! elect two leaders, so the first record of a group stays for good.
+//!
+//! The second record is empty, and only in clusters that have begun after release 0.3. They have three replicas by
+//! default, and separate groups for MQTT. An upgrade changes neither.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use posthouse_cluster::AddedGroups;
+use posthouse_cluster::peers::SELF_HEALING;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable};
 use serde::{Deserialize, Serialize};
 
 use super::Definitions;
 use super::tables::names;
-use crate::cluster::replicated::{FIRST_GROUPS, GROUPS_MAX};
+use crate::cluster::replicated::{FIRST_GROUPS, GROUPS_MAX, possible_groups};
 use crate::definitions::records;
 
 /// Prefix of the keys.
 const GROUP: &str = "group";
 const VERSION: u32 = 1;
+
+pub(super) const SIZES_KEY: &[u8] = b"begun-with-sizes";
 
 #[derive(Serialize, Deserialize)]
 struct GroupValue {
@@ -32,7 +39,7 @@ struct GroupValue {
 /// The group that an entry of the table `system` is about; `None` for other entries.
 pub(super) fn group_in(key: &[u8]) -> Option<u16> {
     let [kind, group] = names::<2>(key)?;
-    let is_added = |group: &u16| (FIRST_GROUPS.get() + 1..=GROUPS_MAX).contains(group);
+    let is_added = |group: &u16| *group > FIRST_GROUPS.get() && possible_groups().any(|it| it == *group);
     group.parse().ok().filter(|group| kind == GROUP && is_added(group))
 }
 
@@ -50,7 +57,11 @@ pub(crate) fn stored_in(store: &MetaStore) -> Result<AddedGroups, MetaError> {
     Ok(read(store.scan(MetaTable::System)?.iter().map(|(key, value)| (&key[..], &value[..]))))
 }
 
-fn put(group: u16, founders: &BTreeSet<u64>) -> MetaOp {
+pub(crate) fn put_begun_with_sizes() -> MetaOp {
+    MetaOp::Put { table: MetaTable::System, key: SIZES_KEY.to_vec(), value: Vec::new() }
+}
+
+pub(crate) fn put(group: u16, founders: &BTreeSet<u64>) -> MetaOp {
     records::put(
         MetaTable::System,
         &[GROUP, &group.to_string()],
@@ -59,15 +70,36 @@ fn put(group: u16, founders: &BTreeSet<u64>) -> MetaOp {
 }
 
 impl Definitions {
+    /// Whether the cluster has begun after release 0.3.
+    pub fn has_begun_with_sizes(&self) -> bool {
+        self.tables.lock().get(&(MetaTable::System, SIZES_KEY.to_vec())).is_some()
+    }
+
+    /// Records that, if the cluster has no definitions yet and no node of that release. Returns once it is committed.
+    ///
+    /// # Errors
+    /// No majority of the nodes has answered in time.
+    pub fn begin_with_sizes(&self) -> Result<(), MetaError> {
+        match self.is_empty() && self.all_speak(SELF_HEALING) {
+            true => self.change_members(vec![put_begun_with_sizes()]),
+            false => Ok(()),
+        }
+    }
+
+    /// Proposes a group, ahead of this node's later changes.
+    pub(crate) fn propose_group(&self, group: u16, founders: &BTreeSet<u64>) {
+        self.put(vec![put(group, founders)], false);
+    }
+
     /// Returns the groups that the cluster has added.
     pub fn added_groups(&self) -> AddedGroups {
         read(self.tables.lock().system())
     }
 
-    /// Returns the groups that the cluster must add to have `count`.
+    /// Returns the groups that the cluster must add to have `count` of the usual size.
     pub fn missing_groups(&self, count: u16) -> RangeInclusive<u16> {
-        let last = self.added_groups().into_keys().next_back().unwrap_or(FIRST_GROUPS.get());
-        last + 1..=count
+        let last = self.added_groups().into_keys().rfind(|group| *group <= GROUPS_MAX);
+        last.unwrap_or(FIRST_GROUPS.get()) + 1..=count
     }
 
     /// Adds groups, except those that another node adds first. Returns once that is committed.

@@ -12,6 +12,7 @@ use posthouse_storage::meta::{MetaOp, MetaPos, MetaTable};
 use tracing::error;
 
 use super::conditions::Failed;
+use super::occupancy::read_candidates;
 use super::ops::{self, Key};
 use super::progress::Stage;
 use super::tables::{self, Tables};
@@ -21,13 +22,14 @@ use crate::definitions::records;
 impl Definitions {
     /// Applies a committed change. Returns its effects, the position it decides, and the definitions to adopt.
     fn apply(&self, origin: Origin, change: &[u8]) -> (Vec<MetaOp>, Option<u64>, Vec<Key>) {
-        let Some(ops) = ops::decode(change) else {
+        let Some(mut ops) = ops::decode(change) else {
             // Unexpected: nodes with the same protocol use the same format.
             error!(node = origin.node, "ignoring a definition change in an unknown format");
             return Default::default();
         };
         let (mut tables, mut done, mut made) = (self.tables.lock(), Vec::new(), HashMap::new());
         let (mut created, mut failed) = (Vec::new(), Failed::default());
+        self.settle_groups(&tables, origin, &mut ops);
         for op in ops {
             if failed.check(&tables, &op) {
                 continue;
@@ -79,6 +81,18 @@ impl Definitions {
             changed.cold_sort_by_key(|(table, _)| tables::depth(*table));
         }
         (done, position, changed)
+    }
+
+    /// Gives a claimed queue its group, and ceases to expect the queues that this node has proposed.
+    fn settle_groups(&self, tables: &Tables, origin: Origin, ops: &mut Vec<MetaOp>) {
+        let candidates = ops.first().and_then(read_candidates).inspect(|_| _ = ops.remove(0));
+        for op in ops {
+            let MetaOp::Put { table: MetaTable::Queues, key, value } = op else { continue };
+            if (origin.node, origin.boot) == self.own {
+                self.undecided.lock().queues.count(MetaTable::Queues, key, value, -1);
+            }
+            candidates.iter().for_each(|candidates| tables.occupancy().settle(candidates, value));
+        }
     }
 
     /// Has the other nodes asked whether they have adopted the changes of these positions, which are in `entry`.

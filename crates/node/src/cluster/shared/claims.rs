@@ -15,11 +15,13 @@ use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaPos, MetaTable};
 
+use super::occupancy::{is_as_proposed, put_candidates};
 use super::ops::{self, Key};
 use super::progress::Stage;
 use super::tables::names;
 use super::{Definitions, PATIENCE};
 use crate::actions::AdminError;
+use crate::cluster::replicated::choosing::Candidate;
 use crate::monitoring::events;
 use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
@@ -131,7 +133,7 @@ impl Claims {
     pub(super) fn winner(&self, key: &Key, value: &[u8]) -> Option<Arc<Proposal>> {
         // The values of rivals differ in their ids.
         let proposals = self.proposals.lock();
-        let mut same = proposals.get(key)?.iter().filter(|proposal| proposal.value == value);
+        let mut same = proposals.get(key)?.iter().filter(|proposal| is_as_proposed(&proposal.value, value));
         same.find(|proposal| !proposal.is_created.load(Ordering::Acquire)).cloned()
     }
 
@@ -158,9 +160,11 @@ impl Claims {
 }
 
 impl Definitions {
-    /// Proposes a new definition for a client, whose session is woken once the name is settled.
-    pub(crate) fn claim(&self, claim: &mut Claim, client: &Client, definition: MetaOp) {
-        let change = Bytes::from(ops::encode([&definition]));
+    /// Proposes a new definition for a client, whose session is woken once the name is settled. A queue gets the
+    /// lightest of `groups`, if there are any.
+    pub(crate) fn claim(&self, claim: &mut Claim, client: &Client, definition: MetaOp, groups: &[Candidate]) {
+        let groups = (groups.len() > 1).then(|| put_candidates(groups));
+        let change = Bytes::from(ops::encode(groups.iter().chain([&definition])));
         let (MetaOp::Put { table, key, value }, Some(group)) = (definition, self.group.get()) else { return };
         let proposal = Arc::new(Proposal {
             value,

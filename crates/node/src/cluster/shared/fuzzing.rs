@@ -8,13 +8,14 @@ use posthouse_storage::meta::MetaOp;
 use super::conversions::Conversion;
 use super::members::{self, Member};
 use super::tables::Tables;
-use super::{added_groups, conditions, ops, placement};
+use super::{added_groups, conditions, occupancy, ops, placement};
 use crate::cluster::nodes::NodeNumber;
 
 /// Reads the operations of a change, and a copy of all tables.
 pub fn operations(input: &[u8]) {
     rewritten(input, |bytes| Some(ops::encode(&ops::decode(bytes)?)));
     black_box(ops::decode(input).map(|ops| ops.iter().any(conditions::is_condition)));
+    black_box(ops::decode(input).map(|ops| ops.iter().find_map(occupancy::read_candidates)));
     rewritten(input, |bytes| Some(Tables::decode(bytes)?.encode()));
 }
 

@@ -21,6 +21,7 @@ pub mod known;
 pub(crate) mod listeners;
 pub mod members;
 pub(crate) mod moves;
+pub(crate) mod occupancy;
 mod ops;
 mod outcomes;
 pub mod placement;
@@ -87,6 +88,7 @@ pub struct Definitions {
     progress: Mutex<Progress>,
     succession: Mutex<Succession>,
     pub(crate) claims: Claims,
+    undecided: Mutex<occupancy::Undecided>,
     /// Decisions not yet persisted on this node, in order.
     storing: Mutex<VecDeque<Storing>>,
     /// Notifies of decisions.
@@ -126,6 +128,7 @@ impl Definitions {
             tables: Mutex::new(tables),
             progress: Mutex::new(Progress::after(MetaPos(broker.store().applied()))),
             claims: Claims::default(),
+            undecided: Mutex::default(),
             storing: Mutex::default(),
             decided: Condvar::new(),
             group: OnceLock::new(),
@@ -257,6 +260,17 @@ impl Definitions {
             });
         }
         MetaPos(position)
+    }
+
+    pub(crate) fn broker(&self) -> Option<Arc<Broker>> {
+        self.broker.upgrade()
+    }
+
+    /// Whether another declaration has got the name of a queue that this node has proposed, until that is adopted.
+    pub(crate) fn has_lost(&self, queue: &QueueHandle) -> bool {
+        let key = (MetaTable::Queues, records::key(&[&queue.definition.vhost, &queue.definition.name]));
+        let tables = self.tables.lock();
+        tables.has_other_than(&key, queue.id.0) && !tables.superseded(&key).contains(&queue.id)
     }
 
     fn all_speak(&self, protocol: u16) -> bool {

@@ -1,16 +1,26 @@
 //! Gives the quorum queues and streams of a broker that has run alone to replication groups. Only their definitions
 //! change: ids, messages and log records stay as they are.
 
+use std::collections::BTreeSet;
+
 use posthouse_cluster::shared::has_begun;
+use posthouse_cluster::size::Size;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_storage::meta::{MetaStore, MetaTable};
 use tracing::info;
 
 use crate::cluster::nodes::Nodes;
+use crate::cluster::replicated::GroupId;
+use crate::cluster::replicated::choosing::of_mqtt;
 use crate::cluster::replicated::groups::Groups;
+use crate::cluster::replicated::sizing::{DEFAULT_REPLICAS, asked_by};
+use crate::cluster::shared::added_groups;
 use crate::definitions::records;
 use crate::lifecycle::start::StartError;
 use crate::queue::role::QueueRole;
+
+/// The queues that ask for one size are divided among so many groups.
+const SIZED_GROUPS: u16 = 3;
 
 /// Assigns the groups if the definitions are still those of a standalone broker, and returns whether they are. A start
 /// that was interrupted does the same again.
@@ -18,19 +28,31 @@ pub(super) fn assign_groups(meta: &MetaStore, groups: &Groups, nodes: &Nodes) ->
     if !nodes.has_only_first_member() || has_begun(meta)? {
         return Ok(false);
     }
-    let mut ops = Vec::new();
+    let (mut ops, mut sized) = (Vec::new(), BTreeSet::new());
     for (key, value) in meta.scan(MetaTable::Queues)? {
         let (id, mut definition, setup) = records::read_queue(&key, &value)?;
         if setup.kind() != QueueKind::Classic
             && !definition.is_in_database()
             && !QueueRole::of(&definition.name).is_local()
         {
-            definition.group = Some(groups.of_new_queue(&definition.vhost, &definition.name));
+            let named = groups.of_queue_name(&definition, setup.kind());
+            definition.group = match asked_by(&setup.settings()).filter(|asked| *asked > DEFAULT_REPLICAS) {
+                _ if QueueRole::of(&definition.name).is_cluster_wide() => Some(of_mqtt(&definition.vhost)),
+                Some(asked) => {
+                    GroupId::new(Size::at_least(asked).groups().start() + named.get() % SIZED_GROUPS)
+                }
+                None => Some(named),
+            };
+            sized.extend(definition.group.filter(|group| *group != named));
             ops.push(records::put_queue(id, &definition, &setup));
         }
     }
     info!(queues = ops.len(), "replicating the quorum queues and streams of the standalone broker");
+    // They need no founders, because they begin with this node's data.
+    ops.extend(sized.iter().map(|group| added_groups::put(group.get(), &BTreeSet::new())));
+    ops.push(added_groups::put_begun_with_sizes());
     meta.store(ops);
     meta.flush_stored()?;
+    groups.add(added_groups::stored_in(meta)?);
     Ok(true)
 }

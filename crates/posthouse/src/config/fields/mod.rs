@@ -206,13 +206,21 @@ const GENERAL: &[Field] = &[
         |v| size(*v)
     ),
     field!(cluster.log_keep, "log retained for offline nodes", |g| g.size(1 << 20..=1 << 40), |v| size(*v)),
-    field!(cluster.groups, "replication groups; the number never shrinks", |g| cluster::groups(g), |v| v
-        .to_string()),
+    field!(
+        cluster.groups,
+        "replication groups, \"auto\" for twice the nodes; never shrinks",
+        |g| cluster::groups(g),
+        |v| v.map_or_else(|| quoted("auto"), |count| count.to_string())
+    ),
     field!(
         cluster.replicas,
-        "of each quorum queue and stream, \"all\" for one on every node",
+        "of a quorum queue or stream; \"auto\" is 3 in a new cluster",
         |g| cluster::replicas(g),
-        |v| v.map_or_else(|| quoted("all"), |count| count.to_string())
+        |v| match v.map(|size| size.replicas()) {
+            None => quoted("auto"),
+            Some(None) => quoted("all"),
+            Some(Some(count)) => count.to_string(),
+        }
     ),
     field!(cluster.zone, "this node's zone or rack, \"none\" for none", |g| cluster::zone(g), |v| quoted(
         v.as_deref().unwrap_or("none")

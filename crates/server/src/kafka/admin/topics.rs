@@ -35,6 +35,7 @@ type Growth = (i32, Option<Vec<Vec<i32>>>);
 /// What CreateTopics says of a new topic.
 struct Created {
     partitions: i32,
+    replicas: usize,
     configs: Vec<Entry>,
 }
 
@@ -56,13 +57,13 @@ pub(in crate::kafka) fn create_topics(context: &mut Context<'_>, request: &mut R
     let (broker, vhost, mut writer) =
         (context.client.broker.clone(), context.client.vhost.clone(), context.writer());
     Ok(Reply::new(async move {
-        let (outcomes, replicas) = (outcomes(changes, timeout_ms).await, config::replicas(&broker) as i16);
+        let outcomes = outcomes(changes, timeout_ms).await;
         writer.throttle_time(2).structs(names.iter().zip(&outcomes), |writer, (name, outcome)| {
             let logs = Log::partitions(&broker, &vhost, name).filter(|_| outcome.is_ok());
             writer.string(name).since(7, |writer| {
                 writer.uuid(logs.as_deref().map(|logs| topic_id(name, logs)).unwrap_or_default())
             });
-            write_outcome(writer, outcome, 1).since(5, |writer| write_created(writer, outcome, replicas));
+            write_outcome(writer, outcome, 1).since(5, |writer| write_created(writer, outcome));
         });
         writer
     }))
@@ -100,7 +101,7 @@ impl NewTopic {
                 "expected -1 as the number of partitions and the replication factor beside an assignment";
             return Err(Failure::new(ErrorCode::InvalidRequest, text));
         }
-        let most = config::replicas(broker) as i32;
+        let most = config::most_replicas(broker) as i32;
         if self.replicas != DEFAULT && !(1..=most).contains(&self.replicas) {
             let text = format!("expected a replication factor of -1, or 1 to {most}, got {}", self.replicas);
             return Err(Failure::new(ErrorCode::InvalidReplicationFactor, text));
@@ -110,7 +111,7 @@ impl NewTopic {
             Some(number) => {
                 Err(misassigned(format!("expected an assignment for partition {number}, got none")))
             }
-            None => check_assignments(broker, &nodes),
+            None => check_assignments(broker, &nodes, most as usize),
         }
     }
 
@@ -130,20 +131,27 @@ impl NewTopic {
             )),
         };
         let configs = self.configs.into_iter().map(set).collect::<Outcome<Vec<_>>>()?;
-        let checked = match Checked::creation(broker, vhost, name, partitions.into(), &configs) {
+        let factor = self.assignments.first().map(|(_, nodes)| nodes.len()).or(self.replicas.try_into().ok());
+        let checked = match Checked::creation(broker, vhost, name, (partitions.into(), factor), &configs) {
             // Kafka checks the replicas after the name and the settings, and before the number of partitions.
             checked @ (Ok(_) | Err(TopicError::InvalidPartitions(_))) => placed.map(|()| checked)??,
             Err(error) => return Err(error.into()),
         };
         let configs =
             checked.arguments().map(|it| config::of_arguments(broker, vhost, &partition_name(name, 0), it));
-        Ok((checked, Created { partitions, configs: configs.unwrap_or_default() }))
+        let replicas = replicas_of(broker, vhost, name, &checked);
+        Ok((checked, Created { partitions, replicas, configs: configs.unwrap_or_default() }))
     }
 }
 
+/// The replicas that the new partitions of a topic get.
+fn replicas_of(broker: &Broker, vhost: &VirtualHost, topic: &str, checked: &Checked) -> usize {
+    checked.arguments().map_or(0, |it| config::replicas_of(broker, vhost, &partition_name(topic, 0), it))
+}
+
 /// Checks the nodes that a client wants for each partition. The cluster places at least as many replicas, by itself.
-fn check_assignments(broker: &Broker, assignments: &[Vec<i32>]) -> Outcome {
-    let (nodes, most) = (broker.nodes(), config::replicas(broker));
+fn check_assignments(broker: &Broker, assignments: &[Vec<i32>], most: usize) -> Outcome {
+    let nodes = broker.nodes();
     let known: Vec<i32> =
         nodes.others().map(|(number, _)| number).chain([&nodes.own]).map(|it| it.0.into()).collect();
     for ids in assignments {
@@ -162,11 +170,16 @@ fn misassigned(text: String) -> Failure {
     Failure::new(ErrorCode::InvalidReplicaAssignment, text)
 }
 
-fn write_created<'a>(writer: &'a mut Writer, outcome: &Outcome<Created>, replicas: i16) -> &'a mut Writer {
-    let Ok(Created { partitions, configs }) = outcome else { return writer.i32(-1).i16(-1).length(None) };
-    writer.i32(*partitions).i16(replicas).structs(configs, |writer, Entry { setting, value, origin }| {
-        writer.string(setting.name).string(value).bool(false).i8(source_of(*origin)).bool(false);
-    })
+fn write_created<'a>(writer: &'a mut Writer, outcome: &Outcome<Created>) -> &'a mut Writer {
+    let Ok(Created { partitions, replicas, configs }) = outcome else {
+        return writer.i32(-1).i16(-1).length(None);
+    };
+    writer.i32(*partitions).i16(*replicas as i16).structs(
+        configs,
+        |writer, Entry { setting, value, origin }| {
+            writer.string(setting.name).string(value).bool(false).i8(source_of(*origin)).bool(false);
+        },
+    )
 }
 
 pub(in crate::kafka) fn create_partitions(context: &mut Context<'_>, request: &mut Reader<'_>) -> Answer {
@@ -198,7 +211,7 @@ pub(in crate::kafka) fn create_partitions(context: &mut Context<'_>, request: &m
                         "expected assignments for {added} partitions, got {got}"
                     )));
                 }
-                check_assignments(broker, &assignments)?;
+                check_assignments(broker, &assignments, replicas_of(broker, vhost, name, &checked))?;
             }
             Ok((checked, ()))
         })

@@ -17,9 +17,11 @@ use std::ops::Bound;
 use posthouse_model::ids::QueueId;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable, SECTIONS_KEY};
 
+use super::added_groups::SIZES_KEY;
 use super::conversions::{self, Conversion};
 use super::members::{self, Member, MemberState, Members};
 use super::moves;
+use super::occupancy::Occupancy;
 use super::ops::{self, Key};
 use super::{added_groups, placement};
 use crate::cluster::nodes::NodeNumber;
@@ -59,7 +61,7 @@ pub(super) fn is_shared(table: MetaTable, key: &[u8]) -> bool {
         MetaTable::Queues => names::<2>(key).is_some_and(|[_, queue]| QueueRole::of(&queue).is_local()),
         MetaTable::Bindings => names::<6>(key)
             .is_some_and(|[_, _, kind, to, ..]| kind == "queue" && QueueRole::of(&to).is_local()),
-        MetaTable::System if key == SECTIONS_KEY || key == IDS_KEY => false,
+        MetaTable::System if [SECTIONS_KEY, IDS_KEY, SIZES_KEY].contains(&key) => false,
         MetaTable::System => {
             !is_about_nodes(key)
                 && !placement::is_key(key)
@@ -97,6 +99,8 @@ pub(super) struct Tables {
     /// Ids that the names of queues have lost, until that is adopted. A node that is behind adopts only the last state
     /// of a name, and tells by these a deleted queue from one that has lost a concurrent declaration.
     superseded: HashMap<Key, Vec<QueueId>>,
+    /// Follows every change of `all`: it decides on claims, so it must be the same on all nodes.
+    occupancy: Occupancy,
 }
 
 impl Tables {
@@ -122,9 +126,13 @@ impl Tables {
 
     /// Whether there are none, except for replication groups: a new cluster.
     pub(super) fn is_empty(&self) -> bool {
-        self.all
-            .keys()
-            .all(|(table, key)| *table == MetaTable::System && added_groups::group_in(key).is_some())
+        self.all.keys().all(|(table, key)| {
+            *table == MetaTable::System && (key == SIZES_KEY || added_groups::group_in(key).is_some())
+        })
+    }
+
+    pub(super) fn occupancy(&self) -> &Occupancy {
+        &self.occupancy
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<&Vec<u8>> {
@@ -225,8 +233,8 @@ impl Tables {
     /// Replaces the queue of a conversion, unless that was done before. Returns the change.
     fn replace_queue(&mut self, conversion: &Conversion) -> Option<MetaOp> {
         let (table, key) = (MetaTable::Queues, conversion.queue.clone());
-        let value = self.all.get_mut(&(table, key.clone())).filter(|value| conversion.replaces(value))?;
-        let former = std::mem::replace(value, conversion.successor());
+        let former = self.get(&(table, key.clone())).filter(|value| conversion.replaces(value))?.clone();
+        self.insert(table, key.clone(), conversion.successor());
         self.supersede((table, key.clone()), &former);
         Some(MetaOp::Put { table, key, value: conversion.successor() })
     }
@@ -310,7 +318,7 @@ impl Tables {
             key: key.clone(),
             value: value.clone(),
         }));
-        self.to = new.to;
+        (self.to, self.occupancy) = (new.to, new.occupancy);
         for (key, old) in std::mem::replace(&mut self.all, new.all) {
             if self.get(&key).is_none_or(|new| *new != old && id_of(&key.1, new) != id_of(&key.1, &old)) {
                 self.supersede(key, &old);
@@ -350,7 +358,10 @@ impl Tables {
         {
             self.to.insert((records::key(&[&vhost, &kind, &to]), key.clone()));
         }
-        self.all.insert((table, key), value);
+        self.occupancy.count(table, &key, &value, 1);
+        if let Some(former) = self.all.insert((table, key.clone()), value) {
+            self.occupancy.count(table, &key, &former, -1);
+        }
     }
 
     fn remove(&mut self, table: MetaTable, key: &[u8]) -> bool {
@@ -360,6 +371,7 @@ impl Tables {
             self.to.remove(&(records::key(&[&vhost, &kind, &to]), key.to_vec()));
         }
         let removed = self.all.remove_entry(&(table, key.to_vec()));
+        removed.iter().for_each(|(_, value)| self.occupancy.count(table, key, value, -1));
         removed.map(|(key, value)| self.supersede(key, &value)).is_some()
     }
 
@@ -392,7 +404,7 @@ impl Tables {
             MetaTable::Parameters => names::<3>(key).is_some_and(|[vhost, ..]| has_vhost(&vhost)),
             MetaTable::System if conversions::is_key(key) => self.allows_conversion(key, value),
             MetaTable::System if added_groups::group_in(key).is_some() => current.is_none(),
-            MetaTable::System if key == SECTIONS_KEY || key == IDS_KEY => true,
+            MetaTable::System if [SECTIONS_KEY, IDS_KEY, SIZES_KEY].contains(&key) => true,
             MetaTable::System => placement::is_key(key) || self.allows_member(key, value),
             _ => true,
         }

@@ -7,6 +7,7 @@ use posthouse_testkit::kafka::{ApiKey, ErrorCode, KafkaPeer, Reader, outcome, re
 use posthouse_testkit::{Broker, FieldValue, Options, Queue, table, text};
 
 use super::groups::GROUPS;
+use super::members::Load;
 use super::replicated::quorum;
 use super::{Cluster, name};
 use crate::management::eventually;
@@ -143,6 +144,23 @@ fn lost_group_of_one_blocks_no_change_and_begins_again_without_its_node() {
     assert_ne!(await_replicas(&cluster.nodes[0], "orders", 1), [home]);
     cluster.publish_range("orders", 1..2);
     assert_eq!(cluster.nodes[0].peer().drain(1, "orders"), ["1"]);
+}
+
+#[test]
+fn target_moves_existing_queues_to_its_size_and_back() {
+    let cluster = Cluster::start();
+    let node = &cluster.nodes[0];
+    [quorum("orders"), stream("events")].iter().for_each(|queue| _ = node.peer().declare(1, queue));
+    cluster.publish_range("events", 0..5);
+    let load = Load::start(node);
+    set_target(&cluster.nodes[1], ("quorum_queues", "^orders"), 1);
+    set_target(&cluster.nodes[2], ("streams", "^events"), 1);
+    ["orders", "events"].iter().for_each(|queue| _ = await_replicas(node, queue, 1));
+    node.ctl(&["clear_policy", "^orders"]);
+    set_target(node, ("streams", "^events"), 3);
+    ["orders", "events"].iter().for_each(|queue| _ = await_replicas(node, queue, 3));
+    load.check(node);
+    node.peer().await_counts(1, "events", (5, 0));
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use posthouse_model::policy::Object;
 use posthouse_model::queue_kind::QueueKind;
 
+use crate::cluster::replicated::resizing;
 use crate::queue::handle::QueueHandle;
 use crate::queue::handle::SHARED_SCHEDULE;
 use crate::queue::role::QueueRole;
@@ -42,6 +43,9 @@ pub(crate) fn apply_settings(services: &Services, queue: &Arc<QueueHandle>) {
     update(services, queue, |state, effects| {
         let settings = effective_settings(&state.setup, state.policy.as_deref());
         let lease_changes = state.machine.settings().expires_ms != settings.expires_ms;
+        if state.machine.settings().target_replicas != settings.target_replicas {
+            resizing::note_target(services, &queue.definition);
+        }
         state.machine.set_settings(settings);
         paging::survey(services, queue, state);
         expiry::expire_now(services, queue, state);

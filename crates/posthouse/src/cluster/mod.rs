@@ -462,6 +462,7 @@ impl Node {
         settings: NodeSettings,
     ) -> Result<(), String> {
         broker.start_converting().map_err(text)?;
+        broker.start_resizing().map_err(text)?;
         broker.share_exchanges(self.threads.general.handle());
         broker.finish_joining();
         relayed.serve(&self.peers);

@@ -25,6 +25,7 @@ pub mod lanes;
 pub(crate) mod leaving;
 pub mod placement;
 pub(crate) mod recorder;
+pub(crate) mod resizing;
 pub(crate) mod roles;
 pub mod sizing;
 pub mod status;

@@ -7,6 +7,7 @@ use posthouse_cluster::membership::directory::Directory;
 use posthouse_model::sync::Mutex;
 
 use super::GroupId;
+use super::resizing::Retargeted;
 use crate::cluster::of_cluster::OfCluster;
 use crate::queue::handle::QueueDefinition;
 use crate::queue::role::QueueRole;
@@ -28,6 +29,7 @@ pub struct Placing {
     /// Absent until the groups start in a cluster.
     pub(super) nodes: OfCluster<Directory>,
     everywhere: Mutex<BTreeSet<u16>>,
+    pub(super) retargeted: Retargeted,
     /// The groups that this node has proposed to add. Locked while a group is added.
     pub(super) proposed: Mutex<BTreeSet<u16>>,
     /// The bytes that each group had when the nodes were last asked.

@@ -1,0 +1,120 @@
+//! Moves queues to groups of the size that their policy key `target-group-size` asks for.
+//!
+//! A queue loses replicas only when its target changes, so a policy that release 0.3 has ignored takes none away, and a
+//! cancelled move stays cancelled. All nodes note the changes, and the leader of the definitions begins the moves. A
+//! node that starts looks only for queues with too few replicas.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use posthouse_cluster::size::Size;
+use posthouse_model::name::Name;
+use posthouse_model::queue_settings::QueueSettings;
+use posthouse_model::sync::Mutex;
+use tracing::warn;
+
+use super::choosing::is_placed_by_name;
+use super::sizing::{Sizing, asked_by};
+use crate::broker::Broker;
+use crate::cluster::moves;
+use crate::cluster::shared::occupancy::Occupancy;
+use crate::queue::handle::{QueueDefinition, QueueHandle};
+use crate::queue::services::Services;
+
+/// How often the noted queues are looked at.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// The pause before a refused move is tried again.
+const RETRY: Duration = Duration::from_secs(60);
+
+/// The queues that may have to move, by virtual host and name, and when to look at them.
+pub(super) type Retargeted = Mutex<BTreeMap<(Name, Name), Instant>>;
+
+/// Notes that the target of a queue has changed.
+pub(crate) fn note_target(services: &Services, queue: &QueueDefinition) {
+    if let Some(groups) = services.groups().filter(|groups| groups.shared_replicas().is_some())
+        && queue.replication_group().is_some()
+        && !is_placed_by_name(&queue.name)
+        && !services.may_have_earlier_node()
+    {
+        groups.placing.retargeted.lock().insert((queue.vhost.clone(), queue.name.clone()), Instant::now());
+    }
+}
+
+impl Broker {
+    /// Starts the thread that follows the targets.
+    ///
+    /// # Errors
+    /// When the system cannot start threads.
+    pub fn start_resizing(self: &Arc<Self>) -> std::io::Result<()> {
+        let theirs = Arc::downgrade(self);
+        self.workers().spawn("resize", move |stopping| {
+            let mut has_searched = false;
+            while stopping.pause(INTERVAL)
+                && let Some(broker) = theirs.upgrade()
+            {
+                if !has_searched && !broker.may_have_earlier_node() {
+                    note_small_queues(&broker);
+                    has_searched = true;
+                }
+                resize_noted(&broker);
+            }
+        })
+    }
+}
+
+fn note_small_queues(broker: &Broker) {
+    let sizing = Sizing::of(broker);
+    for queue in broker.vhosts().all_queues() {
+        if let Some(group) = queue.definition.replication_group()
+            && let Some(target) = settings_of(&queue).target_replicas
+            && sizing.is_below(Size::of(group.get()), Size::at_least(target.into()))
+        {
+            note_target(broker.services(), &queue.definition);
+        }
+    }
+}
+
+fn settings_of(queue: &QueueHandle) -> QueueSettings {
+    queue.lock().machine.settings().clone()
+}
+
+fn resize_noted(broker: &Arc<Broker>) {
+    let Some(noted) = broker.services().groups().map(|groups| &groups.placing.retargeted) else { return };
+    let now = Instant::now();
+    let due: Vec<_> = noted.lock().extract_if(.., |_, at| *at <= now).map(|(key, _)| key).collect();
+    for (vhost, name) in due.into_iter().take_while(|_| !broker.workers().are_stopping()) {
+        let queue = broker.vhost(&vhost).ok().and_then(|vhost| vhost.find_queue(&name));
+        if let Some(pause) = queue.and_then(|queue| resize(broker, &queue)) {
+            noted.lock().entry((vhost, name)).or_insert(now + pause);
+        }
+    }
+}
+
+/// Begins the move that a queue needs. Returns when to look again, unless it has its size or is on its way there.
+fn resize(broker: &Arc<Broker>, queue: &QueueHandle) -> Option<Duration> {
+    let (QueueDefinition { vhost, name, .. }, sizing) = (&queue.definition, Sizing::of(broker));
+    let (settings, moving_to) = (settings_of(queue), moves::target_of(broker, vhost, name));
+    let size = Size::of(moving_to.unwrap_or(queue.definition.replication_group()?.get()));
+    let wanted = asked_by(&settings).or(sizing.usual).map_or(Size::Everywhere, Size::at_least);
+    let fits = match settings.target_replicas {
+        Some(_) => sizing.serves(size, wanted),
+        None => !sizing.is_below(size, wanted),
+    };
+    if fits {
+        return None;
+    }
+    if moving_to.is_some() || broker.membership()?.leader_of_definitions() != Some(broker.nodes().own) {
+        return Some(INTERVAL);
+    }
+    let kind = queue.lock().setup.kind();
+    let group = broker.choose_group(&queue.definition, (kind, &settings), &Occupancy::default()).group?;
+    // The group may be new.
+    if broker.shared_definitions()?.catch_up().is_err() {
+        return Some(INTERVAL);
+    }
+    let problem = moves::begin(broker, vhost, name, group.get()).err()?;
+    warn!(%vhost, queue = %name, %problem, "cannot give a queue the replicas of target-group-size yet");
+    Some(RETRY)
+}

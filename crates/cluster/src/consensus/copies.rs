@@ -69,8 +69,12 @@ impl Pace {
         Self { bytes_per_second, next: Arc::default() }
     }
 
+    pub(super) fn is_limited(&self) -> bool {
+        self.bytes_per_second > 0
+    }
+
     /// Waits for the turn of a part of so many bytes.
-    async fn admit(&self, bytes: usize) {
+    pub(crate) async fn admit(&self, bytes: usize) {
         let Some(micros) = (bytes as u64 * 1_000_000).checked_div(self.bytes_per_second) else { return };
         let turn = {
             let (mut next, now) = (self.next.lock(), Instant::now());

@@ -14,7 +14,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::alias::InstantOf;
-use openraft::{ChangeMembers, Instant, Raft, ServerState};
+use openraft::{ChangeMembers, Instant, Raft, RaftMetrics, ServerState};
 use tokio::sync::{Mutex, watch};
 use tracing::{info, warn};
 
@@ -76,8 +76,15 @@ pub(crate) async fn follow<M>(
             // A leader that has removed itself leads a moment longer, but openraft expects no change from it.
             let leads = metrics.state == ServerState::Leader && voters.contains(&metrics.id);
             let (voters, damaged) = (members.get_joint_config(), lost.damaged(metrics.current_term));
+            // The few entries that a ready replica may lack could be all of a group's messages.
+            let is_complete = |node| {
+                let stored =
+                    metrics.replication.as_ref().and_then(|all| Some(all.get(&node)?.as_ref()?.index));
+                stored >= backlog_end(&metrics, node)
+            };
             let plan = |since| {
-                let is_ready = |node| node == metrics.id || readiness.is_ready(node, since);
+                let is_ready =
+                    |node| node == metrics.id || readiness.is_ready(node, since) && is_complete(node);
                 without(voters, &damaged, is_ready).or_else(|| next(voters, &all, wanted.as_ref()?, is_ready))
             };
             let Some(change) = plan(None).filter(|_| leads) else {
@@ -105,6 +112,13 @@ pub(crate) async fn follow<M>(
             Err(_) => {}
         }
     }
+}
+
+/// For a learner, returns the index of the last change of membership. It was added by then, so the entries up to there
+/// are those that it has to copy.
+pub(super) fn backlog_end(metrics: &RaftMetrics<Types>, node: u64) -> Option<u64> {
+    let is_learner = metrics.membership_config.membership().learner_ids().any(|learner| learner == node);
+    metrics.membership_config.log_id().filter(|_| is_learner).map(|id| id.index)
 }
 
 /// Whether exactly these nodes are voters and there are no learners, as far as this replica knows.

@@ -4,11 +4,12 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Poll, ready};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream};
+use openraft::async_runtime::WatchReceiver;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
@@ -16,13 +17,14 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::type_config::alias::{SnapshotOf, VoteOf};
-use openraft::{EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use openraft::type_config::alias::{SnapshotOf, VoteOf, WatchReceiverOf};
+use openraft::{EntryPayload, OptionalSend, RaftMetrics, RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::commit_notices;
 use super::copies::{self, Pace, StateCopy};
+use super::members::backlog_end;
 use super::messages::{Copy, Message};
 use crate::group::{Change, Types};
 use crate::link::kind;
@@ -42,12 +44,16 @@ const APPEND_TIME: Duration = Duration::from_secs(10);
 /// Timeout for transferring and persisting a snapshot.
 const COPY_TIME: Duration = Duration::from_secs(600);
 
+/// The state of the sending replica, which is started after its network.
+pub(crate) type Sender = Arc<OnceLock<WatchReceiverOf<Types, RaftMetrics<Types>>>>;
+
 /// The links of one group.
 pub(crate) struct Network<D> {
     /// `None` on a standalone node. With a type of its own for that, openraft would be compiled once more.
     peers: Option<Peers>,
     group: u16,
     pace: Pace,
+    sender: Sender,
     state: PhantomData<fn() -> D>,
 }
 
@@ -58,12 +64,12 @@ impl<D> Network<D> {
 
     /// The network of a standalone node, which reaches nobody.
     pub(crate) fn alone(group: u16) -> Self {
-        Self { peers: None, group, pace: Pace::default(), state: PhantomData }
+        Self { peers: None, group, pace: Pace::default(), sender: Sender::default(), state: PhantomData }
     }
 
-    /// Limits the rate of snapshots.
-    pub(crate) fn with_pace(self, pace: Pace) -> Self {
-        Self { pace, ..self }
+    /// Limits the rate of snapshots, and of the entries that new replicas copy instead.
+    pub(crate) fn with_pace(self, pace: Pace, sender: Sender) -> Self {
+        Self { pace, sender, ..self }
     }
 
     fn way(&self, to: u64, purpose: Purpose) -> Route<D> {
@@ -73,6 +79,7 @@ impl<D> Network<D> {
             to,
             purpose,
             pace: self.pace.clone(),
+            sender: self.sender.clone(),
             state: PhantomData,
         }
     }
@@ -98,6 +105,7 @@ pub(crate) struct Route<D> {
     /// The connection used for entries. Votes use the control connection.
     purpose: Purpose,
     pace: Pace,
+    sender: Sender,
     state: PhantomData<fn() -> D>,
 }
 
@@ -135,6 +143,15 @@ fn pipelined<F: Future>(requests: impl Stream<Item = F> + Unpin) -> impl Stream<
 impl<D> Route<D> {
     fn peers(&self) -> io::Result<&Peers> {
         self.peers.as_ref().ok_or_else(|| io::Error::other("this node is alone in its replication groups"))
+    }
+
+    /// Whether a request is a part of what a new replica copies. No confirm waits for that, and later entries have no
+    /// limit, so that the replica catches up.
+    fn is_paced(&self, request: &AppendEntriesRequest<Types>) -> bool {
+        let end = || backlog_end(&self.sender.get()?.borrow_watched(), self.to);
+        self.pace.is_limited()
+            && bytes_of(request) > 0
+            && request.entries.first().is_some_and(|first| Some(first.log_id.index) < end())
     }
 
     /// Sends the request immediately; the returned future waits for the response.
@@ -183,7 +200,12 @@ impl<D: StateCopy> RaftNetworkV2<Types> for Route<D> {
         let room = Arc::new(Semaphore::new(PIPELINE_BYTES));
         let admitted = commit_notices::merged(input, D::COMMIT_DELAY).then(move |request| {
             let permit = Arc::clone(&room).acquire_many_owned(bytes_of(&request).min(PIPELINE_BYTES) as u32);
-            async move { (request, permit.await) }
+            async move {
+                if way.is_paced(&request) {
+                    way.pace.admit(bytes_of(&request)).await;
+                }
+                (request, permit.await)
+            }
         });
         let answers = Box::pin(admitted).map(move |(request, permit)| {
             let before = request.prev_log_id;

@@ -256,10 +256,13 @@ async fn start_raft(
     let fence = Fence(logs.fence(group));
     let has_reached_fence = logs.log(group)?.with(|log| log.last()) >= fence.0;
     let config = Arc::new(Config { enable_elect: has_reached_fence, ..(*config).clone() });
-    let network = Network::<QueuesCopy>::new(peers.clone(), group).with_pace(pace.clone());
+    let sender = Arc::default();
+    let network =
+        Network::<QueuesCopy>::new(peers.clone(), group).with_pace(pace.clone(), Arc::clone(&sender));
     let (log, progress) = (logs.log(group)?, Arc::clone(&machine.progress));
     let raft = Raft::new(peers.identity().node, config, network, store, machine).await;
     let (raft, apply) = (raft.map_err(ReplicasError::of(group))?, Arc::clone(apply));
+    sender.get_or_init(|| raft.metrics());
     let arrivals = Arrivals::new(group, move || apply.receive(group));
     peers.add_replica(group, raft.clone(), arrivals.clone(), lost, fence);
     let gauge = Gauge { raft: raft.clone(), peers: peers.clone(), log, arrivals, progress };

@@ -1,15 +1,22 @@
 //! Decides which nodes have the replicas of each replication group. In order of importance:
 //!
 //! 1. The replicas of a group are in different zones, as far as there are zones.
-//! 2. The nodes have equally many replicas.
+//! 2. The nodes use equal shares of their disks, and have equally many replicas of the groups that are nearly empty.
 //! 3. Replicas stay where they are, because each move copies a group's queues.
 
-use posthouse_model::support::sort::ColdSort;
-
+mod draft;
 #[cfg(test)]
 mod tests;
+mod usage;
+mod work;
+#[cfg(test)]
+mod work_tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+
+use draft::{Aim, Draft};
+pub use usage::{Disk, Usage};
+pub use work::{Goal, Move, Obstacle, Work};
 
 /// The nodes and groups of a cluster.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -31,35 +38,50 @@ pub struct Placement {
     pub layout: Layout,
     /// The nodes of each group, its preferred leader first.
     pub groups: BTreeMap<u16, Vec<u64>>,
+    /// The moves that are under way or planned. Only the former show in `groups`.
+    pub work: Work,
 }
 
 /// The nodes of each group.
 type Groups = BTreeMap<u16, BTreeSet<u64>>;
 
 impl Placement {
-    /// Returns the placement for another layout, starting from this one. The same layout changes nothing.
+    /// Returns the placement for another layout, starting from this one. The same layout changes nothing. A large group
+    /// is copied only for its size or its zones: to even out the disks is a [`Goal`].
     #[must_use]
-    pub fn adapt(&self, layout: Layout) -> Self {
-        let remaining = |group: &u16| {
-            let nodes = self.groups.get(group).into_iter().flatten();
-            (*group, nodes.copied().filter(|node| layout.zones.contains_key(node)).collect())
+    pub fn adapt(&self, layout: Layout, usage: &Usage) -> Self {
+        let (mut next, nodes) = (self.clone(), layout.zones.keys().copied().collect::<BTreeSet<_>>());
+        next.undo(|it| it.begun_with.is_none() || !nodes.contains(&it.to));
+        next.work.goals.retain(|goal| goal.node().is_none_or(|node| nodes.contains(&node)));
+        // A group begins on all nodes.
+        let remaining =
+            |&group: &u16| (group, next.nodes_of(group).map_or_else(|| nodes.clone(), |it| &it & &nodes));
+        let before = layout.groups.iter().map(remaining).collect();
+        next.layout = layout;
+        let mut draft = Draft::new(&next, usage, before);
+        draft.resize();
+        draft.improve(Aim::Zones);
+        let groups = draft.groups;
+        next.work.moves.retain(|Move { group, from, to, .. }| {
+            nodes.contains(from) && groups.get(group).is_some_and(|it| it.contains(to) && !it.contains(from))
+        });
+        next.place(groups);
+        next.plan(usage);
+        next
+    }
+
+    fn sets(&self) -> Groups {
+        self.groups.iter().map(|(group, nodes)| (*group, nodes.iter().copied().collect())).collect()
+    }
+
+    /// Takes on the nodes of all groups, and chooses their leaders.
+    fn place(&mut self, groups: Groups) {
+        let leaders = choose_leaders(&groups, &self.groups);
+        let with_leader_first = |(group, mut nodes): (u16, BTreeSet<u64>)| {
+            let leader = leaders.get(&group).and_then(|leader| nodes.take(leader));
+            (group, leader.into_iter().chain(nodes).collect())
         };
-        let before: Groups = layout.groups.iter().map(remaining).collect();
-        let mut draft = Draft { layout: &layout, groups: before.clone() };
-        layout.groups.iter().for_each(|&group| draft.resize(group));
-        // Each move lowers the sum of squares of the replicas per zone, or else of those per node, so this ends.
-        while let Some(Move { group, from, to, .. }) = draft.best_move(&before) {
-            draft.nodes_mut(group).remove(&from);
-            draft.nodes_mut(group).insert(to);
-        }
-        let leaders = choose_leaders(&draft.groups);
-        let with_leader_first = |(group, nodes): (u16, BTreeSet<u64>)| {
-            let mut nodes = Vec::from_iter(nodes);
-            nodes.cold_sort_by_key(|node| leaders.get(&group) != Some(node));
-            (group, nodes)
-        };
-        let groups = draft.groups.into_iter().map(with_leader_first).collect();
-        Self { layout, groups }
+        self.groups = groups.into_iter().map(with_leader_first).collect();
     }
 
     /// The nodes of a group; `None` for an unknown group.
@@ -73,85 +95,39 @@ impl Placement {
     }
 }
 
-/// A placement that is being improved.
-struct Draft<'a> {
-    layout: &'a Layout,
-    groups: Groups,
-}
-
-/// A move of one replica. The greatest one is the best.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Move {
-    zone_gain: isize,
-    /// The replica does not exist yet, so moving it copies nothing more.
-    is_free: bool,
-    load_gain: isize,
-    group: u16,
-    from: u64,
-    to: u64,
-}
-
-impl Draft<'_> {
-    fn nodes_mut(&mut self, group: u16) -> &mut BTreeSet<u64> {
-        self.groups.entry(group).or_default()
-    }
-
+impl Layout {
     /// Counts the other nodes among `nodes` that are in the zone of `node`.
     fn neighbours(&self, nodes: &BTreeSet<u64>, node: u64) -> isize {
-        let zone = |node: &u64| self.layout.zones.get(node);
-        nodes.iter().filter(|other| **other != node && zone(other) == zone(&node)).count().cast_signed()
+        let zone = self.zones.get(&node);
+        nodes.iter().filter(|other| **other != node && self.zones.get(other) == zone).count().cast_signed()
     }
 
-    /// Counts the replicas of a node.
-    fn load(&self, node: u64) -> isize {
-        self.groups.values().filter(|nodes| nodes.contains(&node)).count().cast_signed()
+    /// How many fewer pairs of a group's `nodes` share a zone after a move.
+    fn zone_gain(&self, nodes: &BTreeSet<u64>, from: u64, to: u64) -> isize {
+        match self.zones.get(&from) == self.zones.get(&to) {
+            true => 0,
+            false => self.neighbours(nodes, from) - self.neighbours(nodes, to),
+        }
     }
 
     /// The nodes that are not among `nodes`.
     fn others(&self, nodes: &BTreeSet<u64>) -> impl Iterator<Item = u64> {
-        self.layout.zones.keys().copied().filter(move |node| !nodes.contains(node))
-    }
-
-    /// Removes the worst replicas of a group, or adds the best ones, until it has its size.
-    fn resize(&mut self, group: u16) {
-        let size = self.layout.size_of(group).unwrap_or(usize::MAX);
-        let mut nodes = std::mem::take(self.nodes_mut(group));
-        let cost = |nodes: &BTreeSet<u64>, node: u64| (self.neighbours(nodes, node), self.load(node));
-        while nodes.len() > size {
-            let worst = nodes.iter().copied().max_by_key(|node| cost(&nodes, *node));
-            nodes.retain(|node| Some(*node) != worst);
-        }
-        while nodes.len() < size {
-            let Some(best) = self.others(&nodes).min_by_key(|node| cost(&nodes, *node)) else { break };
-            nodes.insert(best);
-        }
-        *self.nodes_mut(group) = nodes;
-    }
-
-    /// Returns the move that improves the placement most, if any does.
-    fn best_move(&self, before: &Groups) -> Option<Move> {
-        let mut best = None;
-        for (&group, nodes) in &self.groups {
-            for &from in nodes {
-                let staying = nodes - &BTreeSet::from([from]);
-                let is_free = before.get(&group).is_none_or(|before| !before.contains(&from));
-                for to in self.others(nodes) {
-                    let zone_gain = self.neighbours(&staying, from) - self.neighbours(&staying, to);
-                    let load_gain = self.load(from) - 1 - self.load(to);
-                    if (zone_gain, load_gain) > (0, 0) {
-                        best = best.max(Some(Move { zone_gain, is_free, load_gain, group, from, to }));
-                    }
-                }
-            }
-        }
-        best
+        self.zones.keys().copied().filter(move |node| !nodes.contains(node))
     }
 }
 
-/// Chooses a leader among the nodes of each group, so that the busiest node leads as few groups as possible.
-fn choose_leaders(groups: &Groups) -> BTreeMap<u16, u64> {
+/// Chooses a leader among the nodes of each group, so that the busiest node leads as few groups as possible. Within
+/// that, the `former` leaders stay.
+fn choose_leaders(groups: &Groups, former: &BTreeMap<u16, Vec<u64>>) -> BTreeMap<u16, u64> {
     let mut leaders = BTreeMap::new();
     for most in 1..=groups.len() {
+        for (group, nodes) in groups {
+            if let Some(node) = former.get(group).and_then(|former| nodes.get(former.first()?))
+                && leaders.values().filter(|leader| *leader == node).count() < most
+            {
+                leaders.entry(*group).or_insert(*node);
+            }
+        }
         for group in groups.keys() {
             if !leaders.contains_key(group) {
                 assign_leader(groups, *group, most, &mut leaders, &mut BTreeSet::new());

@@ -18,7 +18,9 @@ fn layouts(zones: u8) -> impl Strategy<Value = Layout> {
 
 /// The placement for the last layout, after all the others.
 fn after(layouts: Vec<Layout>) -> Placement {
-    layouts.into_iter().fold(Placement::default(), |placement, layout| placement.adapt(layout))
+    layouts
+        .into_iter()
+        .fold(Placement::default(), |placement, layout| placement.adapt(layout, &Usage::default()))
 }
 
 /// A layout without one of its nodes, and that node.
@@ -46,7 +48,7 @@ proptest! {
 
     #[test]
     fn replicas_are_spread_over_zones(history in prop::collection::vec(layouts(4), 1..4)) {
-        let Placement { layout, groups } = after(history);
+        let Placement { layout, groups, .. } = after(history);
         for nodes in groups.values() {
             let distinct: BTreeSet<_> = nodes.iter().collect();
             prop_assert_eq!(distinct.len(), layout.zones.len().min(layout.replicas.unwrap()));
@@ -70,7 +72,7 @@ proptest! {
 
     #[test]
     fn no_node_leads_more_than_its_share(history in prop::collection::vec(layouts(1), 1..4)) {
-        let Placement { layout, groups } = after(history);
+        let Placement { layout, groups, .. } = after(history);
         for node in layout.zones.keys() {
             let led = groups.values().filter(|nodes| nodes[0] == *node).count();
             prop_assert!(led <= groups.len().div_ceil(layout.zones.len()));
@@ -80,14 +82,14 @@ proptest! {
     #[test]
     fn same_layout_moves_nothing(history in prop::collection::vec(layouts(4), 1..4)) {
         let placement = after(history);
-        prop_assert_eq!(placement.adapt(placement.layout.clone()), placement);
+        prop_assert_eq!(placement.adapt(placement.layout.clone(), &Usage::default()), placement);
     }
 
     #[test]
     fn without_zones_replicas_move_only_to_a_joining_node(layout in layouts(1), which: prop::sample::Index) {
         let (smaller, joining) = without(&layout, which);
         let before = after(vec![smaller]);
-        prop_assert_eq!(only_in(&before.adapt(layout), &before, joining), 0);
+        prop_assert_eq!(only_in(&before.adapt(layout, &Usage::default()), &before, joining), 0);
     }
 
     #[test]
@@ -95,15 +97,15 @@ proptest! {
         const FEW: usize = 4;
         let (smaller, node) = without(&layout, which);
         let (small, large) = (after(vec![smaller.clone()]), after(vec![layout.clone()]));
-        prop_assert!(only_in(&small.adapt(layout), &small, node) <= FEW, "when a node joins");
-        prop_assert!(only_in(&large, &large.adapt(smaller), node) <= FEW, "when a node is removed");
+        prop_assert!(only_in(&small.adapt(layout, &Usage::default()), &small, node) <= FEW, "when a node joins");
+        prop_assert!(only_in(&large, &large.adapt(smaller, &Usage::default()), node) <= FEW, "when a node is removed");
     }
 
     #[test]
     fn groups_without_a_limit_are_on_all_nodes(layout in layouts(4)) {
         let pinned = after(vec![layout.clone(), Layout { everywhere: [2].into(), ..layout.clone() }]);
         prop_assert!(pinned.is_for(&pinned.nodes_of(2).unwrap()));
-        let all = pinned.adapt(Layout { replicas: None, ..layout });
+        let all = pinned.adapt(Layout { replicas: None, ..layout }, &Usage::default());
         prop_assert!((1..=GROUPS).all(|group| all.is_for(&all.nodes_of(group).unwrap())));
     }
 }

@@ -163,7 +163,7 @@ pub struct Members {
     pub store: Arc<MetaStore>,
     /// Heartbeat and election timing.
     pub timing: Timing,
-    /// Bytes per second of all snapshots that this node sends; 0 for no limit.
+    /// Bytes per second that this node sends as snapshots, and to new replicas; 0 for no limit.
     pub catch_up_rate: u64,
     /// Bytes of this node's log, across all groups, retained for lagging replicas. Replicas further behind get a
     /// snapshot.
@@ -310,8 +310,12 @@ impl Replicas {
             let voters = placement.nodes_of(*group).unwrap_or_else(|| nodes.clone());
             let wanted = GroupMembers { voters, learners: BTreeSet::new() };
             let report = self.context.reports.current(*group);
+            // A copy may take hours, and must not keep a node from joining.
+            let is_moving = placement.work.moves.iter().any(|it| it.group == *group && it.is_copying());
             // A group of one whose node is away holds up no change of the others.
-            report.map_or(is_single(*group), |report| report.is_settled && report.members == wanted)
+            report.map_or(is_single(*group), |report| {
+                is_moving || report.is_settled && report.members == wanted
+            })
         };
         placement.is_for(nodes) && self.slots.groups().iter().all(is_in_place)
     }

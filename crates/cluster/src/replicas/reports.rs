@@ -104,6 +104,15 @@ impl Replicas {
         self.context.reports.current(group).is_some()
     }
 
+    /// The committed voters of a placed group; `None` while they are changing, or it has no leader.
+    pub fn settled_voters(&self, group: u16) -> Option<BTreeSet<u64>> {
+        self.context
+            .reports
+            .current(group)
+            .filter(|report| report.is_settled)
+            .map(|report| report.members.voters)
+    }
+
     /// The nodes that are to have replicas of a group; `None` if the present ones stay.
     pub fn wanted(&self, group: u16) -> Option<BTreeSet<u64>> {
         self.context.members.as_ref()?.wanted_in(group)

@@ -126,6 +126,7 @@ impl Command for FindHeir {
 pub fn set_drained(broker: &Broker, is_drained: bool) -> bool {
     // A drain and a revive at the same moment must not leave listeners and replicas in different states.
     let _turn = broker.lock_changes();
+    let is_drained = is_drained || broker.is_being_removed();
     shared_replicas(broker.services()).inspect(|replicas| replicas.set_drained(is_drained));
     let has_changed = broker.connections().set_absent(Absence::Maintenance, is_drained);
     match (has_changed, is_drained) {

@@ -102,6 +102,9 @@ pub enum AdminError {
     /// An MQTT session that holds the messages of a configured bridge would be deleted.
     #[error("session '{0}' is the buffer of a bridge; remove the bridge from the configuration first")]
     SessionOfBridge(String),
+    /// Replicas cannot be moved as asked, for this reason.
+    #[error("{0}")]
+    Placement(String),
     /// The connection does not exist.
     #[error("connection '{0}' does not exist")]
     NoSuchConnection(String),

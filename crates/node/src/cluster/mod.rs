@@ -3,6 +3,7 @@
 
 pub mod absence;
 pub mod all_nodes;
+pub mod balancing;
 pub(crate) mod batches;
 pub(crate) mod converting;
 pub(crate) mod exchanges;

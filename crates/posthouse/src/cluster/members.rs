@@ -231,6 +231,14 @@ impl MembershipManager {
         self.change(&members, *number, &Member { state: MemberState::Gone, ..member.clone() })
     }
 
+    /// Removes this node, which has nothing left. It stops when it adopts that.
+    pub(super) fn remove_itself(&self) -> Result<(), String> {
+        let members = self.members();
+        let own = members.iter().find(|(_, member)| member.id == self.own());
+        let Some((number, member)) = own else { return Ok(()) };
+        self.change(&members, *number, &Member { state: MemberState::Gone, ..member.clone() }).map(drop)
+    }
+
     /// Checks that the remaining nodes can follow when the queues of a node move, if it has any.
     fn check_queues_can_move(&self, node: &str) -> Result<(), String> {
         let cluster = self.nodes.cluster();
@@ -373,8 +381,11 @@ impl Membership for MembershipManager {
         }
         let members = self.definitions.members();
         let cluster = self.cluster(&members);
-        // A removed node learns of its removal from the other nodes.
+        // A removed node learns of its removal from the other nodes, unless it has removed itself.
         if cluster.member(self.own()).is_none() {
+            if self.broker.upgrade().is_some_and(|broker| broker.is_being_removed()) {
+                super::placement::stop_decommissioned();
+            }
             return;
         }
         for member in members.values() {

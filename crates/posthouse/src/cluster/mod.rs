@@ -203,7 +203,7 @@ impl Prepared {
             return Err(has_no_cluster(&self.data_dir));
         }
         let own_name = broker.settings().node_name.clone();
-        let config::Cluster { buffer_limit, groups, replicas, zone, .. } = self.settings.clone();
+        let config::Cluster { buffer_limit, groups, replicas, .. } = self.settings;
         let (peers, cluster) = runtime.block_on(self.find_others(&mut file, &own_name, tls, links))?;
         broker.join(nodes(&cluster, &own_name)?);
         if cluster.has_only_first_member() {
@@ -263,7 +263,7 @@ impl Prepared {
         } else if is_new && cluster.is_as_made {
             wait_for_groups(broker);
         }
-        node.serve_nodes(broker, relayed, NodeSettings { zone, replicas: node.members.own_replicas() })?;
+        node.serve_nodes(broker, relayed, &self.settings)?;
         broker.start_moving_queues(members.catch_up_rate);
         warn_of_changed_settings(broker, is_new).map_err(text)?;
         tracing::info!(node = own_name, nodes = directory.ids().len(), "joined the cluster");
@@ -459,7 +459,7 @@ impl Node {
         &self,
         broker: &Arc<Broker>,
         relayed: Relayed,
-        settings: NodeSettings,
+        config::Cluster { zone, replace_after, .. }: &config::Cluster,
     ) -> Result<(), String> {
         broker.start_converting().map_err(text)?;
         broker.start_resizing().map_err(text)?;
@@ -470,9 +470,8 @@ impl Node {
         self.peers.serve(kind::FORWARD, Arc::new(arriving));
         self.peers.serve(kind::JOIN, self.members.clone());
         self.threads.general.spawn(lasting::task("members", self.members.clone().settle()));
-        self.threads
-            .general
-            .spawn(lasting::task("placement", Placer { members: self.members.clone(), settings }.run()));
+        let settings = NodeSettings { zone: zone.clone(), replicas: self.members.own_replicas() };
+        Placer { members: self.members.clone(), settings }.start(*replace_after);
         self.threads.general.spawn(lasting::task("absences", absence::watch(self.members.clone())));
         self.threads.general.spawn(lasting::task("placement", self.members.clone().restart_lost_singles()));
         condition::start(&self.members);

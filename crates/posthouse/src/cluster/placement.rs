@@ -2,12 +2,16 @@
 //! definitions, and the leader of the definitions computes the placement from them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use posthouse_cluster::placement::{Layout, Placement};
-use posthouse_cluster::size::Size;
+use posthouse_cluster::placement::Layout;
+use posthouse_model::lasting;
+use posthouse_node::broker::Broker;
+use posthouse_node::cluster::balancing::steering::Steering;
+use posthouse_node::cluster::balancing::{departure, usage};
 use posthouse_node::cluster::shared::placement::NodeSettings;
+use rustix::process::{Signal, getpid, kill_process};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -16,6 +20,9 @@ use super::members::MembershipManager;
 
 /// How often a node checks whether it has something to record.
 const INTERVAL: Duration = Duration::from_millis(200);
+
+/// How often a node that is leaving tries its next step.
+const DEPARTURE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The recorded settings of nodes, by id.
 type Recorded = BTreeMap<u64, NodeSettings>;
@@ -27,8 +34,16 @@ pub(super) struct Placer {
 }
 
 impl Placer {
-    /// Runs as long as the node does. Changes that find no majority are tried again.
-    pub(super) async fn run(self) {
+    /// Starts the tasks, which run as long as the node does.
+    pub(super) fn start(self, replace_after: Duration) {
+        let runtime = self.members.runtime.clone();
+        runtime.spawn(lasting::task("placement", follow(self.members.clone())));
+        runtime.spawn(lasting::task("placement", self.run(Steering::new(replace_after))));
+    }
+
+    /// Changes that find no majority are tried again.
+    async fn run(self, fresh: Steering) {
+        let mut steering = fresh;
         let (own, mut was_contradicted) = (self.members.own(), false);
         loop {
             let (definitions, recorded) =
@@ -41,22 +56,25 @@ impl Placer {
             if self.must_record(&recorded) {
                 let settings = self.settings.clone();
                 let _ = spawn_blocking(move || definitions.put_node_settings(own, settings)).await;
-            } else if let Some(placement) = self.next_placement(&recorded) {
-                let Layout { zones, replicas, .. } = &placement.layout;
-                info!(nodes = zones.len(), replicas = replicas.unwrap_or(zones.len()), "placing replicas");
-                let _ = spawn_blocking(move || definitions.put_placement(placement)).await;
+            } else if self.members.group.leader() != Some(own) {
+                steering = fresh;
+            } else if let Some(broker) = self.members.broker.upgrade()
+                && let Some(layout) = self.layout_if_due(&broker, &recorded, &mut steering)
+            {
+                let turn = move || {
+                    steering.turn(&broker, layout);
+                    steering
+                };
+                steering = spawn_blocking(lasting::work("placement", turn)).await.unwrap_or(fresh);
             }
             sleep(INTERVAL).await;
         }
     }
 
-    /// Whether this node must record its settings. No node does while all groups are on all nodes.
+    /// Whether this node must record its settings. During an upgrade, no node does while all have the defaults.
     fn must_record(&self, recorded: &Recorded) -> bool {
         match recorded.is_empty() {
-            true => {
-                self.settings != NodeSettings::default()
-                    || has_sizes(self.members.definitions.added_groups().keys())
-            }
+            true => self.settings != NodeSettings::default() || self.members.definitions.relies_on_ids(),
             false => recorded.get(&self.members.own()) != Some(&self.settings),
         }
     }
@@ -70,17 +88,54 @@ impl Placer {
         replicas != in_force && self.members.nodes.ids().iter().any(differs)
     }
 
-    /// Returns the placement that should replace the present one, if this node leads the definitions.
-    fn next_placement(&self, recorded: &Recorded) -> Option<Placement> {
-        let MembershipManager { broker, definitions, group, nodes, .. } = &*self.members;
-        if recorded.is_empty() || group.leader() != Some(self.members.own()) {
-            return None;
-        }
-        let present = definitions.placement();
+    /// Returns the layout, if it has changed or the placement needs attention for another reason.
+    fn layout_if_due(
+        &self,
+        broker: &Arc<Broker>,
+        recorded: &Recorded,
+        steering: &mut Steering,
+    ) -> Option<Layout> {
+        let MembershipManager { definitions, nodes, .. } = &*self.members;
+        // An upgraded cluster always has a placement, which begins with all groups on all nodes.
+        let present = definitions.placement().or_else(|| definitions.relies_on_ids().then(Default::default));
         let before = present.as_ref().map(|placement| &placement.layout);
-        let layout = next_layout(before, &nodes.ids(), recorded, broker.upgrade()?.groups_to_place())?;
-        (before != Some(&layout)).then(|| present.unwrap_or_default().adapt(layout))
+        // A node that fails while it joins must not hold up the moves.
+        let same = || before.filter(|before| !before.zones.is_empty()).cloned();
+        let layout = next_layout(before, &nodes.ids(), recorded, broker.groups_to_place()).or_else(same)?;
+        present
+            .is_none_or(|present| steering.is_due(broker, &present) || present.layout != layout)
+            .then_some(layout)
     }
+}
+
+/// Keeps the sizes of the groups fresh, and has this node leave when it is decommissioned.
+async fn follow(members: Arc<MembershipManager>) {
+    let (own, mut was_leaving) = (members.own(), false);
+    loop {
+        sleep(DEPARTURE_INTERVAL).await;
+        let (Some(broker), members) = (members.broker.upgrade(), members.clone()) else { return };
+        let is_leaving =
+            members.place.borrow().as_ref().is_some_and(|placement| placement.work.is_leaving(own));
+        // An error means that the process is ending.
+        if usage::is_stale(&broker) {
+            let broker = broker.clone();
+            let _ = spawn_blocking(lasting::work("placement", move || usage::refresh(&broker))).await;
+        }
+        if std::mem::replace(&mut was_leaving, is_leaving) || is_leaving {
+            let turn = move || departure::turn(&broker, own, &|| members.remove_itself());
+            let _ = spawn_blocking(lasting::work("placement", turn)).await;
+        }
+    }
+}
+
+/// Stops this node in order and with success, so that no supervisor starts it again.
+pub(super) fn stop_decommissioned() {
+    static STOP: Once = Once::new();
+    STOP.call_once(|| {
+        info!("this node is decommissioned, and stops");
+        // A process may always signal itself.
+        let _ = kill_process(getpid(), Signal::TERM);
+    });
 }
 
 /// Returns the layout for these nodes and groups; `None` until all nodes have recorded their settings, and while
@@ -94,21 +149,11 @@ fn next_layout(
     let settings: Vec<&NodeSettings> = nodes.iter().map(|node| recorded.get(node)).collect::<Option<_>>()?;
     let first = settings.first()?.replicas;
     let is_agreed = settings.iter().all(|node| node.replicas == first);
-    let replicas = if is_agreed { first } else { before.and_then(|before| before.replicas) };
+    let replicas = if is_agreed { first } else { before?.replicas };
     // A group stays on all nodes, or sessions that come and go would have it copied again and again.
     everywhere.extend(before.into_iter().flat_map(|before| &before.everywhere));
     let zones = nodes.iter().copied().zip(settings.iter().map(|node| node.zone.clone())).collect();
-    (replicas.is_some() || before.is_some() || has_sizes(groups.iter())).then_some(Layout {
-        zones,
-        groups,
-        replicas,
-        everywhere,
-    })
-}
-
-/// Whether any of these groups has a number of replicas of its own.
-fn has_sizes<'a>(mut groups: impl Iterator<Item = &'a u16>) -> bool {
-    groups.any(|group| Size::of(*group).and_then(Size::replicas).is_some())
+    (replicas.is_some() || before.is_some()).then_some(Layout { zones, groups, replicas, everywhere })
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use posthouse_cluster::peers::is_address;
 use posthouse_cluster::size::Size;
@@ -31,8 +32,10 @@ pub(crate) struct Cluster {
     pub(crate) expect: usize,
     /// Bytes of the log retained for offline nodes.
     pub(crate) log_keep: u64,
-    /// Bytes per second of the snapshots that this node sends; 0 for no limit.
+    /// Bytes per second that this node sends to replicas that are new or far behind; 0 for no limit.
     pub(crate) catch_up_rate: u64,
+    /// How long a node may be absent before others take its replicas; zero for ever.
+    pub(crate) replace_after: Duration,
     /// Bytes of message bodies buffered for each classic queue of a node that is down.
     pub(crate) buffer_limit: u64,
     /// Whether a node serves clients only while a majority vouches for its definitions.
@@ -58,6 +61,7 @@ impl Default for Cluster {
             expect: 0,
             log_keep: 2 << 30,
             catch_up_rate: 0,
+            replace_after: Duration::from_mins(30),
             buffer_limit: 1 << 30,
             pause_minority: false,
             sync_twice: true,

@@ -134,7 +134,11 @@ impl Cluster {
                 ..Layout::default()
             };
             let groups = self.members.iter().map(|(&group, nodes)| (group, self.ids(nodes))).collect();
-            self.nodes[node].placed.send_replace(Some(Arc::new(Placement { layout, groups })));
+            self.nodes[node].placed.send_replace(Some(Arc::new(Placement {
+                layout,
+                groups,
+                ..Placement::default()
+            })));
         }
     }
 

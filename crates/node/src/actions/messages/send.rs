@@ -12,6 +12,7 @@ use crate::actions::messages::properties::check_short;
 use crate::broker::condition::{MAJORITY_CHECK, Minority};
 use crate::broker::demoted::DEMOTED;
 use crate::clock::now_ms;
+use crate::cluster::balancing::departure::REMOVING;
 use crate::publish::publishing::{Answers, Destination, Message, Outcome, Publishing, Source};
 use crate::publish::throttling::{Alarm, Pause};
 use crate::session::client::Client;
@@ -132,8 +133,14 @@ impl Sender {
     pub(crate) fn alarm(&mut self) -> Option<String> {
         match self.publishing.note_publish(&self.client) {
             Some(Alarm::Raised(reason)) => Some(format!("publishers are blocked: the broker is {reason}")),
-            _ => self.client.broker.is_demoted().then(|| DEMOTED.to_owned()),
+            _ => self.why_retired().map(str::to_owned),
         }
+    }
+
+    /// Returns why this broker confirms nothing any more, if that is so.
+    fn why_retired(&self) -> Option<&'static str> {
+        let broker = &self.client.broker;
+        broker.is_demoted().then_some(DEMOTED).or(broker.is_being_removed().then_some(REMOVING))
     }
 
     /// Publishes one message. Returns why it is refused, if that is known at once.
@@ -215,11 +222,12 @@ impl Sender {
             }
             self.client.waker().take(&mut inbox);
         }
-        // These publishers have no connection that a demotion would close.
-        if self.sent > 0 && self.client.broker.is_demoted() {
+        // These publishers have no connection that a demotion or a drain would close.
+        if self.sent > 0
+            && let Some(why) = self.why_retired()
+        {
             let sent = std::mem::take(&mut self.sent);
-            *refused =
-                Some(Refused::TakesNoMore(format!("{DEMOTED}: it may have {sent} more of the messages")));
+            *refused = Some(Refused::TakesNoMore(format!("{why}: it may have {sent} more of the messages")));
             return 0;
         }
         refusals.extend(self.client.waker().take_refused());

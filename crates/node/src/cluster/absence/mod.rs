@@ -71,6 +71,11 @@ impl Absences {
         !self.lacks_majority.load(Ordering::Relaxed)
     }
 
+    /// For how long a node has been out of the majority's reach, if it is.
+    pub(crate) fn time_of(&self, node: NodeNumber) -> Option<Duration> {
+        self.unreached.lock().get(&node).copied()
+    }
+
     /// Wakes a session after the next [`crate::broker::Broker::check_absences`].
     pub(crate) fn wake_after_next_check(&self, session: &Arc<SessionWaker>) {
         let mut declaring = self.declaring.lock();

@@ -92,7 +92,7 @@ impl Broker {
         // Among equals the name decides, so that nodes do not all take the same one.
         let first = offered.partition_point(|group| *group < named.get());
         offered.rotate_left(first);
-        let bytes = groups.placing.bytes();
+        let bytes = groups.placing.bytes.get();
         let unit = (bytes.values().sum::<u64>() / occupancy.total().max(1)).max(QUEUE_BYTES_MIN);
         let weigh = |group| {
             let stored = bytes.get(&group).map_or(0, |bytes| bytes / unit);

@@ -1,6 +1,6 @@
 //! Which nodes have the replicas of a replication group, and which groups every node needs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use posthouse_cluster::GroupMembers;
 use posthouse_cluster::membership::directory::Directory;
@@ -8,6 +8,8 @@ use posthouse_model::sync::Mutex;
 
 use super::GroupId;
 use super::resizing::Retargeted;
+use crate::cluster::balancing::departure::Departure;
+use crate::cluster::balancing::usage::GroupBytes;
 use crate::cluster::of_cluster::OfCluster;
 use crate::queue::handle::QueueDefinition;
 use crate::queue::role::QueueRole;
@@ -27,13 +29,14 @@ pub struct ReplicaNodes {
 #[derive(Default)]
 pub struct Placing {
     /// Absent until the groups start in a cluster.
-    pub(super) nodes: OfCluster<Directory>,
+    pub(crate) nodes: OfCluster<Directory>,
+    /// The sizes of the groups.
+    pub(crate) bytes: GroupBytes,
+    pub(crate) departure: Departure,
     everywhere: Mutex<BTreeSet<u16>>,
     pub(super) retargeted: Retargeted,
     /// The groups that this node has proposed to add. Locked while a group is added.
     pub(super) proposed: Mutex<BTreeSet<u16>>,
-    /// The bytes that each group had when the nodes were last asked.
-    bytes: Mutex<BTreeMap<u16, u64>>,
 }
 
 impl Placing {
@@ -48,10 +51,6 @@ impl Placing {
     /// The groups that must be on all nodes.
     pub(crate) fn everywhere(&self) -> BTreeSet<u16> {
         self.everywhere.lock().clone()
-    }
-
-    pub(super) fn bytes(&self) -> BTreeMap<u16, u64> {
-        self.bytes.lock().clone()
     }
 
     /// The identity of the node with this name.

@@ -31,6 +31,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     cluster::queues::callers::serve_commands(broker);
     cluster::remote::buffering::buffers::serve_commands(broker);
     cluster::remote::capacity::serve_commands(broker);
+    cluster::balancing::serve_commands(broker);
     cluster::replicated::assignments::serve_commands(broker);
     cluster::remote::mqtt_clients::serve_commands(broker);
     cluster::remote::sending::serve_commands(broker);

@@ -37,6 +37,11 @@ impl Definitions {
     pub fn inherit_queues(&self, broker: &Broker, node: NodeNumber) -> Result<(), MetaError> {
         self.catch_up()?;
         broker.delete_transient_queues_of(node);
+        self.inherit_durable_queues(broker, node)
+    }
+
+    /// Like [`Self::inherit_queues`], but leaves the transient queues alone.
+    pub(crate) fn inherit_durable_queues(&self, broker: &Broker, node: NodeNumber) -> Result<(), MetaError> {
         let mut inherited = Vec::new();
         let replace = |former: Stored| {
             let (id, definition, QueueSetup { arguments, paused, .. }) = &former;

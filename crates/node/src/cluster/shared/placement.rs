@@ -1,17 +1,21 @@
-//! The placement of replicas and the settings that it is computed from, stored like other definitions. A cluster in
-//! which no node has `cluster.replicas` or `cluster.zone` has no such records.
+//! The placement of replicas and the settings that it is computed from, stored like other definitions. While nodes of
+//! release 0.3 remain, a cluster has such records only if a node has `cluster.replicas` or `cluster.zone`.
 //!
 //! ```text
 //! system   ["node_settings", "7"]   {"v":1, "zone":"a", "replicas":3}
 //! system   ["placement"]            {"v":1, "zones":{"7":"a", "8":null}, "replicas":3, "everywhere":[6],
-//!                                    "groups":{"1":[8, 7], "6":[7, 8]}}
+//!                                    "groups":{"1":[8, 7], "6":[7, 8]},
+//!                                    "revision":4, "goals":[{"decommission":9}],
+//!                                    "moves":[[{"decommission":9}, 1, 9, 8, 1048576]]}
 //! ```
 //!
-//! Nodes are named by their ids.
+//! Nodes are named by their ids. A move is its goal, its group, the nodes that it leaves and goes to, and the bytes
+//! with which it has begun, or `null`. The last three fields appear once all nodes are upgraded. A placement then
+//! replaces only the one with the previous revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use posthouse_cluster::placement::{Layout, Placement};
+use posthouse_cluster::placement::{Goal, Layout, Move, Placement, Work};
 use posthouse_storage::meta::{MetaError, MetaOp, MetaTable};
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +44,26 @@ struct PlacementValue {
     replicas: Option<usize>,
     everywhere: BTreeSet<u16>,
     groups: BTreeMap<u16, Vec<u64>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    revision: Option<u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    goals: Vec<GoalValue>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    moves: Vec<(GoalValue, u16, u64, u64, Option<u64>)>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct GoalValue(#[serde(with = "GoalNames")] Goal);
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Goal", rename_all = "snake_case")]
+enum GoalNames {
+    Replace(u64),
+    Keep(u64),
+    Decommission(u64),
+    Remove(u64),
+    Rebalance,
+    Join,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -52,6 +76,12 @@ struct SettingsValue {
 /// Whether an entry of the table `system` is one of these records.
 pub(super) fn is_key(key: &[u8]) -> bool {
     node_in(key).is_some() || names::<1>(key).is_some_and(|[kind]| kind == PLACEMENT)
+}
+
+/// Whether one of these records may replace the `current` one.
+pub(super) fn follows(new: &[u8], current: &[u8]) -> bool {
+    let [new, current] = [new, current].map(|value| read_placement(value).map_or(0, |it| it.work.revision));
+    (new, current) == (0, 0) || new.checked_sub(1) == Some(current)
 }
 
 fn node_in(key: &[u8]) -> Option<u64> {
@@ -83,12 +113,14 @@ impl Definitions {
         read_placement(self.tables.lock().get(&(MetaTable::System, records::key(&[PLACEMENT])))?)
     }
 
-    /// Replaces the placement. Returns once that is committed.
+    /// Replaces the placement that this one was made from. Returns whether the cluster has the new one afterwards.
     ///
     /// # Errors
     /// No majority of the nodes has answered in time.
-    pub fn put_placement(&self, placement: Placement) -> Result<(), MetaError> {
-        self.change_members(vec![put_placement(placement)])
+    pub fn put_placement(&self, mut placement: Placement) -> Result<bool, MetaError> {
+        placement.work.revision += u64::from(self.relies_on_ids());
+        self.change_members(vec![put_placement(placement.clone())])?;
+        Ok(self.placement() == Some(placement))
     }
 }
 
@@ -96,24 +128,46 @@ fn put_settings(node: u64, settings: NodeSettings) -> MetaOp {
     records::put(MetaTable::System, &[SETTINGS, &node.to_string()], &SettingsValue { v: VERSION, settings })
 }
 
-fn put_placement(Placement { layout, groups }: Placement) -> MetaOp {
+fn put_placement(Placement { layout, groups, work }: Placement) -> MetaOp {
+    let (revision, goals) =
+        (Some(work.revision).filter(|it| *it > 0), work.goals.into_iter().map(GoalValue).collect());
+    let moves =
+        work.moves.iter().map(|it| (GoalValue(it.goal), it.group, it.from, it.to, it.begun_with)).collect();
     let Layout { zones, replicas, everywhere, .. } = layout;
     records::put(
         MetaTable::System,
         &[PLACEMENT],
-        &PlacementValue { v: VERSION, zones, replicas, everywhere, groups },
+        &PlacementValue { v: VERSION, zones, replicas, everywhere, groups, revision, goals, moves },
     )
 }
 
 pub(super) fn read_placement(value: &[u8]) -> Option<Placement> {
-    let PlacementValue { v, zones, replicas, everywhere, groups } = serde_json::from_slice(value).ok()?;
+    let PlacementValue { v, zones, replicas, everywhere, groups, revision, goals, moves } =
+        serde_json::from_slice(value).ok()?;
     let layout = Layout { zones, groups: groups.keys().copied().collect(), replicas, everywhere };
-    (v == VERSION).then_some(Placement { layout, groups })
+    let read = |(GoalValue(goal), group, from, to, begun_with)| Move { goal, group, from, to, begun_with };
+    let (goals, moves) = (goals.iter().map(|goal| goal.0).collect(), moves.into_iter().map(read).collect());
+    let work = Work { revision: revision.unwrap_or(0), goals, moves };
+    (v == VERSION).then_some(Placement { layout, groups, work })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn placement_with_moves_is_fixed_and_follows_only_its_predecessor() {
+        const OLD: &str = r#"{"v":1,"zones":{},"replicas":3,"everywhere":[],"groups":{}"#;
+        const WORK: &str =
+            r#""goals":[{"replace":9},"join"],"moves":[[{"replace":9},1,9,8,5],["join",2,7,8,null]]"#;
+        let [one, two] =
+            [1, 2].map(|revision| format!(r#"{OLD},"revision":{revision},{WORK}}}"#).into_bytes());
+        let MetaOp::Put { value, .. } = put_placement(read_placement(&one).unwrap()) else { panic!() };
+        assert_eq!(value, one);
+        let old = format!("{OLD}}}").into_bytes();
+        assert!(follows(&old, &old) && follows(&one, &old) && follows(&two, &one));
+        assert!(!follows(&one, &one) && !follows(&old, &one) && !follows(&two, &old));
+    }
 
     #[test]
     fn records_are_fixed_and_read_back() {

@@ -201,9 +201,15 @@ const GENERAL: &[Field] = &[
     field!(cluster.buffer_limit, "buffer for each offline queue", |g| g.size(0..=1 << 40), |v| size(*v)),
     field!(
         cluster.catch_up_rate,
-        "bytes per second of snapshots; 0 for no limit",
+        "bytes per second of snapshots and moves; 0 for no limit",
         |g| g.size(0..=1 << 40),
         |v| size(*v)
+    ),
+    field!(
+        cluster.replace_after,
+        "absence after which other nodes take a node's replicas; 0s for never",
+        |g| g.duration(Duration::ZERO..=Duration::from_hours(24 * 365)),
+        |v| duration(*v)
     ),
     field!(cluster.log_keep, "log retained for offline nodes", |g| g.size(1 << 20..=1 << 40), |v| size(*v)),
     field!(

@@ -405,7 +405,10 @@ impl Tables {
             MetaTable::System if conversions::is_key(key) => self.allows_conversion(key, value),
             MetaTable::System if added_groups::group_in(key).is_some() => current.is_none(),
             MetaTable::System if [SECTIONS_KEY, IDS_KEY, SIZES_KEY].contains(&key) => true,
-            MetaTable::System => placement::is_key(key) || self.allows_member(key, value),
+            MetaTable::System if placement::is_key(key) => {
+                current.is_none_or(|it| placement::follows(value, it))
+            }
+            MetaTable::System => self.allows_member(key, value),
             _ => true,
         }
     }

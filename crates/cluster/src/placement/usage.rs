@@ -1,0 +1,46 @@
+//! The sizes of groups and disks, as the nodes have reported them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A group below this size moves without waiting for its turn.
+pub(super) const SMALL_BYTES: u64 = 64 << 10;
+
+/// What a plan is based on. By default all groups are empty, and all nodes run and have room.
+#[derive(Clone, Default, Debug)]
+pub struct Usage {
+    /// The bytes of one replica of each group.
+    pub bytes: BTreeMap<u16, u64>,
+    /// The disk of each node.
+    pub disks: BTreeMap<u64, Disk>,
+    /// The nodes that have not answered.
+    pub silent: BTreeSet<u64>,
+    /// The groups that no node leads.
+    pub leaderless: BTreeSet<u16>,
+}
+
+/// The disk of a node, in bytes.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Disk {
+    /// The messages that it can hold in all.
+    pub capacity: u64,
+    /// What is left before the disk alarm.
+    pub room: u64,
+    /// The messages that belong to no group.
+    pub unreplicated: u64,
+}
+
+impl Usage {
+    /// The bytes of one replica of a group.
+    pub fn bytes_of(&self, group: u16) -> u64 {
+        self.bytes.get(&group).copied().unwrap_or(0)
+    }
+
+    pub(super) fn is_small(&self, group: u16) -> bool {
+        self.bytes_of(group) < SMALL_BYTES
+    }
+
+    /// Whether a node can take so many bytes, and a tenth more for what is published meanwhile.
+    pub fn fits(&self, node: u64, bytes: u64) -> bool {
+        self.disks.get(&node).is_none_or(|disk| bytes.saturating_add(bytes / 10) < disk.room)
+    }
+}

@@ -5,6 +5,7 @@ mod amqp10;
 mod any_node;
 mod audit;
 mod backups;
+mod balancing;
 mod bridges;
 mod catching_up;
 mod classic;

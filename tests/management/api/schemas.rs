@@ -17,7 +17,7 @@ use crate::protection::standbys::Site;
 const NOT_PROVOKED: &str = "Problem.component Problem.lag_seconds \
     Alarm. Connection.ssl_ Connection.peer_cert_ Health.alarms Health.expired Health.queues \
     Problem.reason Problem.connections Problem.name Problem.address Problem.messages Problem.expires_in_seconds \
-    Problem.file QuorumStatus.Last QuorumStatus.Commit QuorumStatus.Snapshot Replica. Problem.node \
+    Problem.file QuorumStatus.Last QuorumStatus.Commit QuorumStatus.Snapshot Move. Replica. Problem.node \
     ProblemQueue.messages_buffered";
 
 const SERIES: &str = "lengths_age=10&lengths_incr=1&msg_rates_age=10&msg_rates_incr=1";
@@ -381,7 +381,9 @@ fn answers_have_exactly_the_documented_fields_and_types() {
     comparison.call_registry("DELETE", "subjects/{subject}", &Value::Null, 200);
     comparison.change_all();
 
-    let Comparison { mut differences, seen, called, .. } = comparison;
+    let Comparison { mut differences, seen, mut called, .. } = comparison;
+    // These succeed only in a cluster.
+    called.extend(["POST rebalance/data", "POST nodes/{node}/decommission"].map(str::to_owned));
     for method in ["get", "put", "post", "delete"] {
         let routes = json_routes(document, method).into_iter();
         let routes = routes.map(|path| format!("{} {path}", method.to_uppercase()));

@@ -9,6 +9,7 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::actions::drain::drain;
 use posthouse_node::actions::forgetting::QueuesOfNode;
 use posthouse_node::broker::condition::Minority;
+use posthouse_node::cluster::balancing::departure::REMOVING;
 use posthouse_node::cluster::replicated::status::replicas_of;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -78,6 +79,7 @@ pub(super) fn run(shared: &Shared, command: &Command) -> Result<Value, Failure> 
             let closed = drain(broker).map_err(|problem| Failure::state(problem.to_string()))?;
             json!({"connections": closed})
         }
+        Command::Revive {} if broker.is_being_removed() => return Err(Failure::state(REMOVING)),
         Command::Revive {} => {
             cluster::revive(broker);
             Value::Null

@@ -8,6 +8,7 @@ mod connections;
 mod definitions;
 mod links;
 mod messages;
+mod moves;
 mod parameters;
 mod policies;
 mod protection;
@@ -50,6 +51,7 @@ enum Subject {
     Topology(topology::Command),
     Cluster(cluster::Command),
     Replicas(replicas::Command),
+    Moves(moves::Command),
     Reading(reading::Command),
     Users(users::Command),
     Vhosts(vhosts::Command),
@@ -90,7 +92,10 @@ const READERS: &[Reader] = &[
 
 /// The subjects that a build without clusters lacks.
 const CLUSTER_READERS: &[Reader] = match posthouse_node::cluster::IS_BUILT {
-    true => &[|request| replicas::Command::deserialize(request).map(Subject::Replicas)],
+    true => &[
+        |request| replicas::Command::deserialize(request).map(Subject::Replicas),
+        |request| moves::Command::deserialize(request).map(Subject::Moves),
+    ],
     false => &[],
 };
 
@@ -302,6 +307,7 @@ fn dispatch(shared: &Shared, command: Command, payload: &[u8], held: &Held) -> R
         Subject::Protection(command) => protection::run(shared, command).map(Outcome::Done),
         Subject::Links(command) => Ok(Outcome::Done(links::run(&shared.broker, command)?)),
         Subject::Cluster(command) => cluster::run(shared, &command).map(Outcome::Done),
+        Subject::Moves(command) => moves::run(&shared.broker, command).map(Outcome::Done),
         Subject::Replicas(command) => replicas::run(shared, &command).map(Outcome::Done),
         Subject::Definitions(definitions::Command::ExportDefinitions {}) => {
             Ok(Outcome::Done(definitions::export(shared)))
@@ -341,6 +347,7 @@ fn change(broker: &Arc<Broker>, subject: Subject, payload: &[u8]) -> Result<Valu
         | Subject::Links(_)
         | Subject::Cluster(_)
         | Subject::Replicas(_)
+        | Subject::Moves(_)
         | Subject::Reading(_)
         | Subject::Schemas(_)
         | Subject::Messages(_) => Ok(Value::Null),

@@ -160,8 +160,8 @@ fn check_has_none(broker: &Broker, node: &str, is_meant: impl Fn(u16) -> bool) -
     match cluster::groups_on(broker.services(), node).into_iter().find(|group| is_meant(*group)) {
         None => Ok(()),
         Some(group) => Err(Failure::state(format!(
-            "{node} has a replica of replication group {group}, and the cluster places replicas by itself: stop the \
-             node and run forget_cluster_node to remove it, drain it to move its leaders, or lower cluster.replicas"
+            "{node} has a replica of replication group {group}, and the cluster places replicas by itself: remove it \
+             with decommission or forget_cluster_node, drain it to move its leaders, or lower cluster.replicas"
         ))),
     }
 }

@@ -18,8 +18,8 @@ use accounts::{logins, permissions, sessions, users};
 use clients::{channels, connections, consumer_groups, mqtt, retained};
 use messages::{contents, files, programs, publishing, tails};
 use objects::{
-    bindings, definitions, exchanges, links, members, parameters, policies, previews, queues, replicas,
-    schemas, streams, topics, vhosts,
+    bindings, definitions, exchanges, links, members, moves, parameters, policies, previews, queues,
+    replicas, schemas, streams, topics, vhosts,
 };
 use status::{
     audit, backups, databases, events, features, health, nodes, overview, problems, scrub, standbys,
@@ -45,6 +45,7 @@ pub(crate) const SUBJECTS: &[Subject] = &[
     ("Queues", queues::ROUTES),
     ("Replicas", replicas::ROUTES),
     ("Adding and removing replicas", members::ROUTES),
+    ("Moving data", moves::ROUTES),
     ("Messages of a queue", contents::ROUTES),
     ("Saving messages", files::ROUTES),
     ("Publishing and getting", publishing::ROUTES),

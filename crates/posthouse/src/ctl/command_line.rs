@@ -93,8 +93,13 @@ pub(crate) fn parse(words: Vec<String>) -> Result<Asked, String> {
     let mut words = sort(words)?;
     let mut plain = std::mem::take(&mut words.plain).into_iter().peekable();
     words.help |= plain.next_if(|name| name == "help").is_some();
-    let command =
-        plain.next().map(|name| commands::find(&name).ok_or_else(|| help::unknown(&name))).transpose()?;
+    let mut name = plain.next();
+    // It has other arguments and another answer than RabbitMQ's command.
+    if name.as_deref() == Some("rebalance") && words.flags.extract_if(.., |flag| flag == "--data").count() > 0
+    {
+        name = Some("rebalance_data".to_owned());
+    }
+    let command = name.map(|name| commands::find(&name).ok_or_else(|| help::unknown(&name))).transpose()?;
     if words.help {
         return Ok(Asked::Help(command));
     }

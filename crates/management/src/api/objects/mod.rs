@@ -6,6 +6,7 @@ pub(super) mod definitions;
 pub(super) mod exchanges;
 pub(super) mod links;
 pub(super) mod members;
+pub(super) mod moves;
 pub(super) mod parameters;
 pub(super) mod policies;
 pub(super) mod previews;

@@ -125,7 +125,8 @@ pub(super) const COMMANDS: &[Command] = &[
         answer: Answer::Done("Replication groups with another leader: {groups}"),
         about: "spread the leaders of quorum queues and streams over the nodes now",
         details: "The nodes do the same by themselves once all have been up to date for half a minute. TYPE is all, \
-                  quorum or stream, which share their leaders, or classic, which moves nothing.",
+                  quorum or stream, which share their leaders, or classic, which moves nothing. rebalance --data \
+                  [--dry-run] moves replicas instead: see rebalance_data.",
         ..DONE
     },
     Command {

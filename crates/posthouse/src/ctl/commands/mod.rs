@@ -10,6 +10,8 @@ mod databases;
 mod definitions;
 #[cfg(feature = "links")]
 mod links;
+#[cfg(feature = "cluster")]
+mod moves;
 mod mqtt;
 mod policies;
 mod protection;
@@ -61,6 +63,8 @@ pub(crate) const SUBJECTS: &[(&str, &[Command])] = &[
     ("Clusters", cluster::COMMANDS),
     #[cfg(feature = "cluster")]
     ("Replicas and leaders", replicas::COMMANDS),
+    #[cfg(feature = "cluster")]
+    ("Moving data", moves::COMMANDS),
     #[cfg(feature = "cluster")]
     ("Stopped nodes", stopped::COMMANDS),
     ("Upgrades", upgrades::COMMANDS),

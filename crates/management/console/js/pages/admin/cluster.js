@@ -5,10 +5,12 @@ import { get } from '../../api.js';
 import { bytes, count, duration } from '../../format.js';
 import { html } from '../../html.js';
 import { useLive } from '../../live.js';
+import { has } from '../../store.js';
 import { t } from '../../text.js';
 import { alarmOf } from '../../ui/alarms.js';
 import { Empty, Head, Pending, Tag } from '../../ui/widgets/parts.js';
 import { Table, columns } from '../../ui/widgets/table.js';
+import { Decommission, Moves } from './moves.js';
 
 /** Entries that a follower may lack before it counts as catching up: under load it always lacks a few. */
 const LAG = 100;
@@ -55,12 +57,12 @@ function Groups({ nodes, replicas }) {
 
 export function Cluster() {
   const live = useLive(async () => {
-    const [nodes, replicas] = await Promise.all([get('nodes'), get('replicas')]);
-    return { nodes, replicas };
+    const [nodes, replicas, moves] = await Promise.all([get('nodes'), get('replicas'), get('moves')]);
+    return { nodes, replicas, moves };
   }, []);
   const head = html`<${Head} title=${t('Cluster')} about=${t('Nodes, and the replicas that they have.')} />`;
   if (!live.data) return html`${head}<${Pending} of=${live} />`;
-  const { nodes, replicas } = live.data;
+  const { nodes, replicas, moves } = live.data;
   const led = (/** @type {any} */ node) => replicas.filter((/** @type {any} */ replica) => replica.node === node.name && replica.state === 'leader').length;
   return html`
     ${head}
@@ -71,6 +73,11 @@ export function Cluster() {
       { name: t('Memory'), kind: 'number', cell: (node) => node.mem_used && bytes(node.mem_used) },
       { name: t('Disk free'), kind: 'number', cell: (node) => node.disk_free ? bytes(node.disk_free) : '' },
       { name: t('Running for'), kind: 'number', cell: (node) => node.uptime && duration(node.uptime / 1000) },
+      has('administrator') && nodes.length > 3 && {
+        name: t('Actions'),
+        cell: (node) => node.running && html`<${Decommission} name=${node.name} />`,
+      },
     ])} />
+    ${replicas.length > 0 && html`<${Moves} moves=${moves} />`}
     ${replicas.length > 0 ? html`<${Groups} nodes=${nodes} replicas=${replicas} />` : html`<${Empty} title=${t('This broker is in no cluster')} />`}`;
 }

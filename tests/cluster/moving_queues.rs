@@ -33,7 +33,7 @@ fn begin(node: &Broker, queue: &str) -> u16 {
     group
 }
 
-fn await_group(node: &Broker, queue: &str, group: u16) {
+pub(super) fn await_group(node: &Broker, queue: &str, group: u16) {
     eventually(|| {
         (!node.ctl(&["list_moves"]).contains("queue:") && group_of(node, queue) == group).then_some(())
     });
@@ -45,18 +45,18 @@ impl Cluster {
         await_group(&self.nodes[0], queue, begin(&self.nodes[0], queue));
     }
 
-    fn all_fail_at(&self, point: &str, action: &str) {
+    pub(super) fn all_fail_at(&self, point: &str, action: &str) {
         self.nodes.iter().for_each(|node| node.fail_at(point, action));
     }
 
     /// Begins a move of `orders`, and returns its group and the node that is paused at a point.
-    fn move_up_to(&self, point: &str) -> (u16, usize) {
+    pub(super) fn move_up_to(&self, point: &str) -> (u16, usize) {
         self.all_fail_at(point, "pause");
         let group = begin(&self.nodes[0], "orders");
         (group, eventually(|| self.nodes.iter().position(|node| node.has_reached(point))))
     }
 
-    fn crash_together(&mut self) {
+    pub(super) fn crash_together(&mut self) {
         self.nodes.iter_mut().for_each(Broker::kill);
         thread::scope(|scope| self.nodes.iter_mut().for_each(|node| _ = scope.spawn(|| node.start_again())));
     }

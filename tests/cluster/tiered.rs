@@ -3,6 +3,7 @@
 use super::Cluster;
 use super::catching_up::{LATE, short_log};
 use super::copying::publish;
+use super::moving_queues::await_group;
 use crate::durability::tiered::{Tier, await_local, declare, expect, keep, segment_bytes};
 use crate::management::eventually;
 
@@ -76,4 +77,26 @@ fn move_to_another_group_carries_only_the_notes_and_the_local_part() {
     publish(&mut cluster.nodes[0].peer(), 40..80);
     await_local(&cluster.nodes[1], "orders", KEPT_BYTES);
     expect(&cluster.nodes[1], 0..80);
+}
+
+#[test]
+fn stream_moves_to_another_group_while_its_messages_move_to_objects() {
+    let tier = Tier::new();
+    let mut cluster = start(&tier);
+    keep(&cluster.nodes[0], 2 * KEPT_BYTES);
+    await_local(&cluster.nodes[0], "orders", 2 * KEPT_BYTES);
+    let (group, _) = cluster.move_up_to("queue_move.copied");
+    publish(&mut cluster.nodes[0].peer(), 40..100);
+    await_local(&cluster.nodes[0], "orders", 2 * KEPT_BYTES);
+    cluster.all_fail_at("queue_move.copied", "off");
+    await_group(&cluster.nodes[0], "orders", group);
+    expect(&cluster.nodes[1], 0..100);
+    // The next move has no local message to copy.
+    keep(&cluster.nodes[0], 0);
+    let tiered = await_local(&cluster.nodes[0], "orders", 0);
+    cluster.move_on("orders");
+    cluster.crash_together();
+    assert_eq!(await_local(&cluster.nodes[0], "orders", 0), tiered);
+    publish(&mut cluster.nodes[0].peer(), 100..101);
+    expect(&cluster.nodes[1], 0..101);
 }

@@ -65,7 +65,7 @@ fn objects_stay_for_a_backup_and_then_for_its_restore() {
     }
     fs::write(&objects[0], sound).unwrap();
     run(&["backup", "verify", &target]).unwrap();
-    restore().unwrap();
+    assert!(restore().unwrap().contains("1 queue, 1 message."));
     original.ctl(&["backup", &target, "--keep", "1"]);
     await_sweep(&objects);
 

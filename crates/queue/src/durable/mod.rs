@@ -258,9 +258,12 @@ impl<L: Copy> DurableQueue<L> {
         self.covered
     }
 
-    /// Returns the number of messages, after [`Self::close`].
+    /// Returns the number of messages, tiered ones included, after [`Self::close`].
     pub fn live(&self) -> u64 {
-        self.chunks.iter().map(|chunk| u64::from(chunk.live())).sum()
+        let objects = self.notes().filter_map(|(key, value)| Object::of_note(key, value));
+        let tiered =
+            objects.map(|it| it.numbers.end.saturating_sub(it.numbers.start.max(self.removed_below)));
+        self.chunks.iter().map(|chunk| u64::from(chunk.live())).chain(tiered).sum()
     }
 
     /// Returns the queue's notes, as keys and values.

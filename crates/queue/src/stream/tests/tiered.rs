@@ -448,7 +448,8 @@ fn replicas_and_recovery_drop_messages_only_with_the_committed_note() {
         follower.apply(record(), 2, &mut Vec::new());
         durable.apply(record());
     }
-    assert_eq!((tiered.rig.stream.take_released(), durable.live()), (vec![1], 0));
+    let local: u32 = durable.chunks().map(|chunk| chunk.live()).sum();
+    assert_eq!((tiered.rig.stream.take_released(), local), (vec![1], 0));
     durable.retain(|_| false);
     let recovered = restore_stream(QueueSettings::default(), durable, &mut tiered.rig.segments).0;
     for stream in [tiered.rig.stream, follower, recovered] {

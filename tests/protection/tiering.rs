@@ -127,6 +127,10 @@ fn objects_are_encrypted_and_keep_their_keys_listed() {
     assert!(vault.list()[0]["keys"].as_str().unwrap().contains(&old));
     vault.drop_older_keys();
     assert!(broker.ctl_refused(&["rotate_encryption_key"]).contains(&old));
+    let site = Site::of(&broker);
+    let standby = Broker::start(vault.encrypting(tier.of(site.options([broker.http_address()]))));
+    await_problem(&standby, &format!("needs the encryption key {old}"));
+    assert!(standby.ctl_refused(&["promote_standby"]).contains("at risk"));
     broker.restart();
     await_reason(&broker, &old);
     expect(&broker, 1..2);

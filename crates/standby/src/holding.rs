@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::time::{Duration, Instant};
 
-use posthouse_backup::tiered::{Name, Run};
+use posthouse_backup::tiered::{Handle, Run};
 use posthouse_backup::{Error, Result};
 use posthouse_node::tiering::{Objects, object_of_note};
 use posthouse_node::workers::Workers;
@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 50;
 
 pub(crate) struct Holding {
-    needed: SyncSender<Vec<Name>>,
+    needed: SyncSender<Vec<Handle>>,
     next_look: Instant,
 }
 
@@ -36,13 +36,13 @@ impl Holding {
             let objects =
                 mirror.notes().all().filter_map(|(floor, key, value)| object_of_note(floor, key, value));
             // A busy thread gets a later list.
-            let _ = self.needed.try_send(objects.map(|object| object.name).collect());
+            let _ = self.needed.try_send(objects.collect());
             self.next_look = began + PAUSE.max(began.elapsed() * PAUSE_FACTOR);
         }
     }
 }
 
-fn keep(objects: &Objects, run: Run, operator: &Operator, changes: &Receiver<Vec<Name>>) {
+fn keep(objects: &Objects, run: Run, operator: &Operator, changes: &Receiver<Vec<Handle>>) {
     let (period, mut held_at) = (objects.renewal_period(), None::<Instant>);
     let Ok(mut needed) = changes.recv() else { return };
     loop {
@@ -50,7 +50,7 @@ fn keep(objects: &Objects, run: Run, operator: &Operator, changes: &Receiver<Vec
             let held = hold(objects, run, operator, &needed);
             held_at = held.is_ok().then(Instant::now);
             operator
-                .report_hold(held.err().map(|problem| format!("it cannot hold tiered messages: {problem}")));
+                .report_hold(held.err().map(|problem| format!("its tiered messages are at risk: {problem}")));
         }
         match changes.recv_timeout(period) {
             Ok(now) if now != needed => (needed, held_at) = (now, None),
@@ -60,14 +60,15 @@ fn keep(objects: &Objects, run: Run, operator: &Operator, changes: &Receiver<Vec
     }
 }
 
-fn hold(objects: &Objects, run: Run, operator: &Operator, needed: &[Name]) -> Result<()> {
+fn hold(objects: &Objects, run: Run, operator: &Operator, needed: &[Handle]) -> Result<()> {
     let tier = objects.tier();
     tier.reopen()?;
     if let Some((first, last)) = needed.first().zip(needed.last())
-        && !(tier.has(*first)? || tier.has(*last)?)
+        && !(tier.has(first.name)? || tier.has(last.name)?)
     {
-        return Err(Error(format!("{} is missing: check tiering.to", tier.place(*first))));
+        return Err(Error(format!("{} is missing: check tiering.to", tier.place(first.name))));
     }
-    let ids = needed.iter().map(|name| name.id).collect();
-    tier.hold(run, format!("standby {}", operator.status().name), objects.renewal_period(), ids)
+    let ids = needed.iter().map(|object| object.name.id).collect();
+    tier.hold(run, format!("standby {}", operator.status().name), objects.renewal_period(), ids)?;
+    objects.check_keys(needed)
 }

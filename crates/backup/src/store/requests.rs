@@ -97,7 +97,7 @@ impl Bucket {
             let failing_for = first_failure.get_or_insert_with(Instant::now).elapsed();
             let is_outage = has_answered.load(Ordering::Relaxed);
             let is_late = match self.purpose {
-                Purpose::Streams => failing_for > BRIEF_RETRY_TIME,
+                Purpose::Streams => failing_for > BRIEF_RETRY_TIME || began.elapsed() > ANSWER_TIME,
                 Purpose::Backups if is_outage => failing_for > RETRY_TIME,
                 Purpose::Backups => began.elapsed() > FIRST_CONTACT_TIME,
             };

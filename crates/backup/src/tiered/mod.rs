@@ -142,7 +142,11 @@ impl Tier {
         self.store().begin_get_range(name.to_string(), start..end, Box::new(arrived));
     }
 
-    fn key_of(
+    /// Finds the key of an object, if it has one.
+    ///
+    /// # Errors
+    /// That is not among these.
+    pub fn key_of(
         &self,
         handle: &Handle,
         keys: Option<&Keyring>,

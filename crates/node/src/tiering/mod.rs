@@ -100,6 +100,15 @@ impl Objects {
         self.pauses.clone()
     }
 
+    /// Checks that this node has the keys of these objects.
+    ///
+    /// # Errors
+    /// Names the first that it could not read.
+    pub fn check_keys(&self, objects: &[Handle]) -> Result<(), Error> {
+        let check = |object| self.tier.key_of(object, self.keys.as_ref()).map(drop);
+        objects.iter().try_for_each(check).map_err(|lacking| Error(lacking.text))
+    }
+
     fn run(&self) -> Result<Run, Error> {
         self.run.get().copied().ok_or_else(|| not_reached(self.tier.target()))
     }

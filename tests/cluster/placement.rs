@@ -93,6 +93,7 @@ fn use_stream(node: &Broker) {
         &Consume { arguments: table([("x-stream-offset", text("first"))]), ..Consume::from(name) },
     );
     assert_eq!(peer.message(1).text(), "event");
+    node.ctl(&["delete_super_stream", "events"]);
 }
 
 #[test]

@@ -130,6 +130,10 @@ fn added_node_brings_replicas_and_groups_over_which_concurrent_streams_spread() 
 
 #[test]
 fn lost_group_of_one_blocks_no_change_and_begins_again_without_its_node() {
+    // Most of its time is the wait before a group counts as lost.
+    if std::env::var_os("POSTHOUSE_LONG").is_none() {
+        return;
+    }
     let mut cluster = Cluster::start();
     set_target(&cluster.nodes[0], ("quorum_queues", "^orders"), 1);
     cluster.nodes[0].peer().declare(1, &quorum("orders"));
@@ -139,6 +143,7 @@ fn lost_group_of_one_blocks_no_change_and_begins_again_without_its_node() {
     cluster.nodes[lost].ctl(&["drain"]);
     cluster.nodes.remove(lost).kill();
     cluster.all_print(&[0, 1], &["cluster_status"], &format!("{home}\tfalse"));
+    cluster.nodes.push(Broker::start(cluster.options_of(&name(3), (lost + 1) % 3)));
     cluster.nodes[0].ctl(&["forget_cluster_node", &home]);
 
     assert_ne!(await_replicas(&cluster.nodes[0], "orders", 1), [home]);
@@ -180,4 +185,9 @@ fn upgrade_lowers_no_replicas() {
     for (queue, replicas) in [("later", 3), ("usual", 4), ("three", 4), ("single", 4)] {
         await_replicas(&cluster.nodes[0], queue, replicas);
     }
+    // Only a change of the target lowers them.
+    cluster.nodes[0].ctl(&["set_policy", "^single", "^single", r#"{"target-group-size":1,"max-length":9}"#]);
+    set_target(&cluster.nodes[0], ("quorum_queues", "^usual"), 3);
+    await_replicas(&cluster.nodes[0], "usual", 3);
+    assert!(group_of(&cluster.nodes[0], "single") <= 6);
 }

@@ -18,7 +18,7 @@ use crate::vhost::{Inner, REPLY_QUEUE_PREFIX, VirtualHost};
 
 /// Applies the policies anew to the queues and exchanges that a changed one matches, or has matched.
 pub fn apply(services: &Services, vhost: &VirtualHost) {
-    let changed = vhost.change(Inner::apply_policies);
+    let changed = vhost.change(|inner| inner.apply_policies(services));
     // Not under the virtual host's lock: messages that this removes are logged.
     for queue in &changed {
         apply_settings(services, queue);
@@ -30,7 +30,7 @@ pub fn apply(services: &Services, vhost: &VirtualHost) {
 
 /// Like [`apply`], for one queue of this node.
 pub(crate) fn apply_to(services: &Services, vhost: &VirtualHost, queue: &Arc<QueueHandle>) {
-    if vhost.change(|inner| inner.match_policies(queue)) {
+    if vhost.change(|inner| inner.match_policies(services, queue)) {
         apply_settings(services, queue);
         vhost.change(|inner| inner.topology.forget_routes());
     }
@@ -43,9 +43,6 @@ pub(crate) fn apply_settings(services: &Services, queue: &Arc<QueueHandle>) {
     update(services, queue, |state, effects| {
         let settings = effective_settings(&state.setup, state.policy.as_deref());
         let lease_changes = state.machine.settings().expires_ms != settings.expires_ms;
-        if state.machine.settings().target_replicas != settings.target_replicas {
-            resizing::note_target(services, &queue.definition);
-        }
         state.machine.set_settings(settings);
         paging::survey(services, queue, state);
         expiry::expire_now(services, queue, state);
@@ -57,7 +54,7 @@ pub(crate) fn apply_settings(services: &Services, queue: &Arc<QueueHandle>) {
 
 impl Inner {
     /// Applies policies to exchanges, and records those that apply to queues. Returns the queues whose settings change.
-    fn apply_policies(&mut self) -> Vec<Arc<QueueHandle>> {
+    fn apply_policies(&mut self, services: &Services) -> Vec<Arc<QueueHandle>> {
         let changes = self.policies.take_changes();
         self.apply_to_exchanges(|name| changes.concern(name));
         // Policies of a queue on another node are applied there. Any node may come to lead the queues of replication
@@ -67,14 +64,20 @@ impl Inner {
         };
         let queues = self.queues.values().filter(|queue| changes.concern(&queue.definition.name));
         let queues: Vec<_> = queues.filter(is_here).cloned().collect();
-        queues.into_iter().filter(|queue| self.match_policies(queue)).collect()
+        queues.into_iter().filter(|queue| self.match_policies(services, queue)).collect()
     }
 
     /// Records the policies that apply to a queue. Returns whether its settings change.
-    fn match_policies(&mut self, queue: &QueueHandle) -> bool {
+    fn match_policies(&mut self, services: &Services, queue: &QueueHandle) -> bool {
         let mut state = queue.lock();
         let applied = self.queue_policy(state.setup.kind(), &queue.definition.name);
         let settings = effective_settings(&state.setup, applied.as_deref());
+        if queue.definition.group.is_some()
+            && effective_settings(&state.setup, state.policy.as_deref()).target_replicas
+                != settings.target_replicas
+        {
+            resizing::note_target(services, &queue.definition);
+        }
         state.policy = applied;
         *state.machine.settings() != settings
     }

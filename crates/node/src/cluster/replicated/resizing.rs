@@ -21,6 +21,7 @@ use crate::cluster::moves;
 use crate::cluster::shared::occupancy::Occupancy;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::queue::services::Services;
+use crate::vhost::policies::effective_settings;
 
 /// How often the noted queues are looked at.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -76,8 +77,10 @@ fn note_small_queues(broker: &Broker) {
     }
 }
 
+/// Not those of its machine, which has only a few while it follows.
 fn settings_of(queue: &QueueHandle) -> QueueSettings {
-    queue.lock().machine.settings().clone()
+    let state = queue.lock();
+    effective_settings(&state.setup, state.policy.as_deref())
 }
 
 fn resize_noted(broker: &Arc<Broker>) {
@@ -85,17 +88,19 @@ fn resize_noted(broker: &Arc<Broker>) {
     let now = Instant::now();
     let due: Vec<_> = noted.lock().extract_if(.., |_, at| *at <= now).map(|(key, _)| key).collect();
     for (vhost, name) in due.into_iter().take_while(|_| !broker.workers().are_stopping()) {
+        // In this order, so that a move that ends meanwhile is not missed.
+        let moving_to = moves::target_of(broker, &vhost, &name);
         let queue = broker.vhost(&vhost).ok().and_then(|vhost| vhost.find_queue(&name));
-        if let Some(pause) = queue.and_then(|queue| resize(broker, &queue)) {
+        if let Some(pause) = queue.and_then(|queue| resize(broker, &queue, moving_to)) {
             noted.lock().entry((vhost, name)).or_insert(now + pause);
         }
     }
 }
 
 /// Begins the move that a queue needs. Returns when to look again, unless it has its size or is on its way there.
-fn resize(broker: &Arc<Broker>, queue: &QueueHandle) -> Option<Duration> {
+fn resize(broker: &Arc<Broker>, queue: &QueueHandle, moving_to: Option<u16>) -> Option<Duration> {
     let (QueueDefinition { vhost, name, .. }, sizing) = (&queue.definition, Sizing::of(broker));
-    let (settings, moving_to) = (settings_of(queue), moves::target_of(broker, vhost, name));
+    let settings = settings_of(queue);
     let size = Size::of(moving_to.unwrap_or(queue.definition.replication_group()?.get()));
     let wanted = asked_by(&settings).or(sizing.usual).map_or(Size::Everywhere, Size::at_least);
     let fits = match settings.target_replicas {

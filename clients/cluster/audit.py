@@ -1,13 +1,16 @@
 """Compares what each node has with what the clients were told. Publishers rest meanwhile."""
 
 import itertools
+import random
 import shutil
 
+import placement
 from checks import Failed, equal, true
 from cluster import Cluster
 from drives import DISK_BYTES
 from nodes import PATIENCE_SECONDS, Node
 from work import KEPT, PASSING, STREAM, Clients
+from workloads.tiered import TIERED, Tiered
 
 
 def audit(cluster: Cluster, clients: Clients) -> None:
@@ -15,6 +18,8 @@ def audit(cluster: Cluster, clients: Clients) -> None:
     clients.await_deliveries()
     check_definitions(cluster, clients)
     check_replicas(cluster, clients)
+    if clients.tiered:
+        check_tiered(cluster, clients.tiered, clients.choose)
     clients.classic.declare()
     for node in cluster.members:
         used = shutil.disk_usage(node.host.disk).used
@@ -43,7 +48,7 @@ def check_replicas(cluster: Cluster, clients: Clients) -> None:
     tails, kept = {STREAM: clients.offsets.tail()}, {}
     tails |= {stream: offsets.tail() for each in clients.workloads for stream, offsets in each.streams.items()}
     for node in cluster.members:
-        with cluster.led_by(node):
+        with cluster.led_by(node, KEPT, *tails):
             messages = cluster.until(lambda: node.ctl("get", "--count", "1000", KEPT, "payload"), f"{KEPT}'s messages")
             kept[node.name] = messages.split()
             for stream, read in tails.items():
@@ -51,6 +56,14 @@ def check_replicas(cluster: Cluster, clients: Clients) -> None:
                 same(stored, read, f"{stream} at {node.name} and as it was read")
     for one, other in itertools.pairwise(kept):
         same(kept[one], kept[other], f"{KEPT} at {one} and at {other}")
+
+
+def check_tiered(cluster: Cluster, tiered: Tiered, choose: random.Random) -> None:
+    """Any replica knows all objects, and any node serves them."""
+    tiered.await_uploads()
+    voters = placement.voters_of(cluster, TIERED)
+    cluster.lead(choose.choice([node for node in cluster.members if node.name in voters]), TIERED)
+    tiered.read_again(choose.choice(cluster.members))
 
 
 def stream_at(cluster: Cluster, node: Node, stream: str, offset: int, count: int) -> list[tuple[int, str]]:

@@ -13,13 +13,13 @@ from concurrent.futures import Future
 from typing import TypeVar
 
 import hosts
+import s3
 from checks import true
 from history import History
-from nodes import FAILURES, FOUNDERS, PATIENCE_SECONDS, Node, Refused
+from nodes import FAILURES, PATIENCE_SECONDS, Node, Refused
 from pika.adapters.blocking_connection import BlockingChannel
 
-SPARES = 2
-GROUPS = 6
+FOUNDERS, SPARES = 3, 2
 # Nodes compact the log of definitions every 5,000 entries, and keep as many.
 CHANGES_UNTIL_COMPACTED = 10_200
 
@@ -29,21 +29,37 @@ T = TypeVar("T")
 class Cluster:
     """Between two faults its members are the founders. The spare hosts have no data then."""
 
-    def __init__(self, directory: pathlib.Path, history: History, is_standalone: bool) -> None:
-        self.directory, self.history, self.is_standalone = directory, history, is_standalone
+    def __init__(self, directory: pathlib.Path, history: History, founders: int, settings: dict[str, str]) -> None:
+        self.directory, self.history, self.is_standalone = directory, history, founders == 1
+        # Variables for each node's next start.
+        self.settings = settings
+        self.store: s3.Store | None = None
         hosts.connect()
         hosts.build_machine(directory)
         (directory / "secret").write_text("a secret that all nodes have")
-        founders = 1 if is_standalone else FOUNDERS
-        self.all = [Node(number, directory) for number in range(1, founders + SPARES + 1)]
+        self.all = [Node(number, directory, founders, settings) for number in range(1, founders + SPARES + 1)]
         self.founders, self.spares = self.all[:founders], self.all[founders:]
-        self.all[0].is_standalone = is_standalone
+        self.all[0].is_standalone = self.is_standalone
         # Replaced and never changed, because clients' threads read it.
         self.members = self.founders
         # What other threads have found wrong.
         self.violations: list[Exception] = []
         # Whether an earlier release takes part, which promises less for transient queues and single active consumers.
         self.is_mixed = False
+        # Whether an earlier release has formed it. Its queues are then on all nodes, unless they ask for a number.
+        self.is_upgraded = False
+
+    @property
+    def is_large(self) -> bool:
+        """Whether nodes lack replicas of some queues."""
+        return len(self.members) > FOUNDERS
+
+    @contextlib.contextmanager
+    def tiering(self) -> Iterator[None]:
+        """Nodes that start from now on have an S3 server for their streams."""
+        with s3.serving(hosts.ADDRESS.format(hosts.OWN_NUMBER)) as self.store:
+            self.settings.update(self.store.settings)
+            yield
 
     def start(self, binary: str | None) -> None:
         for node in self.members:
@@ -70,7 +86,7 @@ class Cluster:
         for node in self.all:
             node.check_log()
 
-    def until(self, attempt: Callable[[], T | None], what: str) -> T:
+    def until(self, attempt: Callable[[], T | None], what: str, interval: float = 0.1) -> T:
         """Returns the first true result. Meanwhile nodes may refuse commands and clients."""
         deadline, refusal = time.monotonic() + PATIENCE_SECONDS, ""
         while True:
@@ -81,7 +97,7 @@ class Cluster:
             except (Refused, *FAILURES) as error:
                 refusal = f"; the last error was {error!r}"
             true(time.monotonic() < deadline, f"expected {what} within {PATIENCE_SECONDS} s{refusal}")
-            time.sleep(0.1)
+            time.sleep(interval)
 
     def await_members(self) -> None:
         """Returns when each member knows that all serve clients."""
@@ -95,6 +111,14 @@ class Cluster:
     def others(self, node: Node) -> list[Node]:
         return [other for other in self.members if other is not node]
 
+    def witness(self) -> Node:
+        """A member that runs and stays."""
+        return next(node for node in self.members if node.process and not node.is_leaving)
+
+    def table(self, *words: str) -> list[list[str]]:
+        """Repeats a command until it succeeds."""
+        return self.until(lambda: [self.witness().table(*words)], f"{words[0]} to succeed")[0]
+
     def leader(self, queue: str) -> Node:
         """The node that leads a queue, when there is one."""
 
@@ -107,13 +131,27 @@ class Cluster:
     def groups_led(self, node: Node) -> int:
         return node.table("list_replicas", "node", "state").count([node.name, "leader"])
 
+    def lead(self, node: Node, queue: str) -> None:
+        def leads() -> bool:
+            node.ctl("transfer_leadership", queue, node.name)
+            return self.leader(queue) is node
+
+        self.until(leads, f"{node.name} to lead {queue}")
+
     @contextlib.contextmanager
-    def led_by(self, node: Node) -> Iterator[None]:
-        """Meanwhile clients get what the node's own replicas have, because the others are drained."""
+    def led_by(self, node: Node, *queues: str) -> Iterator[None]:
+        """Meanwhile clients get what the node's own replicas of these queues have, as far as it has any."""
+        if self.is_large:
+            for queue in queues:
+                if [node.name] in self.table("quorum_status", queue, "node"):
+                    self.lead(node, queue)
+            yield
+            return
         for other in self.others(node):
             other.ctl("drain")
         if not self.is_standalone:
-            self.until(lambda: self.groups_led(node) == GROUPS, f"{node.name} to lead while the others are drained")
+            groups = len({group for [group] in node.table("list_replicas", "group") if group.isdigit()})
+            self.until(lambda: self.groups_led(node) >= groups, f"{node.name} to lead while the others are drained")
         yield
         for other in self.others(node):
             other.ctl("revive")
@@ -165,16 +203,21 @@ def aside(work: Callable[..., T], *arguments: object) -> Future[T]:
 
 @contextlib.contextmanager
 def running(
-    binary: str | None = None, is_standalone: bool = False, history: pathlib.Path | None = None
+    binary: str | None = None,
+    founders: int = FOUNDERS,
+    history: pathlib.Path | None = None,
+    settings: dict[str, str] | None = None,
+    has_store: bool = False,
 ) -> Iterator[Cluster]:
     """A new cluster, for a program that `hosts.isolate` has isolated. A failure keeps the nodes' logs and data."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     directory = pathlib.Path(tempfile.mkdtemp(prefix="posthouse-faults-"))
-    cluster = Cluster(directory, History(open(history or directory / "history.jsonl", "w")), is_standalone)
+    cluster = Cluster(directory, History(open(history or directory / "history.jsonl", "w")), founders, settings or {})
     try:
-        cluster.start(binary)
-        yield cluster
-        cluster.check_nodes()
+        with cluster.tiering() if has_store else contextlib.nullcontext():
+            cluster.start(binary)
+            yield cluster
+            cluster.check_nodes()
     except BaseException:
         keep_evidence(cluster, directory)
         raise

@@ -7,6 +7,9 @@ are kept, that commits are whole, that all nodes have the same queues and messag
 The broker's binary is in POSTHOUSE. Without options a sample of the quick faults is run, and with POSTHOUSE_LONG each
 fault once. Prints the seed, and after each fault the longest time in which a publisher at one of the other nodes got
 no confirm. A run that fails keeps its history, and the nodes' logs and data.
+
+With --five-nodes, queues have three or five replicas, streams are tiered to S3, and further faults move queues and
+replicas and disturb uploads. A run with --hours fails unless each of these has happened.
 """
 
 import argparse
@@ -22,15 +25,16 @@ from collections.abc import Callable, Iterator
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "lib"))
 import hosts  # noqa: E402
+import placement  # noqa: E402
 from audit import audit  # noqa: E402
 from checks import Failed, equal, true  # noqa: E402
 from cluster import Cluster, running  # noqa: E402
 from drives import HAS_POWER_CUTS  # noqa: E402
-from kinds import copies, disks, files, homes, members, network, points, processes, unfit  # noqa: E402
+from kinds import copies, disks, files, homes, members, moves, network, points, processes, tiering, unfit  # noqa: E402
 from kinds.combined import combined_with  # noqa: E402
 from scene import Scene  # noqa: E402
 from summary import Summary  # noqa: E402
-from work import QUEUE, Clients  # noqa: E402
+from work import BACKLOG, QUEUE, STREAM, Clients  # noqa: E402
 
 # It may return a remark on what happened.
 Fault = Callable[[Scene], str | None]
@@ -94,6 +98,23 @@ SLOW: list[Fault] = [
     copies.promoted_under_load,
     *AT_FAIL_POINTS,
 ]
+ON_FIVE_NODES: list[Fault] = [
+    moves.queues_moved,
+    moves.queue_move_cancelled,
+    moves.rebalanced,
+    moves.rebalance_cancelled,
+    moves.decommissioned_and_rejoined,
+    moves.decommission_cancelled,
+    moves.replaced_automatically,
+    moves.replacement_cancelled,
+    tiering.s3_closed,
+    tiering.s3_silent,
+    *moves.CRASHES,
+    *tiering.CRASHES,
+]
+# They add two nodes to three, and count on a replica on each.
+GROWING = {members.grows_and_shrinks, network.ring_of_cuts}
+ON_THREE_NODES = {*GROWING, files.damaged_before_a_power_cut, files.damaged_blocks_on_all_nodes}
 POWER_CUTS = {processes.power_cut, processes.power_cut_of_a_lone_leader}
 STANDALONE = {processes.killed, processes.stopped, processes.power_cut, unfit.starts_on_a_full_disk}
 STANDALONE |= {copies.restored_under_load, copies.promoted_under_load, copies.point_in_promotion}
@@ -126,7 +147,12 @@ def main() -> None:
     hosts.isolate()
     print(f"seed {options.seed}", flush=True)
     signal.signal(signal.SIGALRM, give_up)
-    with running(is_standalone=options.standalone, history=options.history) as cluster:
+    founders, settings = 1 if options.standalone else 3, {}
+    if options.five_nodes:
+        founders, settings = 5, moves.SETTINGS | tiering.SETTINGS
+    elif not options.standalone and not options.is_sample:  # For GROWING.
+        settings = {"POSTHOUSE__CLUSTER__REPLICAS": "all", "POSTHOUSE__CLUSTER__GROUPS": "6"}
+    with running(None, founders, options.history, settings, has_store=options.five_nodes) as cluster:
         choose_faults(cluster, options)
         if disks.killed_after_a_snapshot in options.faults:
             cluster.compact_definitions()
@@ -135,7 +161,7 @@ def main() -> None:
 
 def parse_options() -> argparse.Namespace:
     """Adds `is_sample`."""
-    names = [fault.__name__ for fault in QUICK + SLOW]
+    names = [fault.__name__ for fault in QUICK + SLOW + ON_FIVE_NODES]
     parser = argparse.ArgumentParser(description=__doc__, epilog=f"faults: {', '.join(names)}")
     length = parser.add_mutually_exclusive_group()
     length.add_argument("--rounds", type=positive(int), help="run so many faults")
@@ -146,10 +172,12 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--without", nargs="+", choices=names, metavar="FAULT", default=[], help="leave these out")
     parser.add_argument("--timed", action="store_true", help="limit pauses: for a release build on a quiet machine")
     parser.add_argument("--combined", action="store_true", help="combine faults in every round")
-    parser.add_argument("--standalone", action="store_true", help="disturb one broker instead of a cluster")
+    size = parser.add_mutually_exclusive_group()
+    size.add_argument("--five-nodes", action="store_true", help="also move queues and replicas, and tier streams")
+    size.add_argument("--standalone", action="store_true", help="disturb one broker instead of a cluster")
     parser.add_argument("--history", type=pathlib.Path, metavar="FILE", help="keep the history there, for judge.py")
     options = parser.parse_args()
-    is_specified = options.rounds or options.hours or options.only or options.combined
+    is_specified = options.rounds or options.hours or options.only or options.combined or options.five_nodes
     options.is_sample = not (is_specified or os.environ.get("POSTHOUSE_LONG"))
     if options.is_sample and not options.pace:
         options.pace = SAMPLE_PACE
@@ -160,10 +188,13 @@ def choose_faults(cluster: Cluster, options: argparse.Namespace) -> None:
     """Adds `faults` to the options: the kinds that are wanted, and possible here."""
     faults = [
         fault
-        for fault in (QUICK if options.is_sample else QUICK + SLOW)
+        for fault in (QUICK if options.is_sample else QUICK + SLOW + ON_FIVE_NODES)
+        if fault not in (ON_THREE_NODES if options.five_nodes else ON_FIVE_NODES)
         if fault.__name__ in (options.only or [fault.__name__]) and fault.__name__ not in options.without
         if fault in STANDALONE or not options.standalone
     ]
+    if {*moves.CRASHES, *tiering.CRASHES}.intersection(faults):
+        true(cluster.members[0].has_fail_points(), "expected a build with --features fail-points")
     for kinds, is_possible, need in (
         ({*POWER_CUTS, files.damaged_before_a_power_cut}, HAS_POWER_CUTS, "loop devices"),
         (AT_FAIL_POINTS, cluster.members[0].has_fail_points(), "a build with --features fail-points"),
@@ -204,6 +235,11 @@ def run(cluster: Cluster, options: argparse.Namespace) -> None:
     summary, rounds = Summary(cluster, clients), schedule(options)
     try:
         clients.start()
+        if options.five_nodes:
+            clients.begin_tiering().await_uploads()
+            placement.settle(cluster)
+            for queue, count in {QUEUE: 3, BACKLOG: 5, STREAM: 5}.items():
+                placement.await_replicas(cluster, queue, count)
         for first in rounds:
             with clients.publishing():
                 for fault, seed in itertools.chain([first], itertools.islice(rounds, ROUNDS_PER_AUDIT - 1)):
@@ -217,6 +253,9 @@ def run(cluster: Cluster, options: argparse.Namespace) -> None:
         signal.alarm(0)
         clients.end()
         summary.print()
+    if options.hours:
+        wanted = {fault.__name__ for fault in options.faults if fault in ON_FIVE_NODES}
+        equal(sorted(wanted - set(summary.rows)), [], "faults for which the run was too short")
     if options.timed:
         rows = summary.rows.items()
         late = [kind for kind, row in rows if kind in CONFIRMS_GO_ON and row.confirms > PROMISED_SECONDS]
@@ -225,10 +264,18 @@ def run(cluster: Cluster, options: argparse.Namespace) -> None:
 
 
 def schedule(options: argparse.Namespace) -> Iterator[tuple[Fault, float]]:
-    """Each fault once, in any order, before one comes again. Each round has a seed of its own."""
+    """Each fault once, in any order, before one comes again. Each round has a seed of its own.
+
+    With --hours that holds separately for the faults of five nodes, which get every other round.
+    """
     choose, began = random.Random(options.seed), time.monotonic()
-    shuffled = (fault for _ in itertools.count() for fault in choose.sample(options.faults, len(options.faults)))
-    for fault in itertools.islice(shuffled, options.rounds):
+
+    def shuffled(faults: list[Fault]) -> Iterator[Fault]:
+        return (fault for _ in itertools.count() for fault in choose.sample(faults, len(faults)))
+
+    favoured = [fault for fault in options.faults if options.hours and fault in ON_FIVE_NODES]
+    pools = filter(None, [favoured, [fault for fault in options.faults if fault not in favoured]])
+    for fault in itertools.islice(itertools.chain.from_iterable(zip(*map(shuffled, pools))), options.rounds):
         if options.hours and time.monotonic() - began > options.hours * 3600:
             return
         yield fault, choose.random()
@@ -252,6 +299,8 @@ def disturb(
         scene.wait()
         clients.await_deliveries(delayed_too=False)  # The audit waits for the others.
         clients.await_other_clients()
+        if cluster.is_large:
+            placement.settle(cluster)
         cluster.check_nodes()
     except BaseException as error:
         print(f"FAIL {kind} of {scene.node.name}, begun at {began}: {type(error).__name__}: {error}", flush=True)

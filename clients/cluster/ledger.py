@@ -5,6 +5,7 @@ not grow with the number of messages. Any thread may call.
 """
 
 import collections
+import zlib
 
 from checks import Failed, equal, true
 from history import Book, History, Message, recorded
@@ -159,12 +160,16 @@ class Commits(Ledger):
         return {each for each in self.unconfirmed if each in self.asked or each in self.uncommitted}
 
 
+def extended(checksum: int, body: str) -> int:
+    return zlib.crc32(f"{body}\n".encode(), checksum)
+
+
 class Offsets(Book):
     """A stream's reader gets each offset once, in order, and with the message that its publisher was told."""
 
     def __init__(self, history: History, name: str) -> None:
         super().__init__(history, name)
-        self.next = 0
+        self.next = self.checksum = 0
         self.latest: collections.deque[tuple[int, str]] = collections.deque(maxlen=REMEMBERED)
         # Offsets that only the publisher or only the reader has reported yet.
         self.unmatched: dict[str, int] = {}
@@ -173,6 +178,7 @@ class Offsets(Book):
     def read(self, offset: int, body: str) -> None:
         equal(offset, self.next, f"next of the {self.name}")
         self.next += 1
+        self.checksum = extended(self.checksum, body)
         self.latest.append((offset, body))
 
     @recorded
@@ -182,6 +188,11 @@ class Offsets(Book):
             equal(offset, self.unmatched.pop(body), f"place of {body} among the {self.name}")
         else:
             self.unmatched[body] = offset
+
+    def mark(self) -> tuple[int, int]:
+        """How many messages were read, and their checksum."""
+        with self.lock:
+            return self.next, self.checksum
 
     def tail(self) -> list[tuple[int, str]]:
         with self.lock:

@@ -8,10 +8,11 @@ import json
 import re
 from collections.abc import Callable, Iterator
 
+import placement
 from checks import Failed, equal, true
 from cluster import Cluster
 from nodes import PATIENCE_SECONDS, Node, Refused
-from work import QUORUM
+from work import QUEUE, QUORUM, STREAM
 from workloads.sessions import Delivery, Stomp
 
 BODIES = [str(number) for number in range(6)]
@@ -45,14 +46,6 @@ def client_of(node: Node) -> contextlib.closing[Client]:
     return contextlib.closing(Client(node.host.address))
 
 
-def lead(cluster: Cluster, node: Node, queue: str) -> None:
-    def leads() -> bool:
-        node.ctl("transfer_leadership", queue, node.name)
-        return cluster.leader(queue) is node
-
-    cluster.until(leads, f"{node.name} to lead {queue}")
-
-
 @contextlib.contextmanager
 def queues_at(cluster: Cluster, node: Node, pattern: str) -> Iterator[list[str]]:
     """A classic queue and a quorum queue that this node leads."""
@@ -60,7 +53,7 @@ def queues_at(cluster: Cluster, node: Node, pattern: str) -> Iterator[list[str]]
     with cluster.channel(node) as channel:
         channel.queue_declare(classic, durable=True)
         channel.queue_declare(quorum, durable=True, arguments=QUORUM)
-        lead(cluster, node, quorum)
+        cluster.lead(node, quorum)
         yield [classic, quorum]
         for queue in (classic, quorum):
             channel.queue_delete(queue)
@@ -103,7 +96,7 @@ def groups_of_jms(cluster: Cluster, new: Node, old: Node) -> None:
         equal([workers_of_a_group(new, queue) for queue in queues], [1, 1], "workers of a group under a new leader")
     with queues_at(cluster, old, "ungrouped-{}") as (classic, quorum):
         equal(workers_of_a_group(new, classic), 2, "workers of a group under an old leader")
-        equal(workers_of_a_group(new, quorum, lambda: lead(cluster, new, quorum)), 1, "workers after a handover")
+        equal(workers_of_a_group(new, quorum, lambda: cluster.lead(new, quorum)), 1, "workers after a handover")
 
 
 def recurring_messages(node: Node) -> None:
@@ -136,13 +129,15 @@ POSTPONED = {
 
 
 @contextlib.contextmanager
-def refusal(name: str) -> Iterator[None]:
+def refusal(name: str = "") -> Iterator[None]:
+    """It must advise an upgrade, and then name the feature unless that is a command."""
     try:
         yield
     except (Refused, ConnectionResetError) as error:
-        true(re.search(f"upgrade .*{name}", str(error)), f"expected the advice to upgrade for {name}, got {error}")
+        true(re.search(f"upgrade.*{name}", str(error)), f"expected the advice to upgrade, got {error}")
+        print(f"ok refused: {str(error).strip()}", flush=True)
     else:
-        raise Failed(f"expected a mixed cluster to refuse {name}")
+        raise Failed(f"expected a mixed cluster to refuse {name or 'a command'}")
 
 
 def check_mixed(cluster: Cluster, new: Node, old: Node) -> None:
@@ -152,7 +147,14 @@ def check_mixed(cluster: Cluster, new: Node, old: Node) -> None:
     for name, use in POSTPONED.items():
         with refusal(name):
             use(new)
-        print(f"ok {name} are refused", flush=True)
+    for command in (
+        ["move_queue", QUEUE, "--group", str(placement.group_of(cluster, QUEUE) % 6 + 1)],
+        ["rebalance", "--data"],
+        ["decommission", old.name],
+        ["set_policy", "early", STREAM, '{"local-max-bytes": 1}', "--apply-to", "streams"],
+    ):
+        with refusal():
+            new.ctl(*command)
 
 
 def check_upgraded(node: Node) -> None:

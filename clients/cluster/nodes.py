@@ -13,7 +13,6 @@ import pika
 from checks import Failed, equal, true
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 
-FOUNDERS = 3
 LINKS, MQTT, STOMP, STREAM, KAFKA, HTTP = 25672, 1883, 61613, 5552, 9092, 15672
 LISTENERS = {"amqp": 5672, "mqtt": MQTT, "stomp": STOMP, "stream": STREAM, "kafka": KAFKA, "http": HTTP}
 # After which a client gives up its node.
@@ -41,7 +40,8 @@ class Refused(Failed):
 class Node:
     """Nobody starts it again when it ends by itself: that is a failure, unless a fault awaits it."""
 
-    def __init__(self, number: int, directory: pathlib.Path) -> None:
+    def __init__(self, number: int, directory: pathlib.Path, founders: int, settings: dict[str, str]) -> None:
+        self.founders, self.settings = founders, settings
         self.host, self.secret = hosts.Host(number, directory), directory / "secret"
         self.name, self.data = f"rabbit@host{number}", self.host.disk / "data"
         self.log = directory / f"log-{number}"
@@ -50,6 +50,8 @@ class Node:
         # How often its disk has lost something.
         self.losses = 0
         self.is_standalone = False
+        # Whether it is being decommissioned, and whether it was sent SIGKILL.
+        self.is_leaving = self.is_killed = False
         self.binary = os.environ["POSTHOUSE"]
         self.process: subprocess.Popen[bytes] | None = None
 
@@ -60,7 +62,7 @@ class Node:
 
     def start(self, binary: str | None = None, name: str | None = None, flags: Sequence[str] = ()) -> None:
         self.binary = binary or os.environ["POSTHOUSE"]
-        peers = ",".join(f"{hosts.ADDRESS.format(peer)}:{LINKS}" for peer in range(1, FOUNDERS + 1))
+        peers = ",".join(f"{hosts.ADDRESS.format(peer)}:{LINKS}" for peer in range(1, self.founders + 1))
         member = ("--cluster", self.host.address, "--cluster-peers", peers, "--cluster-secret-file", str(self.secret))
         command = self.host.controlled(
             *(self.binary, "serve", "--data-dir", str(self.data), "--node-name", name or self.name),
@@ -69,7 +71,8 @@ class Node:
         )
         with open(self.log, "a") as log:
             streams = {"stdin": subprocess.PIPE, "stdout": log, "stderr": log}
-            self.process = subprocess.Popen(command, bufsize=0, env={**os.environ, **SETTINGS}, **streams)
+            self.process = subprocess.Popen(command, bufsize=0, env=os.environ | SETTINGS | self.settings, **streams)
+        self.is_killed = False
 
     def has_fail_points(self) -> bool:
         return "fail point probe is set" in self.logged_since(0)
@@ -79,6 +82,7 @@ class Node:
 
     def send(self, how: signal.Signals) -> None:
         self.check_running()
+        self.is_killed = how == signal.SIGKILL
         self.process.send_signal(how)
 
     def kill(self) -> None:
@@ -120,8 +124,8 @@ class Node:
         self.ctl("join_cluster", "rabbit@host1")
 
     def check_running(self) -> None:
-        if self.process and self.process.poll() is not None:
-            raise Failed(f"{self.name} has ended by itself, with exit code {self.process.returncode}")
+        if (process := self.process) and process.poll() is not None and not (self.is_leaving or self.is_killed):
+            raise Failed(f"{self.name} has ended by itself, with exit code {process.returncode}")
 
     def check_log(self) -> None:
         """No thread has panicked. A long log is begun anew, and its last part kept beside it."""

@@ -11,7 +11,7 @@ from cluster import Cluster, aside
 from drives import HAS_POWER_CUTS
 from nodes import PATIENCE_SECONDS, Node, cut_power
 from pika.adapters.blocking_connection import BlockingChannel
-from work import PERSISTENT, QUORUM, Clients
+from work import PERSISTENT, QUORUM, Clients, on_all
 
 PAUSE_SECONDS = 3
 # Nodes give up a link after five seconds of silence.
@@ -63,10 +63,10 @@ class Scene:
 
     @contextlib.contextmanager
     def queue(self, bodies: Iterable[str] = (), arguments: dict[str, object] | None = None) -> Iterator[str]:
-        """A quorum queue of the fault's own, with these messages. Its name, and so its group, is random."""
+        """A quorum queue of the fault's own, with these messages and a replica on each founder."""
         queue = f"probe-{self.choose.getrandbits(32):08x}"
         with self.cluster.channel(self.other()) as channel:
-            channel.queue_declare(queue, durable=True, arguments={**QUORUM, **(arguments or {})})
+            channel.queue_declare(queue, durable=True, arguments=on_all(self.cluster, QUORUM | (arguments or {})))
             publish(channel, queue, bodies)
         for node in self.cluster.members:
             self.cluster.until(lambda: queue in node.ctl("list_queues", "name"), f"{queue} at {node.name}")
@@ -82,7 +82,7 @@ class Scene:
         true(taken == bodies, f"{what}: a body has changed")
 
     def expect_in_replica(self, queue: str, bodies: list[str], what: str) -> None:
-        with self.cluster.led_by(self.node):
+        with self.cluster.led_by(self.node, queue):
             self.expect(queue, bodies, what)
 
 

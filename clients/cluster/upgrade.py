@@ -1,6 +1,7 @@
 """Upgrades a cluster node by node, as the manual says, under the load of faults.py and with messages in proxy queues.
 
-The release that forms the cluster is in POSTHOUSE_EARLIER, and the new binary in POSTHOUSE.
+The release that forms the cluster is in POSTHOUSE_EARLIER, and the new binary in POSTHOUSE. With POSTHOUSE_LONG it
+has five nodes, which afterwards get queues with three replicas, move queues and replicas, and tier streams.
 """
 
 import functools
@@ -13,17 +14,20 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "lib"))
 import hosts
 import mixed
 import pika
+import placement
 from audit import audit
-from checks import true
+from checks import equal, true
 from cluster import Cluster, running
 from history import Message
+from kinds import moves
 from kinds.members import is_dispensable
 from ledger import Ledger
 from nodes import PATIENCE_SECONDS, Node
-from scene import publish
-from work import Clients
+from scene import Scene, publish
+from work import QUEUE, QUORUM, STREAM, Clients
 
-MESSAGES_PER_SECOND = 20
+IS_LONG = bool(os.environ.get("POSTHOUSE_LONG"))
+NODES, MESSAGES_PER_SECOND = (5, 3) if IS_LONG else (3, 20)
 BUFFERED_MESSAGES = 100
 FULL: dict[str, object] = {"x-max-length": 10, "x-overflow": "reject-publish"}
 
@@ -91,17 +95,42 @@ def upgrade(cluster: Cluster, clients: Clients) -> None:
     for backlog in [*full, *absent.values()]:
         backlog.check()
     audit(cluster, clients)
+    equal({len(nodes) for nodes in placement.settle(cluster).values()}, {NODES}, "replicas after the upgrade")
     print(f"ok {sum(ledger.confirmed for ledger in clients.ledgers())} other messages", flush=True)
+
+
+def scale(cluster: Cluster, clients: Clients) -> None:
+    scene = Scene(cluster, clients, clients.choose, is_timed=False, node=cluster.founders[0])
+    small = [f"small-{number}" for number in range(12)]
+    with clients.publishing():
+        with cluster.channel(scene.node) as channel:
+            for queue in small:
+                channel.queue_declare(queue, durable=True, arguments=QUORUM | {"x-quorum-initial-group-size": 3})
+        placement.settle(cluster)
+        for queue, count in [(QUEUE, NODES), (STREAM, NODES), *((queue, 3) for queue in small)]:
+            placement.await_replicas(cluster, queue, count)
+        print("ok new queues have three replicas, and old ones five", flush=True)
+        clients.begin_tiering().await_uploads()
+        print("ok streams are tiered", flush=True)
+        for step in (moves.queues_moved, moves.decommissioned_and_rejoined, moves.replaced_automatically):
+            step(scene)
+            clients.await_confirms()
+            clients.await_other_clients()
+            print(f"ok {step.__name__}", flush=True)
+    audit(cluster, clients)
 
 
 def main() -> None:
     hosts.isolate()
-    with running(os.environ["POSTHOUSE_EARLIER"]) as cluster:
-        cluster.is_mixed = True
+    with running(os.environ["POSTHOUSE_EARLIER"], NODES) as cluster, cluster.tiering():
+        cluster.is_mixed = cluster.is_upgraded = True
+        cluster.settings.update(moves.SETTINGS)
         clients = Clients(cluster, random.Random(), MESSAGES_PER_SECOND)
         try:
             clients.start()
             upgrade(cluster, clients)
+            if IS_LONG:
+                scale(cluster, clients)
         finally:
             clients.end()
 

@@ -7,12 +7,12 @@ import itertools
 import random
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 
 import pika
 from checks import Failed, true
 from classic import BURST, CLASSIC_TURNS, QUORUM_TURNS, STOCK, TURNS, ClassicClients
-from cluster import Cluster
+from cluster import FOUNDERS, Cluster
 from devices import READINGS, WILLS, Devices
 from history import Message
 from ledger import Ledger, Offsets, Unique
@@ -25,6 +25,7 @@ from workloads import crew
 from workloads.queues import Worker
 from workloads.sessions import Amqp10, Amqp091, Stomp
 from workloads.streams import NamedProducer
+from workloads.tiered import Tiered
 from workloads.topics import Records, Transactions
 
 EXCHANGE, QUEUE, STREAM = "shop", "orders", "events"
@@ -61,7 +62,13 @@ def spilling_into(queue: str) -> dict[str, object]:
     return {"x-max-length": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue}
 
 
-def declare(channel: BlockingChannel) -> None:
+def on_all(cluster: Cluster, arguments: Mapping[str, object]) -> dict[str, object]:
+    """Asks for a replica on each founder, where that is more than the default."""
+    name = "x-initial-cluster-size" if arguments["x-queue-type"] == "stream" else "x-quorum-initial-group-size"
+    return {**arguments, name: len(cluster.founders)} if len(cluster.founders) > FOUNDERS else {**arguments}
+
+
+def declare(cluster: Cluster, channel: BlockingChannel) -> None:
     channel.exchange_declare(EXCHANGE, "fanout", durable=True)
     for queue in (DEAD, REMINDERS, RELAYED, READINGS, WILLS):
         channel.queue_declare(queue, durable=True, arguments=QUORUM)
@@ -69,9 +76,9 @@ def declare(channel: BlockingChannel) -> None:
         channel.queue_bind(queue, "amq.topic", queue)
     for queue, arguments in {
         QUEUE: QUORUM,
-        BACKLOG: QUORUM,
+        BACKLOG: on_all(cluster, QUORUM),
         KEPT: {**QUORUM, "x-max-length": KEPT_MESSAGES, "x-overflow": "drop-head"},
-        STREAM: {"x-queue-type": "stream", "x-max-length-bytes": STREAM_BYTES},
+        STREAM: on_all(cluster, {"x-queue-type": "stream", "x-max-length-bytes": STREAM_BYTES}),
         FULL: {**QUORUM, **spilling_into(DEAD)},
     }.items():
         channel.queue_declare(queue, durable=True, arguments=arguments)
@@ -131,11 +138,12 @@ class Clients:
         self.resting, self.ended, self.collecting = self.crew.resting, self.crew.ended, threading.Event()
         self.workloads = transactional_workloads(cluster)
         self.workloads += [Records(cluster, "kafka-records"), NamedProducer(cluster, "stream-protocol")]
+        self.tiered: Tiered | None = None
 
     def start(self) -> None:
         """Starts all but the publishers."""
         with self.cluster.channel(self.cluster.members[0]) as channel:
-            declare(channel)
+            declare(self.cluster, channel)
         self.repeat(self.ended, self.consume, QUEUE, self.receive)
         self.repeat(self.ended, self.consume, STREAM, self.read)
         self.repeat(self.ended, self.consume, NUMBERED, self.receive_numbered)
@@ -155,6 +163,12 @@ class Clients:
         self.repeat(self.ended, self.watch_leaders)
         self.repeat(self.ended, self.collect_backlog)
         self.crew.start(self.workloads)
+
+    def begin_tiering(self) -> Tiered:
+        self.tiered = Tiered(self.cluster)
+        self.workloads.append(self.tiered)
+        self.crew.start([self.tiered])
+        return self.tiered
 
     def end(self) -> None:
         self.resting.set()

@@ -10,15 +10,17 @@ import install
 VERSION = "4.18"
 
 
-def main() -> None:
-    prefix = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", "target")).resolve() / "seaweedfs"
-    if (prefix / "bin/weed").exists() or shutil.which("weed"):
-        return
+def installed() -> str:
+    """Returns the path of its program."""
+    prefix = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", install.CLIENTS.parent / "target")).resolve() / "seaweedfs"
+    if found := shutil.which(prefix / "bin/weed") or shutil.which("weed"):
+        return str(found)
     if not shutil.which("micromamba"):
         sys.exit("the tests of backups need SeaweedFS: put its program weed, or micromamba, on the PATH")
     package = f"seaweedfs={VERSION}"
     install.command(["micromamba", "create", "--yes", "--prefix", prefix, "--channel", "conda-forge", package])
+    return str(prefix / "bin/weed")
 
 
 if __name__ == "__main__":
-    main()
+    installed()

@@ -32,6 +32,8 @@ def moving(scene: Scene) -> Iterator[tuple[Node, Callable[[], None]]]:
     copy.is_standalone = True
     before.start(workloads, reads=False)
     await_confirms(cluster, workloads)
+    tiered = scene.clients.tiered
+    mark = tiered.offsets.mark() if tiered else None
     yield copy, lambda: trust_confirms(False)
     before.finish()
     cluster.until(copy.serves, "the copy to serve clients")
@@ -42,6 +44,8 @@ def moving(scene: Scene) -> Iterator[tuple[Node, Callable[[], None]]]:
         await_confirms(cluster, workloads)
         await_arrivals(cluster, ledgers, lambda *_: False)
     after.finish()
+    if tiered:
+        tiered.read_again(copy, mark)
     copy.stop()
     shutil.rmtree(copy.data)
     copy.is_standalone = False

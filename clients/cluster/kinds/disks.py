@@ -127,7 +127,7 @@ def bit_flips_in_a_segment(scene: Scene) -> None:
     """Two nodes still have the message, so clients must get it."""
     node, bodies = scene.node, marked_bodies(scene)
     with scene.queue(bodies) as queue:
-        with scene.cluster.led_by(node):  # So it has applied them.
+        with scene.cluster.led_by(node, queue):  # So it has applied them.
             pass
         node.stop()  # Its last checkpoint writes them to a segment.
         segments = files_with(node.data / "segments", bodies[10])

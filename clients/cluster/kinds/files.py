@@ -64,30 +64,32 @@ def await_healing(scene: Scene) -> None:
 
 def damaged(kind: str) -> Callable[[Scene], str]:
     def fault(scene: Scene) -> str:
-        """Half of the time a third node lacks the messages, and the only sound copy is on the last node to start."""
+        """Half of the time a minority lacks the messages, and the only sound copies are on the last nodes to start."""
         node, bodies = scene.node, marked_bodies(scene)
-        behind, sound = scene.choose.sample(scene.others, 2)
         is_critical = scene.choose.random() < 0.5
+        others = scene.choose.sample(scene.others, len(scene.others)) if is_critical else []
+        behind, sound = others[::2], others[1::2]
         with scene.queue() as queue:
-            if is_critical:
-                behind.stop()
+            for other in behind:
+                other.stop()
             scene.publish(queue, bodies)
             if kind in ("segment", "checkpoint"):
                 node.stop()  # Its last checkpoint writes both.
             else:
                 scene.crash(node)
-            if is_critical:
-                scene.crash(sound)
+            for other in sound:
+                scene.crash(other)
             what = damage(scene, kind, *([queue] if kind == "definitions" else bodies[:10]))
             node.start()
-            if is_critical:
-                behind.start()
+            for other in behind:
+                other.start()
+            for other in sound:
                 scene.wait(15)
-                sound.start()
+                other.start()
             await_healing(scene)
             scene.expect_in_replica(queue, bodies, f"messages after {what}")
         await_healing(scene)
-        return f"{what}, with one sound copy" if is_critical else what
+        return f"{what}, while a minority was behind" if is_critical else what
 
     fault.__name__ = f"damaged_{kind}"
     return fault
@@ -128,7 +130,7 @@ def damaged_blocks_on_all_nodes(scene: Scene) -> None:
     bodies = [mark.ljust(256 << 10, "x") for mark in marks]
     with scene.queue(bodies) as queue:
         for node in cluster.members:
-            with cluster.led_by(node):  # So it has applied them.
+            with cluster.led_by(node, queue):  # So it has applied them.
                 pass
         for node in cluster.members:
             node.stop()

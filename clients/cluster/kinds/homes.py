@@ -44,7 +44,7 @@ def classic_queue(scene: Scene, home: Node, auto_delete: bool = False) -> Iterat
         channel.queue_declare(queue, durable=True, auto_delete=auto_delete)
     await_definitions(scene)
     yield queue
-    with scene.cluster.channel(home) as channel:
+    with scene.cluster.channel(home if home.process else scene.node) as channel:
         channel.queue_delete(queue)
 
 

@@ -23,8 +23,8 @@ NAMES = sorted({name for source in SOURCES for name in re.findall(r'fail_points:
 
 
 class Trap:
-    def __init__(self, scene: Scene, points: list[str]) -> None:
-        self.scene, self.points, self.outcome = scene, points, ""
+    def __init__(self, scene: Scene, points: list[str], is_fatal: bool = False) -> None:
+        self.scene, self.points, self.is_fatal, self.outcome = scene, points, is_fatal, ""
         self.armed: dict[tuple[Node, str], Callable[[], bool]] = {}
 
     def set(self, *nodes: Node) -> None:
@@ -35,7 +35,8 @@ class Trap:
 
     def spring(self, flags: Sequence[str] = ()) -> None:
         """Disturbs the first node that reaches a point, and lets the others go. A new start has these flags."""
-        scene, deadline, caught, place = self.scene, time.monotonic() + REACH_SECONDS, None, ""
+        scene, caught, place = self.scene, None, ""
+        deadline = time.monotonic() + (PATIENCE_SECONDS if self.is_fatal else REACH_SECONDS)
         while not caught and time.monotonic() < deadline:
             time.sleep(0.05)
             caught, place = next((key for key, is_reached in self.armed.items() if is_reached()), (None, ""))
@@ -43,7 +44,7 @@ class Trap:
         if not caught:
             return
         scene.cluster.note(f"{caught.name} is at {place}")
-        if scene.choose.random() < 0.25:
+        if scene.choose.random() < 0.25 and not self.is_fatal:
             scene.wait(8)
             self.release(lambda node: node is caught)
             self.outcome = f"pause of {caught.name} at {place}"
@@ -64,12 +65,40 @@ class Trap:
         with contextlib.suppress(Refused):
             done.result(PATIENCE_SECONDS)
 
+    def spring_beside(self, work: Callable[[], object]) -> None:
+        """Sets it on all running members. The work must get over the crash."""
+        self.set(*(node for node in self.scene.cluster.members if node.process))
+        done = self.scene.aside(work)
+        self.spring()
+        done.result(PATIENCE_SECONDS)
+
+
+def crashes_in(area: str, provoke: Callable[[Scene, Trap], object]) -> list[Callable[[Scene], str]]:
+    """A fault for each point of the area, which fails unless a node crashes there."""
+
+    def crash_at(point: str) -> Callable[[Scene], str]:
+        def fault(scene: Scene) -> str:
+            trap = Trap(scene, [point], is_fatal=True)
+            provoke(scene, trap)
+            true(trap.outcome, f"no node has reached {point}")
+            return trap.outcome
+
+        fault.__name__ = f"crash_at_{point.replace('.', '_')}"
+        return fault
+
+    return [crash_at(point) for point in points_of(area)]
+
+
+def points_of(area: str) -> list[str]:
+    points = [name for name in NAMES if name.startswith(f"{area}.")]
+    true(points, f"expected fail points of the area {area} in {CRATES}")
+    return points
+
 
 def interrupted(area: str, provoke: Callable[[Scene, Trap], None]) -> Callable[[Scene], str]:
     def fault(scene: Scene) -> str:
         """If the chosen point is missed, another of its area must be reached."""
-        points = [name for name in NAMES if name.startswith(f"{area}.")]
-        true(points, f"expected fail points of the area {area} in {CRATES}")
+        points = points_of(area)
         chosen = scene.choose.choice(points)
         for trap, remark in ((Trap(scene, [chosen]), ""), (Trap(scene, points), f"; {chosen} was not reached")):
             provoke(scene, trap)
@@ -149,7 +178,7 @@ def reclaim(scene: Scene, trap: Trap) -> None:
 def repair(scene: Scene, trap: Trap) -> None:
     node, bodies = scene.node, disks.marked_bodies(scene)
     with scene.queue(bodies) as queue:
-        with scene.cluster.led_by(node):  # So it has applied them.
+        with scene.cluster.led_by(node, queue):  # So it has applied them.
             pass
         node.stop()
         disks.flip_bit(scene, disks.files_with(node.data / "segments", bodies[10]), bodies[10])

@@ -56,6 +56,11 @@ class Process:
     def resident_bytes(self) -> int:
         return memory_bytes(self.pid)
 
+    def received_bytes(self) -> int:
+        """On the connections that are open now."""
+        sockets = subprocess.check_output(["ss", "--tcp", "--info", "--processes", "--numeric", "--oneline"], text=True)
+        return sum(map(int, re.findall(rf"pid={self.pid},.*bytes_received:(\d+)", sockets)))
+
     def written_bytes(self) -> int:
         """By `write` and its kin, not by `send`: for Posthouse, to files and to other nodes but not to clients.
 
@@ -77,6 +82,7 @@ class Node(Process):
         protocols: Sequence[str] = (),
     ) -> None:
         self.binary, self.port, self.data = binary, port, f"{directory}/{port}"
+        self.clustering, self.settings = clustering, settings
         self.name, self.uri = f"rabbit@node{port}", f"amqp://guest:guest@127.0.0.1:{port}/"
         ports = brokers.free_ports(len(protocols)) if protocols else []
         self.addresses = {protocol: f"127.0.0.1:{own}" for protocol, own in zip(protocols, ports, strict=True)}
@@ -94,6 +100,14 @@ class Node(Process):
         command = [self.binary, "ctl", "--silent", "--data-dir", self.data, *words]
         lines = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.splitlines()
         return [line.split("\t") for line in lines]
+
+    def stored_bytes(self, folder: str = "") -> int:
+        """The space that its data directory takes, or a folder of it."""
+        blocks = 0
+        for file in pathlib.Path(self.data, folder).rglob("*"):
+            with contextlib.suppress(FileNotFoundError):
+                blocks += file.stat().st_blocks
+        return 512 * blocks
 
     def applied(self, of: "Node") -> dict[str, int]:
         """How far a node has applied each group's log."""
@@ -151,3 +165,16 @@ def posthouse_cluster(
             stack.callback(nodes[-1].kill)
         nodes[0].ctl("await_online_nodes", str(count))
         yield nodes
+
+
+@contextlib.contextmanager
+def joining(member: Node) -> Iterator[Node]:
+    """A further node for a `posthouse_cluster`, once it has joined."""
+    (port, link), (flag, _, *common) = brokers.free_ports(2), member.clustering
+    clustering = (flag, f"127.0.0.1:{link}", *common)
+    node = Node(member.binary, os.path.dirname(member.data), port, clustering, member.settings)
+    try:
+        node.ctl("join_cluster", member.name)
+        yield node
+    finally:
+        node.kill()

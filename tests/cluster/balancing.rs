@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use posthouse_testkit::calls::{Consume, persistent};
-use posthouse_testkit::{Broker, HttpClient, Options, Publish, Queue, TIMEOUT, table, text};
+use posthouse_testkit::{Broker, HttpClient, Options, Publish, Queue, TIMEOUT, program, table, text};
 use serde_json::{Value, json};
 
 use super::catching_up::short_log;
@@ -11,6 +11,7 @@ use super::converting::{consume_all, publish_while};
 use super::members::Load;
 use super::placement::await_three_replicas;
 use super::replicated::await_confirm;
+use super::sizes::group_of;
 use super::{Cluster, name};
 use crate::audit::{Audit, lines, search};
 use crate::management::eventually;
@@ -188,6 +189,35 @@ fn slow_move_shows_its_progress_until_an_administrator_cancels_it() {
     eventually(|| (moves(node).is_empty() && replicas_on(node, 3) == before).then_some(()));
     assert_eq!(lines(&search(node, "action=cancel_move&outcome=succeeded"), "node"), [name(1)]);
     assert!(node.ctl_refused(&["cancel_move", "rebalance"]).starts_with("expected the id of a move"));
+
+    let group = group_of(node, "s0");
+    assert_eq!(node.http().send("POST", "queues/%2F/s0/move", &json!({"group": group % 6 + 1})).0, 204);
+    assert_eq!(moves(node)[0]["id"], "queue:s0");
+    assert_eq!(node.http().ask("DELETE", "queues/%2F/s0/move").0, 204);
+    await_rest(node);
+    assert_eq!(group_of(node, "s0"), group);
+}
+
+#[test]
+fn next_leader_replaces_an_absent_node_until_that_is_cancelled() {
+    if !is_long() {
+        return;
+    }
+    let mut cluster = Cluster::start_nodes(5, |_, options| {
+        let options = short_log(options).set("POSTHOUSE__CLUSTER__CATCH_UP_RATE", "16KiB");
+        options.set("POSTHOUSE__CLUSTER__REPLACE_AFTER", "10s")
+    });
+    await_three_replicas(&cluster.nodes[0]);
+    fill(&cluster.nodes[0], 0..6, 100);
+    let (before, mut absent) = (replicas_on(&cluster.nodes[0], 4), cluster.nodes.pop().unwrap());
+    cluster.crash_at("placement.replacing", |_| absent.kill());
+    let node = &cluster.nodes[0];
+    let has_progress = |row: &Value| row["state"] == "copying" && row["bytes_left"].as_u64() > Some(0);
+    eventually(|| moves(node).iter().any(has_progress).then_some(()));
+    node.ctl(&["cancel_move", "replace:rabbit-5@test"]);
+    await_rest(node);
+    eventually(|| (node.ctl(&["list_replicas"]).lines().count() == 18).then_some(()));
+    assert_eq!((moves(node).len(), replicas_on(node, 4)), (0, before));
 }
 
 #[test]
@@ -211,9 +241,17 @@ fn six_nodes_share_the_data_of_three_despite_crashes_of_the_leader() {
         });
     }
     assert_eq!(cluster.nodes[0].ctl(&["rebalance", "--data"]), "");
+    cluster.nodes[1].fail_at("placement.planned", "abort");
+    let mut command = program();
+    command.args(["ctl", "--data-dir"]).arg(cluster.nodes[1].data_dir()).args(["decommission", &name(5)]);
+    assert!(!command.output().unwrap().status.success());
+    cluster.nodes[1].kill();
+    cluster.nodes[1].start_again();
+    cluster.await_departure(5);
+    cluster.nodes.pop();
     cluster.crash_at("placement.copied", |cluster| _ = cluster.nodes[1].ctl(&["decommission", &name(0)]));
     cluster.await_departure(0);
-    read(&cluster.nodes[5], 0..60, 10);
+    read(&cluster.nodes[4], 0..60, 10);
 }
 
 #[test]
@@ -237,6 +275,13 @@ fn upgraded_cluster_cancels_a_decommissioning_and_repeats_it_under_load() {
     cluster.nodes[1].ctl(&["await_online_nodes", "4"]);
 
     let load = Load::start(&cluster.nodes[1]);
+    cluster.nodes[0].fail_at("decommission.drained", "pause");
+    cluster.nodes[1].ctl(&command);
+    cluster.nodes[0].await_fail_point("decommission.drained");
+    assert_eq!(cluster.nodes[2].http().ask("DELETE", "moves/decommission:rabbit-1@test").0, 204);
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start_again();
+    cluster.nodes[1].ctl(&["await_online_nodes", "4"]);
     cluster.nodes[0].fail_at("decommission.emptied", "pause");
     cluster.nodes[1].ctl(&command);
     cluster.nodes[0].await_fail_point("decommission.emptied");

@@ -22,7 +22,7 @@ fn stream(name: &str) -> Queue<'_> {
     Queue { arguments: table([("x-queue-type", text("stream"))]), ..Queue::durable(name) }
 }
 
-fn set_target(node: &Broker, (kind, pattern): (&str, &str), replicas: usize) {
+pub(super) fn set_target(node: &Broker, (kind, pattern): (&str, &str), replicas: usize) {
     let definition = format!(r#"{{"target-group-size":{replicas}}}"#);
     node.ctl(&["set_policy", pattern, pattern, &definition, "--apply-to", kind]);
 }
@@ -33,7 +33,7 @@ pub(super) fn group_of(node: &Broker, queue: &str) -> u16 {
 
 /// Waits until a queue has so many members, and returns their names.
 #[track_caller]
-fn await_replicas(node: &Broker, queue: &str, count: usize) -> Vec<String> {
+pub(super) fn await_replicas(node: &Broker, queue: &str, count: usize) -> Vec<String> {
     eventually(|| {
         let (_, shown) = node.http().ask("GET", &format!("queues/%2F/{queue}"));
         let members: Vec<String> = serde_json::from_value(shown["members"].clone()).ok()?;

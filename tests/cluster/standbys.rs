@@ -3,6 +3,7 @@
 use posthouse_testkit::process::Signal;
 use posthouse_testkit::{Broker, Method, Queue, free_address, table, text};
 
+use super::sizes::{await_replicas, set_target};
 use super::{Cluster, name, start_all};
 use crate::management::eventually;
 use crate::mqtt::bridges::relay::Relay;
@@ -22,6 +23,8 @@ fn planned_promotion_demotes_all_nodes_and_has_everything() {
     let mut standby = Broker::start(site.options([cluster.nodes[1].http_address()]));
     await_caught_up(&standby);
     contents::fill(&cluster.nodes);
+    // MQTT has added a group, which needs a new image.
+    await_caught_up(&standby);
     cluster.nodes[2].peer().declare(1, &typed("deleted", "quorum"));
     send(&cluster.nodes[2], "deleted", ["gone"]);
     cluster.nodes[0].peer().delete(1, "deleted");
@@ -46,6 +49,14 @@ fn standby_follows_the_other_nodes_while_one_is_down_and_keeps_what_it_has_of_th
     // The first node contributes the replicated queues.
     cluster.nodes[0].peer().declare(1, &Queue::durable("orders"));
     cluster.nodes[1].peer().declare(1, &typed("replicated", "quorum"));
+    set_target(&cluster.nodes[0], ("quorum_queues", "^single"), 1);
+    // Each node gets one.
+    let singles = ["single-a", "single-b", "single-c"];
+    for queue in singles {
+        cluster.nodes[0].peer().declare(1, &typed(queue, "quorum"));
+        send(&cluster.nodes[0], queue, ["before"]);
+    }
+    assert!(singles.map(|queue| await_replicas(&cluster.nodes[0], queue, 1)).concat().contains(&name(0)));
     let options = site.options(cluster.nodes.iter().map(Broker::http_address));
     let [mut forced, mut planned] = [(); 2].map(|()| Broker::start(options.clone()));
     for queue in ["orders", "replicated"] {
@@ -63,6 +74,9 @@ fn standby_follows_the_other_nodes_while_one_is_down_and_keeps_what_it_has_of_th
     cluster.nodes[0].start_again();
     await_caught_up(&planned);
     planned.promote(&[]);
+    for standby in [&forced, &planned] {
+        singles.iter().for_each(|queue| assert_eq!(standby.peer().drain(1, queue), ["before"], "{queue}"));
+    }
     for queue in ["orders", "replicated"] {
         assert_eq!(forced.peer().drain(1, queue), ["before", "meanwhile"]);
         let mut found = planned.peer().drain(1, queue);

@@ -114,9 +114,26 @@ pub(crate) fn plan(site: &Site) -> Result<Copy, Trouble> {
             .fed
             .take_if(|fed| frozen.iter().flat_map(|it| &it.sources).any(|source| source.slot == fed.slot));
     }
-    groups.iter().try_for_each(|(&group, &majority)| assign(&mut shares, group, majority))?;
+    for (&group, &majority) in &groups {
+        let is_away = majority == 1 && shares.iter().all(|share| !share.replicas.contains(&group));
+        if !(is_away && stays_with_absent(last, &mut absent, group)) {
+            assign(&mut shares, group, majority)?;
+        }
+    }
     let sources = shares.into_iter().map(Share::into_source).chain(absent).collect();
     Ok(Copy { broker, number, groups: groups.into_keys().collect(), sources, frozen })
+}
+
+/// Leaves a group of one replica with its absent node, like that node's classic queues. Returns false if the copy would
+/// then lose what it has of the group.
+fn stays_with_absent(last: Option<&Copy>, absent: &mut [Source], group: u16) -> bool {
+    let mut earlier = last.into_iter().flat_map(|last| &last.sources);
+    let Some(giver) = earlier.find(|source| source.image.groups.contains(&group)) else {
+        return !absent.is_empty();
+    };
+    let Some(source) = absent.iter_mut().find(|source| source.slot == giver.slot) else { return false };
+    source.image.groups.push(group);
+    true
 }
 
 /// Returns what must stay as it is while these sources are absent.
@@ -144,11 +161,14 @@ impl Share<'_> {
     }
 }
 
-/// Gives a group to the node that feeds it, else to one that needs a new image anyway, else to the first.
+/// Gives a group to the node that feeds it, else to one that needs a new image anyway, else to the one with the
+/// fewest groups to copy again.
 fn assign(shares: &mut [Share<'_>], group: u16, majority: usize) -> Result<(), Trouble> {
     let replicas: Vec<_> = shares.iter_mut().filter(|share| share.replicas.contains(&group)).collect();
     let cost = |share: &&mut Share<'_>| {
-        share.fed.map_or(1, |fed| if fed.image.groups.contains(&group) { 0 } else { 2 })
+        share
+            .fed
+            .map_or(1, |fed| if fed.image.groups.contains(&group) { 0 } else { 2 + fed.image.groups.len() })
     };
     let chosen =
         Some(replicas).filter(|all| all.len() >= majority).and_then(|all| all.into_iter().min_by_key(cost));

@@ -266,6 +266,8 @@ fn check(copy: &Copy, source: &Source, now: &Description) -> Result<(), Trouble>
         && (&now.offer.homes, now.offer.has_database) == (&source.image.homes, source.has_database);
     match is_as_it_was {
         true => Ok(()),
-        false => Err(Trouble::Gone("the primary has other nodes or databases than before".to_owned())),
+        false => Err(Trouble::Gone(
+            "the primary has other nodes, replication groups or databases than before".to_owned(),
+        )),
     }
 }

@@ -10,10 +10,11 @@ import time
 import brokers
 from measuring import bench, memory_bytes, show_cells, show_heading
 from processes import Node, posthouse_cluster
-from scaling.steps import MB, SIZE, SMALL_LOG, STREAM, await_moves, wait
+from scaling.steps import MB, SMALL_LOG, STREAM, await_moves, wait
 from sizes import settle
 
-STREAMS = 8
+# So slow that a stream's message is uploaded before its next one comes.
+STREAMS, RATE = 200, 200
 # The allocator returns what a start has freed only after a while.
 SETTLE_SECONDS = 15
 
@@ -41,8 +42,8 @@ def idle(options: argparse.Namespace) -> bool:
 
 
 def objects(options: argparse.Namespace) -> bool:
-    """What a broker keeps of so many tiered objects after a restart. Each has one message, and is in a directory."""
-    show_heading("objects", "heap, kB", "checkpoint, kB", "CPU time of a start, ms")
+    """What a broker keeps of so many tiered objects after a restart. They are tiny, and in a directory."""
+    show_heading("objects", "memory, kB", "checkpoint, kB", "CPU time of a start, ms")
     few, many = (restarted_with(options.binary, count) for count in (options.count // 10, options.count))
     added, memory, checkpoint, seconds = (more - less for less, more in zip(few, many, strict=True))
     print(f"\neach: {memory / added:.0f} bytes of memory, {checkpoint / added:.0f} of a checkpoint, ", end="")
@@ -59,11 +60,11 @@ def restarted_with(binary: str, count: int) -> tuple[float, ...]:
         try:
             node.ctl("await_startup")
             limits = ("--queue-args=x-local-max-bytes=1", "--queue-args=x-stream-max-segment-size-bytes=1000")
-            load = (f"--queues={STREAMS}", f"--producers={STREAMS}", "--size=1000", f"--messages={count}")
-            bench(binary, node.uri, *STREAM, *limits, *load, "--publish-only", "--confirm=1")
-            wait(lambda: all(int(it) < SIZE for [it] in node.ctl("list_queues", "local_bytes")), "the uploads to end")
+            load = (f"--queues={STREAMS}", f"--keys={STREAMS}", f"--rate={RATE}", "--size=1000", f"--messages={count}")
+            bench(binary, node.uri, *STREAM, *limits, *load, "--publish-only", "--confirm=100")
+            wait(lambda: all(it == "0" for [it] in node.ctl("list_queues", "local_bytes")), "the uploads to end")
             node.stop()
-            checkpoint = max(pathlib.Path(node.data).glob("checkpoint-*")).stat().st_size
+            checkpoint = len(max(pathlib.Path(node.data).glob("checkpoint-*")).read_bytes().rstrip(b"\0"))
             node.start()
             node.ctl("await_startup")
             seconds = node.cpu_seconds()

@@ -10,8 +10,8 @@ MB, SIZE = 1_000_000, 10_000
 PATIENCE = 900
 # How long a node may take to free what it no longer needs.
 FREE_SECONDS = 90
-# The default log would be as large as the streams, and hide their differences.
-SMALL_LOG = {"POSTHOUSE__LOG__FILE_SIZE": "2MiB", "POSTHOUSE__LOG__FILES": "4"}
+# The default log and reserve would be as large as the streams, and hide their differences.
+SMALL_LOG = {"POSTHOUSE__LOG__FILE_SIZE": "2MiB", "POSTHOUSE__LOG__FILES": "4", "POSTHOUSE__DISK__RESERVE": "1MiB"}
 STREAM = ("--persistent", "--queue-args", "x-queue-type=stream")
 
 

@@ -399,6 +399,11 @@ async fn exit_when_refused(peers: Peers, data_dir: Arc<Mutex<PathBuf>>) {
     let refusal = peers.refused_for_good().await;
     let data_dir = data_dir.lock();
     match refusal {
+        Refusal::Forgotten if placement::has_asked_to_leave() => {
+            placement::stop_decommissioned();
+            // It has no data left, and no node to hand anything to.
+            std::process::exit(0);
+        }
         Refusal::Forgotten => terminal::warn(format_args!(
             "this node was removed from the cluster: start it with an empty data directory to rejoin as a new node"
         )),

@@ -2,6 +2,7 @@
 //! definitions, and the leader of the definitions computes the placement from them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -23,6 +24,9 @@ const INTERVAL: Duration = Duration::from_millis(200);
 
 /// How often a node that is leaving tries its next step.
 const DEPARTURE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Whether this node has asked for its own removal. It outlasts the broker, which is dropped during the stop.
+static ASKED_TO_LEAVE: AtomicBool = AtomicBool::new(false);
 
 /// The recorded settings of nodes, by id.
 type Recorded = BTreeMap<u64, NodeSettings>;
@@ -122,10 +126,19 @@ async fn follow(members: Arc<MembershipManager>) {
             let _ = spawn_blocking(lasting::work("placement", move || usage::refresh(&broker))).await;
         }
         if std::mem::replace(&mut was_leaving, is_leaving) || is_leaving {
-            let turn = move || departure::turn(&broker, own, &|| members.remove_itself());
+            let remove = move || {
+                ASKED_TO_LEAVE.store(true, Ordering::SeqCst);
+                members.remove_itself()
+            };
+            let turn = move || departure::turn(&broker, own, &remove);
             let _ = spawn_blocking(lasting::work("placement", turn)).await;
         }
     }
+}
+
+/// Whether a removal of this node is the end of its decommissioning.
+pub(super) fn has_asked_to_leave() -> bool {
+    ASKED_TO_LEAVE.load(Ordering::SeqCst)
 }
 
 /// Stops this node in order and with success, so that no supervisor starts it again.

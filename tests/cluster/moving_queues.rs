@@ -5,6 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use posthouse_testkit::calls::persistent;
+use posthouse_testkit::process::Signal;
 use posthouse_testkit::{
     Broker, Consume, FieldTable, FieldValue, Method, Peer, Properties, Publish, Queue, table, text,
 };
@@ -158,18 +159,24 @@ fn clients_notice_nothing_while_their_queues_move_through_all_groups() {
 fn survives_a_crash_at_each_step(kind: &str) {
     let mut cluster = Cluster::start();
     declare_bound(&cluster.nodes[0], &typed("orders", kind));
-    for step in ["copied", "decided", "sealing", "sealed", "completed", "switched"] {
-        let point = format!("queue_move.{step}");
+    for point in [
+        "queue_move.copied",
+        "queue_move.decided",
+        "queue_move.sealing",
+        "queue_move.sealed",
+        "queue_move.completed",
+        "queue_move.switched",
+    ] {
         // The clients must be on the nodes that stay.
         let (group, driver) = cluster.move_up_to("queue_move.copied");
         let source = cluster.leader(&[0, 1, 2]);
-        let dying = if step.starts_with("seal") { source } else { driver };
+        let dying = if point.contains("seal") { source } else { driver };
         under_load(&mut cluster, &[(dying + 1) % 3, (dying + 2) % 3], &["orders"], |cluster| {
-            if step != "copied" {
-                cluster.nodes[dying].fail_at(&point, "abort");
+            if point != "queue_move.copied" {
+                cluster.nodes[dying].fail_at(point, "abort");
                 let others = (0..3).filter(|node| *node != driver).chain([driver]);
                 others.for_each(|node| cluster.nodes[node].fail_at("queue_move.copied", "off"));
-                cluster.nodes[dying].await_fail_point(&point);
+                cluster.nodes[dying].await_fail_point(point);
             }
             cluster.nodes[dying].kill();
             cluster.all_fail_at("queue_move.copied", "off");
@@ -352,6 +359,9 @@ fn move_is_refused_limited_cancelled_and_ends_with_its_queue() {
 
 #[test]
 fn commits_backups_and_standbys_stay_whole_while_queues_move() {
+    if !is_long() {
+        return;
+    }
     let (cluster, mut copies) = (&Cluster::with_relay(|_, name| quorum(name)), Vec::new());
     let addresses: Vec<_> = cluster.nodes.iter().map(Broker::address).collect();
     Relay::run(&addresses, 0, |relay| {
@@ -370,6 +380,9 @@ fn commits_backups_and_standbys_stay_whole_while_queues_move() {
 
 #[test]
 fn absent_node_brings_what_it_has_buffered_to_a_queue_that_was_converted_and_has_moved_twice() {
+    if !is_long() {
+        return;
+    }
     let mut cluster = cluster_with_queue();
     cluster.nodes[0].stop();
     let count = publish_while(&cluster.nodes[2], "buffered", 0, |count| count < 10);
@@ -382,7 +395,34 @@ fn absent_node_brings_what_it_has_buffered_to_a_queue_that_was_converted_and_has
 }
 
 #[test]
+fn clients_of_a_frozen_node_follow_their_queue_back_to_its_group_or_hear_of_its_end() {
+    if !is_long() {
+        return;
+    }
+    let mut cluster = Cluster::start();
+    ["orders", "deleted"]
+        .into_iter()
+        .for_each(|queue| _ = cluster.nodes[0].peer().declare(1, &quorum(queue)));
+    let [mut worker, mut orphan] =
+        ["orders", "deleted"].map(|queue| consumer(&cluster.nodes[2], queue, 1, FieldTable::default()));
+    let mut publisher = confirming(&cluster.nodes[2]);
+    cluster.nodes[2].process().signal(Signal::STOP);
+    cluster.all_print(&[0, 1], &["cluster_status"], "rabbit-3@test\tfalse");
+    super::replicated::publish(&mut publisher, "late");
+    (0..6).for_each(|_| cluster.move_on("orders"));
+    cluster.move_on("deleted");
+    cluster.nodes[0].peer().delete(1, "deleted");
+    cluster.nodes[2].process().signal(Signal::CONT);
+    await_confirm(&mut publisher, 1);
+    assert_eq!(worker.message(1).text(), "late");
+    assert!(matches!(orphan.method(1).get(), Method::BasicCancel { .. }));
+}
+
+#[test]
 fn snapshot_has_an_unfinished_copy_and_the_seal() {
+    if !is_long() {
+        return;
+    }
     let mut cluster = Cluster::start_with(super::catching_up::short_log);
     cluster.nodes[0].peer().declare(1, &quorum("orders"));
     cluster.nodes[2].stop();

@@ -38,6 +38,11 @@ pub trait Queues {
         false
     }
 
+    /// Whether such a queue, or what it has become, still exists. If not, its consumers are refused.
+    fn lives_on(&self, _queue: QueueId) -> bool {
+        false
+    }
+
     /// Whether a queue has come from another group, and its [roll call](super::Leader::end_arrival) has not ended.
     fn is_arriving(&mut self, _queue: QueueId) -> bool {
         false

@@ -14,6 +14,7 @@ use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_queue::chunks::times::NEVER_MS;
 use posthouse_storage::segment::Location;
 
+use crate::cluster::moves::braking::Brake;
 use crate::cluster::of_cluster::OfCluster;
 use crate::cluster::remote::Passage;
 use crate::cluster::replicated::GroupId;
@@ -83,6 +84,8 @@ pub struct QueueHandle {
     persists_all: AtomicBool,
     /// Whether it is being copied to or from another replication group.
     pub(crate) is_moving: AtomicBool,
+    /// Throttles its publishers while its copy cannot catch up.
+    pub(crate) brake: Brake,
     /// See [`Self::is_dormant`].
     pub(crate) dormant: AtomicBool,
     /// Where it has moved. It then counts as deleted, but sessions keep their handles.
@@ -321,6 +324,7 @@ impl QueueHandle {
             kind: AtomicU8::new(setup.kind() as u8),
             persists_all: persists_all.into(),
             is_moving: false.into(),
+            brake: Brake::default(),
             dormant: false.into(),
             passage: OfCluster::new(),
             defined_at: AtomicU64::new(0),

@@ -256,7 +256,7 @@ impl Leader {
         let Some(known) = self.nodes.get_mut(&node) else { return };
         let Some(seat) = known.consumers.get_mut(&consumer) else { return };
         let Phase::Waiting(application) = &mut seat.phase else { return };
-        if queues.is_sealed(seat.queue) {
+        if queues.is_sealed(seat.queue) && queues.lives_on(seat.queue) {
             return;
         }
         let (standing, read) = (application.standing.take(), std::mem::take(&mut application.read));

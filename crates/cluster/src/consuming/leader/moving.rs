@@ -60,7 +60,8 @@ impl Node {
     /// Returns whether a request is for a sealed queue. The node makes it again to the successor.
     pub(super) fn turns_away(&mut self, request: &Request, queues: &impl Queues) -> bool {
         match request {
-            Request::Hold { queue, .. } | Request::Attach { queue, .. } => queues.is_sealed(*queue),
+            Request::Hold { queue, .. } => queues.is_sealed(*queue),
+            Request::Attach { queue, .. } => queues.is_sealed(*queue) && queues.lives_on(*queue),
             Request::Settle { number, queue, ranges, .. } | Request::Amend { number, queue, ranges, .. }
                 if *number > self.settled && queues.is_sealed(*queue) =>
             {

@@ -36,6 +36,8 @@ pub(super) struct Fetch {
     pub(super) bytes: usize,
     /// Whether the queue is to be sealed if the portion reaches its end.
     pub(super) seals: bool,
+    /// Whether its publishers are to be [slowed](super::braking).
+    pub(super) brakes: bool,
 }
 
 impl Command for Fetch {
@@ -50,6 +52,8 @@ pub(super) struct Portion {
     pub(super) records: Attached,
     /// See [`Fetch::next`], after these records.
     pub(super) next: Vec<Seq>,
+    /// The [numbers that the queue has used](numbers_below).
+    pub(super) published: u64,
     /// Whether the queue had no further messages.
     pub(super) is_at_the_end: bool,
     /// Present in the last portion: how far messages may have been delivered in each backlog.
@@ -70,6 +74,10 @@ impl Fetch {
         let queue = broker.vhosts().queue_by_id(QueueId(self.queue)).filter(|queue| !queue.is_dormant());
         let (queue, moves) = queue.zip(broker.queue_moves.get()).ok_or(CallError::NotLeader)?;
         let led = Led::of(broker, &queue).ok_or(CallError::NotLeader)?;
+        if self.brakes {
+            queue.brake.apply();
+        }
+        let published = numbers_below(&queue.lock().machine.next_seqs());
         let mut giving = Giving { led, queue, fetch: self, entry: EntryBuffer::default(), bytes: 0 };
         let (mut is_at_the_end, mut bounds) = (giving.add_messages()?, None);
         if is_at_the_end && giving.fetch.seals {
@@ -83,7 +91,14 @@ impl Fetch {
             return Err(CallError::NotLeader);
         }
         let records = Attached(giving.entry.take().map(|(records, _)| records).unwrap_or_default());
-        Ok(Portion { source: led.source(), records, next: giving.fetch.next, is_at_the_end, bounds })
+        Ok(Portion {
+            source: led.source(),
+            records,
+            next: giving.fetch.next,
+            published,
+            is_at_the_end,
+            bounds,
+        })
     }
 }
 
@@ -190,6 +205,11 @@ impl Giving<'_> {
         effects.finish(broker.services());
         Some(())
     }
+}
+
+/// Counts the numbers that backlogs have used, given their next ones.
+pub(super) fn numbers_below(next: &[Seq]) -> u64 {
+    next.iter().map(|next| next - first_of_backlog(backlog_of(*next))).sum()
 }
 
 fn failed(reason: &str) -> CallError {

@@ -13,6 +13,7 @@
 //! The record is in `shared/moves.rs`, and the clients' side in `remote/passages.rs`. `docs/design/moving-queues.md`
 //! gives the reasons.
 
+pub(crate) mod braking;
 mod commands;
 mod giving;
 pub(crate) mod seals;

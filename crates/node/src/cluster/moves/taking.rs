@@ -10,7 +10,8 @@ use posthouse_model::ids::Seq;
 use posthouse_storage::wal::{Group, Originals};
 use tracing::{info, warn};
 
-use super::giving::{Fetch, Portion};
+use super::braking::Chase;
+use super::giving::{Fetch, Portion, numbers_below};
 use super::{Led, Moving, QueueMoves, check_room};
 use crate::broker::Broker;
 use crate::cluster::replicated::apply::Changes;
@@ -76,6 +77,7 @@ impl Taking<'_> {
         }
         let mut next = self.moving.successor.lock().machine.next_seqs();
         let is_complete = self.led.seals.is_complete(self.moving.successor.id);
+        let mut chase = Chase::default();
         while self.goes_on() {
             let seals = self.moving.record.step == Step::Seal;
             if !seals && self.broker.alarms().any() {
@@ -86,7 +88,8 @@ impl Taking<'_> {
                 check_room(self.broker, self.led.group, PORTION_BYTES)?;
             }
             // Meanwhile the last portion is committed.
-            let portion = self.fetch(next, seals)?;
+            let portion = self.fetch(next, seals, chase.is_slow)?;
+            chase.note(numbers_below(&portion.next), portion.published);
             if !self.continues(&portion.source) {
                 let mut record = self.moving.record.clone();
                 record.source = portion.source;
@@ -120,11 +123,13 @@ impl Taking<'_> {
             && !self.led.has_ended()
     }
 
-    fn fetch(&self, next: Vec<Seq>, seals: bool) -> Result<Portion, String> {
+    fn fetch(&self, next: Vec<Seq>, seals: bool, is_slow: bool) -> Result<Portion, String> {
         let Moving { record, vhost, former, .. } = &self.moving;
         let bytes = self.moves.rate().filter(|_| !seals).map_or(PORTION_BYTES, |rate| rate / 4);
         let bytes = bytes.clamp(PORTION_BYTES_MIN, PORTION_BYTES) as usize;
-        let fetch = Fetch { queue: record.from, successor: record.to, next, bytes, seals };
+        // An operator who limits the rate wants clients to go first.
+        let brakes = is_slow && (seals || self.moves.rate().is_none());
+        let fetch = Fetch { queue: record.from, successor: record.to, next, bytes, seals, brakes };
         let requests = self.broker.requests.get().ok_or("this node has no links")?;
         let call =
             LeaderCall { deadline: Instant::now() + 2 * RETRY, ..LeaderCall::new(requests, vhost, former) };

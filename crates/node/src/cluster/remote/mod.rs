@@ -330,8 +330,8 @@ impl Broker {
         queue.definition.group.and_then(|group| self.shards.get()?.group(group.get()))
     }
 
-    /// Whether this node, as a replicated queue's new leader, does not know its consumers and deliveries yet. Neither does
-    /// the leader of a queue that is between two groups.
+    /// Whether this node, as a replicated queue's new leader, does not know its consumers and deliveries yet. Neither
+    /// does the leader of a queue that is between two groups.
     #[inline]
     pub(crate) fn is_opening(&self, queue: &QueueHandle) -> bool {
         let Some(shard) = self.replicated_shard_of(queue) else { return false };

@@ -255,6 +255,10 @@ impl Queues for Changing<'_> {
         seals.is_some_and(|seals| seals.of(queue).is_some())
     }
 
+    fn lives_on(&self, queue: QueueId) -> bool {
+        self.broker.vhosts().list().iter().any(|vhost| vhost.present_queue(queue).is_some())
+    }
+
     fn is_arriving(&mut self, queue: QueueId) -> bool {
         let shard = self.broker.shards.get().and_then(|shards| shards.group(self.seats.group));
         shard.is_some_and(|shard| self.find(queue).is_some() && shard.lock().arriving.contains_key(&queue))
@@ -292,6 +296,10 @@ impl Queues for Changing<'_> {
     ) -> Result<Attached, Bytes> {
         let Some((_, progress)) = Reader::decode(arguments.clone()) else {
             return match self.seats.of(node, consumer) {
+                Some(seat) if seat.queue.is_gone() => {
+                    self.detach(node, consumer, queue);
+                    Err(Bytes::from_static(b"the queue was deleted"))
+                }
                 Some(seat) if seat.browses => {
                     // Copies were lost on their way, so it goes on from the last one that its client has.
                     self.detach(node, consumer, queue);

@@ -370,8 +370,10 @@ impl Broker {
         }
         let defined =
             self.vhost(&definition.vhost).ok().and_then(|vhost| vhost.find_shared_queue(&definition.name));
+        // The name changes a moment after the passage, and a queue that has moved twice may be in the same group.
         defined
-            .filter(|defined| defined.definition.group == definition.group && queue.passage.get().is_none())
+            .filter(|defined| defined.definition.group == definition.group)
+            .filter(|defined| defined.passage.get().is_none() && queue.passage.get().is_none())
             .map_or(queue.id, |defined| defined.id)
     }
 }

@@ -384,7 +384,7 @@ impl Publisher {
     pub fn must_wait(&mut self, now_ms: u64) -> bool {
         let Some(queue) = self.pressed.take() else { return false };
         let must_wait = match self.shard_of(&queue) {
-            Some(shard) => shard.is_throttling(queue.id),
+            Some(shard) => shard.is_throttling(queue.id) || queue.brake.holds(),
             None => paging::must_wait(self.broker.services(), &queue, now_ms),
         };
         if must_wait {

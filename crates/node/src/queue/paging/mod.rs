@@ -47,6 +47,7 @@ pub fn after_push(
     page_out_excess(services, queue, state, now_ms)
         || state.machine.has_too_many_drops()
         || state.has_intake(Intake::Throttled)
+        || queue.brake.holds()
 }
 
 fn page_out_excess(

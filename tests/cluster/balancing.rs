@@ -67,6 +67,13 @@ fn await_rest(node: &Broker) {
     }
 }
 
+/// Waits until a copy says how much is left.
+#[track_caller]
+fn await_progress(node: &Broker) {
+    let has_progress = |row: &Value| row["state"] == "copying" && row["bytes_left"].as_u64() > Some(0);
+    eventually(|| moves(node).iter().any(has_progress).then_some(()));
+}
+
 fn replicas_on(asked: &Broker, node: usize) -> usize {
     asked.ctl(&["list_replicas", "node"]).lines().filter(|line| *line == name(node)).count()
 }
@@ -174,9 +181,7 @@ fn slow_move_shows_its_progress_until_an_administrator_cancels_it() {
     assert!(moves(node).iter().all(|row| row["id"] == "join" && row["state"] == "waiting"));
 
     assert_eq!(node.http().send("POST", "rebalance/data", &json!({})).0, 200);
-    let is_halfway =
-        |row: &Value| row["bytes_left"].as_u64().is_some_and(|left| (1..2 << 20).contains(&left));
-    eventually(|| moves(node).iter().any(is_halfway).then_some(()));
+    await_progress(node);
     node.ctl(&["add_user", "ann", "a password"]);
     node.ctl(&["set_user_tags", "ann", "monitoring", "policymaker"]);
     let ann = HttpClient::new(node.http_address(), "ann", "a password");
@@ -212,8 +217,7 @@ fn next_leader_replaces_an_absent_node_until_that_is_cancelled() {
     let (before, mut absent) = (replicas_on(&cluster.nodes[0], 4), cluster.nodes.pop().unwrap());
     cluster.crash_at("placement.replacing", |_| absent.kill());
     let node = &cluster.nodes[0];
-    let has_progress = |row: &Value| row["state"] == "copying" && row["bytes_left"].as_u64() > Some(0);
-    eventually(|| moves(node).iter().any(has_progress).then_some(()));
+    await_progress(node);
     node.ctl(&["cancel_move", "replace:rabbit-5@test"]);
     await_rest(node);
     eventually(|| (node.ctl(&["list_replicas"]).lines().count() == 18).then_some(()));

@@ -170,9 +170,9 @@ fn absent_node_is_replaced_within_its_zone_and_refilled_on_its_return() {
 #[test]
 fn slow_move_shows_its_progress_until_an_administrator_cancels_it() {
     let audit = Audit::new();
-    let slow = |node, options| audit.of(node, options).set("POSTHOUSE__CLUSTER__CATCH_UP_RATE", "8KiB");
+    let slow = |node, options| audit.of(node, options).set("POSTHOUSE__CLUSTER__CATCH_UP_RATE", "256KiB");
     let mut cluster = Cluster::start_nodes(3, slow);
-    fill(&cluster.nodes[0], 0..2, 40);
+    fill(&cluster.nodes[0], 0..2, 200);
     cluster.grow(|options| slow(3, options));
     let (node, before) = (&cluster.nodes[1], replicas_on(&cluster.nodes[1], 3));
     cluster.nodes[3].ctl(&["set_disk_free_limit", "1000TB"]);
@@ -211,7 +211,7 @@ fn next_leader_replaces_an_absent_node_until_that_is_cancelled() {
         return;
     }
     let mut cluster = Cluster::start_nodes(5, |_, options| {
-        let options = short_log(options).set("POSTHOUSE__CLUSTER__CATCH_UP_RATE", "16KiB");
+        let options = short_log(options).set("POSTHOUSE__CLUSTER__CATCH_UP_RATE", "128KiB");
         options.set("POSTHOUSE__CLUSTER__REPLACE_AFTER", "10s")
     });
     await_three_replicas(&cluster.nodes[0]);

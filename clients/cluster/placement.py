@@ -58,7 +58,9 @@ def settle(cluster: Cluster) -> Groups:
         return nodes <= members and len(nodes) == min(size_of(cluster, group), len(members))
 
     def is_settled() -> bool:
-        return not moves(cluster) and all(is_placed(*each) for each in groups(cluster).items())
+        if "join" in (unfinished := moves(cluster)):  # It would wait for minutes, in case more nodes come.
+            cluster.witness().ctl("rebalance", "--data")
+        return not unfinished and all(is_placed(*each) for each in groups(cluster).items())
 
     await_progress(cluster, is_settled, "all replicas in their places")
     return groups(cluster)

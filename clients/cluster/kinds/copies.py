@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import shutil
 import subprocess
 import time
@@ -58,7 +59,8 @@ def restored_under_load(scene: Scene) -> None:
     with moving(scene) as (copy, begin):
         begin()
         scene.node.ctl("backup", str(target))
-        subprocess.run([copy.binary, "restore", target, "--data-dir", copy.data], check=True, stdout=subprocess.DEVNULL)
+        command = [copy.binary, "restore", str(target), "--data-dir", str(copy.data)]
+        subprocess.run(command, env=os.environ | copy.settings, check=True, stdout=subprocess.DEVNULL)
         copy.start()
     shutil.rmtree(target)
 

@@ -66,7 +66,7 @@ def queue_move_cancelled(scene: Scene) -> str:
     def is_cancelled(queue: str) -> bool:
         source, target = placement.group_of(cluster, queue), another_group(scene, queue)
         placement.begin_move(cluster, queue, target)
-        scene.wait(0.5)
+        scene.wait(0.1)
         with contextlib.suppress(Refused):
             cluster.witness().ctl("cancel_move", f"queue:{queue}")
             target = source

@@ -6,7 +6,7 @@ from kinds.points import Trap, crashes_in, under_load
 from nodes import HTTP, PATIENCE_SECONDS
 from s3 import Outage
 from scene import Scene
-from workloads.tiered import OBJECT_BYTES, TIERED
+from workloads.tiered import LOCAL_BYTES, TIERED
 
 # So the sweep has many chances to delete an object that is still needed.
 SETTINGS = {"POSTHOUSE__TIERING__DELETE_AFTER": "30s"}
@@ -33,7 +33,7 @@ def outage(scene: Scene, kind: Outage) -> str:
 
     with store.failing(kind):
         reading = scene.aside(tiered.read_again, witness)
-        cluster.until(lambda: tiered.bytes_of("local_bytes") > 4 * OBJECT_BYTES, "a backlog of uploads", interval=1)
+        cluster.until(lambda: tiered.bytes_of("local_bytes") > 4 * LOCAL_BYTES, "a backlog of uploads", interval=1)
         cluster.until(is_reported, "the overview to name the outage", interval=1)
         scene.crash(scene.node)
         scene.node.start()

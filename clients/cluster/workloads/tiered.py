@@ -16,10 +16,10 @@ from workloads.crew import WINDOW, Crew, Workload
 from workloads.sessions import PERSISTENT
 
 TIERED = "chronicle"
-PADDING_BYTES, OBJECT_BYTES = 1000, 16 << 10
+PADDING_BYTES, LOCAL_BYTES = 1000, 16 << 10
 # The other workloads' streams are tiered too, with their transactions, batches and named producers.
 PATTERN = f"^({TIERED}|events|kafka-|stream-protocol)"
-POLICY = {"local-max-bytes": OBJECT_BYTES, "stream-max-segment-size-bytes": OBJECT_BYTES}
+POLICY = {"local-max-bytes": LOCAL_BYTES, "stream-max-segment-size-bytes": 64 << 10}
 PREFETCH = 1000
 
 
@@ -93,6 +93,6 @@ class Tiered(Workload):
         """Returns when more than so much is tiered, and little is local."""
 
         def is_tiered() -> bool:
-            return self.bytes_of("tiered_bytes") > beyond_bytes and self.bytes_of("local_bytes") <= 4 * OBJECT_BYTES
+            return self.bytes_of("tiered_bytes") > beyond_bytes and self.bytes_of("local_bytes") <= 4 * LOCAL_BYTES
 
         self.cluster.until(is_tiered, f"{TIERED} to be uploaded", interval=0.5)

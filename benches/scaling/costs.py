@@ -10,11 +10,14 @@ import time
 import brokers
 from measuring import bench, memory_bytes, show_cells, show_heading
 from processes import Node, posthouse_cluster
-from scaling.steps import MB, SMALL_LOG, STREAM, await_moves, wait
+from scaling.steps import MB, SMALL_LOG, STREAM, wait
 from sizes import settle
 
 # So slow that a stream's message is uploaded before its next one comes.
 STREAMS, RATE = 200, 200
+# The smallest segment. An object of less than half of it would have to wait.
+SEGMENT_BYTES = 64 << 10
+SEGMENT = f"x-stream-max-segment-size-bytes={SEGMENT_BYTES}"
 # The allocator returns what a start has freed only after a while.
 SETTLE_SECONDS = 15
 
@@ -23,8 +26,8 @@ def idle(options: argparse.Namespace) -> bool:
     """The mean node of clusters without clients, of up to so many nodes."""
     show_heading("nodes", "groups", "% of a core", "of the busiest node", "threads", "memory, MB", "received, kB/s")
     for count, groups in [(3, 6), (3, 30), (options.nodes // 2, 30), (options.nodes, 30)]:
-        with posthouse_cluster(options.binary, count, {"POSTHOUSE__CLUSTER__GROUPS": str(groups)}) as nodes:
-            await_moves(nodes[0])
+        settings = {"POSTHOUSE__CLUSTER__REPLICAS": "3", "POSTHOUSE__CLUSTER__GROUPS": str(groups)}
+        with posthouse_cluster(options.binary, count, settings) as nodes:
             settle(nodes)
             time.sleep(options.seconds / 2)
             before = [(time.monotonic(), node.cpu_seconds(), node.received_bytes()) for node in nodes]
@@ -42,7 +45,7 @@ def idle(options: argparse.Namespace) -> bool:
 
 
 def objects(options: argparse.Namespace) -> bool:
-    """What a broker keeps of so many tiered objects after a restart. They are tiny, and in a directory."""
+    """What a broker keeps of so many tiered objects after a restart. They are small, and in a directory."""
     show_heading("objects", "memory, kB", "checkpoint, kB", "CPU time of a start, ms")
     few, many = (restarted_with(options.binary, count) for count in (options.count // 10, options.count))
     added, memory, checkpoint, seconds = (more - less for less, more in zip(few, many, strict=True))
@@ -59,9 +62,9 @@ def restarted_with(binary: str, count: int) -> tuple[float, ...]:
         node = Node(binary, directory, port, settings=SMALL_LOG | {"POSTHOUSE__TIERING__TO": str(store)})
         try:
             node.ctl("await_startup")
-            limits = ("--queue-args=x-local-max-bytes=1", "--queue-args=x-stream-max-segment-size-bytes=1000")
-            load = (f"--queues={STREAMS}", f"--keys={STREAMS}", f"--rate={RATE}", "--size=1000", f"--messages={count}")
-            bench(binary, node.uri, *STREAM, *limits, *load, "--publish-only", "--confirm=100")
+            limits = ("--queue-args=x-local-max-bytes=1", f"--queue-args={SEGMENT}")
+            load = (f"--queues={STREAMS}", f"--keys={STREAMS}", f"--rate={RATE}", f"--size={SEGMENT_BYTES // 2}")
+            bench(binary, node.uri, *STREAM, *limits, *load, f"--messages={count}", "--publish-only", "--confirm=100")
             wait(lambda: all(it == "0" for [it] in node.ctl("list_queues", "local_bytes")), "the uploads to end")
             node.stop()
             checkpoint = len(max(pathlib.Path(node.data).glob("checkpoint-*")).read_bytes().rstrip(b"\0"))

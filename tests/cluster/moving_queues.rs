@@ -208,6 +208,27 @@ fn publish_with(peer: &mut Peer, body: &str, priority: u8, headers: FieldTable) 
     peer.publish_with(1, &Publish { body: body.as_bytes(), properties, ..Publish::to("", "orders") });
 }
 
+#[test]
+fn scheduled_messages_go_on_waiting_for_a_full_queue_that_moves() {
+    let cluster = Cluster::start();
+    let arguments = table([
+        ("x-queue-type", text("quorum")),
+        ("x-max-length", FieldValue::I32(2)),
+        ("x-overflow", text("reject-publish")),
+    ]);
+    let mut peer = confirming(&cluster.nodes[0]);
+    peer.declare(1, &Queue { arguments, ..Queue::durable("orders") });
+    for number in 1..=6 {
+        publish_with(&mut peer, &number.to_string(), 1, table([("x-delay", FieldValue::I32(50))]));
+    }
+    await_confirm(&mut peer, 6);
+    peer.await_counts(1, "orders", (2, 0));
+    (0..2).for_each(|_| cluster.move_on("orders"));
+    peer.await_counts(1, "orders", (2, 0));
+    peer.consume(1, &Consume::no_ack("orders"));
+    (1..=6).for_each(|number| assert_eq!(peer.message(1).text(), number.to_string()));
+}
+
 fn numbered(id: i64) -> FieldTable {
     table([("x-stream-publisher-reference", text("app")), ("x-stream-publishing-id", FieldValue::I64(id))])
 }

@@ -1,9 +1,10 @@
 //! Asks a queue's leader how much it can take. Dead letters, scheduled messages and moves enter all their queues or
 //! none, so they cannot be refused like publishes: they ask first, and stay where they are while a queue is full.
 
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use posthouse_model::ids::QueueId;
 use serde::{Deserialize, Serialize};
@@ -12,7 +13,8 @@ use tokio::time::sleep;
 use super::{Shard, Shards};
 use crate::broker::Broker;
 use crate::cluster::requests::format::decode;
-use crate::cluster::requests::relay::{Command, SURVEY_TIME, request};
+use crate::cluster::requests::relay::{CallError, Command, SURVEY_TIME, request};
+use crate::cluster::requests::serving::register;
 use crate::cluster::requests::{BACKOFF, Requests};
 use crate::queue::capacity::{AwaitsCapacity, Room, await_capacity};
 use crate::queue::handle::QueueHandle;
@@ -20,6 +22,17 @@ use crate::vhost::VirtualHost;
 
 /// How long a leader holds back its answer while a queue is full.
 const WATCH_TIME: Duration = Duration::from_millis(500);
+
+/// How long a caller waits for a queue that is switching to another group.
+const SWITCH_TIME: Duration = Duration::from_secs(3);
+
+/// The room in a queue; none while it switches to another group. It follows then, and a follower has no limits.
+fn room_unless_switching(queue: &QueueHandle) -> Option<Room> {
+    // In this order, because a successor may wake and a queue may be sealed meanwhile.
+    let (was_dormant, room) = (queue.is_dormant(), Room::of(queue));
+    let is_sealed = queue.is_moving.load(Ordering::Acquire) && queue.lock().machine.is_following();
+    (!was_dormant && !is_sealed && queue.passage.get().is_none()).then_some(room)
+}
 
 /// Returns the room in the queue with this id.
 #[derive(Serialize, Deserialize)]
@@ -32,8 +45,10 @@ impl Command for MeasureRoom {
 }
 
 impl MeasureRoom {
-    fn run(self, broker: &Broker) -> Room {
-        broker.vhosts().queue_by_id(QueueId(self.0)).map_or(Room::UNLIMITED, |queue| Room::of(&queue))
+    fn run(self, broker: &Broker) -> Option<Room> {
+        let id = QueueId(self.0);
+        let queue = broker.vhosts().list().iter().find_map(|vhost| vhost.present_queue(id));
+        queue.map_or(Some(Room::UNLIMITED), |queue| room_unless_switching(&queue).filter(|_| queue.id == id))
     }
 }
 
@@ -92,21 +107,43 @@ struct LedQueue {
 
 impl LedQueue {
     /// The room on its leader, or in its buffer while that is down. It is unlimited if the leader does not say.
-    async fn room(self) -> Room {
+    async fn room(mut self) -> Room {
+        let (since, mut backoff) = (Instant::now(), BACKOFF);
+        loop {
+            if let Some(room) = self.measure().await {
+                return room;
+            }
+            if since.elapsed() > SWITCH_TIME || !self.vhost.settings_at_leader(&self.queue).refuses() {
+                return Room::UNLIMITED;
+            }
+            let moved = self.queue.passage.get().map(|it| (it.shard.clone(), it.successor.clone()));
+            match moved {
+                Some(moved) => (self.shard, self.queue) = moved,
+                None => sleep(backoff.next_pause()).await,
+            }
+        }
+    }
+
+    /// Asks once. Returns none if the queue is switching to another group, or has done so.
+    async fn measure(&self) -> Option<Room> {
         let Self { requests, shard, vhost, queue } = self;
         let (leader, is_open, has_ended) = {
             let state = shard.lock();
             (state.leader, state.wants.is_open, state.has_ended)
         };
+        let is_deleted = queue.lock().deleted;
         match leader {
-            _ if has_ended || queue.lock().deleted => Room::UNLIMITED,
-            _ if !is_open || leader == Some(shard.own) => Room::of(&queue),
-            Some(leader) if vhost.settings_at_leader(&queue).refuses() => {
-                let Ok(request) = request(&MeasureRoom(queue.id.0)) else { return Room::UNLIMITED };
-                decode(requests.call(&shard.name(leader), &request, SURVEY_TIME).await)
-                    .unwrap_or(Room::UNLIMITED)
+            _ if queue.passage.get().is_some() => None,
+            _ if has_ended || is_deleted => Some(Room::UNLIMITED),
+            _ if !is_open || leader == Some(shard.own) => room_unless_switching(queue),
+            Some(leader) if vhost.settings_at_leader(queue).refuses() => {
+                let Ok(request) = request(&MeasureRoom(queue.id.0)) else { return Some(Room::UNLIMITED) };
+                match decode::<Room>(requests.call(&shard.name(leader), &request, SURVEY_TIME).await) {
+                    Err(CallError::NotLeader) => None,
+                    answer => Some(answer.unwrap_or(Room::UNLIMITED)),
+                }
             }
-            _ => Room::UNLIMITED,
+            _ => Some(Room::UNLIMITED),
         }
     }
 
@@ -160,6 +197,7 @@ impl Shards {
                 if room.capacity().has_place_for(body_bytes)
                     || body_bytes > room.max_body_bytes
                     || waiting.is_gone()
+                    || led.queue.passage.get().is_some()
                 {
                     break;
                 }
@@ -172,6 +210,8 @@ impl Shards {
 
 /// Registers the handlers of this module's commands.
 pub(crate) fn serve_commands(broker: &Arc<Broker>) {
-    broker.serve_command(|broker, command: MeasureRoom| Ok(command.run(broker)));
+    register(broker, MeasureRoom::NAME, |broker, command: MeasureRoom, _| {
+        command.run(broker).ok_or(CallError::NotLeader)
+    });
     broker.serve_command(|broker, command: AwaitRoom| Ok(command.run(broker)));
 }

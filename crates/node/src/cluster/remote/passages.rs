@@ -32,7 +32,7 @@ const WAITING_BYTES: usize = 1 << 20;
 #[derive(Clone, Debug)]
 pub(crate) struct Passage {
     pub(crate) successor: Arc<QueueHandle>,
-    shard: Arc<Shard>,
+    pub(super) shard: Arc<Shard>,
 }
 
 /// What waits in a shard because queues move out of it or into it.

@@ -32,6 +32,9 @@ use crate::vhost::is_hidden;
 /// Why a node in the last step serves nobody.
 pub const REMOVING: &str = "this node is being removed from its cluster";
 
+/// The fewest nodes that tolerate a failure.
+const NODES_MIN: usize = 3;
+
 /// How many queues a refusal names.
 const NAMED_MAX: usize = 10;
 
@@ -76,6 +79,14 @@ impl Parts<'_> {
             && (!is_on_all || self.broker.queues_of(group).next().is_some())
     }
 
+    /// Checks that the cluster can do with one node less.
+    pub(super) fn check_enough_remain(&self) -> Result<(), String> {
+        match self.nodes.ids().len() > NODES_MIN {
+            true => Ok(()),
+            false => Err(format!("fewer than {NODES_MIN} nodes would remain: add a node first")),
+        }
+    }
+
     /// Returns what it has to wait for as the error.
     fn leave(
         &self,
@@ -98,6 +109,8 @@ impl Parts<'_> {
         self.pass_on_queues(own, placement)?;
         self.check_majorities(&groups)?;
         if !is_removing {
+            // Another node may have been forgotten since the command.
+            self.check_enough_remain()?;
             fail_points::reach("decommission.emptied");
             let end = |placement: &mut Placement| {
                 if placement.work.goals.remove(&Goal::Decommission(own)) {

@@ -19,9 +19,6 @@ use crate::cluster::requests::relay::may_speak;
 const LAYOUT_TIME: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The fewest nodes that tolerate a failure.
-const NODES_MIN: usize = 3;
-
 /// Begins to even out the disks, unless it is a dry run. Returns the moves.
 ///
 /// # Errors
@@ -63,9 +60,7 @@ pub fn decommission(broker: &Arc<Broker>, name: &str, is_dry_run: bool) -> Resul
         if let Some(other) = layout.zones.keys().find(is_first) {
             return Err(format!("node {} is leaving: wait until it is removed", parts.name(*other)));
         }
-        if layout.zones.len() <= NODES_MIN {
-            return Err(format!("fewer than {NODES_MIN} nodes would remain: add a node first"));
-        }
+        parts.check_enough_remain()?;
         if let Some((group, why)) =
             planned.obstacles(node, usage).find(|(it, _)| parts.must_move(planned, *it))
         {

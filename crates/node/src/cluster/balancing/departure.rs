@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use posthouse_cluster::placement::{Goal, Placement, Usage};
+use posthouse_cluster::size::Size;
 use posthouse_model::fail_points;
 use posthouse_model::sync::Mutex;
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,9 @@ use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
 use crate::cluster::nodes::NodeNumber;
 use crate::cluster::replicated::assignments::survey_in_sync;
+use crate::cluster::replicated::choosing::is_placed_by_name;
+use crate::cluster::replicated::resizing::settings_of;
+use crate::cluster::replicated::sizing::asked_by;
 use crate::cluster::requests::relay::Command;
 use crate::queue::handle::{Intake, QueueDefinition, QueueHandle};
 use crate::vhost::is_hidden;
@@ -85,6 +89,20 @@ impl Parts<'_> {
             true => Ok(()),
             false => Err(format!("fewer than {NODES_MIN} nodes would remain: add a node first")),
         }
+    }
+
+    /// Checks that no queue asks for the replica that a group on all nodes loses with a node.
+    pub(super) fn check_asked_replicas(&self, placement: &Placement) -> Result<(), String> {
+        let layout = &placement.layout;
+        let needs_all =
+            |asked: usize| asked >= layout.zones.len() && Size::at_least(asked) != Size::Everywhere;
+        let is_short = |queue: &Arc<QueueHandle>| {
+            queue.definition.replication_group().is_some_and(|group| layout.size_of(group.get()).is_none())
+                && !is_placed_by_name(&queue.definition.name)
+                && asked_by(&settings_of(queue)).is_some_and(needs_all)
+        };
+        let what = "add a node first, or these queues would have fewer replicas than they ask for";
+        name_all(what, self.broker.vhosts().all_queues().filter(is_short))
     }
 
     /// Returns what it has to wait for as the error.

@@ -69,6 +69,7 @@ pub fn decommission(broker: &Arc<Broker>, name: &str, is_dry_run: bool) -> Resul
                 explain(why, group, usage)
             ));
         }
+        parts.check_asked_replicas(planned)?;
         departure::heir_of(node, planned, usage).map(drop)
     })
 }

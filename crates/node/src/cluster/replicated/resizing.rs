@@ -78,7 +78,7 @@ fn note_small_queues(broker: &Broker) {
 }
 
 /// Not those of its machine, which has only a few while it follows.
-fn settings_of(queue: &QueueHandle) -> QueueSettings {
+pub(crate) fn settings_of(queue: &QueueHandle) -> QueueSettings {
     let state = queue.lock();
     effective_settings(&state.setup, state.policy.as_deref())
 }

@@ -2,7 +2,7 @@
 //!
 //! A queue loses replicas only when its target changes, so a policy that release 0.3 has ignored takes none away, and a
 //! cancelled move stays cancelled. All nodes note the changes, and the leader of the definitions begins the moves. A
-//! node that starts looks only for queues with too few replicas.
+//! node that starts, or sees `cluster.replicas` change, looks only for queues with too few replicas.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,13 +51,14 @@ impl Broker {
     pub fn start_resizing(self: &Arc<Self>) -> std::io::Result<()> {
         let theirs = Arc::downgrade(self);
         self.workers().spawn("resize", move |stopping| {
-            let mut has_searched = false;
+            let mut searched_with = None;
             while stopping.pause(INTERVAL)
                 && let Some(broker) = theirs.upgrade()
             {
-                if !has_searched && !broker.may_have_earlier_node() {
+                let usual = Sizing::of(&broker).usual;
+                if searched_with != Some(usual) && !broker.may_have_earlier_node() {
                     note_small_queues(&broker);
-                    has_searched = true;
+                    searched_with = Some(usual);
                 }
                 resize_noted(&broker);
             }

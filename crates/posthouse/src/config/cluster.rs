@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn replicas_are_an_odd_number_or_all() {
         let read = |text: &str| replicas(&Given::One(text.to_owned()));
-        assert_eq!((read("3"), read("all")), (Ok(Some(3)), Ok(None)));
+        assert_eq!((read("3"), read("all")), (Ok(Some(Size::Three)), Ok(Some(Size::Everywhere))));
         assert!(["0", "1", "4", "many"].into_iter().all(|wrong| read(wrong).is_err()));
     }
 

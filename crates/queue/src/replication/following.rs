@@ -151,14 +151,15 @@ impl<L: Copy> Backlog<L> {
     /// Returns the state that a restart would find, with the messages that are in memory.
     fn as_recovered(&self) -> Recovered<L> {
         let chunks = self.held().map(|held| {
-            Held::recovered(
+            let recovered = Held::recovered(
                 held.first_seq,
                 held.span,
                 self.permanently_settled(held),
                 held.page_state.clone(),
             )
             .with_times(held.received, held.expires)
-            .with_shares(held.shares.clone())
+            .with_shares(held.shares.clone());
+            Held { may_have_groups: held.may_have_groups, ..recovered }
         });
         Recovered {
             chunks: chunks.collect(),

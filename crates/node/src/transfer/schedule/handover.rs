@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use foldhash::fast::FixedState;
 use posthouse_model::ids::{Lsn, QueueId, Seq};
@@ -44,6 +44,9 @@ const CROWDED: usize = 256 << 10;
 
 /// Pause of a message that cannot be read or admitted now, or of which it is not certain that it is a duplicate.
 const SOON_MS: u64 = 1_000;
+
+/// Pause of the thread after a commit that it repeats before any later message.
+const COMMIT_AGAIN_AFTER: Duration = Duration::from_millis(20);
 
 /// State that the thread shares between all steps.
 pub(super) struct StepContext<'a> {
@@ -159,6 +162,9 @@ impl<'a> Handover<'a> {
         let mut stayed = put_back(schedule, from, tried, &stayed, rest);
         stayed.extend(self.unadmitted.into_iter().map(|waiting| (waiting, StallReason::Unreadable)));
         let mut until = done.until;
+        let has_failed =
+            self.last_recurring.is_some() && stayed.iter().any(|(_, it)| matches!(it, StallReason::NoLeader));
+        let keeps_order = schedule.outage.lock().note(now_ms..crate::clock::now_ms(), has_failed);
         if schedule.agenda.lock().noted() > CROWDED {
             let without_capacity: Vec<Waiting> = stayed.into_iter().map(|(waiting, _)| waiting).collect();
             until = until.max(postpone(mover, schedule, &without_capacity, now_ms, lent.cache));
@@ -166,6 +172,7 @@ impl<'a> Handover<'a> {
             let mut agenda = schedule.agenda.lock();
             for (waiting, obstacle) in stayed {
                 match obstacle {
+                    StallReason::NoLeader if keeps_order => agenda.again(waiting),
                     StallReason::NoLeader | StallReason::Unreadable => {
                         agenda.again(Waiting { due_ms: now_ms + SOON_MS, ..waiting })
                     }
@@ -174,6 +181,9 @@ impl<'a> Handover<'a> {
             }
         }
         await_capacities(mover, vhost, schedule, from, full);
+        if keeps_order {
+            std::thread::sleep(COMMIT_AGAIN_AFTER);
+        }
         until
     }
 

@@ -36,6 +36,7 @@ use crate::queue::handle::QueueHandle;
 mod due;
 mod handover;
 mod leaving;
+mod outage;
 pub(crate) mod recurring;
 pub mod route;
 pub mod walk;
@@ -57,6 +58,7 @@ pub struct Schedule {
     moves: Mutex<u64>,
     /// See [`Self::returning`].
     returning: AtomicU64,
+    outage: Mutex<outage::Outage>,
     /// Held by the thread that moves its messages.
     turn: Mutex<()>,
     /// Held while messages are handed on or cancelled.
@@ -75,6 +77,7 @@ impl Schedule {
             agenda: Mutex::default(),
             moves: Mutex::default(),
             returning: AtomicU64::new(0),
+            outage: Mutex::default(),
             turn: Mutex::default(),
             leaving: Mutex::default(),
             last_id: AtomicU64::new(0),

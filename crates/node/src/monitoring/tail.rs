@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder, Records};
 use posthouse_model::message::record::{FLAG_PACKED, Record, stamp};
+use posthouse_model::support::rare::Rare;
 use posthouse_model::sync::Mutex;
-use smallvec::SmallVec;
 
 use crate::queue::packing;
 
@@ -169,7 +169,7 @@ fn beginning(body: &[u8], most: usize) -> &[u8] {
 
 /// The tails that a message passes, or a queue has.
 #[derive(Clone, Debug, Default)]
-pub struct Tails(SmallVec<[Arc<Tail>; 1]>);
+pub struct Tails(Rare<Vec<Arc<Tail>>>);
 
 impl Tails {
     /// Whether there is no tail.
@@ -214,7 +214,7 @@ impl Tails {
 
     /// Copies `count` records to all tails.
     pub(crate) fn show_records(&self, records: &[u8], count: u32) {
-        for tail in &self.0 {
+        for tail in self.0.iter() {
             tail.catch(count.into(), Records::new(records).map(Passing::from));
         }
     }

@@ -1,7 +1,9 @@
 //! How fast consumers drain a queue.
 
+use posthouse_model::support::rare::Unchanged;
+
 /// Decides whether consumers drain a queue fast enough for its publishers to wait for them.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Drain {
     window_start_ms: u64,
     delivered_before: u64,
@@ -13,8 +15,13 @@ pub struct Drain {
 
 impl Default for Drain {
     fn default() -> Self {
-        Self { window_start_ms: 0, delivered_before: 0, followed: 0, fast: true }
+        Self::UNCHANGED.clone()
     }
+}
+
+impl Unchanged for Drain {
+    const UNCHANGED: &'static Self =
+        &Self { window_start_ms: 0, delivered_before: 0, followed: 0, fast: true };
 }
 
 impl Drain {

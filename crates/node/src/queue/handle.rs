@@ -130,7 +130,7 @@ pub struct QueueState {
     /// Deliveries that commits have taken from their holders.
     pub(crate) seized: Seized,
     /// How fast consumers drain it.
-    pub drain: Drain,
+    pub drain: Rare<Drain>,
     /// Counted since the start.
     pub counters: Rare<QueueCounters>,
     /// The policies that apply.
@@ -286,7 +286,7 @@ impl QueueState {
             getting: Rare::default(),
             capacity_waiters: Rare::default(),
             seized: Seized::default(),
-            drain: Drain::default(),
+            drain: Rare::default(),
             counters: Rare::default(),
             policy: None,
             tails: Tails::default(),

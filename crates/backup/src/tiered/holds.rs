@@ -149,10 +149,16 @@ impl Tier {
     }
 
     /// Deletes the holds of a backup or a broker that is gone for good. The `heir` takes over that broker's folder.
+    /// Also takes the name of a stamp.
     ///
     /// # Errors
     /// There is no such holder, it still runs, or the store cannot be written.
     pub fn release(&self, holder: &str, heir: u64) -> Result<()> {
+        if let Some(stamp) = super::stamps::path_of(holder)
+            && self.store().has(&stamp)?
+        {
+            return self.delete(&stamp);
+        }
         let holds: Vec<_> = self.holds()?.into_iter().filter(|hold| hold.holder() == holder).collect();
         let first = holds.first().ok_or_else(|| Error(format!("{} has no hold '{holder}'", self.target)))?;
         for hold in &holds {

@@ -5,6 +5,7 @@
 //! holds/NAME                          the objects that a backup or another broker needs: see `holds.rs`
 //! heirs/HEIR-OWNER                    empty; a broker has taken over the folder of one that is gone
 //! marks/OWNER                         since when objects are not needed: see `sweep.rs`
+//! stamps/IDENTITY                     how far a data directory has come: see `stamps.rs`
 //! ```
 //!
 //! What the units of an object mean is the business of `posthouse-queue`. All calls but [`Tier::read`] block.
@@ -13,6 +14,7 @@ mod backups;
 mod format;
 mod holds;
 mod list;
+mod stamps;
 mod sweep;
 #[cfg(test)]
 #[cfg(feature = "stores")]

@@ -175,3 +175,16 @@ fn cluster_keeps_the_folder_of_its_founder() {
     (site.census.former_owners, site.census.recorded) = Default::default();
     assert!(site.survivors().is_empty());
 }
+
+#[test]
+fn directory_behind_its_stamp_is_refused_until_that_is_released() {
+    let site = Site::with(&[]);
+    let next = |own| site.tier.next_stamp(7, own);
+    site.tier.write_stamp(7, 5).unwrap();
+    // A restart, and a crash between the two writes.
+    assert_eq!([next(5).unwrap(), next(6).unwrap()], [6, 6]);
+    let Error(refusal) = next(4).unwrap_err();
+    assert!(refusal.starts_with("a newer copy"));
+    site.tier.release(refusal.rsplit(' ').next().unwrap(), 1).unwrap();
+    assert_eq!(next(4).unwrap(), 5);
+}

@@ -3,12 +3,13 @@
 
 mod joining;
 mod settings;
+mod stamping;
 pub mod status;
 mod sweeping;
 
 use std::collections::HashMap;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -45,6 +46,8 @@ pub struct Objects {
     pending: Arc<Pending>,
     /// See [`Self::pause_sweeps`].
     pauses: Arc<()>,
+    /// Whether the data directory is known not to be an old copy.
+    is_stamped: AtomicBool,
     problems: Problems,
     counts: Counts,
 }
@@ -56,6 +59,7 @@ type Pending = Mutex<HashMap<u64, (Instant, Option<KeyId>)>>;
 struct Counts {
     uploads: AtomicU64,
     uploaded_bytes: AtomicU64,
+    recorded: AtomicU64,
     reads: AtomicU64,
     read_bytes: AtomicU64,
     failures: AtomicU64,
@@ -81,8 +85,19 @@ impl Objects {
         let Some(to) = settings.to.as_ref().filter(|_| IS_BUILT) else { return Ok(None) };
         let (tier, settings) = (Tier::open(to, s3, true)?, settings.clone());
         let others = Mutex::new(Err(not_reached(to)));
-        let (run, pending, pauses, problems, counts) = Default::default();
-        Ok(Some(Arc::new(Self { tier, settings, keys, run, others, pending, pauses, problems, counts })))
+        let (run, pending, pauses, is_stamped, problems, counts) = Default::default();
+        Ok(Some(Arc::new(Self {
+            tier,
+            settings,
+            keys,
+            run,
+            others,
+            pending,
+            pauses,
+            is_stamped,
+            problems,
+            counts,
+        })))
     }
 
     /// The store itself.
@@ -113,6 +128,14 @@ impl Objects {
         self.run.get().copied().ok_or_else(|| not_reached(self.tier.target()))
     }
 
+    /// A directory that has lost its mount takes files, too.
+    fn check_hold(&self) -> Result<(), Error> {
+        match self.tier.has_hold(self.run()?)? {
+            true => Ok(()),
+            false => Err(Error(format!("{} has lost the hold of this node", self.tier.target()))),
+        }
+    }
+
     /// Begins an object for these messages of a stream.
     ///
     /// # Errors
@@ -129,6 +152,7 @@ impl Objects {
     /// Notes that the stream has the object of an upload now.
     pub fn recorded(&self, handle: &[u8]) {
         Handle::decode(handle).and_then(|handle| self.pending.lock().remove(&handle.name.id));
+        self.counts.recorded.fetch_add(1, Ordering::Release);
     }
 
     /// Reads adjacent units of an object with one request, and returns at once. `done` is called on another thread,
@@ -203,11 +227,7 @@ impl Upload {
     pub fn finish(self, is_wanted: &dyn Fn() -> bool) -> Result<Vec<u8>, ObjectError> {
         let Self { objects, packing, mut unfinished } = self;
         let uploaded = objects.tier.upload(packing, is_wanted, || fail_points::reach("tiering.uploaded"));
-        // A directory that has lost its mount takes files, too.
-        let uploaded = uploaded.and_then(|handle| match objects.tier.has_hold(objects.run()?)? {
-            true => Ok(handle),
-            false => Err(Error(format!("{} has lost the hold of this node", objects.tier.target()))),
-        });
+        let uploaded = uploaded.and_then(|handle| objects.check_hold().map(|()| handle));
         let handle = uploaded.inspect_err(|Error(problem)| {
             if is_wanted() {
                 objects.fail(Area::Uploads, problem);
@@ -235,6 +255,7 @@ pub fn start(broker: &Arc<Broker>) -> std::io::Result<()> {
     let Some(objects) = broker.services().objects() else { return Ok(()) };
     sweeping::serve_commands(broker);
     repeat("tiering-hold", broker, objects, joining::rounds())?;
+    repeat("tiering-stamp", broker, objects, stamping::rounds())?;
     repeat("tiering-sweep", broker, objects, sweeping::rounds())
 }
 

@@ -31,6 +31,7 @@ pub(super) enum Area {
     Reads,
     Missing,
     Sweeps,
+    Stamp,
 }
 
 impl Area {

@@ -103,7 +103,7 @@ fn sweep(sweeper: &mut Sweeper, broker: &Broker, objects: &Objects) -> Result<Op
 }
 
 fn needs(broker: &Broker) -> Option<Needs> {
-    let objects = broker.services().objects()?;
+    let objects = broker.services().objects().filter(|objects| objects.is_stamped.load(Ordering::Acquire))?;
     // Before the streams are read, to which uploads pass from here.
     let pending = objects.pending.lock().keys().copied().collect();
     let (run, former_owner) = (objects.run.get()?.number, broker.store().identity());

@@ -78,6 +78,20 @@ fn objects_stay_for_a_backup_and_then_for_its_restore() {
 }
 
 #[test]
+fn pruning_a_copy_of_backups_leaves_their_holds() {
+    let (tier, vault) = (Tier::new(), Vault::new());
+    let (broker, target, copy) = (Broker::start(tier.of(alone())), vault.target(), vault.path("copy"));
+    add_object(&broker, 0);
+    broker.ctl(&["backup", &target]);
+    broker.ctl(&["backup", &target]);
+    assert!(std::process::Command::new("cp").arg("-a").arg(&target).arg(&copy).status().unwrap().success());
+    for (pruned, holds) in [(copy.as_str(), 2), (target.as_str(), 1)] {
+        run(&["backup", "prune", pruned, "--keep", "1"]).unwrap();
+        assert_eq!(broker.ctl(&["list_tiering_holds", "name"]).matches("backup-").count(), holds);
+    }
+}
+
+#[test]
 fn standby_keeps_its_history_and_deletes_that_of_the_primary_only_as_its_heir() {
     let tier = Tier::new();
     let mut east = Broker::start(hasty(tier.of(alone())));

@@ -58,7 +58,7 @@ impl Repository {
         for (id, manifest) in old {
             // First, because only the manifest makes the next pruning try again.
             if manifest.tiered.as_ref().is_some_and(|tiered| tiered.to.is_some()) {
-                self.tier_of(&manifest)?.release_backup(&manifest)?;
+                self.tier_of(&manifest)?.release_pruned(&manifest, &self.target)?;
             }
             delete(manifest_path(&id))?;
             pruned.backups += 1;

@@ -8,6 +8,17 @@ use crate::manifest::{Manifest, Tiered};
 use crate::target::Target;
 use crate::{Digest, Error, PIECE_BYTES, Repository, Result, Upload};
 
+/// What precedes the target in the text of a hold.
+const ABOUT: &str = "a backup in ";
+
+/// Resolves the links in the path of a directory.
+fn resolved(target: Target) -> Target {
+    match target {
+        Target::Directory(path) => Target::Directory(path.canonicalize().unwrap_or(path)),
+        Target::S3 { .. } => target,
+    }
+}
+
 fn hold_name(manifest: &Manifest) -> String {
     format!("backup-{}-{}", manifest.broker, manifest.id)
 }
@@ -19,9 +30,17 @@ impl Tier {
     /// The store cannot be written, or lacks one.
     pub fn hold_for_backup(&self, manifest: &Manifest, to: &Target, objects: &[Handle]) -> Result<()> {
         let numbers = objects.iter().map(|object| object.name.id).collect();
-        let list = List { lifetime_ms: 0, about: format!("a backup in {to}"), numbers };
+        let list = List { lifetime_ms: 0, about: format!("{ABOUT}{to}"), numbers };
         self.write_hold(&hold_name(manifest), &list)?;
         self.check_present(objects)
+    }
+
+    /// Deletes the hold of a backup if it was written to `from`. A copy elsewhere does not own the hold.
+    pub(crate) fn release_pruned(&self, manifest: &Manifest, from: &Target) -> Result<()> {
+        let (store, path) = (self.store(), super::holds::path(&hold_name(manifest)));
+        let list = if store.has(&path)? { List::decode(&store.get(&path)?) } else { None };
+        let named = list.and_then(|list| list.about.strip_prefix(ABOUT)?.parse::<Target>().ok());
+        if named.map(resolved) == Some(resolved(from.clone())) { self.delete(&path) } else { Ok(()) }
     }
 
     /// Deletes the hold of a backup.

@@ -75,7 +75,7 @@ pub struct HoldRow {
     pub running: bool,
 }
 
-fn path(name: &str) -> String {
+pub(super) fn path(name: &str) -> String {
     format!("{HOLDS}/{name}")
 }
 

@@ -246,6 +246,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             block.shares.divide(block.bytes.into(), &mut to);
             end = block.end_seq();
         }
+        self.tiered_shares().into_iter().for_each(|(user, bytes)| to(user, bytes));
         self.window.shares_from(end, to);
     }
 

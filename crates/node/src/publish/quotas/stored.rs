@@ -96,6 +96,9 @@ impl StoredBytes {
                     let machine = &queue.lock().machine;
                     self.add_shares(machine, is_scheduled);
                     bytes.add(stored(machine, &mut chunks), is_scheduled);
+                    if let Machine::Stream(stream) = machine {
+                        bytes.add(stream.tiered_bytes(), is_scheduled);
+                    }
                 }
             }
             let whose = |info: &ConnectionInfo| info.vhost == **vhost.name();

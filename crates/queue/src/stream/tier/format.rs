@@ -4,8 +4,9 @@
 //! ```text
 //! key:   kind 14 | the offset after its last message
 //! value: its first offset | bytes of records | last arrival, ms | greatest time of a producer, ms | uploaded, ms |
-//!        flags | the place of the index | the store's handle
-//! flags: 1 it is small, 2 some messages have a producer's time, 4 all have
+//!        flags | the place of the index | shares | the store's handle
+//! flags: 1 it is small, 2 some messages have a producer's time, 4 all have, 8 it has shares
+//! shares: their length in bytes | (user u16 | bytes u32, both little-endian) x users
 //!
 //! index: version 1 | blocks | aborted runs | spans of times |
 //!        (first offset | the offset after it | last arrival, ms | place | bytes of its summary | summary) x blocks |
@@ -16,6 +17,7 @@
 use std::ops::Range;
 
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::shares::UserNumber;
 
 use crate::notes::Note;
 use crate::stream::table::{KIND_ABORTED, KIND_OBJECT, KIND_TIMES, key_of, number_in, numbers_in, value_of};
@@ -29,6 +31,7 @@ const INDEX_VERSION: u64 = 1;
 const FLAG_SMALL: u64 = 1;
 const FLAG_SOME_TIMED: u64 = 2;
 const FLAG_ALL_TIMED: u64 = 4;
+const FLAG_SHARES: u64 = 8;
 
 /// What a stream notes of an object.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -50,6 +53,8 @@ pub struct Object<'a> {
     pub(super) uploaded_ms: u64,
     /// Whether it has less than half of what it could have had.
     pub(super) is_small: bool,
+    /// See [`Self::each_share`].
+    pub(super) shares: &'a [u8],
 }
 
 impl<'a> Object<'a> {
@@ -60,6 +65,8 @@ impl<'a> Object<'a> {
 
     pub(super) fn read(end: Seq, mut value: &'a [u8]) -> Option<Self> {
         let [first, bytes, last_ms, greatest_ms, uploaded_ms, flags, from, to] = take_numbers(&mut value)?;
+        let [length] = if flags & FLAG_SHARES == 0 { [0] } else { take_numbers::<1>(&mut value)? };
+        let shares = value.split_off(..usize::try_from(length).ok()?)?;
         (first < end && from < to).then_some(Self {
             numbers: first..end,
             bytes,
@@ -70,18 +77,31 @@ impl<'a> Object<'a> {
             is_timed: flags & FLAG_ALL_TIMED != 0,
             uploaded_ms,
             is_small: flags & FLAG_SMALL != 0,
+            shares,
         })
     }
 
     pub(crate) fn note(&self) -> Note {
         let flags = u64::from(self.is_small) * FLAG_SMALL
             + u64::from(self.greatest_ms.is_some()) * FLAG_SOME_TIMED
-            + u64::from(self.is_timed) * FLAG_ALL_TIMED;
+            + u64::from(self.is_timed) * FLAG_ALL_TIMED
+            + u64::from(!self.shares.is_empty()) * FLAG_SHARES;
         let mut value =
             value_of(&[self.numbers.start, self.bytes, self.last_ms, self.greatest_ms.unwrap_or(0)]);
         value.extend(value_of(&[self.uploaded_ms, flags, self.index.start, self.index.end]));
+        if !self.shares.is_empty() {
+            value.extend(value_of(&[self.shares.len() as u64]));
+            value.extend_from_slice(self.shares);
+        }
         value.extend_from_slice(self.handle);
         Note { key: key_of(KIND_OBJECT, self.numbers.end).to_vec(), value }
+    }
+
+    /// Reports the bytes that each user has published.
+    pub(super) fn each_share(&self, mut to: impl FnMut(UserNumber, u64)) {
+        for &[low, high, bytes @ ..] in self.shares.as_chunks::<6>().0 {
+            to(UserNumber(u16::from_le_bytes([low, high])), u32::from_le_bytes(bytes).into());
+        }
     }
 
     /// Returns the bytes of its messages from a number on, which count as equally large.
@@ -206,6 +226,19 @@ mod tests {
         assert_eq!((object.last_ms, object.greatest_ms, object.uploaded_ms), (3, Some(4), 5));
         assert!(object.is_small && !object.is_timed);
         assert_eq!(object.note(), Note { key: key.to_vec(), value: value.clone() });
+    }
+
+    #[test]
+    fn shares_of_a_note_count_until_it_is_removed() {
+        let key = key_of(KIND_OBJECT, 9);
+        let value = [value_of(&[1, 2, 3, 0, 5, 8, 6, 7, 6]), b"\x07\0\x02\0\0\0h".to_vec()].concat();
+        let object = Object::of_note(&key, &value).unwrap();
+        assert_eq!((object.handle, &object.note().value), (&b"h"[..], &value));
+        let mut totals = crate::stream::tier::Totals::default();
+        totals.change(&key, None, &value);
+        assert_eq!(totals.shares[&UserNumber(7)], 2);
+        totals.change(&key, Some(&value), &[]);
+        assert_eq!(totals.shares[&UserNumber(7)], 0);
     }
 
     #[test]

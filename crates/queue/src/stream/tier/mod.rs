@@ -8,7 +8,10 @@ mod format;
 mod reading;
 mod uploading;
 
+use std::collections::BTreeMap;
+
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::shares::UserNumber;
 
 use super::Stream;
 use super::table::KIND_OBJECT;
@@ -25,6 +28,7 @@ pub(super) struct Totals {
     objects: u64,
     small_objects: u64,
     bytes: u64,
+    shares: BTreeMap<UserNumber, u64>,
     /// These three are the greatest that any note has had.
     end: Seq,
     last_ms: u64,
@@ -38,11 +42,13 @@ impl Totals {
             self.objects -= 1;
             self.small_objects -= u64::from(object.is_small);
             self.bytes -= object.bytes;
+            object.each_share(|user, bytes| *self.shares.entry(user).or_default() -= bytes);
         }
         if let Some(object) = Object::of_note(key, after) {
             self.objects += 1;
             self.small_objects += u64::from(object.is_small);
             self.bytes += object.bytes;
+            object.each_share(|user, bytes| *self.shares.entry(user).or_default() += bytes);
             self.end = self.end.max(object.numbers.end);
             self.last_ms = self.last_ms.max(object.last_ms);
             self.uploaded_ms = self.uploaded_ms.max(object.uploaded_ms);
@@ -90,6 +96,15 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     pub fn tiered_bytes(&self) -> u64 {
         let removed = self.objects_from(0).take_while(|it| it.numbers.start < self.floor);
         self.table.tiered.bytes - removed.map(|it| it.bytes - it.bytes_from(self.floor)).sum::<u64>()
+    }
+
+    /// Returns the tiered bytes of each user. An object counts in full until its last message is removed.
+    pub(super) fn tiered_shares(&self) -> BTreeMap<UserNumber, u64> {
+        let mut shares = self.table.tiered.shares.clone();
+        for removed in self.objects_from(0).take_while(|it| it.numbers.end <= self.floor) {
+            removed.each_share(|user, bytes| *shares.entry(user).or_default() -= bytes);
+        }
+        shares
     }
 
     /// Returns the number of [`Self::objects`].

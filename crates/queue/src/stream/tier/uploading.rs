@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::shares::{self, Share, UserNumber};
 
 use super::{Index, Object, TieredBlock};
 use crate::stream::Stream;
@@ -12,6 +13,9 @@ use crate::stream::table::KIND_OBJECT;
 /// does not pile up notes.
 const SMALL_PAUSE_MS: u64 = 1000;
 const SMALL_PAUSE_MS_MAX: u64 = 60 * 60 * 1000;
+
+/// A note has the shares of so many users, the largest first.
+const SHARES_MAX: usize = 1000;
 
 /// The messages of the next object.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -116,6 +120,21 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
     }
 
+    /// Returns the users' shares of these stored messages, as a note has them.
+    fn shares_within(&self, numbers: &Range<Seq>) -> Vec<u8> {
+        let mut list: Vec<Share> = Vec::new();
+        for block in self.blocks.from(numbers.start).take_while(|it| it.first_seq < numbers.end) {
+            let (first, end) = (block.first_seq, block.end_seq());
+            let count = end.min(numbers.end).saturating_sub(first.max(numbers.start));
+            let bytes = u64::from(block.bytes) * count / (end - first);
+            block.shares.divide(bytes, |user, part| shares::add(&mut list, user, part as u32));
+        }
+        list.retain(|share| share.user != UserNumber::NONE);
+        list.sort_unstable_by_key(|share| std::cmp::Reverse(share.bytes));
+        list.truncate(SHARES_MAX);
+        list.iter().flat_map(|it| it.user.0.to_le_bytes().into_iter().chain(it.bytes.to_le_bytes())).collect()
+    }
+
     /// Notes an object, and returns false if it is no longer [wanted](Self::wants). [`Self::take_notes`] has the
     /// changes, which must be logged all or none.
     pub fn note_object(&mut self, uploaded: &Uploaded, now_ms: u64, wakes: &mut Vec<W>) -> bool {
@@ -126,6 +145,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         let timed_below = index.times.iter().fold(plan.numbers.start, |seq, &(first, [end, _, _, timed])| {
             if first <= seq && end - first == timed { end } else { seq }
         });
+        let shares = self.shares_within(&plan.numbers);
         let object = Object {
             numbers: plan.numbers.clone(),
             bytes: *bytes,
@@ -136,6 +156,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             is_timed: timed_below >= plan.numbers.end,
             uploaded_ms: now_ms,
             is_small: plan.is_small,
+            shares: &shares,
         };
         let note = object.note();
         self.table.set(&note.key, note.value);

@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use posthouse_backup::tiered::{Census, Sweeper, Swept};
 use posthouse_backup::{Error, Result};
@@ -20,6 +20,9 @@ use crate::cluster::requests::relay::Command;
 /// The longest pause after a sweep, and after one that was left out.
 const PERIOD: Duration = Duration::from_secs(3600);
 const RETRY: Duration = Duration::from_secs(60);
+
+/// How long streams may lack an up-to-date replica before that is a problem. Elections and moves cause it briefly.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 /// How long the note of an upload may be under way.
 const PENDING_TIME: Duration = Duration::from_secs(86_400);
@@ -51,10 +54,10 @@ pub(super) fn serve_commands(broker: &Arc<Broker>) {
 }
 
 pub(super) fn rounds() -> Round {
-    let mut sweeper = Sweeper::default();
+    let (mut sweeper, mut lacking_since) = (Sweeper::default(), None);
     Box::new(move |broker, objects| {
         objects.pending.lock().retain(|_, (since, _)| since.elapsed() < PENDING_TIME);
-        let swept = sweep(&mut sweeper, broker, objects);
+        let swept = sweep(&mut sweeper, &mut lacking_since, broker, objects);
         let problem = swept.as_ref().err().map(|problem| format!("old objects are not deleted: {problem}"));
         objects.problems.set(Area::Sweeps, problem);
         let Ok(Some(Swept { deleted, missing })) = swept else {
@@ -71,7 +74,12 @@ pub(super) fn rounds() -> Round {
 }
 
 /// Returns none if the sweep is another node's, or must wait for something that passes by itself.
-fn sweep(sweeper: &mut Sweeper, broker: &Broker, objects: &Objects) -> Result<Option<Swept>> {
+fn sweep(
+    sweeper: &mut Sweeper,
+    lacking_since: &mut Option<Instant>,
+    broker: &Broker,
+    objects: &Objects,
+) -> Result<Option<Swept>> {
     let nodes = broker.other_names();
     if nodes.iter().any(|node| node.as_str() < broker.settings().node_name.as_str()) {
         objects.problems.set(Area::Missing, None);
@@ -97,9 +105,18 @@ fn sweep(sweeper: &mut Sweeper, broker: &Broker, objects: &Objects) -> Result<Op
         complete.extend(needs.complete);
     }
     if streams != complete {
+        let waited = lacking_since.get_or_insert_with(Instant::now).elapsed();
+        return wait_for_streams(streams.difference(&complete).count(), waited);
+    }
+    *lacking_since = None;
+    sweeper.sweep(&objects.tier, census, now_ms(), objects.settings.delete_after)
+}
+
+fn wait_for_streams(count: usize, waited: Duration) -> Result<Option<Swept>> {
+    if waited < PATIENCE {
         return Ok(None);
     }
-    sweeper.sweep(&objects.tier, census, now_ms(), objects.settings.delete_after)
+    Err(Error(format!("no up-to-date replica answers for {count} of the streams")))
 }
 
 fn needs(broker: &Broker) -> Option<Needs> {
@@ -130,4 +147,15 @@ fn needs(broker: &Broker) -> Option<Needs> {
         }
     }
     (Arc::strong_count(&objects.pauses) == 1 && !broker.workers().are_stopping()).then_some(needs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lasting_wait_for_streams_is_a_problem() {
+        assert_eq!(wait_for_streams(2, Duration::ZERO).unwrap(), None);
+        assert!(wait_for_streams(2, RETRY).unwrap_err().0.contains("2 of the streams"));
+    }
 }

@@ -34,7 +34,8 @@ fn sizes(broker: &Broker) -> Vec<Change> {
             policies.extend(sized.map(|policy| named(&policy.name)));
         });
         for queue in vhost.queues().iter().filter(|queue| queue.definition.replication_group().is_some()) {
-            if sizing.size_for(&queue.lock().setup.settings()).is_some() {
+            if sizing.size_for(&queue.lock().setup.settings()).is_some_and(|size| !sizing.serves(None, size))
+            {
                 queues.push(named(&queue.definition.name));
             }
         }

@@ -36,10 +36,12 @@ impl Sizing {
         }
     }
 
-    /// The size for a queue with these settings; `None` for the usual one.
+    /// The size for a queue with these settings; `None` for the usual one. The usual groups shrink with
+    /// `cluster.replicas`, so they take no queue that asks for more than the default.
     pub(crate) fn size_for(self, settings: &QueueSettings) -> Option<Size> {
-        let size = Size::at_least(asked_by(settings).filter(|_| self.has_sizes)?);
-        (!self.serves(None, size)).then_some(size)
+        let asked = asked_by(settings).filter(|_| self.has_sizes)?;
+        let size = Size::at_least(asked);
+        (asked > DEFAULT_REPLICAS || !self.serves(None, size)).then_some(size)
     }
 
     /// Whether a group of this size has the wanted replicas now, and no fewer when nodes are added.
@@ -74,6 +76,8 @@ mod tests {
             ((5, Some(3)), (Some(1), Some(1)), Some(Size::One)),
             ((5, Some(3)), (Some(4), Some(1)), Some(Size::Five)),
             ((3, Some(3)), (Some(5), None), Some(Size::Five)),
+            ((5, Some(5)), (Some(5), None), Some(Size::Five)),
+            ((5, None), (Some(4), None), Some(Size::Five)),
             ((3, None), (Some(3), None), None),
             ((5, None), (Some(3), None), Some(Size::Three)),
             ((9, Some(7)), (None, Some(8)), Some(Size::Everywhere)),

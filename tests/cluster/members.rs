@@ -238,7 +238,8 @@ fn node_that_is_gone_is_forgotten() {
     command.args(["ctl", "--data-dir"]).arg(cluster.nodes[1].data_dir());
     let said = command.args(["forget_cluster_node", "rabbit-3@test"]).output().unwrap();
     let said = String::from_utf8([said.stdout, said.stderr].concat()).unwrap();
-    assert!(said.ends_with("another node: 1. Queues without replicas deleted with it: 0\n"), "{said}");
+    assert!(said.contains("another node: 1. Queues without replicas deleted with it: 0."), "{said}");
+    assert!(said.ends_with("start empty: 0\n"), "{said}");
     let left = ["rabbit-1@test", "rabbit-2@test"];
     cluster.wait_for_members(&[0, 1], &left);
     cluster.all_print(&[0, 1], &["list_queues"], "classic");

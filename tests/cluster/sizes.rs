@@ -144,7 +144,8 @@ fn lost_group_of_one_blocks_no_change_and_begins_again_without_its_node() {
     cluster.nodes.remove(lost).kill();
     cluster.all_print(&[0, 1], &["cluster_status"], &format!("{home}\tfalse"));
     cluster.nodes.push(Broker::start(cluster.options_of(&name(3), (lost + 1) % 3)));
-    cluster.nodes[0].ctl(&["forget_cluster_node", &home]);
+    let said = cluster.nodes[0].ctl(&["forget_cluster_node", &home]);
+    assert!(said.ends_with("lost their only replica and start empty: 1\n"), "{said}");
 
     assert_ne!(await_replicas(&cluster.nodes[0], "orders", 1), [home]);
     cluster.publish_range("orders", 1..2);

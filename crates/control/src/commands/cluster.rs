@@ -7,7 +7,7 @@ use posthouse_admin::{AdminError, cluster, quorum_critical};
 use posthouse_model::errors::BrokerError;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::actions::drain::drain;
-use posthouse_node::actions::forgetting::QueuesOfNode;
+use posthouse_node::actions::forgetting::{QueuesOfNode, count_only_replicas};
 use posthouse_node::broker::condition::Minority;
 use posthouse_node::cluster::balancing::departure::REMOVING;
 use posthouse_node::cluster::replicated::status::replicas_of;
@@ -154,10 +154,11 @@ fn forget_cluster_node(shared: &Shared, node: &str) -> Result<Value, Failure> {
     };
     check_is_node(shared, "forget_cluster_node", node)?;
     let queues = QueuesOfNode::list(&shared.broker, node);
+    let emptied = count_only_replicas(&shared.broker, node);
     let refused = |reason| Failure::state(format!("forget_cluster_node: {reason}"));
     members.forget(node).map_err(refused)?;
     let (moved, deleted) = queues.wait_until_moved(&shared.broker);
-    Ok(json!({"node": node, "moved": moved, "queues": deleted}))
+    Ok(json!({"node": node, "moved": moved, "queues": deleted, "emptied": emptied}))
 }
 
 fn await_online_nodes(shared: &Shared, count: &str) -> Result<Value, Failure> {

@@ -3,6 +3,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use posthouse_cluster::size::is_single;
+
 use super::replicate::is_unfinished;
 use crate::broker::Broker;
 use crate::cluster::shared::conversions::Stored;
@@ -12,6 +14,14 @@ const MOVE_TIME: Duration = Duration::from_secs(30);
 
 /// The pause between two checks meanwhile.
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// Counts the quorum queues and streams whose only replica is on the named node. They start again empty without it.
+pub fn count_only_replicas(broker: &Broker, node: &str) -> usize {
+    let Some(groups) = broker.services().groups() else { return 0 };
+    let is_lost = |group: &u16| is_single(*group) && groups.nodes_of(*group).voters.iter().eq([node]);
+    let queues = groups.all().into_iter().filter(is_lost).flat_map(|group| broker.queues_of(group));
+    queues.filter(|queue| !queue.is_dormant()).count()
+}
 
 /// The queues that only one node has, before its removal.
 #[derive(Debug)]

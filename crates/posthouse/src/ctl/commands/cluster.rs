@@ -75,7 +75,7 @@ pub(super) const COMMANDS: &[Command] = &[
         positional: &["node"],
         answer: Answer::Done(
             "{node} is no longer a node of the cluster. Queues moved to another node: {moved}. Queues without replicas \
-             deleted with it: {queues}",
+             deleted with it: {queues}. Queues and streams that lost their only replica and start empty: {emptied}",
         ),
         about: "remove a permanently stopped node from the cluster",
         details: "Its durable classic queues move to a running node, with their bindings and the messages that other \

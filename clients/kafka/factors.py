@@ -47,6 +47,7 @@ def factor_sets_replicas_and_their_majority(nodes: list[Node]) -> None:
     refusal = admin.create_topics([NewTopic("six", 1, 6)])["six"].exception()
     equal(refusal and refusal.args[0].code(), KafkaError.INVALID_REPLICATION_FACTOR, "the code for six replicas")
     result(admin.create_topics([NewTopic("five", 1, 5, config={"min.insync.replicas": "3"})]))
+    result(admin.create_topics([NewTopic("raised", 2, 3, config={"min.insync.replicas": "3"})]))
     result(admin.create_topics([NewTopic("one", 2, 1)]))
     result(admin.create_partitions([NewPartitions("five", 2)]))
 
@@ -54,7 +55,7 @@ def factor_sets_replicas_and_their_majority(nodes: list[Node]) -> None:
         partitions = admin.list_topics(topic, timeout=PATIENCE_SECONDS).topics[topic].partitions.values()
         return [(len(it.replicas), len(it.isrs)) for it in partitions] == [(replicas, replicas)] * 2
 
-    for topic, replicas, majority in (("one", 3, "2"), ("five", 5, "3")):
+    for topic, replicas, majority in (("one", 3, "2"), ("five", 5, "3"), ("raised", 5, "3")):
         checks.until(functools.partial(has, topic, replicas), f"{topic} has its replicas", PATIENCE_SECONDS)
         [settings] = admin.describe_configs([ConfigResource("topic", topic)]).values()
         equal(settings.result()["min.insync.replicas"].value, majority, f"the majority of {topic}")

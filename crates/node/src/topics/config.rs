@@ -137,6 +137,34 @@ fn replicas_with(broker: &Broker, settings: &QueueSettings) -> usize {
     sizing.replicas(sizing.size_for(settings))
 }
 
+/// Returns the replication factor of a new topic. It is raised if only the majority of more replicas honours
+/// `min.insync.replicas`, and the cluster has the nodes for them.
+pub(super) fn factor_for(
+    broker: &Broker,
+    policy: &PolicySettings,
+    factor: Option<usize>,
+    configs: &[Change],
+) -> Option<usize> {
+    let in_sync = configs.iter().filter_map(|Change { name, operation }| match operation {
+        Operation::Set(text) if name == "min.insync.replicas" => text.trim().parse::<usize>().ok(),
+        _ => None,
+    });
+    let Some(in_sync) = in_sync.max() else { return factor };
+    let mut arguments = FieldTable::default();
+    if let Some(factor) = factor {
+        ask_for_replicas(broker, policy, &mut arguments, factor);
+    }
+    let (settings, most) = (QueueSettings::of(&of_stream(&arguments), policy), most_replicas(broker));
+    let is_raised = exceeds_majority(broker, &settings, in_sync) && in_sync <= most / 2 + 1;
+    if is_raised { Some(most.min(2 * in_sync - 1)) } else { factor }
+}
+
+/// Whether `min.insync.replicas` asks for more replicas than confirm a record. Kafka, too, asks for no more than a
+/// partition has.
+fn exceeds_majority(broker: &Broker, settings: &QueueSettings, in_sync: usize) -> bool {
+    replicas_with(broker, settings).min(in_sync) > majority(broker, settings)
+}
+
 /// Adds a replication factor to the arguments of a new topic, if it makes a difference: a program that declares a
 /// partition again must repeat the argument.
 pub(super) fn ask_for_replicas(
@@ -220,12 +248,7 @@ fn unkept(broker: &Broker, setting: &Setting, text: &str, settings: &QueueSettin
         "flush.messages" | "flush.ms" if text != NEVER && settings.durability != Durability::Sync => {
             Some("unset while the durability is relaxed".to_owned())
         }
-        // Kafka, too, asks for no more replicas than a partition has.
-        "min.insync.replicas"
-            if text
-                .parse()
-                .is_ok_and(|it| replicas_with(broker, settings).min(it) > majority(broker, settings)) =>
-        {
+        "min.insync.replicas" if text.parse().is_ok_and(|it| exceeds_majority(broker, settings, it)) => {
             Some(format!("at most {}, the majority that confirms a record", majority(broker, settings)))
         }
         "remote.storage.enable" if text == "true" => {

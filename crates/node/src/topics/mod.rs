@@ -160,7 +160,7 @@ impl Checked {
         }
         let policy = config::policy_of(vhost, &partition_name(name, 0));
         let mut arguments = config::inherited(broker);
-        if let Some(factor) = factor {
+        if let Some(factor) = config::factor_for(broker, &policy, factor, configs) {
             config::ask_for_replicas(broker, &policy, &mut arguments, factor);
         }
         let arguments = config::changed(broker, &policy, arguments, configs)?;

@@ -6,8 +6,10 @@ use std::thread;
 use posthouse_testkit::kafka::{ApiKey, ErrorCode, KafkaPeer, Reader, outcome, read_named};
 use posthouse_testkit::{Broker, FieldValue, Options, Queue, table, text};
 
+use super::converting::publish_while;
 use super::groups::GROUPS;
 use super::members::Load;
+use super::moving_queues::await_group;
 use super::replicated::quorum;
 use super::{Cluster, name};
 use crate::management::eventually;
@@ -167,6 +169,21 @@ fn target_moves_existing_queues_to_its_size_and_back() {
     ["orders", "events"].iter().for_each(|queue| _ = await_replicas(node, queue, 3));
     load.check(node);
     node.peer().await_counts(1, "events", (5, 0));
+}
+
+#[test]
+fn cleared_target_cancels_its_move_and_forbids_a_group_of_one() {
+    let cluster = Cluster::start_with(|options| options.set("POSTHOUSE__CLUSTER__CATCH_UP_RATE", "16KiB"));
+    let node = &cluster.nodes[0];
+    node.peer().declare(1, &quorum("orders"));
+    publish_while(node, "a", 4000, |count| count < 1000);
+    let group = group_of(node, "orders");
+    set_target(node, ("quorum_queues", "^orders"), 1);
+    cluster.all_print(&[0], &["list_moves"], "queue:orders");
+    node.ctl(&["clear_policy", "^orders"]);
+    await_group(node, "orders", group);
+    let said = node.ctl_refused(&["move_queue", "orders", "--group", "101"]);
+    assert!(said.contains("too few replicas"), "{said}");
 }
 
 #[test]

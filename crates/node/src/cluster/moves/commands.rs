@@ -16,6 +16,8 @@ use crate::broker::Broker;
 use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::assignments::assignment_of;
 use crate::cluster::replicated::leaving::PAUSE;
+use crate::cluster::replicated::resizing::is_too_small;
+use crate::cluster::replicated::sizing::Sizing;
 use crate::cluster::requests::queue_command::{QueueCommand, on_leader};
 use crate::cluster::requests::relay::{BRIEF_TIME, Command, out_of_reach};
 use crate::cluster::requests::serving::register;
@@ -91,6 +93,9 @@ fn obstacle(broker: &Broker, queue: &QueueHandle, target: GroupId) -> Option<&'s
         _ if queue.role.is_managed() || queue.role.is_internal() => "the broker chooses its group",
         _ if !broker.membership().is_some_and(|all| all.all_speak(SELF_HEALING)) => {
             "not all nodes are upgraded yet"
+        }
+        _ if is_too_small(Sizing::of(broker), target.get(), queue) => {
+            "that group has too few replicas for it; set its target-group-size to their number"
         }
         _ if is_converting() => "it is being converted",
         _ => return None,

@@ -69,13 +69,18 @@ impl Broker {
 fn note_small_queues(broker: &Broker) {
     let sizing = Sizing::of(broker);
     for queue in broker.vhosts().all_queues() {
-        if let Some(group) = queue.definition.replication_group()
-            && let Some(target) = settings_of(&queue).target_replicas
-            && sizing.is_below(Size::of(group.get()), Size::at_least(target.into()))
+        let moving_to = moves::target_of(broker, &queue.definition.vhost, &queue.definition.name);
+        if let Some(group) = queue.present().definition.replication_group()
+            && is_too_small(sizing, moving_to.unwrap_or(group.get()), &queue)
         {
             note_target(broker.services(), &queue.definition);
         }
     }
+}
+
+/// Whether a group has fewer replicas than the target of a queue allows.
+pub(crate) fn is_too_small(sizing: Sizing, group: u16, queue: &QueueHandle) -> bool {
+    sizing.is_too_small(Size::of(group), settings_of(queue).target_replicas.map(usize::from))
 }
 
 /// Not those of its machine, which has only a few while it follows.
@@ -111,7 +116,12 @@ fn resize(broker: &Arc<Broker>, queue: &QueueHandle, moving_to: Option<u16>) -> 
     if fits {
         return None;
     }
-    if moving_to.is_some() || broker.membership()?.leader_of_definitions() != Some(broker.nodes().own) {
+    if broker.membership()?.leader_of_definitions() != Some(broker.nodes().own) {
+        return Some(INTERVAL);
+    }
+    if moving_to.is_some() {
+        // A move that is switching cannot be cancelled. The queue moves again after it.
+        let _ = moves::cancel(broker, vhost, name);
         return Some(INTERVAL);
     }
     let kind = queue.lock().setup.kind();

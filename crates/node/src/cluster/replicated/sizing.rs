@@ -54,6 +54,14 @@ impl Sizing {
         self.limit(size) < self.limit(Some(wanted))
     }
 
+    /// Whether a queue with this target must not be in a group of this size. A group of one has to be asked for.
+    pub(crate) fn is_too_small(self, size: Option<Size>, target: Option<usize>) -> bool {
+        match target {
+            Some(target) => self.is_below(size, Size::at_least(target)),
+            None => size == Some(Size::One) && self.usual != Some(1),
+        }
+    }
+
     /// The replicas that a group of this size has with the present nodes.
     pub(crate) fn replicas(self, size: Option<Size>) -> usize {
         self.limit(size).min(self.nodes)
@@ -67,6 +75,15 @@ impl Sizing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn group_is_too_small_below_the_target_or_with_one_replica_unasked() {
+        let sizing = Sizing { nodes: 5, usual: Some(5), has_sizes: true };
+        let check = |size| [None, Some(1), Some(5)].map(|target| sizing.is_too_small(size, target));
+        assert_eq!(check(Some(Size::One)), [true, false, true]);
+        assert_eq!(check(Some(Size::Three)), [false, false, true]);
+        assert_eq!(check(None), [false; 3]);
+    }
 
     #[test]
     fn usual_groups_serve_unless_they_would_have_other_replicas() {

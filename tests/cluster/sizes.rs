@@ -187,6 +187,37 @@ fn cleared_target_cancels_its_move_and_forbids_a_group_of_one() {
 }
 
 #[test]
+fn switch_to_a_group_without_a_leader_holds_up_no_other_dead_letters() {
+    if std::env::var_os("POSTHOUSE_LONG").is_none() {
+        return;
+    }
+    let mut cluster = Cluster::start();
+    cluster.nodes[0].peer().declare(1, &quorum("orders"));
+    cluster.all_fail_at("queue_move.completed", "pause");
+    set_target(&cluster.nodes[0], ("quorum_queues", "^orders"), 1);
+    eventually(|| cluster.nodes.iter().position(|node| node.has_reached("queue_move.completed")));
+    let lost = eventually(|| {
+        let rows = cluster.nodes[0].ctl(&["list_replicas", "group", "node"]);
+        (0..3).find(|node| rows.lines().filter_map(|row| row.strip_prefix("101\t")).eq([name(*node)]))
+    });
+    cluster.nodes.remove(lost).kill();
+    cluster.all_print(&[0], &["list_moves"], "group 101 has no leader");
+    let mut peer = cluster.nodes[0].peer();
+    peer.declare(1, &Queue::durable("other"));
+    for (source, target) in [("first", "orders"), ("second", "other")] {
+        let arguments = table([
+            ("x-message-ttl", FieldValue::I32(0)),
+            ("x-dead-letter-exchange", text("")),
+            ("x-dead-letter-routing-key", text(target)),
+        ]);
+        peer.declare(1, &Queue { arguments, ..Queue::durable(source) });
+        super::publish(&mut peer, "", source, "dead");
+    }
+    peer.await_counts(1, "other", (1, 0));
+    cluster.nodes.iter_mut().for_each(Broker::kill);
+}
+
+#[test]
 fn upgrade_lowers_no_replicas() {
     const PROTOCOL: &str = "POSTHOUSE_PROTOCOL_MAX";
     let mut cluster = Cluster::start_nodes(

@@ -398,9 +398,17 @@ impl Broker {
     /// The parts that move messages between queues.
     pub(crate) fn mover(&self) -> Mover<'_> {
         let Self {
-            services, vhosts, shards, shared: definitions, exchange_claims, late_moves, workers, ..
+            services,
+            vhosts,
+            shards,
+            shared: definitions,
+            exchange_claims,
+            late_moves,
+            queue_moves,
+            workers,
+            ..
         } = self;
-        Mover { services, vhosts, shards, definitions, exchange_claims, late_moves, workers }
+        Mover { services, vhosts, shards, definitions, exchange_claims, late_moves, queue_moves, workers }
     }
 
     /// Says why a schedule may have recurring messages that a walk does not find, and that a restart would bring back.

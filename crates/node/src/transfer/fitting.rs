@@ -61,9 +61,8 @@ impl Transfer<'_> {
         let (mut any, mut reserved, mut refused) = (false, SmallVec::<[usize; 4]>::new(), Vec::new());
         for at in 0..group.targets.len() {
             let queue = group.targets[at].0.clone();
-            if let Some(shard) = self.mover.replicated_shard_of(&queue)
-                && (self.mover.awaits_database(&queue) || !shard.wait_for_leader())
-            {
+            let mut shards = self.mover.shards_needed_by(&queue).into_iter().flatten();
+            if shards.any(|shard| self.mover.awaits_database(&queue) || !shard.wait_for_leader()) {
                 // Waiting longer would hold up all other moves.
                 self.end_reservations(group, &reserved);
                 return Err(Unfit::take(group, StallReason::NoLeader, |_, _| true));

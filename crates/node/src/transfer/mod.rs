@@ -23,6 +23,7 @@ use posthouse_queue::removal::removed::Reason;
 use smallvec::SmallVec;
 
 use crate::cluster::batches::OpenBatch;
+use crate::cluster::moves::QueueMoves;
 use crate::cluster::of_cluster::OfCluster;
 use crate::cluster::remote::{Shard, Shards};
 use crate::cluster::replicated::GroupId;
@@ -73,6 +74,8 @@ pub(crate) struct Mover<'a> {
     pub(crate) exchange_claims: &'a OfCluster<Box<dyn Claims>>,
     /// Moves that a database has yet to answer.
     pub(crate) late_moves: &'a late::LateMoves,
+    /// The queues that move to other groups, in a cluster.
+    pub(crate) queue_moves: &'a OfCluster<QueueMoves>,
     /// A stop ends the wait for a leader.
     pub(crate) workers: &'a Workers,
 }
@@ -81,6 +84,13 @@ impl<'a> Mover<'a> {
     /// The shard of a replicated queue, if its messages must go to the leader.
     fn replicated_shard_of(self, queue: &QueueHandle) -> Option<&'a Arc<Shard>> {
         self.shards.get()?.group(queue.definition.group?.get())
+    }
+
+    /// The shards that need a leader before a replicated queue takes messages: two while it switches groups.
+    fn shards_needed_by(self, queue: &QueueHandle) -> [Option<&'a Arc<Shard>>; 2] {
+        // In this order, so that a switch that ends meanwhile is not missed.
+        let successor = self.queue_moves.get().and_then(|moves| moves.switching_to(queue));
+        [self.replicated_shard_of(queue.present()), successor.and_then(|it| self.replicated_shard_of(&it))]
     }
 
     /// The shard of a replicated queue or of another node's, if its messages must go through a lane.
@@ -106,7 +116,9 @@ impl<'a> Mover<'a> {
     /// node knows that.
     pub(crate) fn room_for_rows(self, queue: &Arc<QueueHandle>, own: GroupId) -> Room {
         match self.led(queue).filter(|_| queue.definition.group != Some(own)) {
-            Some(_) if self.replicated_shard_of(queue).is_some_and(|shard| !shard.has_leader()) => Room::NONE,
+            Some(_) if self.shards_needed_by(queue).iter().flatten().any(|shard| !shard.has_leader()) => {
+                Room::NONE
+            }
             Some(_) if self.awaits_database(queue) => Room::NONE,
             Some((shards, vhost)) => shards.room_in(vhost, queue),
             None => Room::of(queue),

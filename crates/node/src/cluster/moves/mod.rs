@@ -21,6 +21,7 @@ pub(crate) mod successors;
 mod taking;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -84,6 +85,15 @@ impl QueueMoves {
         if let Some(moving) = self.all.lock().get_mut(names) {
             change(moving);
         }
+    }
+
+    /// The successor of a queue that may be sealed, so that new messages wait for the successor's group.
+    pub(crate) fn switching_to(&self, queue: &QueueHandle) -> Option<Arc<QueueHandle>> {
+        if !queue.is_moving.load(Ordering::Acquire) {
+            return None;
+        }
+        let moving = self.get(&[queue.definition.vhost.to_string(), queue.definition.name.to_string()])?;
+        (moving.record.step == Step::Seal).then_some(moving.successor)
     }
 
     /// The moving queues and their successors.

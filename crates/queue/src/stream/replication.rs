@@ -60,7 +60,8 @@ impl Replication {
     pub(super) fn condemn(&mut self, first: Seq, floor: Seq) {
         if floor > self.condemned {
             let first = self.unproposed.map_or(first.max(self.condemned), |(first, _)| first);
-            (self.condemned, self.unproposed) = (floor, Some((first, floor - 1)));
+            // A client may have removed all messages of the segment, which only a record drops. No range is empty.
+            (self.condemned, self.unproposed) = (floor, Some((first.min(floor - 1), floor - 1)));
         }
     }
 }
@@ -320,5 +321,17 @@ impl Gathered {
     /// Returns the messages; none if all of them are removed.
     pub fn finish(self) -> Option<Chunk> {
         (!self.builder.is_empty()).then(|| self.builder.finish())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removal_of_an_emptied_segment_is_no_reversed_range() {
+        let mut replication = Replication::default();
+        replication.condemn(5, 5);
+        assert_eq!(replication.unproposed, Some((4, 4)));
     }
 }

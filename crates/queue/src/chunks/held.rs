@@ -6,10 +6,11 @@ use posthouse_model::ids::{Lsn, Seq};
 use posthouse_model::message::chunk::bitmap::SeqBitmap;
 use posthouse_model::message::chunk::shares::Shares;
 use posthouse_model::message::chunk::{Chunk, Received};
-use posthouse_model::message::record::{FLAG_EXPIRES, FLAG_JMS_GROUP};
+use posthouse_model::message::record::FLAG_EXPIRES;
 
 use crate::chunks::details::{Details, Wanted};
 use crate::chunks::times::NEVER_MS;
+use crate::delivery::groups::starting::has_jms_groups;
 
 /// Which of a chunk's messages must survive a restart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -183,7 +184,7 @@ impl<L: Copy> Held<L> {
             prefix: 0,
             live: span - settled.as_ref().map_or(0, SeqBitmap::count),
             settled: settled.map(Box::new),
-            may_have_groups: page_state.chunk().is_none_or(|chunk| chunk.flags() & FLAG_JMS_GROUP != 0),
+            may_have_groups: page_state.chunk().is_none_or(|chunk| has_jms_groups(chunk)),
             page_state,
             persistence: Persistence::Persistent,
             lsn: 0,

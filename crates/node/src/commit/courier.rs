@@ -18,8 +18,8 @@ use crate::cluster::requests::BACKOFF;
 use crate::cluster::requests::relay::CallError;
 use crate::queue::handle::QueueHandle;
 
-/// How long the thread waits for a small step in another place. A ticket lasts longer.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// How long another place may hold up the thread for a small step. A ticket lasts longer.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(3);
 
 /// What the thread keeps from one commit to the next.
 #[derive(Debug)]
@@ -72,23 +72,24 @@ impl Courier {
 }
 
 impl Sender<'_> {
-    /// The place that takes the messages for a queue now; none if they must wait.
-    pub(crate) fn place_of(&self, queue: &QueueHandle) -> Option<Place> {
-        let (broker, shards) = (&self.broker, self.broker.shards.get()?);
+    /// The place that takes the messages for a queue now. The error is the place for which they must wait.
+    pub(crate) fn place_of(&self, queue: &QueueHandle) -> Result<Place, Place> {
+        let (broker, shards) = (&self.broker, self.broker.shards.get().ok_or(self.own)?);
         let place = match shards.leader_of(queue).map(|shard| (shard.place(), shard)) {
             Some((place @ Place::Node(_), shard)) if place != self.own => match shard.has_open_lane() {
                 // Messages that were buffered go first.
-                true => (!shards.buffers.contains(queue.id)).then_some(place)?,
-                false => (is_down(broker, place) && broker.minority().is_none()).then_some(self.own)?,
+                true if !shards.buffers.contains(queue.id) => place,
+                false if is_down(broker, place) && broker.minority().is_none() => self.own,
+                _ => return Err(place),
             },
             led => led.map_or(self.own, |(place, _)| place),
         };
-        self.courier
-            .unconfirmed
-            .lock()
-            .get(&place)
-            .is_none_or(|it| Arc::strong_count(it) == 1)
-            .then_some(place)
+        let unconfirmed = self.courier.unconfirmed.lock();
+        if unconfirmed.get(&place).is_none_or(|it| Arc::strong_count(it) == 1) {
+            Ok(place)
+        } else {
+            Err(place)
+        }
     }
 
     /// Makes one attempt. Blocks for the deciding place as long as that takes, and for the others briefly.

@@ -19,13 +19,13 @@ use crate::queue::operations::is_unclaimed;
 /// The commit of a transfer.
 pub(super) struct Joint<'a> {
     sender: Sender<'a>,
-    /// Where the messages for each target go; none if they must wait.
-    places: BTreeMap<QueueId, Option<Place>>,
+    /// Where the messages for each target go, or for which place they must wait.
+    places: BTreeMap<QueueId, Result<Place, Place>>,
 }
 
 impl Joint<'_> {
     fn place_of(&self, queue: QueueId) -> Option<Place> {
-        self.places.get(&queue).copied().flatten()
+        self.places.get(&queue)?.ok()
     }
 }
 
@@ -47,6 +47,7 @@ impl<'a> Transfer<'a> {
             targets().for_each(|queue| _ = places.entry(queue.id).or_insert_with(|| sender.place_of(queue)));
             Joint { sender, places }
         });
+        self.absent.extend(joint.iter().flat_map(|it| it.places.values()).filter_map(|it| it.err()));
         for group in std::mem::take(&mut self.groups) {
             let has_places =
                 |joint: &Joint<'_>| group.targets.iter().all(|(it, _)| joint.place_of(it.id).is_some());
@@ -78,6 +79,7 @@ impl<'a> Transfer<'a> {
                 Err(Failure::Places(failed)) => failed,
                 Err(Failure::Deposed) => Vec::new(),
             };
+            self.absent.extend(&failed);
             let has_failed = |group: &mut Group| {
                 group
                     .targets

@@ -30,6 +30,7 @@ use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::bounds::Departure;
 use crate::cluster::replicated::groups::Leadership;
 use crate::cluster::shared::Definitions;
+use crate::commit::Place;
 use crate::commit::courier::Courier;
 use crate::database::Database;
 use crate::queue::capacity::{AwaitsCapacity, Reservations, Room, await_capacity};
@@ -193,6 +194,8 @@ pub(crate) struct Outcome {
     pub(crate) stayed: Vec<((Seq, Seq), StallReason)>,
     /// Full queues, with the body size of the first message that did not fit.
     pub(crate) full: Vec<(QueueId, u64)>,
+    /// Places that could not take part in a [commit](joint).
+    pub(crate) absent: Vec<Place>,
 }
 
 /// Messages of one source that are to be moved together.
@@ -218,6 +221,7 @@ pub(crate) struct Transfer<'a> {
     courier: Option<&'a Courier>,
     /// Whether the messages move by a [commit](joint), and so are not claimed.
     is_joint: bool,
+    absent: Vec<Place>,
     /// A schedule's count of the claimed messages that will enter it again.
     returning: Option<&'a AtomicU64>,
     now_ms: u64,
@@ -267,6 +271,7 @@ impl<'a> Transfer<'a> {
             renewals: BTreeMap::new(),
             courier: None,
             is_joint: false,
+            absent: Vec::new(),
             returning: None,
             now_ms,
             before_start,
@@ -431,7 +436,7 @@ impl<'a> Transfer<'a> {
         open.end(done.until);
         decided.iter().for_each(|session| session.decided());
         let full = self.full.into_iter().filter_map(|(queue, body_bytes)| Some((queue, body_bytes?)));
-        Outcome { done, stayed: self.stayed, full: full.collect() }
+        Outcome { done, stayed: self.stayed, full: full.collect(), absent: self.absent }
     }
 }
 

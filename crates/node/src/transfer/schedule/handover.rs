@@ -145,7 +145,7 @@ impl<'a> Handover<'a> {
             rest = &rest[same.len()..];
         }
         let Self { mover, vhost, schedule, now_ms, lent, transfer, from, unroutable, lost, .. } = self;
-        let Outcome { done, stayed, full } =
+        let Outcome { done, stayed, full, absent } =
             if self.renewed.is_empty() { transfer.commit_listing() } else { commit(schedule, transfer) };
         self.renewed.into_iter().for_each(|place| schedule.agenda.lock().arrived(place));
         if !unroutable.is_empty() {
@@ -164,7 +164,8 @@ impl<'a> Handover<'a> {
         let mut until = done.until;
         let has_failed =
             self.last_recurring.is_some() && stayed.iter().any(|(_, it)| matches!(it, StallReason::NoLeader));
-        let keeps_order = schedule.outage.lock().note(now_ms..crate::clock::now_ms(), has_failed);
+        let keeps_order =
+            schedule.outages.lock().note(now_ms..crate::clock::now_ms(), has_failed.then_some(&absent));
         if schedule.agenda.lock().noted() > CROWDED {
             let without_capacity: Vec<Waiting> = stayed.into_iter().map(|(waiting, _)| waiting).collect();
             until = until.max(postpone(mover, schedule, &without_capacity, now_ms, lent.cache));

@@ -58,7 +58,7 @@ pub struct Schedule {
     moves: Mutex<u64>,
     /// See [`Self::returning`].
     returning: AtomicU64,
-    outage: Mutex<outage::Outage>,
+    outages: Mutex<outage::Outages>,
     /// Held by the thread that moves its messages.
     turn: Mutex<()>,
     /// Held while messages are handed on or cancelled.
@@ -77,7 +77,7 @@ impl Schedule {
             agenda: Mutex::default(),
             moves: Mutex::default(),
             returning: AtomicU64::new(0),
-            outage: Mutex::default(),
+            outages: Mutex::default(),
             turn: Mutex::default(),
             leaving: Mutex::default(),
             last_id: AtomicU64::new(0),

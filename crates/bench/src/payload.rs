@@ -14,6 +14,7 @@ pub(super) const WORD_BYTES: usize = 8;
 /// Bytes needed for the time too.
 pub(super) const STAMP_BYTES: usize = 16;
 const SEQUENCE_BITS: u32 = 48;
+const FILLER_PERIOD: usize = 89;
 
 /// Returns the leading bytes that differ between messages of a size.
 pub(super) const fn varying(size: usize) -> usize {
@@ -53,9 +54,19 @@ pub(super) fn read(body: &[u8]) -> (Option<u64>, Option<u64>) {
     (word(0), word(WORD_BYTES))
 }
 
+/// Whole periods of the filler. It is not text, which some object stores would compress to almost nothing.
+static FILLER: [u8; 16 * FILLER_PERIOD] = {
+    let (mut bytes, mut offset) = ([0; _], 0);
+    while offset < bytes.len() {
+        bytes[offset] = filler(offset);
+        offset += 1;
+    }
+    bytes
+};
+
 /// Returns the filler at an offset.
-pub(super) fn filler(offset: usize) -> u8 {
-    b' ' + (offset % 89) as u8
+pub(super) const fn filler(offset: usize) -> u8 {
+    1 + (offset % FILLER_PERIOD) as u8
 }
 
 /// Returns a body whose varying part is zero.
@@ -66,8 +77,9 @@ pub(super) fn blank(size: usize) -> Vec<u8> {
 
 /// Returns whether `part`, which starts at `offset` of a body of `size`, has the right filler.
 pub(super) fn is_filler(part: &[u8], offset: usize, size: usize) -> bool {
-    let head = varying(size);
-    part.iter().enumerate().all(|(i, byte)| offset + i < head || *byte == filler(offset + i))
+    let skipped = varying(size).saturating_sub(offset).min(part.len());
+    let expected = &FILLER[(offset + skipped) % FILLER_PERIOD..];
+    part[skipped..].chunks(FILLER.len() - FILLER_PERIOD).all(|piece| expected.starts_with(piece))
 }
 
 #[cfg(test)]
@@ -76,7 +88,7 @@ mod tests {
 
     #[test]
     fn stamped_values_are_read_back() {
-        for size in [0, 7, 8, 15, 16, 300] {
+        for size in [0, 7, 8, 15, 16, 300, 5000] {
             let mut body = blank(size);
             stamp(&mut body, word(513, 77), 42);
             let (word, nanos) = read(&body);

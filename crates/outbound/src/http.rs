@@ -9,7 +9,8 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 pub use bytes::Bytes;
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Body, Incoming};
 use hyper::header::{AUTHORIZATION, HeaderValue, PROXY_AUTHORIZATION, USER_AGENT};
 pub use hyper::{Method, Request, Response, StatusCode, Uri, header};
 use hyper_util::client::legacy::Client;
@@ -25,6 +26,9 @@ use crate::proxy::Proxy;
 
 /// How long an unused connection is kept. Most servers close theirs after five seconds or later.
 const IDLE_TIME: Duration = Duration::from_secs(4);
+
+/// The most memory that is taken for a body on the server's word alone.
+const RESERVED_BYTES_MAX: u64 = 16 << 20;
 
 const AGENT: HeaderValue = HeaderValue::from_static(concat!("posthouse/", env!("CARGO_PKG_VERSION")));
 
@@ -125,11 +129,7 @@ impl HttpClient {
                 }
             })?;
             let (head, body) = answer.into_parts();
-            match Limited::new(body, limits.bytes).collect().await {
-                Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
-                Err(error) if error.is::<LengthLimitError>() => Err(HttpError::TooLong(limits.bytes)),
-                Err(error) => Err(HttpError::Lost(cause(&*error))),
-            }
+            Ok(Response::from_parts(head, read_body(body, limits.bytes).await?))
         };
         timeout(limits.time, exchange).await.unwrap_or(Err(HttpError::TimedOut(limits.time)))
     }
@@ -149,6 +149,19 @@ impl HttpClient {
             answer => answer,
         }
     }
+}
+
+/// Copies each piece as it arrives, so that the connection reuses one buffer and the body is in memory only once.
+async fn read_body(mut body: Incoming, most: usize) -> Result<Bytes, HttpError> {
+    let mut bytes = Vec::with_capacity(most.min(body.size_hint().lower().min(RESERVED_BYTES_MAX) as usize));
+    while let Some(frame) = body.frame().await {
+        let piece = frame.map_err(|error| HttpError::Lost(cause(&error)))?.into_data().unwrap_or_default();
+        if piece.len() > most - bytes.len() {
+            return Err(HttpError::TooLong(most));
+        }
+        bytes.extend_from_slice(&piece);
+    }
+    Ok(bytes.into())
 }
 
 /// Moves the login of a URL into a header. The library would not send it, but would log it as a part of the host.

@@ -177,6 +177,24 @@ fn crash_at_any_step_of_an_upload_loses_nothing_and_the_disk_is_freed() {
 }
 
 #[test]
+fn objects_of_one_stream_are_uploaded_together_and_noted_in_order() {
+    let tier = Tier::new();
+    let mut broker = Broker::start(tier.of(alone()).set("POSTHOUSE__MEMORY__BUDGET", "1GiB"));
+    declare(&broker);
+    publish(&broker, 0..60);
+    broker.fail_at("tiering.verified", "pause");
+    keep(&broker, 0);
+    broker.await_fail_point("tiering.verified");
+    eventually(|| (tier.objects().len() == 4).then_some(()));
+    assert_eq!(broker.ctl(&["list_queues", "tiered_bytes"]), "0\n");
+    broker.fail_at("tiering.verified", "off");
+    let tiered = await_local(&broker, "orders", 0);
+    let stored: u64 = tier.objects().iter().map(|it| it.metadata().unwrap().len()).sum();
+    assert!(stored < tiered + (64 << 10), "{stored} bytes were uploaded for {tiered}");
+    expect(&broker, 0..60);
+}
+
+#[test]
 fn publisher_of_tiered_messages_is_known_after_a_crash() {
     let tier = Tier::new();
     let mut broker = Broker::start(tier.of(alone()));

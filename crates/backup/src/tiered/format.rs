@@ -108,6 +108,11 @@ impl Packing {
         Self { name, bytes: header(key.as_deref()), key }
     }
 
+    /// Makes room for units with about so much content, so that the object is not copied as it grows.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.bytes.reserve_exact(bytes + bytes / 16);
+    }
+
     /// Appends a unit of less than 4 GiB, and returns its place.
     pub fn push(&mut self, content: &[u8]) -> Range<u64> {
         let at = self.bytes.len();

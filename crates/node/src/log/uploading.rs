@@ -1,11 +1,11 @@
 //! Uploads what the streams that this node leads have beyond their local limits.
 //!
 //! An object is packed, stored, verified and then noted. Whatever ends that early leaves at most an object that no
-//! stream lists, which the store sweeps away.
+//! stream lists, which the store sweeps away. Several objects of a stream can be under way, and are noted in order.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
@@ -44,6 +44,9 @@ const PERIOD: Duration = Duration::from_millis(100);
 /// The longest pause of a stream whose uploads fail.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
+/// The same while they cannot begin, which costs nothing to find out.
+const PAUSE_MAX_UNREADY: Duration = Duration::from_millis(500);
+
 /// How often the commit of a note is looked for. A stop must not wait for a group without a majority.
 const COMMIT_PERIOD: Duration = Duration::from_millis(2);
 
@@ -54,6 +57,8 @@ type Block = (Range<Seq>, Arc<Chunk>);
 enum Ended {
     /// The stream has changed or is led elsewhere, or the broker is stopping.
     Obsolete,
+    /// The store or another node is not ready for uploads.
+    Unready(String),
     Failed(String),
 }
 
@@ -69,47 +74,101 @@ impl From<ObjectError> for Ended {
     }
 }
 
+/// Whether an upload was noted, once it has ended.
+type Outcome = Arc<OnceLock<bool>>;
+
+/// The upload of one object.
+struct Turn {
+    queue: Arc<QueueHandle>,
+    plan: Plan,
+    /// Of the object before it, if that was still under way.
+    before: Option<Outcome>,
+    outcome: Outcome,
+}
+
+impl Turn {
+    /// Waits for the uploads before it, and returns whether they were noted.
+    fn follows(&self) -> bool {
+        self.before.as_ref().is_none_or(|before| *before.wait())
+    }
+
+    fn may_follow(&self) -> bool {
+        self.before.as_ref().is_none_or(|before| before.get() != Some(&false))
+    }
+}
+
+/// The uploads of a stream.
+#[derive(Default)]
+struct Progress {
+    /// The end of the newest object that is under way.
+    newest: Option<(Seq, Outcome)>,
+    /// The last pause, while they fail. Then there is only one at a time.
+    pause: Option<Duration>,
+    not_before: Option<Instant>,
+}
+
 /// The streams with something to upload, which take turns.
 #[derive(Default)]
 struct Turns {
     line: VecDeque<Arc<QueueHandle>>,
-    /// Those that are in line or have their turn. With failing uploads: the last pause, and its end.
-    known: HashMap<QueueId, Option<(Duration, Instant)>>,
+    /// Of those in line.
+    known: HashMap<QueueId, Progress>,
     searched: Option<Instant>,
 }
 
 impl Turns {
-    fn next(&mut self, broker: &Broker) -> Option<Arc<QueueHandle>> {
-        if self.searched.is_none_or(|at| at.elapsed() >= PERIOD) {
-            self.searched = Some(Instant::now());
+    fn next(&mut self, broker: &Broker) -> Option<Turn> {
+        let now = Instant::now();
+        if self.searched.is_none_or(|at| now >= at + PERIOD) {
+            self.searched = Some(now);
             for queue in broker.vhosts().streams_here() {
-                if !self.known.contains_key(&queue.id) && plan(broker, &queue).is_some() {
-                    self.known.insert(queue.id, None);
+                if !self.known.contains_key(&queue.id) && plan(broker, &queue, 0).is_some() {
+                    self.known.insert(queue.id, Progress::default());
                     self.line.push_back(queue);
                 }
             }
         }
-        let now = Instant::now();
-        let is_due = |id| self.known.get(&id).copied().flatten().is_none_or(|(_, end)| end <= now);
-        self.line.remove(self.line.iter().position(|queue| is_due(queue.id))?)
+        for _ in 0..self.line.len() {
+            self.line.rotate_left(1);
+            let queue = self.line.back()?.clone();
+            let Progress { newest, pause, not_before } = self.known.get_mut(&queue.id)?;
+            if Some(now) < *not_before || pause.is_some() && newest.is_some() {
+                continue;
+            }
+            if let Some(plan) = plan(broker, &queue, newest.as_ref().map_or(0, |(end, _)| *end)) {
+                let outcome = Outcome::default();
+                let before = newest.replace((plan.numbers.end, outcome.clone())).map(|(_, before)| before);
+                return Some(Turn { queue, plan, before, outcome });
+            } else if newest.is_none() {
+                self.known.remove(&queue.id);
+                self.line.pop_back();
+            }
+        }
+        None
     }
 
-    fn end(&mut self, queue: Arc<QueueHandle>, result: Result<(), Ended>) {
+    /// Ends a turn that [follows](Turn::follows) noted ones.
+    fn end(&mut self, Turn { queue, outcome, .. }: &Turn, result: Result<(), Ended>) {
+        let Some(Progress { newest, pause, not_before }) = self.known.get_mut(&queue.id) else { return };
+        // Those after a failed one are void, and nothing must be planned behind them.
+        newest.take_if(|(_, newest)| result.is_err() || Arc::ptr_eq(newest, outcome));
         let (vhost, name) = (&queue.definition.vhost, &queue.definition.name);
-        let pause = match (result, self.known.remove(&queue.id).flatten()) {
-            (Err(Ended::Obsolete), _) => return,
-            (Err(Ended::Failed(_)), Some((pause, _))) => Some(PAUSE_MAX.min(pause * 2)),
-            (Err(Ended::Failed(problem)), None) => {
+        match (result, *pause) {
+            (Ok(()), _) => {
+                pause.take().inspect(|_| info!(%vhost, queue = %name, "messages are uploaded again"));
+            }
+            (Err(Ended::Obsolete), _) => {
+                self.known.remove(&queue.id);
+                return self.line.retain(|other| other.id != queue.id);
+            }
+            (Err(Ended::Unready(_)), Some(last)) => *pause = Some(PAUSE_MAX_UNREADY.min(last * 2)),
+            (Err(Ended::Failed(_)), Some(last)) => *pause = Some(PAUSE_MAX.min(last * 2)),
+            (Err(Ended::Unready(problem) | Ended::Failed(problem)), None) => {
                 warn!(%vhost, queue = %name, %problem, "cannot upload messages, will retry");
-                Some(PERIOD)
+                *pause = Some(PERIOD);
             }
-            (Ok(()), failed) => {
-                failed.inspect(|_| info!(%vhost, queue = %name, "messages are uploaded again"));
-                None
-            }
-        };
-        self.known.insert(queue.id, pause.map(|pause| (pause, Instant::now() + pause)));
-        self.line.push_back(queue);
+        }
+        *not_before = pause.map(|pause| Instant::now() + pause);
     }
 }
 
@@ -123,10 +182,14 @@ pub(crate) fn start(broker: &Arc<Broker>) -> std::io::Result<()> {
             while stopping.pause(PERIOD)
                 && let Some(broker) = weak.upgrade()
             {
-                let next = || turns.lock().next(&broker).filter(|_| !stopping.is_requested());
-                while let Some(queue) = next() {
-                    let result = upload(&broker, &objects, &queue, stopping);
-                    turns.lock().end(queue, result);
+                let next = || (!stopping.is_requested()).then(|| turns.lock().next(&broker)).flatten();
+                while let Some(turn) = next() {
+                    let result = upload(&broker, &objects, &turn, stopping);
+                    let is_noted = result.is_ok();
+                    if turn.follows() {
+                        turns.lock().end(&turn, result);
+                    }
+                    turn.outcome.get_or_init(|| is_noted);
                 }
             }
         })?;
@@ -138,29 +201,28 @@ fn memory_bytes(broker: &Broker) -> usize {
     broker.services().memory_budget_bytes() / BUDGET_PARTS
 }
 
-fn plan(broker: &Broker, queue: &QueueHandle) -> Option<Plan> {
+fn plan(broker: &Broker, queue: &QueueHandle, from: Seq) -> Option<Plan> {
     let (most, durable) =
         (memory_bytes(broker).clamp(OBJECT_BYTES_MIN, OBJECT_BYTES), broker.services().durable());
     let mut state = queue.lock();
     let stream = state.machine.stream().filter(|stream| stream.settings().local_limits().is_some())?;
     stream.synced(durable);
-    let plan = stream.plan_upload(most as u64, clock::now_ms());
+    let plan = stream.plan_upload(from, most as u64, clock::now_ms());
     drop(state);
     // Release 0.3 would take the tiered part of a snapshot for a gap.
     plan.filter(|_| !broker.services().may_have_earlier_node())
 }
 
-/// Uploads and notes the next object of a stream.
+/// Uploads and notes an object.
 fn upload(
     broker: &Arc<Broker>,
     objects: &Arc<Objects>,
-    queue: &Arc<QueueHandle>,
+    turn: &Turn,
     stopping: &Stopping,
 ) -> Result<(), Ended> {
-    let vhost = broker.vhost(&queue.definition.vhost).ok();
-    let log = vhost.and_then(|vhost| Log::of(broker, &vhost, queue.clone()));
-    let (log, plan) = log.zip(plan(broker, queue)).ok_or(Ended::Obsolete)?;
-    let uploaded = log.store(objects, plan, stopping)?;
+    let vhost = broker.vhost(&turn.queue.definition.vhost).ok();
+    let log = vhost.and_then(|vhost| Log::of(broker, &vhost, turn.queue.clone())).ok_or(Ended::Obsolete)?;
+    let uploaded = log.store(objects, turn, stopping)?;
     fail_points::reach("tiering.verified");
     let mut noted = log.change(|stream, wakes| Ok(stream.note_object(&uploaded, clock::now_ms(), wakes)));
     fail_points::reach("tiering.proposed");
@@ -177,8 +239,9 @@ fn upload(
 }
 
 impl Log {
-    fn store(&self, objects: &Arc<Objects>, plan: Plan, stopping: &Stopping) -> Result<Uploaded, Ended> {
-        let mut upload = objects.begin(&self.queue, plan.numbers.clone())?;
+    fn store(&self, objects: &Arc<Objects>, turn: &Turn, stopping: &Stopping) -> Result<Uploaded, Ended> {
+        let plan = turn.plan.clone();
+        let mut upload = objects.begin(&self.queue, &plan).map_err(|error| Ended::Unready(error.text))?;
         let (covered, summary_bytes) =
             self.look(|stream| (stream.covered(), filter_bytes(stream.settings())))?;
         if let Some(storage) = self.broker.store().storage().filter(|_| covered < plan.numbers.end) {
@@ -197,8 +260,12 @@ impl Log {
         let index = self.look(|stream| stream.index_of(&plan, blocks))?;
         let place = upload.push(&index.write());
         fail_points::reach("tiering.packed");
-        let is_wanted = || !stopping.is_requested() && self.look(|stream| stream.wants(&plan)) == Ok(true);
-        match upload.finish(&is_wanted) {
+        let is_wanted = || {
+            !stopping.is_requested()
+                && turn.may_follow()
+                && self.look(|stream| stream.wants(&plan)) == Ok(true)
+        };
+        match upload.finish(&is_wanted, &|| turn.follows() && is_wanted()) {
             Err(_) if !is_wanted() => Err(Ended::Obsolete),
             handle => Ok(Uploaded { handle: handle?, plan, bytes: bytes as u64, index: (index, place) }),
         }

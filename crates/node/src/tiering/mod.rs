@@ -20,7 +20,7 @@ use posthouse_backup::tiered::{Handle, Name, OnRead, Packing, Run, Tier};
 use posthouse_model::fail_points;
 use posthouse_model::ids::Seq;
 use posthouse_model::sync::Mutex;
-use posthouse_queue::stream::tier::Object;
+use posthouse_queue::stream::tier::{Object, Plan};
 use posthouse_storage::keys::{KeyId, Keyring};
 
 use crate::broker::Broker;
@@ -140,13 +140,16 @@ impl Objects {
     ///
     /// # Errors
     /// The store is away, or some node could not read the object.
-    pub fn begin(self: &Arc<Self>, queue: &QueueHandle, numbers: Range<Seq>) -> Result<Upload, ObjectError> {
+    pub fn begin(self: &Arc<Self>, queue: &QueueHandle, plan: &Plan) -> Result<Upload, ObjectError> {
+        let Plan { numbers, bytes, .. } = plan;
         let (key, run, id) = (self.common_key()?, self.run()?, Random::seeded().next_number());
         let name =
             Name { owner: run.owner, stream: queue.first_id().0, first: numbers.start, end: numbers.end, id };
         self.pending.lock().insert(id, (Instant::now(), key.as_ref().map(|key| key.id())));
         let unfinished = Unfinished { pending: self.pending.clone(), id: Some(id) };
-        Ok(Upload { objects: self.clone(), packing: Packing::new(name, key), unfinished })
+        let mut packing = Packing::new(name, key);
+        packing.reserve(*bytes as usize);
+        Ok(Upload { objects: self.clone(), packing, unfinished })
     }
 
     /// Notes that the stream has the object of an upload now.
@@ -220,13 +223,20 @@ impl Upload {
     }
 
     /// Writes and verifies the object, and returns its handle. Blocks. Sweeps spare the object for a day, or until it
-    /// is [recorded](Objects::recorded).
+    /// is [recorded](Objects::recorded). `await_turn` returns once the stream could note it, or false if it never will.
     ///
     /// # Errors
     /// That fails, or the object is no longer wanted.
-    pub fn finish(self, is_wanted: &dyn Fn() -> bool) -> Result<Vec<u8>, ObjectError> {
+    pub fn finish(
+        self,
+        is_wanted: &dyn Fn() -> bool,
+        await_turn: &dyn Fn() -> bool,
+    ) -> Result<Vec<u8>, ObjectError> {
         let Self { objects, packing, mut unfinished } = self;
         let uploaded = objects.tier.upload(packing, is_wanted, || fail_points::reach("tiering.uploaded"));
+        if uploaded.is_ok() && !await_turn() {
+            return Err(Error("the object does not continue its stream".to_owned()).into());
+        }
         let uploaded = uploaded.and_then(|handle| objects.check_hold().map(|()| handle));
         let handle = uploaded.inspect_err(|Error(problem)| {
             if is_wanted() {

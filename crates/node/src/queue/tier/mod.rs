@@ -61,11 +61,7 @@ pub(super) struct Browsing {
 
 impl Browsing {
     pub(super) fn new(object: &Object<'_>, from: Seq) -> Self {
-        let units = vec![(object.numbers.clone(), object.index.clone())];
-        Self {
-            index: Fetch { handle: object.handle.into(), units, is_index: true },
-            numbers: from..object.numbers.end,
-        }
+        Self { index: Fetch::of_index(object), numbers: from..object.numbers.end }
     }
 
     /// Fetches the next blocks, up to the first that cannot be read. Blocks the thread.

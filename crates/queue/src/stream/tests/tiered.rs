@@ -62,8 +62,13 @@ impl Tiered {
     }
 
     fn pack(&mut self, most: u64) -> Option<Uploaded> {
+        self.pack_after(None, most)
+    }
+
+    fn pack_after(&mut self, before: Option<&Uploaded>, most: u64) -> Option<Uploaded> {
         self.now_ms += HOUR_MS;
-        let plan = self.rig.stream.plan_upload(most, self.now_ms)?;
+        let plan =
+            self.rig.stream.plan_upload(before.map_or(0, |it| it.plan.numbers.end), most, self.now_ms)?;
         self.rig.migrate(Lsn::MAX);
         let mut put = |unit: &[u8]| {
             self.store.extend_from_slice(unit);
@@ -178,6 +183,8 @@ enum Event {
     PageOut,
     /// An object of so many bytes is stored, and the one before it is noted afterwards or before.
     Upload(u64, bool),
+    /// The same for one that follows the unnoted one.
+    UploadNext(u64),
     Delete(u64),
     Add {
         at: u64,
@@ -201,6 +208,7 @@ fn event() -> impl Strategy<Value = Event> {
         ),
         4 => Just(Event::PageOut),
         8 => (1u64..600_000, flag(0.2)).prop_map(|(most, is_late)| Event::Upload(most, is_late)),
+        4 => (1u64..200_000).prop_map(Event::UploadNext),
         1 => (1u64..100).prop_map(Event::Delete),
         4 => (0u64..2000, flag(0.3), value(), flag(0.3), flag(0.5)).prop_map(
             |(at, is_by_time, value, is_uncommitted, has_packs)| {
@@ -247,6 +255,10 @@ impl Simulation {
             Event::Upload(most, is_late) => {
                 self.unnoted.take_if(|_| !is_late).inspect(|it| _ = tiered.note(it));
                 std::mem::replace(&mut self.unnoted, tiered.pack(most)).inspect(|it| _ = tiered.note(it));
+            }
+            Event::UploadNext(most) => {
+                let next = tiered.pack_after(self.unnoted.as_ref(), most);
+                std::mem::replace(&mut self.unnoted, next).inspect(|it| _ = tiered.note(it));
             }
             Event::Delete(count) => {
                 tiered.rig.stream.remove_first(end.min(floor + count), &mut tiered.rig.woken);
@@ -348,6 +360,28 @@ fn replay_takes_few_round_trips_and_a_filter_fetches_only_its_block() {
 }
 
 #[test]
+fn replay_has_the_next_index_before_its_reach_gets_there() {
+    let mut tiered = Tiered::with_blocks(8);
+    tiered.rig.add(1, StreamOffset::First, None);
+    tiered.rig.take(1, 1, 1);
+    tiered.serve(1, PLENTY);
+    tiered.rig.take(1, 1, 1);
+    tiered.plan(Room { share: 300 << 10, ..PLENTY });
+    assert!(tiered.requests.iter().any(|it| it.is_index && it.units[0].0 == (4..8)));
+}
+
+#[test]
+fn objects_are_packed_ahead_down_to_the_limit_and_noted_only_in_order() {
+    let mut tiered = Tiered::keeping(1100 << 10);
+    (0..12).for_each(|_| tiered.rig.push(1, 256 << 10, true, None));
+    let first = tiered.pack(u64::MAX).unwrap();
+    let second = tiered.pack_after(Some(&first), u64::MAX).unwrap();
+    assert!(tiered.pack_after(Some(&second), u64::MAX).is_none());
+    assert_eq!([&second, &first, &second].map(|it| tiered.note(it)), [false, true, true]);
+    assert_eq!(tiered.rig.stream.local_floor(), 8);
+}
+
+#[test]
 fn damaged_block_stops_its_readers_until_it_is_put_back() {
     let mut tiered = Tiered::with_blocks(8);
     tiered.damaged = Some(5);
@@ -424,7 +458,7 @@ fn undecided_and_unrouted_messages_stay_and_small_objects_wait() {
     let uploaded = tiered.pack(u64::MAX).unwrap();
     assert!(tiered.note(&uploaded) && tiered.rig.stream.local_floor() == 6);
     tiered.rig.stream.routed_below(9);
-    let plans = [1999, 2000].map(|ms| tiered.rig.stream.plan_upload(u64::MAX, tiered.now_ms + ms));
+    let plans = [1999, 2000].map(|ms| tiered.rig.stream.plan_upload(0, u64::MAX, tiered.now_ms + ms));
     assert_eq!(plans.map(|plan| plan.map(|it| it.numbers)), [None, Some(6..9)]);
 }
 

@@ -82,6 +82,12 @@ pub struct Fetch {
 }
 
 impl Fetch {
+    /// Returns the request for the index of an object.
+    pub fn of_index(object: &Object<'_>) -> Self {
+        let units = vec![(object.numbers.clone(), object.index.clone())];
+        Self { handle: object.handle.into(), units, is_index: true }
+    }
+
     fn key(&self, end: Seq) -> Key {
         if self.is_index { Key::Index(end) } else { Key::Block(end) }
     }
@@ -165,11 +171,16 @@ impl Fetched {
             slot.is_wanted = true;
         }
         let (mut bytes, mut is_next) = (0, true);
-        for object in objects.take(OBJECTS_MAX) {
-            let fetch = |units, is_index| Fetch { handle: object.handle.into(), units, is_index };
-            if !self.keep(Key::Index(object.numbers.end)) {
-                lacking.push((fetch(vec![(object.numbers.clone(), object.index.clone())], true), is_next));
+        let mut objects = objects.take(OBJECTS_MAX).peekable();
+        while let Some(object) = objects.next() {
+            // A replay would otherwise stall for a round trip whenever its reach enters an object.
+            let following = objects.peek().filter(|_| reach.saturating_mul(GROWTH) as u64 > object.bytes);
+            for (object, is_needed) in [(&object, is_next)].into_iter().chain(following.zip(Some(false))) {
+                if !self.keep(Key::Index(object.numbers.end)) {
+                    lacking.push((Fetch::of_index(object), is_needed));
+                }
             }
+            let fetch = |units| Fetch { handle: object.handle.into(), units, is_index: false };
             let index = self.index(object.numbers.end).cloned();
             if index.is_none() {
                 is_next = false;
@@ -188,7 +199,7 @@ impl Fetched {
                     let unit = (block.numbers.clone(), block.place.clone());
                     match lacking.last_mut().filter(|_| before.is_some()) {
                         Some((last, _)) => last.units.push(unit),
-                        None => lacking.push((fetch(vec![unit], false), is_next)),
+                        None => lacking.push((fetch(vec![unit]), is_next)),
                     }
                     let spanned = before.map_or(block.place.start, |it| it.start)..block.place.end;
                     open = Some(spanned).filter(|it| ((it.end - it.start) as usize) < reach / REQUESTS);

@@ -22,6 +22,8 @@ const SHARES_MAX: usize = 1000;
 pub struct Plan {
     /// Their numbers.
     pub numbers: Range<Seq>,
+    /// About so many bytes of records.
+    pub bytes: u64,
     is_small: bool,
 }
 
@@ -69,13 +71,18 @@ impl<L: Copy, W: Clone> Stream<L, W> {
 
     /// Returns the next object of about `most` bytes or less, if this is the leader and a local limit is exceeded.
     /// Three quarters of each limit stay, so that readers near the end are not sent to the store.
-    pub fn plan_upload(&mut self, most: u64, now_ms: u64) -> Option<Plan> {
+    /// The messages below `from` are being uploaded, and count as gone.
+    pub fn plan_upload(&mut self, from: Seq, most: u64, now_ms: u64) -> Option<Plan> {
         let (max_bytes, max_age_ms) = self.local_limits().filter(|_| self.may_note_object())?;
         self.window.close_tail();
-        let (first, local) = (self.local_floor(), self.local_bytes());
+        let (first, mut local) = (self.local_floor().max(from), self.local_bytes());
         let (most, decided) = (most.min(self.retention.limits().segment_bytes), self.compactable_end());
         let (mut end, mut taken) = (first, 0);
         for (piece_end, bytes, age_ms) in self.local_pieces(now_ms) {
+            if piece_end <= first {
+                local = local.saturating_sub(bytes);
+                continue;
+            }
             let is_due = local.saturating_sub(taken) > max_bytes || age_ms > max_age_ms;
             let is_spare =
                 local.saturating_sub(taken + bytes) >= max_bytes / 4 * 3 || age_ms > max_age_ms / 4 * 3;
@@ -86,20 +93,21 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
         let (is_small, totals) = (taken < most / 2, &self.table.tiered);
         let pause_ms = (totals.small_objects * SMALL_PAUSE_MS).min(SMALL_PAUSE_MS_MAX);
-        let is_early = is_small && now_ms.abs_diff(totals.uploaded_ms) < pause_ms;
-        (end > first && !is_early).then_some(Plan { numbers: first..end, is_small })
+        let is_early =
+            is_small && (first > self.local_floor() || now_ms.abs_diff(totals.uploaded_ms) < pause_ms);
+        (end > first && !is_early).then_some(Plan { numbers: first..end, bytes: taken, is_small })
     }
 
     fn may_note_object(&self) -> bool {
         !self.is_following() && !self.table.has_proposed(KIND_OBJECT)
     }
 
-    /// Returns whether an object still continues the tiered part.
+    /// Returns whether an object can still continue the tiered part, once those before it are noted.
     pub fn wants(&self, plan: &Plan) -> bool {
-        self.may_note_object()
+        !self.is_following()
             && self.local_limits().is_some()
             && self.table.tiered.end <= plan.numbers.start
-            && plan.numbers.contains(&self.local_floor())
+            && self.local_floor() < plan.numbers.end
     }
 
     /// Returns the numbers and the place of the first block that has numbers from `seq` on in a segment.
@@ -135,11 +143,11 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         list.iter().flat_map(|it| it.user.0.to_le_bytes().into_iter().chain(it.bytes.to_le_bytes())).collect()
     }
 
-    /// Notes an object, and returns false if it is no longer [wanted](Self::wants). [`Self::take_notes`] has the
+    /// Notes an object, and returns false unless it continues the tiered part now. [`Self::take_notes`] has the
     /// changes, which must be logged all or none.
     pub fn note_object(&mut self, uploaded: &Uploaded, now_ms: u64, wakes: &mut Vec<W>) -> bool {
         let Uploaded { plan, bytes, index: (index, place), handle } = uploaded;
-        if !self.wants(plan) {
+        if !self.wants(plan) || !self.may_note_object() || plan.numbers.start > self.local_floor() {
             return false;
         }
         let timed_below = index.times.iter().fold(plan.numbers.start, |seq, &(first, [end, _, _, timed])| {

@@ -15,7 +15,7 @@ import rstream
 from administering import Kafka, result
 from checks import equal
 from confluent_kafka import KafkaError
-from confluent_kafka.admin import ConfigResource, NewPartitions, NewTopic
+from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic
 from kafka_nodes import PATIENCE_SECONDS, Node
 
 STREAM = {"x-queue-type": "stream"}
@@ -46,7 +46,7 @@ def factor_sets_replicas_and_their_majority(nodes: list[Node]) -> None:
     admin = Kafka(nodes).admin
     refusal = admin.create_topics([NewTopic("six", 1, 6)])["six"].exception()
     equal(refusal and refusal.args[0].code(), KafkaError.INVALID_REPLICATION_FACTOR, "the code for six replicas")
-    result(admin.create_topics([NewTopic("five", 1, 5, config={"min.insync.replicas": "3"})]))
+    result(admin.create_topics([NewTopic("five", 1, 5)]))
     result(admin.create_topics([NewTopic("raised", 2, 3, config={"min.insync.replicas": "3"})]))
     result(admin.create_topics([NewTopic("one", 2, 1)]))
     result(admin.create_partitions([NewPartitions("five", 2)]))
@@ -59,6 +59,27 @@ def factor_sets_replicas_and_their_majority(nodes: list[Node]) -> None:
         checks.until(functools.partial(has, topic, replicas), f"{topic} has its replicas", PATIENCE_SECONDS)
         [settings] = admin.describe_configs([ConfigResource("topic", topic)]).values()
         equal(settings.result()["min.insync.replicas"].value, majority, f"the majority of {topic}")
+        declare(nodes[2], f"{topic}-1")
+
+
+def altered_minimum_gets_its_replicas(nodes: list[Node]) -> None:
+    admin = Kafka(nodes).admin
+    result(admin.create_topics([NewTopic("altered", 2, 3)]))
+
+    def alter(value: str) -> int | None:
+        entry = ConfigEntry("min.insync.replicas", value, incremental_operation=AlterConfigOpType.SET)
+        resource = ConfigResource("topic", "altered", incremental_configs=[entry])
+        refusal = admin.incremental_alter_configs([resource])[resource].exception()
+        return int(refusal.args[0].code()) if refusal else None
+
+    equal([alter("4"), alter("3")], [KafkaError.INVALID_CONFIG, None], "the codes for four and three of five")
+    [settings] = admin.describe_configs([ConfigResource("topic", "altered")]).values()
+    equal(settings.result()["min.insync.replicas"].value, "3", "the value in force")
+    result(admin.create_partitions([NewPartitions("altered", 3)]))
+    equal([group_of(nodes[3], f"altered-{it}") // 100 for it in range(3)], [5] * 3, "the sizes of the groups")
+    declare(nodes[2], "altered-0")
+    _, answer = nodes[0].api.call("POST", "queues/%2F/altered-0/move", {"group": 1})
+    equal("below its min.insync.replicas" in str(answer), True, f"whether {answer} refuses a group of three")
 
 
 def stream_protocol_asks_for_a_size(nodes: list[Node]) -> None:
@@ -75,6 +96,7 @@ def stream_protocol_asks_for_a_size(nodes: list[Node]) -> None:
 SCENARIOS = (
     declared_and_imported_streams_spread_evenly,
     factor_sets_replicas_and_their_majority,
+    altered_minimum_gets_its_replicas,
     stream_protocol_asks_for_a_size,
 )
 

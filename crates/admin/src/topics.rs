@@ -121,7 +121,8 @@ pub fn list(broker: &Arc<Broker>, vhosts: &[Arc<VirtualHost>], only: Option<&str
     let mut rows = Vec::new();
     for vhost in vhosts {
         for (name, logs) in topics_of(broker, vhost, only) {
-            let entries = config::of_partition(broker, vhost, logs[0].1.queue()).into_iter();
+            let entries =
+                config::of_partitions(broker, vhost, logs.iter().map(|(_, log)| &**log.queue())).into_iter();
             let config = entries
                 .map(|it| (it.setting.name, ConfigRow { value: it.value, origin: it.origin }))
                 .collect();

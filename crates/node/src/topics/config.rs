@@ -25,7 +25,7 @@ use super::settings::{NEVER, Value, items};
 use super::{Result, TopicError};
 use crate::broker::Broker;
 use crate::cluster::replicated::GroupId;
-use crate::cluster::replicated::sizing::Sizing;
+use crate::cluster::replicated::sizing::{FACTOR, Sizing, exceeds_majority};
 use crate::queue::handle::QueueHandle;
 use crate::tiering;
 use crate::vhost::VirtualHost;
@@ -85,8 +85,17 @@ pub struct Entry {
     pub origin: Origin,
 }
 
-/// Returns the configuration of a topic, which is that of its first partition.
-pub fn of_partition(broker: &Broker, vhost: &VirtualHost, queue: &QueueHandle) -> Vec<Entry> {
+/// Returns the configuration of a topic, which is that of the first partition with the fewest replicas.
+pub fn of_partitions<'a>(
+    broker: &Broker,
+    vhost: &VirtualHost,
+    partitions: impl Iterator<Item = &'a QueueHandle>,
+) -> Vec<Entry> {
+    let sizing = Sizing::of(broker);
+    let replicas = |group: GroupId| sizing.replicas(Size::of(group.get()));
+    let Some(queue) = partitions.min_by_key(|it| it.definition.group.map(replicas)) else {
+        return Vec::new();
+    };
     let arguments = queue.lock().setup.arguments.clone();
     entries(broker, &arguments, &policy_of(vhost, &queue.definition.name), queue.definition.group)
 }
@@ -129,7 +138,11 @@ pub fn most_replicas(broker: &Broker) -> usize {
 
 /// Returns how many replicas a new stream of this name gets with these arguments.
 pub fn replicas_of(broker: &Broker, vhost: &VirtualHost, stream: &str, arguments: &FieldTable) -> usize {
-    replicas_with(broker, &QueueSettings::of(&of_stream(arguments), &policy_of(vhost, stream)))
+    replicas_with(broker, &settings_with(broker, arguments, &policy_of(vhost, stream)))
+}
+
+fn settings_with(broker: &Broker, arguments: &FieldTable, policy: &PolicySettings) -> QueueSettings {
+    Sizing::of(broker).with_topic(QueueSettings::of(&of_stream(arguments), policy), arguments)
 }
 
 fn replicas_with(broker: &Broker, settings: &QueueSettings) -> usize {
@@ -137,47 +150,17 @@ fn replicas_with(broker: &Broker, settings: &QueueSettings) -> usize {
     sizing.replicas(sizing.size_for(settings))
 }
 
-/// Returns the replication factor of a new topic. It is raised if only the majority of more replicas honours
-/// `min.insync.replicas`, and the cluster has the nodes for them.
-pub(super) fn factor_for(
-    broker: &Broker,
-    policy: &PolicySettings,
-    factor: Option<usize>,
-    configs: &[Change],
-) -> Option<usize> {
-    let in_sync = configs.iter().filter_map(|Change { name, operation }| match operation {
-        Operation::Set(text) if name == "min.insync.replicas" => text.trim().parse::<usize>().ok(),
-        _ => None,
-    });
-    let Some(in_sync) = in_sync.max() else { return factor };
-    let mut arguments = FieldTable::default();
-    if let Some(factor) = factor {
-        ask_for_replicas(broker, policy, &mut arguments, factor);
-    }
-    let (settings, most) = (QueueSettings::of(&of_stream(&arguments), policy), most_replicas(broker));
-    let is_raised = exceeds_majority(broker, &settings, in_sync) && in_sync <= most / 2 + 1;
-    if is_raised { Some(most.min(2 * in_sync - 1)) } else { factor }
-}
-
-/// Whether `min.insync.replicas` asks for more replicas than confirm a record. Kafka, too, asks for no more than a
-/// partition has.
-fn exceeds_majority(broker: &Broker, settings: &QueueSettings, in_sync: usize) -> bool {
-    replicas_with(broker, settings).min(in_sync) > majority(broker, settings)
-}
-
-/// Adds a replication factor to the arguments of a new topic, if it makes a difference: a program that declares a
-/// partition again must repeat the argument.
+/// Adds a replication factor to the arguments of a new topic, if it makes a difference.
 pub(super) fn ask_for_replicas(
     broker: &Broker,
     policy: &PolicySettings,
     arguments: &mut FieldTable,
     factor: usize,
 ) {
-    let size = |arguments: &FieldTable| {
-        Sizing::of(broker).size_for(&QueueSettings::of(&of_stream(arguments), policy))
-    };
+    let size =
+        |arguments: &FieldTable| Sizing::of(broker).size_for(&settings_with(broker, arguments, policy));
     let without = size(arguments);
-    arguments.0.push(("x-initial-cluster-size".to_owned(), FieldValue::I64(factor as i64)));
+    arguments.0.push((FACTOR.to_owned(), FieldValue::I64(factor as i64)));
     if size(arguments) == without {
         arguments.0.pop();
     }
@@ -194,9 +177,8 @@ fn entries(
     policy: &PolicySettings,
     group: Option<GroupId>,
 ) -> Vec<Entry> {
-    let arguments = of_stream(arguments);
-    let (mut settings, origins) =
-        (QueueSettings::of(&arguments, policy), QueueSettings::origins(&arguments, policy));
+    let (mut settings, arguments) = (settings_with(broker, arguments, policy), of_stream(arguments));
+    let origins = QueueSettings::origins(&arguments, policy);
     if let Some(group) = group {
         let replicas = Sizing::of(broker).replicas(Size::of(group.get()));
         (settings.initial_replicas, settings.target_replicas) = (None, replicas.try_into().ok());
@@ -248,7 +230,9 @@ fn unkept(broker: &Broker, setting: &Setting, text: &str, settings: &QueueSettin
         "flush.messages" | "flush.ms" if text != NEVER && settings.durability != Durability::Sync => {
             Some("unset while the durability is relaxed".to_owned())
         }
-        "min.insync.replicas" if text.parse().is_ok_and(|it| exceeds_majority(broker, settings, it)) => {
+        "min.insync.replicas"
+            if text.parse().is_ok_and(|it| exceeds_majority(it, replicas_with(broker, settings))) =>
+        {
             Some(format!("at most {}, the majority that confirms a record", majority(broker, settings)))
         }
         "remote.storage.enable" if text == "true" => {
@@ -418,8 +402,9 @@ fn set(
         return Err(format!("at most {VALUE_BYTES_MAX} bytes"));
     }
     let Value { text, argument } = setting.parse(text)?;
-    if let Some(expected) = unkept(broker, setting, &text, &QueueSettings::of(&of_stream(arguments), policy))
-    {
+    let in_sync = text.parse().ok().filter(|_| setting.name == "min.insync.replicas");
+    let settings = Sizing::of(broker).with_in_sync(settings_with(broker, arguments, policy), in_sync);
+    if let Some(expected) = unkept(broker, setting, &text, &settings) {
         return Err(expected);
     }
     if is_new(setting, &text) && broker.may_have_earlier_node() {

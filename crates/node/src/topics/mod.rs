@@ -8,7 +8,7 @@ mod settings;
 pub mod super_streams;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::field::FieldTable;
@@ -18,6 +18,8 @@ use posthouse_storage::meta::MetaTable;
 
 use crate::actions::AdminError;
 use crate::broker::Broker;
+use crate::cluster::replicated::resizing;
+use crate::cluster::replicated::sizing::Sizing;
 use crate::cluster::shared::conditions::if_present;
 use crate::definitions::records;
 use crate::queue::handle::QueueHandle;
@@ -33,6 +35,11 @@ const NAME_BYTES_MAX: usize = 249;
 
 /// How often a request looks whether a topic has arrived.
 const ARRIVAL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// How long a change of `min.insync.replicas` waits for its partitions to move, and how often it looks. Most clients
+/// give up after 30 seconds.
+const RESIZE_TIME: Duration = Duration::from_secs(20);
+const RESIZE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Why a topic is not created or changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -160,7 +167,7 @@ impl Checked {
         }
         let policy = config::policy_of(vhost, &partition_name(name, 0));
         let mut arguments = config::inherited(broker);
-        if let Some(factor) = config::factor_for(broker, &policy, factor, configs) {
+        if let Some(factor) = factor {
             config::ask_for_replicas(broker, &policy, &mut arguments, factor);
         }
         let arguments = config::changed(broker, &policy, arguments, configs)?;
@@ -254,7 +261,11 @@ impl Checked {
                 added.map(move |added| added.map_err(|error| explain(&vhost, &wanted, existing, &error)))
             }
             Action::Configure(name, policy, changes) => {
+                let was_short = lacks_in_sync(broker, vhost, &name);
                 match configure(broker, vhost, &name, &policy, &changes) {
+                    Ok(()) if !was_short && lacks_in_sync(broker, vhost, &name) => {
+                        until_resized(broker.clone(), vhost.clone(), name).map(Ok)
+                    }
                     Ok(()) => until_stored(broker).map(Ok),
                     Err(error) => Reply::ready(Err(error)),
                 }
@@ -267,6 +278,30 @@ impl Checked {
             }),
         }
     }
+}
+
+/// Whether a partition has yet to move to a group whose majority honours its `min.insync.replicas`.
+fn lacks_in_sync(broker: &Broker, vhost: &VirtualHost, name: &str) -> bool {
+    let sizing = Sizing::of(broker);
+    partitions(vhost, name).iter().flatten().any(|queue| {
+        let group = queue.definition.replication_group().filter(|_| sizing.has_sizes);
+        group.is_some_and(|group| resizing::lacks_in_sync(sizing, group.get(), queue))
+    })
+}
+
+/// Waits until a change is stored, and for at most [`RESIZE_TIME`] until its `min.insync.replicas` is in force.
+fn until_resized(broker: Arc<Broker>, vhost: Arc<VirtualHost>, name: String) -> Reply<()> {
+    let (stored, since) = (until_stored(&broker), Instant::now());
+    Reply::new(async move {
+        stored.await;
+        while lacks_in_sync(&broker, &vhost, &name) && since.elapsed() < RESIZE_TIME {
+            tokio::time::sleep(RESIZE_INTERVAL).await;
+        }
+        // The client may ask another node next.
+        if let Some(definitions) = broker.shared_definitions() {
+            let _ = tokio::task::spawn_blocking(move || definitions.wait_until_spread()).await;
+        }
+    })
 }
 
 /// Says why partitions are not added.
@@ -336,6 +371,9 @@ fn configure(
         broker.store().persist(ops);
         Ok(partitions)
     })?;
-    partitions.iter().for_each(|queue| apply_policies::apply_settings(broker.services(), queue));
+    for queue in &partitions {
+        apply_policies::apply_settings(broker.services(), queue);
+        resizing::note_arguments(broker, queue);
+    }
     Ok(())
 }

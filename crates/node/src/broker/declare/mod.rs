@@ -22,6 +22,7 @@ use posthouse_storage::meta::MetaOp;
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::cluster::replicated::choosing::Choice;
+use crate::cluster::replicated::sizing::Sizing;
 use crate::cluster::shared::occupancy::Occupancy;
 use crate::cluster::shared::replies;
 use crate::database;
@@ -314,7 +315,9 @@ impl Broker {
             return Choice::default();
         }
         let policy = inner.queue_policy(setup.kind(), &definition.name);
-        self.choose_group(definition, (setup.kind(), &effective_settings(setup, policy.as_deref())), siblings)
+        let settings =
+            Sizing::of(self).with_topic(effective_settings(setup, policy.as_deref()), &setup.arguments);
+        self.choose_group(definition, (setup.kind(), &settings), siblings)
     }
 
     /// Adds a queue, to a replication group if it is replicated and there are any. `machine` has the settings of the

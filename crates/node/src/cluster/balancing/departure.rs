@@ -28,7 +28,7 @@ use crate::cluster::nodes::NodeNumber;
 use crate::cluster::replicated::assignments::survey_in_sync;
 use crate::cluster::replicated::choosing::is_placed_by_name;
 use crate::cluster::replicated::resizing::settings_of;
-use crate::cluster::replicated::sizing::asked_by;
+use crate::cluster::replicated::sizing::{Sizing, asked_by};
 use crate::cluster::requests::relay::Command;
 use crate::queue::handle::{Intake, QueueDefinition, QueueHandle};
 use crate::vhost::is_hidden;
@@ -93,13 +93,13 @@ impl Parts<'_> {
 
     /// Checks that no queue asks for the replica that a group on all nodes loses with a node.
     pub(super) fn check_asked_replicas(&self, placement: &Placement) -> Result<(), String> {
-        let layout = &placement.layout;
+        let (layout, sizing) = (&placement.layout, Sizing::of(self.broker));
         let needs_all =
             |asked: usize| asked >= layout.zones.len() && Size::at_least(asked) != Size::Everywhere;
         let is_short = |queue: &Arc<QueueHandle>| {
             queue.definition.replication_group().is_some_and(|group| layout.size_of(group.get()).is_none())
                 && !is_placed_by_name(&queue.definition.name)
-                && asked_by(&settings_of(queue)).is_some_and(needs_all)
+                && asked_by(&settings_of(sizing, queue)).is_some_and(needs_all)
         };
         let what = "add a node first, or these queues would have fewer replicas than they ask for";
         name_all(what, self.broker.vhosts().all_queues().filter(is_short))

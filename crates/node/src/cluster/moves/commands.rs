@@ -16,7 +16,7 @@ use crate::broker::Broker;
 use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::assignments::assignment_of;
 use crate::cluster::replicated::leaving::PAUSE;
-use crate::cluster::replicated::resizing::is_too_small;
+use crate::cluster::replicated::resizing::{is_too_small, lacks_in_sync};
 use crate::cluster::replicated::sizing::Sizing;
 use crate::cluster::requests::queue_command::{QueueCommand, on_leader};
 use crate::cluster::requests::relay::{BRIEF_TIME, Command, out_of_reach};
@@ -96,6 +96,9 @@ fn obstacle(broker: &Broker, queue: &QueueHandle, target: GroupId) -> Option<&'s
         }
         _ if is_too_small(Sizing::of(broker), target.get(), queue) => {
             "that group has too few replicas for it; set its target-group-size to their number"
+        }
+        _ if lacks_in_sync(Sizing::of(broker), target.get(), queue) => {
+            "the majority of that group is below its min.insync.replicas"
         }
         _ if is_converting() => "it is being converted",
         _ => return None,

@@ -135,12 +135,12 @@ impl QueueMoves {
         has_work
     }
 
-    fn rate(&self) -> Option<u64> {
+    pub(crate) fn rate(&self) -> Option<u64> {
         self.rate.get().copied().filter(|rate| *rate > 0)
     }
 
     /// Returns how long to wait after so many bytes were copied.
-    fn delay_after(&self, bytes: usize) -> Duration {
+    pub(crate) fn delay_after(&self, bytes: usize) -> Duration {
         let Some(rate) = self.rate() else { return Duration::ZERO };
         let (mut until, now) = (self.paid_until.lock(), Instant::now());
         let from = until.map_or(now, |until| until.max(now));

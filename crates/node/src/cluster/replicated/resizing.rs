@@ -1,4 +1,4 @@
-//! Moves queues to groups of the size that their policy key `target-group-size` asks for.
+//! Moves queues to groups of the size that the policy key `target-group-size` or a topic's `min.insync.replicas` needs.
 //!
 //! A queue loses replicas only when its target changes, so a policy that release 0.3 has ignored takes none away, and a
 //! cancelled move stays cancelled. All nodes note the changes, and the leader of the definitions begins the moves. A
@@ -15,7 +15,7 @@ use posthouse_model::sync::Mutex;
 use tracing::warn;
 
 use super::choosing::is_placed_by_name;
-use super::sizing::{Sizing, asked_by};
+use super::sizing::{Sizing, asked_by, in_sync_of};
 use crate::broker::Broker;
 use crate::cluster::moves;
 use crate::cluster::shared::occupancy::Occupancy;
@@ -40,6 +40,15 @@ pub(crate) fn note_target(services: &Services, queue: &QueueDefinition) {
         && !services.may_have_earlier_node()
     {
         groups.placing.retargeted.lock().insert((queue.vhost.clone(), queue.name.clone()), Instant::now());
+    }
+}
+
+/// Notes a queue whose arguments have changed, if its `min.insync.replicas` needs a larger group.
+pub(crate) fn note_arguments(broker: &Broker, queue: &QueueHandle) {
+    if queue.is_stream
+        && destination_of(broker, queue).is_some_and(|group| lacks_in_sync(Sizing::of(broker), group, queue))
+    {
+        note_target(broker.services(), &queue.definition);
     }
 }
 
@@ -69,24 +78,33 @@ impl Broker {
 fn note_small_queues(broker: &Broker) {
     let sizing = Sizing::of(broker);
     for queue in broker.vhosts().all_queues() {
-        let moving_to = moves::target_of(broker, &queue.definition.vhost, &queue.definition.name);
-        if let Some(group) = queue.present().definition.replication_group()
-            && is_too_small(sizing, moving_to.unwrap_or(group.get()), &queue)
-        {
+        let is_small = |group| is_too_small(sizing, group, &queue) || lacks_in_sync(sizing, group, &queue);
+        if destination_of(broker, &queue).is_some_and(is_small) {
             note_target(broker.services(), &queue.definition);
         }
     }
 }
 
+/// The group that a queue is moving to, or else is in.
+fn destination_of(broker: &Broker, queue: &QueueHandle) -> Option<u16> {
+    let moving_to = moves::target_of(broker, &queue.definition.vhost, &queue.definition.name);
+    moving_to.or_else(|| Some(queue.present().definition.replication_group()?.get()))
+}
+
+/// Whether the majority of a group is below the `min.insync.replicas` of a queue.
+pub(crate) fn lacks_in_sync(sizing: Sizing, group: u16, queue: &QueueHandle) -> bool {
+    sizing.lacks_in_sync(Size::of(group), in_sync_of(&queue.lock().setup.arguments))
+}
+
 /// Whether a group has fewer replicas than the target of a queue allows.
 pub(crate) fn is_too_small(sizing: Sizing, group: u16, queue: &QueueHandle) -> bool {
-    sizing.is_too_small(Size::of(group), settings_of(queue).target_replicas.map(usize::from))
+    sizing.is_too_small(Size::of(group), settings_of(sizing, queue).target_replicas.map(usize::from))
 }
 
 /// Not those of its machine, which has only a few while it follows.
-pub(crate) fn settings_of(queue: &QueueHandle) -> QueueSettings {
+pub(crate) fn settings_of(sizing: Sizing, queue: &QueueHandle) -> QueueSettings {
     let state = queue.lock();
-    effective_settings(&state.setup, state.policy.as_deref())
+    sizing.with_topic(effective_settings(&state.setup, state.policy.as_deref()), &state.setup.arguments)
 }
 
 fn resize_noted(broker: &Arc<Broker>) {
@@ -106,7 +124,7 @@ fn resize_noted(broker: &Arc<Broker>) {
 /// Begins the move that a queue needs. Returns when to look again, unless it has its size or is on its way there.
 fn resize(broker: &Arc<Broker>, queue: &QueueHandle, moving_to: Option<u16>) -> Option<Duration> {
     let (QueueDefinition { vhost, name, .. }, sizing) = (&queue.definition, Sizing::of(broker));
-    let settings = settings_of(queue);
+    let settings = settings_of(sizing, queue);
     let size = Size::of(moving_to.unwrap_or(queue.definition.replication_group()?.get()));
     let wanted = asked_by(&settings).or(sizing.usual).map_or(Size::Everywhere, Size::at_least);
     let fits = match settings.target_replicas {
@@ -131,6 +149,6 @@ fn resize(broker: &Arc<Broker>, queue: &QueueHandle, moving_to: Option<u16>) -> 
         return Some(INTERVAL);
     }
     let problem = moves::begin(broker, vhost, name, group.get()).err()?;
-    warn!(%vhost, queue = %name, %problem, "cannot give a queue the replicas of target-group-size yet");
+    warn!(%vhost, queue = %name, %problem, "cannot give a queue the replicas that it asks for yet");
     Some(RETRY)
 }

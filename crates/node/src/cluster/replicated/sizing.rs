@@ -1,12 +1,30 @@
 //! Which size of replication group gives a queue the replicas that it asks for.
 
 use posthouse_cluster::size::Size;
+use posthouse_model::field::FieldTable;
 use posthouse_model::queue_settings::QueueSettings;
 
 use crate::broker::Broker;
 
 /// The replicas of a queue that asks for no number, in a cluster that has begun after release 0.3.
 pub const DEFAULT_REPLICAS: usize = 3;
+
+/// The argument with the replication factor of a topic. It is no setting, so a redeclaration may omit it.
+pub(crate) const FACTOR: &str = "x-kafka-config-replication-factor";
+
+/// The [note](crate::topics::config) of a topic's `min.insync.replicas`.
+const IN_SYNC: &str = "x-kafka-config-min.insync.replicas";
+
+/// The `min.insync.replicas` of a partition, if its topic sets that.
+pub(crate) fn in_sync_of(arguments: &FieldTable) -> Option<usize> {
+    arguments.get(IN_SYNC)?.as_str()?.parse().ok()
+}
+
+/// Whether `min.insync.replicas` asks for more replicas than confirm a record. Kafka, too, asks for no more than a
+/// partition has.
+pub(crate) fn exceeds_majority(in_sync: usize, replicas: usize) -> bool {
+    replicas.min(in_sync) > replicas / 2 + 1
+}
 
 /// The replicas that a queue asks for. As in RabbitMQ, the larger of the initial size and the target counts. Many tools
 /// send an initial size of 1 unless told otherwise, so that asks for nothing.
@@ -42,6 +60,27 @@ impl Sizing {
         let asked = asked_by(settings).filter(|_| self.has_sizes)?;
         let size = Size::at_least(asked);
         (asked > DEFAULT_REPLICAS || !self.serves(None, size)).then_some(size)
+    }
+
+    /// Adds the replicas that a partition with these arguments asks for in Kafka's terms.
+    pub(crate) fn with_topic(self, mut settings: QueueSettings, arguments: &FieldTable) -> QueueSettings {
+        let factor = || u16::try_from(arguments.get(FACTOR)?.as_int()?).ok();
+        settings.initial_replicas = settings.initial_replicas.or_else(factor);
+        self.with_in_sync(settings, in_sync_of(arguments))
+    }
+
+    /// Asks for more replicas, if only their majority honours this `min.insync.replicas`.
+    pub(crate) fn with_in_sync(self, mut settings: QueueSettings, in_sync: Option<usize>) -> QueueSettings {
+        if self.lacks_in_sync(self.size_for(&settings), in_sync) {
+            settings.initial_replicas =
+                in_sync.map(|it| (it.saturating_mul(2) - 1).try_into().unwrap_or(u16::MAX));
+        }
+        settings
+    }
+
+    /// Whether the majority of a group of this size is below `min.insync.replicas`, given enough nodes.
+    pub(crate) fn lacks_in_sync(self, size: Option<Size>, in_sync: Option<usize>) -> bool {
+        in_sync.is_some_and(|in_sync| exceeds_majority(in_sync, self.limit(size)))
     }
 
     /// Whether a group of this size has the wanted replicas now, and no fewer when nodes are added.
@@ -83,6 +122,16 @@ mod tests {
         assert_eq!(check(Some(Size::One)), [true, false, true]);
         assert_eq!(check(Some(Size::Three)), [false, false, true]);
         assert_eq!(check(None), [false; 3]);
+    }
+
+    #[test]
+    fn in_sync_replicas_raise_the_size_and_never_lower_it() {
+        let size = |usual, in_sync| {
+            let sizing = Sizing { nodes: 7, usual: Some(usual), has_sizes: true };
+            sizing.size_for(&sizing.with_in_sync(QueueSettings::default(), Some(in_sync)))
+        };
+        assert_eq!([size(3, 2), size(3, 3), size(3, 4)], [None, Some(Size::Five), Some(Size::Seven)]);
+        assert_eq!([size(7, 3), size(3, usize::MAX)], [None, Some(Size::Everywhere)]);
     }
 
     #[test]

@@ -17,6 +17,7 @@ use crate::broker::declare::DeleteIf;
 use crate::cluster::converting::Former;
 use crate::cluster::moves::successors;
 use crate::cluster::nodes::NodeNumber;
+use crate::cluster::replicated::resizing;
 use crate::definitions::declarations::DeclarationId;
 use crate::definitions::records;
 use crate::lifecycle::start::restore_empty;
@@ -125,6 +126,7 @@ fn put_setup(broker: &Broker, queue: &Arc<QueueHandle>, setup: QueueSetup) {
     if queue.definition.group.is_some() {
         queue.set_setup(&mut queue.lock(), setup);
         apply_policies::apply_settings(broker.services(), queue);
+        resizing::note_arguments(broker, queue);
     } else if queue.is_proxy {
         // A queue of one node is changed only there, and its proxies are not paused.
         queue.set_setup(&mut queue.lock(), QueueSetup { paused: false, ..setup });

@@ -13,7 +13,7 @@ use crate::cluster::nodes::Nodes;
 use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::choosing::of_mqtt;
 use crate::cluster::replicated::groups::Groups;
-use crate::cluster::replicated::sizing::{DEFAULT_REPLICAS, asked_by};
+use crate::cluster::replicated::sizing::{DEFAULT_REPLICAS, Sizing, asked_by};
 use crate::cluster::shared::added_groups;
 use crate::definitions::records;
 use crate::lifecycle::start::StartError;
@@ -28,6 +28,7 @@ pub(super) fn assign_groups(meta: &MetaStore, groups: &Groups, nodes: &Nodes) ->
     if !nodes.has_only_first_member() || has_begun(meta)? {
         return Ok(false);
     }
+    let sizing = Sizing { nodes: 1, usual: Some(DEFAULT_REPLICAS), has_sizes: true };
     let (mut ops, mut sized) = (Vec::new(), BTreeSet::new());
     for (key, value) in meta.scan(MetaTable::Queues)? {
         let (id, mut definition, setup) = records::read_queue(&key, &value)?;
@@ -36,7 +37,8 @@ pub(super) fn assign_groups(meta: &MetaStore, groups: &Groups, nodes: &Nodes) ->
             && !QueueRole::of(&definition.name).is_local()
         {
             let named = groups.of_queue_name(&definition, setup.kind());
-            definition.group = match asked_by(&setup.settings()).filter(|asked| *asked > DEFAULT_REPLICAS) {
+            let settings = sizing.with_topic(setup.settings(), &setup.arguments);
+            definition.group = match asked_by(&settings).filter(|asked| *asked > DEFAULT_REPLICAS) {
                 _ if QueueRole::of(&definition.name).is_cluster_wide() => Some(of_mqtt(&definition.vhost)),
                 Some(asked) => {
                     GroupId::new(Size::at_least(asked).groups().start() + named.get() % SIZED_GROUPS)

@@ -165,8 +165,8 @@ fn of_topic(context: &Context<'_>, name: &str) -> Outcome<Vec<Described>> {
     let (broker, vhost) = (&context.client.broker, &context.client.vhost);
     let partitions =
         topics::partitions(vhost, name).map_err(|it| Failure::new(code_of_missing(name), it.to_string()))?;
-    let entries =
-        config::of_partition(broker, vhost, &partitions[0]).into_iter().zip(config::defaults(broker));
+    let entries = config::of_partitions(broker, vhost, partitions.iter().map(|it| &**it));
+    let entries = entries.into_iter().zip(config::defaults(broker));
     Ok(entries.map(|(entry, default)| Described::of_topic(entry, default)).collect())
 }
 

@@ -1,6 +1,7 @@
 //! Replicas move to added nodes, off nodes that are decommissioned, and away from absent ones.
 
 use std::ops::Range;
+use std::time::{Duration, Instant};
 
 use posthouse_testkit::calls::{Consume, persistent};
 use posthouse_testkit::{Broker, HttpClient, Options, Publish, Queue, TIMEOUT, program, table, text};
@@ -67,10 +68,13 @@ fn await_rest(node: &Broker) {
     }
 }
 
-/// Waits until a copy says how much is left.
+/// Waits until a copy has made progress. It must say how much is left from the start.
 #[track_caller]
 fn await_progress(node: &Broker) {
-    let has_progress = |row: &Value| row["state"] == "copying" && row["bytes_left"].as_u64() > Some(0);
+    let has_progress = |row: &Value| {
+        row["state"] == "copying"
+            && (1..row["bytes"].as_u64().unwrap()).contains(&row["bytes_left"].as_u64().unwrap())
+    };
     eventually(|| moves(node).iter().any(has_progress).then_some(()));
 }
 
@@ -144,6 +148,35 @@ fn decommissioned_node_passes_on_all_messages_despite_a_crash() {
     assert!(
         cluster.nodes[other].ctl_refused(&["decommission", &name(other)]).starts_with("fewer than 3 nodes")
     );
+}
+
+#[test]
+fn classic_queues_leave_within_their_zone_at_the_rate_until_that_is_cancelled() {
+    let cluster = Cluster::start_nodes(4, |node, options| {
+        let options = options.set("POSTHOUSE__CLUSTER__ZONE", ["a", "b", "c", "c"][node]);
+        options.set("POSTHOUSE__CLUSTER__CATCH_UP_RATE", "1MiB")
+    });
+    let (other, leaving) = (&cluster.nodes[0], &cluster.nodes[3]);
+    await_three_replicas(other);
+    for queue in ["orders", "second"] {
+        leaving.peer().declare(1, &Queue::durable(queue));
+    }
+    let before = publish_while(leaving, "before", MESSAGE_BYTES, |count| count < 100);
+    leaving.fail_at("conversion.moving", "pause");
+    leaving.fail_at("conversion.emptied", "pause");
+    other.ctl(&["decommission", &name(3)]);
+    let left = || moves(other).iter().find(|row| row["state"] == "leaving")?["bytes_left"].as_u64();
+    let (all, since) = (eventually(left), Instant::now());
+    leaving.fail_at("conversion.moving", "off");
+    eventually(|| left().filter(|left| *left < all));
+    other.ctl(&["cancel_move", "decommission:rabbit-4@test"]);
+    leaving.fail_at("conversion.emptied", "off");
+    let meanwhile = publish_while(other, "meanwhile", 0, |count| count < 10);
+    assert_eq!(consume_all(other, &[("before", before), ("meanwhile", meanwhile)]), 0);
+    assert!(since.elapsed() > Duration::from_secs(4), "6 MiB took {:?}", since.elapsed());
+    for (queue, home) in [("orders", 2), ("second", 3)] {
+        assert_eq!(other.http().get(&format!("queues/%2F/{queue}"))["node"], name(home));
+    }
 }
 
 #[test]

@@ -2,13 +2,14 @@
 //!
 //! 1. It waits until its replicas are discarded, which their groups allow once the new ones are complete.
 //! 2. It drains itself, and has another node [inherit](crate::cluster::shared) its durable queues. As it still runs,
-//!    their messages follow like those of a converted queue.
+//!    their messages follow like those of a converted queue. That cannot be undone, and delays the queues' new
+//!    messages, so they go in batches.
 //! 3. It replaces its goal by [`Goal::Remove`]. That change competes with a cancellation.
 //! 4. It confirms nothing more, checks all of the above again, and removes itself.
 //!
 //! Each turn begins at the top, so a restart needs no record of the progress.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -30,6 +31,7 @@ use crate::cluster::replicated::choosing::is_placed_by_name;
 use crate::cluster::replicated::resizing::settings_of;
 use crate::cluster::replicated::sizing::{Sizing, asked_by};
 use crate::cluster::requests::relay::Command;
+use crate::publish::quotas::stored_bytes;
 use crate::queue::handle::{Intake, QueueDefinition, QueueHandle};
 use crate::vhost::is_hidden;
 
@@ -41,6 +43,10 @@ const NODES_MIN: usize = 3;
 
 /// How many queues a refusal names.
 const NAMED_MAX: usize = 10;
+
+/// A batch of several classic queues has at most these bytes, and takes at most this long at `cluster.catch_up_rate`.
+const BATCH_BYTES: u64 = 256 << 20;
+const BATCH_SECONDS: u64 = 4;
 
 /// How far this node has got.
 #[derive(Default)]
@@ -156,8 +162,13 @@ impl Parts<'_> {
                 "these queues are still arriving",
                 own_queues(broker).filter(|it| it.lock().converting),
             )?;
+            let is_leaving =
+                |it: &Arc<QueueHandle>| broker.successor_of(it).is_some_and(|it| it.lock().converting);
+            name_all("messages are leaving these queues", own_queues(broker).filter(is_leaving))?;
             let heir = self.name(heir_of(own, placement, &self.survey().usage)?);
-            broker.call(&heir, &Inherit(number.0)).wait().map_err(|why| why.on(&heir).to_string())?;
+            let inherit = Inherit { node: number.0, end: end_of_batch(broker) };
+            broker.call(&heir, &inherit).wait().map_err(|why| why.on(&heir).to_string())?;
+            return Err(format!("node {heir} takes over classic queues"));
         }
         let is_moving = |queue: &Arc<QueueHandle>| {
             messages_in(queue) > 0
@@ -211,6 +222,22 @@ pub(super) fn heir_of(
     let best = fit.max_by_key(|(to, disk)| (layout.zones.get(to) == layout.zones.get(&node), disk.room));
     best.map(|(to, _)| *to)
         .ok_or_else(|| format!("no node has room for the {bytes} bytes of its classic queues"))
+}
+
+/// Returns the id below which durable queues are passed on next.
+fn end_of_batch(broker: &Broker) -> u64 {
+    let rate = broker.queue_moves.get().and_then(|moves| moves.rate());
+    let limit = rate.map_or(BATCH_BYTES, |rate| BATCH_BYTES.min(rate * BATCH_SECONDS));
+    let waiting = own_queues(broker).filter(|queue| queue.definition.durable && !queue.lock().is_replaced());
+    let sizes: BTreeMap<_, _> = waiting.map(|it| (it.id.0, stored_bytes(&it.lock().machine))).collect();
+    let mut sum = 0;
+    for (place, (id, bytes)) in sizes.into_iter().enumerate() {
+        sum += bytes;
+        if place > 0 && sum > limit {
+            return id;
+        }
+    }
+    u64::MAX
 }
 
 /// The queues whose messages only this node has, except those that a drain takes care of.
@@ -268,9 +295,12 @@ impl Command for CheckQueues {
     type Output = Result<(), String>;
 }
 
-/// Asks a node to take the durable queues of the node with this number.
+/// Asks a node to take the durable queues of the node with this number whose ids are below `end`.
 #[derive(Serialize, Deserialize)]
-struct Inherit(u16);
+struct Inherit {
+    node: u16,
+    end: u64,
+}
 
 impl Command for Inherit {
     const NAME: &str = "inherit_queues";
@@ -280,9 +310,9 @@ impl Command for Inherit {
 
 pub(super) fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, CheckQueues| Ok(check_queues(broker)));
-    broker.serve_command(|broker, Inherit(node)| {
+    broker.serve_command(|broker, Inherit { node, end }| {
         Ok(broker
             .shared_definitions()
-            .map_or(Ok(()), |all| all.inherit_durable_queues(broker, NodeNumber(node)))?)
+            .map_or(Ok(()), |all| all.inherit_durable_queues(broker, NodeNumber(node), end))?)
     });
 }

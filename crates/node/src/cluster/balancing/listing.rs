@@ -164,7 +164,7 @@ impl Parts<'_> {
             to: Some(name),
             state: state.to_owned(),
             bytes,
-            bytes_left: if has_begun { replica.and_then(|replica| replica.bytes_behind) } else { bytes },
+            bytes_left: replica.filter(|_| has_begun).and_then(|replica| replica.bytes_behind).or(bytes),
             detail: problem.unwrap_or_default(),
             ..MoveRow::default()
         }

@@ -18,6 +18,7 @@ use tracing::{info, warn};
 
 use super::{Former, Remainder};
 use crate::broker::Broker;
+use crate::cluster::moves::QueueMoves;
 use crate::cluster::remote::{Moves, Outgoing};
 use crate::queue::handle::{Intake, QueueHandle, QueueState};
 use crate::queue::paging;
@@ -71,6 +72,8 @@ struct Filling {
     copied: SeqRanges,
     /// The number of unsettled deliveries, and since when it has been that.
     unsettled: Option<(u64, Instant)>,
+    /// The messages that were left before the last step, while the next waits for the rate limit.
+    left_before: Option<u64>,
     /// Whether unreadable messages were logged.
     has_warned: bool,
     /// Whether the remainder has been emptied.
@@ -79,8 +82,17 @@ struct Filling {
 
 impl Filling {
     fn new(Remainder { former: Former { queue, is_resumed }, successor, .. }: Remainder) -> Self {
-        let (copied, unsettled) = Default::default();
-        Self { former: queue, successor, is_resumed, copied, unsettled, has_warned: false, is_done: false }
+        let (copied, unsettled, left_before) = Default::default();
+        Self {
+            former: queue,
+            successor,
+            is_resumed,
+            copied,
+            unsettled,
+            left_before,
+            has_warned: false,
+            is_done: false,
+        }
     }
 
     /// Does what can be done now. Returns whether the remainder still exists.
@@ -145,6 +157,9 @@ impl Filling {
             return None;
         }
         while let Some(from) = next {
+            if self.is_ahead_of_rate(broker) {
+                return None;
+            }
             let (mut records, mut ranges) = (ChunkBuilder::default(), Vec::new());
             let walked =
                 walk(broker.services(), &self.former, Which::Unacknowledged, from, &mut |seq, _, record| {
@@ -163,10 +178,14 @@ impl Filling {
 
     /// Moves the ready and delayed messages. Returns `None` if some are left.
     fn move_ready(&mut self, broker: &Arc<Broker>, stopping: &Stopping) -> Option<()> {
-        let mut left_before = u64::MAX;
+        let mut left_before = self.left_before.take().unwrap_or(u64::MAX);
         loop {
             let mut state = self.former.lock();
             let Some(from) = state.machine.nth(Which::Ready, 0) else { return Some(()) };
+            if self.is_ahead_of_rate(broker) {
+                self.left_before = Some(left_before);
+                return None;
+            }
             let left = state.machine.ready() + state.machine.delayed();
             if std::mem::replace(&mut left_before, left) <= left && state.has_intake(Intake::Draining) {
                 // Otherwise publishers could keep the remainder from ever being empty.
@@ -211,6 +230,17 @@ impl Filling {
         has_moved.then_some(())
     }
 
+    /// The keeper of `cluster.catch_up_rate`, while a classic queue leaves this node for another.
+    fn pace<'a>(&self, broker: &'a Broker) -> Option<&'a QueueMoves> {
+        let is_leaving = !self.former.is_proxy && self.successor.definition.group.is_none() && !self.is_done;
+        broker.queue_moves.get().filter(|_| is_leaving)
+    }
+
+    /// Whether the rate is used up until the next turn. To wait here would hold up the other remainders.
+    fn is_ahead_of_rate(&self, broker: &Broker) -> bool {
+        self.pace(broker).is_some_and(|pace| pace.delay_after(0) > PAUSE)
+    }
+
     /// Sends messages to the successor's leader, and waits until they are committed. Returns `None` if the broker is
     /// stopping, or the successor was deleted.
     fn hand_over(&self, broker: &Arc<Broker>, records: &ChunkBuilder, stopping: &Stopping) -> Option<()> {
@@ -219,6 +249,7 @@ impl Filling {
             return goes_on();
         }
         let shard = broker.shards.get()?.lane_to(&self.successor);
+        self.pace(broker).inspect(|pace| _ = pace.delay_after(records.bytes().len()));
         let moves = Moves::default();
         moves.send(&shard, Outgoing::moved_to(self.successor.clone(), records));
         moves.wait(|| goes_on().is_none()).then_some(())?;

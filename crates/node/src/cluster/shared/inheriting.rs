@@ -37,11 +37,16 @@ impl Definitions {
     pub fn inherit_queues(&self, broker: &Broker, node: NodeNumber) -> Result<(), MetaError> {
         self.catch_up()?;
         broker.delete_transient_queues_of(node);
-        self.inherit_durable_queues(broker, node)
+        self.inherit_durable_queues(broker, node, u64::MAX)
     }
 
-    /// Like [`Self::inherit_queues`], but leaves the transient queues alone.
-    pub(crate) fn inherit_durable_queues(&self, broker: &Broker, node: NodeNumber) -> Result<(), MetaError> {
+    /// Like [`Self::inherit_queues`], but leaves the transient queues alone, and those with an id from `end` on.
+    pub(crate) fn inherit_durable_queues(
+        &self,
+        broker: &Broker,
+        node: NodeNumber,
+        end: u64,
+    ) -> Result<(), MetaError> {
         let mut inherited = Vec::new();
         let replace = |former: Stored| {
             let (id, definition, QueueSetup { arguments, paused, .. }) = &former;
@@ -50,7 +55,8 @@ impl Definitions {
             inherited.push(successor.0);
             Conversion::new(&former, &successor).after(broker.conversion_to(*id, definition)).put()
         };
-        let conversions = self.queues_of(broker, node).into_iter().filter(can_move).map(replace).collect();
+        let queues = self.queues_of(broker, node).into_iter().filter(|(id, ..)| id.0 < end);
+        let conversions = queues.filter(can_move).map(replace).collect();
         broker.doubt_offline_nodes(&inherited);
         broker.store().persist(conversions);
         self.catch_up()?;

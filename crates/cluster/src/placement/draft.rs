@@ -8,6 +8,9 @@ use super::{Groups, Placement, Usage};
 /// Bytes are copied only between nodes whose used shares differ by more than this part of the larger one.
 const TOLERANCE: f64 = 0.1;
 
+/// The same for an exchange after a join. It copies two groups for a small gain, which the next join would undo.
+const JOIN_SWAP_TOLERANCE: f64 = 0.3;
+
 /// A step must narrow the gap between two nodes by at least this part of the bytes that it copies.
 const YIELD_MIN: f64 = 0.25;
 
@@ -25,6 +28,8 @@ enum Measure {
 pub(super) enum Aim {
     Zones,
     ZonesAndBytes,
+    /// The same with fewer exchanges.
+    Join,
 }
 
 /// A placement that is being improved.
@@ -228,8 +233,9 @@ impl<'a> Draft<'a> {
         // Shifting this much would give both nodes the same share.
         let even = (from.share() - to.share()) / (from.capacity.recip() + to.capacity.recip());
         let (narrowed, is_free) = (2.0 * (even - (even - shifted).abs()), copied <= 0.0);
-        let is_worth_a_copy = aim == Aim::ZonesAndBytes
-            && to.share() < (1.0 - TOLERANCE) * from.share()
+        let tolerance = if aim == Aim::Join && back.is_some() { JOIN_SWAP_TOLERANCE } else { TOLERANCE };
+        let is_worth_a_copy = aim != Aim::Zones
+            && to.share() < (1.0 - tolerance) * from.share()
             && narrowed >= YIELD_MIN * copied;
         let evens_out = narrowed >= 1.0
             && (is_free || measure == Measure::Replicas || is_worth_a_copy)

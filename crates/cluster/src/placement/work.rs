@@ -138,7 +138,8 @@ impl Placement {
             let mut draft = Draft::new(self, usage, groups.clone());
             match goal {
                 Goal::Replace(node) | Goal::Decommission(node) | Goal::Remove(node) => draft.vacate(node),
-                Goal::Rebalance | Goal::Join if knows_all => draft.improve(Aim::ZonesAndBytes),
+                Goal::Rebalance if knows_all => draft.improve(Aim::ZonesAndBytes),
+                Goal::Join if knows_all => draft.improve(Aim::Join),
                 _ => continue,
             }
             let target = draft.groups;

@@ -114,6 +114,23 @@ fn growing_to_six_nodes_evens_the_disks_and_copies_little() {
     }
 }
 
+/// Even disks after each join take 45, 36 and 30 GiB, where one plan for all three takes 90.
+#[test]
+fn balancing_after_each_join_copies_little_more_than_it_must() {
+    let copied = (0..40).map(|seed| {
+        let mut model = Model::new(seed, 3, 1, 6);
+        model.fill(false);
+        for node in 3..6 {
+            model.join(node, 1, 1000 * GIB);
+            model.run(true);
+        }
+        model.assert_is_even(seed);
+        model.copied / GIB
+    });
+    let mean = copied.sum::<u64>() / 40;
+    assert!(mean <= 117, "{mean} of 111");
+}
+
 #[test]
 fn groups_that_were_on_all_nodes_shrink_evenly_without_a_copy() {
     for seed in 0..32 {

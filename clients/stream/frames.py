@@ -172,8 +172,9 @@ class Peer:
         fields = self.ask(Key.METADATA, array([text(stream)]))
         nodes = {fields.number(2): f"{fields.text()}:{fields.number(4)}" for _ in range(fields.number(4))}
         checks.equal((fields.number(4), fields.text()), (1, stream), "the streams in the metadata")
-        code = fields.number(2)
-        return nodes[fields.number(2)] if code == OK else code
+        code, leader = fields.number(2), fields.number(2)
+        checks.equal(fields.number(4), 0, "the replicas, to which clients would connect their consumers")
+        return nodes[leader] if code == OK else code
 
     def declare(self, stream: str, reference: str = "", publisher: int = 0) -> int:
         return self.code(Key.DECLARE_PUBLISHER, bytes([publisher]), text(reference), text(stream))

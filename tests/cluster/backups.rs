@@ -16,13 +16,12 @@ fn backups_under_load_have_everything() {
 fn restored_cluster_runs_beside_the_original_and_grows_again() {
     let (cluster, vault) = (Cluster::start(), Vault::new());
     contents::fill(&cluster.nodes);
+    // MQTT has added a group. This waits for its placement, which changes the definitions: most of these backups.
+    cluster.nodes.iter().for_each(|node| _ = node.ctl(&["rebalance", "--data", "--dry-run"]));
     cluster.nodes[1].ctl(&["backup", &vault.target()]);
-    // A new cluster changes its definitions by itself until its groups are placed.
-    eventually(|| {
-        cluster.nodes[2].ctl(&["backup", &vault.target()]);
-        let written: Vec<_> = vault.list().iter().map(|row| row["written_bytes"].as_u64().unwrap()).collect();
-        (*written.last()? < written[0] / 2).then_some(())
-    });
+    cluster.nodes[2].ctl(&["backup", &vault.target()]);
+    let written: Vec<_> = vault.list().iter().map(|row| row["written_bytes"].as_u64().unwrap()).collect();
+    assert!(written[1] < written[0] / 2, "{written:?}");
     contents::check(&vault.restored(alone(), &[]));
 
     std::fs::write(vault.path("secret"), "a secret that all nodes have").unwrap();

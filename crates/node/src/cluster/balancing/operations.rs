@@ -15,7 +15,7 @@ use crate::actions::AdminError;
 use crate::broker::Broker;
 use crate::cluster::requests::relay::may_speak;
 
-/// How long a command waits for the placement to follow a change of the nodes, and how often it looks.
+/// How long a command waits for the placement to follow a change of the nodes or groups, and how often it looks.
 const LAYOUT_TIME: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -120,6 +120,14 @@ fn ready(broker: &Arc<Broker>) -> Result<Parts<'_>, AdminError> {
         if since.elapsed() > LAYOUT_TIME {
             return Err(refused("a node has not reported since its join or the upgrade: start all nodes"));
         }
+        sleep(PAUSE);
+    }
+    // A plan should have the new groups too, but is sound without them.
+    let lacks_groups = |Placement { layout, .. }| {
+        let (groups, everywhere) = broker.groups_to_place();
+        !groups.is_subset(&layout.groups) || !everywhere.is_subset(&layout.everywhere)
+    };
+    while definitions.placement().is_some_and(lacks_groups) && since.elapsed() < LAYOUT_TIME {
         sleep(PAUSE);
     }
     Ok(parts)

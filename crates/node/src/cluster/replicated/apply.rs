@@ -139,10 +139,7 @@ impl Apply for Applier {
             let places: Vec<_> =
                 records.iter().filter(|_| is_led_schedule).filter_map(schedule::place_of).collect();
             for record in records {
-                if state.machine.is_following() {
-                    count_followed(&mut state, &record);
-                }
-                state.machine.apply(record, lsn, &mut effects.consumers);
+                apply_and_count(&mut state, record, lsn, &mut effects.consumers);
             }
             effects.finish_push(services, &queue, &mut state, now_ms);
             effects.sessions.extend(state.getting.take());
@@ -264,16 +261,23 @@ impl Applier {
     }
 }
 
-/// Counts a change that a leader on another node has made.
-fn count_followed(state: &mut QueueGuard<'_>, record: &QueueRecord<'_>) {
-    match record {
-        QueueRecord::Enqueued { count, .. } => state.counters.followed += u64::from(*count),
-        QueueRecord::Removed(ranges) => {
-            let removed = ranges.iter().map(|(first, last)| last - first + 1).sum();
-            state.drain.follow(removed);
-            state.counters.followed += removed;
+/// Applies a record, and counts what a leader on another node has changed by it. Its ranges do not tell that: those of
+/// release 0.3 may be reversed, and those of a move repeat each other.
+fn apply_and_count(
+    state: &mut QueueGuard<'_>,
+    record: QueueRecord<'_>,
+    lsn: Lsn,
+    wakes: &mut Vec<ConsumerWaker>,
+) {
+    let messages = |state: &QueueGuard<'_>| state.machine.ready() + state.machine.delayed();
+    let before = state.machine.is_following().then(|| messages(state));
+    state.machine.apply(record, lsn, wakes);
+    if let Some(before) = before {
+        let after = messages(state);
+        if after < before {
+            state.drain.follow(before - after);
         }
-        _ => {}
+        state.counters.followed += before.abs_diff(after);
     }
 }
 
@@ -358,5 +362,28 @@ impl<'a> Changes<'a> {
         for (queue, first) in entered.targets() {
             self.push(queue, QueueRecord::Enqueued { first, count, messages: messages.clone() });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use posthouse_model::message::chunk::ChunkBuilder;
+
+    use super::*;
+    use crate::queue::handle::testing::queue;
+
+    #[test]
+    fn follower_counts_neither_reversed_nor_repeated_ranges() {
+        let (queue, mut records) = (queue(), ChunkBuilder::default());
+        (0..5).for_each(|_| records.push(0, 0, b"\0\x01q", b"", b"body"));
+        let mut state = queue.lock();
+        state.machine.follow(0);
+        for record in [
+            QueueRecord::Enqueued { first: 0, count: 5, messages: Payload::Copy(records.bytes()) },
+            QueueRecord::Removed(vec![(4, 1), (0, 1), (0, 2)].into()),
+        ] {
+            apply_and_count(&mut state, record, 0, &mut Vec::new());
+        }
+        assert_eq!(state.counters.followed, 5 + 3);
     }
 }

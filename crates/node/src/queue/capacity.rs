@@ -26,7 +26,20 @@ impl Room {
     pub(crate) const NONE: Self = Self { messages: 0, bytes: 0, ..Self::UNLIMITED };
 
     pub(crate) fn of(queue: &QueueHandle) -> Self {
-        let state = queue.lock();
+        Self::of_locked(queue, &queue.lock())
+    }
+
+    /// Returns none unless this node knows the room. A follower has no limits, and a new leader may still be reading
+    /// the sizes of its messages.
+    pub(crate) fn if_known(queue: &QueueHandle) -> Option<Self> {
+        let mut state = queue.lock();
+        let room = Self::of_locked(queue, &state);
+        let lacks_sizes =
+            room.max_body_bytes < u64::MAX && state.machine.queue().is_some_and(|it| !it.is_surveyed());
+        (!state.deleted && !state.machine.is_following() && !lacks_sizes).then_some(room)
+    }
+
+    fn of_locked(queue: &QueueHandle, state: &QueueState) -> Self {
         let (Capacity { messages, bytes }, settings) = (state.machine.capacity(), state.machine.settings());
         let max_bytes = settings.max_length_bytes.filter(|_| settings.refuses() && !queue.is_proxy);
         Self { messages, bytes, max_body_bytes: max_bytes.unwrap_or(u64::MAX) }

@@ -1,7 +1,6 @@
 //! Asks a queue's leader how much it can take. Dead letters, scheduled messages and moves enter all their queues or
 //! none, so they cannot be refused like publishes: they ask first, and stay where they are while a queue is full.
 
-use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -23,16 +22,8 @@ use crate::vhost::VirtualHost;
 /// How long a leader holds back its answer while a queue is full.
 const WATCH_TIME: Duration = Duration::from_millis(500);
 
-/// How long a caller waits for a queue that is switching to another group.
-const SWITCH_TIME: Duration = Duration::from_secs(3);
-
-/// The room in a queue; none while it switches to another group. It follows then, and a follower has no limits.
-fn room_unless_switching(queue: &QueueHandle) -> Option<Room> {
-    // In this order, because a successor may wake and a queue may be sealed meanwhile.
-    let (was_dormant, room) = (queue.is_dormant(), Room::of(queue));
-    let is_sealed = queue.is_moving.load(Ordering::Acquire) && queue.lock().machine.is_following();
-    (!was_dormant && !is_sealed && queue.passage.get().is_none()).then_some(room)
-}
+/// How long a caller waits for an election, or for a queue that is switching to another group.
+const SILENCE_TIME: Duration = Duration::from_secs(3);
 
 /// Returns the room in the queue with this id.
 #[derive(Serialize, Deserialize)]
@@ -46,9 +37,7 @@ impl Command for MeasureRoom {
 
 impl MeasureRoom {
     fn run(self, broker: &Broker) -> Option<Room> {
-        let id = QueueId(self.0);
-        let queue = broker.vhosts().list().iter().find_map(|vhost| vhost.present_queue(id));
-        queue.map_or(Some(Room::UNLIMITED), |queue| room_unless_switching(&queue).filter(|_| queue.id == id))
+        broker.vhosts().queue_by_id(QueueId(self.0)).and_then(|queue| Room::if_known(&queue))
     }
 }
 
@@ -72,7 +61,7 @@ impl AwaitRoom {
         let (sender, notified) = channel();
         let sender = Arc::new(sender);
         await_capacity(&queue, self.body_bytes, Caller(Arc::downgrade(&sender)));
-        notified.recv_timeout(WATCH_TIME).is_ok()
+        notified.recv_timeout(WATCH_TIME).is_ok() && Room::if_known(&queue).is_some()
     }
 }
 
@@ -106,15 +95,19 @@ struct LedQueue {
 }
 
 impl LedQueue {
-    /// The room on its leader, or in its buffer while that is down. It is unlimited if the leader does not say.
+    /// The room on its leader, or in its buffer while that is down. A queue with a limit counts as full until its
+    /// leader says otherwise.
     async fn room(mut self) -> Room {
         let (since, mut backoff) = (Instant::now(), BACKOFF);
         loop {
             if let Some(room) = self.measure().await {
                 return room;
             }
-            if since.elapsed() > SWITCH_TIME || !self.vhost.settings_at_leader(&self.queue).refuses() {
+            if !self.vhost.settings_at_leader(&self.queue).refuses() {
                 return Room::UNLIMITED;
+            }
+            if since.elapsed() > SILENCE_TIME {
+                return Room::NONE;
             }
             let moved = self.queue.passage.get().map(|it| (it.shard.clone(), it.successor.clone()));
             match moved {
@@ -124,7 +117,7 @@ impl LedQueue {
         }
     }
 
-    /// Asks once. Returns none if the queue is switching to another group, or has done so.
+    /// Asks once. Returns none if no leader answers, or there is no limit to ask about.
     async fn measure(&self) -> Option<Room> {
         let Self { requests, shard, vhost, queue } = self;
         let (leader, is_open, has_ended) = {
@@ -135,15 +128,14 @@ impl LedQueue {
         match leader {
             _ if queue.passage.get().is_some() => None,
             _ if has_ended || is_deleted => Some(Room::UNLIMITED),
-            _ if !is_open || leader == Some(shard.own) => room_unless_switching(queue),
+            _ if !is_open || leader == Some(shard.own) => Room::if_known(queue),
             Some(leader) if vhost.settings_at_leader(queue).refuses() => {
-                let Ok(request) = request(&MeasureRoom(queue.id.0)) else { return Some(Room::UNLIMITED) };
-                match decode::<Room>(requests.call(&shard.name(leader), &request, SURVEY_TIME).await) {
-                    Err(CallError::NotLeader) => None,
-                    answer => Some(answer.unwrap_or(Room::UNLIMITED)),
-                }
+                let (leader, request) = (shard.name(leader), request(&MeasureRoom(queue.id.0)).ok()?);
+                let answer = decode(requests.call(&leader, &request, SURVEY_TIME).await).ok();
+                // Releases before 0.3 never answer.
+                answer.or_else(|| (!requests.is_current(&leader)).then_some(Room::UNLIMITED))
             }
-            _ => Some(Room::UNLIMITED),
+            _ => None,
         }
     }
 

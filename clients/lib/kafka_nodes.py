@@ -21,7 +21,7 @@ class Node:
         self.api, self.data, self.name = Api(http), flags["--data-dir"], flags.get("--node-name")
         self.uri = f"amqp://guest:guest@{self.amqp}/%2f"
         self.flags = {"--amqp": self.amqp, "--kafka": self.kafka, "--http": http, **flags}
-        self.flags |= dict.fromkeys(("--mqtt", "--web-mqtt", "--metrics"), "off")
+        self.flags = dict.fromkeys(("--mqtt", "--web-mqtt", "--metrics"), "off") | self.flags
         self._ports = ports
         self.start()
 

@@ -13,7 +13,7 @@ use super::replicated::{await_confirm, quorum};
 use super::{Cluster, name};
 use crate::management::eventually;
 
-const FORCE_FORGET: &str = "force_forget_cluster_nodes";
+pub(super) const FORCE_FORGET: &str = "force_forget_cluster_nodes";
 
 /// Takes these messages from the head of the queue.
 #[track_caller]
@@ -93,7 +93,7 @@ fn failed_replica_keeps_its_group_going_while_no_other_has_its_messages() {
 }
 
 /// Starts nodes with three replicas of each group, and returns those of the queue `orders` and the others.
-fn placed_cluster(nodes: usize) -> (Cluster, Vec<usize>, Vec<usize>) {
+pub(super) fn placed_cluster(nodes: usize) -> (Cluster, Vec<usize>, Vec<usize>) {
     let cluster = Cluster::start_nodes(nodes, |_, options| three_replicas(options));
     cluster.nodes.iter().for_each(|node| _ = await_three_replicas(node));
     cluster.nodes[0].peer().declare(1, &quorum("orders"));
@@ -102,7 +102,7 @@ fn placed_cluster(nodes: usize) -> (Cluster, Vec<usize>, Vec<usize>) {
     (cluster, members, others)
 }
 
-fn lose(cluster: &mut Cluster, lost: &[usize], witnesses: &[usize]) {
+pub(super) fn lose(cluster: &mut Cluster, lost: &[usize], witnesses: &[usize]) {
     for &node in lost {
         cluster.nodes[node].kill();
         cluster.all_print(witnesses, &["cluster_status"], &format!("{}\tfalse", name(node)));

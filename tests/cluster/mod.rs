@@ -65,6 +65,7 @@ mod tiering;
 mod transactions;
 mod transfers;
 mod transient;
+mod troubled_moves;
 mod versions;
 mod views;
 

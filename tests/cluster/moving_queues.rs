@@ -19,7 +19,7 @@ use crate::management::eventually;
 use crate::protection::contents::typed;
 use crate::protection::{confirming, send};
 
-fn is_long() -> bool {
+pub(super) fn is_long() -> bool {
     std::env::var_os("POSTHOUSE_LONG").is_some()
 }
 
@@ -99,7 +99,7 @@ fn consume_numbers(mut peer: Peer, publishers: usize) -> Vec<u64> {
     next
 }
 
-fn consumer(node: &Broker, queue: &str, prefetch: u16, arguments: FieldTable) -> Peer {
+pub(super) fn consumer(node: &Broker, queue: &str, prefetch: u16, arguments: FieldTable) -> Peer {
     let mut peer = node.peer();
     peer.prefetch(1, prefetch, false);
     peer.consume(1, &Consume { arguments, ..Consume::from(queue) });
@@ -165,6 +165,7 @@ fn survives_a_crash_at_each_step(kind: &str) {
         "queue_move.sealing",
         "queue_move.sealed",
         "queue_move.completed",
+        "queue_move.switching",
         "queue_move.switched",
     ] {
         // The clients must be on the nodes that stay.
@@ -203,14 +204,14 @@ fn move_goes_on_after_a_crash_at_each_step() {
     }
 }
 
-fn publish_with(peer: &mut Peer, body: &str, priority: u8, headers: FieldTable) {
+pub(super) fn publish_with(peer: &mut Peer, body: &str, priority: u8, headers: FieldTable) {
     let properties = Properties { headers: Some(headers), priority: Some(priority), ..persistent() };
     peer.publish_with(1, &Publish { body: body.as_bytes(), properties, ..Publish::to("", "orders") });
 }
 
-#[test]
-fn scheduled_messages_go_on_waiting_for_a_full_queue_that_moves() {
-    let cluster = Cluster::start();
+/// Checks that scheduled messages wait for a full queue, and keep their order, whatever happens `meanwhile`.
+fn keeps_its_limit(meanwhile: impl FnOnce(&mut Cluster)) {
+    let mut cluster = Cluster::start();
     let arguments = table([
         ("x-queue-type", text("quorum")),
         ("x-max-length", FieldValue::I32(2)),
@@ -223,10 +224,36 @@ fn scheduled_messages_go_on_waiting_for_a_full_queue_that_moves() {
     }
     await_confirm(&mut peer, 6);
     peer.await_counts(1, "orders", (2, 0));
-    (0..2).for_each(|_| cluster.move_on("orders"));
+    meanwhile(&mut cluster);
     peer.await_counts(1, "orders", (2, 0));
     peer.consume(1, &Consume::no_ack("orders"));
     (1..=6).for_each(|number| assert_eq!(peer.message(1).text(), number.to_string()));
+}
+
+#[test]
+fn scheduled_messages_go_on_waiting_for_a_full_queue_that_moves() {
+    keeps_its_limit(|cluster| {
+        cluster.move_on("orders");
+        // Longer than a node waits for the room in a queue.
+        cluster.all_fail_at("queue_move.completed", "sleep(4000)");
+        cluster.move_on("orders");
+    });
+}
+
+#[test]
+fn scheduled_messages_go_on_waiting_for_a_full_queue_whose_leader_hangs_or_dies() {
+    if !is_long() {
+        return;
+    }
+    keeps_its_limit(|cluster| {
+        cluster.let_lead(1);
+        cluster.nodes[1].process().signal(Signal::STOP);
+        cluster.leader(&[0, 2]);
+        cluster.nodes[1].process().signal(Signal::CONT);
+        cluster.let_lead(2);
+        cluster.nodes[2].kill();
+        cluster.nodes[2].start_again();
+    });
 }
 
 fn numbered(id: i64) -> FieldTable {

@@ -37,7 +37,7 @@ const KIND_KEPT_VALUES: u8 = 6;
 const KIND_AMENDMENT: u8 = 7;
 
 /// Bytes of a value.
-const VALUE_BYTES: usize = 32;
+pub(crate) const VALUE_BYTES: usize = 32;
 
 /// A key and a value that are persisted with a queue.
 #[derive(Clone, PartialEq, Eq, Debug)]

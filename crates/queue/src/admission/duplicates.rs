@@ -8,8 +8,10 @@
 use posthouse_model::ids::{Seq, backlog_of};
 use posthouse_model::message::chunk::Chunk;
 
+use crate::admission::values::Values;
 use crate::backlog::Backlog;
 use crate::backlog::common::Common;
+use crate::chunks::PageState;
 use crate::queue::Queue;
 
 impl<L: Copy, W: Clone> Queue<L, W> {
@@ -20,6 +22,31 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             backlog.learn_values(first_seq, chunk, common)
         });
     }
+
+    /// Lets a follower learn its values now, and not only when it leads. Returns the chunks whose values it lacks.
+    pub fn learn_ahead(&mut self) -> Vec<(Seq, PageState<L>)> {
+        if !self.following.as_ref().is_some_and(|following| following.settings.unique) {
+            return Vec::new();
+        }
+        self.common.values.get_or_insert_with(|| Box::new(Values::of_follower()));
+        self.unlearned()
+    }
+
+    /// Returns the chunks that were not [learned ahead](Self::learn_ahead), in order.
+    pub(crate) fn unlearned(&self) -> Vec<(Seq, PageState<L>)> {
+        let held = self.backlogs().flat_map(|backlog| {
+            let from = self.common.values.as_ref().map_or(0, |values| values.learned_below(backlog.number()));
+            (backlog.chunks.index_at_or_after(from)..).map_while(|index| backlog.chunks.get(index))
+        });
+        held.map(|held| (held.first_seq, held.page_state.clone())).collect()
+    }
+
+    /// Removes the duplicates that were learned ahead, once all values are known.
+    pub(crate) fn end_learning(&mut self) {
+        for seq in self.common.values.as_mut().map(|values| values.lead()).unwrap_or_default() {
+            self.in_backlog(backlog_of(seq), |backlog, common| backlog.drop_duplicate(seq, common));
+        }
+    }
 }
 
 impl<L: Copy> Backlog<L> {
@@ -29,7 +56,7 @@ impl<L: Copy> Backlog<L> {
         };
         if let Some(values) = &mut common.values {
             let live = chunk.records().filter(|record| !held.is_settled(record.delta()));
-            values.enter_all(live.map(|record| (first_seq + Seq::from(record.delta()), record)));
+            values.learn(live.map(|record| (first_seq + Seq::from(record.delta()), record)), held.end_seq());
         }
         self.drop_duplicates(common);
     }
@@ -44,12 +71,16 @@ impl<L: Copy> Backlog<L> {
         // Messages in the open tail cannot be settled.
         self.close_tail();
         for seq in duplicates.drain(..) {
-            self.uncount(seq, seq);
-            let dropped = self.drop_permanently(seq, seq, common);
-            common.removed_counts.duplicate += dropped;
+            self.drop_duplicate(seq, common);
         }
         if let Some(values) = &mut common.values {
             values.duplicates = duplicates;
         }
+    }
+
+    fn drop_duplicate(&mut self, seq: Seq, common: &mut Common<L>) {
+        self.uncount(seq, seq);
+        let dropped = self.drop_permanently(seq, seq, common);
+        common.removed_counts.duplicate += dropped;
     }
 }

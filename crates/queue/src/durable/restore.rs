@@ -174,15 +174,14 @@ fn remember<L: Copy, W: Clone>(
 
 /// Reads all messages of a queue that recognizes duplicates by their headers.
 fn learn_values<L: Copy, W: Clone>(queue: &mut Queue<L, W>, segments: &mut impl Segments<L>) {
-    let held = queue.backlogs().flat_map(|backlog| backlog.held());
-    let chunks: Vec<_> = held.map(|held| (held.first_seq, held.page_state.clone())).collect();
-    for (first_seq, page_state) in chunks {
+    for (first_seq, page_state) in queue.unlearned() {
         let records = page_state.chunk().cloned();
         let stored = || segments.read(first_seq, page_state.location()?);
         if let Some(records) = records.or_else(stored) {
             queue.learn_values(first_seq, &records);
         }
     }
+    queue.end_learning();
 }
 
 /// Restores a stream from its complete chunks. Returns also the number of skipped notes of an unknown form.

@@ -52,8 +52,12 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             known.delays.extend(backlog.delays());
             backlogs.insert(backlog.number(), backlog.as_recovered());
         });
+        // Building a large window anew would take long.
+        let mut window = self.window.take();
+        window.iter_mut().for_each(|window| window.follow());
         known.notes = self.notes(0, now_ms).into_iter().map(|note| (note.key, note.value)).collect();
         let mut follower = Self::following(backlogs, known, self.settings().clone());
+        follower.window = window;
         follower.common.released = std::mem::take(&mut self.common.released);
         follower.common.removed_counts = self.common.removed_counts.clone();
         *self = follower;

@@ -23,6 +23,8 @@ pub mod moving;
 pub(crate) mod proposals;
 pub(crate) mod repair;
 pub mod salvage;
+#[cfg(test)]
+mod simulated_moves;
 
 use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Records;

@@ -1,8 +1,8 @@
 //! Describes a replicated queue as records, which turn an empty follower into a copy with the same numbers.
 //!
 //! The messages come first, piece by piece, while the queue goes on changing. All that the copy must remember between
-//! two pieces is the next number of each backlog. The [last records](Machine::last_records) have everything else, and
-//! are made once the queue rests.
+//! two pieces is the next number of each backlog. The [deduplication window](Machine::next_values) comes in pieces too.
+//! The [last records](Machine::last_records) have everything else, and are made once the queue rests.
 //!
 //! Such records leave numbers out, which those of a leader never do. An enqueue without messages does only that.
 
@@ -15,6 +15,7 @@ use posthouse_model::message::chunk::{Chunk, ChunkBuilder, Records};
 use posthouse_model::message::record::FLAG_PERSISTENT;
 use posthouse_model::queue_record::{Payload, QueueRecord};
 
+use crate::admission::deduplication_window::Stamp;
 use crate::chunks::PageState;
 use crate::machine::Machine;
 use crate::notes::Note;
@@ -76,6 +77,10 @@ impl<L> Piece<L> {
     }
 }
 
+pub(super) fn noting(Note { key, value }: Note) -> QueueRecord<'static> {
+    QueueRecord::Note { key: key.into(), value: value.into() }
+}
+
 fn removal(ranges: Vec<(Seq, Seq)>) -> Option<QueueRecord<'static>> {
     (!ranges.is_empty()).then(|| QueueRecord::Removed(ranges.into()))
 }
@@ -121,8 +126,16 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         (first < next).then_some(skip).into_iter().chain(removal(removed))
     }
 
+    /// Returns about `bytes` of the deduplication window's committed values from `next` on, and advances that. A stamp
+    /// holds for one leadership only. In another, the copy gets all values again.
+    pub fn next_values(&self, next: &mut Stamp, bytes: usize, now_ms: u64) -> Vec<QueueRecord<'static>> {
+        let Self::Queue(queue) = self else { return Vec::new() };
+        let notes = queue.window.iter().flat_map(|window| window.notes_from(next, bytes, 0, now_ms));
+        notes.map(noting).collect()
+    }
+
     /// Returns the removals, attempts, delays and notes of a follower, for a copy that has all its pieces.
-    pub fn last_records(&mut self, now_ms: u64) -> Vec<QueueRecord<'static>> {
+    pub fn last_records(&mut self) -> Vec<QueueRecord<'static>> {
         let mut records = Vec::new();
         let notes = match self {
             Self::Stream(stream) => {
@@ -144,10 +157,11 @@ impl<L: Copy, W: Clone> Machine<L, W> {
                     records.extend((!attempts.is_empty()).then(|| QueueRecord::Attempts(attempts.into())));
                     records.extend((!delays.is_empty()).then(|| QueueRecord::Delays(delays.into())));
                 }
-                queue.notes(0, now_ms)
+                let producers = queue.producers.iter().flat_map(|producers| producers.notes(0));
+                producers.chain(queue.common.amendments.iter().flat_map(|it| it.notes())).collect()
             }
         };
-        let noting = |Note { key, value }| QueueRecord::Note { key: key.into(), value: value.into() };
+
         records.extend(notes.into_iter().map(noting));
         records
     }

@@ -387,7 +387,7 @@ impl Consumers {
         let is_recovered = crate::group::is_new_era(self.epoch.term, epoch.term);
         if is_recovered {
             self.disconnect();
-            (self.held, self.holders) = Default::default();
+            (self.held, self.holders, self.returned) = Default::default();
             self.settled.iter_mut().for_each(|settled| settled.ranges = Arc::default());
         }
         is_recovered

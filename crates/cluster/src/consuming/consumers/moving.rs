@@ -44,6 +44,13 @@ impl Consumers {
         self.returned.iter().any(|settled| settled.queue == queue)
     }
 
+    /// Whether it has deliveries or settlements that the successor of a queue must hear of before it delivers.
+    pub fn has_claims_on(&self, queue: QueueId) -> bool {
+        self.has_returned(queue)
+            || self.settled.iter().any(|settled| settled.queue == queue)
+            || self.held.iter().any(|(of, ranges)| of == queue && !ranges.is_empty())
+    }
+
     /// Takes out what belongs to a sealed queue.
     pub fn move_out(&mut self, queue: QueueId) -> Movers {
         let mut settled: Vec<_> = self.returned.extract_if(.., |settled| settled.queue == queue).collect();
@@ -83,5 +90,24 @@ impl Consumers {
             self.line_up(id);
         }
         self.change(Request::Moved { queue });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn returned_acknowledgements_do_not_outlive_the_recovery_of_their_group() {
+        let (mut consumers, queue, how) =
+            (Consumers::default(), QueueId(1), How::Settled(Settlement::Acknowledged));
+        consumers.epoch.term = 1;
+        consumers.settled.push_back(Settled { queue, ranges: vec![(4, 5)].into(), how, was_sent: true });
+        consumers.confirm(1, &[(queue, 1)]);
+        assert!(consumers.has_claims_on(queue));
+        let mut recovered = consumers.epoch;
+        recovered.term = crate::group::next_era(1);
+        assert!(consumers.forget_if_recovered(recovered));
+        assert!(consumers.move_out(queue).settled.is_empty());
     }
 }

@@ -10,6 +10,7 @@ use posthouse_model::fail_points;
 use serde::{Deserialize, Serialize};
 
 use super::giving::Fetch;
+use super::latecomers::IsComing;
 use super::{Led, Moving};
 use crate::actions::AdminError;
 use crate::broker::Broker;
@@ -274,5 +275,6 @@ pub(crate) fn serve_commands(broker: &Arc<Broker>) {
             .saturating_sub(broker.thresholds().disk_free_bytes()))
     });
     broker.serve_command(|broker, ListProgress| Ok(own_progress(broker)));
+    broker.serve_command(|broker, question: IsComing| Ok(question.run(broker)));
     register(broker, Fetch::NAME, |broker, fetch: Fetch, _| fetch.run(broker));
 }

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use posthouse_model::fail_points;
 use posthouse_model::ids::{QueueId, Seq, backlog_of, first_of_backlog};
 use posthouse_model::queue_record::QueueRecord;
-use posthouse_queue::chunks::PageState;
 use posthouse_storage::wal::EntryBuffer;
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +19,7 @@ use crate::cluster::replicated::{lanes, roles};
 use crate::cluster::requests::relay::{Attached, CallError, CallResult, Command};
 use crate::cluster::shared::moves::Source;
 use crate::queue::handle::QueueHandle;
-use crate::queue::paging::{Unread, read_chunk};
+use crate::queue::paging::Unread;
 
 /// How long transactions and dead letters are held up for a seal.
 const CLOSING_TIME: Duration = Duration::from_millis(500);
@@ -32,6 +31,8 @@ pub(super) struct Fetch {
     pub(super) successor: u64,
     /// The successor's next number in each backlog.
     pub(super) next: Vec<Seq>,
+    /// The next stamp of the deduplication window, after the term for which that holds.
+    pub(super) stamp: (u32, u64),
     /// The portion ends with the chunk that reaches this size.
     pub(super) bytes: usize,
     /// Whether the queue is to be sealed if the portion reaches its end.
@@ -52,6 +53,8 @@ pub(super) struct Portion {
     pub(super) records: Attached,
     /// See [`Fetch::next`], after these records.
     pub(super) next: Vec<Seq>,
+    /// See [`Fetch::stamp`], likewise.
+    pub(super) stamp: (u32, u64),
     /// The [numbers that the queue has used](numbers_below).
     pub(super) published: u64,
     /// Whether the queue had no further messages.
@@ -79,10 +82,10 @@ impl Fetch {
         }
         let published = numbers_below(&queue.lock().machine.next_seqs());
         let mut giving = Giving { led, queue, fetch: self, entry: EntryBuffer::default(), bytes: 0 };
-        let (mut is_at_the_end, mut bounds) = (giving.add_messages()?, None);
+        let (mut is_at_the_end, mut bounds) = (giving.add_messages()? && giving.add_values(), None);
         if is_at_the_end && giving.fetch.seals {
             giving.seal(moves)?;
-            is_at_the_end = giving.add_messages()?;
+            is_at_the_end = giving.add_messages()? && giving.add_values();
             bounds = is_at_the_end.then(|| giving.add_rest());
         }
         // A deleted queue seems empty, and so does a replica that was discarded.
@@ -95,6 +98,7 @@ impl Fetch {
             source: led.source(),
             records,
             next: giving.fetch.next,
+            stamp: giving.fetch.stamp,
             published,
             is_at_the_end,
             bounds,
@@ -130,13 +134,7 @@ impl Giving<'_> {
     /// Returns the number to go on with; none if no message follows.
     fn add_piece(&mut self, from: Seq) -> CallResult<Option<Seq>> {
         let Some(piece) = self.queue.lock().machine.next_piece(from) else { return Ok(None) };
-        let chunk = match &piece.page_state {
-            PageState::Memory(chunk) | PageState::Both(chunk, _) => Ok(chunk.clone()),
-            PageState::Stored(location) | PageState::Loading(location) => {
-                read_chunk(self.led.broker.services(), &self.queue, piece.first_seq, *location)
-            }
-        };
-        match chunk {
+        match self.led.chunk(&self.queue, piece.first_seq, &piece.page_state) {
             Ok(chunk) => self.add(piece.records(&chunk)),
             Err(Unread::Moved) => return Ok(Some(from)),
             Err(Unread::Later) => return Err(failed("some of its messages cannot be read now")),
@@ -144,9 +142,22 @@ impl Giving<'_> {
         Ok(Some(piece.numbers.end))
     }
 
-    /// Adds all that a sealed queue has beside its messages, and returns its bounds.
+    /// Returns whether all committed values of the deduplication window have fitted.
+    fn add_values(&mut self) -> bool {
+        let (term, next) = &mut self.fetch.stamp;
+        if *term != self.led.leadership.term {
+            (*term, *next) = (self.led.leadership.term, 0);
+        }
+        let room = self.fetch.bytes.saturating_sub(self.bytes).max(1);
+        let records = self.queue.lock().machine.next_values(next, room, now_ms());
+        let before = self.bytes;
+        self.add(records);
+        self.bytes - before < room
+    }
+
+    /// Adds all else that a sealed queue has, and returns its bounds.
     fn add_rest(&mut self) -> Vec<u64> {
-        let records = self.queue.lock().machine.last_records(now_ms());
+        let records = self.queue.lock().machine.last_records();
         self.add(records);
         let bounds = self.led.broker.services().bounds(self.led.group.get());
         bounds.map(|bounds| bounds.used(self.queue.id)).unwrap_or_default()

@@ -16,6 +16,7 @@
 pub(crate) mod braking;
 mod commands;
 mod giving;
+mod latecomers;
 pub(crate) mod seals;
 pub(crate) mod successors;
 mod taking;
@@ -25,8 +26,11 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use posthouse_model::ids::QueueId;
+use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::message::chunk::Chunk;
 use posthouse_model::sync::Mutex;
+use posthouse_queue::chunks::PageState;
+use posthouse_storage::segment::Location;
 use tracing::error;
 
 use crate::broker::Broker;
@@ -34,6 +38,7 @@ use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::groups::{Groups, Leadership};
 use crate::cluster::shared::moves::{Move, Source, Step};
 use crate::queue::handle::QueueHandle;
+use crate::queue::paging::{Unread, read_chunk};
 use crate::vhost::VirtualHost;
 use commands::check_room;
 pub(crate) use commands::serve_commands;
@@ -182,6 +187,21 @@ impl<'a> Led<'a> {
 
     fn source(self) -> Source {
         Source { node: self.broker.settings().node_name.clone(), term: self.leadership.term }
+    }
+
+    /// Returns a chunk of a queue, from disk if necessary.
+    fn chunk(
+        self,
+        queue: &Arc<QueueHandle>,
+        first_seq: Seq,
+        state: &PageState<Location>,
+    ) -> Result<Arc<Chunk>, Unread> {
+        match state {
+            PageState::Memory(chunk) | PageState::Both(chunk, _) => Ok(chunk.clone()),
+            PageState::Stored(location) | PageState::Loading(location) => {
+                read_chunk(self.broker.services(), queue, first_seq, *location)
+            }
+        }
     }
 
     /// Waits until all that is proposed so far is applied. Returns false if the leadership ends first.

@@ -108,6 +108,7 @@ pub(crate) fn switch(
     former: Option<&Arc<QueueHandle>>,
     stored: Stored,
 ) {
+    fail_points::reach("queue_move.switching");
     let (id, setup) = (stored.0, stored.2.clone());
     // A node that was behind may not have heard of the move.
     let successor = vhost.queue_by_id(id).unwrap_or_else(|| create(broker, vhost, stored));

@@ -12,7 +12,7 @@ use tracing::{info, warn};
 
 use super::braking::Chase;
 use super::giving::{Fetch, Portion, numbers_below};
-use super::{Led, Moving, QueueMoves, check_room};
+use super::{Led, Moving, QueueMoves, check_room, latecomers};
 use crate::broker::Broker;
 use crate::cluster::replicated::apply::Changes;
 use crate::cluster::replicated::bounds::notes::of_bound;
@@ -31,6 +31,10 @@ const INTERVAL: Duration = Duration::from_millis(50);
 
 /// The pause after a problem, in which other moves have their turn.
 const RETRY: Duration = Duration::from_secs(1);
+
+/// A switch that comes later than this after the last portion asks for that again. The source may have been recovered
+/// without its seal, and have taken new messages.
+const SEAL_LIFE: Duration = Duration::from_secs(5);
 
 /// More than the elections that the former group has before all nodes know of the switch.
 const EPOCH_MARGIN: u32 = 100;
@@ -77,7 +81,7 @@ impl Taking<'_> {
         }
         let mut next = self.moving.successor.lock().machine.next_seqs();
         let is_complete = self.led.seals.is_complete(self.moving.successor.id);
-        let mut chase = Chase::default();
+        let (mut chase, mut stamp) = (Chase::default(), (0, 0));
         while self.goes_on() {
             let seals = self.moving.record.step == Step::Seal;
             if !seals && self.broker.alarms().any() {
@@ -87,8 +91,9 @@ impl Taking<'_> {
                     .map_or(Ok(()), |why| Err(format!("the group's leader is {why}")))?;
                 check_room(self.broker, self.led.group, PORTION_BYTES)?;
             }
+            self.learn_values();
             // Meanwhile the last portion is committed.
-            let portion = self.fetch(next, seals, chase.is_slow)?;
+            let (portion, fetched) = (self.fetch(next, stamp, seals, chase.is_slow)?, Instant::now());
             chase.note(numbers_below(&portion.next), portion.published);
             if !self.continues(&portion.source) {
                 let mut record = self.moving.record.clone();
@@ -101,7 +106,7 @@ impl Taking<'_> {
             fail_points::reach("queue_move.copied");
             self.moves.change(&self.moving.record.names, |it| (it.is_copying, it.problem) = (true, None));
             if portion.bounds.is_some() {
-                return self.switch(&portion.source);
+                return self.switch(&portion.source, fetched);
             }
             if !seals && portion.is_at_the_end {
                 self.take_step(&self.moving.record, Step::Seal)?;
@@ -109,7 +114,7 @@ impl Taking<'_> {
             } else if !seals {
                 self.stopping.pause(self.moves.delay_after(portion.records.0.len()));
             }
-            next = portion.next;
+            (next, stamp) = (portion.next, portion.stamp);
         }
         Ok(())
     }
@@ -123,13 +128,33 @@ impl Taking<'_> {
             && !self.led.has_ended()
     }
 
-    fn fetch(&self, next: Vec<Seq>, seals: bool, is_slow: bool) -> Result<Portion, String> {
+    /// Lets a successor that drops duplicates read its messages now, and not in the pause. It reads the rest then.
+    fn learn_values(&self) {
+        let queue = &self.moving.successor;
+        let chunks = queue.lock().machine.queue().map(|machine| machine.learn_ahead());
+        for (first_seq, state) in chunks.unwrap_or_default() {
+            let Ok(chunk) = self.led.chunk(queue, first_seq, &state) else { return };
+            match queue.lock().machine.queue().filter(|it| it.is_following() && !self.stopping.is_requested())
+            {
+                Some(machine) => machine.learn_values(first_seq, &chunk),
+                None => return,
+            }
+        }
+    }
+
+    fn fetch(
+        &self,
+        next: Vec<Seq>,
+        stamp: (u32, u64),
+        seals: bool,
+        is_slow: bool,
+    ) -> Result<Portion, String> {
         let Moving { record, vhost, former, .. } = &self.moving;
         let bytes = self.moves.rate().filter(|_| !seals).map_or(PORTION_BYTES, |rate| rate / 4);
         let bytes = bytes.clamp(PORTION_BYTES_MIN, PORTION_BYTES) as usize;
         // An operator who limits the rate wants clients to go first.
         let brakes = is_slow && (seals || self.moves.rate().is_none());
-        let fetch = Fetch { queue: record.from, successor: record.to, next, bytes, seals, brakes };
+        let fetch = Fetch { queue: record.from, successor: record.to, next, stamp, bytes, seals, brakes };
         let requests = self.broker.requests.get().ok_or("this node has no links")?;
         let call =
             LeaderCall { deadline: Instant::now() + 2 * RETRY, ..LeaderCall::new(requests, vhost, former) };
@@ -171,17 +196,21 @@ impl Taking<'_> {
         }))
     }
 
-    fn switch(&self, source: &Source) -> Result<(), String> {
+    fn switch(&self, source: &Source, fetched: Instant) -> Result<(), String> {
         let Moving { record, former, .. } = &self.moving;
         if !self.led.until_applied() {
             return Ok(());
         }
         fail_points::reach("queue_move.completed");
+        if fetched.elapsed() > SEAL_LIFE {
+            return Ok(());
+        }
         let base = former.lock().setup.moved.as_ref().map_or(0, |lineage| lineage.epoch_base);
         let epoch = base.saturating_add(source.term).saturating_add(EPOCH_MARGIN);
         self.take_step(record, Step::Switch(epoch.saturating_sub(self.led.leadership.term)))?;
         if former.passage.get().is_some() {
             info!(vhost = record.names[0], queue = record.names[1], group = record.group, "queue has moved");
+            latecomers::wait(self.broker, &self.moving, self.stopping);
         }
         Ok(())
     }

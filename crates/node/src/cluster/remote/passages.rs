@@ -306,6 +306,21 @@ impl Shard {
         self.change(|state| state.arriving.insert(queue, Instant::now()));
     }
 
+    /// Whether that roll call goes on.
+    pub(crate) fn awaits_clients(&self, queue: QueueId) -> bool {
+        self.lock().arriving.contains_key(&queue)
+    }
+
+    /// Gives the nodes their full time for that roll call again, unless it has ended.
+    pub(crate) fn prolong_roll_call(&self, queue: QueueId) {
+        self.lock().arriving.entry(queue).and_modify(|since| *since = Instant::now());
+    }
+
+    /// Whether clients of this node have deliveries or settlements to bring to the successor of a queue.
+    pub(crate) fn has_claims_on(&self, queue: QueueId) -> bool {
+        self.lock().wants.consumers.has_claims_on(queue)
+    }
+
     /// Adds to the shards that a session has used those to which its consumers may have moved.
     pub(crate) fn add_destinations(shards: &mut Vec<Arc<Self>>, session: &Arc<SessionWaker>) {
         let mut next = 0;

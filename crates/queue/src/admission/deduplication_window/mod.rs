@@ -19,7 +19,7 @@ use posthouse_model::exchange::arguments::WindowLimits;
 use posthouse_model::ids::Lsn;
 
 use crate::chunks::times::NEVER_MS;
-use crate::notes::{KeptValue, Note};
+use crate::notes::{KeptValue, Note, VALUE_BYTES};
 use crate::topology::duplicate_marks::DuplicateMark;
 use shared::Through;
 
@@ -142,19 +142,42 @@ impl DeduplicationWindow {
 
     /// Returns the notes for a checkpoint when the log is on disk up to `durable`.
     pub fn notes(&self, durable: Lsn, now_ms: u64) -> Vec<Note> {
-        let unproven = self.unproven.iter().find(|(_, until)| *until > durable);
-        let end = unproven.map_or(Stamp::MAX, |(first, _)| *first);
+        self.notes_from(&mut 0, usize::MAX, durable, now_ms)
+    }
+
+    /// Returns such notes from the stamp `next` on, until they reach `bytes`, and advances the stamp.
+    pub(crate) fn notes_from(&self, next: &mut Stamp, bytes: usize, durable: Lsn, now_ms: u64) -> Vec<Note> {
+        let end = self.proven_below(durable);
+        // No binary search: a leader that was restarted may use the stamps of expired values again.
+        let skipped = self.order.iter().rposition(|(_, stamp)| stamp < next).map_or(0, |at| at + 1);
         let kept: Vec<KeptValue> = self
             .order
-            .iter()
+            .range(skipped..)
             .take_while(|(_, stamp)| *stamp < end)
             .filter_map(|&(value, stamp)| {
                 let entry = self.by_value.get(&value).filter(|entry| entry.stamp == stamp)?;
                 let is_persisted = entry.state == State::Logged && entry.until_ms > now_ms;
                 is_persisted.then_some(KeptValue { stamp, value, until_ms: entry.until_ms })
             })
+            .take(bytes.div_ceil(VALUE_BYTES))
             .collect();
+        *next = kept.last().map_or(*next, |last| last.stamp + 1);
         kept.chunks(VALUES_PER_NOTE).map(Note::kept_values).collect()
+    }
+
+    fn proven_below(&self, durable: Lsn) -> Stamp {
+        self.unproven.iter().find(|(_, until)| *until > durable).map_or(Stamp::MAX, |(first, _)| *first)
+    }
+
+    /// Forgets the values that are not committed, when its queue ceases to lead.
+    pub(crate) fn follow(&mut self) {
+        let end = self.proven_below(0);
+        self.unproven.clear();
+        self.by_value.retain(|_, entry| entry.state == State::Logged && entry.stamp < end);
+        // The next leader may use their stamps.
+        while self.order.back().copied().is_some_and(|(value, stamp)| self.entry(value, stamp).is_none()) {
+            self.order.pop_back();
+        }
     }
 
     /// Restores the values from the notes of the log and of a checkpoint. Returns the number of notes of an unknown
@@ -191,10 +214,12 @@ impl DeduplicationWindow {
         new.retain(|value| value.stamp >= from);
         new.sort_unstable_by_key(|value| value.stamp);
         for KeptValue { stamp, value, until_ms } in kept.into_iter().chain(new) {
-            self.by_value
-                .insert(value, Entry { until_ms, stamp, state: State::Logged, through: Through::AnyNode });
-            self.order.push_back((value, stamp));
-            self.next_stamp = stamp + 1;
+            let entry = Entry { until_ms, stamp, state: State::Logged, through: Through::AnyNode };
+            // The copy of a moving queue may get a value again.
+            if self.by_value.insert(value, entry).is_none_or(|known| known.stamp != stamp) {
+                self.order.push_back((value, stamp));
+            }
+            self.next_stamp = self.next_stamp.max(stamp + 1);
             self.forget_excess(window.size, now_ms);
         }
     }

@@ -80,7 +80,8 @@ pub(super) fn run(args: &SubArgs) -> Result<(), Failure> {
             over_http::subscribe(args, queue, &mut printer)
         }
     };
-    match ended {
+    // Messages may have arrived together with an error.
+    match ended.and(printer.flush()) {
         // As with `| head -1`.
         Err(error) if error.is::<OutputClosed>() => Ok(()),
         Err(error) => Err(Failure::State(error)),

@@ -33,6 +33,8 @@ pub(super) struct Consumer {
     /// How many more messages the consumer can take.
     pub(super) wanted: u32,
     pub(super) arrived: VecDeque<Run>,
+    /// Why its leader has ended it, while its client has yet to take what has arrived.
+    pub(super) end: Option<Bytes>,
     /// As in the last [`Deliveries`].
     pub(super) left: Option<u64>,
     pub(super) timeout_ms: Option<u64>,
@@ -56,6 +58,7 @@ impl Consumer {
             is_creditor: false,
             wanted: 0,
             arrived: VecDeque::new(),
+            end: None,
             left: None,
             timeout_ms: None,
             received: Credit::default(),
@@ -69,6 +72,7 @@ impl Consumer {
     /// Drops what has arrived, and begins to count anew.
     pub(super) fn reset(&mut self) {
         self.arrived.clear();
+        self.end = None;
         (self.received, self.taken, self.granted) = Default::default();
         self.is_recalling = false;
         self.probe.repeat();

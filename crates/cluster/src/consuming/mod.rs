@@ -48,7 +48,7 @@ use posthouse_model::ids::Seq;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::removal::removed::Reason;
 
-pub use consumers::{Consumers, Movers};
+pub use consumers::{Consumers, Movers, UNREADABLE};
 pub use events::{ConsumerError, Event};
 pub use frames::{
     ConsumingFrame, Credit, Delivered, Deliveries, Notices, Original, Request, Requests, Standing,

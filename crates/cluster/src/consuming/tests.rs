@@ -588,3 +588,19 @@ proptest! {
         prop_assert_eq!(&progress.held, &set(&held.iter().map(|seq| (*seq, *seq)).collect::<Vec<_>>()));
     }
 }
+
+#[test]
+fn reader_takes_what_has_arrived_before_it_hears_of_unreadable_messages() {
+    for changes_leader in [false, true] {
+        let (mut pair, reason) = (Pair::new(10), Bytes::from(UNREADABLE));
+        let deliveries = pair.deliver(0, 3);
+        pair.node.receive(&deliveries).unwrap();
+        pair.leader.end(NODE, 1, reason.clone());
+        assert_eq!((pair.exchange(), pair.node.end_if_drained(1)), (vec![], None));
+        match changes_leader {
+            true => pair.change_leader([]),
+            false => assert_eq!(pair.take(), [(0, 2)]),
+        }
+        assert_eq!(pair.node.end_if_drained(1), (!changes_leader).then_some(Event::Ended(1, reason)));
+    }
+}

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use posthouse_cluster::consuming::UNREADABLE;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::stream::unpacking::Unreadable;
 use tracing::error;
@@ -14,9 +15,6 @@ use crate::queue::packing::unpack;
 use crate::queue::paging::stream_cache;
 use crate::queue::services::Services;
 use crate::queue::update::{Effects, update};
-
-/// How the text of a failure begins, which tells it from a leader's other reasons to end a consumer.
-pub(crate) const FAILURE: &str = "cannot read offsets";
 
 /// Like [`update`], for a `take` of a reader. If that has got nothing because of a pack, it is repeated once, with the
 /// pack unpacked or with the reader's [failure](failure_of).
@@ -51,7 +49,7 @@ pub(crate) fn failure_of(queue: &QueueHandle, state: &mut QueueState, reader: Co
 pub(super) fn describe(queue: &QueueHandle, Unreadable { numbers, error }: &Unreadable) -> String {
     let (name, vhost) = (&queue.definition.name, &queue.definition.vhost);
     format!(
-        "{FAILURE} {} to {} of stream '{name}' in vhost '{vhost}': {error}",
+        "{UNREADABLE} {} to {} of stream '{name}' in vhost '{vhost}': {error}",
         numbers.start,
         numbers.end - 1
     )

@@ -1,5 +1,6 @@
 //! A node's consumers of queues led by another node, and the messages they hold.
 
+mod ending;
 mod moving;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -20,6 +21,7 @@ use super::probes::{Probe, Probes};
 use super::reading::Reading;
 use super::{Deliveries, Notices, Ranges, Request, Requests, Settlement, window_bytes};
 use crate::lanes::Epoch;
+pub use ending::UNREADABLE;
 pub use moving::Movers;
 
 /// Maximum requests per frame, and ranges per hold request. Small in tests, so that connections can break between
@@ -520,14 +522,7 @@ impl Consumers {
                 reading.progress.next.get_or_insert(next);
             }
         }
-        for (id, reason) in notices.ended {
-            if let Some(consumer) = self.consumers.remove(&id) {
-                if consumer.received.messages > 0 {
-                    self.dismiss(id, &consumer);
-                }
-                events.push(Event::Ended(id, reason));
-            }
-        }
+        events.extend(notices.ended.into_iter().filter_map(|(id, reason)| self.end(id, reason)));
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::task::Poll;
 
-use posthouse_cluster::consuming::{Consumers, Settlement};
+use posthouse_cluster::consuming::Settlement;
 use posthouse_model::args::selection::Selection;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::message::headers::amendment::Amendment;
@@ -17,6 +17,7 @@ use super::acceptance::{Acceptance, NewConsumer};
 use super::passages::Locked;
 use super::remote_consumers::Arguments;
 use super::selecting::SelectingConsumer;
+use super::shard_client::ShardClient;
 use super::{Shard, Shards};
 use crate::broker::Broker;
 use crate::cluster::of_cluster::OfCluster;
@@ -95,10 +96,15 @@ pub(crate) fn take(
         return operations::take(broker.services(), queue, consumer, limits, no_ack, runs);
     };
     let from = runs.len();
-    let (has_more, timeout_ms) = with_consumers(&shard, queue, |consumers| {
+    let (has_more, timeout_ms) = with_client(&shard, queue, |wants| {
+        let consumers = &mut wants.consumers;
         consumers.want(consumer, limits.messages);
         let has_more = consumers.take(consumer, limits, no_ack, runs);
-        ((has_more, consumers.timeout_ms(consumer)), consumers.has_requests(consumer))
+        let answer = ((has_more, consumers.timeout_ms(consumer)), consumers.has_requests(consumer));
+        if let Some(ended) = consumers.end_if_drained(consumer) {
+            wants.notify(ended);
+        }
+        answer
     });
     let taken: u32 = runs[from..].iter().map(|run| run.count).sum();
     // A consumer that ran out of credit must be notified, so that it asks again when it has more.
@@ -126,7 +132,9 @@ pub(crate) fn is_exhausted(broker: &Broker, queue: &QueueHandle, consumer: Consu
 /// The last known outlook of a consumer whose queue has a single active one. It is woken when its activity changes.
 pub(crate) fn watch(broker: &Broker, queue: &QueueHandle, consumer: ConsumerId) -> Outlook {
     match remote(&broker.shards, queue) {
-        Some(shard) => with_consumers(&shard, queue, |all| (all.watch(consumer), all.has_changes())),
+        Some(shard) => {
+            with_client(&shard, queue, |it| (it.consumers.watch(consumer), it.consumers.has_changes()))
+        }
         None => queue.lock().machine.outlook(consumer),
     }
 }
@@ -134,19 +142,21 @@ pub(crate) fn watch(broker: &Broker, queue: &QueueHandle, consumer: ConsumerId) 
 /// How many messages a consumer could get now, if that is known. While its leader is asked, it will be woken.
 pub(crate) fn available(broker: &Broker, queue: &QueueHandle, consumer: ConsumerId) -> Poll<Option<u64>> {
     match remote(&broker.shards, queue) {
-        Some(shard) => with_consumers(&shard, queue, |all| (all.available(consumer), all.has_changes())),
+        Some(shard) => {
+            with_client(&shard, queue, |it| (it.consumers.available(consumer), it.consumers.has_changes()))
+        }
         None => Poll::Ready(queue.lock().machine.outlook(consumer).available),
     }
 }
 
 /// Wakes the shard's thread only if `ask` says that there is something to send.
-fn with_consumers<T>(
+fn with_client<T>(
     shard: &Arc<Shard>,
     queue: &QueueHandle,
-    ask: impl FnOnce(&mut Consumers) -> (T, bool),
+    ask: impl FnOnce(&mut ShardClient) -> (T, bool),
 ) -> T {
     let Locked { shard, mut state, .. } = shard.lock_for(queue);
-    let (answer, has_changes) = ask(&mut state.wants.consumers);
+    let (answer, has_changes) = ask(&mut state.wants);
     drop(state);
     if has_changes {
         shard.waker.resume();
@@ -219,7 +229,7 @@ pub(crate) fn requeue(broker: &Broker, queue: &Arc<QueueHandle>, ranges: &Ranges
 /// Makes the queue skip a consumer until its next [`take`].
 pub(crate) fn block(broker: &Broker, queue: &Arc<QueueHandle>, consumer: ConsumerId) {
     match remote(&broker.shards, queue) {
-        Some(shard) => with_consumers(&shard, queue, |consumers| {
+        Some(shard) => with_client(&shard, queue, |ShardClient { consumers, .. }| {
             consumers.want(consumer, 0);
             ((), consumers.has_stuck() || consumers.has_requests(consumer))
         }),

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use bytes::Bytes;
-use posthouse_cluster::consuming::{Consumers, ConsumingFrame, Event};
+use posthouse_cluster::consuming::{Consumers, ConsumingFrame, Event, UNREADABLE};
 use posthouse_cluster::lanes::{Answer, Batch, LaneError, LaneFrame, Refused, Sender, Source, Welcome};
 use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::QueueId;
@@ -25,7 +25,6 @@ use crate::publish::Origin;
 use crate::publish::sender;
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations::Taken;
-use crate::queue::unpacking;
 use crate::session::consuming::others::Others;
 use crate::session::waker::{ConsumerWaker, SessionWaker};
 use crate::store::Store;
@@ -164,7 +163,7 @@ impl ShardClient {
     }
 
     /// Passes a leader's decision on a consumer to its session.
-    fn notify(&mut self, event: Event) {
+    pub(super) fn notify(&mut self, event: Event) {
         let (id, answer) = match event {
             Event::Attached(id) => (id, Ok(())),
             Event::Ended(id, reason) => (id, Err(reason)),
@@ -177,7 +176,7 @@ impl ShardClient {
         {
             let reason = String::from_utf8_lossy(reason);
             debug!(%reason, "consumer cancelled by a remote queue");
-            if reason.starts_with(unpacking::FAILURE) {
+            if reason.starts_with(UNREADABLE) {
                 self.failures.insert(id, reason.into_owned());
             }
             waker.cancelled();

@@ -23,7 +23,7 @@ use crate::cluster::requests::relay::Command;
 use crate::random::Random;
 
 /// The pause between two looks at the store and the other nodes, and the range of it while uploads wait.
-const PAUSE: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_secs(5);
 const RETRY: std::ops::RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(2);
 
 /// How many objects are looked for to recognise a store.
@@ -90,7 +90,7 @@ impl Joining {
         let of_cluster = broker.cluster_id().and_then(|id| u64::from_str_radix(id, 16).ok());
         let run = Run { owner: of_cluster.unwrap_or_else(|| broker.store().identity()), number: self.number };
         if let Some(at) = self.renewed_at.take().filter(|at| at.elapsed() < period)
-            && tier.has_hold(run)?
+            && objects.problems.timing(tier.target(), || tier.has_hold(run))?
         {
             self.renewed_at = Some(at);
             return Ok(run);
@@ -100,11 +100,13 @@ impl Joining {
             broker.store().meta().flush().map_err(|error| Error(error.to_string()))?;
         }
         objects.problems.set(Area::Keys, check_keys(broker, broker.keys()).err());
-        tier.reopen()?;
-        check_store(broker, objects, run)?;
+        objects
+            .problems
+            .timing(tier.target(), || tier.reopen().and_then(|()| check_store(broker, objects, run)))?;
         let foreign = all_objects(broker).filter(|object| object.name.owner != run.owner);
         let about = format!("node {}", broker.settings().node_name);
-        tier.hold(run, about, period, foreign.map(|object| object.name.id).collect())?;
+        let ids = foreign.map(|object| object.name.id).collect();
+        objects.problems.timing(tier.target(), || tier.hold(run, about, period, ids))?;
         self.renewed_at = Some(Instant::now());
         Ok(*objects.run.get_or_init(|| run))
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use posthouse_backup::target::Target;
 use posthouse_backup::tiered::HoldRow;
 use posthouse_backup::{Error, Result};
 use posthouse_model::sync::Mutex;
@@ -21,10 +22,14 @@ use crate::queue::handle::QueueHandle;
 /// How long the failure of a request is shown. It may never be repeated.
 const SHOWN_TIME: Duration = Duration::from_secs(60);
 
+/// How long a check of the store may take before that is shown.
+const ANSWER_TIME: Duration = Duration::from_secs(4);
+
 /// What can have a problem, the likelier cause of the others first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Area {
     Store,
+    Silence,
     Keys,
     Damage,
     Uploads,
@@ -41,6 +46,7 @@ impl Area {
     }
 }
 
+/// Each with the time from which it is shown.
 #[derive(Default)]
 pub(super) struct Problems(Mutex<BTreeMap<Area, (String, Instant)>>);
 
@@ -57,10 +63,19 @@ impl Problems {
         }
     }
 
+    /// Shows a problem while `ask` is overdue. A request takes much longer to fail, and a directory may hang for ever.
+    pub(super) fn timing<T>(&self, store: &Target, ask: impl FnOnce() -> T) -> T {
+        let problem = format!("{store} has not answered within {} s", ANSWER_TIME.as_secs());
+        self.0.lock().insert(Area::Silence, (problem, Instant::now() + ANSWER_TIME));
+        let answer = ask();
+        self.0.lock().remove(&Area::Silence);
+        answer
+    }
+
     fn first(&self) -> Option<String> {
         let mut all = self.0.lock();
         all.retain(|area, (_, at)| !area.is_of_requests() || at.elapsed() < SHOWN_TIME);
-        all.values().next().map(|(problem, _)| problem.clone())
+        all.values().find(|(_, from)| *from <= Instant::now()).map(|(problem, _)| problem.clone())
     }
 }
 

@@ -12,6 +12,7 @@ use posthouse_testkit::{Broker, FieldValue, Properties, Publish, Queue, table, t
 use super::copying::publish;
 use super::replicated::{await_confirm, quorum};
 use super::{Cluster, name};
+use crate::durability::tiered::{Tier, await_local, keep};
 use crate::management::eventually;
 use crate::protection::standbys::{Site, await_caught_up};
 use crate::protection::{Vault, alone, confirming, files, files_with, send};
@@ -290,4 +291,22 @@ fn backups_and_a_new_standby_succeed_despite_a_damaged_follower_which_heals() {
     assert_eq!(cluster.scrub_count(0, "repairs"), 3);
     standby.promote(&[]);
     assert_eq!(read(&standby, &Consume::from("orders"), 19), all_twenty());
+}
+
+#[test]
+fn local_part_of_a_tiered_stream_is_repaired_and_uploaded_whole() {
+    let tier = Tier::new();
+    let mut cluster = Cluster::start_nodes(3, |_, options| tier.of(options.http()));
+    cluster.fill_segments(&stream());
+    keep(&cluster.nodes[0], 1 << 20);
+    await_local(&cluster.nodes[0], "orders", 1 << 20);
+    cluster.spoil(|number, node| flip_bit(node, [13, 17, 17][number]));
+    assert!(cluster.scrub().iter().all(|repairs| *repairs > 0));
+    // This time an upload finds the damage, whichever node leads.
+    cluster.spoil(|number, node| flip_bit(node, [17, 13, 13][number]));
+    cluster.let_lead(0);
+    keep(&cluster.nodes[0], 0);
+    await_local(&cluster.nodes[0], "orders", 0);
+    cluster.scrub();
+    cluster.expect_on_all(&from_first(), &all_twenty());
 }

@@ -4,7 +4,9 @@ use super::Cluster;
 use super::catching_up::{LATE, short_log};
 use super::copying::publish;
 use super::moving_queues::await_group;
-use crate::durability::tiered::{Tier, await_local, declare, expect, keep, segment_bytes};
+use crate::durability::tiered::{
+    Tier, await_local, declare, expect, expect_up_to, keep, lose_newest, segment_bytes,
+};
 use crate::management::eventually;
 
 const KEPT_BYTES: u64 = 1 << 20;
@@ -32,6 +34,8 @@ fn snapshot_has_only_the_local_part_and_every_replica_frees_its_disk() {
         expect(node, 0..200);
         eventually(|| (segment_bytes(node) < 3 * KEPT_BYTES).then_some(()));
     }
+    let lost = lose_newest(&tier);
+    cluster.nodes.iter().for_each(|node| expect_up_to(node, &lost));
     let object = tier.objects().remove(0);
     std::fs::remove_file(&object).unwrap();
     let error = cluster.nodes[0].ctl_refused(&["browse_queue", "orders"]);

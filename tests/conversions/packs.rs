@@ -7,9 +7,7 @@ use posthouse_testkit::amqp10::{Amqp10Peer, source};
 use posthouse_testkit::kafka::{ApiKey, ErrorCode, KafkaPeer, Record, read_partition, write_partition};
 use posthouse_testkit::stomp::StompPeer;
 use posthouse_testkit::stream::StreamPeer;
-use posthouse_testkit::{
-    Broker, Consume, FieldValue, Method, Options, Peer, Queue, expect_method, table, text,
-};
+use posthouse_testkit::{Broker, Consume, FieldValue, Options, Peer, Queue, table, text};
 
 use crate::mqtt::client;
 
@@ -161,12 +159,12 @@ const FAILURE: &str =
 /// Checks that readers are told, through any node, while the leader cannot unpack.
 pub(crate) fn fail_to_read(broker: &Broker) {
     let mut amqp = consumer(broker, 9, [(OFFSET, text("first"))]);
-    expect_method!(amqp, 1, Method::BasicCancel { .. });
+    assert!(amqp.channel_closed(1).reply_text.contains(FAILURE));
     let error = stomp_consumer(broker, "first").answer().unwrap().text();
     assert!(error.contains(FAILURE), "{error}");
     let error = broker.ctl_refused(&["browse_queue", "t-0"]);
     assert!(error.contains(FAILURE), "{error}");
-    amqp.await_counts(1, "t-0", (40, 0));
+    broker.peer().await_counts(1, "t-0", (40, 0));
 }
 
 #[test]

@@ -1,22 +1,26 @@
 //! A stream's oldest messages move to a store, and are read from there as they were from the disk.
 
+use std::io::{Read, Write};
 use std::ops::Range;
 use std::path::PathBuf;
 
 use posthouse_amqp10::composites::OwnedMap;
 use posthouse_amqp10::composites::termini::Source;
+use posthouse_mqtt::packet::{Qos, Version};
 use posthouse_testkit::amqp10::{Amqp10Peer, source};
 use posthouse_testkit::kafka::{ApiKey, ErrorCode, KafkaPeer, write_partition};
 use posthouse_testkit::s3::{KEY_ID, S3, SECRET};
-use posthouse_testkit::stream::StreamPeer;
+use posthouse_testkit::stream::{StreamPeer, key};
 use posthouse_testkit::{
-    Broker, Consume, FieldValue, Method, Options, Peer, Properties, Publish, Queue, expect_method, table,
+    Broker, Consume, FieldValue, Options, Peer, Properties, Publish, Queue, SmallDisk, program, table, tcp,
     text,
 };
 use tempfile::TempDir;
 
+use super::full_disk::{self, MIB, await_alarm, with_defaults};
 use crate::conversions::packs::{fill, read_parts, stomp_consumer};
 use crate::management::eventually;
+use crate::mqtt::client;
 use crate::protection::{alone, confirming, files, send};
 
 /// The steps of an upload, in order.
@@ -87,6 +91,27 @@ pub(crate) fn segment_bytes(broker: &Broker) -> u64 {
     files(broker.data_dir().join("segments")).iter().flat_map(|it| it.metadata()).map(|it| it.len()).sum()
 }
 
+#[track_caller]
+fn await_problem(broker: &Broker, text: &str) {
+    eventually(|| broker.http().get("problems").to_string().contains(text).then_some(()));
+}
+
+/// Deletes the newest object. Returns its name and its first offset.
+pub(crate) fn lose_newest(tier: &Tier) -> (String, u32) {
+    let path = tier.objects().into_iter().max().unwrap();
+    std::fs::remove_file(&path).unwrap();
+    let name = path.file_name().unwrap().to_str().unwrap();
+    (name.to_owned(), name.split('-').nth(1).unwrap().parse().unwrap())
+}
+
+/// Checks that a reader of `orders` gets all that precedes a lost object, and then its name.
+pub(crate) fn expect_up_to(broker: &Broker, (name, first): &(String, u32)) {
+    let mut peer = reader(broker, "orders", 0);
+    expect_from(&mut peer, 0..*first);
+    assert!(peer.channel_closed(1).reply_text.contains(name));
+    await_problem(broker, name);
+}
+
 fn kafka(broker: &Broker) -> KafkaPeer {
     KafkaPeer::log_in(broker.kafka_address(), "guest", "guest")
 }
@@ -105,7 +130,7 @@ fn offset_at(broker: &Broker, time_ms: i64) -> i64 {
 
 /// Starts a broker whose topic `t` has the messages of [`fill`] in one object.
 fn with_topic(options: Options) -> Broker {
-    let broker = Broker::start(options.kafka().streams().stomp());
+    let broker = Broker::start(options.kafka().streams().stomp().http());
     kafka(&broker).describe("t").unwrap();
     fill(&broker, &mut kafka(&broker));
     keep(&broker, 0);
@@ -133,8 +158,13 @@ fn every_protocol_reads_from_s3_and_an_outage_stalls_only_those_readers() {
     let mut stream = StreamPeer::log_in(broker.stream_address(), "guest", "guest");
     stream.subscribe("t-0", 100);
     let (mut entries, mut kafka) = (std::iter::repeat_with(|| stream.chunk()).flatten(), kafka(&broker));
+    let mut mqtt = client(&broker, Version::V5);
+    mqtt.subscribe("$stream/t-0?offset=first", Qos::AtMostOnce);
     for (offset, body) in (0..).zip(all.iter().map(String::as_bytes)) {
         assert!(amqp10.receive(link).unwrap().payload.ends_with(body));
+        assert_eq!(mqtt.message().payload, body);
+        let page = broker.http().get(&format!("queues/%2F/t-0/messages?skip={offset}&count=1"));
+        assert_eq!(page[0]["payload"], offset.to_string());
         assert!(entries.next().unwrap().ends_with(body));
         assert_eq!(kafka.fetch("t", offset).unwrap().value.unwrap(), body);
     }
@@ -147,6 +177,7 @@ fn every_protocol_reads_from_s3_and_an_outage_stalls_only_those_readers() {
         let old = reader(&broker, "orders", 0);
         publish(&broker, 8..200);
         expect(&broker, 8..200);
+        await_problem(&broker, "s3://tier/prod has not answered");
         old
     });
     expect_from(&mut old, 0..200);
@@ -224,10 +255,14 @@ fn missing_or_damaged_object_is_named_and_can_be_put_back() {
     let path = tier.objects().remove(0);
     let (name, sound) = (path.file_name().unwrap().to_str().unwrap(), std::fs::read(&path).unwrap());
     let refuses = |broker: &Broker, cause: &str| {
-        expect_method!(reader(broker, "t-0", 0), 1, Method::BasicCancel { .. });
+        let of_amqp = reader(broker, "t-0", 0).channel_closed(1).reply_text;
+        let mut stream = StreamPeer::log_in(broker.stream_address(), "guest", "guest");
+        stream.subscribe("t-0", 1);
+        let of_stream = String::from_utf8_lossy(&stream.expect(key::CLOSE)).into_owned();
+        let of_http = broker.http().ask("GET", "queues/%2F/t-0/messages").1.to_string();
         assert_eq!(kafka(broker).fetch("t", 7), Err(ErrorCode::CorruptMessage as i16));
         let of_stomp = stomp_consumer(broker, "first").answer().unwrap().text();
-        for error in [of_stomp, broker.ctl_refused(&["browse_queue", "t-0"])] {
+        for error in [of_amqp, of_stream, of_http, of_stomp, broker.ctl_refused(&["browse_queue", "t-0"])] {
             assert!(error.contains("offsets 0 to 39 of stream 't-0'") && error.contains(cause), "{error}");
         }
     };
@@ -242,7 +277,7 @@ fn missing_or_damaged_object_is_named_and_can_be_put_back() {
     read_parts(&broker, "app");
     let log = broker.stop_for_log();
     assert!(log.contains(name) && !log.contains("messages lost"), "{log}");
-    broker.start_again_with(alone().kafka().stomp());
+    broker.start_again_with(alone().kafka().streams().stomp().http());
     refuses(&broker, "tiering.to");
 }
 
@@ -264,4 +299,57 @@ fn deleted_records_and_retention_reach_into_objects() {
     assert_eq!(broker.ctl(&["browse_queue", "t-0", "--count", "1", "payload"]), "10\n");
     broker.ctl(&["set_policy", "tier", "t-0", r#"{"max-age": "1s"}"#]);
     eventually(|| (offset_at(&broker, -2) == 40).then_some(()));
+}
+
+#[test]
+fn sub_and_export_give_all_messages_before_a_missing_object() {
+    let tier = Tier::new();
+    let broker = Broker::start(tier.of(alone().http()));
+    declare(&broker);
+    publish(&broker, 0..20);
+    keep(&broker, 0);
+    await_local(&broker, "orders", 0);
+    let (name, first) = lose_newest(&tier);
+    for (uri, place) in [
+        (format!("amqp://guest:guest@{}", broker.address()), ["--queue=orders", "--offset=0"]),
+        (
+            format!("mqtt://guest:guest@{}", broker.mqtt_address()),
+            ["--topic=$stream/orders?offset=0", "--qos=0"],
+        ),
+    ] {
+        let ended = program().args(["sub", &uri, "--format=%l"]).args(place).output().unwrap();
+        assert!(
+            !ended.status.success() && String::from_utf8_lossy(&ended.stderr).contains(&name),
+            "{ended:?}"
+        );
+        assert_eq!(String::from_utf8_lossy(&ended.stdout).lines().count(), first as usize, "{uri}");
+    }
+    let (mut socket, mut answer) = (tcp(broker.http_address()), String::new());
+    let headers = "Host: localhost\r\nAuthorization: Basic Z3Vlc3Q6Z3Vlc3Q=";
+    write!(socket, "GET /api/queues/%2F/orders/messages/export HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
+    socket.read_to_string(&mut answer).unwrap();
+    assert_eq!(answer.matches("\"payload\"").count(), first as usize);
+    assert!(answer.trim_end().lines().last().unwrap().contains(&name));
+}
+
+#[test]
+fn store_that_returns_frees_a_full_disk_and_ends_its_alarm() {
+    let (tier, disk) = (Tier::new(), SmallDisk::of_mib(64));
+    let broker = Broker::start_on(tier.of(with_defaults(alone().http(), "20MB")), disk.data_dir());
+    broker.peer().declare(
+        1,
+        &Queue { arguments: table([("x-queue-type", text("stream"))]), ..Queue::durable("orders") },
+    );
+    let folder = tier.0.path().join("streams");
+    std::fs::remove_dir(&folder).and_then(|()| std::fs::write(&folder, "")).unwrap();
+    keep(&broker, 1 << 20);
+    let confirmed = full_disk::publish(&broker, &["orders"], 0..64 * MIB);
+    assert!((24 * MIB..64 * MIB).contains(&confirmed), "{confirmed}");
+    disk.fill();
+    await_alarm(&broker, true);
+    await_problem(&broker, "cannot write");
+    std::fs::remove_file(folder).unwrap();
+    await_alarm(&broker, false);
+    expect(&broker, 0..confirmed);
+    assert_eq!(full_disk::publish(&broker, &["orders"], 0..1), 1);
 }

@@ -105,6 +105,17 @@ impl ReplyError {
         self
     }
 
+    /// The same error, whose text is cut after the first third of a reply if it is too long for one.
+    pub(crate) fn keeping_end(mut self) -> Self {
+        let room = REPLY_TEXT_MAX_BYTES - self.code.name().len() - " - ".len();
+        if self.text.len() > room {
+            let start = self.text.floor_char_boundary(room / 3);
+            let end = self.text.ceil_char_boundary(start + CUT_MARK.len() + self.text.len() - room);
+            self.text.replace_range(start..end, CUT_MARK);
+        }
+        self
+    }
+
     /// Returns the text that goes to the client: `CODE_NAME - explanation`, the code's name alone when there is no
     /// explanation. At most 255 bytes; what is longer is cut at a character boundary and ends in `...`.
     pub fn reply_text(&self) -> String {

@@ -133,6 +133,12 @@ pub fn unknown_delivery_tag(tag: u64) -> ReplyError {
     ReplyError::new(PreconditionFailed, format!("unknown delivery tag {tag}"))
 }
 
+/// A consumer has reached messages of a stream that cannot be read. A long `reason` loses its middle, because it begins
+/// with their offsets and ends with the name of their object.
+pub fn unreadable_messages(reason: &str) -> ReplyError {
+    ReplyError::new(PreconditionFailed, reason).keeping_end()
+}
+
 /// A delivery was not acknowledged within `timeout_ms` milliseconds.
 pub fn delivery_timeout(channel: u16, timeout_ms: u64) -> ReplyError {
     let text = format!(

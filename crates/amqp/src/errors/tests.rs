@@ -290,3 +290,12 @@ fn broker_errors_about_messages_and_consumers() {
             'x-stream-consumer-name'"),
     ]);
 }
+
+#[test]
+fn unreadable_messages_are_named_with_a_stream_name_of_any_length() {
+    let end = format!("{} is damaged at byte 67108864", "0".repeat(110));
+    for name in (0..128).map(|length| "\u{e9}".repeat(length)) {
+        let text = unreadable_messages(&format!("offsets 1 to 9 of '{name}': {end}")).reply_text();
+        assert!(text.starts_with("PRECONDITION_FAILED - offsets 1 to 9") && text.ends_with(&end), "{text}");
+    }
+}

@@ -5,6 +5,7 @@ use std::io;
 use posthouse_admin::messages::export_lines::Export;
 use posthouse_admin::messages::import_lines;
 use posthouse_node::session::permissions::Operation;
+use serde_json::json;
 
 use super::contents::{COUNT, FILTER, check_readable, filters, number};
 use crate::http::access::Needs::Management;
@@ -31,10 +32,17 @@ fn export(call: &Call<'_>) -> Answer {
     let (filters, count) = (filters(call.request.queries("filter"))?, number(call, "count", u64::MAX)?);
     let mut export = Export::new(call.broker(), (vhost.name(), queue), filters, count, None)?;
     let (check_login, mut client, queue) = (call.login_check(), call.client(&vhost)?, queue.to_owned());
+    let mut failure = None;
     let work = move || {
+        failure.take().map_or(Ok(()), Err)?;
         check_login().map_err(io::Error::other)?;
         client.check(Operation::Inspect(&queue)).map_err(io::Error::other)?;
-        export.next_part().map(|(lines, _)| lines).map_err(io::Error::other)
+        export.next_part().map(|(lines, _)| lines).or_else(|error| {
+            // The status is sent, so only a last line can say why the body breaks off.
+            let line = format!("{}\n", json!({"error": error.to_string()}));
+            failure = Some(io::Error::other(error));
+            Ok(line.into_bytes())
+        })
     };
     let steps = Steps::new(&call.shared.streams, Box::new(work));
     steps.map(|steps| Reply::Lines(Box::new(steps))).ok_or_else(|| Refusal::too_many("streams", STREAMS_MAX))

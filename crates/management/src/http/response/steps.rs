@@ -38,6 +38,9 @@ impl Steps {
                 let part = work();
                 (work, part)
             }));
+            // Lets the server write the previous part, which an error would discard.
+            context.waker().wake_by_ref();
+            return Poll::Pending;
         }
         let Some(working) = &mut self.working else { return Poll::Ready(Ok(Bytes::new())) };
         let done = ready!(Pin::new(working).poll(context));

@@ -156,19 +156,29 @@ impl Session {
         }
     }
 
-    /// Handles the loss of a consumer's queue.
-    pub(crate) fn on_queue_gone(&mut self, slot: u32) {
+    /// Handles the loss of a consumer's queue, or a message of its stream that cannot be read.
+    pub(crate) fn on_queue_gone(&mut self, slot: u32) -> Result<(), Failure> {
         if let Some(held) = self.held_consumers() {
-            return held.cancelled.push(slot);
+            held.cancelled.push(slot);
+            return Ok(());
         }
         if self.consuming.follow_conversion(&self.client, slot) {
-            return;
+            return Ok(());
         }
         // The slot may have been taken by another consumer since.
         let has_started = self.consuming.consumer(slot).is_some_and(|consumer| consumer.has_started);
-        if has_started && self.consuming.has_ended(&self.client, slot) {
-            self.cancel_consumer(slot);
+        if !has_started || !self.consuming.has_ended(&self.client, slot) {
+            return Ok(());
         }
+        if let Some(consumer) = self.consuming.consumer(slot)
+            && let Some(reason) = self.client.broker.failure_of(&consumer.queue, consumer.id)
+        {
+            let number = consumer.channel;
+            // `basic.cancel` has no text, and some libraries end their loops on it without an error.
+            return self.fail(number, Failure::general(errors::unreadable_messages(&reason)));
+        }
+        self.cancel_consumer(slot);
+        Ok(())
     }
 
     /// Cancels a consumer, and notifies the client if it has the capability.

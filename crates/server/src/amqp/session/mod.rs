@@ -386,7 +386,7 @@ impl protocol::Session for Session {
             return Err(Failure::general(why.into()));
         }
         for slot in inbox.cancelled.take() {
-            self.on_queue_gone(slot);
+            self.on_queue_gone(slot)?;
         }
         if inbox.positions_passed {
             self.send_confirms();

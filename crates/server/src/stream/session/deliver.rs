@@ -2,12 +2,13 @@
 
 use posthouse_model::message::entry_details::EntryDetails;
 use posthouse_model::message::pack::Pack;
-use posthouse_node::log::LogResult;
+use posthouse_node::log::{LogError, LogResult};
 use posthouse_queue::delivery::run::{Limits, Run};
+use posthouse_stream::Code;
 use posthouse_stream::chunk::{Chunk, Terms};
 
-use super::Session;
 use super::subscriptions::{State, Subscription};
+use super::{Refusal, Session};
 use crate::net::outbox::{BY_REFERENCE_BYTES, Outbox};
 
 /// What a subscription with an exact filter takes at once. Each of these may need a chunk of its own.
@@ -38,9 +39,13 @@ impl Session {
                 continue;
             }
             let frame_max = self.agreed.frame_max;
-            if subscription.take(self.out.capacity().min(frame_max as usize)).is_err() {
+            if let Err(error) = subscription.take(self.out.capacity().min(frame_max as usize)) {
                 let stream = subscription.watch.log().name().to_owned();
-                self.end_streams([stream].into());
+                match error {
+                    // On MetadataUpdate, libraries would subscribe again for ever and report nothing.
+                    LogError::Unreadable(reason) => self.fail(Refusal::new(Code::InternalError, reason)),
+                    _ => self.end_streams([stream].into()),
+                }
                 continue;
             }
             let last_offset = self.wants_last_offset.then(|| subscription.end.saturating_sub(1));

@@ -61,8 +61,8 @@ pub(crate) struct Session {
     /// The correlation id of the last ConsumerUpdate.
     last_update: u32,
     stores: VecDeque<Reply<LogResult<()>>>,
-    /// Why the connection ends. StoreOffset has no response, so a client learns in no other way that it is refused.
-    unstored: Option<Refusal>,
+    /// Why the connection ends. Only Close can say that StoreOffset is refused, or that a message is unreadable.
+    failure: Option<Refusal>,
     /// The request that stops the input.
     pending: Option<Box<(Call, Work)>>,
     counts: ChannelCounts,
@@ -120,8 +120,7 @@ impl Session {
             if let Err(error) = stored {
                 let reason = format!("an offset was not stored: {error}");
                 if error == LogError::TooManyNames {
-                    self.unstored = Some(Refusal::invalid(&reason));
-                    self.client.waker().position_passed();
+                    self.fail(Refusal::invalid(&reason));
                 }
                 self.note_refusal(&Refusal::new(Refusal::from(error).code, reason), 1);
             }
@@ -157,6 +156,12 @@ impl Session {
         self.end_streams(lost.collect());
     }
 
+    /// Ends the connection after its present output.
+    fn fail(&mut self, failure: Refusal) {
+        self.failure.get_or_insert(failure);
+        self.client.waker().position_passed();
+    }
+
     /// Ends all publishers and subscriptions of these streams, and tells the client.
     fn end_streams(&mut self, streams: BTreeSet<String>) {
         self.publishers.retain(|_, publisher| !streams.contains(publisher.watch.log().name()));
@@ -189,7 +194,7 @@ impl protocol::Session for Session {
             wants_last_offset: false,
             last_update: 0,
             stores: VecDeque::new(),
-            unstored: None,
+            failure: None,
             pending: None,
             counts: ChannelCounts::default(),
             refusals: LogRateLimiter::default(),
@@ -250,7 +255,7 @@ impl protocol::Session for Session {
         if let Some(why) = inbox.close.take() {
             return Err(Refusal::new(Code::StreamNotAvailable, why));
         }
-        self.unstored.take().map_or(Ok(()), Err)?;
+        self.failure.take().map_or(Ok(()), Err)?;
         self.appends.awaits_memory = false;
         if inbox.alarms_changed {
             // The protocol has no way to notify the client.
@@ -298,7 +303,7 @@ impl protocol::Session for Session {
 
     fn farewell(&self, failure: &Refusal) -> FinalOutput {
         let mut bytes = Vec::new();
-        // As in RabbitMQ, only a client at fault gets Close. The JavaScript client ends its program on it.
+        // As in RabbitMQ, a client that need only reconnect gets no Close, on which the JavaScript client exits.
         if failure.code != Code::StreamNotAvailable {
             self.client.broker.connections().stream_errors.count(failure.code as u16, 1);
             response::close(&mut bytes, failure.code, &failure.to_string());

@@ -18,11 +18,15 @@ class Relay:
     """Runs until the program ends. It has no health checks, and only passes over a node that refuses a connection."""
 
     def __init__(
-        self, address: Address, nodes: Sequence[Address], observer_for: Callable[[int], Observer] | None = None
+        self,
+        address: Address,
+        nodes: Sequence[Address],
+        observer_for: Callable[[int], Observer] | None = None,
+        on_answer: Observer | None = None,
     ) -> None:
-        """`observer_for` is called for each connection, with the index of its node."""
+        """`observer_for` is called for each connection, with the index of its node. `on_answer` sees the other way."""
         self._listener = socket.create_server(address, backlog=socket.SOMAXCONN)
-        self._nodes, self._observer_for = nodes, observer_for
+        self._nodes, self._observer_for, self._on_answer = nodes, observer_for, on_answer
         self.address: Address = self._listener.getsockname()
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -41,7 +45,7 @@ class Relay:
                     continue
                 with node:
                     node.settimeout(None)
-                    answers = threading.Thread(target=_pass_on, args=(node, client), daemon=True)
+                    answers = threading.Thread(target=_pass_on, args=(node, client, self._on_answer), daemon=True)
                     answers.start()
                     _pass_on(client, node, self._observer_for(index) if self._observer_for else None)
                     answers.join()

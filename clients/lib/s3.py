@@ -1,10 +1,12 @@
-"""SeaweedFS as an S3 server, behind a relay that delays or fails its requests."""
+"""SeaweedFS as an S3 server, behind a relay that delays, slows or fails its requests."""
 
 import contextlib
 import os
+import pathlib
 import re
 import subprocess
 import tempfile
+import threading
 import time
 from collections.abc import Iterator
 from typing import Literal
@@ -19,6 +21,8 @@ LOGIN = {"AWS_ACCESS_KEY_ID": KEY_ID, "AWS_SECRET_ACCESS_KEY": SECRET}
 PORTS = [f"{part}.{port}" for part in ("s3", "master", "volume", "filer") for port in ("port", "port.grpc")]
 REQUEST = re.compile(rb"(GET|PUT|POST|HEAD|DELETE) (/[^ ?]*)")
 START_SECONDS = 120
+# A limited rate makes up for so much idle time, because no sleep is exact.
+BURST_SECONDS = 0.005
 # Runs a server until its standard input ends, as it does when this program ends in any way.
 WATCHED = '"$@" >log 2>&1 & read -r _; kill -KILL $!; wait'
 
@@ -27,12 +31,15 @@ Outage = Literal["closed", "silent"]
 
 
 class Store:
-    def __init__(self, address: str, port: int) -> None:
+    def __init__(self, address: str, port: int, watcher: int) -> None:
         self.delay_seconds = 0.0
+        # Of all answers together.
+        self.bytes_per_second: int | None = None
+        self._watcher, self._pacing, self._busy_until = watcher, threading.Lock(), 0.0
         self.outage: Outage | None = None
         self.disturbed_requests = 0
         self.written_paths: set[str] = set()
-        relay = Relay((address, 0), [("127.0.0.1", port)], lambda _: self._observe)
+        relay = Relay((address, 0), [("127.0.0.1", port)], lambda _: self._observe, self._pace)
         self.endpoint = f"http://{address}:{relay.address[1]}"
         # With these variables a broker tiers its streams to this server.
         self.settings = LOGIN | {
@@ -40,6 +47,17 @@ class Store:
             "POSTHOUSE__S3__CREDENTIALS": "environment",
             "POSTHOUSE__TIERING__TO": f"s3://{BUCKET}/tiered",
         }
+
+    def pid(self) -> int:
+        return int(pathlib.Path(f"/proc/{self._watcher}/task/{self._watcher}/children").read_text())
+
+    def _pace(self, data: bytes) -> None:
+        if rate := self.bytes_per_second:
+            with self._pacing:
+                now = time.monotonic()
+                self._busy_until = due = max(self._busy_until, now - BURST_SECONDS) + len(data) / rate
+            if due > now + BURST_SECONDS:
+                time.sleep(due - now)
 
     def _observe(self, data: bytes) -> None:
         if request := REQUEST.match(data):
@@ -72,7 +90,7 @@ def serving(address: str = "127.0.0.1") -> Iterator[Store]:
     ]
     with (
         tempfile.TemporaryDirectory(prefix="posthouse-s3-") as directory,
-        subprocess.Popen(command, cwd=directory, env=os.environ | LOGIN, stdin=subprocess.PIPE),
+        subprocess.Popen(command, cwd=directory, env=os.environ | LOGIN, stdin=subprocess.PIPE) as watcher,
     ):
         checks.until(lambda: brokers.listens(ports[0]), "SeaweedFS listens", START_SECONDS)
-        yield Store(address, ports[0])
+        yield Store(address, ports[0], watcher.pid)

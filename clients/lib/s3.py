@@ -86,6 +86,7 @@ def serving(address: str = "127.0.0.1") -> Iterator[Store]:
     command = [
         *("sh", "-c", WATCHED, "sh", seaweedfs.installed(), "server", "-dir=.", "-ip=127.0.0.1", "-s3"),
         *("-s3.port.iceberg=0", "-master.telemetry=false", "-master.volumeSizeLimitMB=1024", "-volume.max=1000"),
+        "-volume.minFreeSpace=256MiB",  # By default it refuses writes when a hundredth of the disk is left.
         *(f"-{name}={port}" for name, port in zip(PORTS, ports, strict=True)),
     ]
     with (

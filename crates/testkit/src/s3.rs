@@ -43,6 +43,8 @@ impl S3 {
             "-s3.port.iceberg=0",
         ]);
         command.args(["-master.telemetry=false", "-master.volumeSizeLimitMB=64", "-volume.max=50"]);
+        // By default it refuses writes when a hundredth of the disk is left.
+        command.arg("-volume.minFreeSpace=256MiB");
         command.args([format!("-ip={host}"), format!("-s3.port={port}")]);
         for flag in [
             "master.port",

@@ -302,9 +302,9 @@ fn deleted_records_and_retention_reach_into_objects() {
 }
 
 #[test]
-fn sub_and_export_give_all_messages_before_a_missing_object() {
+fn all_messages_before_a_missing_object_arrive() {
     let tier = Tier::new();
-    let broker = Broker::start(tier.of(alone().http()));
+    let broker = Broker::start(tier.of(alone().http().streams()));
     declare(&broker);
     publish(&broker, 0..20);
     keep(&broker, 0);
@@ -324,6 +324,12 @@ fn sub_and_export_give_all_messages_before_a_missing_object() {
         );
         assert_eq!(String::from_utf8_lossy(&ended.stdout).lines().count(), first as usize, "{uri}");
     }
+    let mut stream = StreamPeer::log_in(broker.stream_address(), "guest", "guest");
+    stream.subscribe("orders", 100);
+    std::iter::repeat_with(|| stream.chunk()).flatten().take(first as usize).for_each(drop);
+    stream.expect(key::CLOSE);
+    let page = broker.http().get(&format!("queues/%2F/orders/messages?count={first}&body_bytes=4"));
+    assert_eq!(page.as_array().unwrap().len(), first as usize);
     let (mut socket, mut answer) = (tcp(broker.http_address()), String::new());
     let headers = "Host: localhost\r\nAuthorization: Basic Z3Vlc3Q6Z3Vlc3Q=";
     write!(socket, "GET /api/queues/%2F/orders/messages/export HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();

@@ -234,8 +234,7 @@ impl View<'_> {
     /// Examines one message. Returns false when enough were examined.
     fn examine(&mut self, number: Seq, ready: &MessageRun, record: &Record<'_>) -> bool {
         let request = self.request;
-        let full = self.rows.len() >= request.count.min(COUNT_MAX) || self.body_bytes >= self.bytes_max;
-        if full || self.position - request.skip >= LOOKED_AT_MAX {
+        if self.is_complete() {
             return false;
         }
         let is_meant = match request.only {
@@ -250,7 +249,14 @@ impl View<'_> {
         }
         self.position += 1;
         self.next_number = Some(number + 1);
-        true
+        // The next message may be in an object, which takes a request and may be missing.
+        !self.is_complete()
+    }
+
+    fn is_complete(&self) -> bool {
+        self.rows.len() >= self.request.count.min(COUNT_MAX)
+            || self.body_bytes >= self.bytes_max
+            || self.position - self.request.skip >= LOOKED_AT_MAX
     }
 }
 

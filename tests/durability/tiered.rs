@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use posthouse_amqp10::composites::OwnedMap;
 use posthouse_amqp10::composites::termini::Source;
@@ -37,6 +37,10 @@ impl Tier {
 
     pub(crate) fn of(&self, options: Options) -> Options {
         options.set("POSTHOUSE__TIERING__TO", self.0.path().display())
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        self.0.path()
     }
 
     pub(crate) fn objects(&self) -> Vec<PathBuf> {

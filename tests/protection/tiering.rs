@@ -1,7 +1,7 @@
 //! The store of tiered streams: who may delete its objects, and what happens with wrong settings.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use posthouse_testkit::s3::{KEY_ID, S3, SECRET};
 use posthouse_testkit::{Broker, Options};
@@ -45,6 +45,46 @@ pub(crate) fn await_sweep(beside: &[PathBuf]) {
     let strays = Vec::from_iter(beside.iter().map(|object| object.with_file_name(&name)));
     strays.iter().for_each(|stray| fs::write(stray, "?").unwrap());
     eventually(|| strays.iter().all(|stray| !stray.exists()).then_some(()));
+}
+
+fn copy_files(from: impl AsRef<Path>, to: impl AsRef<Path>) {
+    let paths = [&from.as_ref().join("."), to.as_ref()];
+    assert!(std::process::Command::new("cp").arg("-a").args(paths).status().unwrap().success());
+}
+
+#[test]
+fn snapshot_deletes_no_object_that_the_original_has_recorded_since() {
+    let (tier, snapshot) = (Tier::new(), tempfile::tempdir().unwrap());
+    let mut original = Broker::start(tier.of(alone()));
+    declare(&original);
+    publish(&original, 0);
+    eventually(|| tier.path().join("stamps").exists().then_some(()));
+    copy_files(original.data_dir(), &snapshot);
+    original.fail_at("tiering.committed", "pause");
+    keep(&original, 0);
+    original.await_fail_point("tiering.committed");
+    original.kill();
+    // As if the original had been stopped for long.
+    for hold in files(tier.path().join("holds")) {
+        fs::File::open(hold).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    }
+    let mut copy = Broker::start_on(hasty(tier.of(alone())), snapshot);
+    await_sweep(&tier.objects());
+    assert_eq!(tier.objects().len(), 1);
+    copy.kill();
+
+    // Now the original is the one that is behind, and its new objects are safe too.
+    original.start_again_with(hasty(tier.of(alone())));
+    await_reason(&original, "a newer copy");
+    add_object(&original, 1);
+    expect(&original, 0..2);
+    original.kill();
+    copy.start_again();
+    await_sweep(&tier.objects());
+    assert_eq!(tier.objects().len(), 2);
+    let holds = copy.ctl(&["list_tiering_holds", "name"]);
+    copy.ctl(&["release_tiering_hold", holds.lines().find(|it| it.starts_with("uploads-")).unwrap()]);
+    eventually(|| tier.objects().is_empty().then_some(()));
 }
 
 #[test]

@@ -83,7 +83,7 @@ fn heir_path(heir: u64, owner: u64) -> String {
     format!("{HEIRS}/{heir:016x}-{owner:016x}")
 }
 
-fn two_numbers(text: &str) -> Option<(u64, u64)> {
+pub(super) fn two_numbers(text: &str) -> Option<(u64, u64)> {
     let (first, second) = text.split_once('-')?;
     u64::from_str_radix(first, 16).ok().zip(u64::from_str_radix(second, 16).ok())
 }
@@ -145,11 +145,12 @@ impl Tier {
             }
             HoldRow { objects: ids.len(), ..row }
         };
-        Ok(holders.into_iter().map(row).collect())
+        let uploads = self.abandoned_claims()?.into_iter().map(super::claims::row);
+        Ok(holders.into_iter().map(row).chain(uploads).collect())
     }
 
     /// Deletes the holds of a backup or a broker that is gone for good. The `heir` takes over that broker's folder.
-    /// Also takes the name of a stamp.
+    /// Also takes the name of a stamp, or of abandoned claims.
     ///
     /// # Errors
     /// There is no such holder, it still runs, or the store cannot be written.
@@ -158,6 +159,9 @@ impl Tier {
             && self.store().has(&stamp)?
         {
             return self.delete(&stamp);
+        }
+        if let Some(claims) = self.abandoned_claims()?.get(holder) {
+            return self.delete_claims(claims);
         }
         let holds: Vec<_> = self.holds()?.into_iter().filter(|hold| hold.holder() == holder).collect();
         let first = holds.first().ok_or_else(|| Error(format!("{} has no hold '{holder}'", self.target)))?;
@@ -170,7 +174,10 @@ impl Tier {
                 )));
             }
         }
-        first.run.map_or(Ok(()), |run| self.inherit(heir, run.owner))?;
+        if let Some(Run { owner, .. }) = first.run {
+            self.inherit(heir, owner)?;
+            self.delete_claims(self.claims()?.iter().filter(|claim| claim.run.owner == owner))?;
+        }
         holds.iter().try_for_each(|hold| self.delete_hold(&hold.name))
     }
 

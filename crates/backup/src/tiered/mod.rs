@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! streams/OWNER/STREAM-FIRST-END-ID   old messages of a stream: see `format.rs`
+//! claims/OWNER-RUN-ID                 empty; an object may have been recorded: see `claims.rs`
 //! holds/NAME                          the objects that a backup or another broker needs: see `holds.rs`
 //! heirs/HEIR-OWNER                    empty; a broker has taken over the folder of one that is gone
 //! marks/OWNER                         since when objects are not needed: see `sweep.rs`
@@ -11,6 +12,7 @@
 //! What the units of an object mean is the business of `posthouse-queue`. All calls but [`Tier::read`] block.
 
 mod backups;
+mod claims;
 mod format;
 mod holds;
 mod list;
@@ -30,6 +32,7 @@ use posthouse_storage::keys::{Key, Keyring};
 use crate::store::Store;
 use crate::target::{S3Settings, Target};
 use crate::{Error, Purpose, Result};
+pub use claims::Claim;
 pub use format::{Handle, Name, Packing};
 pub use holds::{HoldRow, Run};
 pub use sweep::{Census, Sweeper, Swept};

@@ -1,6 +1,6 @@
 //! Deletes the objects that nobody needs, whether retention has released them or their upload was never recorded.
 //!
-//! A sweep *marks* each object of the broker's folders that is neither in its census nor in a hold. A later sweep
+//! A sweep *marks* each object of the broker's folders that is not in its census, held or claimed. A later sweep
 //! deletes it if that has stayed so for long enough. The object is then older than the census, which therefore knows
 //! whether its upload counts. Holds are read after the census, so a backup is either in them or lacks the object.
 //!
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::list::List;
-use super::{Name, Tier};
+use super::{Claim, Name, Tier};
 use crate::{Error, Result};
 
 /// After this time nobody is still writing a file in a directory.
@@ -31,6 +31,18 @@ pub struct Census {
     pub folders: BTreeSet<u64>,
     /// The ids of uploads that may yet be recorded.
     pub pending: BTreeSet<u64>,
+    /// The claims that the sweep ends. Since the census has [decided](Self::decides) them, all nodes must have raised
+    /// their stamps beyond those of all copies.
+    pub decided: Vec<Claim>,
+}
+
+impl Census {
+    /// Whether it knows what became of an upload whose claim was listed before it began. An upload of another process
+    /// that no stream has may have been interrupted, or recorded after this data directory was copied.
+    pub fn decides(&self, claim: &Claim) -> bool {
+        !self.pending.contains(&claim.id)
+            && (self.runs.contains(&claim.run.number) || self.recorded.contains(&claim.id))
+    }
 }
 
 /// The result of a sweep.
@@ -71,6 +83,8 @@ impl Sweeper {
     ) -> Result<Option<Swept>> {
         let (may_delete, path) = (std::mem::take(&mut self.has_marked), marks_path(census.owner));
         let Some(own) = self.sole_folders(tier, &census)? else { return Ok(None) };
+        // Only now, because a copy that runs could have raised the same stamps.
+        tier.delete_claims(census.decided.iter().filter(|claim| own.contains(&claim.run.owner)))?;
         let (mut unneeded, mut missing) = (BTreeMap::new(), census.recorded.clone());
         for &owner in own.union(&census.folders) {
             tier.each_object(owner, &mut |name, _| {
@@ -84,6 +98,7 @@ impl Sweeper {
             })?;
         }
         if !unneeded.is_empty() {
+            tier.claims()?.iter().for_each(|claim| _ = unneeded.remove(&claim.id));
             for hold in tier.holds()? {
                 tier.read_hold(&hold)?.numbers.iter().for_each(|id| _ = unneeded.remove(id));
             }

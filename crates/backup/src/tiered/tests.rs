@@ -44,6 +44,7 @@ impl Site {
 
     fn sweep_after(&mut self, ms: u64) -> Result<Option<Swept>> {
         self.now_ms += ms;
+        self.census.decided = self.tier.claims()?.into_iter().filter(|it| self.census.decides(it)).collect();
         self.sweeper.sweep(&self.tier, self.census.clone(), self.now_ms, DELETE_AFTER)
     }
 
@@ -136,6 +137,25 @@ fn only_own_objects_that_nobody_needs_are_deleted() {
     site.hold(Run { owner: 2, number: 8 }, 1000, &[]);
     site.census.recorded.clear();
     assert_eq!(site.survivors(), [11, 20]);
+}
+
+#[test]
+fn claim_ends_only_if_its_own_broker_knows_what_became_of_the_upload() {
+    let (earlier, foreign) = (Run { number: 2, ..OWN }, Run { owner: 2, number: 3 });
+    let uploads = [(OWN, 10), (OWN, 11), (earlier, 12), (earlier, 13), (foreign, 20)];
+    let mut site = Site::with(&uploads.map(|(run, id)| (run.owner, id)));
+    uploads.iter().for_each(|(run, id)| site.tier.claim(*run, *id).unwrap());
+    (site.census.recorded, site.census.pending) = ([11, 12, 20].into(), [11].into());
+    let claimed = |site: &Site| BTreeSet::from_iter(site.tier.claims().unwrap().iter().map(|it| it.id));
+    site.hold(earlier, 1, &[]);
+    assert_eq!((site.survivors().len(), claimed(&site).len()), (5, 5));
+    site.hold(earlier, 5, &[]);
+    assert_eq!((site.survivors(), claimed(&site)), (vec![11, 12, 13, 20], [11, 13, 20].into()));
+    site.tier.release("uploads-0000000000000001", 1).unwrap();
+    assert_eq!((site.survivors(), claimed(&site)), (vec![11, 12, 20], [11, 20].into()));
+    site.hold(foreign, 5, &[]);
+    site.tier.release("broker-0000000000000002", 1).unwrap();
+    assert_eq!(claimed(&site), [11].into());
 }
 
 #[test]

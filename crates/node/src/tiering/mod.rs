@@ -60,6 +60,9 @@ struct Counts {
     uploads: AtomicU64,
     uploaded_bytes: AtomicU64,
     recorded: AtomicU64,
+    /// How often the stamp was raised, and the count that a sweep waits for.
+    raises: AtomicU64,
+    wanted_raises: AtomicU64,
     reads: AtomicU64,
     read_bytes: AtomicU64,
     failures: AtomicU64,
@@ -134,6 +137,12 @@ impl Objects {
             true => Ok(()),
             false => Err(Error(format!("{} has lost the hold of this node", self.tier.target()))),
         }
+    }
+
+    /// Must precede the note of an object.
+    fn claim(&self, object: &Handle) -> Result<(), Error> {
+        self.tier.claim(self.run()?, object.name.id)?;
+        self.check_hold()
     }
 
     /// Begins an object for these messages of a stream.
@@ -237,7 +246,7 @@ impl Upload {
         if uploaded.is_ok() && !await_turn() {
             return Err(Error("the object does not continue its stream".to_owned()).into());
         }
-        let uploaded = uploaded.and_then(|handle| objects.check_hold().map(|()| handle));
+        let uploaded = uploaded.and_then(|handle| objects.claim(&handle).map(|()| handle));
         let handle = uploaded.inspect_err(|Error(problem)| {
             if is_wanted() {
                 objects.fail(Area::Uploads, problem);
@@ -263,6 +272,7 @@ pub fn start(broker: &Arc<Broker>) -> std::io::Result<()> {
         tracing::warn!("{problem}");
     }
     let Some(objects) = broker.services().objects() else { return Ok(()) };
+    stamping::serve_commands(broker);
     sweeping::serve_commands(broker);
     repeat("tiering-hold", broker, objects, joining::rounds())?;
     repeat("tiering-stamp", broker, objects, stamping::rounds())?;

@@ -11,7 +11,7 @@ use posthouse_backup::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::status::Area;
-use super::{Objects, Round, objects_of, streams};
+use super::{Objects, Round, objects_of, stamping, streams};
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::cluster::all_nodes::Inquiry;
@@ -88,6 +88,7 @@ fn sweep(
     if objects.others.lock().is_err() {
         return Ok(None);
     }
+    let claims = objects.tier.claims()?;
     let answers = Inquiry::of_others(broker, &ListNeeds {}).answers();
     if let Some(silent) = nodes.iter().find(|node| answers.iter().all(|(of, _)| of != *node)) {
         return Err(Error(format!("node {silent} does not answer")));
@@ -109,6 +110,10 @@ fn sweep(
         return wait_for_streams(streams.difference(&complete).count(), waited);
     }
     *lacking_since = None;
+    census.decided = claims.into_iter().filter(|claim| census.decides(claim)).collect();
+    if !census.decided.is_empty() {
+        stamping::outdate_copies(broker)?;
+    }
     sweeper.sweep(&objects.tier, census, now_ms(), objects.settings.delete_after)
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use posthouse_testkit::s3::{KEY_ID, S3, SECRET};
-use posthouse_testkit::{Broker, Options};
+use posthouse_testkit::{Broker, Options, program};
 use serde_json::json;
 
 use super::standbys::{Site, await_caught_up, await_problem};
@@ -117,6 +117,66 @@ fn objects_stay_for_a_backup_and_then_for_its_restore() {
     eventually(|| tier.objects().is_empty().then_some(()));
 }
 
+fn backup_holds(broker: &Broker) -> usize {
+    broker.ctl(&["list_tiering_holds", "name"]).matches("backup-").count()
+}
+
+/// Runs a command that must succeed, and returns its warnings.
+fn warnings(words: &[&str]) -> String {
+    let output = program().args(words).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[test]
+fn copy_of_a_backup_outlives_the_original_only_with_its_own_hold() {
+    let (tier, vault) = (Tier::new(), Vault::new());
+    let broker = Broker::start(hasty(tier.of(alone())));
+    let [target, held, unheld, dir] = ["target", "held", "unheld", "data"].map(|name| vault.path(name));
+    (0..2).for_each(|number| add_object(&broker, number));
+    let objects = tier.objects();
+    broker.ctl(&["backup", &target]);
+    copy_files(&target, &held);
+    (0..2).for_each(|_| assert!(run(&["backup", "hold", &held]).unwrap().contains(": held")));
+    assert_eq!(backup_holds(&broker), 2);
+    copy_files(&held, &unheld);
+    assert!(warnings(&["backup", "verify", &unheld]).contains("posthouse backup hold"));
+    broker.ctl(&["delete_queue", "orders"]);
+    broker.ctl(&["backup", &target, "--keep", "1"]);
+    await_sweep(&objects);
+    assert_eq!(warnings(&["backup", "verify", &held]), "");
+
+    broker.ctl(&["backup", &held, "--keep", "1"]);
+    eventually(|| tier.objects().is_empty().then_some(()));
+    for words in [&["backup", "verify"][..], &["restore", "--data-dir", &dir], &["backup", "hold"]] {
+        let refusal = run(&[words, &[unheld.as_str()]].concat()).unwrap_err();
+        assert!(objects.iter().all(|object| refusal.contains(object.to_str().unwrap())), "{refusal}");
+    }
+}
+
+#[test]
+fn pruning_needs_no_store_and_releases_only_the_holds_of_backups_that_are_gone() {
+    let (tier, vault) = (Tier::new(), Vault::new());
+    let (broker, target) = (Broker::start(tier.of(alone())), vault.target());
+    add_object(&broker, 0);
+    (0..3).for_each(|_| _ = broker.ctl(&["backup", &target]));
+    let oldest = files(vault.path("target/backups")).remove(0);
+    let manifest = fs::read(&oldest).unwrap();
+    let prune = |keep| warnings(&["backup", "prune", &target, "--keep", keep]);
+    fs::rename(tier.path(), vault.path("away")).unwrap();
+    assert!(prune("1").contains("keep their holds"));
+    fs::create_dir(tier.path()).unwrap();
+    assert!(prune("1").contains("may not be mounted"));
+    fs::rename(vault.path("away"), tier.path()).unwrap();
+    assert_eq!((vault.list().len(), backup_holds(&broker)), (1, 3));
+    // As if the pruning had crashed just before it deleted this manifest.
+    fs::write(oldest, manifest).unwrap();
+    for (keep, holds) in [("2", 2), ("1", 1)] {
+        assert_eq!((prune(keep), backup_holds(&broker)), (String::new(), holds));
+    }
+    assert!(files(vault.path("target/receipts")).is_empty());
+}
+
 #[test]
 fn pruning_a_copy_of_backups_leaves_their_holds() {
     let (tier, vault) = (Tier::new(), Vault::new());
@@ -124,10 +184,10 @@ fn pruning_a_copy_of_backups_leaves_their_holds() {
     add_object(&broker, 0);
     broker.ctl(&["backup", &target]);
     broker.ctl(&["backup", &target]);
-    assert!(std::process::Command::new("cp").arg("-a").arg(&target).arg(&copy).status().unwrap().success());
+    copy_files(&target, &copy);
     for (pruned, holds) in [(copy.as_str(), 2), (target.as_str(), 1)] {
         run(&["backup", "prune", pruned, "--keep", "1"]).unwrap();
-        assert_eq!(broker.ctl(&["list_tiering_holds", "name"]).matches("backup-").count(), holds);
+        assert_eq!(backup_holds(&broker), holds);
     }
 }
 

@@ -4,6 +4,7 @@
 //! backups/ID.json   one manifest for each backup, written last: see `manifest.rs`
 //! objects/NAME      pieces of at most 16 MiB, which backups share: see `objects.rs`
 //! locks/NAME        empty; who is writing or pruning: see `locks.rs`
+//! receipts/ID_HOLD  a hold on tiered objects that ends with its backup: see `tiered/receipts.rs`
 //! ```
 //!
 //! What the pieces mean is the business of `posthouse-storage` and `posthouse-node`. All calls block.

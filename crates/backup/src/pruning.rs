@@ -10,7 +10,7 @@ use crate::repository::{Repository, manifest_path};
 use crate::{Error, Result, objects};
 
 /// What a pruning has deleted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Pruned {
     /// Backups.
     pub backups: u64,
@@ -18,6 +18,8 @@ pub struct Pruned {
     pub bytes: u64,
     /// Objects have stayed, because a backup is being written. The next pruning deletes them.
     pub is_deferred: bool,
+    /// Says why deleted backups still hold tiered objects, if they do.
+    pub warning: Option<String>,
 }
 
 impl Repository {
@@ -56,13 +58,12 @@ impl Repository {
             }
         }
         for (id, manifest) in old {
-            // First, because only the manifest makes the next pruning try again.
-            if manifest.tiered.as_ref().is_some_and(|tiered| tiered.to.is_some()) {
-                self.tier_of(&manifest)?.release_pruned(&manifest, &self.target)?;
-            }
+            self.prepare_release(&manifest)?;
             delete(manifest_path(&id))?;
             pruned.backups += 1;
         }
+        let warning = |problem| format!("deleted backups keep their holds until the next pruning: {problem}");
+        pruned.warning = self.release_pruned().err().map(warning);
         if pruned.is_deferred {
             return Ok(pruned);
         }

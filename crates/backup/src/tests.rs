@@ -61,7 +61,7 @@ fn only_new_pieces_are_written_and_only_unneeded_ones_are_pruned() {
     let (unfinished, other) = (format!("objects/{}#1", Digest::of(b"")), "objects/README");
     [&unfinished, other].iter().for_each(|name| std::fs::write(dir.path().join(name), "").unwrap());
     let pruned = repository.prune("a", ONE, &|_| true).unwrap();
-    assert_eq!(pruned, Pruned { backups: 1, bytes: 3, is_deferred: false });
+    assert_eq!(pruned, Pruned { backups: 1, bytes: 3, is_deferred: false, warning: None });
     assert_eq!(repository.ids().unwrap(), ["0", "2", "3"]);
     assert!(["0", "2", "3"].iter().all(|id| problems(&repository, id).is_empty()));
     assert_eq!([&unfinished, other].map(|name| dir.path().join(name).exists()), [false, true]);
@@ -77,7 +77,7 @@ fn pruning_spares_what_a_running_backup_relies_on() {
     let mut manifest = add(&mut upload, "3", &["old"]);
     assert_eq!(
         repository.prune("a", ONE, &|_| true).unwrap(),
-        Pruned { backups: 1, bytes: 0, is_deferred: true }
+        Pruned { backups: 1, bytes: 0, is_deferred: true, warning: None }
     );
     upload.finish(&mut manifest).unwrap();
     assert_eq!(problems(&repository, "3"), [""; 0]);

@@ -23,6 +23,9 @@ type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 /// The columns of `list`.
 const COLUMNS: [&str; 8] = ["id", "state", "broker", "nodes", "bytes", "written_bytes", "keys", "problem"];
 
+const UNHELD: &str =
+    "this copy loses its tiered messages when the original is pruned: use posthouse backup hold";
+
 /// Arguments of `posthouse backup`.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "To make a backup, use: posthouse ctl backup TARGET")]
@@ -47,6 +50,15 @@ enum Command {
     Verify {
         #[command(flatten)]
         place: Place,
+        /// Only this backup
+        #[arg(long)]
+        id: Option<String>,
+    },
+    /// Keep the tiered messages of copied backups until these copies are pruned
+    Hold {
+        /// The directory or s3://BUCKET/PREFIX with the copies
+        #[arg(value_name = "TARGET", value_parser = target)]
+        target: Target,
         /// Only this backup
         #[arg(long)]
         id: Option<String>,
@@ -148,11 +160,14 @@ fn finish(command: &str, result: Result<String>) -> ExitCode {
 
 /// Runs `posthouse backup`.
 pub(crate) fn run(BackupArgs { command, settings }: &BackupArgs) -> ExitCode {
-    let (Command::List { place, .. } | Command::Verify { place, .. } | Command::Prune { place, .. }) =
-        command;
+    let place = match command {
+        Command::List { place, .. } | Command::Verify { place, .. } | Command::Prune { place, .. } => place,
+        Command::Hold { target, .. } => &Place { target: Some(target.clone()) },
+    };
     let result = place.open(settings).and_then(|opened| match command {
         Command::List { json, .. } => list(&opened.repository, *json),
         Command::Verify { id, .. } => verify(&opened, id.as_ref()),
+        Command::Hold { id, .. } => hold(&opened, id.as_ref()),
         Command::Prune { keep, .. } => prune(&opened.repository, *keep),
     });
     finish("backup", result)
@@ -206,6 +221,9 @@ fn verify(opened: &Opened, id: Option<&String>) -> Result<String> {
                 }
                 let mut meter = metered(manifest.bytes().saturating_add(manifest.tiered_bytes()));
                 let problems = opened.repository.verify(&manifest, &mut sound, &mut meter);
+                if problems.is_empty() && opened.repository.lacks_own_hold(&manifest)? {
+                    warn(format_args!("backup {id}: warning: {UNHELD}"));
+                }
                 (problems, if manifest.is_whole() { "ok" } else { "ok, but partial" })
             }
             Err(problem) => (vec![problem], ""),
@@ -220,6 +238,27 @@ fn verify(opened: &Opened, id: Option<&String>) -> Result<String> {
     }
 }
 
+fn hold(opened: &Opened, id: Option<&String>) -> Result<String> {
+    let (ids, repository, mut failed) = (opened.ids(id)?, &opened.repository, 0);
+    for id in &ids {
+        let state = repository.manifest(id).and_then(|manifest| match manifest.tiered {
+            Some(_) => repository.hold_copy(&manifest, Random::seeded().next_number()).map(|()| "held"),
+            None => Ok("has no tiered messages"),
+        });
+        match state {
+            Ok(state) => _ = print(&format!("{id}: {state}\n")),
+            Err(problem) => {
+                warn(format_args!("backup {id}: {problem}"));
+                failed += 1;
+            }
+        }
+    }
+    match failed {
+        0 => Ok(String::new()),
+        _ => Err(format!("{failed} of {} backups are not held in full", ids.len()).into()),
+    }
+}
+
 /// Returns a function that takes the sizes of a backup's objects, and shows the progress.
 fn metered(all: u64) -> impl FnMut(u64) {
     let (mut done, mut meter) = (0, Meter::new());
@@ -231,7 +270,8 @@ fn metered(all: u64) -> impl FnMut(u64) {
 
 fn prune(repository: &Repository, keep: NonZeroUsize) -> Result<String> {
     let writer = format!("{:016x}", Random::seeded().next_number());
-    let Pruned { backups, bytes, is_deferred } = repository.prune(&writer, keep, &|_| true)?;
+    let Pruned { backups, bytes, is_deferred, warning } = repository.prune(&writer, keep, &|_| true)?;
+    warning.iter().for_each(|warning| warn(format_args!("backup: warning: {warning}")));
     let later =
         if is_deferred { " A backup is being written, so the next pruning frees their space." } else { "" };
     Ok(format!("Deleted {backups} backups and {} of objects.{later}\n", amount(bytes)))

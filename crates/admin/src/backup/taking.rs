@@ -112,7 +112,13 @@ impl Job {
             // Clocks may be wrong, so no backup is trusted to be newer than this one.
             let may_go = |other: &Manifest| other.broker == own && other.id <= manifest.id;
             match repository.prune(&writer, keep, &may_go) {
-                Ok(pruned) => self.backups.report(|row| row.pruned = pruned.backups),
+                Ok(pruned) => {
+                    self.backups.report(|row| row.pruned = pruned.backups);
+                    if let Some(problem) = pruned.warning {
+                        warn!(target: LOG_TARGET, %problem, "holds were not released");
+                        warning = problem;
+                    }
+                }
                 Err(problem) => {
                     warn!(target: LOG_TARGET, %problem, "old backups were not pruned");
                     warning = format!("old backups were not pruned: {problem}");

@@ -19,7 +19,7 @@ fn resolved(target: Target) -> Target {
     }
 }
 
-fn hold_name(manifest: &Manifest) -> String {
+pub(super) fn hold_name(manifest: &Manifest) -> String {
     format!("backup-{}-{}", manifest.broker, manifest.id)
 }
 
@@ -29,18 +29,27 @@ impl Tier {
     /// # Errors
     /// The store cannot be written, or lacks one.
     pub fn hold_for_backup(&self, manifest: &Manifest, to: &Target, objects: &[Handle]) -> Result<()> {
-        let numbers = objects.iter().map(|object| object.name.id).collect();
-        let list = List { lifetime_ms: 0, about: format!("{ABOUT}{to}"), numbers };
-        self.write_hold(&hold_name(manifest), &list)?;
+        self.write_backup_hold(&hold_name(manifest), to, objects)?;
         self.check_present(objects)
     }
 
-    /// Deletes the hold of a backup if it was written to `from`. A copy elsewhere does not own the hold.
-    pub(crate) fn release_pruned(&self, manifest: &Manifest, from: &Target) -> Result<()> {
-        let (store, path) = (self.store(), super::holds::path(&hold_name(manifest)));
-        let list = if store.has(&path)? { List::decode(&store.get(&path)?) } else { None };
-        let named = list.and_then(|list| list.about.strip_prefix(ABOUT)?.parse::<Target>().ok());
-        if named.map(resolved) == Some(resolved(from.clone())) { self.delete(&path) } else { Ok(()) }
+    pub(super) fn write_backup_hold(&self, name: &str, to: &Target, objects: &[Handle]) -> Result<()> {
+        let numbers = objects.iter().map(|object| object.name.id).collect();
+        let about = format!("{ABOUT}{}", resolved(to.clone()));
+        self.write_hold(name, &List { lifetime_ms: 0, about, numbers })
+    }
+
+    /// Whether one of these holds was written for a backup in `target`. A copy elsewhere does not own it.
+    pub(super) fn is_held_for(&self, holds: &[String], target: &Target) -> Result<bool> {
+        let store = self.store();
+        for path in holds.iter().map(|name| super::holds::path(name)) {
+            let list = if store.has(&path)? { List::decode(&store.get(&path)?) } else { None };
+            let named = list.and_then(|list| list.about.strip_prefix(ABOUT)?.parse::<Target>().ok());
+            if named.map(resolved) == Some(resolved(target.clone())) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Deletes the hold of a backup.
@@ -89,8 +98,13 @@ impl Repository {
     /// # Errors
     /// It is unknown, or cannot be opened.
     pub fn tier_of(&self, manifest: &Manifest) -> Result<Tier> {
-        let to = self.tier.clone().or_else(|| manifest.tiered.as_ref()?.to.as_ref()?.parse().ok());
-        let unknown = || Error(format!("backup {} has tiered streams: set tiering.to", manifest.id));
+        self.open_tier(&manifest.id, manifest.tiered.as_ref().and_then(|tiered| tiered.to.as_deref()))
+    }
+
+    /// Opens the store of the backup `id`, which has `seen` it there.
+    pub(super) fn open_tier(&self, id: &str, seen: Option<&str>) -> Result<Tier> {
+        let to = self.tier.clone().or_else(|| seen?.parse().ok());
+        let unknown = || Error(format!("backup {id} has tiered streams: set tiering.to"));
         Tier::open(&to.ok_or_else(unknown)?, &self.s3, false)
     }
 
@@ -114,9 +128,11 @@ impl Repository {
         progress: &mut dyn FnMut(u64),
     ) -> Result<Vec<Error>> {
         let (tier, name, mut problems) = (self.tier_of(manifest)?, hold_name(manifest), Vec::new());
-        if tier.holds()?.iter().all(|hold| hold.name != name) {
-            problems
-                .push(Error(format!("{} lacks the hold {name}, so its objects may be deleted", tier.target)));
+        if tier.holds()?.iter().all(|hold| !hold.name.starts_with(&name)) {
+            problems.push(Error(format!(
+                "{} lacks the hold {name}, so its objects may be deleted: use posthouse backup hold",
+                tier.target
+            )));
         }
         for object in self.tiered_objects(manifest)? {
             let place = tier.place(object.name);

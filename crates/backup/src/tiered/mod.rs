@@ -16,6 +16,7 @@ mod claims;
 mod format;
 mod holds;
 mod list;
+mod receipts;
 mod stamps;
 mod sweep;
 #[cfg(test)]
@@ -41,6 +42,9 @@ pub(crate) const STREAMS: &str = "streams";
 
 /// How much of the end of an upload is read back.
 const READ_BACK_BYTES: usize = 4096;
+
+/// How many missing objects an error names.
+const NAMED_MAX: usize = 10;
 
 /// Why an object cannot be written or read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -182,7 +186,7 @@ impl Tier {
     /// Checks that these objects are there with their sizes, without reading them.
     ///
     /// # Errors
-    /// Names the first that is not.
+    /// Names the first few that are not.
     pub fn check_present(&self, objects: &[Handle]) -> Result<()> {
         let mut missing: BTreeMap<_, _> = objects.iter().map(|object| (object.name, object.bytes)).collect();
         for owner in objects.iter().map(|object| object.name.owner).collect::<BTreeSet<_>>() {
@@ -192,12 +196,14 @@ impl Tier {
                 }
             })?;
         }
-        let Some(first) = missing.keys().next().map(|name| self.place(*name)) else { return Ok(()) };
-        Err(Error(format!(
-            "{first} is missing or incomplete ({} of {} objects)",
-            missing.len(),
-            objects.len()
-        )))
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let named = Vec::from_iter(missing.keys().take(NAMED_MAX).map(|name| self.place(*name))).join(", ");
+        let (count, all) = (missing.len(), objects.len());
+        let verb = if count == 1 { "is" } else { "are" };
+        let more = if count > NAMED_MAX { " and others" } else { "" };
+        Err(Error(format!("{named}{more} {verb} missing or incomplete ({count} of {all} objects)")))
     }
 
     /// Passes the objects of an owner's folder to `visit`, with their sizes.

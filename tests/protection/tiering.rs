@@ -265,14 +265,38 @@ fn settings_without_an_effect_are_refused_or_reported() {
     for (broker, cleanup, reason) in [(&plain, "delete", "tiering.to"), (&tiering, "compact", "tiered")] {
         let policy = json!({"local-max-age": "1h", "stream-cleanup-policy": cleanup}).to_string();
         assert!(broker.ctl_refused(&["set_policy", "p", "s", &policy]).contains(reason));
-        let mut queue = stream(cleanup);
-        queue["arguments"]["x-local-max-bytes"] = 1.into();
-        let (status, body) = broker.http().send("PUT", "queues/%2F/s", &queue);
-        assert!(status == 400 && body.to_string().contains(reason), "{body}");
     }
     assert_eq!(plain.http().send("POST", "definitions", &tiering.http().get("definitions")).0, 400);
     tiering.http().send("PUT", "queues/%2F/s", &stream("compact"));
     await_reason(&tiering, "'s' in vhost '/' is not tiered, because it is compacted");
+}
+
+#[test]
+fn arguments_that_release_0_3_ignored_are_accepted_with_a_warning() {
+    let mut broker = Broker::start(alone());
+    for (name, arguments) in [
+        ("s", json!({"x-queue-type": "stream", "x-local-max-bytes": 1})),
+        ("s", json!({"x-queue-type": "stream", "x-local-max-age": "1h"})),
+        (
+            "c",
+            json!({"x-queue-type": "stream", "x-local-max-bytes": 1, "x-stream-cleanup-policy": "compact"}),
+        ),
+        ("invalid", json!({"x-queue-type": "stream", "x-local-max-age": "soon"})),
+        ("classic", json!({"x-local-max-bytes": 1})),
+        ("quorum", json!({"x-queue-type": "quorum", "x-kafka-remote-storage": true})),
+    ] {
+        let queue = json!({"durable": true, "arguments": arguments});
+        let (status, body) = broker.http().send("PUT", &format!("queues/%2F/{name}"), &queue);
+        assert!(status < 300, "{body}");
+    }
+    let other = Broker::start(alone());
+    assert!(other.http().send("POST", "definitions", &broker.http().get("definitions")).0 < 300);
+    await_reason(&other, "is not tiered, because tiering.to is not set");
+    let log = broker.stop_for_log();
+    assert!(log.contains("'s' in vhost '/' is not tiered"), "{log}");
+    for name in ["invalid", "classic", "quorum"] {
+        assert!(log.contains(&format!("'{name}' in vhost '/' has no effect")), "{log}");
+    }
 }
 
 #[test]

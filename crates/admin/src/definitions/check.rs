@@ -274,7 +274,6 @@ impl Check<'_> {
                 .map_err(|problem| kept(&label(), &problem)),
             None => declare::new_machine(queue, Resource::queue(vhost_name, name))
                 .and_then(|_| self.broker.check_database(queue, Resource::queue(vhost_name, name)))
-                .and_then(|()| self.broker.check_tiering(arguments, Resource::queue(vhost_name, name)))
                 .map_err(|problem| mistake(&label(), problem)),
         }
     }

@@ -15,7 +15,7 @@ use crate::policy::PolicySettings;
 use crate::queue_kind::QueueKind;
 use crate::queue_settings::presets::{PRESET, Preset};
 use crate::queue_settings::topic::CONFIG_PREFIX;
-use crate::queue_settings::{MAX_TTL_MS, QueueSettings, SETTINGS, Setting, Type};
+use crate::queue_settings::{MAX_TTL_MS, QueueSettings, SETTINGS, Setting, Type, tiering};
 
 /// Arguments of consumers that RabbitMQ knows for quorum queues or streams only.
 const OF_OTHER_QUEUE_TYPES_CONSUMERS: [&str; 3] =
@@ -34,6 +34,9 @@ pub fn database_of(arguments: &FieldTable) -> Option<&str> {
 
 /// Returns whether an argument of a queue's declaration has a known name and a valid value.
 pub fn is_understood(name: &str, arguments: &FieldTable) -> bool {
+    if tiering::ARGUMENTS.contains(&name) && QueueKind::of_declared(arguments) != QueueKind::Stream {
+        return false;
+    }
     let value = arguments.get(name);
     let readable = |row: &Setting| value.is_none_or(|value| row.values.read(value).is_ok());
     name == INTERNAL_PURPOSE
@@ -133,7 +136,7 @@ impl QueueArguments {
         let kind = QueueKind::of_declared(current);
         let classic = || FieldValue::string(QueueKind::Classic.name());
         for row in SETTINGS.iter().filter(|row| row.queues.of(kind).is_some()) {
-            let Some(name) = row.argument else { continue };
+            let Some(name) = row.argument.filter(|name| !tiering::ARGUMENTS.contains(name)) else { continue };
             if name == QUEUE_TYPE && QueueKind::argument(received).is_none() {
                 continue;
             }

@@ -239,9 +239,6 @@ impl QueueSettings {
         if kind == QueueKind::Stream && self.durability == Durability::Memory {
             return refused("x-durability", "\"expected sync or relaxed for a stream, got 'memory'\"");
         }
-        if self.tiering.is_on() && self.topic.cleanup.compacts() {
-            return refused("x-stream-cleanup-policy", "\"expected delete or none for a tiered stream\"");
-        }
         match self.delayed_retry.check_arguments() {
             // RabbitMQ does not check these arguments of quorum queues, because a policy may complete them.
             Err((name, expected)) if kind == QueueKind::Classic => refused(name, &format!("\"{expected}\"")),

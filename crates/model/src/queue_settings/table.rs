@@ -689,6 +689,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         argument: Some("x-kafka-remote-storage"),
         queues: Queues::streams(First),
         values: Type::Flag,
+        unchecked: &QueueKind::ALL,
         set: |to, given| to.tiering.is_enabled = given.is_true(),
         about: "Lets Kafka's two local limits count.",
         ..ROW
@@ -697,6 +698,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         argument: Some("x-kafka-remote-copy-disable"),
         queues: Queues::streams(First),
         values: Type::Flag,
+        unchecked: &QueueKind::ALL,
         set: |to, given| to.tiering.is_copy_disabled = given.is_true(),
         about: "Suspends Kafka's two local limits.",
         ..ROW
@@ -705,6 +707,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         argument: Some("x-kafka-local-retention-ms"),
         queues: Queues::streams(First),
         values: Numbers::from(0).of("milliseconds").number(),
+        unchecked: &QueueKind::ALL,
         set: |to, given| to.tiering.retention_ms = given.number(),
         about: "Kafka's form of `x-local-max-age`, which wins over it.",
         ..ROW
@@ -713,6 +716,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         argument: Some("x-kafka-local-retention-bytes"),
         queues: Queues::streams(First),
         values: Type::BYTES,
+        unchecked: &QueueKind::ALL,
         set: |to, given| to.tiering.retention_bytes = given.number(),
         about: "Kafka's form of `x-local-max-bytes`, which wins over it.",
         ..ROW
@@ -721,6 +725,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         argument: Some("x-local-max-age"),
         queues: Queues::streams(Second),
         values: Type::Age,
+        unchecked: &QueueKind::ALL,
         policy: Some(own_key_of_streams("local-max-age", "local max age")),
         is_own_key: true,
         set: |to, given| to.tiering.max_age_ms = given.number(),
@@ -731,6 +736,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         argument: Some("x-local-max-bytes"),
         queues: Queues::streams(Second),
         values: Type::BYTES,
+        unchecked: &QueueKind::ALL,
         policy: Some(own_key_of_streams("local-max-bytes", "local maximum in bytes")),
         is_own_key: true,
         set: |to, given| to.tiering.max_bytes = given.number(),

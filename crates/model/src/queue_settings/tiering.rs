@@ -8,8 +8,15 @@ pub const KEYS: [&str; 2] = ["local-max-age", "local-max-bytes"];
 /// The argument for Kafka's `remote.storage.enable`.
 pub const REMOTE_STORAGE: &str = "x-kafka-remote-storage";
 
-/// The arguments that turn tiering on.
-pub const ARGUMENTS: [&str; 3] = ["x-local-max-age", "x-local-max-bytes", REMOTE_STORAGE];
+/// All arguments of tiering. Release 0.3 and RabbitMQ ignore them, so they never make a declaration fail.
+pub const ARGUMENTS: [&str; 6] = [
+    "x-local-max-age",
+    "x-local-max-bytes",
+    REMOTE_STORAGE,
+    "x-kafka-remote-copy-disable",
+    "x-kafka-local-retention-ms",
+    "x-kafka-local-retention-bytes",
+];
 
 /// These settings of one stream. Kafka's limits are apart, because they count only together with its switch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

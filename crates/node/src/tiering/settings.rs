@@ -1,12 +1,13 @@
-//! The settings of tiering. Those of a stream are refused if they could have no effect. Stored ones, and those that
-//! conflict only as policies and arguments meet, are reported instead.
+//! The settings of tiering. A policy is refused if it could have no effect. Arguments, stored policies, and those that
+//! conflict only as they meet, are reported instead.
 
 use std::time::Duration;
 
 use posthouse_backup::target::Target;
-use posthouse_model::errors::{BrokerError, Resource};
+use posthouse_model::errors::Resource;
 use posthouse_model::field::FieldTable;
-use posthouse_model::policy::Policy;
+use posthouse_model::policy::{Policy, PolicySettings};
+use posthouse_model::queue_settings::QueueSettings;
 use posthouse_model::queue_settings::tiering::{ARGUMENTS, KEYS};
 
 use crate::broker::Broker;
@@ -41,14 +42,15 @@ pub(crate) fn absence(broker: &Broker) -> Option<&'static str> {
 }
 
 impl Broker {
-    /// Checks that a new stream with these arguments can be tiered, if they ask for it.
-    ///
-    /// # Errors
-    /// There is no store.
-    pub fn check_tiering(&self, arguments: &FieldTable, queue: Resource<'_>) -> Result<(), BrokerError> {
-        match ARGUMENTS.into_iter().find(|name| arguments.get(name).is_some()).zip(absence(self)) {
-            Some((name, reason)) => Err(BrokerError::invalid_argument(name, queue, format!("\"{reason}\""))),
-            None => Ok(()),
+    /// Logs it if a new stream with these arguments asks for tiering in vain.
+    pub(crate) fn warn_if_untiered(&self, arguments: &FieldTable, queue: Resource<'_>) {
+        if ARGUMENTS.iter().all(|name| arguments.get(name).is_none()) {
+            return;
+        }
+        let settings = QueueSettings::of(arguments, &PolicySettings::default());
+        let reason = absence(self).or(settings.topic.cleanup.compacts().then_some("it is compacted"));
+        if let Some(reason) = reason.filter(|_| settings.tiering.is_on()) {
+            tracing::warn!("{queue} is not tiered, because {reason}");
         }
     }
 

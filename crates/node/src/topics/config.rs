@@ -364,7 +364,7 @@ fn settle_tiering(was_tiered: bool, changes: &[Change], arguments: &mut FieldTab
             "expected remote.log.delete.on.disable to be false: use DeleteRecords for the tiered records";
         return if is_ended && deletes { Err(invalid(refusal.to_owned())) } else { Ok(()) };
     }
-    if topic.cleanup.compacts() {
+    if tiering.is_enabled && topic.cleanup.compacts() {
         return Err(invalid("expected remote.storage.enable to be false for a compacted topic".to_owned()));
     }
     let limits =

@@ -168,10 +168,11 @@ fn add(
     existing: usize,
 ) -> Result<Vec<Arc<QueueHandle>>> {
     check(wanted)?;
-    let tiering = broker.check_tiering(&wanted.arguments, Resource::queue(vhost.name(), &wanted.name));
-    tiering.map_err(|refusal| invalid(refusal.to_string()))?;
     vhost.change(|inner| {
         let declarations = check_free(inner, vhost, wanted, existing)?;
+        if let Some(first) = declarations.first() {
+            broker.warn_if_untiered(&first.arguments, Resource::queue(vhost.name(), &first.name));
+        }
         let (partitions, made) = make(broker, inner, vhost, (wanted, existing), declarations)?;
         // In one batch, so that a crash leaves all of it or nothing; under the lock, so that changes are stored in
         // order.

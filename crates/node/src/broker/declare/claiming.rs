@@ -164,7 +164,7 @@ impl Client {
         let resource = Resource::queue(vhost, &name);
         new_machine(&declaration, resource)?;
         self.broker.check_database(&declaration, resource)?;
-        self.broker.check_tiering(&declaration.arguments, resource)?;
+        self.broker.warn_if_untiered(&declaration.arguments, resource);
         let QueueDeclaration { durable, exclusive, auto_delete, arguments, .. } = declaration;
         let has_effect = |name: &str| is_understood(name, &arguments);
         self.broker.unknown_arguments.warn(resource, &arguments, has_effect, queue_arguments());

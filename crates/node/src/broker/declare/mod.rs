@@ -183,7 +183,7 @@ impl Broker {
             let declaration = with_default_type(default, declaration);
             let machine = new_machine(&declaration, resource)?;
             self.check_database(&declaration, resource)?;
-            self.check_tiering(&declaration.arguments, resource)?;
+            self.warn_if_untiered(&declaration.arguments, resource);
             let arguments = &declaration.arguments;
             let has_effect = |name: &str| is_understood(name, arguments);
             self.unknown_arguments.warn(resource, arguments, has_effect, queue_arguments());

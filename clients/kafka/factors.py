@@ -78,7 +78,7 @@ def altered_minimum_gets_its_replicas(nodes: list[Node]) -> None:
     result(admin.create_partitions([NewPartitions("altered", 3)]))
     equal([group_of(nodes[3], f"altered-{it}") // 100 for it in range(3)], [5] * 3, "the sizes of the groups")
     declare(nodes[2], "altered-0")
-    _, answer = nodes[0].api.call("POST", "queues/%2F/altered-0/move", {"group": 1})
+    answer = nodes[0].api.call("POST", "queues/%2F/altered-0/move", {"group": 1})
     equal("below its min.insync.replicas" in str(answer), True, f"whether {answer} refuses a group of three")
 
 

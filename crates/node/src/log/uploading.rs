@@ -1,7 +1,7 @@
 //! Uploads what the streams that this node leads have beyond their local limits.
 //!
 //! An object is packed, stored, verified and then noted. Whatever ends that early leaves at most an object that no
-//! stream lists, which the store sweeps away. Several objects of a stream can be under way, and are noted in order.
+//! stream lists. Several objects of a stream can be under way, and are noted in order.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;

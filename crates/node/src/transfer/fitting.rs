@@ -118,12 +118,19 @@ impl Transfer<'_> {
     fn room_on_leader(&mut self, queue: &Arc<QueueHandle>) -> Option<Room> {
         let (shards, vhost) = self.mover.led(queue)?;
         Some(*self.rooms.entry(queue.id).or_insert_with(|| {
+            let (refuses, has_limit) = {
+                let state = self.source.lock();
+                let settings = state.machine.settings();
+                (settings.refuses(), settings.max_length.or(settings.max_length_bytes).is_some())
+            };
+            let are_dead_letters = matches!(self.mode, Mode::DeadLetters(_));
+            // A source with `drop-head` discards dead letters that pile up, and the silent target may well have room.
+            let assumed =
+                if are_dead_letters && has_limit && !refuses { Room::UNLIMITED } else { Room::NONE };
             // Full queues of different nodes could wait for each other's dead letters for ever.
-            let refuses = self.source.lock().machine.settings().refuses();
-            let may_be_cycle = refuses
-                && matches!(self.mode, Mode::DeadLetters(_))
-                && vhost.settings_at_leader(queue).dead_letter_exchange.is_some();
-            if may_be_cycle { Room::UNLIMITED } else { shards.room_in(vhost, queue) }
+            let may_be_cycle =
+                refuses && are_dead_letters && vhost.settings_at_leader(queue).dead_letter_exchange.is_some();
+            if may_be_cycle { Room::UNLIMITED } else { shards.room_in(vhost, queue, assumed) }
         }))
     }
 

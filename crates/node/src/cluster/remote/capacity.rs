@@ -95,9 +95,9 @@ struct LedQueue {
 }
 
 impl LedQueue {
-    /// The room on its leader, or in its buffer while that is down. A queue with a limit counts as full until its
-    /// leader says otherwise.
-    async fn room(mut self) -> Room {
+    /// The room on its leader, or in its buffer while that is down. A queue with a limit has the `assumed` room if no
+    /// leader answers in time.
+    async fn room(mut self, assumed: Room) -> Room {
         let (since, mut backoff) = (Instant::now(), BACKOFF);
         loop {
             if let Some(room) = self.measure().await {
@@ -107,7 +107,7 @@ impl LedQueue {
                 return Room::UNLIMITED;
             }
             if since.elapsed() > SILENCE_TIME {
-                return Room::NONE;
+                return assumed;
             }
             let moved = self.queue.passage.get().map(|it| (it.shard.clone(), it.successor.clone()));
             match moved {
@@ -161,10 +161,10 @@ impl Shards {
         })
     }
 
-    /// The room in a queue that is reached through a lane. Blocks briefly.
-    pub(crate) fn room_in(&self, vhost: Arc<VirtualHost>, queue: &Arc<QueueHandle>) -> Room {
+    /// The room in a queue that is reached through a lane, or the `assumed` one if no leader tells. Blocks briefly.
+    pub(crate) fn room_in(&self, vhost: Arc<VirtualHost>, queue: &Arc<QueueHandle>, assumed: Room) -> Room {
         self.led_queue(vhost, queue)
-            .map_or(Room::UNLIMITED, |led| led.requests.clone().begin(led.room()).wait())
+            .map_or(Room::UNLIMITED, |led| led.requests.clone().begin(led.room(assumed)).wait())
     }
 
     /// Like [`crate::queue::capacity::await_capacity`], for a queue that is reached through a lane.
@@ -185,7 +185,7 @@ impl Shards {
             while !led.gets_room_for(body_bytes).await {
                 // The leader may be down, or have too many callers.
                 sleep(backoff.next_pause()).await;
-                let room = led.clone().room().await;
+                let room = led.clone().room(Room::NONE).await;
                 if room.capacity().has_place_for(body_bytes)
                     || body_bytes > room.max_body_bytes
                     || waiting.is_gone()

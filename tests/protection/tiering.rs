@@ -178,6 +178,24 @@ fn pruning_needs_no_store_and_releases_only_the_holds_of_backups_that_are_gone()
 }
 
 #[test]
+fn hold_belongs_to_the_original_directory_and_not_to_its_path() {
+    let (tier, vault) = (Tier::new(), Vault::new());
+    let (broker, target, aside) = (Broker::start(tier.of(alone())), vault.target(), vault.path("aside"));
+    add_object(&broker, 0);
+    (0..2).for_each(|_| _ = broker.ctl(&["backup", &target]));
+    run(&["backup", "hold", &target]).unwrap();
+    let holds_after_pruning = || {
+        run(&["backup", "prune", &target, "--keep", "1"]).unwrap();
+        backup_holds(&broker)
+    };
+    fs::rename(&target, &aside).unwrap();
+    copy_files(&aside, &target);
+    assert_eq!(holds_after_pruning(), 2);
+    fs::remove_dir_all(&target).and_then(|()| fs::rename(&aside, &target)).unwrap();
+    assert_eq!(holds_after_pruning(), 1);
+}
+
+#[test]
 fn pruning_a_copy_of_backups_leaves_their_holds() {
     let (tier, vault) = (Tier::new(), Vault::new());
     let (broker, target, copy) = (Broker::start(tier.of(alone())), vault.target(), vault.path("copy"));

@@ -1,6 +1,9 @@
 //! A backup does not copy the objects of streams. It has their handles, and holds them until it is pruned.
 
 use std::collections::{BTreeSet, HashSet};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
 
 use super::list::List;
 use super::{Handle, Tier};
@@ -8,15 +11,20 @@ use crate::manifest::{Manifest, Tiered};
 use crate::target::Target;
 use crate::{Digest, Error, PIECE_BYTES, Repository, Result, Upload};
 
-/// What precedes the target in the text of a hold.
-const ABOUT: &str = "a backup in ";
-
-/// Resolves the links in the path of a directory.
-fn resolved(target: Target) -> Target {
-    match target {
-        Target::Directory(path) => Target::Directory(path.canonicalize().unwrap_or(path)),
-        Target::S3 { .. } => target,
-    }
+/// Returns the text of the holds that belong to a target. A copy on another machine or disk can have the same path, so
+/// a directory is also known by its inode, and by its time of creation where the file system has one.
+fn about(target: &Target) -> String {
+    let of_directory = |path: &Path| {
+        let (path, facts) = (path.canonicalize().ok()?, path.metadata().ok()?);
+        let created =
+            facts.created().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
+        Some(format!("{} (directory {:x}-{:x})", path.display(), facts.ino(), created.as_micros()))
+    };
+    let place = match target {
+        Target::Directory(path) => of_directory(path),
+        Target::S3 { .. } => None,
+    };
+    format!("a backup in {}", place.unwrap_or_else(|| target.to_string()))
 }
 
 pub(super) fn hold_name(manifest: &Manifest) -> String {
@@ -35,8 +43,7 @@ impl Tier {
 
     pub(super) fn write_backup_hold(&self, name: &str, to: &Target, objects: &[Handle]) -> Result<()> {
         let numbers = objects.iter().map(|object| object.name.id).collect();
-        let about = format!("{ABOUT}{}", resolved(to.clone()));
-        self.write_hold(name, &List { lifetime_ms: 0, about, numbers })
+        self.write_hold(name, &List { lifetime_ms: 0, about: about(to), numbers })
     }
 
     /// Whether one of these holds was written for a backup in `target`. A copy elsewhere does not own it.
@@ -44,8 +51,7 @@ impl Tier {
         let store = self.store();
         for path in holds.iter().map(|name| super::holds::path(name)) {
             let list = if store.has(&path)? { List::decode(&store.get(&path)?) } else { None };
-            let named = list.and_then(|list| list.about.strip_prefix(ABOUT)?.parse::<Target>().ok());
-            if named.map(resolved) == Some(resolved(target.clone())) {
+            if list.is_some_and(|list| list.about == about(target)) {
                 return Ok(true);
             }
         }

@@ -22,7 +22,7 @@ impl Repository {
     /// The target or the store cannot be written, or an object is missing.
     pub fn hold_copy(&self, manifest: &Manifest, token: u64) -> Result<()> {
         let (tier, objects) = (self.tier_of(manifest)?, self.tiered_objects(manifest)?);
-        if !tier.is_held_for(&self.receipted_holds(manifest)?, &self.target)? {
+        if self.lacks_own_hold(manifest)? {
             let hold = format!("{}-{token:016x}", hold_name(manifest));
             self.write_receipt(manifest, &hold, &tier.target.to_string())?;
             tier.write_backup_hold(&hold, &self.target, &objects)?;
@@ -64,21 +64,23 @@ impl Repository {
                 continue;
             }
             match self.release(&id, &to, &hold) {
-                Ok(()) => _ = self.store.delete_while(&path, &|| true)?,
+                Ok(true) => _ = self.store.delete_while(&path, &|| true)?,
+                Ok(false) => {}
                 Err(problem) => _ = failures.insert(to, problem),
             }
         }
         failures.into_values().next().map_or(Ok(()), Err)
     }
 
-    fn release(&self, id: &str, to: &str, hold: &str) -> Result<()> {
+    /// Returns false if the hold may be in the store of another broker that uses this target.
+    fn release(&self, id: &str, to: &str, hold: &str) -> Result<bool> {
         let tier = self.open_tier(id, Some(to))?;
         if tier.is_held_for(&[hold.to_owned()], &self.target)? {
-            tier.delete_hold(hold)
+            tier.delete_hold(hold).map(|()| true)
         } else if tier.holds()?.is_empty() {
             Err(Error(format!("{} has no holds at all, so it may not be mounted", tier.target)))
         } else {
-            Ok(())
+            Ok(tier.target.to_string() == to)
         }
     }
 

@@ -224,6 +224,11 @@ fn note_of(setting: &Setting, arguments: &FieldTable) -> Option<(String, Origin)
     (stored == argument).then_some((text, origin))
 }
 
+/// Whether local limits would have an effect on a stream with these settings.
+pub(super) fn can_tier(broker: &Broker, settings: &QueueSettings) -> bool {
+    tiering::absence(broker).is_none() && !settings.topic.cleanup.compacts()
+}
+
 /// Says what a setting must be instead, if this value promises what a stream with these settings does not do.
 fn unkept(broker: &Broker, setting: &Setting, text: &str, settings: &QueueSettings) -> Option<String> {
     match setting.name {
@@ -238,7 +243,7 @@ fn unkept(broker: &Broker, setting: &Setting, text: &str, settings: &QueueSettin
         "remote.storage.enable" if text == "true" => {
             tiering::absence(broker).map(|reason| format!("false, because {reason}"))
         }
-        "remote.storage.enable" if settings.tiering.has_own_limit() => {
+        "remote.storage.enable" if settings.tiering.has_own_limit() && can_tier(broker, settings) => {
             Some("true while local-max-age or local-max-bytes applies".to_owned())
         }
         "remote.log.copy.disable" if text == "true" && settings.tiering.has_own_limit() => {

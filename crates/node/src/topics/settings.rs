@@ -5,7 +5,7 @@ use posthouse_model::queue_settings::QueueSettings;
 use posthouse_model::queue_settings::topic::{Cleanup, CompressionType};
 use posthouse_queue::stream::retention::Limits;
 
-use super::config::{majority, max_batch_bytes};
+use super::config::{can_tier, majority, max_batch_bytes};
 use crate::broker::Broker;
 use Kind::{Flag, Int, Long, Policies, Ratio, Replicas, Word};
 
@@ -109,7 +109,8 @@ pub const SETTINGS: &[Setting] = &[
     row(["remote.log.copy.disable", ""], Flag, &["x-kafka-remote-copy-disable"],
         |_, it| (it.tiering.is_copy_disabled && !it.tiering.has_own_limit()).to_string()),
     inert(["remote.log.delete.on.disable", ""], Flag, "false"),
-    row(["remote.storage.enable", ""], Flag, &["x-kafka-remote-storage"], |_, it| it.tiering.is_on().to_string()),
+    row(["remote.storage.enable", ""], Flag, &["x-kafka-remote-storage"],
+        |broker, it| (it.tiering.is_on() && can_tier(broker, it)).to_string()),
     row(["retention.bytes", "log.retention.bytes"], Long(i64::MIN), &["x-max-length-bytes"],
         |_, it| or(it.max_length_bytes, "-1")),
     row(["retention.ms", "log.retention.ms"], Long(-1), &["x-stream-retention-ms", "x-max-age"],

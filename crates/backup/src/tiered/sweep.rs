@@ -52,6 +52,8 @@ pub struct Swept {
     pub deleted: u64,
     /// The ids of recorded objects that the store lacks.
     pub missing: BTreeSet<u64>,
+    /// The size of the objects that stay only for the claims of stopped processes.
+    pub abandoned_bytes: u64,
 }
 
 /// What one sweep passes to the next.
@@ -87,20 +89,25 @@ impl Sweeper {
         tier.delete_claims(census.decided.iter().filter(|claim| own.contains(&claim.run.owner)))?;
         let (mut unneeded, mut missing) = (BTreeMap::new(), census.recorded.clone());
         for &owner in own.union(&census.folders) {
-            tier.each_object(owner, &mut |name, _| {
+            tier.each_object(owner, &mut |name, bytes| {
                 missing.remove(&name.id);
                 if own.contains(&owner)
                     && !census.recorded.contains(&name.id)
                     && !census.pending.contains(&name.id)
                 {
-                    unneeded.insert(name.id, name);
+                    unneeded.insert(name.id, (name, bytes));
                 }
             })?;
         }
+        let mut abandoned_bytes = 0;
         if !unneeded.is_empty() {
-            tier.claims()?.iter().for_each(|claim| _ = unneeded.remove(&claim.id));
+            let claims = tier.claims()?;
             for hold in tier.holds()? {
                 tier.read_hold(&hold)?.numbers.iter().for_each(|id| _ = unneeded.remove(id));
+            }
+            for claim in claims {
+                let kept = unneeded.remove(&claim.id).filter(|_| !census.runs.contains(&claim.run.number));
+                abandoned_bytes += kept.map_or(0, |(_, bytes)| bytes);
             }
         }
         let before = read_marks(tier, &path)?;
@@ -114,12 +121,12 @@ impl Sweeper {
         }
         self.has_marked = true;
         unneeded.retain(|id, _| may_delete && Duration::from_millis(now_ms - marks[id]) > delete_after);
-        unneeded.values().try_for_each(|name| tier.delete(&name.to_string()))?;
+        unneeded.values().try_for_each(|(name, _)| tier.delete(&name.to_string()))?;
         for owner in own {
             let is_object = |file: &str| Name::parse(owner, file).is_some();
             tier.store().delete_unfinished(&Name::folder(owner), &is_object, UNFINISHED_AGE);
         }
-        Ok(Some(Swept { deleted: unneeded.len() as u64, missing }))
+        Ok(Some(Swept { deleted: unneeded.len() as u64, missing, abandoned_bytes }))
     }
 
     /// Returns the owners of the broker's folders, unless a process outside the census may be using one. Deletes the

@@ -151,6 +151,7 @@ fn claim_ends_only_if_its_own_broker_knows_what_became_of_the_upload() {
     assert_eq!((site.survivors().len(), claimed(&site).len()), (5, 5));
     site.hold(earlier, 5, &[]);
     assert_eq!((site.survivors(), claimed(&site)), (vec![11, 12, 13, 20], [11, 13, 20].into()));
+    assert_eq!(site.sweep_after(0).unwrap().unwrap().abandoned_bytes, 16, "one empty object");
     site.tier.release("uploads-0000000000000001", 1).unwrap();
     assert_eq!((site.survivors(), claimed(&site)), (vec![11, 12, 20], [11, 20].into()));
     site.hold(foreign, 5, &[]);

@@ -35,6 +35,7 @@ pub(super) enum Area {
     Uploads,
     Reads,
     Missing,
+    Abandoned,
     Sweeps,
     Stamp,
 }

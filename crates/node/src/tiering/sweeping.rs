@@ -27,6 +27,9 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// How long the note of an upload may be under way.
 const PENDING_TIME: Duration = Duration::from_secs(86_400);
 
+/// Any crash can leave an object behind. Less than this is not worth an operator's time.
+const ABANDONED_BYTES_MIN: u64 = 1 << 30;
+
 #[derive(Serialize, Deserialize)]
 struct ListNeeds {}
 
@@ -60,7 +63,7 @@ pub(super) fn rounds() -> Round {
         let swept = sweep(&mut sweeper, &mut lacking_since, broker, objects);
         let problem = swept.as_ref().err().map(|problem| format!("old objects are not deleted: {problem}"));
         objects.problems.set(Area::Sweeps, problem);
-        let Ok(Some(Swept { deleted, missing })) = swept else {
+        let Ok(Some(Swept { deleted, missing, abandoned_bytes })) = swept else {
             sweeper.skip();
             return objects.settings.period(RETRY);
         };
@@ -69,6 +72,7 @@ pub(super) fn rounds() -> Round {
         let problem =
             |id| format!("{to} lacks {count} of the streams' objects; the name of one ends in {id:016x}");
         objects.problems.set(Area::Missing, missing.first().map(problem));
+        objects.problems.set(Area::Abandoned, abandoned(abandoned_bytes));
         objects.settings.period(PERIOD)
     })
 }
@@ -83,6 +87,7 @@ fn sweep(
     let nodes = broker.other_names();
     if nodes.iter().any(|node| node.as_str() < broker.settings().node_name.as_str()) {
         objects.problems.set(Area::Missing, None);
+        objects.problems.set(Area::Abandoned, None);
         return Ok(None);
     }
     if objects.others.lock().is_err() {
@@ -115,6 +120,15 @@ fn sweep(
         stamping::outdate_copies(broker)?;
     }
     sweeper.sweep(&objects.tier, census, now_ms(), objects.settings.delete_after)
+}
+
+fn abandoned(bytes: u64) -> Option<String> {
+    (bytes >= ABANDONED_BYTES_MIN).then(|| {
+        format!(
+            "{} MiB of uploads are in no stream; list_tiering_holds names the hold to release",
+            bytes >> 20
+        )
+    })
 }
 
 fn wait_for_streams(count: usize, waited: Duration) -> Result<Option<Swept>> {

@@ -35,7 +35,8 @@ fn snapshot_has_only_the_local_part_and_every_replica_frees_its_disk() {
         eventually(|| (segment_bytes(node) < 3 * KEPT_BYTES).then_some(()));
     }
     let lost = lose_newest(&tier);
-    cluster.nodes.iter().for_each(|node| expect_up_to(node, &lost));
+    cluster.nodes.iter().for_each(|node| expect_up_to(node, &lost, true));
+    expect_up_to(&cluster.nodes[LATE], &lost, false);
     let object = tier.objects().remove(0);
     std::fs::remove_file(&object).unwrap();
     let error = cluster.nodes[0].ctl_refused(&["browse_queue", "orders"]);

@@ -12,8 +12,8 @@ use posthouse_testkit::kafka::{ApiKey, ErrorCode, KafkaPeer, write_partition};
 use posthouse_testkit::s3::{KEY_ID, S3, SECRET};
 use posthouse_testkit::stream::{StreamPeer, key};
 use posthouse_testkit::{
-    Broker, Consume, FieldValue, Options, Peer, Properties, Publish, Queue, SmallDisk, program, table, tcp,
-    text,
+    Broker, Consume, FieldValue, Method, Options, Peer, Properties, Publish, Queue, SmallDisk, program,
+    table, tcp, text,
 };
 use tempfile::TempDir;
 
@@ -109,11 +109,16 @@ pub(crate) fn lose_newest(tier: &Tier) -> (String, u32) {
 }
 
 /// Checks that a reader of `orders` gets all that precedes a lost object, and then its name.
-pub(crate) fn expect_up_to(broker: &Broker, (name, first): &(String, u32)) {
+pub(crate) fn expect_up_to(broker: &Broker, (name, first): &(String, u32), settles: bool) {
     let mut peer = reader(broker, "orders", 0);
     expect_from(&mut peer, 0..*first);
-    assert!(peer.channel_closed(1).reply_text.contains(name));
     await_problem(broker, name);
+    if settles {
+        // The channel still answers, because its deliveries are outstanding.
+        peer.prefetch(1, 1, false);
+        peer.send(1, &Method::BasicAck { delivery_tag: 0, multiple: true });
+    }
+    assert!(peer.channel_closed(1).reply_text.contains(name));
 }
 
 fn kafka(broker: &Broker) -> KafkaPeer {

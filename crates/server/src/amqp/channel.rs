@@ -3,7 +3,9 @@
 use posthouse_amqp::messages::assembler::Assembler;
 use posthouse_amqp::reply::ReplyError;
 use posthouse_model::ids::QueueId;
+use posthouse_model::support::rare::Rare;
 
+use super::deliver::unreadable::FailedConsumer;
 use super::methods::tx::Transactions;
 use super::session::Failure;
 use posthouse_node::publish::Origin;
@@ -59,7 +61,9 @@ pub(crate) struct Channel {
     /// The queue of the last `basic.get`. The audit log has the first of a row, not each message.
     pub last_got: Option<QueueId>,
     /// The name of the queue behind `amq.rabbitmq.reply-to`, once consumed from.
-    pub reply_queue: Option<String>,
+    pub reply_queue: Option<Box<str>>,
+    /// Its consumers that have reached unreadable messages.
+    pub failed: Rare<Vec<FailedConsumer>>,
 }
 
 impl Channel {
@@ -79,6 +83,7 @@ impl Channel {
             last_queue: None,
             last_got: None,
             reply_queue: None,
+            failed: Rare::default(),
         }
     }
 

@@ -4,6 +4,7 @@ pub(super) mod delivery_headers;
 pub(super) mod get;
 pub(super) mod streams;
 mod template;
+pub(super) mod unreadable;
 
 use std::sync::Arc;
 

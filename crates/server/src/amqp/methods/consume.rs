@@ -10,6 +10,7 @@ use posthouse_model::args::ConsumerArguments;
 use posthouse_model::errors::Resource;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_record::attempts::Return;
+use posthouse_model::support::rare::Rare;
 use posthouse_node::broker::declare::unique_name;
 use posthouse_node::publish::sender::Sender;
 use posthouse_node::session::consuming::settling::Verdict;
@@ -138,7 +139,7 @@ impl Session {
         }
         let queue = self.client.declare_reply_queue();
         if let Some(channel) = self.channel(number) {
-            channel.reply_queue = Some(queue.definition.name.to_string());
+            channel.reply_queue = Some(Box::from(&*queue.definition.name));
         }
         Ok(queue)
     }
@@ -173,9 +174,7 @@ impl Session {
         if let Some(consumer) = self.consuming.consumer(slot)
             && let Some(reason) = self.client.broker.failure_of(&consumer.queue, consumer.id)
         {
-            let number = consumer.channel;
-            // `basic.cancel` has no text, and some libraries end their loops on it without an error.
-            return self.fail(number, Failure::general(errors::unreadable_messages(&reason)));
+            return self.on_unreadable(slot, reason);
         }
         self.cancel_consumer(slot);
         Ok(())
@@ -197,6 +196,9 @@ impl Session {
         let consumer = self.consuming.unsubscribe(&self.client, &mut channel.deliveries, slot)?;
         if let Some(transaction) = &mut channel.transaction {
             transaction.open.forget_consumer(slot, &mut channel.deliveries);
+        }
+        if let Some(at) = channel.failed.iter().position(|failed| failed.slot == slot) {
+            channel.failed.remove(at);
         }
         if channel.reply_queue.as_deref() == Some(&*consumer.queue.definition.name) {
             channel.reply_queue = None;
@@ -280,11 +282,12 @@ impl Session {
         Ok(())
     }
 
-    /// Ends the consumers that did not acknowledge in time.
+    /// Ends the consumers that did not acknowledge in time, and checks on those that have failed.
     pub(crate) fn end_overdue(&mut self) -> Result<(), Failure> {
         self.consuming.forget_deadline(&self.client);
         for number in 0..self.channels.len() {
             let number = number as u16;
+            self.check_failed_consumers(number)?;
             let Some(channel) = channel::find(&mut self.channels, number) else { continue };
             let too_slow = self.consuming.return_overdue(&self.client, &mut channel.deliveries);
             let longest_ms = too_slow.iter().map(|consumer| consumer.timeout_ms).max();
@@ -309,6 +312,7 @@ impl Session {
         self.deferred.take_if(|deferred| deferred.channel() == number);
         let Some(channel) = channel::find(&mut self.channels, number) else { return };
         channel.confirms = None;
+        channel.failed = Rare::default();
         self.publishing.forget_sender(&self.client, Sender::of_channel(number));
         self.unfinished_bytes -= channel.incoming.take().map_or(0, |incoming| incoming.bytes());
         let mut held = Vec::new();

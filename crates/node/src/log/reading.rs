@@ -228,7 +228,7 @@ impl Reader {
     /// # Errors
     /// As [`Self::take`].
     pub fn take_uncounted(&mut self, limits: Limits, runs: &mut Vec<Run>) -> LogResult<Taken> {
-        let (log, services, from) = (&self.log, self.log.broker.services(), runs.len());
+        let (log, services) = (&self.log, self.log.broker.services());
         let taken = unpacking::take(services, &log.queue, self.id, |state, _| {
             let is_paused = state.setup.paused && self.protocol.is_some();
             let stream = log.led(state)?;
@@ -242,13 +242,9 @@ impl Reader {
                 streams::take(services, stream, self.id, limits, runs)
             };
             let (ends, next) = (Ends::of(stream), stream.reads_from(self.id));
-            let (mut has_more, mut awaits_disk) = (end == TakeEnd::Limit, end == TakeEnd::NeedsPageIn);
+            let (has_more, awaits_disk) = (end == TakeEnd::Limit, end == TakeEnd::NeedsPageIn);
             if awaits_disk && let Some(failure) = unpacking::failure_of(&log.queue, state, self.id) {
-                if runs.len() == from {
-                    return Err(LogError::Unreadable(failure));
-                }
-                // The messages before it come first.
-                (has_more, awaits_disk) = (true, false);
+                return Err(LogError::Unreadable(failure));
             }
             Ok(Taken { has_more, awaits_disk, next: next.unwrap_or(ends.first), ends })
         });

@@ -292,8 +292,10 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
         let is_back = |obstacle: StallReason| from != Line::Apart && obstacle.line() == from;
         for &(run, obstacle) in runs.iter().filter(|&&(_, obstacle)| !is_back(obstacle)) {
-            let kept = if obstacle == StallReason::Unreadable { run.count() } else { self.capacity_for(run) };
-            let kept = kept.min(run.count());
+            let kept = match obstacle {
+                StallReason::NoLeader | StallReason::Unreadable => run.count(),
+                StallReason::Full(_) | StallReason::NoPlace => self.capacity_for(run).min(run.count()),
+            };
             if kept < run.count() {
                 excess.push((run.first + kept, run.last));
             }

@@ -6,7 +6,8 @@
 //!
 //! Stalled dead letters must not let a queue with a length limit grow without bound. If the queue refuses publishes,
 //! stalled messages count against the limit. If it drops from the head, it holds as many stalled messages as its limit
-//! allows, but at least [`KEPT_MIN`] and [`KEPT_BYTES_MIN`]; further ones are discarded.
+//! allows, but at least [`KEPT_MIN`] and [`KEPT_BYTES_MIN`]; further ones are discarded. A failure must not cost
+//! messages, so this does not apply to those that wait for a leader or cannot be read.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -39,7 +40,7 @@ pub enum StallReason {
     Full(QueueId),
     /// The message is unroutable, or larger than a target queue's limit.
     NoPlace,
-    /// A target queue has no leader.
+    /// A target queue has no leader that answers.
     NoLeader,
     /// Its chunk cannot be read now, or a message with the same deduplication value is still in flight. Both are
     /// temporary.

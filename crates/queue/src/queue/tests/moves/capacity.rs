@@ -47,6 +47,19 @@ fn a_queue_that_drops_keeps_as_many_dead_letters_as_its_limit_allows() {
 }
 
 #[test]
+fn dead_letters_that_wait_for_a_leader_are_all_kept() {
+    let mut queue = TestQueue::default();
+    queue.set_settings(with_dead_letters(Some(0)));
+    push(&mut queue, 3 * KEPT_MIN as u32);
+    for line in [Line::New, Line::Apart] {
+        assert_eq!(stall_all(&mut queue, line, StallReason::NoLeader), []);
+        assert_eq!(queue.messages_in_line(Line::Apart), 3 * KEPT_MIN);
+    }
+    // The bound applies once the target turns out to be full.
+    assert!(!stall_all(&mut queue, Line::Apart, FULL).is_empty());
+}
+
+#[test]
 fn a_limit_in_bytes_bounds_dead_letters_that_wait() {
     const BODY: u64 = 8;
     let settings = QueueSettings { max_length_bytes: Some(BODY), ..with_dead_letters(None) };

@@ -61,13 +61,14 @@ impl Transfer<'_> {
         let (mut any, mut reserved, mut refused) = (false, SmallVec::<[usize; 4]>::new(), Vec::new());
         for at in 0..group.targets.len() {
             let queue = group.targets[at].0.clone();
-            let mut shards = self.mover.shards_needed_by(&queue).into_iter().flatten();
-            if shards.any(|shard| self.mover.awaits_database(&queue) || !shard.wait_for_leader()) {
-                // Waiting longer would hold up all other moves.
-                self.end_reservations(group, &reserved);
-                return Err(Unfit::take(group, StallReason::NoLeader, |_, _| true));
-            }
-            let room = self.room_on_leader(&queue);
+            let room = match self.room_on_leader(&queue) {
+                Ok(room) => room,
+                Err(obstacle) => {
+                    // Waiting longer would hold up all other moves.
+                    self.end_reservations(group, &reserved);
+                    return Err(Unfit::take(group, obstacle, |_, _| true));
+                }
+            };
             let mut state = queue.lock();
             if state.deleted && queue.passage.get().is_none() {
                 continue;
@@ -114,24 +115,28 @@ impl Transfer<'_> {
     }
 
     /// The room in a queue that is reached through a lane. Nothing is reserved there: its leader takes what was found
-    /// to fit, even if publishers have filled the queue since.
-    fn room_on_leader(&mut self, queue: &Arc<QueueHandle>) -> Option<Room> {
-        let (shards, vhost) = self.mover.led(queue)?;
-        Some(*self.rooms.entry(queue.id).or_insert_with(|| {
-            let (refuses, has_limit) = {
-                let state = self.source.lock();
-                let settings = state.machine.settings();
-                (settings.refuses(), settings.max_length.or(settings.max_length_bytes).is_some())
-            };
-            let are_dead_letters = matches!(self.mode, Mode::DeadLetters(_));
-            // A source with `drop-head` discards dead letters that pile up, and the silent target may well have room.
-            let assumed =
-                if are_dead_letters && has_limit && !refuses { Room::UNLIMITED } else { Room::NONE };
-            // Full queues of different nodes could wait for each other's dead letters for ever.
-            let may_be_cycle =
-                refuses && are_dead_letters && vhost.settings_at_leader(queue).dead_letter_exchange.is_some();
-            if may_be_cycle { Room::UNLIMITED } else { shards.room_in(vhost, queue, assumed) }
-        }))
+    /// to fit, even if publishers have filled the queue since. Fails if a leader is missing or silent.
+    fn room_on_leader(&mut self, queue: &Arc<QueueHandle>) -> Result<Option<Room>, StallReason> {
+        let mut needed = self.mover.shards_needed_by(queue).into_iter().flatten();
+        if needed.any(|shard| self.mover.awaits_database(queue) || !shard.wait_for_leader()) {
+            return Err(StallReason::NoLeader);
+        }
+        let Some((shards, vhost)) = self.mover.led(queue) else { return Ok(None) };
+        if let Some(room) = self.rooms.get(&queue.id) {
+            return Ok(Some(*room));
+        }
+        // Full queues of different nodes could wait for each other's dead letters for ever.
+        let refuses = self.source.lock().machine.settings().refuses();
+        let may_be_cycle = refuses
+            && matches!(self.mode, Mode::DeadLetters(_))
+            && vhost.settings_at_leader(queue).dead_letter_exchange.is_some();
+        let room = if may_be_cycle {
+            Room::UNLIMITED
+        } else {
+            shards.room_in(vhost, queue).ok_or(StallReason::NoLeader)?
+        };
+        self.rooms.insert(queue.id, room);
+        Ok(Some(room))
     }
 
     /// Ends the reservations for a group in some of its queues.

@@ -108,7 +108,7 @@ impl<'a> Mover<'a> {
     /// How much may enter a queue now. Blocks briefly if another node knows that.
     fn capacity_of(self, queue: &Arc<QueueHandle>) -> Capacity {
         match self.led(queue) {
-            Some((shards, vhost)) => shards.room_in(vhost, queue, Room::NONE).capacity(),
+            Some((shards, vhost)) => shards.room_in(vhost, queue).unwrap_or(Room::NONE).capacity(),
             None => queue.lock().machine.capacity(),
         }
     }
@@ -121,7 +121,7 @@ impl<'a> Mover<'a> {
                 Room::NONE
             }
             Some(_) if self.awaits_database(queue) => Room::NONE,
-            Some((shards, vhost)) => shards.room_in(vhost, queue, Room::NONE),
+            Some((shards, vhost)) => shards.room_in(vhost, queue).unwrap_or(Room::NONE),
             None => Room::of(queue),
         }
     }

@@ -95,19 +95,19 @@ struct LedQueue {
 }
 
 impl LedQueue {
-    /// The room on its leader, or in its buffer while that is down. A queue with a limit has the `assumed` room if no
-    /// leader answers in time.
-    async fn room(mut self, assumed: Room) -> Room {
+    /// The room on its leader, or in its buffer while that is down. Returns none for a queue with a limit if no leader
+    /// answers in time.
+    async fn room(mut self) -> Option<Room> {
         let (since, mut backoff) = (Instant::now(), BACKOFF);
         loop {
             if let Some(room) = self.measure().await {
-                return room;
+                return Some(room);
             }
             if !self.vhost.settings_at_leader(&self.queue).refuses() {
-                return Room::UNLIMITED;
+                return Some(Room::UNLIMITED);
             }
-            if since.elapsed() > SILENCE_TIME {
-                return assumed;
+            if since.elapsed() > SILENCE_TIME || self.is_replaced() {
+                return None;
             }
             let moved = self.queue.passage.get().map(|it| (it.shard.clone(), it.successor.clone()));
             match moved {
@@ -115,6 +115,11 @@ impl LedQueue {
                 None => sleep(backoff.next_pause()).await,
             }
         }
+    }
+
+    /// Whether it is the proxy of a queue that was converted, whose node may no longer know its id.
+    fn is_replaced(&self) -> bool {
+        self.queue.is_proxy && self.queue.lock().is_replaced()
     }
 
     /// Asks once. Returns none if no leader answers, or there is no limit to ask about.
@@ -161,10 +166,23 @@ impl Shards {
         })
     }
 
-    /// The room in a queue that is reached through a lane, or the `assumed` one if no leader tells. Blocks briefly.
-    pub(crate) fn room_in(&self, vhost: Arc<VirtualHost>, queue: &Arc<QueueHandle>, assumed: Room) -> Room {
-        self.led_queue(vhost, queue)
-            .map_or(Room::UNLIMITED, |led| led.requests.clone().begin(led.room(assumed)).wait())
+    /// The room in a queue that is reached through a lane, or none if no leader tells. Blocks briefly, but only once
+    /// in an outage.
+    pub(crate) fn room_in(&self, vhost: Arc<VirtualHost>, queue: &Arc<QueueHandle>) -> Option<Room> {
+        let Some(led) = self.led_queue(vhost, queue) else { return Some(Room::UNLIMITED) };
+        if self.silent.lock().contains(&queue.id) {
+            return None;
+        }
+        let room = led.requests.begin(led.clone().room()).wait();
+        if room.is_none() && self.silent.lock().insert(queue.id) {
+            let silent = self.silent.clone();
+            led.requests.clone().spawn(async move {
+                // Each attempt has pauses of its own.
+                while led.clone().room().await.is_none() && !led.is_replaced() {}
+                silent.lock().remove(&led.queue.id);
+            });
+        }
+        room
     }
 
     /// Like [`crate::queue::capacity::await_capacity`], for a queue that is reached through a lane.
@@ -180,19 +198,25 @@ impl Shards {
         if !polled.lock().insert(key) {
             return;
         }
+        let silent = self.silent.clone();
         led.requests.clone().spawn(async move {
             let mut backoff = BACKOFF;
             while !led.gets_room_for(body_bytes).await {
                 // The leader may be down, or have too many callers.
                 sleep(backoff.next_pause()).await;
-                let room = led.clone().room(Room::NONE).await;
+                let room = led.clone().room().await.unwrap_or(Room::NONE);
                 if room.capacity().has_place_for(body_bytes)
                     || body_bytes > room.max_body_bytes
                     || waiting.is_gone()
+                    || led.is_replaced()
                     || led.queue.passage.get().is_some()
                 {
                     break;
                 }
+            }
+            if !waiting.is_gone() {
+                // The waiter is about to ask, perhaps before the background task has its answer.
+                silent.lock().remove(&led.queue.id);
             }
             polled.lock().remove(&key);
             waiting.has_capacity(led.queue.id);

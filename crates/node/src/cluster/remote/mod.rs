@@ -113,6 +113,8 @@ pub struct Shards {
     requests: Option<Arc<Requests>>,
     /// The full queues whose leaders are being polled, each with the identity of its waiter.
     polled: Arc<Mutex<HashSet<(QueueId, usize)>>>,
+    /// The queues whose leaders have not told their room in time, and are being asked in the background.
+    silent: Arc<Mutex<HashSet<QueueId>>>,
     /// Shards by replication group, with empty places for the groups that the cluster may add.
     groups: BTreeMap<u16, OnceLock<Arc<Shard>>>,
     /// Absent unless MQTT is enabled.

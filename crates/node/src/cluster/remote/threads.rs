@@ -55,6 +55,7 @@ impl Shards {
             buffers,
             requests: broker.requests.get().cloned(),
             polled: Arc::default(),
+            silent: Arc::default(),
             groups: all
                 .iter()
                 .flat_map(|of| of.lanes().groups())

@@ -29,7 +29,7 @@ use crate::cluster::nodes::NodeNumber;
 use crate::cluster::replicated::assignments::survey_in_sync;
 use crate::cluster::replicated::choosing::is_placed_by_name;
 use crate::cluster::replicated::resizing::settings_of;
-use crate::cluster::replicated::sizing::{Sizing, asked_by};
+use crate::cluster::replicated::sizing::{Sizing, asked_by, in_sync_of, needs_every_replica};
 use crate::cluster::requests::relay::Command;
 use crate::publish::quotas::stored_bytes;
 use crate::queue::handle::{Intake, QueueDefinition, QueueHandle};
@@ -103,9 +103,11 @@ impl Parts<'_> {
         let needs_all =
             |asked: usize| asked >= layout.zones.len() && Size::at_least(asked) != Size::Everywhere;
         let is_short = |queue: &Arc<QueueHandle>| {
+            let in_sync = in_sync_of(&queue.lock().setup.arguments);
             queue.definition.replication_group().is_some_and(|group| layout.size_of(group.get()).is_none())
                 && !is_placed_by_name(&queue.definition.name)
-                && asked_by(&settings_of(sizing, queue)).is_some_and(needs_all)
+                && (asked_by(&settings_of(sizing, queue)).is_some_and(needs_all)
+                    || in_sync.is_some_and(|it| needs_every_replica(it, layout.zones.len())))
         };
         let what = "add a node first, or these queues would have fewer replicas than they ask for";
         name_all(what, self.broker.vhosts().all_queues().filter(is_short))

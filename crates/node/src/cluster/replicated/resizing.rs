@@ -1,8 +1,8 @@
 //! Moves queues to groups of the size that the policy key `target-group-size` or a topic's `min.insync.replicas` needs.
 //!
-//! A queue loses replicas only when its target changes, so a policy that release 0.3 has ignored takes none away, and a
-//! cancelled move stays cancelled. All nodes note the changes, and the leader of the definitions begins the moves. A
-//! node that starts, or sees `cluster.replicas` change, looks only for queues with too few replicas.
+//! A queue loses replicas only when its target changes, so a policy that release 0.3 has ignored takes none away. All
+//! nodes note the changes, and the leader of the definitions begins the moves. A node that starts, or sees
+//! `cluster.replicas` change, looks only for queues with too few replicas, even if their moves were cancelled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -26,6 +26,11 @@ pub(crate) fn exceeds_majority(in_sync: usize, replicas: usize) -> bool {
     replicas.min(in_sync) > replicas / 2 + 1
 }
 
+/// Whether a group with one replica less would confirm with fewer than now, and than `min.insync.replicas`.
+pub(crate) fn needs_every_replica(in_sync: usize, replicas: usize) -> bool {
+    in_sync.min(replicas / 2 + 1) > replicas.saturating_sub(1) / 2 + 1
+}
+
 /// The replicas that a queue asks for. As in RabbitMQ, the larger of the initial size and the target counts. Many tools
 /// send an initial size of 1 unless told otherwise, so that asks for nothing.
 pub(crate) fn asked_by(settings: &QueueSettings) -> Option<usize> {
@@ -122,6 +127,12 @@ mod tests {
         assert_eq!(check(Some(Size::One)), [true, false, true]);
         assert_eq!(check(Some(Size::Three)), [false, false, true]);
         assert_eq!(check(None), [false; 3]);
+    }
+
+    #[test]
+    fn group_may_shrink_while_its_majority_reaches_the_in_sync_replicas() {
+        let check = |in_sync| [4, 5, 6].map(|replicas| needs_every_replica(in_sync, replicas));
+        assert_eq!([2, 3, 4].map(check), [[false; 3], [true, false, false], [true, false, true]]);
     }
 
     #[test]

@@ -119,6 +119,31 @@ fn home_node_decides_the_confirm_and_gets_whole_messages() {
 }
 
 #[test]
+fn queue_that_drops_keeps_its_dead_letters_while_their_target_is_silent() {
+    let mut cluster = Cluster::start();
+    let mut home = cluster.nodes[2].peer();
+    home.declare(1, &limited("dead", 2_000));
+    home.bind(1, "dead", "amq.direct", "work");
+    let (mut peer, mut work) = (cluster.nodes[0].peer(), dead_lettering("work"));
+    work.arguments.0.extend(table([("x-max-length", FieldValue::I32(0))]).0);
+    peer.declare(1, &work);
+    peer.bind(1, "work", "amq.topic", "last");
+    peer.declare(1, &Queue::durable("near"));
+    peer.bind(1, "near", "amq.direct", "last");
+    let mut producer = Producer::on(&cluster, 0);
+    assert_eq!(producer.send("work", 0..1).answers(), (1, 0));
+    home.await_counts(1, "dead", (1, 0));
+
+    cluster.nodes[2].process().signal(Signal::STOP);
+    assert_eq!(producer.send("work", 1..1_500).answers(), (1_499, 0));
+    // When this one arrives, all others have been tried.
+    publish(&mut peer, "amq.topic", "last", "last");
+    peer.await_counts(1, "near", (1, 0));
+    cluster.nodes[2].process().signal(Signal::CONT);
+    cluster.nodes[2].peer().await_counts(1, "dead", (1_500, 0));
+}
+
+#[test]
 fn buffer_is_bounded_keeps_order_and_age_and_outlives_a_restart() {
     let mut cluster = Cluster::start_with(|options| options.set("POSTHOUSE__CLUSTER__BUFFER_LIMIT", "64KiB"));
     let mut home = cluster.nodes[2].peer();

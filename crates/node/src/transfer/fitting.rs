@@ -115,7 +115,7 @@ impl Transfer<'_> {
     }
 
     /// The room in a queue that is reached through a lane. Nothing is reserved there: its leader takes what was found
-    /// to fit, even if publishers have filled the queue since. Fails if a leader is missing or silent.
+    /// to fit, even if publishers have filled the queue since. Fails if the messages must wait for a leader.
     fn room_on_leader(&mut self, queue: &Arc<QueueHandle>) -> Result<Option<Room>, StallReason> {
         let mut needed = self.mover.shards_needed_by(queue).into_iter().flatten();
         if needed.any(|shard| self.mover.awaits_database(queue) || !shard.wait_for_leader()) {
@@ -127,13 +127,15 @@ impl Transfer<'_> {
         }
         // Full queues of different nodes could wait for each other's dead letters for ever.
         let refuses = self.source.lock().machine.settings().refuses();
-        let may_be_cycle = refuses
-            && matches!(self.mode, Mode::DeadLetters(_))
-            && vhost.settings_at_leader(queue).dead_letter_exchange.is_some();
-        let room = if may_be_cycle {
-            Room::UNLIMITED
-        } else {
-            shards.room_in(vhost, queue).ok_or(StallReason::NoLeader)?
+        let are_dead_letters = matches!(self.mode, Mode::DeadLetters(_));
+        let may_be_cycle =
+            refuses && are_dead_letters && vhost.settings_at_leader(queue).dead_letter_exchange.is_some();
+        let told = if may_be_cycle { Some(Room::UNLIMITED) } else { shards.room_in(vhost, queue) };
+        let room = match told {
+            Some(room) => room,
+            // Behind a full queue they might be dropped. Other messages wait there, which keeps their order.
+            None if are_dead_letters => return Err(StallReason::NoLeader),
+            None => Room::NONE,
         };
         self.rooms.insert(queue.id, room);
         Ok(Some(room))

@@ -234,8 +234,8 @@ fn keeps_its_limit(meanwhile: impl FnOnce(&mut Cluster)) {
 fn scheduled_messages_go_on_waiting_for_a_full_queue_that_moves() {
     keeps_its_limit(|cluster| {
         cluster.move_on("orders");
-        // Longer than a node waits for the room in a queue.
-        cluster.all_fail_at("queue_move.completed", "sleep(4000)");
+        // Longer than the schedule waits for the room in a queue, for which it asks twice.
+        cluster.all_fail_at("queue_move.sealing", "sleep(8000)");
         cluster.move_on("orders");
     });
 }

@@ -54,7 +54,7 @@ pub(super) fn read(body: &[u8]) -> (Option<u64>, Option<u64>) {
     (word(0), word(WORD_BYTES))
 }
 
-/// Whole periods of the filler. It is not text, which some object stores would compress to almost nothing.
+/// Whole periods of the filler.
 static FILLER: [u8; 16 * FILLER_PERIOD] = {
     let (mut bytes, mut offset) = ([0; _], 0);
     while offset < bytes.len() {
@@ -66,7 +66,7 @@ static FILLER: [u8; 16 * FILLER_PERIOD] = {
 
 /// Returns the filler at an offset.
 pub(super) const fn filler(offset: usize) -> u8 {
-    1 + (offset % FILLER_PERIOD) as u8
+    b' ' + (offset % FILLER_PERIOD) as u8
 }
 
 /// Returns a body whose varying part is zero.

@@ -42,6 +42,9 @@ const BYTES_PER_SECOND_MIN: u64 = 50_000;
 /// The manifest of 100 TB has about a gigabyte.
 const ANSWER_BYTES_MAX: usize = 1 << 30;
 
+/// Without a specific type, SeaweedFS compresses what looks like text, and then unpacks 8 MiB for each range of it.
+const TIERED_TYPE: &str = "application/vnd.posthouse.stream";
+
 type Result<T> = std::result::Result<T, client::HttpError>;
 
 /// The client of a bucket. A caller ends the attempts early by dropping the future.
@@ -143,6 +146,9 @@ impl HttpService for Bucket {
             let checksum =
                 HeaderValue::try_from(STANDARD.encode(Md5::digest(request.body()))).map_err(invalid)?;
             request.headers_mut().insert("content-md5", checksum);
+            if matches!(self.purpose, Purpose::Streams) {
+                request.headers_mut().insert("content-type", HeaderValue::from_static(TIERED_TYPE));
+            }
         }
         Ok(self.repeat(&request).await?.map(Into::into))
     }

@@ -219,7 +219,7 @@ fn crash_at_any_step_of_an_upload_loses_nothing_and_the_disk_is_freed() {
 #[test]
 fn objects_of_one_stream_are_uploaded_together_and_noted_in_order() {
     let tier = Tier::new();
-    let mut broker = Broker::start(tier.of(alone()).set("POSTHOUSE__MEMORY__BUDGET", "1GiB"));
+    let broker = Broker::start(tier.of(alone()).set("POSTHOUSE__MEMORY__BUDGET", "1GiB"));
     declare(&broker);
     publish(&broker, 0..60);
     broker.fail_at("tiering.verified", "pause");

@@ -50,29 +50,27 @@ def tiering(options: argparse.Namespace) -> bool:
     """A tiered stream is written, copied to an empty node, and read with a delay on each request to S3."""
     local, burst = options.local_megabytes, min(BURST_MB, options.megabytes)
     most, rate = local + SLACK_MB, options.write_megabytes_per_s
-    with s3.serving() as store:
-        # SeaweedFS listens long before it takes an object.
-        probe = [*CURL, "--upload-file", __file__, f"{store.endpoint}/{s3.BUCKET}/probe"]
-        wait(lambda: subprocess.run(probe, capture_output=True).returncode == 0, "the store to take an object")
+    with s3.serving() as store, posthouse_cluster(options.binary, 3, store.settings) as nodes:
         store.delay_seconds = options.delay_ms / 1000
-        with posthouse_cluster(options.binary, 3, store.settings) as nodes:
-            print("a stream that stays local:")
-            stream = Stream(store, nodes, burst)
-            stream.write(burst // 2)
-            stream.read(burst // 2)
-            stream.delete()
+        # SeaweedFS listens long before it takes an object. A node writes its stamp after its first one.
+        wait(lambda: sum("/stamps/" in path for path in store.written_paths.copy()) >= len(nodes), "the store to work")
+        print("a stream that stays local:")
+        stream = Stream(store, nodes, burst)
+        stream.write(burst // 2)
+        stream.read(burst // 2)
+        stream.delete()
 
-            print("a tiered stream, written flat out:")
-            stream = Stream(store, nodes, local)
-            stream.write(burst)
-            stream.delete()
+        print("a tiered stream, written flat out:")
+        stream = Stream(store, nodes, local)
+        stream.write(burst)
+        stream.delete()
 
-            print(f"a tiered stream, written at {rate} MB/s:")
-            reached, peak = stream.write(options.megabytes, "--rate", str(rate * MB // SIZE))
-            is_met = judge("the publisher's share of that rate", reached / rate, least=0.95)
-            is_met &= judge("segments of the fullest node at their peak, MB", peak, most=most)
-            is_met &= judge("sent to a new replica, MB", copied_bytes(nodes[-1], nodes[0]) / MB, most=most)
-            return is_met & judge_reader(stream, options.network_megabytes_per_s)
+        print(f"a tiered stream, written at {rate} MB/s:")
+        reached, peak = stream.write(options.megabytes, "--rate", str(rate * MB // SIZE))
+        is_met = judge("the publisher's share of that rate", reached / rate, least=0.95)
+        is_met &= judge("segments of the fullest node at their peak, MB", peak, most=most)
+        is_met &= judge("sent to a new replica, MB", copied_bytes(nodes[-1], nodes[0]) / MB, most=most)
+        return is_met & judge_reader(stream, options.network_megabytes_per_s)
 
 
 class Stream:

@@ -1,5 +1,6 @@
 """Queues and replicas move among five nodes. Each fault checks that they have moved, or stayed after a cancellation."""
 
+import collections
 import contextlib
 import itertools
 from collections.abc import Callable, Iterator
@@ -205,7 +206,7 @@ def replaced_automatically(scene: Scene, trap: Trap | None = None) -> None:
         if trap:
             trap.set(*scene.others)
             trap.spring()
-        placement.await_progress(cluster, lambda: not movable(cluster, dead), "new replicas")
+        placement.await_progress(cluster, lambda: has_been_replaced(cluster, dead), "new replicas")
         scene.others_go_on(0)
         second = scene.choose.choice([node for node in scene.others if node.name in nodes])
         scene.crash(second)
@@ -215,6 +216,13 @@ def replaced_automatically(scene: Scene, trap: Trap | None = None) -> None:
         for node in (second, dead):
             node.start()
         cluster.await_members()
+
+
+def has_been_replaced(cluster: Cluster, dead: Node) -> bool:
+    """Also counts the running voters, because a node that has just started may not know the dead one's replicas."""
+    rows = cluster.table("list_replicas", "group", "state")
+    voters = collections.Counter(group for group, state in rows if state in ("leader", "follower"))
+    return all(voters[str(group)] == 3 for group in movable(cluster)) and not movable(cluster, dead)
 
 
 def replacement_cancelled(scene: Scene) -> None:

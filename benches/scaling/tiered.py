@@ -79,8 +79,6 @@ class Stream:
     def __init__(self, store: s3.Store, nodes: list[Node], local_megabytes: int) -> None:
         self.store, self.nodes, self.first = store, nodes, nodes[0]
         self._flags = (*STREAM, "--name", "tiered", "--queue-args", f"x-local-max-bytes={local_megabytes * MB}")
-        # The MB/s at which the last work would have kept all cores busy.
-        self.ceiling = 0.0
 
     def listed(self, column: str) -> str:
         return self.first.ctl("list_queues", column)[0][0]
@@ -105,9 +103,9 @@ class Stream:
         before, cores = self._cpu_seconds(), len(os.sched_getaffinity(0))
         yield
         costs = {name: (after - before[name]) * 1000 / megabytes for name, after in self._cpu_seconds().items()}
-        self.ceiling = 1000 * cores / sum(costs.values())
+        ceiling = 1000 * cores / sum(costs.values())
         each = ", ".join(f"{name} {seconds:.2f}" for name, seconds in costs.items())
-        print(f"    CPU seconds per GB: {each}; {cores} cores allow {self.ceiling:.0f} MB/s", flush=True)
+        print(f"    CPU seconds per GB: {each}; {cores} cores allow {ceiling:.0f} MB/s", flush=True)
 
     def write(self, megabytes: int, *flags: str) -> tuple[float, float]:
         """Returns the MB/s, and the most megabytes of segments that a node has had."""
@@ -156,9 +154,6 @@ def judge_reader(stream: Stream, network: int) -> bool:
     print("the store gives " + ", ".join(f"{rate:.0f} MB/s to {count} at once" for count, rate in offered.items()))
     best, (rate, memory) = max(offered.values()), stream.read(tiered)
     is_met = judge("the reader's share of the store's best", rate / best, least=0.5)
-    if not is_met and stream.ceiling < best / 2:
-        print("  that does not count, because the cores allow less than half")
-        is_met = True
     growth = max(memory) - max(memory[: len(memory) // 4 + 2])
     is_met &= judge("growth of memory after the first quarter, MB", growth, most=OBJECT_MB)
 

@@ -86,6 +86,13 @@ def flushing_is_not_promised_with_relaxed_durability(node: Node) -> None:
         client.alter("hasty", "flush.ms", "5")
 
 
+def tiering_is_not_promised_without_a_store(node: Node) -> None:
+    client = Kafka([node])
+    node.api.call("PUT", "stream/super-streams/%2F/local", {"partitions": 1, "arguments": {"x-local-max-age": "1h"}})
+    equal(shown(client, "local")["remote.storage.enable"][0], "false", "the setting")
+    client.alter("local", "remote.storage.enable", "false")
+
+
 def timestamps_are_bounded(node: Node) -> None:
     client, now = Kafka([node]), int(time.time() * 1000)
     bounds = {"message.timestamp.before.max.ms": str(3 * HOUR_MS), "message.timestamp.after.max.ms": str(HOUR_MS)}
@@ -175,6 +182,7 @@ SCENARIOS = (
     id_survives_a_restart_and_means_nothing_to_another_broker,
     every_setting_is_checked_and_reported_also_after_an_import,
     flushing_is_not_promised_with_relaxed_durability,
+    tiering_is_not_promised_without_a_store,
     timestamps_are_bounded,
     cleanup_policy_decides_what_removes_records,
     internal_and_repeated_names_are_refused,

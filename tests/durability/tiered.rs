@@ -108,15 +108,21 @@ pub(crate) fn lose_newest(tier: &Tier) -> (String, u32) {
     (name.to_owned(), name.split('-').nth(1).unwrap().parse().unwrap())
 }
 
-/// Checks that a reader of `orders` gets all that precedes a lost object, and then its name.
+/// Checks that a reader of `orders` gets all that precedes a lost object, and then its name. If it settles, its
+/// stored offset must reach the object.
 pub(crate) fn expect_up_to(broker: &Broker, (name, first): &(String, u32), settles: bool) {
-    let mut peer = reader(broker, "orders", 0);
+    let (mut peer, consumer) = (broker.peer(), format!("{}-{settles}", broker.http_address()));
+    let arguments = table([("x-stream-offset", text("first")), ("x-stream-consumer-name", text(&consumer))]);
+    peer.prefetch(1, 2000, false);
+    peer.consume(1, &Consume { arguments, ..Consume::from("orders") });
     expect_from(&mut peer, 0..*first);
     await_problem(broker, name);
     if settles {
         // The channel still answers, because its deliveries are outstanding.
         peer.prefetch(1, 1, false);
         peer.send(1, &Method::BasicAck { delivery_tag: 0, multiple: true });
+        let row = format!("{consumer}\t{first}\n");
+        eventually(|| broker.ctl(&["list_stream_tracking", "orders"]).contains(&row).then_some(()));
     }
     assert!(peer.channel_closed(1).reply_text.contains(name));
 }

@@ -604,3 +604,23 @@ fn reader_takes_what_has_arrived_before_it_hears_of_unreadable_messages() {
         assert_eq!(pair.node.end_if_drained(1), (!changes_leader).then_some(Event::Ended(1, reason)));
     }
 }
+
+#[test]
+fn stopped_reader_settles_until_it_is_detached() {
+    let (mut pair, reason) = (Pair::new(0), Bytes::from(UNREADABLE));
+    pair.node.detach(1);
+    pair.node.attach_reader(1, QUEUE, Bytes::from_static(b"reader"), true);
+    pair.node.want(1, 10);
+    pair.exchange();
+    pair.queues.detached.clear();
+    let deliveries = pair.deliver(0, 3);
+    pair.node.receive(&deliveries).unwrap();
+    assert_eq!(pair.take(), [(0, 2)]);
+    pair.leader.stop_reader(NODE, 1, reason.clone());
+    assert_eq!(pair.exchange(), [Event::Ended(1, reason)]);
+    pair.node.settle_read(1, &[(0, 2)], Settlement::Acknowledged);
+    pair.node.detach(1);
+    pair.exchange();
+    assert_eq!(pair.queues.settled, [(0, 2, Settlement::Acknowledged)]);
+    assert_eq!(pair.queues.detached, [1]);
+}

@@ -9,10 +9,14 @@ use super::{Consumers, Event};
 pub const UNREADABLE: &str = "cannot read offsets";
 
 impl Consumers {
-    /// A reader first gets all that precedes unreadable messages, because its user may go on after them.
+    /// A reader first gets all that precedes unreadable messages, because its user may go on after them. It then
+    /// stays until its session detaches it, so that its last acknowledgements move its stored offset.
     pub(super) fn end(&mut self, id: ConsumerId, reason: Bytes) -> Option<Event> {
         let consumer = self.consumers.get_mut(&id)?;
-        if reason.starts_with(UNREADABLE.as_bytes()) && !consumer.arrived.is_empty() {
+        if reason.starts_with(UNREADABLE.as_bytes()) {
+            if consumer.arrived.is_empty() {
+                return Some(Event::Ended(id, reason));
+            }
             consumer.end = Some(reason);
             return None;
         }

@@ -350,6 +350,16 @@ impl Leader {
         }
     }
 
+    /// Tells a reader's node that it has reached unreadable messages. It can settle until that node detaches it.
+    pub fn stop_reader(&mut self, node: u64, consumer: ConsumerId, reason: Bytes) {
+        let Some(node) = self.nodes.get_mut(&node) else { return };
+        // A suspended one reaches them again.
+        if node.consumers.get(&consumer).is_some_and(Seat::is_attached) {
+            node.notices.ended.push((consumer, reason));
+            node.has_news = true;
+        }
+    }
+
     /// Records that all settlements so far are in the group's log before this position.
     pub fn propose(&mut self, position: u64) {
         for node in self.nodes.values_mut() {

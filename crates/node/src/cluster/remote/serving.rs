@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use posthouse_cluster::consuming::{ConsumingFrame, Deliveries, Leader};
 use posthouse_cluster::lanes::LaneFrame;
+use posthouse_cluster::peers::SELF_HEALING;
 use posthouse_model::queue_record::attempts::{Attempts, Return};
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use posthouse_storage::meta::MetaPos;
@@ -236,18 +237,7 @@ impl Serving {
         }
         self.consumers.ready.extend(inbox.ready.into_iter().chain(self.postponed.drain(..)));
         for slot in inbox.cancelled.take() {
-            let failure = self.consumers.get(slot).and_then(|RemoteConsumer { id, vhost, queue, .. }| {
-                let failure = unpacking::failure_of(queue, &mut queue.lock(), *id)?;
-                broker.remove_consumer(vhost, queue, *id);
-                Some(Bytes::from(failure))
-            });
-            if let Some(RemoteConsumer { node, consumer, .. }) = self.consumers.remove_cancelled(slot) {
-                self.leader.end(
-                    node,
-                    consumer,
-                    failure.unwrap_or(Bytes::from_static(b"the queue was deleted")),
-                );
-            }
+            self.on_cancelled(broker, shard, slot);
         }
         self.open(broker, shard);
         self.open_arrivals(broker, shard);
@@ -275,6 +265,25 @@ impl Serving {
         }
         if let Some(entering) = &mut self.entering {
             entering.answer(broker, shard);
+        }
+    }
+
+    /// Tells a consumer's node that its queue has cancelled it, or cannot read its next message.
+    fn on_cancelled(&mut self, broker: &Broker, shard: &Shard, slot: u32) {
+        let Some(RemoteConsumer { node, consumer, id, vhost, queue, .. }) = self.consumers.get(slot) else {
+            return;
+        };
+        let failure = unpacking::failure_of(queue, &mut queue.lock(), *id).map(Bytes::from);
+        if let Some(failure) = &failure {
+            let number = NodeNumber(*node as u16);
+            if number == shard.own || shard.wire.may_speak(&shard.name(number), SELF_HEALING) {
+                return self.leader.stop_reader(*node, *consumer, failure.clone());
+            }
+            // A node of release 0.3 may forget the reader without detaching it.
+            broker.remove_consumer(vhost, queue, *id);
+        }
+        if let Some(RemoteConsumer { node, consumer, .. }) = self.consumers.remove_cancelled(slot) {
+            self.leader.end(node, consumer, failure.unwrap_or(Bytes::from_static(b"the queue was deleted")));
         }
     }
 

@@ -381,6 +381,8 @@ fn move_is_refused_limited_cancelled_and_ends_with_its_queue() {
     let group = begin(node, "orders");
     cluster.all_print(&[2], &["list_moves"], "copying");
     refuses("orders", group % 6 + 1, "is moving to group");
+    let (_, refusal) = node.http().ask("DELETE", "moves/queue:orders");
+    assert!(refusal.to_string().contains("queues/VHOST/NAME/move"), "{refusal}");
     cluster.nodes[2].ctl(&["cancel_move", "queue:orders"]);
     await_group(node, "orders", own);
     assert_eq!(u64::from(peer.counts(1, "orders").0), count);
@@ -400,8 +402,11 @@ fn move_is_refused_limited_cancelled_and_ends_with_its_queue() {
     cluster.none_prints(&[0, 1, 2], &["list_moves"], "orders");
     assert_eq!(peer.declare(1, &quorum("orders")).1, 0);
 
-    send(node, "orders", ["one"]);
+    fill();
+    begin(node, "orders");
     cluster.nodes[2].ctl(&["set_disk_free_limit", &(1_u64 << 50).to_string()]);
+    cluster.all_print(&[0], &["list_moves", "id", "state"], "queue:orders\tblocked");
+    node.ctl(&["cancel_move", "queue:orders"]);
     refuses("orders", group_of(node, "orders") % 6 + 1, "above disk.free_limit on node");
 }
 

@@ -67,7 +67,8 @@ fn of_queue(QueueMove { vhost, queue, from, to, state, bytes, bytes_done, proble
         group: None,
         from: Some(format!("group {from}")),
         to: Some(format!("group {to}")),
-        state,
+        // `switching` also says that it is too late to cancel.
+        state: if problem.is_empty() || state == "switching" { state } else { "blocked".to_owned() },
         bytes: Some(bytes),
         bytes_left: Some(bytes.saturating_sub(bytes_done)),
         detail: problem,

@@ -8,7 +8,7 @@ use posthouse_cluster::peers::SELF_HEALING;
 use posthouse_cluster::placement::{Goal, Placement, Usage};
 use posthouse_model::fail_points;
 
-use super::listing::{MoveRow, PLACEMENT, explain};
+use super::listing::{MoveRow, PLACEMENT, QUEUE_PREFIX, explain};
 use super::usage::Survey;
 use super::{Parts, departure, refused};
 use crate::actions::AdminError;
@@ -82,6 +82,9 @@ pub fn cancel(broker: &Arc<Broker>, id: &str) -> Result<(), AdminError> {
     let parts = ready(broker)?;
     if id == PLACEMENT {
         return Err(refused("these moves give groups their size and their zones, and cannot be cancelled"));
+    }
+    if id.starts_with(QUEUE_PREFIX) {
+        return Err(refused("a queue needs its virtual host: use DELETE /api/queues/VHOST/NAME/move"));
     }
     let goals = parts.definitions.placement().unwrap_or_default().work.goals;
     let goal = goals.into_iter().find(|goal| parts.id_of(*goal) == id);

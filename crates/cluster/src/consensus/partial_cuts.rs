@@ -1,7 +1,8 @@
-//! Finds a better leader when the link between a leader and one follower is cut. Raft goes on without that follower, so
-//! its clients would wait until the link is back, although another node reaches both.
+//! Finds a better leader when the link between a leader and one other node is cut. Raft goes on without that node, so
+//! its clients would wait until the link is back, although a third node reaches both.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use openraft::async_runtime::WatchReceiver;
@@ -15,6 +16,9 @@ use crate::peers::{Peers, RECONNECT_TIME};
 
 /// How many entries a follower may lag and still be made leader.
 const LAG: u64 = 1000;
+
+/// The time between checks while only nodes without a vote are missing. One that is down is missed by every group.
+const PERIOD: Duration = Duration::from_secs(1);
 
 /// Returns the replicas that are responsive and nearly caught up, this one included; `None` unless it leads.
 pub(crate) fn ready_replicas<M>(raft: &Raft<Types, M>, timing: &Timing) -> Option<BTreeSet<u64>>
@@ -36,15 +40,18 @@ where
 /// What the leader of one group remembers between its checks.
 #[derive(Default)]
 pub(crate) struct PartialCuts {
-    /// Since when other nodes reach more voters than this one.
+    /// Since when other nodes reach more nodes than this one.
     since: Option<TokioInstant>,
+    checked: Option<TokioInstant>,
 }
 
 impl PartialCuts {
-    /// Returns the ready voters that reach all that this node reaches, and more; none unless it leads.
+    /// Returns the ready voters that reach all that this node reaches, and more; none unless it leads. Beside the
+    /// voters, the `served` nodes count, whose clients need the leader too.
     pub(crate) async fn better_leaders<M>(
         &mut self,
         raft: &Raft<Types, M>,
+        served: impl FnOnce() -> BTreeSet<u64>,
         peers: &Peers,
         timing: &Timing,
     ) -> Vec<u64>
@@ -52,13 +59,22 @@ impl PartialCuts {
         M: RaftStateMachine<Types>,
     {
         let (own, since) = (*raft.node_id(), self.since.take());
+        let Some(ready) = ready_replicas(raft, timing) else { return Vec::new() };
         let voters: BTreeSet<u64> = raft.voter_ids().collect();
-        let Some(ready) = ready_replicas(raft, timing).filter(|ready| !ready.is_superset(&voters)) else {
+        let has_voters = ready.is_superset(&voters);
+        if has_voters && self.checked.is_some_and(|at| at.elapsed() < PERIOD) {
+            self.since = since;
             return Vec::new();
-        };
+        }
+        self.checked = Some(TokioInstant::now());
+        let (nodes, is_connected) =
+            (&served() | &voters, |&node: &u64| peers.can_ask(node, Purpose::Control));
+        if has_voters && nodes.difference(&ready).all(is_connected) {
+            return Vec::new();
+        }
         let others: Vec<u64> = ready.intersection(&voters).copied().filter(|node| *node != own).collect();
-        let asked = join_all(others.iter().map(|&other| peers.reached_by(other, &voters)));
-        let (reached, by_others) = join(peers.reached(&voters), asked).await;
+        let asked = join_all(others.iter().map(|&other| peers.reached_by(other, &nodes)));
+        let (reached, by_others) = join(peers.reached(&nodes), asked).await;
         let reaches_more =
             |theirs: &BTreeSet<u64>| theirs.len() > reached.len() && theirs.is_superset(&reached);
         let better =
@@ -69,7 +85,7 @@ impl PartialCuts {
         }
         // A node that has just started is connected to one node before the other.
         let since = *self.since.insert(since.unwrap_or_else(TokioInstant::now));
-        let is_silent = voters.difference(&reached).all(|&node| peers.can_ask(node, Purpose::Control));
+        let is_silent = nodes.difference(&reached).all(is_connected);
         if is_silent || since.elapsed() > RECONNECT_TIME { better } else { Vec::new() }
     }
 }

@@ -154,8 +154,10 @@ impl Balancer {
             }
             if self.fitness.reluctance(self.group) > Reluctance::None {
                 self.hand_over().await;
-            } else if !ready.is_some_and(|ready| self.raft.voter_ids().all(|voter| ready.contains(&voter))) {
-                self.bypass_cut(&mut cuts).await;
+                continue;
+            }
+            self.bypass_cut(&mut cuts).await;
+            if !ready.is_some_and(|ready| self.raft.voter_ids().all(|voter| ready.contains(&voter))) {
                 calm_since = Instant::now();
             } else if calm_since.elapsed() > patience && self.chosen_in.load(Ordering::Relaxed) != self.term()
             {
@@ -169,21 +171,21 @@ impl Balancer {
         }
     }
 
-    /// Transfers the leadership to a willing node that reaches more voters than this one, if there is one.
+    /// Transfers the leadership to a willing node that reaches more nodes than this one, if there is one.
     async fn bypass_cut(&self, cuts: &mut PartialCuts) {
-        for node in cuts.better_leaders(&self.raft, &self.peers, &self.timing).await {
+        for node in cuts.better_leaders(&self.raft, || self.nodes(), &self.peers, &self.timing).await {
             if self.reluctance_of(node).await == Reluctance::None {
-                info!(group = self.group, "handing over a group to a node that reaches more of its replicas");
+                info!(group = self.group, "handing over a group to a node that reaches more nodes");
                 self.transfer(node).await;
                 return;
             }
         }
     }
 
-    /// Whether another node reaches all voters that this one does. Assumed true for a node that cannot tell.
+    /// Whether another node reaches all nodes that this one does. Assumed true for a node that cannot tell.
     async fn reaches_as_far(&self, node: u64) -> bool {
-        let voters = self.raft.voter_ids().collect();
-        let (own, other) = join(self.peers.reached(&voters), self.peers.reached_by(node, &voters)).await;
+        let nodes = self.nodes();
+        let (own, other) = join(self.peers.reached(&nodes), self.peers.reached_by(node, &nodes)).await;
         other.is_none_or(|other| other.is_superset(&own))
     }
 
@@ -252,6 +254,13 @@ impl Balancer {
             Ok(Ok(answer)) => Reluctance::of_answer(&answer),
             Ok(Err(_)) | Err(_) => Reluctance::Drained,
         }
+    }
+
+    /// The nodes of the cluster, also those without a replica.
+    fn nodes(&self) -> BTreeSet<u64> {
+        let placement = self.placed.borrow().clone();
+        let placed = placement.iter().flat_map(|placement| placement.layout.zones.keys().copied());
+        placed.chain(self.raft.voter_ids()).collect()
     }
 
     fn leader(&self) -> Option<u64> {

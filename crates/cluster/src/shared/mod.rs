@@ -301,7 +301,8 @@ async fn bypass_cuts(raft: Raft<Types, Machine>, peers: Peers, timing: Timing, c
     let mut cuts = PartialCuts::default();
     while !has_stopped(&raft) {
         sleep(timing.election.start).await;
-        if let Some(&better) = cuts.better_leaders(&raft, &peers, &timing).await.first() {
+        let learners = || raft.learner_ids().collect();
+        if let Some(&better) = cuts.better_leaders(&raft, learners, &peers, &timing).await.first() {
             changing.transfer(&raft, better).await;
         }
     }

@@ -99,6 +99,7 @@ SLOW: list[Fault] = [
     *AT_FAIL_POINTS,
 ]
 ON_FIVE_NODES: list[Fault] = [
+    network.leader_cut_from_an_outsider,
     moves.queues_moved,
     moves.queue_move_cancelled,
     moves.rebalanced,

@@ -5,6 +5,7 @@ import threading
 import time
 from collections.abc import Iterable, Iterator
 
+import placement
 from checks import equal, true
 from kinds.members import five_nodes
 from nodes import FAILURES, LINKS, PATIENCE_SECONDS, Node
@@ -165,6 +166,30 @@ def cut_from_one(scene: Scene) -> None:
                 publish(channel, queue, ["during the cut"])
                 equal(take_all(channel, queue), ["during the cut"], "messages during a cut")
                 channel.queue_delete(queue)
+
+
+def leader_cut_from_an_outsider(scene: Scene) -> str:
+    """A node without a replica needs the leader too, although Raft does not miss it."""
+    cluster, queue = scene.cluster, f"outside-{scene.choose.random()}"
+    with cluster.channel(scene.node) as channel:
+        channel.queue_declare(queue, durable=True, arguments=QUORUM)
+    placement.await_replicas(cluster, queue, 3)
+    voters = placement.voters_of(cluster, queue)
+    outsider = next(node for node in cluster.members if node.name not in voters)
+
+    def use() -> list[str]:
+        with cluster.channel(outsider) as channel:
+            publish(channel, queue, ["during the cut"])
+            return take_all(channel, queue)
+
+    cluster.until(lambda: queue in outsider.ctl("list_queues", "name"), f"{queue} at {outsider.name}")
+    with cut([(cluster.leader(queue), outsider)]):
+        began = time.monotonic()
+        equal(scene.aside(use).result(PATIENCE_SECONDS), ["during the cut"], "messages during a cut")
+        waited = time.monotonic() - began
+    with cluster.channel(scene.node) as channel:
+        channel.queue_delete(queue)
+    return f"{outsider.name} was served after {waited:.1f} s"
 
 
 def ring_of_cuts(scene: Scene) -> str:

@@ -24,6 +24,8 @@ const PROPOSAL_BYTES: u64 = 4 << 20;
 /// The changes that are not applied yet, and the sessions that wait for them.
 #[derive(Default)]
 pub(super) struct Gates {
+    /// Whether others lead the groups that have no gate. A node may learn of a queue before it learns of its group.
+    pub(super) follows_unknown: bool,
     /// How often this node has begun to lead a group.
     pub(super) leaderships: u64,
     pub(super) by_group: BTreeMap<u16, Gate>,
@@ -91,7 +93,8 @@ impl Gates {
 
     /// Records changes for the next entry of a group; `position` is that of the log.
     pub(super) fn record(&mut self, group: GroupId, position: Lsn, record: impl FnOnce(&mut Stage<'_>)) {
-        let gate = self.by_group.entry(group.get()).or_default();
+        let follows = self.follows_unknown;
+        let gate = self.by_group.entry(group.get()).or_insert_with(|| Gate { follows, ..Gate::default() });
         if gate.follows {
             return;
         }
@@ -184,6 +187,7 @@ mod tests {
     use posthouse_model::ids::QueueId;
 
     use super::*;
+    use crate::cluster::replicated::groups::Groups;
 
     /// Records a change, with or without a batch, and returns whether its entry lingers.
     fn record(gates: &mut Gates, has_batch: bool) -> bool {
@@ -199,6 +203,16 @@ mod tests {
         let bytes = gate.close();
         gate.proposed.push_back(gate.closed.pop_front().unwrap().0);
         assert_eq!(gate.note_applied(true), bytes);
+    }
+
+    #[test]
+    fn only_a_standalone_broker_leads_a_group_that_it_has_not_heard_of() {
+        for are_shared in [false, true] {
+            let (groups, added) = (Groups::new(GroupId::MIN, [1], are_shared), GroupId::new(7).unwrap());
+            assert_eq!(groups.leads(added), !are_shared);
+            groups.gates.lock().record(added, 1, |stage| _ = stage.queue_deleted(QueueId(1)));
+            assert_eq!(groups.leads(added), !are_shared);
+        }
     }
 
     #[test]

@@ -100,6 +100,7 @@ impl Groups {
     fn of(last_of_first: GroupId, first: BTreeSet<u16>, lanes: Lanes) -> Self {
         let mut gates = Gates::default();
         if !lanes.is_empty() {
+            gates.follows_unknown = true;
             gates.add_followers(first.iter().copied());
         }
         Self {
@@ -214,7 +215,8 @@ impl Groups {
 
     /// Whether this node decides on the changes of a group.
     pub(crate) fn leads(&self, group: GroupId) -> bool {
-        self.gates.lock().by_group.get(&group.get()).map_or(self.writer.is_none(), |gate| !gate.follows)
+        let gates = self.gates.lock();
+        !gates.by_group.get(&group.get()).map_or(gates.follows_unknown, |gate| gate.follows)
     }
 
     /// This node's leadership of a group, if it leads.

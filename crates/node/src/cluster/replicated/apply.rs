@@ -312,6 +312,8 @@ fn replace_queue(queue: Option<&QueueHandle>, backlogs: Vec<QueueState>, segment
         return blocks.for_each(|block| segments.release(&block.location));
     };
     let backlogs = backlogs.into_iter().map(DurableQueue::from_checkpoint).collect();
+    // A queue that leads would ignore the new state, and its empty replica would then count as complete.
+    state.machine.follow(now_ms());
     state.machine.replace(backlogs, &mut SegmentsOfQueue::new(queue, Some(segments)));
     paging::release(&mut state, segments);
 }

@@ -3,13 +3,17 @@
 use std::collections::BTreeSet;
 use std::thread;
 
-use posthouse_testkit::{Broker, Options};
+use posthouse_testkit::calls::Consume;
+use posthouse_testkit::{Broker, Options, Queue, table, text};
 use rustix::process::Signal;
 
 use super::Cluster;
+use super::catching_up::short_log;
+use super::leader_changes::expect_numbers;
 use super::members::Load;
 use super::placement::three_replicas;
 use super::replicated::quorum;
+use super::sizes::group_of;
 use crate::management::eventually;
 
 pub(super) const GROUPS: &str = "POSTHOUSE__CLUSTER__GROUPS";
@@ -64,6 +68,52 @@ fn one_node_adds_groups_which_keep_their_messages_and_reach_a_new_node() {
     await_groups(&cluster.nodes[3], 8, 4);
     let mut peer = cluster.nodes[3].peer();
     queues.iter().for_each(|queue| assert_eq!(peer.drain(1, queue), ["0"], "{queue}"));
+}
+
+#[test]
+fn joining_node_keeps_the_snapshots_of_queues_that_it_adopts_before_their_groups() {
+    let mut cluster =
+        Cluster::start_with(|options| short_log(options).set("POSTHOUSE__CLUSTER__REPLICAS", "all"));
+    let names: Vec<_> = (0..16).map(|number| format!("q{number}")).collect();
+    let (queues, streams) = names.split_at(8);
+    let declare_all = |node: &Broker| {
+        let mut peer = node.peer();
+        for (kind, names) in [("quorum", queues), ("stream", streams)] {
+            for name in names {
+                let arguments = table([("x-queue-type", text(kind))]);
+                peer.declare(1, &Queue { arguments, ..Queue::durable(name) });
+            }
+        }
+        peer
+    };
+    // A node adopts the latest queue of a name whenever the log of the definitions mentions that name. So the names
+    // come often before the groups.
+    for _ in 0..10 {
+        let mut peer = declare_all(&cluster.nodes[0]);
+        for name in &names {
+            peer.delete(1, name);
+        }
+    }
+    cluster.nodes[2].stop();
+    cluster.nodes[2].start_again_with(cluster.options[2].clone().set(GROUPS, 8));
+    await_groups(&cluster.nodes[0], 8, 3);
+    declare_all(&cluster.nodes[0]).declare(1, &quorum("orders"));
+    let [queue, stream] = [queues, streams]
+        .map(|names| names.iter().find(|name| group_of(&cluster.nodes[0], name) > 6).unwrap().as_str());
+    cluster.publish_range(queue, 0..3);
+    cluster.publish_range(stream, 0..3);
+    cluster.outrun_log(0..100);
+
+    cluster.nodes.push(Broker::start(cluster.options_of("rabbit-4@test", 1)));
+    cluster.nodes[3].ctl(&["join_cluster", "rabbit-1@test"]);
+    await_groups(&cluster.nodes[3], 8, 4);
+    assert!(cluster.nodes[3].log().contains("installed a snapshot"));
+    cluster.move_leaders(&[queue], 3);
+    assert_eq!(cluster.nodes[3].peer().drain(1, queue), ["0", "1", "2"]);
+    cluster.move_leaders(&[stream], 3);
+    let from_first =
+        Consume { arguments: table([("x-stream-offset", text("first"))]), ..Consume::from(stream) };
+    expect_numbers(&mut cluster.consumer_on(3, 10, &from_first), 0..3, false);
 }
 
 #[test]

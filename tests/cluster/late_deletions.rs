@@ -14,9 +14,9 @@ use super::replicated::quorum;
 use crate::management::eventually;
 
 const LATE: usize = 2;
-const DELAY: &str = "definitions.proposing";
+pub(super) const DELAY: &str = "definitions.proposing";
 
-fn begin(node: &Broker, words: &[&str]) -> Child {
+pub(super) fn begin(node: &Broker, words: &[&str]) -> Child {
     let mut command = program();
     command.args(["ctl", "--data-dir"]).arg(node.data_dir()).args(words);
     command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()

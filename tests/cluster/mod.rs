@@ -66,6 +66,7 @@ mod transactions;
 mod transfers;
 mod transient;
 mod troubled_moves;
+mod undecided_queues;
 mod versions;
 mod views;
 

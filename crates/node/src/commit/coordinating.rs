@@ -85,6 +85,7 @@ impl Pending {
         let is_committed = match broker.shards.get().filter(|_| is_possible) {
             Some(shards) => {
                 let parts = divide(shards, messages, &settling);
+                broker.until_passed(&Arc::default(), declarations(client, &parts)).await;
                 Coordinator { client, shards, parts, begun: Instant::now() }.run().await
             }
             None => false,
@@ -100,6 +101,12 @@ impl Pending {
         broker.until_passed(&waker, settled.fold(Positions::default(), Positions::max)).await;
         true
     }
+}
+
+/// What must be passed before all nodes know the queues of these parts. See [`Broker::is_being_declared`].
+fn declarations(client: &Client, parts: &BTreeMap<Place, Part>) -> Positions {
+    let queues = parts.values().flat_map(Part::queues).filter_map(|id| client.vhost.queue_by_id(id));
+    Positions { meta: queues.map(|queue| queue.defined_at()).max().unwrap_or(0), ..Positions::default() }
 }
 
 /// Divides a transaction among the places of its queues.

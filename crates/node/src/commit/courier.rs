@@ -76,6 +76,7 @@ impl Sender<'_> {
     pub(crate) fn place_of(&self, queue: &QueueHandle) -> Result<Place, Place> {
         let (broker, shards) = (&self.broker, self.broker.shards.get().ok_or(self.own)?);
         let place = match shards.leader_of(queue).map(|shard| (shard.place(), shard)) {
+            Some((place, _)) if broker.is_being_declared(queue) => return Err(place),
             Some((place @ Place::Node(_), shard)) if place != self.own => match shard.has_open_lane() {
                 // Messages that were buffered go first.
                 true if !shards.buffers.contains(queue.id) => place,

@@ -256,6 +256,7 @@ impl Log {
     fn leadership(&self) -> LogResult<u64> {
         let group = self.queue.definition.group.zip(self.broker.services().groups());
         match group.filter(|(_, groups)| groups.are_shared()) {
+            Some(_) if self.broker.is_being_declared(&self.queue) => Err(LogError::NotLeader),
             Some((group, groups)) => groups.leadership(group).map(|it| it.number).ok_or(LogError::NotLeader),
             None => Ok(0),
         }

@@ -91,14 +91,17 @@ fn leader_call(broker: &Broker, vhost: &VirtualHost, queue: &Arc<QueueHandle>) -
     Some(LeaderCall::new(requests, &broker.vhost(vhost.name()).ok()?, queue))
 }
 
-/// Whether the nodes have yet to agree on a queue, so that its leader may not know it.
-fn is_being_declared(broker: &Broker, queue: &QueueHandle) -> bool {
-    queue.defined_at() > broker.store().meta().committed().0
+impl Broker {
+    /// Whether the nodes have yet to agree on a queue. Until then the others would take it for a deleted one, and drop
+    /// its messages.
+    pub(crate) fn is_being_declared(&self, queue: &QueueHandle) -> bool {
+        queue.defined_at() > self.store().meta().committed().0
+    }
 }
 
 fn target(broker: &Broker, queue: &QueueHandle) -> Target {
     let (vhost, name) = (queue.definition.vhost.to_string(), queue.definition.name.to_string());
-    let definitions = broker.shared_definitions().filter(|_| !is_being_declared(broker, queue));
+    let definitions = broker.shared_definitions().filter(|_| !broker.is_being_declared(queue));
     let id = definitions.and_then(|definitions| definitions.queue(&vhost, &name)).map(|(id, ..)| id.0);
     Target { vhost, queue: name, id }
 }
@@ -126,8 +129,7 @@ impl Client {
     #[inline]
     pub(crate) fn recount(&self, declared: &Declared) -> Reply<Result<(u64, usize), BrokerError>> {
         let (broker, queue) = (&self.broker, &declared.queue);
-        let Some(call) =
-            leader_call(broker, &self.vhost, queue).filter(|_| !is_being_declared(broker, queue))
+        let Some(call) = leader_call(broker, &self.vhost, queue).filter(|_| !broker.is_being_declared(queue))
         else {
             return Reply::ready(Ok((declared.messages, declared.consumers)));
         };

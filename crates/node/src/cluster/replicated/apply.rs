@@ -108,6 +108,20 @@ impl Applier {
         }
         queue
     }
+
+    /// Like [`Self::queue`]. Unlike an entry, a snapshot may name an empty queue that is still being declared, so an
+    /// unknown one is not remembered as deleted.
+    pub(super) fn queue_in_snapshot(
+        &self,
+        broker: &Broker,
+        group: u16,
+        id: QueueId,
+    ) -> Option<Arc<QueueHandle>> {
+        self.queue(broker, group, id).or_else(|| {
+            self.queues.lock().remove(&id);
+            None
+        })
+    }
 }
 
 impl Apply for Applier {
@@ -242,9 +256,14 @@ impl Applier {
             .into_iter()
             .for_each(|state| backlogs.entry(state.id.without_backlog()).or_default().push(state));
         // Their definitions may come later.
-        let queues =
-            backlogs.into_iter().map(|(id, backlogs)| (id, self.queue(&broker, group, id), backlogs));
+        let queues = backlogs
+            .into_iter()
+            .map(|(id, backlogs)| (id, self.queue_in_snapshot(&broker, group, id), backlogs));
         let queues: Vec<_> = queues.collect();
+        if broker.shared_definitions().is_some_and(|definitions| definitions.have_ended()) {
+            // The stop has cut short the search for the queues.
+            return Err(ended());
+        }
         replace(&broker, |segments| {
             for (id, queue, backlogs) in queues {
                 match lanes::group_of(id) {

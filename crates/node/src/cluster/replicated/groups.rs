@@ -272,10 +272,9 @@ impl Groups {
     /// on a follower, whose changes are dropped.
     pub(crate) fn progress(&self, group: GroupId) -> Option<(u64, u64)> {
         let gates = self.gates.lock();
-        gates
-            .by_group
-            .get(&group.get())
-            .map_or(Some((0, 0)), |gate| (!gate.follows).then_some((gate.begun, gate.applied)))
+        gates.by_group.get(&group.get()).map_or((!gates.follows_unknown).then_some((0, 0)), |gate| {
+            (!gate.follows).then_some((gate.begun, gate.applied))
+        })
     }
 
     /// Records changes for the next entry of a database, if this node owns that.

@@ -192,7 +192,7 @@ impl Definitions {
     /// Like [`Self::catch_up`], for as long as it takes, unless the broker stops.
     pub(crate) fn catch_up_patiently(definitions: &Weak<Self>) {
         while let Some(definitions) = definitions.upgrade() {
-            if definitions.catch_up().is_ok() || definitions.progress.lock().has_ended() {
+            if definitions.catch_up().is_ok() || definitions.have_ended() {
                 return;
             }
         }
@@ -354,6 +354,11 @@ impl Definitions {
         self.decided.notify_all();
         self.adopt(changed);
         self.wait_until_adopted();
+    }
+
+    /// Whether the broker stops, and so learns no further definitions.
+    pub(crate) fn have_ended(&self) -> bool {
+        self.progress.lock().has_ended()
     }
 
     fn wait_until_adopted(&self) {

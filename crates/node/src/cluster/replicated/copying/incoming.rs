@@ -89,7 +89,7 @@ impl IncomingSnapshot {
         }
         if lanes::group_of(state.id).is_none()
             && let Some((applier, broker)) = self.applier.upgrade().zip(self.broker())
-            && let Some(queue) = applier.queue(&broker, self.group, state.id.without_backlog())
+            && let Some(queue) = applier.queue_in_snapshot(&broker, self.group, state.id.without_backlog())
         {
             self.queues.insert(queue.id, queue);
         }

@@ -87,11 +87,11 @@ fn early_kafka_record_reaches_the_followers() {
 fn early_transaction_reaches_the_followers() {
     let cluster = Cluster::start();
     let mut peer = cluster.nodes[0].peer();
-    peer.send(1, &Method::TxSelect);
-    expect_method!(peer, 1, Method::TxSelectOk);
+    peer.send(1, &Method::TxSelect {});
+    expect_method!(peer, 1, Method::TxSelectOk {});
     write_early(&cluster, || {
         ["t-0", "orders"].iter().for_each(|queue| peer.publish_with(1, &Publish::to("", queue)));
-        peer.send(1, &Method::TxCommit);
-        expect_method!(peer, 1, Method::TxCommitOk);
+        peer.send(1, &Method::TxCommit {});
+        expect_method!(peer, 1, Method::TxCommitOk {});
     });
 }

@@ -85,7 +85,6 @@ impl Pending {
         let is_committed = match broker.shards.get().filter(|_| is_possible) {
             Some(shards) => {
                 let parts = divide(shards, messages, &settling);
-                broker.until_passed(&Arc::default(), declarations(client, &parts)).await;
                 Coordinator { client, shards, parts, begun: Instant::now() }.run().await
             }
             None => false,
@@ -131,6 +130,12 @@ fn divide(shards: &Shards, messages: Collected, settling: &Settling) -> BTreeMap
 
 impl Coordinator<'_> {
     async fn run(&mut self) -> bool {
+        let (needs, waker) = (declarations(self.client, &self.parts), Arc::default());
+        while timeout(ORPHAN_TIME, self.client.broker.until_passed(&waker, needs)).await.is_err() {
+            if self.is_orphaned() {
+                return false;
+            }
+        }
         let (mut backoff, mut has_reported) = (BACKOFF, false);
         loop {
             self.follow_moves();

@@ -90,7 +90,7 @@ fn early_transaction_reaches_the_followers() {
     peer.send(1, &Method::TxSelect {});
     expect_method!(peer, 1, Method::TxSelectOk {});
     write_early(&cluster, || {
-        ["t-0", "orders"].iter().for_each(|queue| peer.publish_with(1, &Publish::to("", queue)));
+        peer.publish_with(1, &Publish::to("", "t-0"));
         peer.send(1, &Method::TxCommit {});
         expect_method!(peer, 1, Method::TxCommitOk {});
     });

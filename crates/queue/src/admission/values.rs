@@ -60,7 +60,7 @@ impl Values {
         }
     }
 
-    /// Gives each value that a follower has learned to its first message of the highest priority, and returns the others.
+    /// Gives each value that a follower has learned to its first message of the highest priority. Returns the others.
     pub(crate) fn lead(&mut self) -> Vec<Seq> {
         let contested = self.ahead.take().unwrap_or_default().contested;
         let duplicates = contested.into_iter().filter_map(|(seq, value)| {

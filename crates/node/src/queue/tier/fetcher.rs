@@ -143,5 +143,6 @@ impl Fetcher {
 
 /// Bytes of blocks that all streams may have. They are not part of the cache, where they would hold up local readers.
 fn limit(services: &Services) -> usize {
-    services.stream_cache_bytes() / 2
+    let cache = services.stream_cache_bytes();
+    (services.memory_budget_bytes() / 4).clamp(cache / 2, cache)
 }

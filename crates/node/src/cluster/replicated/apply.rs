@@ -77,27 +77,18 @@ impl Applier {
     }
 
     /// The queue, if it exists and belongs to the group.
-    pub(super) fn queue(&self, broker: &Broker, group: u16, id: QueueId) -> Option<Arc<QueueHandle>> {
+    fn queue(&self, broker: &Broker, group: u16, id: QueueId) -> Option<Arc<QueueHandle>> {
         // Not locked during the wait below, which needs the links. Another group would block their thread on the lock.
         if let Some(queue) = self.queues.lock().get(&id) {
             return queue.clone();
         }
-        let are_shared = GroupId::new(group)
-            .and_then(|group| broker.services().groups_with(group))
-            .is_some_and(Groups::are_shared);
-        let queue = match are_shared {
-            // Its definition may come later than its messages. That may take as long as an election.
-            true => tokio::task::block_in_place(|| broker.defined_queue(id)),
-            false => broker.vhosts().queue_by_id(id),
-        };
+        let queue = look_up(broker, group, id);
         // An entry may also remove messages from queues that it does not belong to, for the next start: see `transfer`.
-        let is_of_group =
-            |queue: &Arc<QueueHandle>| queue.definition.group.is_some_and(|of| of.get() == group);
-        if !queue.as_ref().is_none_or(is_of_group) {
+        if queue.as_ref().is_some_and(|queue| !belongs_to(queue, group)) {
             // Not remembered, or its own group would take it for a deleted one.
             return None;
         }
-        if queue.is_some() || are_shared {
+        if queue.is_some() || is_shared(broker, group) {
             let mut queues = self.queues.lock();
             if queues.len() > self.scan_at.load(Ordering::Relaxed) {
                 queues.retain(|_, queue| queue.as_ref().is_some_and(|queue| !queue.lock().deleted));
@@ -108,20 +99,32 @@ impl Applier {
         }
         queue
     }
+}
 
-    /// Like [`Self::queue`]. Unlike an entry, a snapshot may name an empty queue that is still being declared, so an
-    /// unknown one is not remembered as deleted.
-    pub(super) fn queue_in_snapshot(
-        &self,
-        broker: &Broker,
-        group: u16,
-        id: QueueId,
-    ) -> Option<Arc<QueueHandle>> {
-        self.queue(broker, group, id).or_else(|| {
-            self.queues.lock().remove(&id);
-            None
-        })
+/// The queue for a state in a snapshot of the group. Unlike an entry, a snapshot may name an empty queue that is still
+/// being declared, so an unknown one must not be remembered as deleted.
+pub(super) fn queue_in_snapshot(broker: &Broker, group: u16, id: QueueId) -> Option<Arc<QueueHandle>> {
+    match lanes::group_of(id) {
+        Some(_) => None,
+        None => look_up(broker, group, id.without_backlog()).filter(|queue| belongs_to(queue, group)),
     }
+}
+
+/// Finds a queue that a group names, which may belong to another.
+fn look_up(broker: &Broker, group: u16, id: QueueId) -> Option<Arc<QueueHandle>> {
+    match is_shared(broker, group) {
+        // Its definition may come later than its messages. That may take as long as an election.
+        true => tokio::task::block_in_place(|| broker.defined_queue(id)),
+        false => broker.vhosts().queue_by_id(id),
+    }
+}
+
+fn is_shared(broker: &Broker, group: u16) -> bool {
+    GroupId::new(group).and_then(|group| broker.services().groups_with(group)).is_some_and(Groups::are_shared)
+}
+
+fn belongs_to(queue: &QueueHandle, group: u16) -> bool {
+    queue.definition.group.is_some_and(|of| of.get() == group)
 }
 
 impl Apply for Applier {
@@ -255,10 +258,11 @@ impl Applier {
         states
             .into_iter()
             .for_each(|state| backlogs.entry(state.id.without_backlog()).or_default().push(state));
+        // A leader of release 0.3 writes to queues that are being declared, which are then taken for deleted.
+        self.queues.lock().retain(|id, _| !backlogs.contains_key(id));
         // Their definitions may come later.
-        let queues = backlogs
-            .into_iter()
-            .map(|(id, backlogs)| (id, self.queue_in_snapshot(&broker, group, id), backlogs));
+        let queues =
+            backlogs.into_iter().map(|(id, backlogs)| (id, queue_in_snapshot(&broker, group, id), backlogs));
         let queues: Vec<_> = queues.collect();
         if broker.shared_definitions().is_some_and(|definitions| definitions.have_ended()) {
             // The stop has cut short the search for the queues.

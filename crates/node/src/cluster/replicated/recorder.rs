@@ -41,6 +41,9 @@ impl<'a> Recorder<'a> {
     }
 
     /// Takes records of queues that belong to `group`, or to none.
+    ///
+    /// Callers give a shared group no messages for a queue that is still being declared. Here it is too late to check:
+    /// the queue has promised their numbers, and an entry that waited would hold up the group's other queues.
     #[inline]
     pub(crate) fn record(&mut self, group: Option<GroupId>, record: impl FnOnce(&mut Stage<'_>)) {
         match group {

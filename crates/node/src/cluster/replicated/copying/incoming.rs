@@ -24,7 +24,7 @@ use super::parts::{self, CopiedState, Lacking, Piece};
 use super::space::{Claim, Promised, Space};
 use super::{numbers, own};
 use crate::broker::Broker;
-use crate::cluster::replicated::apply::Applier;
+use crate::cluster::replicated::apply::{Applier, queue_in_snapshot};
 use crate::cluster::replicated::lanes;
 use crate::queue::handle::QueueHandle;
 use crate::queue::packing::shrink;
@@ -87,9 +87,7 @@ impl IncomingSnapshot {
         if !is_in_place {
             return Err("a snapshot state belongs to another queue");
         }
-        if lanes::group_of(state.id).is_none()
-            && let Some((applier, broker)) = self.applier.upgrade().zip(self.broker())
-            && let Some(queue) = applier.queue_in_snapshot(&broker, self.group, state.id.without_backlog())
+        if let Some(queue) = self.broker().and_then(|broker| queue_in_snapshot(&broker, self.group, state.id))
         {
             self.queues.insert(queue.id, queue);
         }

@@ -201,9 +201,14 @@ impl Shards {
         let silent = self.silent.clone();
         led.requests.clone().spawn(async move {
             let mut backoff = BACKOFF;
-            while !led.gets_room_for(body_bytes).await {
+            let is_silent = || silent.lock().contains(&led.queue.id);
+            while is_silent() || !led.gets_room_for(body_bytes).await {
                 // The leader may be down, or have too many callers.
                 sleep(backoff.next_pause()).await;
+                if is_silent() && !waiting.is_gone() {
+                    // The task of `room_in` is asking, and the waiter would find no room before that has its answer.
+                    continue;
+                }
                 let room = led.clone().room().await.unwrap_or(Room::NONE);
                 if room.capacity().has_place_for(body_bytes)
                     || body_bytes > room.max_body_bytes
@@ -213,10 +218,6 @@ impl Shards {
                 {
                     break;
                 }
-            }
-            if !waiting.is_gone() {
-                // The waiter is about to ask, perhaps before the background task has its answer.
-                silent.lock().remove(&led.queue.id);
             }
             polled.lock().remove(&key);
             waiting.has_capacity(led.queue.id);

@@ -34,6 +34,8 @@ pub struct Store {
     storage: Option<Box<Storage>>,
     /// See [`Self::applied`].
     applied: AtomicU64,
+    /// The highest position that [`Self::is_committed`] has seen committed.
+    seen_committed: AtomicU64,
     queue_ids: Mutex<QueueIds>,
     /// See [`Self::identity`].
     identity: OnceLock<u64>,
@@ -56,8 +58,8 @@ impl Store {
     /// Creates a store in a data directory, or without one in memory only.
     pub(crate) fn new(storage: Option<Storage>) -> Self {
         let meta = storage.as_ref().map_or_else(|| Arc::new(MetaStore::in_memory()), |it| it.meta.clone());
-        let (applied, queue_ids, identity) = Default::default();
-        Self { meta, storage: storage.map(Box::new), applied, queue_ids, identity }
+        let (applied, seen_committed, queue_ids, identity) = Default::default();
+        Self { meta, storage: storage.map(Box::new), applied, seen_committed, queue_ids, identity }
     }
 
     /// Returns a random number that identifies this store over restarts. The first call creates it, and it is persisted
@@ -116,6 +118,16 @@ impl Store {
     /// The position after all changes of definitions made so far.
     pub fn applied(&self) -> u64 {
         self.applied.load(Ordering::Acquire)
+    }
+
+    /// Whether the changes of definitions are committed up to a position. Takes no lock once it has found them so.
+    pub(crate) fn is_committed(&self, position: u64) -> bool {
+        if position <= self.seen_committed.load(Ordering::Acquire) {
+            return true;
+        }
+        let MetaPos(committed) = self.meta.committed();
+        self.seen_committed.fetch_max(committed, Ordering::AcqRel);
+        position <= committed
     }
 
     /// Returns the next queue id.

@@ -95,7 +95,7 @@ impl Broker {
     /// Whether the nodes have yet to agree on a queue. Until then the others would take it for a deleted one, and drop
     /// its messages.
     pub(crate) fn is_being_declared(&self, queue: &QueueHandle) -> bool {
-        queue.defined_at() > self.store().meta().committed().0
+        !self.store().is_committed(queue.defined_at())
     }
 }
 

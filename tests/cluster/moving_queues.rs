@@ -411,6 +411,19 @@ fn move_is_refused_limited_cancelled_and_ends_with_its_queue() {
 }
 
 #[test]
+fn move_needs_a_tenth_more_room_than_its_queue() {
+    let cluster = Cluster::start();
+    let node = &cluster.nodes[0];
+    node.peer().declare(1, &typed("orders", "stream"));
+    publish_while(node, "a", 100_000, |count| count < 10);
+    cluster.nodes[2].ctl(&["set_disk_free_limit", "1000TB"]);
+    let group = group_of(node, "orders") % 6 + 1;
+    let said = node.ctl_refused(&["move_queue", "orders", "--group", &group.to_string()]);
+    let needed = said.split(' ').find_map(|word| word.parse::<u64>().ok());
+    assert!(matches!(needed, Some(1_100_000..1_200_000)), "{said}");
+}
+
+#[test]
 fn commits_backups_and_standbys_stay_whole_while_queues_move() {
     if !is_long() {
         return;

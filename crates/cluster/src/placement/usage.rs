@@ -29,6 +29,13 @@ pub struct Disk {
     pub unreplicated: u64,
 }
 
+impl Disk {
+    /// A copy of so many bytes needs more room than this, which has a tenth for what is published meanwhile.
+    pub fn with_margin(bytes: u64) -> u64 {
+        bytes.saturating_add(bytes / 10)
+    }
+}
+
 impl Usage {
     /// The bytes of one replica of a group.
     pub fn bytes_of(&self, group: u16) -> u64 {
@@ -39,8 +46,8 @@ impl Usage {
         self.bytes_of(group) < SMALL_BYTES
     }
 
-    /// Whether a node can take so many bytes, and a tenth more for what is published meanwhile.
+    /// Whether a node can take so many bytes, with [the margin](Disk::with_margin).
     pub fn fits(&self, node: u64, bytes: u64) -> bool {
-        self.disks.get(&node).is_none_or(|disk| bytes.saturating_add(bytes / 10) < disk.room)
+        self.disks.get(&node).is_none_or(|disk| Disk::with_margin(bytes) < disk.room)
     }
 }

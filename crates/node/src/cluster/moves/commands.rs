@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use posthouse_cluster::peers::SELF_HEALING;
+use posthouse_cluster::placement::Disk;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::fail_points;
 use serde::{Deserialize, Serialize};
@@ -106,15 +107,16 @@ fn obstacle(broker: &Broker, queue: &QueueHandle, target: GroupId) -> Option<&'s
     })
 }
 
-/// Checks that the nodes of a group can store so many more bytes without an alarm, as far as they answer.
+/// Checks that the nodes of a group can store so many more bytes and a margin without an alarm, as far as they answer.
 pub(super) fn check_room(broker: &Broker, group: GroupId, bytes: u64) -> Result<(), String> {
+    let needed = Disk::with_margin(bytes);
     let nodes = assignment_of(broker, group.get()).unwrap_or_default().replicas;
     let asked: Vec<_> = nodes.iter().map(|node| (node, broker.call(node, &SpareBytes))).collect();
     let short = asked
         .into_iter()
-        .find_map(|(node, spare)| Some((node, spare.wait().ok().filter(|spare| *spare < bytes)?)));
+        .find_map(|(node, spare)| Some((node, spare.wait().ok().filter(|spare| *spare <= needed)?)));
     short.map_or(Ok(()), |(node, spare)| {
-        Err(format!("expected {bytes} bytes above disk.free_limit on node '{node}', got {spare}"))
+        Err(format!("expected more than {needed} bytes above disk.free_limit on node '{node}', got {spare}"))
     })
 }
 

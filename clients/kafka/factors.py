@@ -72,7 +72,11 @@ def altered_minimum_gets_its_replicas(nodes: list[Node]) -> None:
         refusal = admin.incremental_alter_configs([resource])[resource].exception()
         return int(refusal.args[0].code()) if refusal else None
 
-    equal([alter("4"), alter("3")], [KafkaError.INVALID_CONFIG, None], "the codes for four and three of five")
+    equal(alter("4"), KafkaError.INVALID_CONFIG, "the code for four of five")
+    nodes[4].ctl("set_disk_free_limit", "1000TB")
+    equal([alter("3"), alter("3")], [KafkaError.REQUEST_TIMED_OUT] * 2, "the codes while no partition can move")
+    nodes[4].ctl("set_disk_free_limit", "1MB")
+    checks.until(lambda: alter("3") is None, "the repeated request succeeds", PATIENCE_SECONDS)
     [settings] = admin.describe_configs([ConfigResource("topic", "altered")]).values()
     equal(settings.result()["min.insync.replicas"].value, "3", "the value in force")
     result(admin.create_partitions([NewPartitions("altered", 3)]))

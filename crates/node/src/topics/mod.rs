@@ -19,7 +19,6 @@ use posthouse_storage::meta::MetaTable;
 use crate::actions::AdminError;
 use crate::broker::Broker;
 use crate::cluster::replicated::resizing;
-use crate::cluster::replicated::sizing::Sizing;
 use crate::cluster::shared::conditions::if_present;
 use crate::definitions::records;
 use crate::queue::handle::QueueHandle;
@@ -62,6 +61,9 @@ pub enum TopicError {
     /// A limit of the virtual host is reached, or something else is in the way.
     #[error("{0}")]
     Refused(String),
+    /// The change is stored, but not in force yet. The request can be repeated until it is.
+    #[error("min.insync.replicas is stored, but not in force until topic '{0}' has more replicas")]
+    Resizing(String),
 }
 
 type Result<T> = std::result::Result<T, TopicError>;
@@ -261,10 +263,10 @@ impl Checked {
                 added.map(move |added| added.map_err(|error| explain(&vhost, &wanted, existing, &error)))
             }
             Action::Configure(name, policy, changes) => {
-                let was_short = lacks_in_sync(broker, vhost, &name);
+                let sets_in_sync = changes.iter().any(|change| change.name == "min.insync.replicas");
                 match configure(broker, vhost, &name, &policy, &changes) {
-                    Ok(()) if !was_short && lacks_in_sync(broker, vhost, &name) => {
-                        until_resized(broker.clone(), vhost.clone(), name).map(Ok)
+                    Ok(()) if sets_in_sync && lacks_in_sync(broker, vhost, &name) => {
+                        until_resized(broker.clone(), vhost.clone(), name)
                     }
                     Ok(()) => until_stored(broker).map(Ok),
                     Err(error) => Reply::ready(Err(error)),
@@ -280,27 +282,27 @@ impl Checked {
     }
 }
 
-/// Whether a partition has yet to move to a group whose majority honours its `min.insync.replicas`.
+/// Whether a partition has yet to get the replicas whose majority honours its `min.insync.replicas`.
 fn lacks_in_sync(broker: &Broker, vhost: &VirtualHost, name: &str) -> bool {
-    let sizing = Sizing::of(broker);
-    partitions(vhost, name).iter().flatten().any(|queue| {
-        let group = queue.definition.replication_group().filter(|_| sizing.has_sizes);
-        group.is_some_and(|group| resizing::lacks_in_sync(sizing, group.get(), queue))
-    })
+    partitions(vhost, name).iter().flatten().any(|queue| resizing::awaits_in_sync(broker, queue))
 }
 
 /// Waits until a change is stored, and for at most [`RESIZE_TIME`] until its `min.insync.replicas` is in force.
-fn until_resized(broker: Arc<Broker>, vhost: Arc<VirtualHost>, name: String) -> Reply<()> {
+fn until_resized(broker: Arc<Broker>, vhost: Arc<VirtualHost>, name: String) -> Reply<Result<()>> {
     let (stored, since) = (until_stored(&broker), Instant::now());
     Reply::new(async move {
         stored.await;
-        while lacks_in_sync(&broker, &vhost, &name) && since.elapsed() < RESIZE_TIME {
+        while lacks_in_sync(&broker, &vhost, &name) {
+            if since.elapsed() > RESIZE_TIME {
+                return Err(TopicError::Resizing(name));
+            }
             tokio::time::sleep(RESIZE_INTERVAL).await;
         }
         // The client may ask another node next.
         if let Some(definitions) = broker.shared_definitions() {
             let _ = tokio::task::spawn_blocking(move || definitions.wait_until_spread()).await;
         }
+        Ok(())
     })
 }
 

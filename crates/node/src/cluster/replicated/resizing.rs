@@ -14,6 +14,7 @@ use posthouse_model::queue_settings::QueueSettings;
 use posthouse_model::sync::Mutex;
 use tracing::warn;
 
+use super::GroupId;
 use super::choosing::is_placed_by_name;
 use super::sizing::{Sizing, asked_by, in_sync_of};
 use crate::broker::Broker;
@@ -94,6 +95,20 @@ fn destination_of(broker: &Broker, queue: &QueueHandle) -> Option<u16> {
 /// Whether the majority of a group is below the `min.insync.replicas` of a queue.
 pub(crate) fn lacks_in_sync(sizing: Sizing, group: u16, queue: &QueueHandle) -> bool {
     sizing.lacks_in_sync(Size::of(group), in_sync_of(&queue.lock().setup.arguments))
+}
+
+/// Whether a queue may confirm with fewer replicas than its `min.insync.replicas`: its group or the one that it moves
+/// to is too small, or has yet to get its replicas.
+pub(crate) fn awaits_in_sync(broker: &Broker, queue: &QueueHandle) -> bool {
+    let sizing = Sizing::of(broker);
+    let in_sync = in_sync_of(&queue.lock().setup.arguments).filter(|_| sizing.has_sizes);
+    let Some((in_sync, groups)) = in_sync.zip(broker.services().groups()) else { return false };
+    let own = queue.definition.replication_group().map(GroupId::get);
+    own.into_iter().chain(destination_of(broker, queue)).any(|group| {
+        let (size, voters) = (Size::of(group), groups.nodes_of(group).voters.len());
+        let is_growing = (1..sizing.replicas(size)).contains(&voters);
+        sizing.lacks_in_sync(size, Some(in_sync)) || is_growing && voters / 2 + 1 < in_sync
+    })
 }
 
 /// Whether a group has fewer replicas than the target of a queue allows.

@@ -70,6 +70,7 @@ impl From<TopicError> for Failure {
             TopicError::InvalidPartitions(_) => ErrorCode::InvalidPartitions,
             TopicError::InvalidConfig(_) => ErrorCode::InvalidConfig,
             TopicError::Refused(_) => ErrorCode::PolicyViolation,
+            TopicError::Resizing(_) => ErrorCode::RequestTimedOut,
         };
         Self::new(code, error.to_string())
     }

@@ -156,6 +156,9 @@ def judge_reader(stream: Stream, network: int) -> bool:
     is_met = judge("the reader's share of the store's best", rate / best, least=0.5)
     growth = max(memory) - max(memory[: len(memory) // 4 + 2])
     is_met &= judge("growth of memory after the first quarter, MB", growth, most=OBJECT_MB)
+    # The sample was in the store's page cache, which the whole stream may not be.
+    whole = store_megabytes_per_second(store, max(PARALLEL_REQUESTS), objects=None)
+    print(f"the store gives the whole stream at {whole:.0f} MB/s")
 
     store.bytes_per_second = network * MB
     best = store_megabytes_per_second(store, max(PARALLEL_REQUESTS))
@@ -164,13 +167,13 @@ def judge_reader(stream: Stream, network: int) -> bool:
     return is_met & judge("the reader's share of that", rate / best, least=0.5)
 
 
-def store_megabytes_per_second(store: s3.Store, requests: int) -> float:
+def store_megabytes_per_second(store: s3.Store, requests: int, objects: int | None = SAMPLED_OBJECTS) -> float:
     """What curl gets of whole objects, through the same relay."""
     paths = sorted(path for path in store.written_paths if "/streams/" in path.removeprefix(f"/{s3.BUCKET}"))
     command = [
         *CURL,
         *("--parallel", "--parallel-immediate", "--parallel-max", str(requests), "--write-out", "%{size_download} "),
-        *(word for path in paths[:SAMPLED_OBJECTS] for word in ("--output", os.devnull, store.endpoint + path)),
+        *(word for path in paths[:objects] for word in ("--output", os.devnull, store.endpoint + path)),
     ]
     began = time.monotonic()
     return sum(map(int, subprocess.check_output(command).split())) / MB / (time.monotonic() - began)

@@ -28,6 +28,7 @@ mod full_disks;
 mod groups;
 mod healing;
 mod health;
+mod incomplete;
 mod kafka_transactions;
 mod late_deletions;
 mod leader_changes;

@@ -4,6 +4,7 @@ use posthouse_cluster::peers::clocks::APART_NS;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::condition::Defect;
 use posthouse_node::cluster::remote::quorum::queues_without_leader;
+use posthouse_node::repair::comparing;
 use serde::Serialize;
 
 use super::cluster::{failed_groups, is_rebuilding};
@@ -48,6 +49,11 @@ pub fn defects(broker: &Broker) -> Vec<Defect> {
     found.extend(super::cluster::lag_defect(broker));
     found.extend(disk_defects(broker));
     found.extend(broker.repairs.defect().map(|reason| Defect { reason, is_unready: false }));
+    if let queues @ 1.. = comparing::own_differences(broker).len() {
+        let reason =
+            format!("replicas on this node are incomplete (queues: {queues}): see ctl scrub --replicas");
+        found.push(Defect { reason, is_unready: false });
+    }
     if !failed_groups(broker).is_empty() {
         let reason = "replicas on this node have failed, and do not run again yet".to_owned();
         found.push(Defect { reason, is_unready: true });

@@ -67,12 +67,14 @@ pub(crate) async fn follow<M>(
             return;
         }
         let change = {
+            // First, because it may borrow the metrics too.
+            let wanted = wanted();
             let metrics = metrics.borrow_watched();
             readiness.observe(InstantOf::<Types>::now(), &metrics);
             let members = metrics.membership_config.membership();
             let (all, voters): (_, BTreeSet<u64>) =
                 (members.nodes().map(|(node, ())| *node).collect(), members.voter_ids().collect());
-            let wanted = lost.wanted(metrics.current_term, wanted().as_ref(), &voters);
+            let wanted = lost.wanted(metrics.current_term, wanted.as_ref(), &voters);
             // A leader that has removed itself leads a moment longer, but openraft expects no change from it.
             let leads = metrics.state == ServerState::Leader && voters.contains(&metrics.id);
             let (voters, damaged) = (members.get_joint_config(), lost.damaged(metrics.current_term));

@@ -2,7 +2,8 @@
 //!
 //! One that has [failed](super::healing) votes until the group has removed it, unless it is the last voter. Its
 //! [slot](super::slot) then discards it and starts another. One that only cannot read some messages stays, because it
-//! may have the only sound copy of others. Its node repairs it.
+//! may have the only sound copy of others. Its node repairs it. One that lacks messages which another has stays until
+//! its node has it replaced.
 
 use std::collections::BTreeSet;
 
@@ -20,11 +21,13 @@ pub(super) struct Damaged {
     /// These are to be replaced.
     failed: watch::Sender<BTreeSet<u16>>,
     unreadable: Mutex<BTreeSet<u16>>,
+    incomplete: Mutex<BTreeSet<u16>>,
 }
 
 impl Damaged {
     pub(super) fn contains(&self, group: u16) -> bool {
-        self.failed.borrow().contains(&group) || self.unreadable.lock().contains(&group)
+        self.failed.borrow().contains(&group)
+            || [&self.unreadable, &self.incomplete].iter().any(|groups| groups.lock().contains(&group))
     }
 
     /// Returns whether the group is new.
@@ -56,9 +59,19 @@ impl Replicas {
         *self.context.fitness.damaged.unreadable.lock() = groups;
     }
 
+    /// Sets whether a replica lacks messages that another has. It then leads only while no other node can.
+    pub fn set_incomplete(&self, group: u16, is_incomplete: bool) {
+        let mut groups = self.context.fitness.damaged.incomplete.lock();
+        _ = if is_incomplete { groups.insert(group) } else { groups.remove(&group) };
+    }
+
+    /// Whether a replica is about to be discarded and replaced.
+    pub fn is_replacing(&self, group: u16) -> bool {
+        self.context.fitness.damaged.failed.borrow().contains(&group)
+    }
+
     /// Has a replica replaced as if it had failed.
-    #[cfg(test)]
-    pub(crate) fn replace(&self, group: u16) {
+    pub fn replace(&self, group: u16) {
         self.context.fitness.damaged.insert(group);
     }
 

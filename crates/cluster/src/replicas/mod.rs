@@ -99,6 +99,12 @@ pub trait Apply: Send + Sync + 'static {
     /// This node is stopping.
     fn receive(&self, group: u16) -> io::Result<Box<dyn Incoming>>;
 
+    /// Returns whether a voter must stay although the group is placed elsewhere, because it may have messages that the
+    /// others lack. Must not block.
+    fn must_keep(&self, _group: u16, _node: u64) -> bool {
+        false
+    }
+
     /// Returns whether the group, which has removed this node, needs none of its messages for a repair. Is asked until
     /// it does, and must not block.
     fn may_discard(&self, _group: u16) -> bool {

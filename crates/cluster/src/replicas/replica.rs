@@ -228,7 +228,12 @@ fn start_steering(
     lost: Lost,
 ) -> Arc<Balancer> {
     let Members { peers, placed, timing, .. } = members.clone();
-    let (wanted, changing) = (move || members.wanted_in(group), Changing::default());
+    let (own, apply, changing) = (raft.clone(), Arc::clone(&context.apply), Changing::default());
+    let wanted = move || {
+        let wanted = members.wanted_in(group)?;
+        let is_kept = |node: &u64| !wanted.contains(node) && apply.must_keep(group, *node);
+        Some(&wanted | &own.voter_ids().filter(is_kept).collect())
+    };
     let following = follow(raft.clone(), wanted, (lost, changing.clone()), context.beat, group.to_string());
     spawn(lasting::task("replicas", following));
     let (raft, fitness, chosen_in) = (raft.clone(), Arc::clone(&context.fitness), 0.into());

@@ -8,7 +8,7 @@ use posthouse_model::name::Name;
 use posthouse_node::broker::{demoted, restored};
 use posthouse_node::lifecycle::encryption;
 use posthouse_node::monitoring::events::OPERATOR;
-use posthouse_node::repair::scrub;
+use posthouse_node::repair::{comparing, scrub};
 use posthouse_node::tiering::status as tiering;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -26,7 +26,10 @@ pub(super) enum Command {
     },
     BackupStatus {},
     CancelBackup {},
-    Scrub {},
+    Scrub {
+        #[serde(default)]
+        replicas: bool,
+    },
     ScrubStatus {},
     ResumeExternal {},
     StandbyStatus {},
@@ -64,10 +67,15 @@ pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Re
         Command::CancelBackup {} => {
             json!({"id": facts.backups.cancel().ok_or_else(|| Failure::state("this node runs no backup"))?})
         }
-        Command::Scrub {} if broker.wal().is_none() => {
+        Command::Scrub { .. } if broker.wal().is_none() => {
             return Err(Failure::state("a broker without a data directory has nothing to scrub"));
         }
-        Command::Scrub {} => scrub::begin(broker).map(|()| Value::Null)?,
+        Command::Scrub { replicas: true } => comparing::check(broker)
+            .map(|()| json!({"state": "All replicas are equal."}))
+            .map_err(Failure::state)?,
+        Command::Scrub { .. } => {
+            scrub::begin(broker).map(|()| json!({"state": "Scrubbing the stored data of all nodes ..."}))?
+        }
         Command::ScrubStatus {} => rows(scrub::status(broker)),
         Command::ResumeExternal {} => {
             let resumed =

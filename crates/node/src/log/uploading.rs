@@ -25,6 +25,7 @@ use crate::memory::Purpose;
 use crate::queue::handle::QueueHandle;
 use crate::queue::paging::{Unread, read_chunk};
 use crate::queue::{packing, streams};
+use crate::repair::comparing;
 use crate::tiering::{ObjectError, Objects};
 use crate::workers::Stopping;
 
@@ -210,7 +211,9 @@ fn plan(broker: &Broker, queue: &QueueHandle, from: Seq) -> Option<Plan> {
     let plan = stream.plan_upload(from, most as u64, clock::now_ms());
     drop(state);
     // Release 0.3 would take the tiered part of a snapshot for a gap.
-    plan.filter(|_| !broker.services().may_have_earlier_node())
+    let plan = plan.filter(|_| !broker.services().may_have_earlier_node());
+    // An object replaces the messages of all replicas.
+    plan.filter(|_| !comparing::may_be_incomplete(broker, queue))
 }
 
 /// Uploads and notes an object.

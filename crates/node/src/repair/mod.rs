@@ -4,8 +4,10 @@
 //! *round* (`rounds.rs`) checks all blocks of such files, rebuilds the damaged ones (`rebuilding.rs`) from *excerpts*
 //! of any replicas (`excerpts.rs`), moves the others, and writes a checkpoint. Nothing else is stored: after a crash
 //! the damage is found again. `parting.rs` keeps a removed replica for as long as its group needs it for that.
+//! [`comparing`] finds replicas that lack messages although their blocks are sound.
 
 mod blocks;
+pub mod comparing;
 pub(crate) mod excerpts;
 pub(crate) mod parting;
 mod rebuilding;

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::blocks::Block;
 use super::excerpts::ReadExcerpt;
 use super::rebuilding::unreadable;
-use super::rounds;
+use super::{comparing, rounds};
 use crate::broker::Broker;
 use crate::cluster::replicated::GroupId;
 use crate::cluster::requests::WHILE_JOINING;
@@ -129,15 +129,7 @@ fn verify_on(broker: &Broker, node: &str, group: u16, stopping: &Stopping) -> Op
     let mut ask = VerifyReplica { group, files: None };
     loop {
         let patience = if ask.files.is_some() { VerifyReplica::PATIENCE } else { BRIEF_TIME };
-        let mut reply = broker.call_within(node, &ask, patience);
-        // Polled, because a stop must not wait for the answer.
-        let answer = loop {
-            stopping.pause(PAUSE / 20).then_some(())?;
-            if let Some(answer) = futures_util::FutureExt::now_or_never(&mut reply) {
-                break answer.ok()??;
-            }
-        };
-        match answer {
+        match comparing::ask(broker, node, &ask, patience)?? {
             Verified::Lacking(asks) if asks.iter().all(|ask| ask.run(broker).records.0.is_empty()) => {
                 return Some(());
             }

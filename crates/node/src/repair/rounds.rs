@@ -60,9 +60,7 @@ pub(super) fn run(broker: &Broker, damage: &mut Damage) {
     damage.tried_at = Some(Instant::now());
     show(broker, damage);
     if let Some(replicas) = broker.services().groups().and_then(|groups| groups.shared_replicas()) {
-        let groups =
-            damage.blocks.values().filter_map(|known| known.block.queue.definition.replication_group());
-        replicas.set_unreadable(groups.map(|group| group.get()).collect());
+        replicas.set_unreadable(broker.repairs.damaged_groups.lock().clone());
     }
 }
 
@@ -79,6 +77,8 @@ pub(super) fn check_saved<T>(broker: &Broker, result: Result<T, StorageError>) -
 
 fn show(broker: &Broker, damage: &Damage) {
     broker.repairs.row.lock().damaged_blocks = damage.blocks.len() as u64 + damage.unsaved;
+    let groups = damage.blocks.values().filter_map(|known| known.block.queue.definition.replication_group());
+    *broker.repairs.damaged_groups.lock() = groups.map(|group| group.get()).collect();
 }
 
 /// Finds the damaged blocks of some files, and logs the first one of each queue in each.

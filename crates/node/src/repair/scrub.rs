@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use tracing::{error, info, warn};
 
 use super::blocks::{Block, FILES_PER_LISTING};
-use super::rounds;
 pub use super::state::ScrubRow;
+use super::{comparing, rounds};
 use crate::actions::AdminError;
 use crate::broker::Broker;
 use crate::clock::now_ms;
@@ -83,6 +83,7 @@ pub fn start(broker: &Arc<Broker>, settings: ScrubSettings) -> io::Result<()> {
         Ok(own_row(broker))
     });
     let Some(weak) = has_storage.then(|| Arc::downgrade(broker)) else { return Ok(()) };
+    comparing::start(broker)?;
     broker.workers().spawn("scrub", move |stopping| {
         let mut due = settings.first_pass();
         let (mut pass, mut pause) = (None, Duration::ZERO);
@@ -108,7 +109,12 @@ pub fn start(broker: &Arc<Broker>, settings: ScrubSettings) -> io::Result<()> {
 
 /// The row of this node.
 pub fn own_row(broker: &Broker) -> ScrubRow {
-    ScrubRow { node: broker.settings().node_name.clone(), ..broker.repairs.row.lock().clone() }
+    let incomplete_queues = comparing::own_differences(broker).len() as u64;
+    ScrubRow {
+        node: broker.settings().node_name.clone(),
+        incomplete_queues,
+        ..broker.repairs.row.lock().clone()
+    }
 }
 
 /// The rows of all nodes that answer. Blocks while they are asked.
@@ -144,6 +150,7 @@ impl Pass {
     fn begin(broker: &Broker, storage: &Storage, rate: u64) -> Self {
         let (began, before) = (Instant::now(), own_row(broker));
         "scrubbing".clone_into(&mut broker.repairs.row.lock().state);
+        comparing::begin(broker);
         // What a start would read from the checkpoint and the log is in memory, so writing it anew also repairs it.
         rounds::check_saved(broker, storage.messages.checkpoint(broker, false));
         let mut files = storage.messages.segments().live_files();

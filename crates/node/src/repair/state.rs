@@ -10,12 +10,16 @@ use posthouse_storage::segment::SegmentId;
 use serde::{Deserialize, Serialize};
 
 use super::blocks::Block;
+use super::comparing::Comparisons;
 
 /// The state of a node's repairs.
 #[derive(Default)]
 pub struct Repairs {
     /// Held during a round, which waits for the disk and for other nodes.
     pub(super) damage: Mutex<Damage>,
+    /// The groups that have damaged blocks.
+    pub(super) damaged_groups: Mutex<BTreeSet<u16>>,
+    pub(crate) comparisons: Comparisons,
     pub(super) row: Mutex<ScrubRow>,
     /// A pass is to begin as soon as none runs.
     pub(super) is_pass_wanted: AtomicBool,
@@ -65,6 +69,8 @@ pub struct ScrubRow {
     pub repairs: u64,
     /// Blocks that are damaged now.
     pub damaged_blocks: u64,
+    /// Queues of which another replica has something that this node lacks.
+    pub incomplete_queues: u64,
 }
 
 impl Repairs {

@@ -11,6 +11,7 @@ use posthouse_model::support::sort::ColdSort;
 use posthouse_node::clock::now_ms;
 use posthouse_node::monitoring::statistics::counts::Counts;
 use posthouse_node::monitoring::statistics::{QueueStats, Sample, VhostStats};
+use posthouse_node::repair::comparing;
 use posthouse_node::session::connections::ConnectionState;
 use posthouse_node::vhost::activity::Counted;
 use posthouse_node::vhost::skipped_policies::Skipped;
@@ -49,6 +50,8 @@ fn list(call: &Call<'_>) -> Answer {
     let mut problems = alarms(call);
     let defects = health::defects(call.broker());
     problems.extend(defects.iter().map(|defect| json!({"problem": "defect", "reason": defect.reason})));
+    let differences = comparing::own_differences(call.broker()).into_iter().filter(|it| call.sees(&it.vhost));
+    problems.extend(differences.take(NAMED).map(|it| json!({"problem": "defect", "reason": it.to_string()})));
     problems.extend(super::audit::problem(call));
     problems.extend(super::standbys::problems(call));
     problems.extend(super::tiering::problem(call, &sample));

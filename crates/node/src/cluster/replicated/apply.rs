@@ -35,7 +35,7 @@ use crate::queue::handle::{QueueGuard, QueueHandle};
 use crate::queue::paging;
 use crate::queue::paging::pager::Pager;
 use crate::queue::update::Effects;
-use crate::repair::parting;
+use crate::repair::{comparing, parting};
 use crate::session::waker::ConsumerWaker;
 use crate::transfer::schedule;
 
@@ -145,11 +145,13 @@ impl Apply for Applier {
         for (id, records) in changes.by_queue {
             if lanes::group_of(id).is_some() {
                 groups.lanes().apply(group, &records);
+                // No queue has a higher id.
+                broker.repairs.comparisons.markers.apply(&broker, group, &records);
                 continue;
             }
             let Some(queue) = self.queue(&broker, group, id) else { continue };
             let mut state = queue.lock();
-            if state.deleted {
+            if state.deleted || fail_points::skips("replica.applying") {
                 continue;
             }
             let is_led_schedule = queue.is_shared_schedule() && !state.machine.is_following();
@@ -230,6 +232,12 @@ impl Apply for Applier {
         Ok(Box::new(IncomingSnapshot::new(self.own.clone(), segments.clone(), group, self.promised.clone())))
     }
 
+    fn must_keep(&self, group: u16, node: u64) -> bool {
+        self.broker.upgrade().is_some_and(|broker| {
+            comparing::name_of(&broker, node).is_some_and(|node| comparing::must_keep(&broker, group, &node))
+        })
+    }
+
     fn may_discard(&self, group: u16) -> bool {
         self.broker.upgrade().is_some_and(|broker| parting::may_discard(&broker, group))
     }
@@ -279,6 +287,7 @@ impl Applier {
                 }
             }
             groups.lanes().note_copy(group, last);
+            broker.repairs.comparisons.markers.cancel(group);
             fail_points::reach("snapshot.replaced");
         })
     }
@@ -288,10 +297,16 @@ impl Applier {
 /// release 0.3 may be reversed, and those of a move repeat each other.
 fn apply_and_count(
     state: &mut QueueGuard<'_>,
-    record: QueueRecord<'_>,
+    mut record: QueueRecord<'_>,
     lsn: Lsn,
     wakes: &mut Vec<ConsumerWaker>,
 ) {
+    if let QueueRecord::Enqueued { first, .. } = &mut record
+        && fail_points::skips("replica.numbering")
+    {
+        // As release 0.3 did after a gap.
+        *first = state.machine.end_after(*first);
+    }
     let messages = |state: &QueueGuard<'_>| state.machine.ready() + state.machine.delayed();
     let before = state.machine.is_following().then(|| messages(state));
     state.machine.apply(record, lsn, wakes);

@@ -22,6 +22,7 @@ use crate::cluster::moves;
 use crate::cluster::shared::occupancy::Occupancy;
 use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::queue::services::Services;
+use crate::repair::comparing;
 use crate::vhost::policies::effective_settings;
 
 /// How often the noted queues are looked at.
@@ -155,6 +156,10 @@ fn resize(broker: &Arc<Broker>, queue: &QueueHandle, moving_to: Option<u16>) -> 
     if moving_to.is_some() {
         // A move that is switching cannot be cancelled. The queue moves again after it.
         let _ = moves::cancel(broker, vhost, name);
+        return Some(INTERVAL);
+    }
+    // A move keeps only what the leader has.
+    if comparing::check_doubt(broker, queue.definition.replication_group()?.get()) {
         return Some(INTERVAL);
     }
     let kind = queue.lock().setup.kind();

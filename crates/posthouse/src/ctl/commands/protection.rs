@@ -99,9 +99,11 @@ pub(super) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "scrub",
-        answer: Answer::Done("Scrubbing the stored data of all nodes ..."),
+        flags: &["replicas"],
+        answer: Answer::Done("{state}"),
         about: "have all nodes verify their stored data now, and repair it",
-        details: "It does not wait. The column passes of scrub_status rises when a node is done.",
+        details: "It does not wait. The column passes of scrub_status rises when a node is done. With --replicas, it \
+                  only compares the replicas of all queues, waits for that, and fails unless they are equal.",
         ..DONE
     },
     Command {
@@ -117,6 +119,7 @@ pub(super) const COMMANDS: &[Command] = &[
                 "last_pass_repairs",
                 "repairs",
                 "damaged_blocks",
+                "incomplete_queues",
             ],
             columns: &[
                 "node",
@@ -129,6 +132,7 @@ pub(super) const COMMANDS: &[Command] = &[
                 "last_pass_repairs",
                 "repairs",
                 "damaged_blocks",
+                "incomplete_queues",
             ],
         },
         about: "each node's last pass over its stored data, its repairs and its damaged blocks",

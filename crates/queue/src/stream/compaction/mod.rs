@@ -24,7 +24,7 @@ use super::directory::Block;
 use super::{Stream, without_holes};
 use crate::notes::Note;
 pub use keys::Keys;
-pub use pass::{Owner, compact};
+pub use pass::{Owner, compact, key_of};
 pub use rewrite::Rewrite;
 
 pub(crate) const NOTE_KEY: [u8; 1] = [32];
@@ -120,7 +120,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     }
 
     /// Returns whether compaction may have removed messages.
-    pub(super) fn may_be_compacted(&self) -> bool {
+    pub fn may_be_compacted(&self) -> bool {
         self.settings.topic.cleanup.compacts() || self.compaction.clean_below > 0
     }
 

@@ -235,7 +235,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
 }
 
 /// Returns a message's key, and whether it is a tombstone.
-fn key_of<'a>(record: &Record<'a>) -> Option<(&'a [u8], bool)> {
+pub fn key_of<'a>(record: &Record<'a>) -> Option<(&'a [u8], bool)> {
     let headers = HeaderView::parse(record.header()).ok()?.headers()?;
     let (RawValue::LongStr(key) | RawValue::Bytes(key)) = headers.get(KEY_HEADER.as_bytes())? else {
         return None;

@@ -6,7 +6,7 @@
 
 mod assembly;
 mod incoming;
-mod numbers;
+pub(crate) mod numbers;
 mod outgoing;
 mod own;
 pub(crate) mod parts;

@@ -28,7 +28,7 @@ pub(super) fn share(bytes: u32, some: u32, all: u32) -> u32 {
 }
 
 /// The runs of messages that blocks have within a range.
-pub(super) fn present<L>(
+pub(crate) fn present<L>(
     blocks: &[BlockRef<L>],
     Range { start, end }: Range<Seq>,
 ) -> impl Iterator<Item = Range<Seq>> {
@@ -45,7 +45,7 @@ pub(super) fn present<L>(
 }
 
 /// What is left of a range without some runs inside it.
-pub(super) fn gaps(
+pub(crate) fn gaps(
     runs: impl Iterator<Item = Range<Seq>>,
     within: Range<Seq>,
 ) -> impl Iterator<Item = Range<Seq>> {

@@ -1,0 +1,306 @@
+//! Compares the replicas of groups, and has incomplete ones rebuilt. Raft only knows that their logs are equal, and
+//! release 0.3 could leave a replica without messages that it had applied.
+//!
+//! Any node can make a `comparison`: it collects an `inventory` from each voter, and works out which replicas have all
+//! messages of the others (`containing`). A node that finds something new asks the voters to compare too. Each acts
+//! only on its own findings and its own replica, and nothing is stored.
+
+mod comparison;
+mod containing;
+mod inventory;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt;
+use posthouse_cluster::Replicas;
+use posthouse_model::fail_points;
+use posthouse_model::sync::Mutex;
+use serde::{Deserialize, Serialize};
+use tracing::{error, info, warn};
+
+use crate::broker::Broker;
+use crate::cluster::requests::relay::{BRIEF_TIME, Command};
+use crate::queue::handle::QueueHandle;
+use comparison::Comparison;
+pub use comparison::Difference;
+
+/// How often the thread looks for work.
+const TICK: Duration = Duration::from_millis(200);
+
+/// The pause before a comparison is repeated doubles up to this.
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+
+/// The differences of a group that an answer names.
+const NAMED_MAX: usize = 20;
+
+/// What a node knows of the replicas of groups, until it stops.
+#[derive(Default)]
+pub(crate) struct Comparisons {
+    pub(crate) markers: inventory::Markers,
+    /// The lock is a leaf.
+    groups: Mutex<BTreeMap<u16, Findings>>,
+}
+
+#[derive(Default)]
+struct Findings {
+    /// The nodes that took part in the last comparison.
+    compared: Vec<String>,
+    differences: Vec<Difference>,
+    /// When the next comparison is due, and the pause before that.
+    due: Option<(Instant, Duration)>,
+}
+
+impl Comparisons {
+    fn with<T>(&self, group: u16, use_them: impl FnOnce(&mut Findings) -> T) -> T {
+        use_them(self.groups.lock().entry(group).or_default())
+    }
+
+    fn request(&self, group: u16) {
+        self.with(group, |findings| findings.due = Some((Instant::now(), TICK)));
+    }
+}
+
+/// Asks a node to compare a group's replicas soon.
+#[derive(Serialize, Deserialize)]
+struct CompareReplicas {
+    group: u16,
+}
+
+impl Command for CompareReplicas {
+    const NAME: &str = "compare_replicas";
+    const IS_BULKY: bool = false;
+    type Output = ();
+}
+
+/// Starts the thread, in a cluster.
+pub(super) fn start(broker: &Arc<Broker>) -> io::Result<()> {
+    let Some(weak) = broker.requests.get().map(|_| Arc::downgrade(broker)) else { return Ok(()) };
+    inventory::serve_commands(broker);
+    containing::serve_commands(broker);
+    broker.serve_command(|broker, CompareReplicas { group }| {
+        broker.repairs.comparisons.request(group);
+        Ok(())
+    });
+    broker.workers().spawn("compare", move |stopping| {
+        while stopping.pause(TICK)
+            && let Some(broker) = weak.upgrade()
+        {
+            broker.repairs.comparisons.markers.expire();
+            if can_compare(&broker) {
+                all_groups(&broker).for_each(|group| tend(&broker, group));
+            }
+        }
+    })
+}
+
+/// Has the groups compared that this node leads.
+pub(super) fn begin(broker: &Broker) {
+    all_groups(broker)
+        .filter(|group| leads(broker, *group))
+        .for_each(|it| broker.repairs.comparisons.request(it));
+}
+
+/// Compares the replicas of all groups now. Blocks.
+///
+/// # Errors
+/// Lines that say which queues differ, and what could not be compared.
+pub fn check(broker: &Broker) -> Result<(), String> {
+    if replicas(broker).is_none() {
+        return Err("only the nodes of a cluster have replicas to compare".to_owned());
+    } else if !can_compare(broker) {
+        return Err("replicas cannot be compared until all nodes are upgraded".to_owned());
+    }
+    let mut lines = Vec::new();
+    for group in all_groups(broker) {
+        let Some(found) = compare(broker, group) else {
+            lines.push(format!(
+                "group {group} was not compared: it has no sound leader, or a node has failed"
+            ));
+            continue;
+        };
+        if !found.absent.is_empty() {
+            let nodes = found.absent.join(", ");
+            lines.push(format!("group {group} was not compared with {nodes}: down, behind or under repair"));
+        }
+        if let count @ 1.. = found.differences.len() {
+            lines.push(format!("replicas differ in group {group} (queues: {count}); {}", found.remedy()));
+            lines.extend(found.differences.iter().take(NAMED_MAX).map(Difference::to_string));
+        }
+    }
+    if lines.is_empty() { Ok(()) } else { Err(lines.join("\n")) }
+}
+
+/// The queues of which this node's replica is known to lack something.
+pub fn own_differences(broker: &Broker) -> Vec<Difference> {
+    let groups = broker.repairs.comparisons.groups.lock();
+    let all = groups.values().flat_map(|findings| &findings.differences);
+    all.filter(|it| it.incomplete.contains(&broker.settings().node_name)).cloned().collect()
+}
+
+/// Whether a queue that this node leads is among those, or awaits its first comparison.
+pub(crate) fn may_be_incomplete(broker: &Broker, queue: &QueueHandle) -> bool {
+    let Some(group) = queue.definition.replication_group() else { return false };
+    is_upgraded(broker)
+        && broker.repairs.comparisons.with(group.get(), |findings| findings.compared.is_empty())
+        || own_differences(broker).iter().any(|difference| difference.id == queue.id.0)
+}
+
+/// Whether a running node's replica may have messages that the others lack, so that no move may drop it yet.
+pub(crate) fn must_keep(broker: &Broker, group: u16, node: &String) -> bool {
+    let is_upgraded = is_upgraded(broker);
+    let is_in_doubt = broker.repairs.comparisons.with(group, |findings| {
+        !findings.differences.is_empty() || is_upgraded && !findings.compared.contains(node)
+    });
+    is_in_doubt && (*node == broker.settings().node_name || broker.is_online(node))
+}
+
+/// Whether that holds for any replica of a group. If so, this node compares them.
+pub(crate) fn check_doubt(broker: &Broker, group: u16) -> bool {
+    let is_in_doubt = voters_of(broker, group).iter().any(|node| must_keep(broker, group, node));
+    if is_in_doubt {
+        broker
+            .repairs
+            .comparisons
+            .with(group, |findings| _ = findings.due.get_or_insert((Instant::now(), TICK)));
+    }
+    is_in_doubt
+}
+
+/// Compares a group's replicas if that is due, and again until all of them have taken part and are equal.
+fn tend(broker: &Broker, group: u16) {
+    let comparisons = &broker.repairs.comparisons;
+    if leads(broker, group) {
+        check_doubt(broker, group);
+    }
+    let due = comparisons.with(group, |findings| findings.due.take_if(|(at, _)| *at <= Instant::now()));
+    let Some((_, pause)) = due else { return };
+    let found = (!fail_points::skips("replicas.comparing")).then(|| compare(broker, group)).flatten();
+    if let Some(found) = found.filter(|found| found.absent.is_empty()) {
+        if found.differences.is_empty() {
+            return;
+        }
+        heal(broker, group, &found);
+    }
+    let next = (Instant::now() + pause, PAUSE_MAX.min(2 * pause));
+    comparisons.with(group, |findings| _ = findings.due.get_or_insert(next));
+}
+
+/// Makes a comparison, and records and reports what it has found.
+fn compare(broker: &Broker, group: u16) -> Option<Comparison<'_>> {
+    let found = Comparison::of(broker, group)?;
+    // The absent replica may be the one that differs.
+    let is_conclusive = found.absent.is_empty() || !found.differences.is_empty();
+    let is_news = broker.repairs.comparisons.with(group, |findings| {
+        findings.compared = found.inventories.keys().cloned().collect();
+        is_conclusive
+            && std::mem::replace(&mut findings.differences, found.differences.clone()) != found.differences
+    });
+    if is_conclusive {
+        // Without a complete replica, the operator must be able to let each one lead.
+        replicas(broker)?
+            .set_incomplete(group, found.can_heal() && !found.is_complete(&broker.settings().node_name));
+    }
+    if is_news {
+        for difference in &found.differences {
+            error!(group, %difference, remedy = found.remedy(), "replicas differ");
+        }
+        if found.differences.is_empty() {
+            info!(group, "replicas are equal again");
+        }
+        broker.repairs.comparisons.request(group);
+        found
+            .inventories
+            .keys()
+            .for_each(|node| _ = ask(broker, node, &CompareReplicas { group }, BRIEF_TIME));
+    }
+    Some(found)
+}
+
+/// Has this node's replica replaced, if it is the first incomplete one, and the leader has all its messages.
+fn heal(broker: &Broker, group: u16, found: &Comparison<'_>) -> Option<()> {
+    let (own, replicas) = (&broker.settings().node_name, replicas(broker)?);
+    // The group gives up one replica at a time.
+    let is_steady = || {
+        let voters = replicas.voters(group).unwrap_or_default();
+        replicas.wanted(group).is_none_or(|wanted| wanted.is_subset(&voters))
+            && voters.len() == found.inventories.len()
+            && found.inventories.keys().all(|node| node == own || broker.is_online(node))
+            && leader_of(broker, group).is_some_and(|leader| leader == found.leader)
+    };
+    let first = found.inventories.keys().find(|node| !found.is_complete(node))?;
+    if first != own || !found.is_complete(&found.leader) || !is_steady() {
+        return None;
+    }
+    if !found.leader_contains(own)? {
+        error!(
+            group,
+            leader = found.leader,
+            "incomplete replica is kept: it may have messages that the leader lacks"
+        );
+    } else if is_steady() {
+        warn!(group, leader = found.leader, "incomplete replica is rebuilt: the leader has all its messages");
+        replicas.replace(group);
+        broker.repairs.comparisons.request(group);
+    }
+    Some(())
+}
+
+/// Whether no node of release 0.3 is left.
+fn can_compare(broker: &Broker) -> bool {
+    broker
+        .shared_definitions()
+        .is_some_and(|definitions| definitions.relies_on_ids() || !broker.may_have_earlier_node())
+}
+
+/// Whether the cluster has also begun with such a release.
+fn is_upgraded(broker: &Broker) -> bool {
+    broker.shared_definitions().is_some_and(|definitions| !definitions.has_begun_with_sizes())
+        && can_compare(broker)
+}
+
+fn replicas(broker: &Broker) -> Option<&Replicas> {
+    broker.services().groups()?.shared_replicas()
+}
+
+fn all_groups(broker: &Broker) -> impl Iterator<Item = u16> {
+    broker.services().groups().into_iter().flat_map(|groups| groups.all())
+}
+
+/// The name of a member of the cluster.
+pub(crate) fn name_of(broker: &Broker, node: u64) -> Option<String> {
+    Some(broker.services().groups()?.placing.nodes.get()?.cluster().member(node)?.name.clone())
+}
+
+fn leader_of(broker: &Broker, group: u16) -> Option<String> {
+    name_of(broker, replicas(broker)?.leader(group)?)
+}
+
+fn leads(broker: &Broker, group: u16) -> bool {
+    leader_of(broker, group).is_some_and(|leader| leader == broker.settings().node_name)
+}
+
+fn voters_of(broker: &Broker, group: u16) -> Vec<String> {
+    let voters =
+        replicas(broker).and_then(|all| all.voters(group).or_else(|| Some(all.members(group)?.voters)));
+    voters.into_iter().flatten().filter_map(|node| name_of(broker, node)).collect()
+}
+
+/// Calls a node, which may be this one. The answer is polled, because a stop must not wait for it.
+pub(super) fn ask<C: Command>(
+    broker: &Broker,
+    node: &str,
+    command: &C,
+    patience: Duration,
+) -> Option<C::Output> {
+    let mut reply = broker.call_within(node, command, patience);
+    while !broker.workers().are_stopping() {
+        std::thread::sleep(Duration::from_millis(2));
+        if let Some(answer) = (&mut reply).now_or_never() {
+            return answer.ok();
+        }
+    }
+    None
+}

@@ -415,9 +415,11 @@ impl Shard {
             state.leaderless_since = (leader.is_none() && !leads).then_some(since);
             state.leadership = leads.then_some(state.next_leadership);
             state.next_leadership += 1;
-            state.elected = leader;
+            let former = std::mem::replace(&mut state.elected, leader);
             state.arriving.clear();
-            if state.leader != leader || leads {
+            // The winner's welcome can overtake the news of an election. To connect again would requeue its deliveries.
+            let is_overtaken = leader.is_none() && former.is_some() && state.leader != former;
+            if state.leader != leader && !is_overtaken || leads {
                 state.leader = leader;
                 state.wants.disconnect();
                 state.must_call = leader.into_iter().collect();

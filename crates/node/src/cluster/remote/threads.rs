@@ -460,6 +460,18 @@ mod tests {
     }
 
     #[test]
+    fn late_news_of_an_election_keeps_the_connection_to_its_winner() {
+        let (_broker, shard, _queue) = led_shard();
+        let is_connected_after = |leader: Option<u16>| {
+            shard.change_leader(leader.map(NodeNumber), false);
+            shard.lock().wants.lane.is_connected()
+        };
+        assert!(!is_connected_after(Some(7)));
+        welcome(&shard, 8, 4);
+        assert_eq!([None, Some(8), None].map(is_connected_after), [true, true, false]);
+    }
+
+    #[test]
     fn late_welcome_of_a_former_leader_does_not_keep_a_node_from_the_next() {
         let (broker, shard, queue) = led_shard();
         let mut serving = Serving::new(&shard);

@@ -10,6 +10,11 @@ use super::first_member::store;
 use super::{Cluster, name, publish};
 
 impl Cluster {
+    /// Starts five nodes of which any two may fail. With the default of three replicas, some group would need them.
+    fn with_five_replicas() -> Self {
+        Self::start_nodes(5, |_, options| options.set("POSTHOUSE__CLUSTER__REPLICAS", "all"))
+    }
+
     /// Kills a node, and waits until these have noticed that.
     fn lose(&mut self, node: usize, others: &[usize]) {
         self.nodes[node].kill();
@@ -114,7 +119,7 @@ fn publishers_keep_their_order_while_their_queue_moves() {
 
 #[test]
 fn moved_queue_is_not_empty_while_a_stopped_node_may_have_messages_for_it() {
-    let mut cluster = Cluster::start_nodes(5, |_, options| options);
+    let mut cluster = Cluster::with_five_replicas();
     cluster.nodes[4].peer().declare(1, &Queue::durable("orders"));
     cluster.lose(4, &[0, 3]);
     store(&mut cluster.nodes[3].peer(), ("", "orders"), "buffered", persistent());
@@ -127,7 +132,7 @@ fn moved_queue_is_not_empty_while_a_stopped_node_may_have_messages_for_it() {
 
 #[test]
 fn node_that_was_offline_delivers_its_buffer_to_a_queue_that_was_replaced_twice() {
-    let mut cluster = Cluster::start_nodes(5, |_, options| options);
+    let mut cluster = Cluster::with_five_replicas();
     cluster.nodes[4].peer().declare(1, &Queue::durable("orders"));
     cluster.lose(4, &[0, 1, 2, 3]);
     store(&mut cluster.nodes[3].peer(), ("", "orders"), "buffered", persistent());

@@ -7,6 +7,7 @@ use posthouse_storage::meta::{MetaOp, MetaStore, MetaTable};
 use posthouse_testkit::mqtt::{MqttPeer, connect};
 use posthouse_testkit::{Broker, Handshake, Method, Peer, Publish, Queue};
 
+use super::first_member::await_line;
 use super::replicated::quorum;
 use super::schedules::{now_ms, schedule};
 use super::{Cluster, eventually};
@@ -123,6 +124,8 @@ fn upgraded_node_warns_once_of_settings_that_earlier_releases_applied_differentl
             meta.close().unwrap();
         }
         node.start_again();
+        // The log arrives through a pipe of its own, and this line follows the warnings.
+        await_line(node.process(), "joined the cluster");
         let log = node.log();
         Vec::from_iter(log.lines().filter(|line| line.contains("check these settings")).map(str::to_owned))
     };

@@ -10,6 +10,7 @@ use posthouse_testkit::{
 };
 
 use super::Cluster;
+use super::maintenance::leaders;
 use super::replicated::quorum;
 use crate::management::eventually;
 
@@ -233,6 +234,8 @@ fn recurring_message_that_is_cancelled_during_a_drain_is_gone() {
     thread::scope(|scope| {
         scope.spawn(|| node.ctl(&["drain"]));
         node.await_fail_point(POINT);
+        // The drain also hands over groups, and a cancellation fails if its leader is deposed meanwhile.
+        eventually(|| matches!(leaders(node), [0, second, third] if second + third == 6).then_some(()));
         scope.spawn(|| node.ctl(&["cancel_scheduled", "--id", id.trim()]));
         node.await_fail_point("schedule.cancelling");
         node.fail_at("schedule.cancelling", "off");

@@ -10,16 +10,19 @@ use super::{Cluster, name};
 use crate::durability::transactions::{QUEUES, Relay, commit, kills, publish, transactional};
 use crate::management::eventually;
 use crate::misbehaviour::memory::{await_held, held_mib};
-use crate::misbehaviour::peaks::{assert_peak, commit_together, limited};
+use crate::misbehaviour::peaks::{assert_peak, commit_together, limited, without_free_cache};
 
 const REFUSAL: &str = "PRECONDITION_FAILED - partial tx completion";
 
 impl Cluster {
     /// Declares each queue of the relay on its own node.
     pub(super) fn with_relay(queue: impl Fn(usize, &'static str) -> Queue<'static>) -> Self {
-        let cluster = Self::start();
-        (0..3).for_each(|node| _ = cluster.nodes[node].peer().declare(1, &queue(node, QUEUES[node])));
-        cluster
+        Self::start().declare_relay(queue)
+    }
+
+    fn declare_relay(self, queue: impl Fn(usize, &'static str) -> Queue<'static>) -> Self {
+        (0..3).for_each(|node| _ = self.nodes[node].peer().declare(1, &queue(node, QUEUES[node])));
+        self
     }
 
     fn relay(mut self, rounds: usize, fault: impl Fn(&mut Self, usize)) {
@@ -256,8 +259,8 @@ fn large_entry_counts_until_it_is_committed_and_then_leaves_an_idle_group() {
 #[test]
 fn large_commit_takes_at_most_four_times_its_size() {
     const MIB: u64 = 24;
-    let mut cluster =
-        Cluster::with_relay(|node, name| if node == 0 { quorum(name) } else { Queue::durable(name) });
+    let mut cluster = Cluster::start_with(without_free_cache)
+        .declare_relay(|node, name| if node == 0 { quorum(name) } else { Queue::durable(name) });
     cluster.nodes[0].ctl(&["transfer_leadership", "ping", &name(0)]);
     let before = [0, 1, 2].map(|node| cluster.nodes[node].process().anonymous_bytes() >> 20);
     // The most copies are of a part that the client's node prepares.

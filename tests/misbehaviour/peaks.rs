@@ -16,9 +16,14 @@ use crate::durability::transactions::{commit, publish, transactional};
 /// Sixteen messages are one MiB.
 const BODY_BYTES: usize = 64 << 10;
 
-/// Sets the watermark. Freed memory is returned at once, or the peak would depend on the speed of the machine.
+/// Has freed memory returned at once, or the peak would depend on the speed of the machine.
+pub(crate) fn without_free_cache(options: Options) -> Options {
+    options.set("MIMALLOC_PURGE_DELAY", "0")
+}
+
+/// Also sets the watermark.
 pub(crate) fn limited(options: Options, watermark: &str) -> Options {
-    let options = options.set("MIMALLOC_PURGE_DELAY", "0").set("POSTHOUSE__MEMORY__BUDGET", "16MiB");
+    let options = without_free_cache(options).set("POSTHOUSE__MEMORY__BUDGET", "16MiB");
     options.set("POSTHOUSE__MEMORY__WATERMARK", watermark)
 }
 

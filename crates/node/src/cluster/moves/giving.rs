@@ -37,7 +37,7 @@ pub(super) struct Fetch {
     pub(super) bytes: usize,
     /// Whether the queue is to be sealed if the portion reaches its end.
     pub(super) seals: bool,
-    /// Whether its publishers are to be [slowed](super::braking).
+    /// Whether its publishers are to be [slowed](super::braking), unless the portion has few messages.
     pub(super) brakes: bool,
 }
 
@@ -77,12 +77,14 @@ impl Fetch {
         let queue = broker.vhosts().queue_by_id(QueueId(self.queue)).filter(|queue| !queue.is_dormant());
         let (queue, moves) = queue.zip(broker.queue_moves.get()).ok_or(CallError::NotLeader)?;
         let led = Led::of(broker, &queue).ok_or(CallError::NotLeader)?;
-        if self.brakes {
-            queue.brake.apply();
-        }
         let published = numbers_below(&queue.lock().machine.next_seqs());
         let mut giving = Giving { led, queue, fetch: self, entry: EntryBuffer::default(), bytes: 0 };
-        let (mut is_at_the_end, mut bounds) = (giving.add_messages()? && giving.add_values(), None);
+        let have_fitted = giving.add_messages()?;
+        // While the deduplication window is copied, the messages only keep pace. If they are few, that is fast enough.
+        if giving.fetch.brakes && giving.bytes >= giving.fetch.bytes / 4 {
+            giving.queue.brake.apply();
+        }
+        let (mut is_at_the_end, mut bounds) = (have_fitted && giving.add_values(), None);
         if is_at_the_end && giving.fetch.seals {
             giving.seal(moves)?;
             is_at_the_end = giving.add_messages()? && giving.add_values();

@@ -102,6 +102,8 @@ pub enum Obstacle {
     Zones,
     /// The group has no leader.
     NoLeader,
+    /// No node that the zones allow answers.
+    NodesDown,
     /// No running node that the zones allow has room.
     NoRoom,
 }
@@ -257,12 +259,14 @@ impl Placement {
             if is_planned || !nodes.contains(&node) || self.layout.size_of(group).is_none() {
                 return None;
             }
-            let why = match self.layout.others(&nodes).map(|to| self.layout.zone_gain(&nodes, node, to)).max()
-            {
+            let gain = |to| self.layout.zone_gain(&nodes, node, to);
+            let is_available = |to| gain(to) >= 0 && !usage.silent.contains(&to);
+            let why = match self.layout.others(&nodes).map(gain).max() {
                 None => Obstacle::TooFewNodes,
                 Some(..0) => Obstacle::Zones,
                 _ if usage.leaderless.contains(&group) => Obstacle::NoLeader,
-                _ => Obstacle::NoRoom,
+                _ if self.layout.others(&nodes).any(is_available) => Obstacle::NoRoom,
+                _ => Obstacle::NodesDown,
             };
             Some((group, why))
         })

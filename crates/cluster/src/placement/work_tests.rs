@@ -177,6 +177,18 @@ fn last_node_of_a_zone_is_not_replaced_from_another() {
 }
 
 #[test]
+fn zone_that_is_down_is_awaited_and_not_called_full() {
+    let mut model = Model::new(0, 6, 3, 6);
+    model.fill(true);
+    model.usage.silent = [1, 4].into();
+    model.placement.pursue(Goal::Replace(1), &model.usage);
+    assert!(model.placement.obstacles(1, &model.usage).map(|(_, why)| why).eq([Obstacle::NodesDown; 3]));
+    model.usage.silent.remove(&4);
+    model.run(true);
+    assert_eq!([1, 4].map(|node| model.stored(node) / GIB), [0, 60]);
+}
+
+#[test]
 fn any_history_keeps_sizes_and_zones_and_comes_to_rest() {
     for seed in 0..32 {
         let zones = 1 + seed % 4;

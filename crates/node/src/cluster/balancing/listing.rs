@@ -81,6 +81,9 @@ pub(super) fn explain(why: Obstacle, group: u16, usage: &Usage) -> String {
         Obstacle::TooFewNodes => "its queues would have one replica less; add a node".to_owned(),
         Obstacle::Zones => "it would have more replicas in another zone; add a node to this zone".to_owned(),
         Obstacle::NoLeader => "it has no leader".to_owned(),
+        Obstacle::NodesDown => {
+            "all nodes that could take it are down; start one, or add a node to this zone".to_owned()
+        }
         Obstacle::NoRoom => {
             format!("no running node that the zones allow has room for its {} bytes", usage.bytes_of(group))
         }
@@ -118,8 +121,9 @@ impl Parts<'_> {
         match goal {
             Goal::Replace(node) => {
                 // The others are no fault: a cluster of three has nowhere to go.
-                let blocked =
-                    placement.obstacles(node, &survey.usage).filter(|(_, why)| *why == Obstacle::NoRoom);
+                let blocked = placement
+                    .obstacles(node, &survey.usage)
+                    .filter(|(_, why)| matches!(why, Obstacle::NodesDown | Obstacle::NoRoom));
                 rows.extend(blocked.map(|obstacle| self.blocked(node, obstacle, &survey.usage)));
             }
             Goal::Decommission(node) | Goal::Remove(node) => {
@@ -183,7 +187,7 @@ impl Parts<'_> {
         let (state, detail) = match reports.get(&node).map(|report| report.awaited.as_str()) {
             None => ("blocked", format!("node {name} does not answer")),
             Some("") => {
-                ("waiting", "the node is drained, passes on its classic queues, and is removed".to_owned())
+                ("waiting", "the node will be drained, pass on its classic queues, and leave".to_owned())
             }
             Some(awaited) => ("leaving", awaited.to_owned()),
         };

@@ -24,6 +24,7 @@ import { tryAudit } from './audit.mjs';
 import { tryBackups } from './backups.mjs';
 import { Broker } from './broker.mjs';
 import { tryLinks } from './links.mjs';
+import { tryMoves } from './moves.mjs';
 import { Shop } from './shop.mjs';
 
 const EVIL = '<img src=x onerror=alert(1)>';
@@ -437,8 +438,9 @@ const scenarios = {
     assert.deepEqual(await barriers(page, 'with a colour'), []);
   },
 
-  async 'a cluster shows its leaders, and a node that is down'({ page }) {
-    const nodes = await Broker.startCluster(process.env.POSTHOUSE, 3);
+  async 'a cluster shows its zones, leaders and moves, and a node that is down'({ page }) {
+    const nodes = await Broker.startCluster(process.env.POSTHOUSE, 3, {
+      POSTHOUSE__CLUSTER__ZONE: 'eu-1a', POSTHOUSE__CLUSTER__CATCH_UP_RATE: '64KiB' });
     const own = await newBrowser(page);
     try {
       const complaints = watch(own);
@@ -448,6 +450,8 @@ const scenarios = {
       await shows('serves clients', 3);
       await shows('leader', 6);
       await shows('follower', 12);
+      await shows('eu-1a', 3);
+      await tryMoves(own, nodes[0], { barriers });
       await nodes.pop().remove();
       // The node, and its replica of each group.
       await shows('down', 7);

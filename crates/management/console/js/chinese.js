@@ -898,6 +898,8 @@ export const chinese = {
   'waiting': '等待中',
   '{size} left': '剩余 {size}',
   'moving': '迁移中',
+  'switching': '切换中',
+  'Zone': '可用区',
   'Cancelled {name}': '已取消 {name}',
   'No move would make the disks more even.': '没有能让磁盘用量更均衡的迁移。',
   'Rebalance data': '重新均衡数据',

@@ -64,10 +64,12 @@ export function Cluster() {
   if (!live.data) return html`${head}<${Pending} of=${live} />`;
   const { nodes, replicas, moves } = live.data;
   const led = (/** @type {any} */ node) => replicas.filter((/** @type {any} */ replica) => replica.node === node.name && replica.state === 'leader').length;
+  const zone = (/** @type {any} */ node) => replicas.find((/** @type {any} */ replica) => replica.node === node.name)?.zone;
   return html`
     ${head}
     <${Table} label=${t('Nodes')} rows=${nodes} id=${(/** @type {any} */ node) => node.name} columns=${columns([
       { name: t('Node'), cell: (node) => html`<a href=${link(['nodes', node.name])}>${node.name}</a>` },
+      nodes.some(zone) && { name: t('Zone'), cell: zone },
       { name: t('State'), cell: (node) => html`<${NodeState} node=${node} />` },
       { name: t('Groups led'), kind: 'number', cell: (node) => count(led(node)) },
       { name: t('Memory'), kind: 'number', cell: (node) => node.mem_used && bytes(node.mem_used) },

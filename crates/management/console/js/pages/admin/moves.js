@@ -15,6 +15,7 @@ import { Table, columns } from '../../ui/widgets/table.js';
 function Progress({ move }) {
   if (move.state === 'blocked') return html`<${Tag} tone="bad">${t('blocked')}<//>`;
   if (move.state === 'waiting') return t('waiting');
+  if (move.state === 'switching') return t('switching');
   return move.bytes_left ? t('{size} left', { size: bytes(move.bytes_left) }) : t('moving');
 }
 
@@ -54,7 +55,7 @@ export function Decommission({ name }) {
 export function Moves({ moves }) {
   const key = (/** @type {any} */ move) => [move.id, move.vhost, move.group, move.from, move.to].join();
   // One button cancels all moves with an id.
-  const canCancel = (/** @type {any} */ move) => move.id !== 'placement'
+  const canCancel = (/** @type {any} */ move) => move.id !== 'placement' && move.state !== 'switching'
     && move === moves.find((other) => other.id === move.id && other.vhost === move.vhost);
   return html`
     <section class="stack">

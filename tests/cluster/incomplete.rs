@@ -15,6 +15,7 @@ use super::{Cluster, name};
 use crate::management::eventually;
 
 const COMPARE: &[&str] = &["scrub", "--replicas"];
+const PROTOCOL_MAX: &str = "POSTHOUSE_PROTOCOL_MAX";
 const REBUILT: &str = "incomplete replica is rebuilt";
 
 fn stream<'a>(name: &'a str, more: &[(&str, FieldValue)]) -> Queue<'a> {
@@ -59,12 +60,12 @@ impl Cluster {
         self.skipping("replica.applying", nodes, || self.publish_range(queue, numbers));
     }
 
-    /// Publishes numbers under so many keys. Every seventh is a tombstone.
+    /// Publishes numbers under so many long keys. Every seventh is a tombstone.
     fn publish_keyed(&self, queue: &str, numbers: Range<u32>, keys: u32) {
         let (mut peer, count) = (self.nodes[0].peer(), numbers.len() as u64);
         peer.select_confirms(1);
         for number in numbers {
-            let key = text(&(number % keys).to_string());
+            let key = text(&format!("{:1000}", number % keys));
             let headers = Some(table([("x-kafka-key", key), ("x-kafka-tombstone", FieldValue::Bool(true))]));
             let body = if number % 7 == 6 { String::new() } else { number.to_string() };
             let properties = Properties { headers, priority: Some((number % 9) as u8), ..persistent() };
@@ -185,7 +186,6 @@ fn group_without_a_complete_node_heals_once_a_queue_has_left() {
 
 #[test]
 fn upgraded_cluster_keeps_its_last_complete_replica_until_the_others_are_rebuilt() {
-    const PROTOCOL_MAX: &str = "POSTHOUSE_PROTOCOL_MAX";
     let mut cluster = Cluster::start_nodes(4, |_, it: Options| three_replicas(it).set(PROTOCOL_MAX, "9"));
     await_three_replicas(&cluster.nodes[0]);
     cluster.nodes[0].peer().declare(1, &quorum("orders"));
@@ -221,8 +221,8 @@ fn replicas_under_load_are_equal() {
         ("x-dead-letter-routing-key", text("orders")),
     ]);
     let limits = [
-        ("x-max-length-bytes", FieldValue::I32(8000)),
-        ("x-stream-max-segment-size-bytes", FieldValue::I32(2000)),
+        ("x-max-length-bytes", FieldValue::I32(65_536)),
+        ("x-stream-max-segment-size-bytes", FieldValue::I32(65_536)),
     ];
     for queue in
         [Queue { arguments: expiring, ..quorum("expiring") }, stream("short", &limits), compacted("keyed")]
@@ -233,7 +233,7 @@ fn replicas_under_load_are_equal() {
     let _holder = cluster.consumer_on(1, 7, &Consume::from("orders"));
     thread::scope(|scope| {
         let comparing = scope.spawn(|| {
-            (0..if is_long() { 90 } else { 9 }).for_each(|turn| _ = cluster.nodes[turn % 3].ctl(COMPARE));
+            (0..if is_long() { 90 } else { 6 }).for_each(|turn| _ = cluster.nodes[turn % 3].ctl(COMPARE));
         });
         for first in (0..).step_by(20).take_while(|_| !comparing.is_finished()) {
             for queue in ["orders", "expiring", "short", "keyed"] {

@@ -17,7 +17,7 @@ use posthouse_model::queue_record::QueueRecord;
 use posthouse_model::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::ask;
+use super::{ask, leader_of};
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::cluster::replicated::copying::numbers::present;
@@ -193,8 +193,12 @@ pub(super) fn take(
     let expects = |node: &&String| *node == leader || step(node, Step::Expect, BRIEF_TIME).is_some();
     let mut awaited: Vec<_> = nodes.iter().filter(expects).collect();
     step(leader, Step::Propose, BRIEF_TIME)?;
-    let (began, mut taken) = (Instant::now(), BTreeMap::new());
+    let (began, mut taken) = (Instant::now(), BTreeMap::<String, _>::new());
     while !awaited.is_empty() && began.elapsed() < APPLY_TIME {
+        // The next leader may never have got the marker.
+        if !taken.contains_key(leader) && leader_of(broker, group).is_none_or(|now| now != leader) {
+            return None;
+        }
         std::thread::sleep(POLL);
         awaited.retain(|&node| match step(node, Step::Fetch, APPLY_TIME) {
             Some(Progress::Taken(inventory)) => {

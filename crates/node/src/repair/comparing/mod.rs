@@ -33,6 +33,9 @@ const TICK: Duration = Duration::from_millis(200);
 /// The pause before a comparison is repeated doubles up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
+/// How often an operator's comparison is tried, so that it outlasts a change of the leader.
+const ATTEMPTS: u32 = 5;
+
 /// The differences of a group that an answer names.
 const NAMED_MAX: usize = 20;
 
@@ -115,7 +118,11 @@ pub fn check(broker: &Broker) -> Result<(), String> {
     }
     let mut lines = Vec::new();
     for group in all_groups(broker) {
-        let Some(found) = compare(broker, group) else {
+        let attempt = |number: u32| {
+            std::thread::sleep(TICK * number);
+            compare(broker, group)
+        };
+        let Some(found) = (0..ATTEMPTS).find_map(attempt) else {
             lines.push(format!(
                 "group {group} was not compared: it has no sound leader, or a node has failed"
             ));

@@ -17,6 +17,9 @@ def audit(cluster: Cluster, clients: Clients) -> None:
     cluster.await_members()
     clients.await_deliveries()
     check_definitions(cluster, clients)
+    cluster.until(lambda: [cluster.members[0].ctl("scrub", "--replicas")], "the nodes to find their replicas equal")
+    for node in cluster.members:
+        node.check_log()
     check_replicas(cluster, clients)
     if clients.tiered:
         check_tiered(cluster, clients.tiered, clients.choose)

@@ -128,8 +128,10 @@ class Node:
             raise Failed(f"{self.name} has ended by itself, with exit code {process.returncode}")
 
     def check_log(self) -> None:
-        """No thread has panicked. A long log is begun anew, and its last part kept beside it."""
-        true("panicked at" not in self.logged_since(self.checked_bytes), f"{self.name} has panicked")
+        """No thread has panicked, and no replica has differed. A long log is begun anew, and its last part is kept."""
+        logged = self.logged_since(self.checked_bytes)
+        true("panicked at" not in logged, f"{self.name} has panicked")
+        true("replicas differ" not in logged, f"{self.name} has found replicas that differ")
         if self.log.stat().st_size > OUTPUT_BYTES:
             shutil.copy(self.log, self.log.with_suffix(".before"))
             os.truncate(self.log, 0)

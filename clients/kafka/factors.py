@@ -60,6 +60,8 @@ def factor_sets_replicas_and_their_majority(nodes: list[Node]) -> None:
         [settings] = admin.describe_configs([ConfigResource("topic", topic)]).values()
         equal(settings.result()["min.insync.replicas"].value, majority, f"the majority of {topic}")
         declare(nodes[2], f"{topic}-1")
+    said = nodes[0].ctl("move_queue", "five-0", "--group", "1")
+    equal("(3 replicas, 5 before)" in said, True, f"whether {said} tells of fewer replicas")
 
 
 def altered_minimum_gets_its_replicas(nodes: list[Node]) -> None:

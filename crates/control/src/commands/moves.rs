@@ -6,7 +6,7 @@ use posthouse_node::broker::Broker;
 use posthouse_node::cluster::balancing::{listing, operations};
 use posthouse_node::cluster::moves;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{Failure, root, rows};
 
@@ -43,7 +43,8 @@ pub(super) fn run(broker: &Arc<Broker>, command: Command) -> Result<Value, Failu
         Command::Decommission { node, dry_run } => rows(operations::decommission(broker, &node, dry_run)?),
         Command::MoveQueue { vhost, queue, group } => {
             let unknown = |_| Failure::usage(format!("--group: expected a replication group, got {group}"));
-            moves::begin(broker, &vhost, &queue, group.try_into().map_err(unknown)?)?.into()
+            let [before, after] = moves::begin(broker, &vhost, &queue, group.try_into().map_err(unknown)?)?;
+            json!({"replicas_before": before, "replicas": after})
         }
         Command::ListMoves {} => rows(listing::list(broker)),
         Command::CancelMove { vhost, id } => match id.strip_prefix(listing::QUEUE_PREFIX) {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_cluster::peers::SELF_HEALING;
 use posthouse_cluster::placement::Disk;
+use posthouse_cluster::size::Size;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::fail_points;
 use serde::{Deserialize, Serialize};
@@ -50,10 +51,11 @@ pub struct QueueMove {
 }
 
 /// Records that a queue is to move to a group, unless it does already. The leaders carry that out. Blocks.
+/// Returns how many replicas it has before and after the move.
 ///
 /// # Errors
 /// The queue is not replicated, is in that group or moves to another, it does not fit, or a node is too old.
-pub fn begin(broker: &Arc<Broker>, vhost: &str, name: &str, group: u16) -> Result<(), AdminError> {
+pub fn begin(broker: &Arc<Broker>, vhost: &str, name: &str, group: u16) -> Result<[usize; 2], AdminError> {
     let refused = |why: &str| AdminError::NotMovable(name.to_owned(), why.to_owned());
     let cluster = broker.shared_definitions().zip(broker.services().groups());
     let (definitions, groups) = cluster.ok_or_else(|| refused("this broker is not a node of a cluster"))?;
@@ -63,8 +65,10 @@ pub fn begin(broker: &Arc<Broker>, vhost: &str, name: &str, group: u16) -> Resul
     let target = target.ok_or_else(|| {
         refused(&format!("expected one of the groups {:?}, got {group}", Vec::from_iter(groups.all())))
     })?;
+    let replicas = [queue.definition.replication_group().unwrap_or(target), target]
+        .map(|group| Sizing::of(broker).replicas(Size::of(group.get())));
     match target_of(broker, vhost, name) {
-        Some(other) if other == group => return Ok(()),
+        Some(other) if other == group => return Ok(replicas),
         Some(other) => return Err(refused(&format!("it is moving to group {other}"))),
         None => obstacle(broker, &queue, target).map_or(Ok(()), |why| Err(refused(why)))?,
     }
@@ -82,7 +86,7 @@ pub fn begin(broker: &Arc<Broker>, vhost: &str, name: &str, group: u16) -> Resul
     fail_points::reach("queue_move.begun");
     definitions.wait_until_spread();
     match target_of(broker, vhost, name) == Some(group) || queue.present().definition.group == Some(target) {
-        true => Ok(()),
+        true => Ok(replicas),
         false => Err(refused("it was changed at the same time; try again")),
     }
 }

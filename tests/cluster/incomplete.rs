@@ -103,7 +103,8 @@ fn incomplete_follower_is_reported_and_rebuilt() {
     cluster.publish_range("orders", 5..8);
     let node = &cluster.nodes[2];
     node.fail_at("replicas.comparing", "skip");
-    let line = "queue 'orders' in vhost '/' is incomplete on rabbit-3@test and complete on rabbit-1@test, rabbit-2@test";
+    let line = "queue 'orders' in vhost '/' is incomplete on rabbit-3@test \
+                and complete on rabbit-1@test, rabbit-2@test";
     assert!(node.ctl_refused(COMPARE).ends_with(line));
     assert!(node.http().get("problems").to_string().contains(line));
     assert!(node.ctl_refused(&["check_defects"]).contains("incomplete (queues: 1)"));

@@ -109,35 +109,36 @@ pub(super) fn begin(broker: &Broker) {
 /// Compares the replicas of all groups now. Blocks.
 ///
 /// # Errors
-/// Lines that say which queues differ, and what could not be compared.
+/// One line that says which queues differ, and what could not be compared.
 pub fn check(broker: &Broker) -> Result<(), String> {
     if replicas(broker).is_none() {
         return Err("only the nodes of a cluster have replicas to compare".to_owned());
     } else if !can_compare(broker) {
         return Err("replicas cannot be compared until all nodes are upgraded".to_owned());
     }
-    let mut lines = Vec::new();
+    let mut problems = Vec::new();
     for group in all_groups(broker) {
         let attempt = |number: u32| {
             std::thread::sleep(TICK * number);
             compare(broker, group)
         };
         let Some(found) = (0..ATTEMPTS).find_map(attempt) else {
-            lines.push(format!(
+            problems.push(format!(
                 "group {group} was not compared: it has no sound leader, or a node has failed"
             ));
             continue;
         };
         if !found.absent.is_empty() {
             let nodes = found.absent.join(", ");
-            lines.push(format!("group {group} was not compared with {nodes}: down, behind or under repair"));
+            problems
+                .push(format!("group {group} was not compared with {nodes}: down, behind or under repair"));
         }
         if let count @ 1.. = found.differences.len() {
-            lines.push(format!("replicas differ in group {group} (queues: {count}); {}", found.remedy()));
-            lines.extend(found.differences.iter().take(NAMED_MAX).map(Difference::to_string));
+            problems.push(format!("replicas differ in group {group} (queues: {count}); {}", found.remedy()));
+            problems.extend(found.differences.iter().take(NAMED_MAX).map(Difference::to_string));
         }
     }
-    if lines.is_empty() { Ok(()) } else { Err(lines.join("\n")) }
+    if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
 }
 
 /// The queues of which this node's replica is known to lack something.

@@ -74,6 +74,16 @@ impl Cluster {
         peer.confirmed_up_to(1, count);
     }
 
+    /// Moves a queue whose replicas differ, once its leader knows that.
+    fn force_move(&self, queue: &str) {
+        (0..3).for_each(|node| self.await_logged(node, "replicas differ"));
+        let (node, group) = (&self.nodes[0], group_of(&self.nodes[0], queue) % 6 + 1);
+        let command = ["move_queue", queue, "--group", &group.to_string(), "--force"];
+        assert!(node.ctl_refused(&command[..4]).contains("its replicas differ"));
+        node.ctl(&command);
+        await_group(node, queue, group);
+    }
+
     fn await_logged(&self, node: usize, line: &str) {
         eventually(|| self.nodes[node].log().contains(line).then_some(()));
     }
@@ -162,7 +172,7 @@ fn replica_that_has_led_keeps_the_messages_that_only_it_has() {
         cluster.move_leaders(&["orders"], node);
         expect_numbers(&mut cluster.consumer_on(node, 100, &from_first()), numbers, false);
     }
-    cluster.move_on("orders");
+    cluster.force_move("orders");
     cluster.expect_rebuilt(&[], &from_first(), 0..0);
 }
 
@@ -180,7 +190,7 @@ fn group_without_a_complete_node_heals_once_a_queue_has_left() {
     cluster.withhold(&[0, 1], "other", 0..3);
     assert!(cluster.nodes[0].ctl_refused(COMPARE).contains("(queues: 2); no node has all messages"));
     cluster.move_leaders(&["other"], 2);
-    cluster.move_on("other");
+    cluster.force_move("other");
     cluster.expect_rebuilt(&[2], &Consume::from("orders"), 0..5);
     assert_eq!(cluster.nodes[0].peer().counts(1, "other"), (3, 0));
 }
@@ -206,10 +216,35 @@ fn upgraded_cluster_keeps_its_last_complete_replica_until_the_others_are_rebuilt
     other.ctl(&["decommission", &name(complete)]);
     // The new replica would otherwise get its vote in the change that takes that of the complete one.
     eventually(|| (other.http().get("queues/%2F/orders")["members"].as_array()?.len() == 4).then_some(()));
+    // Nor do the others settle the matter among themselves while it is down.
+    cluster.nodes[complete].stop();
+    let other = &cluster.nodes[members[1]];
+    let elsewhere = (group_of(other, "orders") % 6 + 1).to_string();
+    assert!(other.ctl_refused(COMPARE).contains("was not compared with"));
+    assert!(
+        other.ctl_refused(&["move_queue", "orders", "--group", &elsewhere]).contains("since the upgrade")
+    );
+    cluster.nodes[complete].start_again_with(upgrade(&cluster.options[complete]));
+    let other = &cluster.nodes[members[1]];
     cluster.all_fail_at("replicas.comparing", "off");
     members[1..].iter().for_each(|node| cluster.await_logged(*node, REBUILT));
     eventually(|| (!await_members(other, "orders").contains(&complete)).then_some(()));
+    other.ctl(&["move_queue", "orders", "--group", &elsewhere]);
+    await_group(other, "orders", elsewhere.parse().unwrap());
     assert_eq!(other.peer().drain(1, "orders").len(), 5);
+}
+
+#[test]
+fn difference_is_remembered_while_the_complete_node_is_down_and_ends_when_that_is_forgotten() {
+    let mut cluster = Cluster::with_orders(&quorum("orders"));
+    cluster.all_fail_at("replicas.comparing", "skip");
+    cluster.withhold(&[1, 2], "orders", 0..5);
+    let line = "and complete on rabbit-1@test";
+    cluster.nodes.iter().for_each(|node| assert!(node.ctl_refused(COMPARE).contains(line)));
+    cluster.nodes[0].stop();
+    eventually(|| cluster.nodes[1].ctl_refused(COMPARE).contains(line).then_some(()));
+    cluster.nodes[1].ctl(&["forget_cluster_node", &name(0)]);
+    cluster.nodes[1].ctl(COMPARE);
 }
 
 #[test]

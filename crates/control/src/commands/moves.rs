@@ -27,6 +27,8 @@ pub(super) enum Command {
         vhost: String,
         queue: String,
         group: i64,
+        #[serde(default)]
+        force: bool,
     },
     ListMoves {},
     CancelMove {
@@ -41,9 +43,10 @@ pub(super) fn run(broker: &Arc<Broker>, command: Command) -> Result<Value, Failu
     Ok(match command {
         Command::RebalanceData { dry_run } => rows(operations::rebalance(broker, dry_run)?),
         Command::Decommission { node, dry_run } => rows(operations::decommission(broker, &node, dry_run)?),
-        Command::MoveQueue { vhost, queue, group } => {
+        Command::MoveQueue { vhost, queue, group, force } => {
             let unknown = |_| Failure::usage(format!("--group: expected a replication group, got {group}"));
-            let [before, after] = moves::begin(broker, &vhost, &queue, group.try_into().map_err(unknown)?)?;
+            let [before, after] =
+                moves::begin(broker, &vhost, &queue, group.try_into().map_err(unknown)?, force)?;
             json!({"replicas_before": before, "replicas": after})
         }
         Command::ListMoves {} => rows(listing::list(broker)),

@@ -211,9 +211,7 @@ fn plan(broker: &Broker, queue: &QueueHandle, from: Seq) -> Option<Plan> {
     let plan = stream.plan_upload(from, most as u64, clock::now_ms());
     drop(state);
     // Release 0.3 would take the tiered part of a snapshot for a gap.
-    let plan = plan.filter(|_| !broker.services().may_have_earlier_node());
-    // An object replaces the messages of all replicas.
-    plan.filter(|_| !comparing::may_be_incomplete(broker, queue))
+    plan.filter(|_| !broker.services().may_have_earlier_node())
 }
 
 /// Uploads and notes an object.
@@ -225,6 +223,9 @@ fn upload(
 ) -> Result<(), Ended> {
     let vhost = broker.vhost(&turn.queue.definition.vhost).ok();
     let log = vhost.and_then(|vhost| Log::of(broker, &vhost, turn.queue.clone())).ok_or(Ended::Obsolete)?;
+    if let Some(doubt) = comparing::doubt_about(broker, &turn.queue) {
+        return Err(Ended::Unready(doubt.to_owned()));
+    }
     let uploaded = log.store(objects, turn, stopping)?;
     fail_points::reach("tiering.verified");
     let mut noted = log.change(|stream, wakes| Ok(stream.note_object(&uploaded, clock::now_ms(), wakes)));

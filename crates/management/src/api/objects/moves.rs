@@ -61,7 +61,7 @@ fn move_queue(call: &Call<'_>) -> Answer {
     let group = given.as_u64().and_then(|group| group.try_into().ok());
     let group =
         group.ok_or_else(|| Refusal::bad_request(format!("expected the number of a group, got {given}")))?;
-    moves::begin(call.broker(), vhost.name(), call.part(1), group)?;
+    moves::begin(call.broker(), vhost.name(), call.part(1), group, false)?;
     Ok(Reply::Done)
 }
 

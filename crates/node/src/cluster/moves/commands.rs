@@ -27,6 +27,7 @@ use crate::cluster::requests::serving::register;
 use crate::cluster::shared::moves::{Move, Source, Step};
 use crate::publish::quotas::stored::stored;
 use crate::queue::handle::QueueHandle;
+use crate::repair::comparing;
 use crate::vhost::VirtualHost;
 
 /// An unfinished move.
@@ -55,7 +56,14 @@ pub struct QueueMove {
 ///
 /// # Errors
 /// The queue is not replicated, is in that group or moves to another, it does not fit, or a node is too old.
-pub fn begin(broker: &Arc<Broker>, vhost: &str, name: &str, group: u16) -> Result<[usize; 2], AdminError> {
+/// Unless it `is_forced`, also if another replica may have messages that the leader lacks.
+pub fn begin(
+    broker: &Arc<Broker>,
+    vhost: &str,
+    name: &str,
+    group: u16,
+    is_forced: bool,
+) -> Result<[usize; 2], AdminError> {
     let refused = |why: &str| AdminError::NotMovable(name.to_owned(), why.to_owned());
     let cluster = broker.shared_definitions().zip(broker.services().groups());
     let (definitions, groups) = cluster.ok_or_else(|| refused("this broker is not a node of a cluster"))?;
@@ -72,7 +80,10 @@ pub fn begin(broker: &Arc<Broker>, vhost: &str, name: &str, group: u16) -> Resul
         Some(other) => return Err(refused(&format!("it is moving to group {other}"))),
         None => obstacle(broker, &queue, target).map_or(Ok(()), |why| Err(refused(why)))?,
     }
-    let (source, bytes) = on_leader(broker, vhost, name, &Measure)?;
+    let (source, bytes, doubt) = on_leader(broker, vhost, name, &Measure)?;
+    if let Some(doubt) = doubt.filter(|_| !is_forced) {
+        return Err(refused(&doubt));
+    }
     let nodes = groups.nodes_of(group).voters;
     let shares_nodes =
         |other: &QueueMove| groups.nodes_of(other.to).voters.iter().any(|node| nodes.contains(node));
@@ -223,13 +234,13 @@ fn bytes_of(queue: &QueueHandle) -> u64 {
     stored(&queue.lock().machine, &mut 0)
 }
 
-/// Returns a queue's leader and its bytes.
+/// Returns a queue's leader, its bytes, and any doubt that it has all messages.
 #[derive(Serialize, Deserialize)]
 struct Measure;
 
 impl QueueCommand for Measure {
     const NAME: &str = "measure_for_move";
-    type Output = (Source, u64);
+    type Output = (Source, u64, Option<String>);
 
     fn run(
         &self,
@@ -237,7 +248,8 @@ impl QueueCommand for Measure {
         _: &VirtualHost,
         queue: &Arc<QueueHandle>,
     ) -> Result<Self::Output, AdminError> {
-        Ok((Led::of(broker, queue).ok_or_else(|| out_of_reach(queue, ""))?.source(), bytes_of(queue)))
+        let source = Led::of(broker, queue).ok_or_else(|| out_of_reach(queue, ""))?.source();
+        Ok((source, bytes_of(queue), comparing::doubt_about(broker, queue).map(str::to_owned)))
     }
 }
 

@@ -233,9 +233,7 @@ impl Apply for Applier {
     }
 
     fn must_keep(&self, group: u16, node: u64) -> bool {
-        self.broker.upgrade().is_some_and(|broker| {
-            comparing::name_of(&broker, node).is_some_and(|node| comparing::must_keep(&broker, group, &node))
-        })
+        self.broker.upgrade().is_some_and(|broker| comparing::must_keep(&broker, group, node))
     }
 
     fn may_discard(&self, group: u16) -> bool {

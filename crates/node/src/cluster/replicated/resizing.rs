@@ -159,7 +159,7 @@ fn resize(broker: &Arc<Broker>, queue: &QueueHandle, moving_to: Option<u16>) -> 
         return Some(INTERVAL);
     }
     // A move keeps only what the leader has.
-    if comparing::check_doubt(broker, queue.definition.replication_group()?.get()) {
+    if comparing::doubt_about(broker, queue).is_some() {
         return Some(INTERVAL);
     }
     let kind = queue.lock().setup.kind();
@@ -168,7 +168,7 @@ fn resize(broker: &Arc<Broker>, queue: &QueueHandle, moving_to: Option<u16>) -> 
     if broker.shared_definitions()?.catch_up().is_err() {
         return Some(INTERVAL);
     }
-    let problem = moves::begin(broker, vhost, name, group.get()).err()?;
+    let problem = moves::begin(broker, vhost, name, group.get(), false).err()?;
     warn!(%vhost, queue = %name, %problem, "cannot give a queue the replicas that it asks for yet");
     Some(RETRY)
 }

@@ -11,6 +11,7 @@ mod adopting;
 mod adopting_queues;
 mod applying;
 pub mod claims;
+mod compared;
 pub(crate) mod conditions;
 pub mod conversions;
 pub(crate) mod currency;

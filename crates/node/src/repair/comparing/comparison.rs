@@ -1,6 +1,6 @@
 //! One comparison of a group's replicas.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -50,16 +50,17 @@ pub(super) struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    /// Returns none without a leader that takes part, or if a node fails meanwhile. Blocks.
-    pub(super) fn of(broker: &'a Broker, group: u16) -> Option<Self> {
-        let mut comparison = Self::once(broker, group)?;
+    /// Returns none without a leader that takes part, or if a node fails meanwhile. Reads all messages of the
+    /// `suspects`. Blocks.
+    pub(super) fn of(broker: &'a Broker, group: u16, suspects: &BTreeSet<u64>) -> Option<Self> {
+        let mut comparison = Self::once(broker, group, suspects)?;
         // Each attempt that differs from the last one is in doubt itself.
         for _ in 0..3 {
             if comparison.differences.is_empty() {
                 return Some(comparison);
             }
             std::thread::sleep(CONFIRMATION_TIME);
-            let earlier = std::mem::replace(&mut comparison, Self::once(broker, group)?);
+            let earlier = std::mem::replace(&mut comparison, Self::once(broker, group, suspects)?);
             if comparison.differences.iter().all(|it| earlier.differences.iter().any(|was| was.id == it.id)) {
                 return Some(comparison);
             }
@@ -67,24 +68,24 @@ impl<'a> Comparison<'a> {
         None
     }
 
-    fn once(broker: &'a Broker, group: u16) -> Option<Self> {
+    fn once(broker: &'a Broker, group: u16, suspects: &BTreeSet<u64>) -> Option<Self> {
         let (leader, mut absent) = (leader_of(broker, group)?, voters_of(broker, group));
         let inventories = inventory::take(broker, group, &leader, &absent)?;
         absent.retain(|node| !inventories.contains_key(node));
         let mut comparison = Self { broker, leader, inventories, absent, differences: Vec::new() };
-        comparison.differences = comparison.find_differences()?;
+        comparison.differences = comparison.find_differences(suspects)?;
         Some(comparison)
     }
 
-    fn find_differences(&self) -> Option<Vec<Difference>> {
+    fn find_differences(&self, suspects: &BTreeSet<u64>) -> Option<Vec<Difference>> {
         let (mut differences, nodes) = (Vec::new(), || self.inventories.keys());
         for &id in self.inventories.get(&self.leader)?.keys() {
             let (mut complete, mut incomplete) = (Vec::new(), Vec::new());
+            let depth = if suspects.contains(&id) { Depth::All } else { Depth::First };
             for node in nodes() {
                 // To contain a complete replica is to contain them all.
                 let others = complete.first().map_or_else(|| nodes().collect(), |known| vec![known]);
-                let contains =
-                    |all, other: &String| Some(all && self.contains(node, other, id, Depth::First)?);
+                let contains = |all, other: &String| Some(all && self.contains(node, other, id, depth)?);
                 match others.into_iter().try_fold(true, contains)? {
                     true => complete.push(node.clone()),
                     false => incomplete.push(node.clone()),
@@ -113,12 +114,15 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// Whether the leader has every message of a node. Reads the queues that differ, and the compacted ones.
-    pub(super) fn leader_contains(&self, node: &str) -> Option<bool> {
-        self.inventories.get(node)?.iter().try_fold(true, |all, (&id, backlogs)| {
+    /// The queues of which a node has more than the leader. Reads those that differ, and the compacted ones.
+    pub(super) fn lacking_on_leader(&self, node: &str) -> Option<Vec<u64>> {
+        self.inventories.get(node)?.iter().try_fold(Vec::new(), |mut lacking, (&id, backlogs)| {
             let is_in_doubt =
                 self.differences.iter().any(|it| it.id == id) || backlogs.values().any(|it| it.is_compacted);
-            Some(all && (!is_in_doubt || self.contains(&self.leader, node, id, Depth::All)?))
+            if is_in_doubt && !self.contains(&self.leader, node, id, Depth::All)? {
+                lacking.push(id);
+            }
+            Some(lacking)
         })
     }
 
@@ -135,10 +139,11 @@ impl<'a> Comparison<'a> {
     /// What happens about the differences, for operators.
     pub(super) fn remedy(&self) -> &'static str {
         match self.can_heal() {
+            _ if !self.absent.is_empty() => "nothing is rebuilt until all nodes of the group take part",
             true => "incomplete replicas are rebuilt one at a time, while all nodes of their group run",
             false => {
                 "no node has all messages of the group, so nothing is rebuilt: save what only one node has, let the \
-                 replica to keep lead with transfer_leadership, and run move_queue"
+                 replica to keep lead with transfer_leadership, and run move_queue --force"
             }
         }
     }

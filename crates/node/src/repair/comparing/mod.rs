@@ -3,13 +3,13 @@
 //!
 //! Any node can make a `comparison`: it collects an `inventory` from each voter, and works out which replicas have all
 //! messages of the others (`containing`). A node that finds something new asks the voters to compare too. Each acts
-//! only on its own findings and its own replica, and nothing is stored.
+//! only on its own findings and its own replica.
 
 mod comparison;
 mod containing;
 mod inventory;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,6 +23,7 @@ use tracing::{error, info, warn};
 
 use crate::broker::Broker;
 use crate::cluster::requests::relay::{BRIEF_TIME, Command};
+use crate::cluster::shared::members::MemberState;
 use crate::queue::handle::QueueHandle;
 use comparison::Comparison;
 pub use comparison::Difference;
@@ -32,6 +33,9 @@ const TICK: Duration = Duration::from_millis(200);
 
 /// The pause before a comparison is repeated doubles up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
+
+/// The same while no difference is known. Moves and uploads may be waiting, and the comparison reads next to nothing.
+const PAUSE_MAX_UNKNOWN: Duration = Duration::from_secs(20);
 
 /// How often an operator's comparison is tried, so that it outlasts a change of the leader.
 const ATTEMPTS: u32 = 5;
@@ -49,9 +53,9 @@ pub(crate) struct Comparisons {
 
 #[derive(Default)]
 struct Findings {
-    /// The nodes that took part in the last comparison.
-    compared: Vec<String>,
     differences: Vec<Difference>,
+    /// The queues that differ in a way which shows only if all their messages are read.
+    suspects: BTreeSet<u64>,
     /// When the next comparison is due, and the pause before that.
     due: Option<(Instant, Duration)>,
 }
@@ -70,6 +74,7 @@ impl Comparisons {
 #[derive(Serialize, Deserialize)]
 struct CompareReplicas {
     group: u16,
+    suspects: BTreeSet<u64>,
 }
 
 impl Command for CompareReplicas {
@@ -83,7 +88,8 @@ pub(super) fn start(broker: &Arc<Broker>) -> io::Result<()> {
     let Some(weak) = broker.requests.get().map(|_| Arc::downgrade(broker)) else { return Ok(()) };
     inventory::serve_commands(broker);
     containing::serve_commands(broker);
-    broker.serve_command(|broker, CompareReplicas { group }| {
+    broker.serve_command(|broker, CompareReplicas { group, suspects }| {
+        broker.repairs.comparisons.with(group, |findings| findings.suspects.extend(suspects));
         broker.repairs.comparisons.request(group);
         Ok(())
     });
@@ -148,65 +154,70 @@ pub fn own_differences(broker: &Broker) -> Vec<Difference> {
     all.filter(|it| it.incomplete.contains(&broker.settings().node_name)).cloned().collect()
 }
 
-/// Whether a queue that this node leads is among those, or awaits its first comparison.
-pub(crate) fn may_be_incomplete(broker: &Broker, queue: &QueueHandle) -> bool {
-    let Some(group) = queue.definition.replication_group() else { return false };
-    is_upgraded(broker)
-        && broker.repairs.comparisons.with(group.get(), |findings| findings.compared.is_empty())
-        || own_differences(broker).iter().any(|difference| difference.id == queue.id.0)
-}
-
-/// Whether a running node's replica may have messages that the others lack, so that no move may drop it yet.
-pub(crate) fn must_keep(broker: &Broker, group: u16, node: &String) -> bool {
-    let is_upgraded = is_upgraded(broker);
-    let is_in_doubt = broker.repairs.comparisons.with(group, |findings| {
-        !findings.differences.is_empty() || is_upgraded && !findings.compared.contains(node)
-    });
-    is_in_doubt && (*node == broker.settings().node_name || broker.is_online(node))
-}
-
-/// Whether that holds for any replica of a group. If so, this node compares them.
-pub(crate) fn check_doubt(broker: &Broker, group: u16) -> bool {
-    let is_in_doubt = voters_of(broker, group).iter().any(|node| must_keep(broker, group, node));
-    if is_in_doubt {
-        broker
-            .repairs
-            .comparisons
-            .with(group, |findings| _ = findings.due.get_or_insert((Instant::now(), TICK)));
+/// Why the leader's messages of a queue must not replace those of the other replicas yet, as in an upload or a move.
+pub(crate) fn doubt_about(broker: &Broker, queue: &QueueHandle) -> Option<&'static str> {
+    let group = queue.definition.replication_group()?.get();
+    let differs = |findings: &mut Findings| findings.differences.iter().any(|it| it.id == queue.id.0);
+    match broker.repairs.comparisons.with(group, differs) {
+        true => Some("its replicas differ: see ctl scrub --replicas"),
+        false => awaits_comparison(broker, group).then_some(
+            "the replicas of its group were not found equal since the upgrade: see ctl scrub --replicas",
+        ),
     }
-    is_in_doubt
+}
+
+/// Whether a node's replica may have messages that the others lack. It then stays until an operator removes the node.
+pub(crate) fn must_keep(broker: &Broker, group: u16, node: u64) -> bool {
+    let differs = broker.repairs.comparisons.with(group, |findings| !findings.differences.is_empty());
+    (differs || awaits_comparison(broker, group))
+        && name_of(broker, node).is_some()
+        && broker.shared_definitions().is_some_and(|definitions| {
+            !definitions.members().values().any(|it| it.id == node && it.state == MemberState::Gone)
+        })
 }
 
 /// Compares a group's replicas if that is due, and again until all of them have taken part and are equal.
 fn tend(broker: &Broker, group: u16) {
     let comparisons = &broker.repairs.comparisons;
-    if leads(broker, group) {
-        check_doubt(broker, group);
+    if leads(broker, group) && awaits_comparison(broker, group) {
+        comparisons.with(group, |findings| _ = findings.due.get_or_insert((Instant::now(), TICK)));
     }
     let due = comparisons.with(group, |findings| findings.due.take_if(|(at, _)| *at <= Instant::now()));
     let Some((_, pause)) = due else { return };
     let found = (!fail_points::skips("replicas.comparing")).then(|| compare(broker, group)).flatten();
+    let longest = if found.as_ref().is_some_and(|it| !it.differences.is_empty()) {
+        PAUSE_MAX
+    } else {
+        PAUSE_MAX_UNKNOWN
+    };
     if let Some(found) = found.filter(|found| found.absent.is_empty()) {
         if found.differences.is_empty() {
             return;
         }
         heal(broker, group, &found);
     }
-    let next = (Instant::now() + pause, PAUSE_MAX.min(2 * pause));
+    let next = (Instant::now() + pause, longest.min(2 * pause));
     comparisons.with(group, |findings| _ = findings.due.get_or_insert(next));
 }
 
 /// Makes a comparison, and records and reports what it has found.
 fn compare(broker: &Broker, group: u16) -> Option<Comparison<'_>> {
-    let found = Comparison::of(broker, group)?;
-    // The absent replica may be the one that differs.
-    let is_conclusive = found.absent.is_empty() || !found.differences.is_empty();
+    let suspects = broker.repairs.comparisons.with(group, |findings| findings.suspects.clone());
+    let mut found = Comparison::of(broker, group, &suspects)?;
     let is_news = broker.repairs.comparisons.with(group, |findings| {
-        findings.compared = found.inventories.keys().cloned().collect();
-        is_conclusive
-            && std::mem::replace(&mut findings.differences, found.differences.clone()) != found.differences
+        if !found.absent.is_empty() {
+            // The absent replica may be the one that differs, so what was found with it still holds.
+            found.differences.retain(|new| findings.differences.iter().all(|known| known.id != new.id));
+            found.differences.splice(..0, findings.differences.iter().cloned());
+        } else if found.differences.is_empty() {
+            findings.suspects.clear();
+        }
+        std::mem::replace(&mut findings.differences, found.differences.clone()) != found.differences
     });
-    if is_conclusive {
+    if found.absent.is_empty() && found.differences.is_empty() {
+        broker.shared_definitions()?.propose_compared(group);
+    }
+    if found.absent.is_empty() || found.can_heal() {
         // Without a complete replica, the operator must be able to let each one lead.
         replicas(broker)?
             .set_incomplete(group, found.can_heal() && !found.is_complete(&broker.settings().node_name));
@@ -219,10 +230,9 @@ fn compare(broker: &Broker, group: u16) -> Option<Comparison<'_>> {
             info!(group, "replicas are equal again");
         }
         broker.repairs.comparisons.request(group);
-        found
-            .inventories
-            .keys()
-            .for_each(|node| _ = ask(broker, node, &CompareReplicas { group }, BRIEF_TIME));
+        found.inventories.keys().for_each(|node| {
+            _ = ask(broker, node, &CompareReplicas { group, suspects: suspects.clone() }, BRIEF_TIME)
+        });
     }
     Some(found)
 }
@@ -242,7 +252,9 @@ fn heal(broker: &Broker, group: u16, found: &Comparison<'_>) -> Option<()> {
     if first != own || !found.is_complete(&found.leader) || !is_steady() {
         return None;
     }
-    if !found.leader_contains(own)? {
+    let suspects = found.lacking_on_leader(own)?;
+    if !suspects.is_empty() {
+        broker.repairs.comparisons.with(group, |findings| findings.suspects.extend(suspects));
         error!(
             group,
             leader = found.leader,
@@ -263,10 +275,9 @@ fn can_compare(broker: &Broker) -> bool {
         .is_some_and(|definitions| definitions.relies_on_ids() || !broker.may_have_earlier_node())
 }
 
-/// Whether the cluster has also begun with such a release.
-fn is_upgraded(broker: &Broker) -> bool {
-    broker.shared_definitions().is_some_and(|definitions| !definitions.has_begun_with_sizes())
-        && can_compare(broker)
+/// Whether such a release has run a group, whose replicas were not found equal since.
+fn awaits_comparison(broker: &Broker, group: u16) -> bool {
+    broker.shared_definitions().is_some_and(|it| it.awaits_comparison(group)) && can_compare(broker)
 }
 
 fn replicas(broker: &Broker) -> Option<&Replicas> {
@@ -278,7 +289,7 @@ fn all_groups(broker: &Broker) -> impl Iterator<Item = u16> {
 }
 
 /// The name of a member of the cluster.
-pub(crate) fn name_of(broker: &Broker, node: u64) -> Option<String> {
+fn name_of(broker: &Broker, node: u64) -> Option<String> {
     Some(broker.services().groups()?.placing.nodes.get()?.cluster().member(node)?.name.clone())
 }
 

@@ -39,12 +39,13 @@ pub(super) const COMMANDS: &[Command] = &[
         vhost: true,
         options: &[CtlOption { name: "group", kind: OptionKind::Number, default: None }],
         required: &["group"],
+        flags: &["force"],
         answer: Answer::Done(
             "Moving queue '{queue}' to replication group {group} ({replicas} replicas, {replicas_before} before) ...",
         ),
         about: "move a quorum queue or stream to another replication group",
         details: "Returns at once, and clients keep using the queue. list_replicas shows the groups, and list_moves \
-                  the progress.",
+                  the progress. --force also moves a queue whose replicas differ, and keeps only what its leader has.",
         ..DONE
     },
     Command {

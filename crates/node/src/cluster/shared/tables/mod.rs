@@ -23,7 +23,7 @@ use super::members::{self, Member, MemberState, Members};
 use super::moves;
 use super::occupancy::Occupancy;
 use super::ops::{self, Key};
-use super::{added_groups, placement};
+use super::{added_groups, compared, placement};
 use crate::cluster::nodes::NodeNumber;
 use crate::definitions::declarations::DeclarationId;
 use crate::definitions::records;
@@ -62,6 +62,7 @@ pub(super) fn is_shared(table: MetaTable, key: &[u8]) -> bool {
         MetaTable::Bindings => names::<6>(key)
             .is_some_and(|[_, _, kind, to, ..]| kind == "queue" && QueueRole::of(&to).is_local()),
         MetaTable::System if [SECTIONS_KEY, IDS_KEY, SIZES_KEY].contains(&key) => false,
+        MetaTable::System if compared::is_key(key) => false,
         MetaTable::System => {
             !is_about_nodes(key)
                 && !placement::is_key(key)
@@ -405,6 +406,7 @@ impl Tables {
             MetaTable::System if conversions::is_key(key) => self.allows_conversion(key, value),
             MetaTable::System if added_groups::group_in(key).is_some() => current.is_none(),
             MetaTable::System if [SECTIONS_KEY, IDS_KEY, SIZES_KEY].contains(&key) => true,
+            MetaTable::System if compared::is_key(key) => true,
             MetaTable::System if placement::is_key(key) => {
                 current.is_none_or(|it| placement::follows(value, it))
             }

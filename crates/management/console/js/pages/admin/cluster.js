@@ -64,7 +64,8 @@ export function Cluster() {
   if (!live.data) return html`${head}<${Pending} of=${live} />`;
   const { nodes, replicas, moves } = live.data;
   const led = (/** @type {any} */ node) => replicas.filter((/** @type {any} */ replica) => replica.node === node.name && replica.state === 'leader').length;
-  const zone = (/** @type {any} */ node) => replicas.find((/** @type {any} */ replica) => replica.node === node.name)?.zone;
+  const zone = (/** @type {any} */ node) =>
+    replicas.find((/** @type {any} */ replica) => replica.node === node.name)?.zone;
   return html`
     ${head}
     <${Table} label=${t('Nodes')} rows=${nodes} id=${(/** @type {any} */ node) => node.name} columns=${columns([

@@ -16,6 +16,7 @@ use crate::management::eventually;
 
 const COMPARE: &[&str] = &["scrub", "--replicas"];
 const PROTOCOL_MAX: &str = "POSTHOUSE_PROTOCOL_MAX";
+const DOUBT: &str = "not known to be equal";
 const REBUILT: &str = "incomplete replica is rebuilt";
 
 fn stream<'a>(name: &'a str, more: &[(&str, FieldValue)]) -> Queue<'a> {
@@ -74,13 +75,18 @@ impl Cluster {
         peer.confirmed_up_to(1, count);
     }
 
-    /// Moves a queue whose replicas differ, once its leader knows that.
-    fn force_move(&self, queue: &str) {
+    /// Moves a queue whose replicas differ from its leader, although another node leads for a while.
+    fn force_move(&self, queue: &str, leader: usize) {
         (0..3).for_each(|node| self.await_logged(node, "replicas differ"));
         let (node, group) = (&self.nodes[0], group_of(&self.nodes[0], queue) % 6 + 1);
         let command = ["move_queue", queue, "--group", &group.to_string(), "--force"];
-        assert!(node.ctl_refused(&command[..4]).contains("its replicas differ"));
+        assert!(node.ctl_refused(&command[..4]).contains(DOUBT));
+        self.all_fail_at("queue_move.copied", "pause");
         node.ctl(&command);
+        self.move_leaders(&[queue], 1);
+        self.all_fail_at("queue_move.copied", "off");
+        eventually(|| node.ctl(&["list_moves"]).contains("must lead the queue again").then_some(()));
+        self.move_leaders(&[queue], leader);
         await_group(node, queue, group);
     }
 
@@ -172,7 +178,7 @@ fn replica_that_has_led_keeps_the_messages_that_only_it_has() {
         cluster.move_leaders(&["orders"], node);
         expect_numbers(&mut cluster.consumer_on(node, 100, &from_first()), numbers, false);
     }
-    cluster.force_move("orders");
+    cluster.force_move("orders", 0);
     cluster.expect_rebuilt(&[], &from_first(), 0..0);
 }
 
@@ -190,7 +196,7 @@ fn group_without_a_complete_node_heals_once_a_queue_has_left() {
     cluster.withhold(&[0, 1], "other", 0..3);
     assert!(cluster.nodes[0].ctl_refused(COMPARE).contains("(queues: 2); no node has all messages"));
     cluster.move_leaders(&["other"], 2);
-    cluster.force_move("other");
+    cluster.force_move("other", 2);
     cluster.expect_rebuilt(&[2], &Consume::from("orders"), 0..5);
     assert_eq!(cluster.nodes[0].peer().counts(1, "other"), (3, 0));
 }
@@ -216,14 +222,13 @@ fn upgraded_cluster_keeps_its_last_complete_replica_until_the_others_are_rebuilt
     other.ctl(&["decommission", &name(complete)]);
     // The new replica would otherwise get its vote in the change that takes that of the complete one.
     eventually(|| (other.http().get("queues/%2F/orders")["members"].as_array()?.len() == 4).then_some(()));
+    assert!(other.ctl(&["list_moves"]).contains(DOUBT));
     // Nor do the others settle the matter among themselves while it is down.
     cluster.nodes[complete].stop();
     let other = &cluster.nodes[members[1]];
     let elsewhere = (group_of(other, "orders") % 6 + 1).to_string();
     assert!(other.ctl_refused(COMPARE).contains("was not compared with"));
-    assert!(
-        other.ctl_refused(&["move_queue", "orders", "--group", &elsewhere]).contains("since the upgrade")
-    );
+    assert!(other.ctl_refused(&["move_queue", "orders", "--group", &elsewhere]).contains(DOUBT));
     cluster.nodes[complete].start_again_with(upgrade(&cluster.options[complete]));
     let other = &cluster.nodes[members[1]];
     cluster.all_fail_at("replicas.comparing", "off");
@@ -243,6 +248,11 @@ fn difference_is_remembered_while_the_complete_node_is_down_and_ends_when_that_i
     cluster.nodes.iter().for_each(|node| assert!(node.ctl_refused(COMPARE).contains(line)));
     cluster.nodes[0].stop();
     eventually(|| cluster.nodes[1].ctl_refused(COMPARE).contains(line).then_some(()));
+    cluster.nodes[2].stop();
+    cluster.nodes[2].start_again();
+    cluster.let_lead(2);
+    let elsewhere = (group_of(&cluster.nodes[2], "orders") % 6 + 1).to_string();
+    assert!(cluster.nodes[2].ctl_refused(&["move_queue", "orders", "--group", &elsewhere]).contains(DOUBT));
     cluster.nodes[1].ctl(&["forget_cluster_node", &name(0)]);
     cluster.nodes[1].ctl(COMPARE);
 }

@@ -16,6 +16,8 @@ pub struct Usage {
     pub silent: BTreeSet<u64>,
     /// The groups that no node leads.
     pub leaderless: BTreeSet<u16>,
+    /// The groups that give up no replica for now, so that their moves cannot end.
+    pub held: BTreeSet<u16>,
 }
 
 /// The disk of a node, in bytes.

@@ -193,7 +193,10 @@ impl Placement {
             let may_pass =
                 |it: &Move| matches!(goal, Goal::Replace(_)) && it.begun_with.is_some() && it.from != to;
             let goes_first = |it: &Move| it.group == group && !may_pass(it);
-            let is_busy = self.work.moves_for(goal).any(|it| it.is_copying() && can_run(it));
+            let is_busy = self
+                .work
+                .moves_for(goal)
+                .any(|it| it.is_copying() && can_run(it) && !usage.held.contains(&it.group));
             let has_turn = usage.is_small(group) || !is_busy && (goal != Goal::Join || joins_are_over);
             if has_turn && can_run(&next) && !self.work.moves[..index].iter().any(goes_first) {
                 self.work.moves[index].begun_with = Some(usage.bytes_of(group));

@@ -189,6 +189,19 @@ fn zone_that_is_down_is_awaited_and_not_called_full() {
 }
 
 #[test]
+fn move_that_cannot_end_holds_up_no_other_group() {
+    let mut model = Model::new(0, 6, 3, 6);
+    model.fill(true);
+    model.placement.pursue(Goal::Replace(1), &model.usage);
+    for count in [1, 2] {
+        model.placement.advance(&model.usage, true);
+        model.usage.held =
+            model.placement.work.moves.iter().filter(|it| it.is_copying()).map(|it| it.group).collect();
+        assert_eq!(model.usage.held.len(), count);
+    }
+}
+
+#[test]
 fn any_history_keeps_sizes_and_zones_and_comes_to_rest() {
     for seed in 0..32 {
         let zones = 1 + seed % 4;

@@ -313,9 +313,11 @@ impl Replicas {
             return self.slots.replicas().all(|replica| is_of(&replica.raft, nodes));
         };
         let is_in_place = |group: &u16| {
-            let voters = placement.nodes_of(*group).unwrap_or_else(|| nodes.clone());
-            let wanted = GroupMembers { voters, learners: BTreeSet::new() };
+            let mut voters = placement.nodes_of(*group).unwrap_or_else(|| nodes.clone());
             let report = self.context.reports.current(*group);
+            let present = report.iter().flat_map(|report| report.members.voters.intersection(nodes));
+            voters.extend(present.filter(|node| self.context.apply.must_keep(*group, **node)));
+            let wanted = GroupMembers { voters, learners: BTreeSet::new() };
             // A copy may take hours, and must not keep a node from joining.
             let is_moving = placement.work.moves.iter().any(|it| it.group == *group && it.is_copying());
             // A group of one whose node is away holds up no change of the others.

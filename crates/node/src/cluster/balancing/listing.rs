@@ -11,6 +11,7 @@ use super::steering::JOIN_PAUSE;
 use super::usage::Survey;
 use crate::broker::Broker;
 use crate::cluster::moves::{self, QueueMove};
+use crate::repair::comparing;
 
 /// The id of the moves that follow from the layout, and serve no goal.
 pub(super) const PLACEMENT: &str = "placement";
@@ -156,7 +157,7 @@ impl Parts<'_> {
             _ if !self.definitions.relies_on_ids() => None,
             _ if usage.silent.contains(&to) => Some(format!("node {name} does not answer")),
             _ if usage.leaderless.contains(&group) => Some(explain(Obstacle::NoLeader, group, usage)),
-            0 => None,
+            0 => usage.held.contains(&group).then(|| comparing::DOUBT.to_owned()),
             missing => Some(format!("node {name} needs {missing} more bytes of disk space")),
         };
         let state = match (&problem, has_begun) {

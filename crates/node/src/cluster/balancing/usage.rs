@@ -15,6 +15,7 @@ use crate::broker::Broker;
 use crate::cluster::all_nodes::Inquiry;
 use crate::cluster::requests::relay::Command;
 use crate::publish::quotas::stored_bytes;
+use crate::repair::comparing;
 
 /// How old [`GroupBytes`] may get while they are used, and otherwise.
 const AGE_IN_USE: Duration = Duration::from_secs(2);
@@ -66,7 +67,9 @@ impl Parts<'_> {
         let reports: BTreeMap<_, _> =
             reports.filter_map(|it| Some((self.nodes.id_of(&it.node)?, it))).collect();
         let (silent, (leaderless, _)) = (self.nodes.ids(), self.broker.groups_to_place());
-        let mut usage = Usage { silent, leaderless, ..Usage::default() };
+        let held =
+            leaderless.iter().copied().filter(|group| comparing::is_in_doubt(self.broker, *group)).collect();
+        let mut usage = Usage { silent, leaderless, held, ..Usage::default() };
         for (&node, &NodeReport { room, reclaimable, unreplicated, ref replicas, .. }) in &reports {
             let stored = replicas.values().map(|replica| replica.bytes);
             let capacity = stored.chain([reclaimable, unreplicated]).fold(room, u64::saturating_add);

@@ -20,6 +20,7 @@ use crate::cluster::replicated::{GroupId, lanes};
 use crate::cluster::requests::format::decode;
 use crate::cluster::requests::relay::{CallError, Command, LeaderCall, request};
 use crate::cluster::shared::moves::{Move, Source, Step};
+use crate::repair::comparing;
 use crate::workers::Stopping;
 
 /// The size of a portion. It is one entry, for which the other queues of the group wait.
@@ -95,6 +96,12 @@ impl Taking<'_> {
             // Meanwhile the last portion is committed.
             let (portion, fetched) = (self.fetch(next, stamp, seals, chase.is_slow)?, Instant::now());
             chase.note(numbers_below(&portion.next), portion.published);
+            let chosen = &self.moving.record.source.node;
+            if portion.source.node != *chosen
+                && comparing::is_only_source(self.broker, &self.moving.former, chosen)
+            {
+                return Err(format!("replicas differ, so node {chosen} must lead the queue again"));
+            }
             if !self.continues(&portion.source) {
                 let mut record = self.moving.record.clone();
                 record.source = portion.source;

@@ -1,11 +1,10 @@
-//! The groups of an upgraded cluster whose replicas were once [found equal](crate::repair::comparing), stored like
-//! other definitions.
+//! What the last [comparison](crate::repair::comparing) of a group's replicas has found, stored like other definitions.
 //!
 //! ```text
-//! system   ["compared", "7"]
+//! system   ["compared", "7"]   empty if they were equal, and otherwise "differ"
 //! ```
 //!
-//! The records are empty, and stay for good.
+//! A group without a record is in doubt if release 0.3 may have run it.
 
 use posthouse_storage::meta::{MetaOp, MetaTable};
 
@@ -27,22 +26,19 @@ fn key_of(group: u16) -> Vec<u8> {
 }
 
 impl Definitions {
-    /// Whether release 0.3 may have left an incomplete replica in a group.
-    pub(crate) fn awaits_comparison(&self, group: u16) -> bool {
-        group <= GROUPS_MAX
-            && !self.has_begun_with_sizes()
-            && !self.is_empty()
-            && self.tables.lock().get(&(MetaTable::System, key_of(group))).is_none()
+    /// Whether a group may have an incomplete replica.
+    pub(crate) fn doubts(&self, group: u16) -> bool {
+        let differ =
+            self.tables.lock().get(&(MetaTable::System, key_of(group))).map(|value| !value.is_empty());
+        differ.unwrap_or_else(|| group <= GROUPS_MAX && !self.has_begun_with_sizes() && !self.is_empty())
     }
 
-    /// Proposes to record that it has not. No node of that release may be left.
-    pub(crate) fn propose_compared(&self, group: u16) {
-        if self.awaits_comparison(group) {
+    /// Proposes to record whether it has one. No node of release 0.3 may be left.
+    pub(crate) fn propose_compared(&self, group: u16, differ: bool) {
+        if self.doubts(group) != differ {
             self.rely_on_ids();
-            self.put(
-                vec![MetaOp::Put { table: MetaTable::System, key: key_of(group), value: Vec::new() }],
-                false,
-            );
+            let value = if differ { b"differ".to_vec() } else { Vec::new() };
+            self.put(vec![MetaOp::Put { table: MetaTable::System, key: key_of(group), value }], false);
         }
     }
 }

@@ -43,6 +43,10 @@ const ATTEMPTS: u32 = 5;
 /// The differences of a group that an answer names.
 const NAMED_MAX: usize = 20;
 
+/// Why something waits for a group that [is in doubt](is_in_doubt).
+pub(crate) const DOUBT: &str =
+    "the replicas of its group are not known to be equal: see ctl scrub --replicas";
+
 /// What a node knows of the replicas of groups, until it stops.
 #[derive(Default)]
 pub(crate) struct Comparisons {
@@ -156,20 +160,18 @@ pub fn own_differences(broker: &Broker) -> Vec<Difference> {
 
 /// Why the leader's messages of a queue must not replace those of the other replicas yet, as in an upload or a move.
 pub(crate) fn doubt_about(broker: &Broker, queue: &QueueHandle) -> Option<&'static str> {
-    let group = queue.definition.replication_group()?.get();
-    let differs = |findings: &mut Findings| findings.differences.iter().any(|it| it.id == queue.id.0);
-    match broker.repairs.comparisons.with(group, differs) {
-        true => Some("its replicas differ: see ctl scrub --replicas"),
-        false => awaits_comparison(broker, group).then_some(
-            "the replicas of its group were not found equal since the upgrade: see ctl scrub --replicas",
-        ),
-    }
+    is_in_doubt(broker, queue.definition.replication_group()?.get()).then_some(DOUBT)
+}
+
+/// Whether a move that has begun to copy a queue from this node must not go on with another replica.
+pub(crate) fn is_only_source(broker: &Broker, queue: &QueueHandle, node: &String) -> bool {
+    let group = queue.definition.replication_group();
+    group.is_some_and(|it| is_in_doubt(broker, it.get()) && voters_of(broker, it.get()).contains(node))
 }
 
 /// Whether a node's replica may have messages that the others lack. It then stays until an operator removes the node.
 pub(crate) fn must_keep(broker: &Broker, group: u16, node: u64) -> bool {
-    let differs = broker.repairs.comparisons.with(group, |findings| !findings.differences.is_empty());
-    (differs || awaits_comparison(broker, group))
+    is_in_doubt(broker, group)
         && name_of(broker, node).is_some()
         && broker.shared_definitions().is_some_and(|definitions| {
             !definitions.members().values().any(|it| it.id == node && it.state == MemberState::Gone)
@@ -179,7 +181,7 @@ pub(crate) fn must_keep(broker: &Broker, group: u16, node: u64) -> bool {
 /// Compares a group's replicas if that is due, and again until all of them have taken part and are equal.
 fn tend(broker: &Broker, group: u16) {
     let comparisons = &broker.repairs.comparisons;
-    if leads(broker, group) && awaits_comparison(broker, group) {
+    if is_in_doubt(broker, group) && voters_of(broker, group).contains(&broker.settings().node_name) {
         comparisons.with(group, |findings| _ = findings.due.get_or_insert((Instant::now(), TICK)));
     }
     let due = comparisons.with(group, |findings| findings.due.take_if(|(at, _)| *at <= Instant::now()));
@@ -214,8 +216,8 @@ fn compare(broker: &Broker, group: u16) -> Option<Comparison<'_>> {
         }
         std::mem::replace(&mut findings.differences, found.differences.clone()) != found.differences
     });
-    if found.absent.is_empty() && found.differences.is_empty() {
-        broker.shared_definitions()?.propose_compared(group);
+    if found.absent.is_empty() || is_news {
+        broker.shared_definitions()?.propose_compared(group, !found.differences.is_empty());
     }
     if found.absent.is_empty() || found.can_heal() {
         // Without a complete replica, the operator must be able to let each one lead.
@@ -275,9 +277,10 @@ fn can_compare(broker: &Broker) -> bool {
         .is_some_and(|definitions| definitions.relies_on_ids() || !broker.may_have_earlier_node())
 }
 
-/// Whether such a release has run a group, whose replicas were not found equal since.
-fn awaits_comparison(broker: &Broker, group: u16) -> bool {
-    broker.shared_definitions().is_some_and(|it| it.awaits_comparison(group)) && can_compare(broker)
+/// Whether a group's replicas differ, or were not found equal since release 0.3 ran it.
+pub(crate) fn is_in_doubt(broker: &Broker, group: u16) -> bool {
+    broker.repairs.comparisons.with(group, |findings| !findings.differences.is_empty())
+        || broker.shared_definitions().is_some_and(|it| it.doubts(group)) && can_compare(broker)
 }
 
 fn replicas(broker: &Broker) -> Option<&Replicas> {

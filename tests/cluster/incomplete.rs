@@ -240,19 +240,20 @@ fn upgraded_cluster_keeps_its_last_complete_replica_until_the_others_are_rebuilt
 }
 
 #[test]
-fn difference_is_remembered_while_the_complete_node_is_down_and_ends_when_that_is_forgotten() {
+fn difference_outlasts_restart_and_absence_of_the_complete_node_until_that_is_forgotten() {
     let mut cluster = Cluster::with_orders(&quorum("orders"));
     cluster.all_fail_at("replicas.comparing", "skip");
     cluster.withhold(&[1, 2], "orders", 0..5);
     let line = "and complete on rabbit-1@test";
     cluster.nodes.iter().for_each(|node| assert!(node.ctl_refused(COMPARE).contains(line)));
     cluster.nodes[0].stop();
+    cluster.nodes[0]
+        .start_again_with(cluster.options[0].clone().set("FAILPOINTS", "replicas.comparing=skip"));
+    cluster.let_lead(0);
+    let elsewhere = (group_of(&cluster.nodes[0], "orders") % 6 + 1).to_string();
+    assert!(cluster.nodes[0].ctl_refused(&["move_queue", "orders", "--group", &elsewhere]).contains(DOUBT));
+    cluster.nodes[0].stop();
     eventually(|| cluster.nodes[1].ctl_refused(COMPARE).contains(line).then_some(()));
-    cluster.nodes[2].stop();
-    cluster.nodes[2].start_again();
-    cluster.let_lead(2);
-    let elsewhere = (group_of(&cluster.nodes[2], "orders") % 6 + 1).to_string();
-    assert!(cluster.nodes[2].ctl_refused(&["move_queue", "orders", "--group", &elsewhere]).contains(DOUBT));
     cluster.nodes[1].ctl(&["forget_cluster_node", &name(0)]);
     cluster.nodes[1].ctl(COMPARE);
 }

@@ -17,7 +17,8 @@ def audit(cluster: Cluster, clients: Clients) -> None:
     cluster.await_members()
     clients.await_deliveries()
     check_definitions(cluster, clients)
-    cluster.until(lambda: [cluster.members[0].ctl("scrub", "--replicas")], "the nodes to find their replicas equal")
+    if not cluster.is_standalone:
+        cluster.until(lambda: [cluster.members[0].ctl("scrub", "--replicas")], "the nodes to find their replicas equal")
     for node in cluster.members:
         node.check_log()
     check_replicas(cluster, clients)

@@ -20,6 +20,7 @@ pub mod fuzzing;
 pub mod health;
 pub mod links;
 pub mod listings;
+pub mod losses;
 pub mod messages;
 pub mod mqtt;
 pub mod preview;

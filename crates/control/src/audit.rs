@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::net::UnixStream;
 
-use crate::commands::{Cause, Command, Failure, Outcome};
+use crate::commands::{Cause, Command, DRY_RUN, Failure, Outcome};
 
 /// Commands that show only state and figures, and that monitoring repeats. They are not recorded.
 const QUIET: &str = "\
@@ -32,8 +32,8 @@ const COUNTED: &str = "\
     list_user_topic_permissions list_users stop";
 
 /// The arguments that may name the object of a command. The first one that it has does.
-const OBJECTS: [&str; 9] =
-    ["name", "queue", "stream", "user", "destination", "exchange", "node", "client_id", "client"];
+const OBJECTS: [&str; 10] =
+    ["name", "queue", "stream", "user", "destination", "exchange", "node", "client_id", "client", "command"];
 
 /// Who has sent a request.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -94,7 +94,9 @@ impl Request<'_> {
         let line = serde_json::from_slice::<Value>(self.line.trim_ascii_end()).and_then(Line::deserialize);
         let line = line.unwrap_or_default();
         let is_among = |commands: &str| commands.split(' ').any(|known| known == line.command);
-        if is_among(QUIET) {
+        // A dry run shows only names and figures, unless its filter looks into messages.
+        let has_filter = || line.args.get("args").is_some_and(|args| args["filter"].is_string());
+        if is_among(QUIET) || line.command == DRY_RUN && !has_filter() {
             return Ok((None, payload));
         }
         let mut event = self.event(&line);

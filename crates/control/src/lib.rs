@@ -21,6 +21,9 @@
 //! it ends. Passwords are in requests only, and never in answers, errors or the log. `stop` is answered at once, and
 //! its connection stays open until the process is about to end.
 //!
+//! `dry_run` has the `command` and `args` of another request as its arguments, and answers with the
+//! [losses](posthouse_admin::losses::Loss) that this request would cause.
+//!
 //! With `"node":{"name":"rabbit@b"}` (an [`addressee::Addressee`]) that node of the cluster runs the request. With
 //! `"resolve":true` as well nothing is run, and the answer is `{"node":"rabbit@b"}`. Earlier releases ignore both.
 

@@ -6,6 +6,7 @@ mod checks;
 mod cluster;
 mod connections;
 mod definitions;
+mod dry_run;
 mod links;
 mod messages;
 mod moves;
@@ -41,6 +42,9 @@ pub(crate) use messages::Held;
 /// The version of requests and answers.
 pub const VERSION: u64 = 1;
 
+/// The command that answers what another command would lose.
+pub const DRY_RUN: &str = "dry_run";
+
 /// A command with its arguments. A request names it in `command` and its fields in `args`.
 pub struct Command(Subject);
 
@@ -65,6 +69,7 @@ enum Subject {
     Definitions(definitions::Command),
     Protection(protection::Command),
     Links(links::Command),
+    DryRun(Box<Command>),
 }
 
 type Reader = fn(&Value) -> serde_json::Result<Subject>;
@@ -105,6 +110,9 @@ impl Command {
     /// # Errors
     /// When there is no such command, or it has other arguments.
     pub fn new(name: &str, args: &Value) -> Result<Self, Failure> {
+        if name == DRY_RUN {
+            return Ok(Self(Subject::DryRun(Box::new(dry_run::parse(args)?))));
+        }
         // This form of an enum takes less code to read than that of the socket.
         let request = json!({name: args});
         for read in READERS.iter().chain(CLUSTER_READERS) {
@@ -277,6 +285,7 @@ pub(crate) fn run(
     let covers_all_nodes = matches!(
         command.0,
         Subject::Reading(_)
+            | Subject::DryRun(_)
             | Subject::Connections(_)
             | Subject::Protection(
                 protection::Command::EncryptionStatus {} | protection::Command::ScrubStatus {}
@@ -303,6 +312,7 @@ pub(crate) fn run(
 fn dispatch(shared: &Shared, command: Command, payload: &[u8], held: &Held) -> Result<Outcome, Failure> {
     match command.0 {
         Subject::Broker(command) => broker::run(shared, &command),
+        Subject::DryRun(command) => dry_run::run(shared, *command).map(Outcome::Done),
         Subject::Checks(command) => checks::run(shared, command).map(Outcome::Done),
         Subject::Protection(command) => protection::run(shared, command).map(Outcome::Done),
         Subject::Links(command) => Ok(Outcome::Done(links::run(&shared.broker, command)?)),
@@ -342,6 +352,7 @@ fn change(broker: &Arc<Broker>, subject: Subject, payload: &[u8]) -> Result<Valu
         Subject::Definitions(command) => definitions::import(broker, &command, payload),
         // These commands were handled above.
         Subject::Broker(_)
+        | Subject::DryRun(_)
         | Subject::Checks(_)
         | Subject::Protection(_)
         | Subject::Links(_)

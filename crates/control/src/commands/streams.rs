@@ -1,6 +1,7 @@
 //! Streams and their tracking data.
 
 use posthouse_admin::AdminError;
+use posthouse_admin::losses::Loss;
 use posthouse_admin::queues::tracking::{self, Tracked};
 use posthouse_node::broker::Broker;
 use posthouse_node::topics::super_streams;
@@ -8,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::super_stream_options::SuperStreamOptions;
-use super::{root, rows};
+use super::{Failure, Shared, dry_run, root, rows};
 
 /// `vhost` is `/` when left out.
 #[derive(Deserialize)]
@@ -70,4 +71,20 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError
             Ok(Value::Null)
         }
     }
+}
+
+/// Returns what the command would lose.
+pub(super) fn losses(Shared { broker, .. }: &Shared, command: Command) -> Result<Vec<Loss>, Failure> {
+    Ok(match command {
+        Command::ResetOffset { vhost, stream, reference } => {
+            let offsets = tracking::stream_tracking(broker, &vhost, &stream, Tracked::Offsets)?;
+            let Some(stored) = offsets.iter().find(|row| row.name == reference) else {
+                return Err(AdminError::NoStoredOffset { reference, stream, vhost }.into());
+            };
+            let of =
+                format!("'{reference}' at {} in stream '{stream}' in vhost '{vhost}'", stored.tracking_value);
+            vec![Loss::new(1, "stored offsets", of)]
+        }
+        _ => return Err(dry_run::missing()),
+    })
 }

@@ -41,6 +41,8 @@ pub(crate) struct Request {
     pub(crate) quiet: bool,
     /// Tables start with the names of the columns.
     pub(crate) headers: bool,
+    /// Whether only the losses of the command are to be listed.
+    pub(crate) is_dry_run: bool,
     /// `--data-dir`
     pub(crate) data_dir: Option<String>,
     /// `--config`
@@ -105,12 +107,14 @@ pub(crate) fn parse(words: Vec<String>) -> Result<Asked, String> {
     }
     let command = command.ok_or("expected a command, \"posthouse ctl help\" lists them")?;
     let timeout = words.timeout.as_deref().map(seconds).transpose()?;
+    let is_dry_run =
+        command.counts_losses() && words.flags.extract_if(.., |flag| flag == "--dry-run").count() > 0;
     let (args, named) = arguments(command, plain.collect(), &words)?;
     let columns = columns(command, named, words.columns.as_deref())?;
     let formatter = match words.formatter.as_deref() {
         None | Some("table" | "pretty_table") => Formatter::Table,
         Some("json") => Formatter::Json,
-        Some("csv") if !columns.is_empty() => Formatter::Table,
+        Some("csv") if is_dry_run || !columns.is_empty() => Formatter::Table,
         Some("csv") => return Err(format!("--formatter: {} has no table to write as csv", command.name)),
         Some(other) => return Err(format!("--formatter: expected table, json or csv, got {other:?}")),
     };
@@ -124,6 +128,7 @@ pub(crate) fn parse(words: Vec<String>) -> Result<Asked, String> {
         manner: Manner::Own,
         quiet: words.quiet || words.silent || is_csv,
         headers: !words.silent,
+        is_dry_run,
         data_dir: words.data_dir,
         config: words.config,
         control_socket: words.control_socket,

@@ -23,7 +23,7 @@ fn describe_command(command: &'static commands::Command) -> Command {
     // The parser takes texts that live as long as the program, which ends after this.
     let option = |name: &'static str| Arg::new(name).long(&*name.replace('_', "-").leak());
     let options = command.options.iter().map(|own| option(own.name));
-    let flags = command.flags.iter().map(|flag| option(flag).action(ArgAction::SetTrue));
+    let flags = command.all_flags().map(|flag| option(flag).action(ArgAction::SetTrue));
     let vhost = command.vhost.then(|| option("vhost").short('p'));
     let words = Arg::new("ARGUMENTS").num_args(0..);
     let words = match command.answer {

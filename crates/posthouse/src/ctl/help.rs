@@ -83,6 +83,9 @@ pub(super) fn of(command: &Command) -> String {
     if !command.details.is_empty() {
         text += &format!("  {}\n", command.details);
     }
+    if command.counts_losses() {
+        text += "  --dry-run lists what would be lost, and changes nothing.\n";
+    }
     for option in command.options {
         if let Some(default) = option.default {
             text += &format!("  {} is {default} when it is not given.\n", option.flag());

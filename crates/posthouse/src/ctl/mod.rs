@@ -10,6 +10,7 @@ mod commands;
 mod definition_files;
 #[cfg(feature = "completions")]
 pub(crate) mod description;
+pub(crate) mod dry_run;
 mod eval;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
@@ -96,6 +97,10 @@ pub(crate) fn run(words: Vec<String>, manner: Manner) -> ExitCode {
 }
 
 fn carry_out(mut request: Request) -> Result<String, CtlError> {
+    if request.is_dry_run {
+        return dry_run::run(&request);
+    }
+    dry_run::give_notice(&request);
     if request.command.takes_password() && !request.args.contains_key("password") {
         request.args.insert("password".into(), Value::from(password::read(&request)?));
     }
@@ -106,8 +111,7 @@ fn carry_out(mut request: Request) -> Result<String, CtlError> {
     if let Some(answer) = stopped::run(&request) {
         return Ok(show(&request, &answer?));
     }
-    let broker =
-        Target { socket: socket_path(&request)?, node: request.node.clone(), timeout: request.timeout };
+    let broker = target(&request)?;
     if let Some(text) = rabbitmq::run(&request, &broker) {
         return text;
     }
@@ -161,6 +165,11 @@ fn is_converting(request: &Request, broker: &Target) -> bool {
     let queues = client::ask(broker, "list_queues", json!({"vhost": request.vhost()}), &[]);
     let rows = queues.ok().and_then(|rows| rows.as_array().cloned()).unwrap_or_default();
     rows.iter().any(|row| Some(&row["name"]) == request.args.get("name") && row["state"] == "converting")
+}
+
+/// Returns the broker that a request is for.
+fn target(request: &Request) -> Result<Target, CtlError> {
+    Ok(Target { socket: socket_path(request)?, node: request.node.clone(), timeout: request.timeout })
 }
 
 /// Returns the path of the broker's control socket, from the settings it was started with.

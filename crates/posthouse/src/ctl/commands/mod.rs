@@ -33,6 +33,7 @@ mod vhosts;
 
 use std::fmt::Write;
 
+use posthouse_admin::losses::Loss;
 use serde_json::Value;
 
 use super::client::{CtlError, Target};
@@ -97,6 +98,19 @@ pub(crate) struct Command {
     pub(crate) details: &'static str,
     /// Carries it out, unless it is one request of its name with its arguments.
     pub(crate) by_ctl: Option<Procedure>,
+    /// Who counts what it would lose.
+    pub(crate) dry_run: DryRun,
+}
+
+/// Who counts what a command would lose, for `--dry-run` and for the notice before the command runs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum DryRun {
+    /// Nobody: the command loses nothing, or it has `dry_run` among its own flags and prints a plan.
+    None,
+    /// The broker, which is given the command's name and arguments.
+    ByBroker,
+    /// This function.
+    ByCtl(fn(&Request) -> Result<Vec<Loss>, CtlError>),
 }
 
 /// Carries out a command, and returns its answer.
@@ -202,6 +216,16 @@ impl Command {
         self.takes_password() || self.rest == Rest::File
     }
 
+    /// Returns whether `--dry-run` lists what the command would lose.
+    pub(crate) fn counts_losses(&self) -> bool {
+        !matches!(self.dry_run, DryRun::None)
+    }
+
+    /// Returns the command's own flags, and `dry_run` if it counts losses.
+    pub(crate) fn all_flags(&self) -> impl Iterator<Item = &'static str> {
+        self.flags.iter().copied().chain(self.counts_losses().then_some("dry_run"))
+    }
+
     /// Returns the synopsis.
     pub(crate) fn usage(&self) -> String {
         let mut text = self.name.to_owned();
@@ -221,7 +245,7 @@ impl Command {
                 false => write!(text, " [{flag} {value}]"),
             };
         }
-        for flag in self.flags {
+        for flag in self.all_flags() {
             let _ = write!(text, " [--{}]", flag.replace('_', "-"));
         }
         for (index, name) in self.positional.iter().enumerate() {
@@ -267,4 +291,5 @@ const DONE: Command = Command {
     about: "",
     details: "",
     by_ctl: None,
+    dry_run: DryRun::None,
 };

@@ -1,6 +1,6 @@
 //! Streams: stored offsets, and super streams.
 
-use super::{Answer, Command, CtlOption, DONE, OptionKind};
+use super::{Answer, Command, CtlOption, DONE, DryRun, OptionKind};
 
 /// In the order of `help`.
 pub(super) const COMMANDS: &[Command] = &[
@@ -26,6 +26,7 @@ pub(super) const COMMANDS: &[Command] = &[
         ],
         required: &["stream", "reference"],
         answer: Answer::Done("Reset offset of '{reference}' in stream '{stream}' in vhost '{vhost}'"),
+        dry_run: DryRun::ByBroker,
         about: "delete the offset stored for a consumer name",
         ..DONE
     },

@@ -1,0 +1,31 @@
+//! Counts what an operator's action would lose, for its dry run. Nothing here changes the broker.
+
+use serde::{Deserialize, Serialize};
+
+/// Things of one kind that an action would lose.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Loss {
+    /// Their number, or none if it cannot be known now.
+    pub count: Option<u64>,
+    /// Their kind, as a plural noun such as `ready messages`.
+    pub what: String,
+    /// What they belong to, such as `queue 'jobs' in vhost '/'`.
+    pub of: String,
+}
+
+impl Loss {
+    /// Describes a known number of things.
+    pub fn new(count: u64, what: impl Into<String>, of: impl Into<String>) -> Self {
+        Self { count: Some(count), what: what.into(), of: of.into() }
+    }
+
+    /// Describes things whose number is unknown, for example because their node is down.
+    pub fn uncounted(what: impl Into<String>, of: impl Into<String>) -> Self {
+        Self { count: None, what: what.into(), of: of.into() }
+    }
+
+    /// Returns whether the number is known to be zero.
+    pub fn is_nothing(&self) -> bool {
+        self.count == Some(0)
+    }
+}

@@ -1,7 +1,7 @@
 //! Commands that change the data directory of a stopped node, instead of asking a broker.
 
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use posthouse_cluster::membership::node_file::NodeFile;
 use posthouse_cluster::membership::survivor::Forced;
@@ -22,16 +22,22 @@ pub(super) fn run(request: &Request) -> Option<Result<Value, CtlError>> {
         "reset" => reset,
         _ => return None,
     };
-    // Neither can be undone, so neither guesses the directory.
+    Some(directory(request).and_then(|dir| {
+        change(&dir).map_err(|problem| CtlError::State(format!("{name}: {problem}")))?;
+        Ok(json!({"directory": dir.display().to_string()}))
+    }))
+}
+
+/// Returns the directory that the command is for. These commands cannot be undone, so it is never guessed.
+pub(super) fn directory(request: &Request) -> Result<PathBuf, CtlError> {
+    let name = request.command.name;
     let (Some(dir), None) = (&request.data_dir, &request.control_socket) else {
         let problem = format!("{name}: expected the directory of a stopped node, by --data-dir DIR only");
-        return Some(Err(CtlError::Usage(problem)));
+        return Err(CtlError::Usage(problem));
     };
     let dir = cli::absolute(Path::new(dir));
     let checked = request.node.as_ref().map_or(Ok(()), |node| check_owner(&dir, node));
-    let changed =
-        checked.and_then(|()| change(&dir)).map_err(|problem| CtlError::State(format!("{name}: {problem}")));
-    Some(changed.map(|()| json!({"directory": dir.display().to_string()})))
+    checked.map(|()| dir).map_err(|problem| CtlError::State(format!("{name}: {problem}")))
 }
 
 /// Refuses the directory of another node than the one that `--node` names.
@@ -65,7 +71,7 @@ fn reset(dir: &Path) -> Result<(), String> {
     reset::empty(dir).map_err(advise)
 }
 
-fn advise(problem: DataDirError) -> String {
+pub(super) fn advise(problem: DataDirError) -> String {
     match problem {
         DataDirError::InUse { .. } => format!("{problem}: stop the node first"),
         _ => problem.to_string(),

@@ -103,6 +103,7 @@ export function Close({ name, client, onDone, onClose }) {
   return html`
     <${Dialog} title=${t('Close the connection of {client}', { client })} action=${t('Close it')} isDanger onSubmit=${submit} onClose=${onClose}>
       <p>${t('Its unacknowledged messages return to their queues. Most clients connect again by themselves.')}</p>
+      <p>${t('Its exclusive queues, and auto-delete queues without other consumers, are lost with their messages.')}</p>
       <${Field} label=${t('Reason for the client')} value=${text} onInput=${setText} pattern="[ -~]*" autofocus hint=${t('In English letters. It is in the client\'s log.')} />
     <//>`;
 }

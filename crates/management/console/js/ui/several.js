@@ -62,7 +62,7 @@ export function Several({ queues, onAll, onClose }) {
         title=${open.what === 'purge' ? t('Purge {n} queue|Purge {n} queues', { n: open.n }) : t('Delete {n} queue|Delete {n} queues', { n: open.n })}
         action=${open.what === 'purge' ? t('Purge') : t('Delete')}
         onSubmit=${() => each(open.left, (at) => call('DELETE', open.what === 'purge' ? `${at}/contents` : at))}>
-        ${open.what === 'purge' ? t('Their ready messages are lost:') : t('They are lost with all their messages:')}
+        ${open.what === 'purge' ? t('Their ready and delayed messages are lost:') : t('They are lost with all their messages:')}
         ${' '}${names(open.left)}
       <//>`}`;
 }

@@ -63,7 +63,8 @@ export function Parameters() {
             <div class="row">
               <${Act} kind="plain" label=${t('Change {name}', { name: row.name })} onClick=${() => setEdited(row)}>${t('Change')}<//>
               <${Remove} title=${t('Delete {name}', { name: row.name })} name=${row.name} onSubmit=${remove(row)}>
-                ${t('Programs that read it continue without it.')}
+                ${/^(shovel|federation-upstream)/.test(row.component ?? '') ? t('Its links end. Messages that wait in their own queues at the source may be lost.')
+                  : t('Programs that read it continue without it.')}
               <//>
             </div>` },
       ])} />`}

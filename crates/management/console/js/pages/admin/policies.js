@@ -128,7 +128,7 @@ export function Policies({ query }) {
             <div class="row">
               <${Act} kind="plain" label=${t('Change {name}', { name: row.name })} onClick=${() => setEdited(row)}>${t('Change')}<//>
               <${Remove} title=${t('Delete {name}', { name: row.name })} name=${row.name} onSubmit=${remove(row)}>
-                ${t('Queues that it matches lose its settings at once.')}
+                ${t('Queues that it matches lose its settings at once. If another policy then applies, its limits can remove messages.')}
               <//>
             </div>` },
       ])} />`}

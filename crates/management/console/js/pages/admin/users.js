@@ -184,6 +184,6 @@ export function Users({ parts: [chosen] }) {
     ${what === 'delete' && html`
       <${Confirm} title=${t('Delete {name}', { name: user.name })} action=${t('Delete')} name=${user.name} onClose=${close}
         onSubmit=${async () => { await call('DELETE', path('users', user.name)); location.hash = '#/users'; }}>
-        ${t('The user\'s connections are closed.')}
+        ${t('The user\'s permissions and ACLs are deleted. Their connections are closed, and queues that end with those lose their messages.')}
       <//>`}`;
 }

@@ -82,6 +82,6 @@ export function Vhosts() {
     ${what === 'delete' && html`
       <${Confirm} title=${t('Delete {name}', { name: vhost.name })} action=${t('Delete')} name=${vhost.name} onClose=${close}
         onSubmit=${() => call('DELETE', path('vhosts', vhost.name))}>
-        ${t('All its queues are deleted with their {n} message, and its connections are closed.|All its queues are deleted with their {n} messages, and its connections are closed.', { n: vhost.messages ?? 0 })}
+        ${t('All its queues, streams and other definitions are deleted, with all messages, including scheduled and retained ones. Its connections are closed.')}
       <//>`}`;
 }

@@ -47,6 +47,8 @@ function Clients({ vhost, query }) {
   // The broker looks at every session for some of this, so it is asked for it once and when the user wants.
   const live = useLive(() => get(path('mqtt', 'sessions', vhost), { ...chosen, page, sort, sort_reverse }), [vhost, query], { once: true, keeps: true });
   const { rows, tone, isMixed } = useSteady(live.data?.items ?? [], ({ client_id: id }) => id, live.turn);
+  // If an identifier matches exactly, the broker deletes only that session.
+  const isNamed = rows.some((row) => row.client_id === client);
   const isFiltered = Boolean(client || absence || least);
   const shown = columns([
     { name: t('Client'), sort: 'client_id', isText: true, isFixed: true, kind: 'name', cell: (row) => html`<${SessionLink} vhost=${vhost} client=${row.client_id} />` },
@@ -79,7 +81,7 @@ function Clients({ vhost, query }) {
       <${Table} label=${t('Clients')} rows=${rows} query=${query} remember="mqtt" id="client_id" columns=${shown} tone=${tone} isOld=${live.isOld} />
       <${Pages} of=${live.data} />`}
     ${isDeleting && html`
-      <${Delete} vhost=${vhost} chosen=${chosen} sessions=${live.data.total_count} onClose=${() => { setDeleting(false); refreshNow(); }} />`}`;
+      <${Delete} vhost=${vhost} chosen=${chosen} sessions=${isNamed ? 1 : live.data.total_count} onClose=${() => { setDeleting(false); refreshNow(); }} />`}`;
 }
 
 /** @typedef {{vhost: string, query: Record<string, string>}} ViewProps */

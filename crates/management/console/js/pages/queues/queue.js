@@ -154,7 +154,7 @@ function Actions({ queue, reload }) {
     await call('DELETE', path('queues', vhost, name));
     go('#/queues');
   };
-  const values = { n: queue.messages };
+  const values = { n: queue.messages + (queue.messages_buffered ?? 0) + (queue.messages_dlx ?? 0) };
   return html`
     <${Act} onClick=${() => setOpen('publish')}>${t('Publish')}<//>
     ${type !== 'stream' && html`<${Act} onClick=${pause}>${isPaused ? t('Resume') : t('Pause')}<//>`}
@@ -164,12 +164,14 @@ function Actions({ queue, reload }) {
     ${open === 'purge' && html`
       <${Confirm} title=${t('Purge {name}', { name })} action=${t('Purge')} name=${name} onClose=${close}
         onSubmit=${() => call('DELETE', path('queues', vhost, name, 'contents'))}>
-        ${t('Its ready messages are lost. Unacknowledged ones stay with their consumers.')}
+        ${t('Its ready and delayed messages are lost. Unacknowledged ones stay with their consumers.')}
       <//>`}
     ${open === 'delete' && html`
       <${Confirm} title=${t('Delete {name}', { name })} action=${t('Delete')} name=${name} onSubmit=${remove} onClose=${() => setOpen('')}>
-        ${queue.state === 'down' ? t('The queue and all its messages are lost.')
-          : queue.messages ? t('The queue and its {n} message are lost.|The queue and its {n} messages are lost.', values) : t('The queue is empty.')}
+        ${state === 'down' || typeof queue.messages !== 'number' ? t('The queue and all its messages are lost.')
+          : values.n ? t('The queue and its {n} message are lost.|The queue and its {n} messages are lost.', values) : t('The queue is empty.')}
+        ${' '}${type === 'stream' ? t('Its stored offsets and its tiered messages are lost too.') : ''}
+        ${' '}${t('Messages that are scheduled only for this queue are dropped when they are due.')}
         ${' '}${queue.consumers ? t('{n} consumer ends.|{n} consumers end.', { n: queue.consumers }) : ''}
       <//>`}`;
 }

@@ -81,6 +81,8 @@ impl Cluster {
         let (node, group) = (&self.nodes[0], group_of(&self.nodes[0], queue) % 6 + 1);
         let command = ["move_queue", queue, "--group", &group.to_string(), "--force"];
         assert!(node.ctl_refused(&command[..4]).contains(DOUBT));
+        let lost = crate::shell::dry_runs::losses(node, &command.join(" "));
+        assert_eq!([lost, node.ctl(&["list_moves"])], ["unknown messages that the leader lacks", ""]);
         self.all_fail_at("queue_move.copied", "pause");
         node.ctl(&command);
         self.move_leaders(&[queue], 1);

@@ -20,6 +20,7 @@ mod damage;
 mod databases;
 mod deleting;
 mod distrust;
+mod dry_runs;
 mod exchanges;
 mod fail_points;
 mod first_member;

@@ -383,6 +383,7 @@ fn move_is_refused_limited_cancelled_and_ends_with_its_queue() {
     refuses("orders", group % 6 + 1, "is moving to group");
     let (_, refusal) = node.http().ask("DELETE", "moves/queue:orders");
     assert!(refusal.to_string().contains("queues/VHOST/NAME/move"), "{refusal}");
+    assert!(node.ctl(&["cancel_move", "queue:orders", "--dry-run"]).starts_with("1\tunfinished moves"));
     cluster.nodes[2].ctl(&["cancel_move", "queue:orders"]);
     await_group(node, "orders", own);
     assert_eq!(u64::from(peer.counts(1, "orders").0), count);

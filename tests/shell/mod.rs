@@ -1,6 +1,7 @@
 //! Commands that speak to a broker as its clients do.
 
 mod automation;
+pub(crate) mod dry_runs;
 mod measuring;
 mod mosquitto;
 mod pub_and_sub;

@@ -70,6 +70,7 @@ pub fn serve_commands(broker: &Arc<Broker>) {
     databases::serve_commands(broker);
     descriptions::serve_commands(broker);
     links::serve_commands(broker);
+    losses::serve_commands(broker);
     listings::cluster_queues::serve_commands(broker);
     listings::consumers::serve_commands(broker);
     listings::totals::serve_commands(broker);

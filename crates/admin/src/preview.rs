@@ -53,11 +53,7 @@ pub fn matches(
     kind: PolicyKind,
     policy: Policy,
 ) -> Result<Vec<MatchRow>, InvalidPolicy> {
-    let (mut alone, mut all) = (Policies::default(), Policies::default());
-    for known in PolicyKind::ALL {
-        let policies: Vec<Policy> = vhost.look(|inner| inner.policies.list(known).cloned().collect());
-        policies.into_iter().try_for_each(|policy| all.set(known, policy))?;
-    }
+    let (mut alone, mut all) = (Policies::default(), copy_policies(vhost)?);
     let name = policy.name.clone();
     alone.set(kind, policy.clone())?;
     all.set(kind, policy)?;
@@ -78,6 +74,16 @@ pub fn matches(
         })
     });
     Ok(rows.collect())
+}
+
+/// Copies the policies of a virtual host, so that a change can be tried on them.
+pub(crate) fn copy_policies(vhost: &VirtualHost) -> Result<Policies, InvalidPolicy> {
+    let mut all = Policies::default();
+    for known in PolicyKind::ALL {
+        let policies: Vec<Policy> = vhost.look(|inner| inner.policies.list(known).cloned().collect());
+        policies.into_iter().try_for_each(|policy| all.set(known, policy))?;
+    }
+    Ok(all)
 }
 
 #[cfg(test)]

@@ -12,10 +12,10 @@ use crate::output::terminal::absolute;
 pub(crate) struct OfflineArgs {
     /// The broker's configuration file, for its settings of encryption and S3
     #[arg(long, value_name = "FILE", global = true)]
-    config: Option<PathBuf>,
+    pub(crate) config: Option<PathBuf>,
     /// File with the keys of encrypted data, instead of those of the configuration
     #[arg(long, value_name = "FILE", global = true)]
-    key_file: Option<PathBuf>,
+    pub(crate) key_file: Option<PathBuf>,
 }
 
 impl OfflineArgs {

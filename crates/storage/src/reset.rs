@@ -1,6 +1,6 @@
 //! Empties the data directory of a stopped broker.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
@@ -43,26 +43,7 @@ const KEPT: [&str; 3] = ["FORMAT", "LOCK", "lost+found"];
 /// A process uses the directory, it is no data directory, it has files that are not the broker's, or the disk failed.
 /// Only in the last case has anything been deleted.
 pub fn empty(path: &Path) -> Result<(), DataDirError> {
-    let unusable = |action| move |source| DataDirError::Unusable { path: shown(path), action, source };
-    let list = || fs::read_dir(path)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>();
-    let is_among = |names: &[&str], name: &OsStr| names.iter().any(|known| name == *known);
-    if !path.join("FORMAT").exists() {
-        let is_empty = list().map_err(unusable("listing it"))?.iter().all(|name| is_among(&KEPT, name));
-        return if is_empty { Ok(()) } else { Err(DataDirError::Missing { path: shown(path) }) };
-    }
-    let mut lock = File::open(path.join("LOCK")).map_err(unusable("opening LOCK"))?;
-    take_lock(path, &mut lock)?;
-    let mut names = list().map_err(unusable("listing it"))?;
-    names.retain(|name| !is_among(&KEPT, name));
-    let device = path.metadata().map_err(unusable("listing it"))?.dev();
-    // Neither a mount point nor what a link leads to would be deleted.
-    let is_here =
-        |name: &OsStr| path.join(name).symlink_metadata().is_ok_and(|it| it.is_dir() && it.dev() == device);
-    let is_own =
-        |name: &OsStr| is_among(&DIRECTORIES, name) && is_here(name) || name.to_str().is_some_and(is_file);
-    if let Some(other) = names.iter().find(|name| !is_own(name.as_os_str())) {
-        return Err(DataDirError::Shared { path: shown(path), found: other.to_string_lossy().into_owned() });
-    }
+    let Some((_lock, names)) = lock_and_list(path)? else { return Ok(()) };
     let delete = || {
         format_spare::remove(path)?;
         // In place, which needs no space on a full disk.
@@ -79,7 +60,47 @@ pub fn empty(path: &Path) -> Result<(), DataDirError> {
         fs::remove_file(path.join("FORMAT"))?;
         sync_directory(path)
     };
-    delete().map_err(unusable("deleting its files"))
+    delete().map_err(|source| DataDirError::Unusable {
+        path: shown(path),
+        action: "deleting its files",
+        source,
+    })
+}
+
+/// Returns whether [`empty`] would delete anything.
+///
+/// # Errors
+/// It would refuse the directory.
+pub fn has_data(path: &Path) -> Result<bool, DataDirError> {
+    Ok(lock_and_list(path)?.is_some())
+}
+
+/// Locks a directory and lists what is to be deleted; none if it is empty already.
+fn lock_and_list(path: &Path) -> Result<Option<(File, Vec<OsString>)>, DataDirError> {
+    let unusable = |action| move |source| DataDirError::Unusable { path: shown(path), action, source };
+    let list = || fs::read_dir(path)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>();
+    if !path.join("FORMAT").exists() {
+        let is_empty = list().map_err(unusable("listing it"))?.iter().all(|name| is_among(&KEPT, name));
+        return if is_empty { Ok(None) } else { Err(DataDirError::Missing { path: shown(path) }) };
+    }
+    let mut lock = File::open(path.join("LOCK")).map_err(unusable("opening LOCK"))?;
+    take_lock(path, &mut lock)?;
+    let mut names = list().map_err(unusable("listing it"))?;
+    names.retain(|name| !is_among(&KEPT, name));
+    let device = path.metadata().map_err(unusable("listing it"))?.dev();
+    // Neither a mount point nor what a link leads to would be deleted.
+    let is_here =
+        |name: &OsStr| path.join(name).symlink_metadata().is_ok_and(|it| it.is_dir() && it.dev() == device);
+    let is_own =
+        |name: &OsStr| is_among(&DIRECTORIES, name) && is_here(name) || name.to_str().is_some_and(is_file);
+    if let Some(other) = names.iter().find(|name| !is_own(name.as_os_str())) {
+        return Err(DataDirError::Shared { path: shown(path), found: other.to_string_lossy().into_owned() });
+    }
+    Ok(Some((lock, names)))
+}
+
+fn is_among(names: &[&str], name: &OsStr) -> bool {
+    names.iter().any(|known| name == *known)
 }
 
 fn is_file(name: &str) -> bool {

@@ -30,7 +30,7 @@ pub enum ConnectionFilter {
 }
 
 impl ConnectionFilter {
-    fn matches(&self, info: &ConnectionInfo) -> bool {
+    pub(crate) fn matches(&self, info: &ConnectionInfo) -> bool {
         match self {
             Self::All => true,
             Self::Named(name) => info.name == *name || name.parse() == Ok(info.id),

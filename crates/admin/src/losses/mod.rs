@@ -1,5 +1,19 @@
 //! Counts what an operator's action would lose, for its dry run. Nothing here changes the broker.
+//!
+//! A function fails if the action would be refused for a missing object or an unmet condition. It blocks while it asks
+//! other nodes, and reports what a silent node has as [uncounted](Loss::uncounted).
 
+pub mod clients;
+mod contents;
+pub mod definitions;
+pub mod policies;
+pub mod queues;
+pub mod routes;
+pub mod scheduled;
+
+use std::sync::Arc;
+
+use posthouse_node::broker::Broker;
 use serde::{Deserialize, Serialize};
 
 /// Things of one kind that an action would lose.
@@ -28,4 +42,16 @@ impl Loss {
     pub fn is_nothing(&self) -> bool {
         self.count == Some(0)
     }
+}
+
+/// Names an object of a virtual host, for [`Loss::of`].
+pub fn named(kind: &str, name: &str, vhost: &str) -> String {
+    format!("{kind} '{name}' in vhost '{vhost}'")
+}
+
+/// Registers the handlers of this module's commands.
+pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    clients::serve_commands(broker);
+    contents::serve_commands(broker);
+    scheduled::serve_commands(broker);
 }

@@ -63,7 +63,7 @@ pub struct Which {
 }
 
 impl Which {
-    fn matches(&self, vhost: &VirtualHost, waiting: &Waiting, record: &Record<'_>) -> bool {
+    pub(crate) fn matches(&self, vhost: &VirtualHost, waiting: &Waiting, record: &Record<'_>) -> bool {
         self.id.is_none_or(|id| id == waiting.id)
             && self.due_ms.is_none_or(|due_ms| due_ms == waiting.due_ms)
             && self.filters.iter().all(|filter| filter.matches(record))

@@ -411,18 +411,23 @@ fn is_of_configured_bridge(broker: &Broker, vhost: &str, client_id: &str) -> boo
 /// The virtual host does not exist.
 pub fn delete(broker: &Broker, vhost: &str, which: &Which) -> Result<usize, AdminError> {
     let mut deleted = 0;
-    let rows = list(broker, vhost, which)?;
-    let is_named = rows.iter().any(|row| row.client_id == which.client);
-    let is_meant = |row: &&SessionRow| match is_named {
-        // The bridge of another node may have been removed from its settings.
-        true => row.client_id == which.client && !is_of_configured_bridge(broker, vhost, &row.client_id),
-        false => !is_of_bridge(broker, vhost, &row.client_id),
-    };
-    for row in rows.iter().filter(|row| !row.connected).filter(is_meant) {
+    for row in deletable(broker, vhost, which)? {
         deleted += usize::from(remove_queues(broker, vhost, &row.client_id)?);
     }
     broker.store().meta().flush()?;
     Ok(deleted)
+}
+
+/// Lists the sessions that [`delete`] deletes.
+pub(crate) fn deletable(broker: &Broker, vhost: &str, which: &Which) -> Result<Vec<SessionRow>, AdminError> {
+    let rows = list(broker, vhost, which)?;
+    let is_named = rows.iter().any(|row| row.client_id == which.client);
+    let is_meant = |row: &SessionRow| match is_named {
+        // The bridge of another node may have been removed from its settings.
+        true => row.client_id == which.client && !is_of_configured_bridge(broker, vhost, &row.client_id),
+        false => !is_of_bridge(broker, vhost, &row.client_id),
+    };
+    Ok(rows.into_iter().filter(|row| !row.connected).filter(is_meant).collect())
 }
 
 /// Deletes the session of a disconnected client. Returns false when there is none.

@@ -1,5 +1,6 @@
 //! Closing connections, and deleting sessions of absent clients.
 
+use posthouse_admin::losses::{self, Loss};
 use posthouse_admin::mqtt::sessions::{self, Which};
 use posthouse_admin::{self as admin, AdminError, ConnectionFilter};
 use posthouse_node::broker::Broker;
@@ -7,6 +8,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::reading::ChosenSessions;
+use super::{Failure, Shared, dry_run};
 
 /// `vhost` is `/` when left out.
 #[derive(Deserialize)]
@@ -51,13 +53,38 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError
             admin::trace_mqtt_client(broker, client_id, seconds)?;
         }
         Command::DeleteMqttSessions(chosen) => {
-            let which = chosen.which();
-            if which == Which::default() {
-                let text = "expected --client, --absent-for, --min-messages or --min-bytes, got none of them";
-                return Err(AdminError::Invalid(text.to_owned()));
-            }
+            let which = some_sessions(&chosen)?;
             return Ok(json!({"sessions": sessions::delete(broker, &chosen.vhost, &which)?}));
         }
     }
     Ok(Value::Null)
+}
+
+/// Returns what the command would lose.
+pub(super) fn losses(Shared { broker, .. }: &Shared, command: Command) -> Result<Vec<Loss>, Failure> {
+    Ok(match command {
+        Command::CloseConnection { name, .. } => {
+            losses::clients::close(broker, ConnectionFilter::Named(name))?
+        }
+        Command::CloseAllConnections { vhost, .. } => {
+            losses::clients::close(broker, vhost.map_or(ConnectionFilter::All, ConnectionFilter::InVhost))?
+        }
+        Command::CloseAllUserConnections { user, .. } => {
+            losses::clients::close(broker, ConnectionFilter::OfUser(user))?
+        }
+        Command::DeleteMqttSessions(chosen) => {
+            losses::clients::delete_mqtt_sessions(broker, &chosen.vhost, &some_sessions(&chosen)?)?
+        }
+        _ => return Err(dry_run::missing()),
+    })
+}
+
+/// Refuses to select all sessions by default.
+fn some_sessions(chosen: &ChosenSessions) -> Result<Which, AdminError> {
+    let which = chosen.which();
+    if which == Which::default() {
+        let text = "expected --client, --absent-for, --min-messages or --min-bytes, got none of them";
+        return Err(AdminError::Invalid(text.to_owned()));
+    }
+    Ok(which)
 }

@@ -26,6 +26,17 @@ pub(super) fn parse(args: &Value) -> Result<Command, Failure> {
 /// Returns a row for each kind of thing that the command would lose.
 pub(super) fn run(shared: &Shared, command: Command) -> Result<Value, Failure> {
     let mut losses = match command.0 {
+        Subject::Queues(command) => super::queues::losses(shared, command),
+        Subject::Messages(command) => super::messages::losses(shared, command),
+        Subject::Topology(command) => super::topology::losses(shared, command),
+        Subject::Connections(command) => super::connections::losses(shared, command),
+        Subject::Users(command) => super::users::losses(shared, command),
+        Subject::Vhosts(command) => super::vhosts::losses(shared, command),
+        Subject::Policies(command) => super::policies::losses(shared, command),
+        Subject::Parameters(command) => super::parameters::losses(shared, command),
+        Subject::Schemas(command) => super::schemas::losses(shared, command),
+        Subject::Links(command) => super::links::losses(shared, command),
+        Subject::Moves(command) => super::moves::losses(shared, command),
         Subject::Streams(command) => super::streams::losses(shared, command),
         _ => Err(missing()),
     }?;

@@ -1,5 +1,6 @@
 //! Shovels and federation links.
 
+use posthouse_admin::losses::{self, Loss};
 use posthouse_admin::{self as admin, AdminError, links};
 use posthouse_model::name::Name;
 use posthouse_node::broker::Broker;
@@ -9,7 +10,7 @@ use posthouse_node::monitoring::events::OPERATOR;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{root, rows};
+use super::{Failure, Shared, dry_run, root, rows};
 
 /// A shovel or an upstream.
 #[derive(Deserialize)]
@@ -75,4 +76,14 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError
         Command::RestartFederationLink { id } => links::restart(broker, |row| row.id == id)?,
     }
     Ok(Value::Null)
+}
+
+/// Returns what the command would lose.
+pub(super) fn losses(Shared { broker, .. }: &Shared, command: Command) -> Result<Vec<Loss>, Failure> {
+    Ok(match command {
+        Command::DeleteShovel(Shovel { vhost, name }) => {
+            losses::definitions::clear_parameter(broker, &vhost, SHOVEL, &name)?
+        }
+        _ => return Err(dry_run::missing()),
+    })
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use posthouse_admin as admin;
+use posthouse_admin::losses::{self, Loss};
 use posthouse_admin::messages::browse::COUNT_MAX;
 use posthouse_admin::messages::export_lines::Export;
 use posthouse_admin::messages::import_lines::{self, Imported};
@@ -20,7 +21,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::reading::{check_count, which};
-use super::{Failure, root, rows};
+use super::{Failure, Shared, dry_run, root, rows};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -164,13 +165,26 @@ fn everything() -> u64 {
     u64::MAX
 }
 
-fn cancel(broker: &Broker, scheduled: &Scheduled) -> Result<Value, Failure> {
-    let Scheduled { vhost, id, due_at, filter } = scheduled;
-    if id.is_none() && filter.is_none() {
-        return Err(Failure::usage("expected an id or a filter, got neither"));
+impl Step {
+    fn request(self, action: Action) -> Result<Request, Failure> {
+        let Self { vhost, name, filter, count, progress } = self;
+        let filters: Result<_, _> = filter.iter().map(|filter| MessageFilter::parse(filter)).collect();
+        let filters = filters.map_err(Failure::usage)?;
+        Ok(Request { vhost, queue: name, action, filters, count, progress, dry_run: false })
     }
-    let which = which(id.as_deref(), *due_at, filter.as_deref())?;
-    Ok(json!({"messages": scheduled::cancel(broker, vhost, &which)?}))
+}
+
+impl Scheduled {
+    fn which(&self) -> Result<scheduled::Which, Failure> {
+        if self.id.is_none() && self.filter.is_none() {
+            return Err(Failure::usage("expected an id or a filter, got neither"));
+        }
+        which(self.id.as_deref(), self.due_at, self.filter.as_deref())
+    }
+}
+
+fn cancel(broker: &Broker, chosen: &Scheduled) -> Result<Value, Failure> {
+    Ok(json!({"messages": scheduled::cancel(broker, &chosen.vhost, &chosen.which()?)?}))
 }
 
 fn publish(broker: &Arc<Broker>, publish: Publish, payload: &[u8]) -> Result<Value, Failure> {
@@ -245,13 +259,26 @@ pub(super) fn run(
             (step, Action::Copy(to))
         }
     };
-    let Step { vhost, name, filter, count, progress } = step;
-    let filters: Result<_, _> = filter.iter().map(|filter| MessageFilter::parse(filter)).collect();
-    let filters = filters.map_err(Failure::usage)?;
-    let request = Request { vhost, queue: name, action, filters, count, progress, dry_run: false };
+    let request = step.request(action)?;
     let report = relocate::step(broker, &request)?;
     if request.action == Action::Purge && report.messages > 0 {
         admin::operator(broker, &request.vhost)?.emit_purge(&request.queue, report.messages);
     }
     Ok(json!(report))
+}
+
+/// Returns what the command would lose.
+pub(super) fn losses(Shared { broker, .. }: &Shared, command: Command) -> Result<Vec<Loss>, Failure> {
+    Ok(match command {
+        Command::Get(Get { vhost, name, count, ack, hold }) if ack || hold => {
+            check_count(count, COUNT_MAX)?;
+            losses::queues::take(broker, &vhost, &name, count as u64)?
+        }
+        Command::Get(_) => Vec::new(),
+        Command::PurgeMessages(step) => losses::queues::purge_matching(broker, step.request(Action::Purge)?)?,
+        Command::CancelScheduled(chosen) => {
+            losses::scheduled::cancel(broker, &chosen.vhost, chosen.which()?)?
+        }
+        _ => return Err(dry_run::missing()),
+    })
 }

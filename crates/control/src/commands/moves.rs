@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use posthouse_admin::losses::{self, Loss};
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::balancing::{listing, operations};
 use posthouse_node::cluster::moves;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Failure, root, rows};
+use super::{Failure, Shared, dry_run, root, rows};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -44,9 +45,7 @@ pub(super) fn run(broker: &Arc<Broker>, command: Command) -> Result<Value, Failu
         Command::RebalanceData { dry_run } => rows(operations::rebalance(broker, dry_run)?),
         Command::Decommission { node, dry_run } => rows(operations::decommission(broker, &node, dry_run)?),
         Command::MoveQueue { vhost, queue, group, force } => {
-            let unknown = |_| Failure::usage(format!("--group: expected a replication group, got {group}"));
-            let [before, after] =
-                moves::begin(broker, &vhost, &queue, group.try_into().map_err(unknown)?, force)?;
+            let [before, after] = moves::begin(broker, &vhost, &queue, group_number(group)?, force)?;
             json!({"replicas_before": before, "replicas": after})
         }
         Command::ListMoves {} => rows(listing::list(broker)),
@@ -55,4 +54,42 @@ pub(super) fn run(broker: &Arc<Broker>, command: Command) -> Result<Value, Failu
             None => operations::cancel(broker, &id)?.into(),
         },
     })
+}
+
+/// Returns what the command would lose.
+pub(super) fn losses(Shared { broker, .. }: &Shared, command: Command) -> Result<Vec<Loss>, Failure> {
+    Ok(match command {
+        Command::MoveQueue { vhost, queue, group, force } => {
+            let outlook = moves::rehearse(broker, &vhost, &queue, group_number(group)?, force)?;
+            let ([before, after], of) = (outlook.replicas, losses::named("queue", &queue, &vhost));
+            let mut losses = vec![Loss::new(before.saturating_sub(after) as u64, "replicas", &of)];
+            losses.extend(
+                outlook.may_lose_messages.then(|| Loss::uncounted("messages that the leader lacks", of)),
+            );
+            losses
+        }
+        Command::CancelMove { vhost, id } => {
+            let mut rows = listing::list(broker);
+            rows.retain(|row| {
+                row.id == id && (!id.starts_with(listing::QUEUE_PREFIX) || row.vhost.as_ref() == Some(&vhost))
+            });
+            if rows.is_empty() {
+                return Err(Failure::state(format!(
+                    "expected the id of a move that list_moves shows, got '{id}'"
+                )));
+            }
+            let copied = rows.iter().filter_map(|row| row.bytes?.checked_sub(row.bytes_left?)).sum();
+            vec![
+                Loss::new(rows.len() as u64, "unfinished moves", &id),
+                Loss::new(copied, "bytes of unfinished copies", &id),
+            ]
+        }
+        _ => return Err(dry_run::missing()),
+    })
+}
+
+fn group_number(group: i64) -> Result<u16, Failure> {
+    group
+        .try_into()
+        .map_err(|_| Failure::usage(format!("--group: expected a replication group, got {group}")))
 }

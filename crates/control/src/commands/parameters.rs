@@ -1,11 +1,12 @@
 //! Changes of runtime parameters.
 
+use posthouse_admin::losses::{self, Loss};
 use posthouse_admin::{self as admin, AdminError};
 use posthouse_node::broker::Broker;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::root;
+use super::{Failure, Shared, dry_run, root};
 
 /// `vhost` is `/` when left out.
 #[derive(Deserialize)]
@@ -60,4 +61,15 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError
 
 fn decoded(text: &str) -> Result<Value, AdminError> {
     serde_json::from_str(text).map_err(|error| AdminError::NotJson(error.to_string()))
+}
+
+/// Returns what the command would lose.
+pub(super) fn losses(Shared { broker, .. }: &Shared, command: Command) -> Result<Vec<Loss>, Failure> {
+    Ok(match command {
+        Command::ClearParameter { vhost, component, name } => {
+            losses::definitions::clear_parameter(broker, &vhost, &component, &name)?
+        }
+        Command::ClearGlobalParameter { name } => losses::definitions::clear_global_parameter(broker, &name)?,
+        _ => return Err(dry_run::missing()),
+    })
 }

@@ -1,5 +1,6 @@
 //! Changes of policies and operator policies.
 
+use posthouse_admin::losses::{self, Loss};
 use posthouse_admin::{self as admin, AdminError};
 use posthouse_model::policy::{ApplyTo, Policy, PolicyKind};
 use posthouse_node::broker::Broker;
@@ -7,7 +8,7 @@ use posthouse_node::vhost::skipped_policies;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{json_text, root};
+use super::{Failure, Shared, json_text, root};
 
 /// `vhost` is `/` when left out.
 #[derive(Deserialize)]
@@ -82,8 +83,32 @@ fn all() -> String {
 }
 
 fn set_policy(broker: &Broker, kind: PolicyKind, args: &SetPolicy) -> Result<(), AdminError> {
-    let SetPolicy { vhost, name, pattern, definition, priority, apply_to } = args;
+    admin::set_policy(broker, &args.vhost, kind, policy(kind, args)?)
+}
+
+fn policy(kind: PolicyKind, args: &SetPolicy) -> Result<Policy, AdminError> {
+    let SetPolicy { name, pattern, definition, priority, apply_to, .. } = args;
     let definition = json_text("definition", definition)?;
-    let policy = Policy::new(name, pattern, definition, *priority, ApplyTo::parse(apply_to)?, kind)?;
-    admin::set_policy(broker, vhost, kind, policy)
+    Ok(Policy::new(name, pattern, definition, *priority, ApplyTo::parse(apply_to)?, kind)?)
+}
+
+/// Returns what the command would lose.
+pub(super) fn losses(Shared { broker, .. }: &Shared, command: Command) -> Result<Vec<Loss>, Failure> {
+    Ok(match command {
+        Command::SetPolicy(args) => {
+            losses::policies::set(broker, &args.vhost, PolicyKind::User, policy(PolicyKind::User, &args)?)?
+        }
+        Command::ClearPolicy { vhost, name } => {
+            losses::policies::clear(broker, &vhost, PolicyKind::User, &name)?
+        }
+        Command::SetOperatorPolicy(args) => losses::policies::set(
+            broker,
+            &args.vhost,
+            PolicyKind::Operator,
+            policy(PolicyKind::Operator, &args)?,
+        )?,
+        Command::ClearOperatorPolicy { vhost, name } => {
+            losses::policies::clear(broker, &vhost, PolicyKind::Operator, &name)?
+        }
+    })
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use posthouse_admin::losses::{self, Loss};
 use posthouse_admin::{self as admin, AdminError};
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::queue_kind::QueueKind;
@@ -12,7 +13,7 @@ use posthouse_node::definitions::arguments;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{json_arguments, root};
+use super::{Failure, Shared, dry_run, json_arguments, root};
 
 /// `vhost` is `/` when left out.
 #[derive(Deserialize)]
@@ -96,4 +97,15 @@ pub(super) fn run(broker: &Arc<Broker>, command: Command) -> Result<Value, Admin
             Ok(json!({"from": convert::convert(broker, &vhost, &name, kind)?.name()}))
         }
     }
+}
+
+/// Returns what the command would lose.
+pub(super) fn losses(Shared { broker, .. }: &Shared, command: Command) -> Result<Vec<Loss>, Failure> {
+    Ok(match command {
+        Command::DeleteQueue { vhost, name, if_empty, if_unused } => {
+            losses::queues::delete(broker, &vhost, &name, DeleteIf { unused: if_unused, empty: if_empty })?
+        }
+        Command::PurgeQueue { vhost, name } => losses::queues::purge(broker, &vhost, &name)?,
+        _ => return Err(dry_run::missing()),
+    })
 }

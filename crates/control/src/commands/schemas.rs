@@ -1,5 +1,6 @@
 //! Schemas and validation rules.
 
+use posthouse_admin::losses::{self, Loss};
 use posthouse_admin::{self as admin, AdminError, schemas};
 use posthouse_model::name::Name;
 use posthouse_node::broker::Broker;
@@ -9,7 +10,7 @@ use posthouse_schema::definition::Format;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::{root, rows};
+use super::{Failure, Shared, dry_run, root, rows};
 
 /// `vhost` is `/` when left out. `bytes` of a file follow the request.
 #[derive(Deserialize)]
@@ -149,4 +150,19 @@ fn naming(component: &str, name: &str) -> impl FnOnce(AdminError) -> AdminError 
         AdminError::NoSuchParameter => AdminError::Invalid(format!("there is no {component} '{name}'")),
         other => other,
     }
+}
+
+/// Returns what the command would lose.
+pub(super) fn losses(Shared { broker, .. }: &Shared, command: Command) -> Result<Vec<Loss>, Failure> {
+    Ok(match command {
+        Command::ClearSchema(Named { vhost, name }) => {
+            losses::definitions::clear_parameter(broker, &vhost, SCHEMA, &name)
+                .map_err(naming(SCHEMA, &name))?
+        }
+        Command::ClearValidation(Named { vhost, name }) => {
+            losses::definitions::clear_parameter(broker, &vhost, VALIDATION, &name)
+                .map_err(naming(VALIDATION, &name))?
+        }
+        _ => return Err(dry_run::missing()),
+    })
 }

@@ -1,7 +1,7 @@
 //! Streams and their tracking data.
 
 use posthouse_admin::AdminError;
-use posthouse_admin::losses::Loss;
+use posthouse_admin::losses::{self, Loss};
 use posthouse_admin::queues::tracking::{self, Tracked};
 use posthouse_node::broker::Broker;
 use posthouse_node::topics::super_streams;
@@ -84,6 +84,9 @@ pub(super) fn losses(Shared { broker, .. }: &Shared, command: Command) -> Result
             let of =
                 format!("'{reference}' at {} in stream '{stream}' in vhost '{vhost}'", stored.tracking_value);
             vec![Loss::new(1, "stored offsets", of)]
+        }
+        Command::DeleteSuperStream { vhost, name } => {
+            losses::queues::delete_super_stream(broker, &vhost, &name)?
         }
         _ => return Err(dry_run::missing()),
     })

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use posthouse_admin::losses::{self, Loss};
 use posthouse_admin::{self as admin, AdminError, topology};
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldTable;
@@ -12,7 +13,7 @@ use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, 
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{json_arguments, root};
+use super::{Failure, Shared, dry_run, json_arguments, root};
 
 /// `vhost` is `/` when left out.
 #[derive(Deserialize)]
@@ -105,4 +106,17 @@ fn short(text: &str) -> Result<Name, AdminError> {
 
 fn table(text: Option<&str>) -> Result<FieldTable, AdminError> {
     arguments::to_table(json_arguments(text)?).map_err(AdminError::Invalid)
+}
+
+/// Returns what the command would lose.
+pub(super) fn losses(Shared { broker, .. }: &Shared, command: Command) -> Result<Vec<Loss>, Failure> {
+    Ok(match command {
+        Command::DeleteExchange { vhost, name, if_unused } => {
+            losses::routes::delete_exchange(broker, &vhost, &name, if_unused)?
+        }
+        Command::DeleteBinding(binding) => {
+            losses::routes::unbind(broker, &binding.vhost, &binding.record()?)?
+        }
+        _ => return Err(dry_run::missing()),
+    })
 }

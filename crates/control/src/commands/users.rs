@@ -1,6 +1,7 @@
 //! Changes of users, their permissions and their limits.
 
-use posthouse_admin::{self as admin, AdminError};
+use posthouse_admin::losses::{self, Loss};
+use posthouse_admin::{self as admin, AdminError, listings};
 use posthouse_auth::authorities::AuthError;
 use posthouse_auth::password::PasswordHash;
 use posthouse_model::limits::UserLimits;
@@ -8,7 +9,7 @@ use posthouse_node::broker::Broker;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{json_text, root};
+use super::{Failure, Shared, dry_run, json_text, root};
 
 /// `vhost` is `/` when left out.
 #[derive(Deserialize)]
@@ -122,4 +123,35 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError
         Command::ClearUserLimits { user, limit } => admin::clear_user_limits(broker, &user, &limit)?,
     }
     Ok(Value::Null)
+}
+
+/// Returns what the command would lose.
+pub(super) fn losses(Shared { broker, .. }: &Shared, command: Command) -> Result<Vec<Loss>, Failure> {
+    Ok(match command {
+        Command::DeleteUser { name } => losses::definitions::delete_user(broker, &name)?,
+        Command::ClearPassword { name } => {
+            let missing = || AdminError::from(AuthError::NoSuchUser(name.clone()));
+            let user = broker.authorities().user(&name).ok_or_else(missing)?;
+            vec![Loss::new(user.password.is_some().into(), "passwords", format!("user '{name}'"))]
+        }
+        Command::ClearPermissions { vhost, user } => {
+            admin::find_vhost(broker.vhosts(), &vhost)?;
+            let exist =
+                listings::user_permissions(broker.authorities(), &user)?.iter().any(|row| row.vhost == vhost);
+            vec![Loss::new(exist.into(), "permissions", losses::named("user", &user, &vhost))]
+        }
+        Command::ClearTopicPermissions { vhost, user, exchanges } => {
+            admin::find_vhost(broker.vhosts(), &vhost)?;
+            let mut rows = listings::user_topic_permissions(broker.authorities(), &user)?;
+            rows.retain(|row| {
+                row.vhost == vhost && (exchanges.is_empty() || exchanges.contains(&row.exchange))
+            });
+            vec![Loss::new(rows.len() as u64, "topic permissions", losses::named("user", &user, &vhost))]
+        }
+        Command::ClearUserLimits { user, limit } => {
+            let set = admin::user_limits(broker.authorities(), &user)?.to_value();
+            losses::definitions::limits(&set, &limit, &format!("user '{user}'"))
+        }
+        _ => return Err(dry_run::missing()),
+    })
 }

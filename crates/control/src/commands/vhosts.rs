@@ -1,5 +1,6 @@
 //! Changes of virtual hosts, their metadata, limits and tracing.
 
+use posthouse_admin::losses::{self, Loss};
 use posthouse_admin::{self as admin, AdminError};
 use posthouse_model::limits::VhostLimits;
 use posthouse_model::text::json::object_of;
@@ -7,7 +8,7 @@ use posthouse_node::broker::Broker;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{json_text, root};
+use super::{Failure, Shared, dry_run, json_text, root};
 
 /// `vhost` is `/` when left out.
 #[derive(Deserialize)]
@@ -114,4 +115,16 @@ impl VhostNotes {
         let given = fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
         Value::Object(object_of(given))
     }
+}
+
+/// Returns what the command would lose.
+pub(super) fn losses(Shared { broker, .. }: &Shared, command: Command) -> Result<Vec<Loss>, Failure> {
+    Ok(match command {
+        Command::DeleteVhost { name } => losses::definitions::delete_vhost(broker, &name)?,
+        Command::ClearVhostLimits { vhost } => {
+            let set = admin::find_vhost(broker.vhosts(), &vhost)?.limits().to_value();
+            losses::definitions::limits(&set, "all", &format!("vhost '{vhost}'"))
+        }
+        _ => return Err(dry_run::missing()),
+    })
 }

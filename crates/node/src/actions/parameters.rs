@@ -14,6 +14,7 @@ use crate::actions::vhosts::{clear_vhost_limits, set_vhost_limits};
 use crate::broker::Broker;
 use crate::definitions::records::{LIMITS, VHOST_LIMITS};
 use crate::links::{self, SWITCH, UPSTREAM_SET};
+use crate::vhost::VirtualHost;
 use crate::vhost::acls::ACL;
 use crate::vhost::validation::{Change, REGISTRY, REVISION, SCHEMA, VALIDATION};
 
@@ -56,14 +57,9 @@ pub fn set_parameter(broker: &Broker, vhost: &str, component: &str, name: &str, 
 
 /// Clears a parameter of a virtual host.
 pub fn clear_parameter(broker: &Broker, vhost: &str, component: &str, name: &str) -> Result<()> {
-    if component == PolicyKind::User.component() {
-        return Err(AdminError::PolicyAsParameter("cleared"));
-    }
+    check_clearable(component)?;
     if component == PolicyKind::Operator.component() {
         return clear_policy(broker, vhost, PolicyKind::Operator, name);
-    }
-    if matches!(component, REGISTRY | REVISION) {
-        return Err(AdminError::Invalid("subjects are deleted through the schema registry's API".to_owned()));
     }
     let found = find_vhost(broker.vhosts(), vhost)?;
     if component == VHOST_LIMITS && name == LIMITS {
@@ -74,6 +70,37 @@ pub fn clear_parameter(broker: &Broker, vhost: &str, component: &str, name: &str
         };
     }
     change_checked(broker, vhost, Change { component, name, value: None })
+}
+
+/// Fails if a parameter may not be cleared, whether or not it exists.
+pub fn check_clearing(broker: &Broker, vhost: &str, component: &str, name: &str) -> Result<()> {
+    check_clearable(component)?;
+    check_change(broker, &*find_vhost(broker.vhosts(), vhost)?, Change { component, name, value: None })
+}
+
+fn check_clearable(component: &str) -> Result<()> {
+    if component == PolicyKind::User.component() {
+        return Err(AdminError::PolicyAsParameter("cleared"));
+    }
+    if matches!(component, REGISTRY | REVISION) {
+        return Err(AdminError::Invalid("subjects are deleted through the schema registry's API".to_owned()));
+    }
+    Ok(())
+}
+
+fn check_change(broker: &Broker, found: &VirtualHost, change: Change<'_>) -> Result<()> {
+    let Change { component, name, value } = change;
+    let mistakes = match component {
+        ACL => found.acls().mistakes_of(&[change], broker.may_have_earlier_node()),
+        _ => found.validation().mistakes_of(&[change], broker.may_have_earlier_node()),
+    };
+    if let Some(mistake) = mistakes.into_iter().next() {
+        return Err(AdminError::Invalid(match value {
+            Some(_) => mistake,
+            None => format!("{component} '{name}' is in use; without it, {mistake}"),
+        }));
+    }
+    Ok(())
 }
 
 fn check_name(component: &str, name: &str) -> Result<()> {
@@ -88,16 +115,7 @@ fn check_name(component: &str, name: &str) -> Result<()> {
 /// Sets or removes a parameter that is no policy and no limit, unless a schema or rule would then not work.
 fn change_checked(broker: &Broker, vhost: &str, change: Change<'_>) -> Result<()> {
     let (found, Change { component, name, value }) = (find_vhost(broker.vhosts(), vhost)?, change);
-    let mistakes = match component {
-        ACL => found.acls().mistakes_of(&[change], broker.may_have_earlier_node()),
-        _ => found.validation().mistakes_of(&[change], broker.may_have_earlier_node()),
-    };
-    if let Some(mistake) = mistakes.into_iter().next() {
-        return Err(AdminError::Invalid(match value {
-            Some(_) => mistake,
-            None => format!("{component} '{name}' is in use; without it, {mistake}"),
-        }));
-    }
+    check_change(broker, &found, change)?;
     let event = if value.is_some() { "parameter.set" } else { "parameter.cleared" };
     let existed =
         component != SWITCH && found.store_parameter(broker.store(), (component, name), value, false);
@@ -118,13 +136,19 @@ pub fn set_global_parameter(broker: &Broker, name: &str, value: Value) -> Result
 
 /// Clears a global parameter.
 pub fn clear_global_parameter(broker: &Broker, name: &str) -> Result<()> {
+    check_clearing_global(name)?;
+    if !broker.parameters().remove(broker.store(), broker.events(), name) {
+        return Err(AdminError::NoSuchParameter);
+    }
+    Ok(broker.store().meta().flush()?)
+}
+
+/// Fails if a global parameter may not be cleared, whether or not it exists.
+pub fn check_clearing_global(name: &str) -> Result<()> {
     if name == crate::broker::demoted::PARAMETER {
         return Err(AdminError::Invalid(format!(
             "the parameter '{name}' marks a demotion: use cancel_demotion"
         )));
     }
-    if !broker.parameters().remove(broker.store(), broker.events(), name) {
-        return Err(AdminError::NoSuchParameter);
-    }
-    Ok(broker.store().meta().flush()?)
+    Ok(())
 }

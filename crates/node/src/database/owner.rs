@@ -86,7 +86,7 @@ impl Broker {
     }
 
     /// Whether such a queue is deleted at once. Its database may never return, and learns of the deletion if it does.
-    pub(crate) fn deletes_without_database(&self, queue: &QueueHandle, when: DeleteIf) -> bool {
+    pub fn deletes_without_database(&self, queue: &QueueHandle, when: DeleteIf) -> bool {
         self.lacks_database_of(queue) && !when.empty && !when.unused && self.minority().is_none()
     }
 }

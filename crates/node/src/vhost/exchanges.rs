@@ -69,6 +69,12 @@ impl VirtualHost {
         self.exchange_ids.lock().insert(exchange.clone(), id);
     }
 
+    /// Returns how many messages an exchange has in its recent history, and how many values against duplicates.
+    pub fn remembered_by(&self, exchange: &Name) -> (usize, usize) {
+        let history = self.history(exchange).len();
+        (history, self.windows().of(exchange).map_or(0, |window| window.len()))
+    }
+
     /// Drops the histories and deduplication windows of all other exchanges.
     pub(crate) fn retain_exchange_states(&self, is_kept: impl Fn(&str) -> bool) {
         // First, so that whoever finds a later window also finds that the earlier one has ended.

@@ -25,6 +25,8 @@ mod procedures;
 mod progress;
 mod publish;
 pub(crate) mod rabbitmq;
+#[cfg(feature = "cluster")]
+mod reset_losses;
 mod schema_files;
 mod steps;
 #[cfg(feature = "cluster")]

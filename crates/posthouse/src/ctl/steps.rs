@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use posthouse_admin::losses::Loss;
 use serde_json::{Value, json};
 
 use super::client::{self, CtlError, Target};
@@ -51,6 +52,15 @@ pub(super) fn run(request: &Request, broker: &Target, said: &str) -> Result<Stri
             text
         }
     })
+}
+
+/// Asks the broker what all steps together would lose. Counting is not slowed by `--rate`.
+pub(super) fn losses(request: &Request) -> Result<Vec<Loss>, CtlError> {
+    number(request, "count")?;
+    number(request, "rate")?;
+    let mut args = request.args.clone();
+    args.remove("rate");
+    super::dry_run::ask_broker(request, request.command.name, args.into())
 }
 
 /// Parses an option that is a number of at least 1.

@@ -137,8 +137,8 @@ fn wrong_arguments_are_refused_in_one_line() {
         ("set_policy n ^a {} --priority", "expected a value after --priority, got nothing"),
         (
             "set_policy n ^a",
-            "usage: posthouse ctl set_policy [-p VHOST] [--priority PRIORITY] [--apply-to APPLY_TO] NAME PATTERN \
-             DEFINITION, got 2 arguments",
+            "usage: posthouse ctl set_policy [-p VHOST] [--priority PRIORITY] [--apply-to APPLY_TO] [--dry-run] NAME \
+             PATTERN DEFINITION, got 2 arguments",
         ),
         ("list_users x", "list_users: no column \"x\", expected some of user, tags"),
         ("status --columns x", "status has no columns"),

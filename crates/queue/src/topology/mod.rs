@@ -245,22 +245,29 @@ impl Topology {
         name: &str,
         if_unused: bool,
     ) -> Result<Vec<TopologyChange>, BrokerError> {
+        self.check_deletion(name, if_unused)?;
+        let Some(id) = self.exchange_id(name) else { return Ok(Vec::new()) };
+        let mut changes = Vec::new();
+        let mut sources = Vec::new();
+        self.remove_exchange(id, &mut changes, &mut sources);
+        self.delete_unused(sources, &mut changes);
+        Ok(changes)
+    }
+
+    /// Fails if [`Self::delete_exchange`] would.
+    pub fn check_deletion(&self, name: &str, if_unused: bool) -> Result<(), BrokerError> {
         if name.is_empty() {
             return Err(BrokerError::DefaultExchange);
         }
         if name.starts_with(RESERVED_PREFIX) {
             return Err(BrokerError::SystemExchange(Resource::exchange(&self.vhost, name).into()));
         }
-        let Some(id) = self.exchange_id(name) else { return Ok(Vec::new()) };
+        let Some(id) = self.exchange_id(name) else { return Ok(()) };
         let used = self.at(id).is_some_and(|exchange| !exchange.is_unused(id));
         if if_unused && used {
             return Err(BrokerError::InUse(Resource::exchange(&self.vhost, name).into()));
         }
-        let mut changes = Vec::new();
-        let mut sources = Vec::new();
-        self.remove_exchange(id, &mut changes, &mut sources);
-        self.delete_unused(sources, &mut changes);
-        Ok(changes)
+        Ok(())
     }
 
     /// Makes a queue known, which binds its name to the default exchange. A queue of that name or identity must

@@ -64,6 +64,39 @@ pub fn begin(
     group: u16,
     is_forced: bool,
 ) -> Result<[usize; 2], AdminError> {
+    Ok(request(broker, (vhost, name), group, is_forced, false)?.replicas)
+}
+
+/// Makes the checks of [`begin`], and moves nothing.
+///
+/// # Errors
+/// As [`begin`].
+pub fn rehearse(
+    broker: &Arc<Broker>,
+    vhost: &str,
+    name: &str,
+    group: u16,
+    is_forced: bool,
+) -> Result<MoveOutlook, AdminError> {
+    request(broker, (vhost, name), group, is_forced, true)
+}
+
+/// What a move does to a queue.
+#[derive(Clone, Copy, Debug)]
+pub struct MoveOutlook {
+    /// How many replicas the queue has before and after the move.
+    pub replicas: [usize; 2],
+    /// Whether another replica may have messages that the leader lacks.
+    pub may_lose_messages: bool,
+}
+
+fn request(
+    broker: &Arc<Broker>,
+    (vhost, name): (&str, &str),
+    group: u16,
+    is_forced: bool,
+    is_dry_run: bool,
+) -> Result<MoveOutlook, AdminError> {
     let refused = |why: &str| AdminError::NotMovable(name.to_owned(), why.to_owned());
     let cluster = broker.shared_definitions().zip(broker.services().groups());
     let (definitions, groups) = cluster.ok_or_else(|| refused("this broker is not a node of a cluster"))?;
@@ -76,11 +109,12 @@ pub fn begin(
     let replicas = [queue.definition.replication_group().unwrap_or(target), target]
         .map(|group| Sizing::of(broker).replicas(Size::of(group.get())));
     match target_of(broker, vhost, name) {
-        Some(other) if other == group => return Ok(replicas),
+        Some(other) if other == group => return Ok(MoveOutlook { replicas, may_lose_messages: false }),
         Some(other) => return Err(refused(&format!("it is moving to group {other}"))),
         None => obstacle(broker, &queue, target).map_or(Ok(()), |why| Err(refused(why)))?,
     }
     let (source, bytes, doubt) = on_leader(broker, vhost, name, &Measure)?;
+    let outlook = MoveOutlook { replicas, may_lose_messages: doubt.is_some() };
     if let Some(doubt) = doubt.filter(|_| !is_forced) {
         return Err(refused(&doubt));
     }
@@ -90,6 +124,9 @@ pub fn begin(
     let promised: u64 =
         list(broker).into_iter().filter(shares_nodes).map(|it| it.bytes - it.bytes_done).sum();
     check_room(broker, target, bytes + promised).map_err(|why| refused(&why))?;
+    if is_dry_run {
+        return Ok(outlook);
+    }
     let record = Move::new([vhost, name], (queue.id, broker.store().next_queue_id()), target, source);
     // The id must not be given out again after a crash.
     broker.store().meta().flush_stored()?;
@@ -97,7 +134,7 @@ pub fn begin(
     fail_points::reach("queue_move.begun");
     definitions.wait_until_spread();
     match target_of(broker, vhost, name) == Some(group) || queue.present().definition.group == Some(target) {
-        true => Ok(replicas),
+        true => Ok(outlook),
         false => Err(refused("it was changed at the same time; try again")),
     }
 }

@@ -42,7 +42,9 @@ use crate::queue::paging::{Unread, read_chunk};
 use crate::vhost::VirtualHost;
 use commands::check_room;
 pub(crate) use commands::serve_commands;
-pub use commands::{QueueMove, begin, cancel, hold_seals, list, target_of, until_switched};
+pub use commands::{
+    MoveOutlook, QueueMove, begin, cancel, hold_seals, list, rehearse, target_of, until_switched,
+};
 use seals::Seals;
 
 /// The unfinished moves of the cluster, as far as this node has adopted them.

@@ -107,7 +107,7 @@ impl Broker {
 
     /// Whether this node leads a queue, and knows its consumers.
     #[inline]
-    pub(crate) fn serves(&self, vhost: &VirtualHost, queue: &QueueHandle) -> bool {
+    pub fn serves(&self, vhost: &VirtualHost, queue: &QueueHandle) -> bool {
         self.leader_elsewhere(vhost, queue).is_none() && !self.is_opening(queue)
     }
 

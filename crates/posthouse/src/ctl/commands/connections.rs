@@ -1,6 +1,6 @@
 //! Connections and channels.
 
-use super::{Answer, Command, DONE, Rest};
+use super::{Answer, Command, DONE, DryRun, Rest};
 
 /// In the order of `help`.
 pub(super) const COMMANDS: &[Command] = &[
@@ -41,6 +41,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "close_connection",
         positional: &["name", "reason"],
         answer: Answer::Done("Closing connection {name}, reason: {reason}..."),
+        dry_run: DryRun::ByBroker,
         about: "close the connection of that name or pid",
         ..DONE
     },
@@ -49,6 +50,7 @@ pub(super) const COMMANDS: &[Command] = &[
         positional: &["reason"],
         vhost: true,
         answer: Answer::Done("Closed {connections} connections, reason: {reason}"),
+        dry_run: DryRun::ByBroker,
         about: "close the connections of all nodes, or with -p those of a virtual host",
         ..DONE
     },
@@ -56,6 +58,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "close_all_user_connections",
         positional: &["user", "reason"],
         answer: Answer::Done("Closed {connections} connections of user {user}, reason: {reason}"),
+        dry_run: DryRun::ByBroker,
         about: "close a user's connections on all nodes",
         ..DONE
     },

@@ -1,6 +1,6 @@
 //! Definitions and runtime parameters.
 
-use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest};
+use super::{Answer, Command, CtlOption, DONE, DryRun, OptionKind, Rest};
 
 /// In the order of `help`.
 pub(super) const COMMANDS: &[Command] = &[
@@ -43,6 +43,7 @@ pub(super) const COMMANDS: &[Command] = &[
         answer: Answer::Done(
             "Clearing runtime parameter \"{name}\" for component \"{component}\" on vhost \"{vhost}\" ...",
         ),
+        dry_run: DryRun::ByBroker,
         about: "clear a parameter, also one of another component that came with definitions",
         ..DONE
     },
@@ -69,6 +70,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "clear_global_parameter",
         positional: &["name"],
         answer: Answer::Done("Clearing global runtime parameter \"{name}\" ..."),
+        dry_run: DryRun::ByBroker,
         about: "clear a parameter of the broker as a whole",
         ..DONE
     },

@@ -1,6 +1,6 @@
 //! Shovels, federation and the migration from RabbitMQ.
 
-use super::{Answer, Command, DONE, Rest, text};
+use super::{Answer, Command, DONE, DryRun, Rest, text};
 use crate::ctl::migrate;
 
 const COLUMNS: &[&str] = &[
@@ -95,6 +95,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command {
         name: "delete_shovel",
         answer: Answer::Done("Deleting shovel \"{name}\" in vhost \"{vhost}\" ..."),
+        dry_run: DryRun::ByBroker,
         about: "stop a shovel, and clear its parameter",
         ..OF_ONE
     },

@@ -1,6 +1,6 @@
 //! Moves of replicas between nodes, and of queues between replication groups.
 
-use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest};
+use super::{Answer, Command, CtlOption, DONE, DryRun, OptionKind, Rest};
 
 const COLUMNS: &[&str] =
     &["id", "vhost", "queue", "group", "from", "to", "state", "bytes", "bytes_left", "detail"];
@@ -43,6 +43,7 @@ pub(super) const COMMANDS: &[Command] = &[
         answer: Answer::Done(
             "Moving queue '{queue}' to replication group {group} ({replicas} replicas, {replicas_before} before) ...",
         ),
+        dry_run: DryRun::ByBroker,
         about: "move a quorum queue or stream to another replication group",
         details: "Returns at once, and clients keep using the queue. list_replicas shows the groups, and list_moves \
                   the progress. --force also moves a queue whose replicas differ, and keeps only what its leader has.",
@@ -65,6 +66,7 @@ pub(super) const COMMANDS: &[Command] = &[
         positional: &["id"],
         vhost: true,
         answer: Answer::Done("Cancelled {id}"),
+        dry_run: DryRun::ByBroker,
         about: "cancel all moves with an id that list_moves shows",
         details: "What is being copied stays where it was, and what has moved does not return. The move of a queue \
                   needs its virtual host.",

@@ -1,6 +1,6 @@
 //! MQTT clients and their sessions.
 
-use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest};
+use super::{Answer, Command, CtlOption, DONE, DryRun, OptionKind, Rest};
 
 /// In the order of `help`.
 pub(super) const COMMANDS: &[Command] = &[
@@ -92,6 +92,7 @@ pub(super) const COMMANDS: &[Command] = &[
         vhost: true,
         options: CHOSEN,
         answer: Answer::Done("Deleted {sessions} MQTT sessions on vhost '{vhost}'"),
+        dry_run: DryRun::ByBroker,
         about: "delete sessions of offline MQTT clients, with their messages",
         details: ABOUT_CHOSEN,
         ..DONE

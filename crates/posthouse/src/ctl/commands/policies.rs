@@ -1,6 +1,6 @@
 //! Policies and operator policies.
 
-use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest};
+use super::{Answer, Command, CtlOption, DONE, DryRun, OptionKind, Rest};
 
 /// In the order of `help`.
 pub(super) const COMMANDS: &[Command] = &[
@@ -13,6 +13,7 @@ pub(super) const COMMANDS: &[Command] = &[
             "Setting policy \"{name}\" for pattern \"{pattern}\" to \"{definition}\" with priority \"{priority}\" \
              for vhost \"{vhost}\" ...",
         ),
+        dry_run: DryRun::ByBroker,
         about: "give settings, a JSON object, to queues and exchanges whose names match",
         ..DONE
     },
@@ -21,6 +22,7 @@ pub(super) const COMMANDS: &[Command] = &[
         positional: &["name"],
         vhost: true,
         answer: Answer::Done("Clearing policy \"{name}\" on vhost \"{vhost}\" ..."),
+        dry_run: DryRun::ByBroker,
         about: "remove a policy and its effect",
         ..DONE
     },
@@ -45,6 +47,7 @@ pub(super) const COMMANDS: &[Command] = &[
             "Setting operator policy override \"{name}\" for pattern \"{pattern}\" to \"{definition}\" with \
              priority \"{priority}\" for vhost \"{vhost}\" ...",
         ),
+        dry_run: DryRun::ByBroker,
         about: "set an operator policy, which caps the values of policies",
         ..DONE
     },
@@ -53,6 +56,7 @@ pub(super) const COMMANDS: &[Command] = &[
         positional: &["name"],
         vhost: true,
         answer: Answer::Done("Clearing operator policy \"{name}\" on vhost \"{vhost}\" ..."),
+        dry_run: DryRun::ByBroker,
         about: "remove an operator policy and its effect",
         ..DONE
     },

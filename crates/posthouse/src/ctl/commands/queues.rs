@@ -1,6 +1,6 @@
 //! Queues and their messages.
 
-use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest};
+use super::{Answer, Command, CtlOption, DONE, DryRun, OptionKind, Rest};
 
 /// In the order of `help`.
 pub(super) const COMMANDS: &[Command] = &[
@@ -89,6 +89,7 @@ pub(super) const COMMANDS: &[Command] = &[
         vhost: true,
         flags: &["if_empty", "if_unused"],
         answer: Answer::Done("Deleted queue '{name}' on vhost '{vhost}' with {messages} ready messages"),
+        dry_run: DryRun::ByBroker,
         about: "delete a queue",
         ..DONE
     },
@@ -123,6 +124,7 @@ pub(super) const COMMANDS: &[Command] = &[
         positional: &["name"],
         vhost: true,
         answer: Answer::Done("Purged {messages} messages from queue '{name}' in vhost '{vhost}'"),
+        dry_run: DryRun::ByBroker,
         about: "delete a queue's ready messages",
         ..DONE
     },
@@ -133,6 +135,7 @@ pub(super) const COMMANDS: &[Command] = &[
         options: STEP_OPTIONS,
         details: FILTER,
         answer: Answer::Steps("Purged {messages} messages from queue '{name}' in vhost '{vhost}'"),
+        dry_run: DryRun::ByCtl(crate::ctl::steps::losses),
         about: "delete a queue's ready messages that match a filter",
         ..DONE
     },
@@ -231,6 +234,7 @@ pub(super) const COMMANDS: &[Command] = &[
                 "number",
             ],
         },
+        dry_run: DryRun::ByBroker,
         about: "show the next message and leave it as it is, or take it with --ack",
         details: "message_count is how many are ready after it. One call gets at most 1,000 messages and 64 MiB.",
         ..DONE
@@ -337,6 +341,7 @@ pub(super) const COMMANDS: &[Command] = &[
         options: CANCEL_OPTIONS,
         details: FILTER,
         answer: Answer::Done("Cancelled {messages} scheduled messages in vhost '{vhost}'"),
+        dry_run: DryRun::ByBroker,
         about: "delete scheduled messages: one by its id, or those that match a filter",
         ..DONE
     },

@@ -8,7 +8,7 @@ use posthouse_schema::rule::{MAX_BYTES_DEFAULT, MAX_BYTES_MAX};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest, text};
+use super::{Answer, Command, CtlOption, DONE, DryRun, OptionKind, Rest, text};
 use crate::config::parse_size;
 use crate::ctl::client::{self, CtlError, Target};
 use crate::ctl::command_line::Request;
@@ -49,6 +49,7 @@ pub(super) const COMMANDS: &[Command] = &[
         positional: &["name"],
         vhost: true,
         answer: Answer::Done("Clearing schema \"{name}\" in vhost \"{vhost}\" ..."),
+        dry_run: DryRun::ByBroker,
         about: "remove a schema that no rule and no other schema uses",
         ..DONE
     },
@@ -89,6 +90,7 @@ pub(super) const COMMANDS: &[Command] = &[
         positional: &["name"],
         vhost: true,
         answer: Answer::Done("Clearing validation \"{name}\" in vhost \"{vhost}\" ..."),
+        dry_run: DryRun::ByBroker,
         about: "remove a validation rule",
         ..DONE
     },

@@ -1,6 +1,6 @@
 //! The data directories of stopped nodes.
 
-use super::{Answer, Command, DONE};
+use super::{Answer, Command, DONE, DryRun};
 
 /// In the order of `help`.
 pub(super) const COMMANDS: &[Command] = &[
@@ -10,6 +10,7 @@ pub(super) const COMMANDS: &[Command] = &[
             "{directory} is empty. If its node was in a cluster, start it again to rejoin, or run forget_cluster_node \
              on another node.",
         ),
+        dry_run: DryRun::ByCtl(crate::ctl::reset_losses::count),
         about: "delete all messages and definitions of a stopped node",
         details: "Needs --data-dir. The next start is that of a new broker, or of a new node of its cluster.",
         ..DONE

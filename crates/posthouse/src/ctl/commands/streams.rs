@@ -46,6 +46,7 @@ pub(super) const COMMANDS: &[Command] = &[
         positional: &["name"],
         vhost: true,
         answer: Answer::Done("Super stream '{name}' was deleted in vhost '{vhost}'"),
+        dry_run: DryRun::ByBroker,
         about: "delete a super stream's exchange and streams",
         ..DONE
     },

@@ -1,6 +1,6 @@
 //! Exchanges, bindings and consumers.
 
-use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest};
+use super::{Answer, Command, CtlOption, DONE, DryRun, OptionKind, Rest};
 
 /// In the order of `help`.
 pub(super) const COMMANDS: &[Command] = &[
@@ -44,6 +44,7 @@ pub(super) const COMMANDS: &[Command] = &[
         vhost: true,
         flags: &["if_unused"],
         answer: Answer::Done("Deleted exchange '{name}' in vhost '{vhost}'"),
+        dry_run: DryRun::ByBroker,
         about: "delete an exchange and its bindings",
         ..DONE
     },
@@ -65,6 +66,7 @@ pub(super) const COMMANDS: &[Command] = &[
         options: BINDING_OPTIONS,
         flags: &["to_exchange"],
         answer: Answer::Done("Unbound '{destination}' from exchange '{source}' in vhost '{vhost}'"),
+        dry_run: DryRun::ByBroker,
         about: "remove the binding with this key and these arguments, if it exists",
         ..DONE
     },

@@ -1,6 +1,6 @@
 //! Users, permissions and limits.
 
-use super::{Answer, Command, DONE, Rest, text};
+use super::{Answer, Command, DONE, DryRun, Rest, text};
 use crate::ctl::procedures;
 
 /// In the order of `help`.
@@ -22,6 +22,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "delete_user",
         positional: &["name"],
         answer: Answer::Done("Deleting user \"{name}\" ..."),
+        dry_run: DryRun::ByBroker,
         about: "delete a user and close their connections",
         ..DONE
     },
@@ -37,6 +38,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "clear_password",
         positional: &["name"],
         answer: Answer::Done("Clearing password for user \"{name}\" ..."),
+        dry_run: DryRun::ByBroker,
         about: "remove a user's password, so that no password is accepted",
         ..DONE
     },
@@ -105,6 +107,7 @@ pub(super) const COMMANDS: &[Command] = &[
         positional: &["user"],
         vhost: true,
         answer: Answer::Done("Clearing permissions for user \"{user}\" in vhost \"{vhost}\" ..."),
+        dry_run: DryRun::ByBroker,
         about: "remove a user's permissions",
         ..DONE
     },
@@ -145,6 +148,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "clear_user_limits",
         positional: &["user", "limit"],
         answer: Answer::Done("Clearing \"{limit}\" limit for user \"{user}\" ..."),
+        dry_run: DryRun::ByBroker,
         about: "lift the limit of that name, or all",
         ..DONE
     },
@@ -177,6 +181,7 @@ pub(super) const COMMANDS: &[Command] = &[
         rest: Rest::List("exchanges"),
         vhost: true,
         answer: Answer::Done("Clearing topic permissions for user \"{user}\" in vhost \"{vhost}\" ..."),
+        dry_run: DryRun::ByBroker,
         about: "remove topic permissions, of these exchanges or all",
         ..DONE
     },

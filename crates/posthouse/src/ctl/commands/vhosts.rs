@@ -1,6 +1,6 @@
 //! Virtual hosts, their metadata, limits and tracing.
 
-use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest};
+use super::{Answer, Command, CtlOption, DONE, DryRun, OptionKind, Rest};
 
 /// In the order of `help`.
 pub(super) const COMMANDS: &[Command] = &[
@@ -16,6 +16,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "delete_vhost",
         positional: &["name"],
         answer: Answer::Done("Deleting vhost \"{name}\" ..."),
+        dry_run: DryRun::ByBroker,
         about: "delete a virtual host with its queues and messages, and close its connections",
         ..DONE
     },
@@ -84,6 +85,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "clear_vhost_limits",
         vhost: true,
         answer: Answer::Done("Clearing vhost \"{vhost}\" limits ..."),
+        dry_run: DryRun::ByBroker,
         about: "lift a virtual host's limits",
         ..DONE
     },

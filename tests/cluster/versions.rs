@@ -45,7 +45,7 @@ fn node_of_the_last_release_takes_part_and_an_older_one_is_told_the_versions() {
     let directory = tempfile::tempdir().unwrap();
     let old = cluster.start_stranger(directory.path(), &[(PROTOCOL_MAX, "7")]);
     let apart =
-        "too many versions apart: the calling node speaks link protocol 7 and the called node 8 to 10";
+        "too many versions apart: the calling node speaks link protocol 7 and the called node 8 to 11";
     for process in [&old, &*cluster.nodes[0].process()] {
         eventually(|| process.stderr().contains(apart).then_some(()));
     }

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
+use posthouse_node::cluster::features::Feature;
 use posthouse_node::cluster::requests::relay::Command;
 use posthouse_node::vhost::VirtualHost;
 use posthouse_node::vhost::validation::rules::{FAILURES_MAX, Failure};
@@ -99,7 +100,7 @@ impl CountValidations {
 /// [path](Definition::path), and so follows the standard.
 pub fn set(broker: &Broker, vhost: &str, name: &str, mut definition: Map<String, Value>) -> Result<()> {
     let may_differ = name.contains('/') || definition.get("type").is_some_and(|format| format == "xml");
-    if may_differ && !broker.may_have_earlier_node() {
+    if may_differ && broker.features().all_have(Feature::SchemaRegistry) {
         definition.entry("path").or_insert_with(|| name.into());
     }
     crate::set_parameter(broker, vhost, SCHEMA, name, &definition.into())

@@ -8,6 +8,7 @@
 mod consensus;
 pub mod consuming;
 pub mod copying;
+pub mod features;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod group;

@@ -14,11 +14,11 @@ use std::time::Duration;
 use posthouse_backup::manifest::{File, Kind, Manifest, NodeImage};
 use posthouse_backup::target::Target;
 use posthouse_backup::{Digest, Error, PIECE_BYTES, Repository, Result, Upload, yield_to_clients};
-use posthouse_cluster::peers::SELF_HEALING;
 use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::clock::now_ms;
-use posthouse_node::cluster::requests::relay::{BRIEF_TIME, CallError, Command, may_speak};
+use posthouse_node::cluster::features::Feature;
+use posthouse_node::cluster::requests::relay::{BRIEF_TIME, CallError, Command};
 use posthouse_node::session::reply::Reply;
 use posthouse_storage::StorageError;
 use posthouse_storage::segment::SegmentId;
@@ -252,7 +252,8 @@ impl Job {
 
     /// Sets the cutoffs of transactions, unless a node has an earlier release.
     fn cut_off(&self, shares: &mut [Share]) -> Result<()> {
-        let knows_step = |share: &Share| may_speak(&self.broker, &share.image.node, SELF_HEALING);
+        let knows_step =
+            |share: &Share| self.broker.features().may_have(&share.image.node, Feature::CommitCutoffs);
         if shares.iter().all(knows_step) {
             for (answer, share) in self.ask_all(shares, |_| Step::Cutoff)?.into_iter().zip(shares) {
                 let Answer::Cutoff(cutoff) = answer else { return Err(unexpected()) };

@@ -15,6 +15,7 @@ use posthouse_node::actions::access::check_known_to_all;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::{self, QueueDeclaration};
 use posthouse_node::broker::defaults::Defaults;
+use posthouse_node::cluster::features::Feature;
 use posthouse_node::definitions::DefinitionsError;
 use posthouse_node::definitions::records::VHOST_LIMITS;
 use posthouse_node::vhost::VirtualHost;
@@ -68,7 +69,9 @@ pub(super) fn check(
     check.retain(&mut all.policies, |check, policy| {
         let (component, name) = (policy.kind.component(), &policy.policy.name);
         let label = || format!("{component} '{name}' in vhost '{}'", policy.vhost);
-        if let Some(conflict) = policy.policy.conflict_with_earlier_node().filter(|_| check.is_mixed()) {
+        if let Some(conflict) =
+            policy.policy.conflict_with_earlier_node().filter(|_| check.lacks(Feature::StreamSettings))
+        {
             return Err(Refusal::Conflict(format!("{}: {conflict}", label())));
         }
         if let Some(conflict) = check.broker.tiering_conflict(&policy.policy) {
@@ -149,13 +152,15 @@ impl Check<'_> {
         for ParameterDefinition { vhost, component, name, value } in parameters {
             by_vhost.entry(vhost).or_default().push(Change { component, name, value: Some(value) });
         }
-        let is_mixed = self.is_mixed();
+        let lacks_registry = self.lacks(Feature::SchemaRegistry);
+        let lacks_acls = self.lacks(Feature::KafkaAcls);
         let (none, no_acls) = (Validation::default(), Acls::default());
         for (name, changes) in by_vhost {
             let validation = self.vhosts.existing(name).map_or(&none, |vhost| vhost.validation());
             let acls = self.vhosts.existing(name).map_or(&no_acls, |vhost| vhost.acls());
             for mistake in
-                [validation.mistakes_of(&changes, is_mixed), acls.mistakes_of(&changes, is_mixed)].concat()
+                [validation.mistakes_of(&changes, lacks_registry), acls.mistakes_of(&changes, lacks_acls)]
+                    .concat()
             {
                 self.mistakes.note(format!("vhost '{name}': {mistake}"));
             }
@@ -166,7 +171,9 @@ impl Check<'_> {
     fn registries(&mut self, parameters: &mut Vec<ParameterDefinition>) {
         let mut refused = Vec::new();
         for (vhost, records) in registries::by_vhost(parameters) {
-            if let Some(why) = registries::conflict(self.broker, vhost, &records, self.is_mixed()) {
+            if let Some(why) =
+                registries::conflict(self.broker, vhost, &records, self.lacks(Feature::SchemaRegistry))
+            {
                 self.note(Refusal::Conflict(format!("schema registry of vhost '{vhost}': {why}")));
                 refused.push(vhost.clone());
             }
@@ -175,8 +182,8 @@ impl Check<'_> {
     }
 
     /// A new cluster imports its first definitions before it has heard from all nodes.
-    fn is_mixed(&self) -> bool {
-        self.broker.may_have_earlier_node() && !self.broker.vhosts().list().is_empty()
+    fn lacks(&self, feature: Feature) -> bool {
+        !self.broker.features().all_have(feature) && !self.broker.vhosts().list().is_empty()
     }
 
     fn retain<T>(&mut self, all: &mut Vec<T>, check: impl Fn(&Self, &T) -> Checked) {

@@ -26,9 +26,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::arrivals::Arrivals;
 use crate::copying::{Incoming, Need, Outgoing};
+use crate::features::Feature;
 use crate::link::kind;
 use crate::link::{Frame, Purpose};
-use crate::peers::{AskError, Peers, SELF_HEALING};
+use crate::peers::{AskError, Peers};
 use crate::tasks::spawn_blocking;
 
 /// Maximum bytes of parts in flight, unless a single part is larger.
@@ -257,7 +258,7 @@ impl StateCopy for QueuesCopy {
         let mut number = [0; 8];
         getrandom::fill(&mut number).map_err(io::Error::other)?;
         let mut transfer = Transfer { way, copy: u64::from_le_bytes(number), parts: 0 };
-        if way.peers.known_protocol(way.to) >= SELF_HEALING {
+        if way.peers.is_known_to_have(way.to, Feature::PartialSnapshots) {
             outgoing = transfer.send_parts(outgoing, |outgoing| Ok(outgoing.outline())).await?;
             match transfer.offer().await? {
                 Need::Messages(lacking) => {

@@ -19,10 +19,11 @@ use tracing::info;
 use super::fence::Fence;
 use super::messages::{Loss, Message};
 use super::stopping::stopped;
+use crate::features::Feature;
 use crate::group::Types;
 use crate::link::kind::ORPHANED;
 use crate::link::{Frame, Purpose};
-use crate::peers::{ONE_PATH, Peers};
+use crate::peers::Peers;
 
 /// The pause between two rounds of questions. Nodes notice a closed connection at slightly different times.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -70,7 +71,7 @@ impl<M: RaftStateMachine<Types>> Succession<M> {
         let leader = vote.leader_id.voted_for;
         let is_other = vote.committed && leader != *self.raft.node_id();
         // Earlier versions answer reads on the strength of their lease, which this election would cut short.
-        let can_be_replaced = self.peers.may_speak(leader, ONE_PATH);
+        let can_be_replaced = self.peers.may_have(leader, Feature::QuickElections);
         (is_other && can_be_replaced && !self.peers.can_ask(leader, Purpose::Control)).then_some(vote)
     }
 

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::{Answer, Peers, Service};
+use crate::features::Feature;
 use crate::link::kind::ADDRESSES;
 use crate::link::{Frame, Purpose};
 
@@ -68,7 +69,11 @@ pub(super) async fn exchange(peers: Peers, advertised: Option<String>) {
     let (mut changes, body) = (peers.changes(), Bytes::from(advertised.unwrap_or_default()));
     loop {
         // An earlier version would count the request as a start that this node may not have recorded.
-        for node in peers.connected().into_iter().filter(|node| peers.may_speak(node.node, super::ONE_PATH)) {
+        for node in peers
+            .connected()
+            .into_iter()
+            .filter(|node| peers.may_have(node.node, Feature::AdvertisedAddresses))
+        {
             let question = Frame { kind: ADDRESSES, body: body.clone(), ..Frame::default() };
             let (asked, shared) = (peers.ask(node.node, Purpose::Control, question), Arc::clone(&peers.0));
             tokio::spawn(async move {

@@ -14,8 +14,9 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use super::Peers;
 use super::clocks::{APART_NS, Readings};
-use super::{Peers, SELF_HEALING};
+use crate::features::Feature;
 use crate::link::kind::{CONDITION, TIME};
 use crate::link::{Frame, Purpose};
 
@@ -140,7 +141,7 @@ pub async fn watch(peers: Peers, clock: Box<dyn Clock>) {
             readings.others.push(answer.ahead_ns());
             let between = answer.between_ms.map(|ms| ms.saturating_add_signed(readings.own / NS_PER_MS));
             logged.entry(node.node).or_default().update(&node.name, answer.condition, between.into());
-            if !is_trusted && readings.agreed.is_none() && peers.may_speak(node.node, SELF_HEALING) {
+            if !is_trusted && readings.agreed.is_none() && peers.may_have(node.node, Feature::AgreedTime) {
                 readings.agreed =
                     Answered::by(&peers, node.node, TIME, &*clock).await.map(|time| time.ahead_ns());
             }

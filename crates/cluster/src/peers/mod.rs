@@ -31,6 +31,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::consensus::{Groups, KINDS};
+use crate::features::{Feature, NEWEST_PROTOCOL, OLDEST_PROTOCOL};
 use crate::link::kind::{ADDRESSES, REACHED};
 use crate::link::{End, Frame, Host, Identity, Peer, Protocols, Purpose, Refusal, Secret};
 use crate::membership::node_file::ClusterId;
@@ -41,13 +42,7 @@ pub use asking::{AskError, Series};
 pub(crate) use dialing::RECONNECT_TIME;
 
 /// The supported inter-node protocol versions.
-const PROTOCOLS: Protocols = Protocols { lowest: 8, highest: 10 };
-
-/// The first version whose nodes take all messages through lanes, and all requests as typed commands.
-pub const ONE_PATH: u16 = 9;
-
-/// The first version whose nodes help one that is damaged, full or far behind.
-pub const SELF_HEALING: u16 = 10;
+const PROTOCOLS: Protocols = Protocols { lowest: OLDEST_PROTOCOL, highest: NEWEST_PROTOCOL };
 
 /// Maximum size of a request or response in bytes.
 const BODY_BYTES_MAX: u32 = 1 << 30;
@@ -238,13 +233,31 @@ impl Peers {
         while !self.can_ask(node, purpose) && changes.changed().await.is_ok() {}
     }
 
-    /// Whether a node supports this version. Assumed true for a node that has never connected.
-    pub fn may_speak(&self, node: u64, protocol: u16) -> bool {
-        self.0.spoken.lock().get(&node).is_none_or(|spoken| *spoken >= protocol)
+    /// Whether a node has a feature. Assumed true for a node that has never connected.
+    pub fn may_have(&self, node: u64, feature: Feature) -> bool {
+        self.0.spoken.lock().get(&node).is_none_or(|spoken| feature.is_in(*spoken))
+    }
+
+    /// Whether a node is known to have a feature.
+    pub fn is_known_to_have(&self, node: u64, feature: Feature) -> bool {
+        feature.is_in(self.known_protocol(node))
+    }
+
+    /// The highest version that this node and all of `nodes` are known to speak.
+    pub fn common_protocol(&self, nodes: impl IntoIterator<Item = u64>) -> u16 {
+        let host = self.0.host.lock();
+        let own = host.identity.node;
+        let highest = host.protocols.highest;
+        drop(host);
+        nodes
+            .into_iter()
+            .filter(|node| *node != own)
+            .map(|node| self.known_protocol(node))
+            .fold(highest, u16::min)
     }
 
     /// The highest version that a node is known to speak, because it has, or because it is refused otherwise.
-    pub fn known_protocol(&self, node: u64) -> u16 {
+    fn known_protocol(&self, node: u64) -> u16 {
         let spoken = self.0.spoken.lock().get(&node).copied();
         spoken.unwrap_or_default().max(self.0.host.lock().protocols.lowest)
     }

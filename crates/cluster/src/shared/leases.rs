@@ -20,9 +20,10 @@ use tokio::time::{Instant, timeout};
 
 use super::{GROUP, Shared};
 use crate::consensus::catch_up;
+use crate::features::Feature;
 use crate::link::kind::GRANT;
 use crate::link::{Frame, Purpose};
-use crate::peers::{Answer, SELF_HEALING, Service};
+use crate::peers::{Answer, Service};
 
 /// How long a lease lasts from the beginning of its renewal.
 pub const LEASE: Duration = Duration::from_millis(1900);
@@ -43,7 +44,7 @@ impl Shared {
         let (mut missing, mut asked) = (voters.len() / 2 + 1, FuturesUnordered::new());
         for node in voters {
             // An earlier version knows no grants, and must not pause the nodes that are upgraded.
-            match node != own && peers.protocol(node).is_none_or(|version| version >= SELF_HEALING) {
+            match node != own && peers.protocol(node).is_none_or(|version| Feature::Leases.is_in(version)) {
                 true => {
                     asked.push(peers.ask(node, Purpose::Control, Frame { kind: GRANT, ..Frame::default() }))
                 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use posthouse_auth::acls::{Acl, Effect};
 use posthouse_auth::password::PasswordHash;
 use posthouse_auth::scram_keys::{ScramKey, ScramMechanism};
+use posthouse_cluster::features::Feature;
 use posthouse_model::errors::BrokerError;
 
 use super::{AdminError, Result};
@@ -32,7 +33,9 @@ pub fn change_acls(broker: &Broker, vhost: &VirtualHost, changes: &[(String, Opt
         name,
         value: value.as_ref(),
     }));
-    if let Some(mistake) = vhost.acls().mistakes_of(&parameters, broker.may_have_earlier_node()).pop() {
+    if let Some(mistake) =
+        vhost.acls().mistakes_of(&parameters, !broker.features().all_have(Feature::KafkaAcls)).pop()
+    {
         return Err(AdminError::Invalid(mistake));
     }
     changes.chunks(ACLS_PER_WRITE).try_for_each(|chunk| vhost.store_acls(broker.store(), chunk))?;
@@ -90,7 +93,9 @@ fn set_password(broker: &Broker, user: &str, password: Option<PasswordHash>) -> 
 
 /// Refuses a password that a node of the cluster could not read.
 pub fn check_known_to_all(broker: &Broker, password: Option<&PasswordHash>) -> Result<()> {
-    match password.is_some_and(|it| !it.is_known_to_earlier_releases()) && broker.may_have_earlier_node() {
+    match password.is_some_and(|it| !it.is_known_to_earlier_releases())
+        && !broker.features().all_have(Feature::ScramCredentials)
+    {
         true => Err(BrokerError::OlderNode("credentials of SCRAM").into()),
         false => Ok(()),
     }

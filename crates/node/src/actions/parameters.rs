@@ -3,6 +3,7 @@
 //! Only components that the broker uses can be set, as in a RabbitMQ without further plugins. Others come with imported
 //! definitions; they are stored, listed, exported again, and can be cleared.
 
+use posthouse_cluster::features::Feature;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::limits::VhostLimits;
 use posthouse_model::policy::{Policy, PolicyKind};
@@ -34,7 +35,7 @@ pub fn set_parameter(broker: &Broker, vhost: &str, component: &str, name: &str, 
     if links::IS_BUILT && (links::COMPONENTS.contains(&component) || component == UPSTREAM_SET) {
         check_name(component, name)?;
         let checked = links::check(component, value).and_then(|plan| match plan {
-            Some(plan) if plan.speaks_amqp10() && broker.services().may_have_earlier_node() => {
+            Some(plan) if plan.speaks_amqp10() && !broker.services().all_have(Feature::Amqp10Shovels) => {
                 Err(BrokerError::OlderNode("shovels of AMQP 1.0").to_string())
             }
             Some(plan) => broker.links().check_hosts(&plan),
@@ -91,8 +92,8 @@ fn check_clearable(component: &str) -> Result<()> {
 fn check_change(broker: &Broker, found: &VirtualHost, change: Change<'_>) -> Result<()> {
     let Change { component, name, value } = change;
     let mistakes = match component {
-        ACL => found.acls().mistakes_of(&[change], broker.may_have_earlier_node()),
-        _ => found.validation().mistakes_of(&[change], broker.may_have_earlier_node()),
+        ACL => found.acls().mistakes_of(&[change], !broker.features().all_have(Feature::KafkaAcls)),
+        _ => found.validation().mistakes_of(&[change], !broker.features().all_have(Feature::SchemaRegistry)),
     };
     if let Some(mistake) = mistakes.into_iter().next() {
         return Err(AdminError::Invalid(match value {

@@ -83,11 +83,6 @@ impl Broker {
         self.membership.get().map(|membership| &**membership)
     }
 
-    /// Whether it is in a cluster with a node that is not known to have this release.
-    pub fn may_have_earlier_node(&self) -> bool {
-        self.membership().is_some() && self.services().may_have_earlier_node()
-    }
-
     /// Reports that the cluster has committed a membership change.
     pub(crate) fn members_changed(&self) {
         self.membership().inspect(|membership| membership.changed());

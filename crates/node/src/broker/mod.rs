@@ -368,12 +368,6 @@ impl Broker {
         }
     }
 
-    /// Another node that runs an earlier release, if there is one.
-    pub(crate) fn older_node(&self) -> Option<Name> {
-        let requests = self.requests.get()?;
-        self.other_names().iter().find(|node| !requests.is_current(node)).cloned()
-    }
-
     /// The shovels and federation links that this node runs.
     pub fn links(&self) -> &Links {
         &self.links

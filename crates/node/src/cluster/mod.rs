@@ -7,6 +7,7 @@ pub mod balancing;
 pub(crate) mod batches;
 pub(crate) mod converting;
 pub(crate) mod exchanges;
+pub mod features;
 pub mod moves;
 pub mod nodes;
 pub mod of_cluster;

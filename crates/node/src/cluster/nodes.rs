@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use posthouse_cluster::RecoveredGroup;
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::membership::first_member::{FIRST, STANDALONE};
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
@@ -89,8 +90,13 @@ pub trait Membership: Send + Sync + 'static {
     /// Gives the data directory the format of a node with replicated scheduled messages.
     fn require_shared_schedules(&self);
 
-    /// Whether all nodes are known to support a version of the links.
-    fn all_speak(&self, protocol: u16) -> bool;
+    /// The highest version of the links that all nodes are known to support.
+    fn common_protocol(&self) -> u16;
+
+    /// Whether all nodes are known to have a feature.
+    fn all_have(&self, feature: Feature) -> bool {
+        feature.is_in(self.common_protocol())
+    }
 
     /// The replicas of each group of the usual size; `None` for one on every node.
     fn usual_replicas(&self) -> Option<usize>;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use posthouse_cluster::features::Feature;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::QueueId;
 use tokio::sync::oneshot;
@@ -72,10 +73,7 @@ impl Command for Order {
 
 /// Whether no node is known to have a release without these commits.
 pub(crate) fn is_known_to_all(broker: &Broker) -> bool {
-    broker
-        .requests
-        .get()
-        .is_none_or(|requests| broker.other_names().iter().all(|node| requests.is_current(node)))
+    broker.features().node_without(Feature::AtomicCommits).is_none()
 }
 
 impl Pending {

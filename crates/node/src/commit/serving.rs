@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::lanes::Messages;
-use posthouse_cluster::peers::SELF_HEALING;
 use posthouse_model::fail_points;
 use posthouse_model::ids::QueueId;
 use posthouse_model::queue_record::attempts::Return;
@@ -219,15 +219,15 @@ impl<'a> Leader<'a> {
         self.group.map_or(0, |led| led.group.get())
     }
 
-    /// Whether no node can have an earlier release.
-    fn are_all_current(&self) -> bool {
-        self.broker.membership().map_or(!self.broker.is_in_cluster(), |nodes| nodes.all_speak(SELF_HEALING))
+    /// Whether all nodes are known to have a feature.
+    fn all_have(&self, feature: Feature) -> bool {
+        self.broker.membership().map_or(!self.broker.is_in_cluster(), |nodes| nodes.all_have(feature))
     }
 
     fn prepare(&mut self, id: CommitId, decider: Place, mut part: Part) -> Result<Answer, Halt> {
         let (broker, commits, group) = (self.broker, self.commits, self.number());
         let Admitted { capacity, removals, .. } = self.admit(&part)?;
-        let attaches = self.are_all_current();
+        let attaches = self.all_have(Feature::BinaryRequests);
         self.record(id, None, Collected::default(), |effects| {
             // After a restart, new messages could have the numbers of transient ones.
             part.removals = seize_all(broker, &removals, effects)?;
@@ -387,7 +387,7 @@ impl<'a> Leader<'a> {
         let (led, book) = (self.group, self.book);
         let group = led.map(|led| led.group);
         // A copy must not undo some parts of a commit whose others it cannot find.
-        let marker = marker.filter(|_| self.are_all_current());
+        let marker = marker.filter(|_| self.all_have(Feature::CommitCutoffs));
         self.entrance.publisher().enqueue_with(messages, group, marker, |effects, recorder| {
             if led.is_some_and(Led::has_ended) {
                 return Err(Halt::Deposed);

@@ -4,6 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::link::{Frame, Purpose};
 use posthouse_cluster::peers::Series;
 use posthouse_model::name::Name;
@@ -43,7 +44,7 @@ impl Wire for NoLinks {
         Vec::new()
     }
 
-    fn may_speak(&self, _: &Name, _: u16) -> bool {
+    fn may_have(&self, _: &Name, _: Feature) -> bool {
         true
     }
 }
@@ -53,7 +54,7 @@ impl Transport for NoLinks {
         Box::pin(std::future::ready(Err(CallError::Unreachable)))
     }
 
-    fn may_speak(&self, _: &str, _: u16) -> bool {
+    fn may_have(&self, _: &str, _: Feature) -> bool {
         true
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use posthouse_cluster::features::Feature;
 use posthouse_database::{IS_BUILT, NOT_BUILT};
 use posthouse_model::args::{DATABASE, database_of};
 use posthouse_model::errors::{BrokerError, Resource};
@@ -78,7 +79,7 @@ impl Broker {
         if queue.name.contains('\0') || queue.vhost.contains('\0') {
             return refuse("expected names without a zero byte");
         }
-        match self.older_node() {
+        match self.features().node_without(Feature::Databases) {
             Some(node) => refuse(&format!("node {node} has an older version: upgrade it first")),
             None => Ok(()),
         }

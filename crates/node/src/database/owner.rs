@@ -1,5 +1,6 @@
 //! Which node should own a database. Nodes may disagree for a moment: the database's epoch then decides.
 
+use posthouse_cluster::features::Feature;
 use posthouse_database::schema::Dialect;
 
 use super::{DEFAULT, Database, NOT_ENCRYPTED};
@@ -52,11 +53,10 @@ impl Database {
                 None => oldest(&nodes),
             },
         };
-        let is_current = |name: &str| broker.requests.get().is_none_or(|requests| requests.is_current(name));
         match nodes.names.iter().find(|(node, _)| Some(*node) == chosen) {
             None => Owner::Unchanged,
             Some((node, _)) if *node == nodes.own => Owner::Own,
-            Some((_, name)) if !is_current(name) => {
+            Some((_, name)) if !broker.features().may_have(name, Feature::Databases) => {
                 Owner::Nobody(format!("node {name} has an older version"))
             }
             Some((node, name)) if broker.is_online(name) => Owner::Other(*node),

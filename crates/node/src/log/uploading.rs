@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
+use posthouse_cluster::features::Feature;
 use posthouse_model::fail_points;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::Chunk;
@@ -211,7 +212,7 @@ fn plan(broker: &Broker, queue: &QueueHandle, from: Seq) -> Option<Plan> {
     let plan = stream.plan_upload(from, most as u64, clock::now_ms());
     drop(state);
     // Release 0.3 would take the tiered part of a snapshot for a gap.
-    plan.filter(|_| !broker.services().may_have_earlier_node())
+    plan.filter(|_| broker.services().all_have(Feature::Tiering))
 }
 
 /// Uploads and notes an object.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use posthouse_cluster::features::Feature;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::message::headers::delay::DELAY_MS_MAX;
 use posthouse_model::message::headers::recurrence::{COPY_GROWTH_BYTES, Recurrence};
@@ -41,9 +42,9 @@ fn is_short(times: &Recurrence) -> bool {
 impl Client {
     /// Checks that it can publish a recurring message with these times and this content header.
     pub(super) fn check_recurring(&self, times: &Recurrence, header: &[u8]) -> Result<(), BrokerError> {
-        // The definitions also know it while a node is down.
-        let is_upgraded = !self.broker.services().may_have_earlier_node()
-            || self.broker.shared_definitions().is_some_and(|definitions| definitions.relies_on_ids());
+        // The upgrade is recorded, so offline nodes need not answer.
+        let is_upgraded = self.broker.services().all_have(Feature::RecurringMessages)
+            || self.broker.features().is_committed(Feature::RecurringMessages);
         if !is_upgraded {
             return Err(BrokerError::OlderNode("recurring messages"));
         }

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use posthouse_cluster::peers::SELF_HEALING;
+use posthouse_cluster::features::Feature;
 use posthouse_model::ids::Lsn;
 use posthouse_storage::StorageError;
 use posthouse_storage::engine::MessageStore;
@@ -91,11 +91,11 @@ impl Services {
         self.groups.get()
     }
 
-    /// Whether this node is in a cluster with one that is not known to have this release, as during its start.
-    pub(crate) fn may_have_earlier_node(&self) -> bool {
+    /// Whether all nodes are known to have a feature. A node of a cluster does not know that during its start.
+    pub(crate) fn all_have(&self, feature: Feature) -> bool {
         match self.membership.get() {
-            Some(nodes) => nodes.upgrade().is_none_or(|nodes| !nodes.all_speak(SELF_HEALING)),
-            None => self.groups().is_some_and(Groups::are_shared),
+            Some(nodes) => nodes.upgrade().is_some_and(|nodes| nodes.all_have(feature)),
+            None => !self.groups().is_some_and(Groups::are_shared),
         }
     }
 

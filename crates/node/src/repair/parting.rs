@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use posthouse_cluster::peers::SELF_HEALING;
+use posthouse_cluster::features::Feature;
 use posthouse_model::ids::Seq;
 use posthouse_model::name::Name;
 use posthouse_storage::segment::is_damage;
@@ -108,7 +108,7 @@ pub(crate) fn may_discard(broker: &Arc<Broker>, group: u16) -> bool {
 
 /// Returns false if the broker stops first.
 fn wait_for_leader(broker: &Broker, group: u16, stopping: &Stopping) -> bool {
-    let is_earlier = |node: &Name| broker.requests.get().is_some_and(|it| !it.may_speak(node, SELF_HEALING));
+    let is_earlier = |node: &Name| !broker.features().may_have(node, Feature::Repairs);
     loop {
         let nodes = broker.other_names();
         if nodes.iter().any(|node| verify_on(broker, node, group, stopping).is_some()) {

@@ -1,6 +1,7 @@
 //! The queues that STOMP and AMQP 1.0 clients make by using their names: their defaults, and the two kinds that hold
 //! messages of topics without being subscriptions, which are the queues of virtual topics and `ActiveMQ.DLQ`.
 
+use posthouse_cluster::features::Feature;
 use posthouse_model::args::{QUEUE_TYPE, queue_arguments};
 use posthouse_model::errors::{BrokerError, Permission};
 use posthouse_model::field::FieldTable;
@@ -44,7 +45,7 @@ impl Client {
         if !queue.durable || queue.exclusive || queue.auto_delete || !self.gets_preset(&queue.arguments) {
             return Ok(queue);
         }
-        if self.broker.may_have_earlier_node() {
+        if !self.broker.features().all_have(Feature::ActiveMqDefaults) {
             // As a leader it would drop the dead letters.
             return Err(BrokerError::OlderNode("server.activemq_defaults"));
         }

@@ -4,7 +4,7 @@
 //! backup, on a promoted standby) it gives the metadata store a format that those releases refuse, and a cluster that
 //! has it accepts no link from them.
 
-use posthouse_cluster::peers::ONE_PATH;
+use posthouse_cluster::features::Feature;
 use posthouse_model::errors::BrokerError;
 use posthouse_storage::meta;
 
@@ -41,7 +41,7 @@ impl Broker {
         if store.meta().allows_sections() {
             return Ok(());
         }
-        if self.membership().is_some_and(|nodes| !nodes.all_speak(ONE_PATH)) {
+        if !self.features().all_have(Feature::MessageSections) {
             return Err(BrokerError::OlderNode("messages of AMQP 1.0"));
         }
         store.persist(vec![meta::allow_sections()]);

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_backup::tiered::Run;
 use posthouse_backup::{Error, Result};
+use posthouse_cluster::features::Feature;
 use posthouse_model::backoff::Backoff;
 use posthouse_model::name::Name;
 use posthouse_storage::keys::{Key, KeyId, Keyring};
@@ -113,7 +114,7 @@ impl Joining {
 
     /// Returns the keys of the other nodes.
     fn ask_others(&mut self, broker: &Broker, objects: &Objects, own: Run) -> Result<Vec<Vec<KeyId>>> {
-        if broker.may_have_earlier_node() {
+        if !broker.features().all_have(Feature::Tiering) {
             return Err(Error("not all nodes are known to be upgraded".to_owned()));
         }
         let nodes = broker.other_names();

@@ -6,6 +6,7 @@
 
 use std::collections::HashSet;
 
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::size::Size;
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::field::{FieldTable, FieldValue};
@@ -412,7 +413,7 @@ fn set(
     if let Some(expected) = unkept(broker, setting, &text, &settings) {
         return Err(expected);
     }
-    if is_new(setting, &text) && broker.may_have_earlier_node() {
+    if is_new(setting, &text) && !broker.features().all_have(Feature::StreamSettings) {
         return Err("a value that release 0.3 knows, until all nodes are upgraded".to_owned());
     }
     let has_argument = argument.is_some();

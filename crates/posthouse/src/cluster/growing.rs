@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use posthouse_cluster::peers::{ONE_PATH, SELF_HEALING};
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::size::Size;
 use posthouse_model::lasting;
 use posthouse_node::cluster::nodes::Membership;
@@ -51,7 +51,7 @@ impl MembershipManager {
     /// Two groups for each node, as far as there is room; 0 while a node is away or of release 0.3.
     fn automatic_groups(&self) -> u16 {
         let (all, online) = self.count();
-        if 2 * all <= FIRST_GROUPS.get().into() || online < all || !self.all_speak(SELF_HEALING) {
+        if 2 * all <= FIRST_GROUPS.get().into() || online < all || !self.all_have(Feature::ReplicaCounts) {
             return 0;
         }
         let sized = self.definitions.added_groups().into_keys().filter_map(Size::of).count();
@@ -64,7 +64,7 @@ impl MembershipManager {
         if missing.is_empty() {
             return Ok(());
         }
-        if !self.all_speak(ONE_PATH) {
+        if !self.all_have(Feature::AddedGroups) {
             return Err(
                 "a node has an older version, or has not been connected: upgrade and start all nodes"
                     .to_owned(),
@@ -79,10 +79,10 @@ impl MembershipManager {
     pub(super) fn adopt_groups(&self) {
         let added = self.definitions.added_groups();
         if self.definitions.has_begun_with_sizes() || added.keys().any(|group| Size::of(*group).is_some()) {
-            self.peers.require(SELF_HEALING);
+            self.peers.require(Feature::ReplicaCounts.protocol());
         }
         let Some(broker) = self.broker.upgrade().filter(|_| !added.is_empty()) else { return };
-        self.peers.require(ONE_PATH);
+        self.peers.require(Feature::AddedGroups.protocol());
         if let Err(problem) = self.file.lock().require_added_groups() {
             error!(%problem, "cannot persist cluster membership");
         }

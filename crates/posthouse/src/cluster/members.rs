@@ -6,12 +6,13 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use posthouse_cluster::RecoveredGroup;
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::link::kind;
 use posthouse_cluster::link::{Frame, Purpose};
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::membership::joining::{self, Newcomer, Reply, Request};
 use posthouse_cluster::membership::node_file::{self, Cluster, NodeFile};
-use posthouse_cluster::peers::{Answer, ONE_PATH, Peers, SELF_HEALING, Service};
+use posthouse_cluster::peers::{Answer, Peers, Service};
 use posthouse_cluster::placement::Placement;
 use posthouse_cluster::shared::Shared;
 use posthouse_cluster::size::Size;
@@ -244,7 +245,7 @@ impl MembershipManager {
         let cluster = self.nodes.cluster();
         let (leaving, staying): (Vec<_>, Vec<_>) =
             cluster.members.iter().partition(|member| member.name == node);
-        let old = staying.iter().find(|member| !self.peers.may_speak(member.id, ONE_PATH));
+        let old = staying.iter().find(|member| !self.peers.may_have(member.id, Feature::InheritedQueues));
         match (old, leaving.first(), self.broker.upgrade()) {
             (Some(old), Some(leaving), Some(broker))
                 if self.definitions.has_queues_to_inherit(&broker, NodeNumber(leaving.number)) =>
@@ -368,11 +369,14 @@ impl Membership for MembershipManager {
     fn changed(&self) {
         self.adopt_groups();
         self.adopt_placement();
-        if self.definitions.has_moved_queues() || self.definitions.allows_sections() {
-            self.peers.require(ONE_PATH);
+        if self.definitions.has_moved_queues() {
+            self.peers.require(Feature::InheritedQueues.protocol());
         }
-        if self.definitions.relies_on_ids() {
-            self.peers.require(SELF_HEALING);
+        if self.definitions.allows_sections() {
+            self.peers.require(Feature::MessageSections.protocol());
+        }
+        if let Some(protocol) = self.definitions.committed_protocol() {
+            self.peers.require(protocol);
         }
         if self.definitions.has_conversions()
             && let Err(problem) = self.file.lock().require_conversions()
@@ -415,9 +419,8 @@ impl Membership for MembershipManager {
         }
     }
 
-    fn all_speak(&self, protocol: u16) -> bool {
-        let own = self.peers.identity().node;
-        self.nodes.ids().into_iter().all(|id| id == own || self.peers.known_protocol(id) >= protocol)
+    fn common_protocol(&self) -> u16 {
+        self.peers.common_protocol(self.nodes.ids())
     }
 
     fn usual_replicas(&self) -> Option<usize> {

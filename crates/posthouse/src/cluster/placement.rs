@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::placement::Layout;
 use posthouse_model::lasting;
 use posthouse_node::broker::Broker;
@@ -78,7 +79,10 @@ impl Placer {
     /// Whether this node must record its settings. During an upgrade, no node does while all have the defaults.
     fn must_record(&self, recorded: &Recorded) -> bool {
         match recorded.is_empty() {
-            true => self.settings != NodeSettings::default() || self.members.definitions.relies_on_ids(),
+            true => {
+                self.settings != NodeSettings::default()
+                    || self.members.definitions.is_committed_to(Feature::Balancing)
+            }
             false => recorded.get(&self.members.own()) != Some(&self.settings),
         }
     }
@@ -101,7 +105,9 @@ impl Placer {
     ) -> Option<Layout> {
         let MembershipManager { definitions, nodes, .. } = &*self.members;
         // An upgraded cluster always has a placement, which begins with all groups on all nodes.
-        let present = definitions.placement().or_else(|| definitions.relies_on_ids().then(Default::default));
+        let present = definitions
+            .placement()
+            .or_else(|| definitions.is_committed_to(Feature::Balancing).then(Default::default));
         let before = present.as_ref().map(|placement| &placement.layout);
         // A node that fails while it joins must not hold up the moves.
         let same = || before.filter(|before| !before.zones.is_empty()).cloned();

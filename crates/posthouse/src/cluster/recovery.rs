@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use posthouse_cluster::peers::ONE_PATH;
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::size::is_single;
 use posthouse_cluster::{RecoveredGroup, RecoveryError};
 use posthouse_node::cluster::replicated::status::shared_replicas;
@@ -73,7 +73,9 @@ impl MembershipManager {
         if let Some(running) = lost.iter().find(|member| runs(member)) {
             return Err(format!("node {} runs: stop it first", running.name));
         }
-        if let Some(old) = remaining.iter().find(|member| !self.peers.may_speak(member.id, ONE_PATH)) {
+        if let Some(old) =
+            remaining.iter().find(|member| !self.peers.may_have(member.id, Feature::ForcedRecovery))
+        {
             return Err(format!("node {} runs an older version: upgrade it first", old.name));
         }
         let ids = |members: &[&Member]| members.iter().map(|member| member.id).collect::<BTreeSet<_>>();

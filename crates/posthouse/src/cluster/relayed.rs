@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::link::{Frame, Purpose, kind};
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::peers::{Answer, Peers, Service};
@@ -62,8 +63,8 @@ impl Transport for Links {
         Box::pin(async move { Ok(asked.ok_or(CallError::UnknownNode)?.await?) })
     }
 
-    fn may_speak(&self, node: &str, protocol: u16) -> bool {
-        self.nodes.id_of(node).is_none_or(|id| self.peers.may_speak(id, protocol))
+    fn may_have(&self, node: &str, feature: Feature) -> bool {
+        self.nodes.id_of(node).is_none_or(|id| self.peers.may_have(id, feature))
     }
 
     fn ip_of(&self, node: &str) -> Option<std::net::IpAddr> {

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::link::kind;
 use posthouse_cluster::link::{Frame, Purpose};
 use posthouse_cluster::membership::directory::Directory;
@@ -62,8 +63,8 @@ impl Wire for Links {
         self.peers.connected().into_iter().map(|node| node.name).collect()
     }
 
-    fn may_speak(&self, node: &Name, protocol: u16) -> bool {
-        self.nodes.id_of(node).is_none_or(|id| self.peers.may_speak(id, protocol))
+    fn may_have(&self, node: &Name, feature: Feature) -> bool {
+        self.nodes.id_of(node).is_none_or(|id| self.peers.may_have(id, feature))
     }
 }
 

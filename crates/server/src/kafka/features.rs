@@ -2,6 +2,7 @@
 
 use posthouse_kafka::Writer;
 use posthouse_node::broker::Broker;
+use posthouse_node::cluster::features::Feature;
 
 /// Each name with its highest level.
 const FEATURES: &[(&str, i16)] = &[("group.version", 1), ("transaction.version", 2)];
@@ -9,7 +10,9 @@ const FEATURES: &[(&str, i16)] = &[("group.version", 1), ("transaction.version",
 /// Ends a response to ApiVersions. A client applies the levels to all nodes, so none is finalized while one of them
 /// may have an earlier release. It believes the response with the highest epoch.
 pub(super) fn write(writer: &mut Writer, broker: &Broker) {
-    let (epoch, finalized) = if broker.may_have_earlier_node() { (0, &[][..]) } else { (1, FEATURES) };
+    let needed = [Feature::KafkaGroupProtocol, Feature::KafkaTransactions2];
+    let is_upgraded = needed.into_iter().all(|feature| broker.features().all_have(feature));
+    let (epoch, finalized) = if is_upgraded { (1, FEATURES) } else { (0, &[][..]) };
     // Earlier clients fail at a range that begins at 0.
     writer.since(4, |writer| {
         writer.tagged(0, |field| {

@@ -8,6 +8,7 @@ use posthouse_kafka::{ErrorCode, Reader, Uuid, WireError};
 use posthouse_model::errors::{BrokerError, ErrorKind};
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
+use posthouse_node::cluster::features::Feature;
 use posthouse_node::log::{Ends, Log, LogError};
 use posthouse_node::session::client::Client;
 use posthouse_node::session::permissions::Readable;
@@ -108,7 +109,9 @@ pub(super) fn topic_name(client: &Client, id: Uuid) -> Option<Name> {
     }
     // A node of release 0.3 gives every topic the plain mark.
     others.pop().filter(|_| {
-        others.is_empty() && (number >> 64) as u64 == ID_MARK && client.broker.may_have_earlier_node()
+        others.is_empty()
+            && (number >> 64) as u64 == ID_MARK
+            && !client.broker.features().all_have(Feature::KafkaTopicIds)
     })
 }
 

@@ -14,11 +14,11 @@ use tracing::warn;
 use super::ANSWER_TIME;
 use super::inspection::{Inspection, ReplicaState};
 use crate::consensus::wait_until_removed;
+use crate::features::Feature;
 use crate::group::next_era;
 use crate::link::kind::{RECOVER, REMAINS};
 use crate::link::{Frame, Purpose};
 use crate::log::remains::Loss;
-use crate::peers::SELF_HEALING;
 use crate::replicas::slot::Slot;
 use crate::replicas::survivor::make_only_voter;
 use crate::replicas::{Members, ReplicasError};
@@ -83,8 +83,9 @@ impl Slot {
         let mut states = States::from([(own, self.inspect_remains(members)?)]);
         for node in nodes.into_iter().filter(|node| *node != own) {
             let question = Frame { kind: REMAINS, group: self.group, ..Frame::default() };
-            let asked =
-                peers.may_speak(node, SELF_HEALING).then(|| peers.ask(node, Purpose::Control, question))?;
+            let asked = peers
+                .may_have(node, Feature::Repairs)
+                .then(|| peers.ask(node, Purpose::Control, question))?;
             let answer = timeout(ANSWER_TIME, asked).await.ok()?.ok()?;
             states.insert(node, Inspection::decode(answer).ok()?.groups.remove(&self.group)?);
         }

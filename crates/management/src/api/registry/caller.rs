@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use posthouse_admin::{self as admin, AdminError};
 use posthouse_node::actions::registry;
+use posthouse_node::cluster::features::Feature;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::permissions::Operation;
 use posthouse_schema::registry::records::{NUMBER_MAX, Write};
@@ -127,7 +128,7 @@ impl<'a> Caller<'a> {
         check(self)?;
         let (broker, vhost, user) =
             (self.call.broker(), self.call.part(0), self.client.identity.user.clone());
-        if broker.may_have_earlier_node() {
+        if !broker.features().all_have(Feature::SchemaRegistry) {
             return Err(Refusal::unavailable("the registry needs release 0.4; upgrade and start all nodes"));
         }
         admin::change(broker, &user, || {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use posthouse_cluster::features::Feature;
 use posthouse_model::args::{QUEUE_TYPE, QueueArguments, database_of, is_understood, queue_arguments};
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::exchange::ExchangeKind;
@@ -205,7 +206,9 @@ impl Broker {
 
     /// Declares an exchange, or checks that the existing one is equivalent.
     pub fn declare_exchange(&self, vhost: &VirtualHost, exchange: ExchangeRecord) -> Result<(), BrokerError> {
-        if exchange.kind == ExchangeKind::FederationUpstream && self.older_node().is_some() {
+        if exchange.kind == ExchangeKind::FederationUpstream
+            && self.features().node_without(Feature::Federation).is_some()
+        {
             let (kind, exchange) =
                 (exchange.kind.to_string(), Resource::exchange(vhost.name(), &exchange.name));
             return Err(BrokerError::UnsupportedExchangeType { kind, exchange: exchange.into() });

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, Instant};
 
+use posthouse_cluster::features::Feature;
 use posthouse_model::ids::QueueId;
 use tracing::warn;
 
@@ -114,7 +115,7 @@ impl Broker {
 
     /// Whether a node's version knows [`HasBuffered`].
     fn can_tell(&self, node: &str) -> bool {
-        self.requests.get().is_some_and(|requests| requests.is_current(node))
+        self.requests.get().is_some_and(|requests| requests.may_have(node, Feature::Commands))
     }
 }
 

@@ -34,7 +34,9 @@ impl Broker {
                 warn!(node = %name, queues, "deleted the transient and exclusive queues of an unreachable node");
             }
         }
-        self.shared_definitions().filter(|_| seen.leads).inspect(|definitions| definitions.rely_on_ids());
+        self.shared_definitions()
+            .filter(|_| seen.leads)
+            .inspect(|definitions| definitions.commit_to_common_protocol());
         self.give_up_consumers(absences, &nodes, seen.elapsed);
         self.cancel_stranded_consumers();
         let abandoned =

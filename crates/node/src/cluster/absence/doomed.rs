@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use posthouse_cluster::peers::SELF_HEALING;
+use posthouse_cluster::features::Feature;
 use posthouse_model::ids::QueueId;
 use serde::{Deserialize, Serialize};
 
 use crate::broker::Broker;
-use crate::cluster::requests::relay::{BRIEF_TIME, CallError, Command, Reply, may_speak};
+use crate::cluster::requests::relay::{BRIEF_TIME, CallError, Command, Reply};
 use crate::queue::handle::QueueHandle;
 use crate::vhost::VirtualHost;
 
@@ -45,7 +45,7 @@ pub(crate) fn are_doomed(broker: &Broker, vhost: &VirtualHost, queues: &[Arc<Que
 
 fn is_doomed(broker: &Broker, home: &str, queue: QueueId) -> Reply<bool> {
     let is_online = broker.is_online(home);
-    if !is_online || !may_speak(broker, home, SELF_HEALING) {
+    if !is_online || !broker.features().may_have(home, Feature::DoomedQueues) {
         return Reply::ready(!is_online);
     }
     // A node that is only slow keeps its queues.

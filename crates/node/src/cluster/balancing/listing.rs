@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::placement::{Goal, Move, Obstacle, Placement, Usage};
 use serde::Serialize;
 
@@ -154,7 +155,7 @@ impl Parts<'_> {
         let replica = reports.get(&to).and_then(|report| report.replicas.get(&group));
         let problem = match replica.map_or(0, |replica| replica.missing_space) {
             // Nodes of release 0.3 do not report.
-            _ if !self.definitions.relies_on_ids() => None,
+            _ if !self.definitions.is_committed_to(Feature::Balancing) => None,
             _ if usage.silent.contains(&to) => Some(format!("node {name} does not answer")),
             _ if usage.leaderless.contains(&group) => Some(explain(Obstacle::NoLeader, group, usage)),
             0 => usage.held.contains(&group).then(|| comparing::DOUBT.to_owned()),

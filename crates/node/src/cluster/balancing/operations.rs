@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use posthouse_cluster::peers::SELF_HEALING;
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::placement::{Goal, Placement, Usage};
 use posthouse_model::fail_points;
 
@@ -13,7 +13,6 @@ use super::usage::Survey;
 use super::{Parts, departure, refused};
 use crate::actions::AdminError;
 use crate::broker::Broker;
-use crate::cluster::requests::relay::may_speak;
 
 /// How long a command waits for the placement to follow a change of the nodes or groups, and how often it looks.
 const LAYOUT_TIME: Duration = Duration::from_secs(10);
@@ -112,12 +111,12 @@ pub fn cancel(broker: &Arc<Broker>, id: &str) -> Result<(), AdminError> {
 /// Returns the parts once this node has the latest placement, and that is for the present nodes.
 fn ready(broker: &Arc<Broker>) -> Result<Parts<'_>, AdminError> {
     let parts = Parts::of(broker).ok_or_else(|| refused("this broker is in no cluster"))?;
-    if let Some(old) = broker.other_names().iter().find(|node| !may_speak(broker, node, SELF_HEALING)) {
+    if let Some(old) = broker.features().node_without(Feature::Balancing) {
         return Err(refused(format!("node {old} runs an older version: upgrade it first")));
     }
     let (definitions, since) = (&parts.definitions, Instant::now());
     definitions.catch_up()?;
-    while !definitions.relies_on_ids()
+    while !definitions.is_committed_to(Feature::Balancing)
         || definitions.placement().is_none_or(|it| !it.is_for(&parts.nodes.ids()))
     {
         if since.elapsed() > LAYOUT_TIME {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::placement::{Goal, Layout, Move, Placement, Usage};
 use posthouse_model::fail_points;
 use tracing::{info, warn};
@@ -43,12 +44,14 @@ impl Steering {
     pub fn is_due(&mut self, broker: &Arc<Broker>, placement: &Placement) -> bool {
         let has_joins = placement.work.goals.contains(&Goal::Join);
         self.joined_at = has_joins.then(|| self.joined_at.unwrap_or_else(Instant::now));
-        Parts::of(broker).filter(|parts| parts.definitions.relies_on_ids()).is_some_and(|parts| {
-            !self.overdue(&parts, placement).is_empty()
-                || !returned(&parts, placement).is_empty()
-                || !placement.work.moves.is_empty() && !parts.finish(&mut placement.clone()).is_empty()
-                || self.surveyed_at.is_none_or(|at| at.elapsed() > RETRY_PAUSE) && placement.may_advance()
-        })
+        Parts::of(broker).filter(|parts| parts.definitions.is_committed_to(Feature::Balancing)).is_some_and(
+            |parts| {
+                !self.overdue(&parts, placement).is_empty()
+                    || !returned(&parts, placement).is_empty()
+                    || !placement.work.moves.is_empty() && !parts.finish(&mut placement.clone()).is_empty()
+                    || self.surveyed_at.is_none_or(|at| at.elapsed() > RETRY_PAUSE) && placement.may_advance()
+            },
+        )
     }
 
     /// Brings the placement up to date with a layout and with the progress of its moves. Blocks. A change that finds no
@@ -56,7 +59,7 @@ impl Steering {
     pub fn turn(&mut self, broker: &Arc<Broker>, layout: Layout) {
         let Some(parts) = Parts::of(broker) else { return };
         // Nodes of release 0.3 report no sizes and know no goals.
-        let is_upgraded = parts.definitions.relies_on_ids();
+        let is_upgraded = parts.definitions.is_committed_to(Feature::Balancing);
         let usage = if is_upgraded { parts.survey().usage } else { Usage::default() };
         self.surveyed_at = Some(Instant::now());
         let present = parts.definitions.placement().unwrap_or_default();

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::placement::{Disk, Usage};
 use posthouse_model::sync::Mutex;
 use serde::{Deserialize, Serialize};
@@ -142,10 +143,12 @@ impl GroupBytes {
 
 /// Whether it is time to [`refresh`].
 pub fn is_stale(broker: &Arc<Broker>) -> bool {
-    Parts::of(broker).filter(|parts| parts.definitions.relies_on_ids()).is_some_and(|parts| {
-        let known = parts.placing.bytes.0.lock();
-        known.at.is_none_or(|at| at.elapsed() > if known.is_used { AGE_IN_USE } else { AGE_MAX })
-    })
+    Parts::of(broker).filter(|parts| parts.definitions.is_committed_to(Feature::Balancing)).is_some_and(
+        |parts| {
+            let known = parts.placing.bytes.0.lock();
+            known.at.is_none_or(|at| at.elapsed() > if known.is_used { AGE_IN_USE } else { AGE_MAX })
+        },
+    )
 }
 
 /// Updates the sizes of the groups that this node knows. Blocks while the other nodes are asked.

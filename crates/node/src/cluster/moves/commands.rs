@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use posthouse_cluster::peers::SELF_HEALING;
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::placement::Disk;
 use posthouse_cluster::size::Size;
 use posthouse_model::errors::BrokerError;
@@ -145,7 +145,7 @@ fn obstacle(broker: &Broker, queue: &QueueHandle, target: GroupId) -> Option<&'s
         None => "only quorum queues and streams are in replication groups",
         Some(group) if group == target => "it is in that group",
         _ if queue.role.is_managed() || queue.role.is_internal() => "the broker chooses its group",
-        _ if !broker.membership().is_some_and(|all| all.all_speak(SELF_HEALING)) => {
+        _ if !broker.membership().is_some_and(|all| all.all_have(Feature::QueueMoves)) => {
             "not all nodes are upgraded yet"
         }
         _ if is_too_small(Sizing::of(broker), target.get(), queue) => {

@@ -5,6 +5,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use posthouse_cluster::features::Feature;
 use posthouse_model::ids::QueueId;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -138,7 +139,7 @@ impl LedQueue {
                 let (leader, request) = (shard.name(leader), request(&MeasureRoom(queue.id.0)).ok()?);
                 let answer = decode(requests.call(&leader, &request, SURVEY_TIME).await).ok();
                 // Releases before 0.3 never answer.
-                answer.or_else(|| (!requests.is_current(&leader)).then_some(Room::UNLIMITED))
+                answer.or_else(|| (!requests.may_have(&leader, Feature::Commands)).then_some(Room::UNLIMITED))
             }
             _ => None,
         }

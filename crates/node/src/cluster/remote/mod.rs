@@ -39,10 +39,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use posthouse_cluster::Malformed;
 use posthouse_cluster::consuming::ConsumingFrame;
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::lanes::{LaneFrame, Receiver};
 use posthouse_cluster::link::Frame;
 use posthouse_cluster::link::kind;
-use posthouse_cluster::peers::{ONE_PATH, Series};
+use posthouse_cluster::peers::Series;
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, MutexGuard, RwLock};
@@ -95,8 +96,8 @@ pub trait Wire: Send + Sync + 'static {
     /// The nodes with which this one is connected.
     fn connected(&self) -> Vec<String>;
 
-    /// Whether a node supports a version of the protocol, judging by its last connection of any kind.
-    fn may_speak(&self, node: &Name, protocol: u16) -> bool;
+    /// Whether a node has a feature, judging by its last connection of any kind.
+    fn may_have(&self, node: &Name, feature: Feature) -> bool;
 }
 
 /// All shards.
@@ -528,7 +529,7 @@ impl Shard {
     }
 
     fn speaks_protocol_8(&self, node: NodeNumber) -> bool {
-        node != self.own && !self.wire.may_speak(&self.name(node), ONE_PATH)
+        node != self.own && !self.wire.may_have(&self.name(node), Feature::Lanes)
     }
 
     /// Sends a message that is valid only for one boot of the node, if `boot` is given.

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use posthouse_cluster::consuming::{ConsumingFrame, Deliveries, Leader};
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::lanes::LaneFrame;
-use posthouse_cluster::peers::SELF_HEALING;
 use posthouse_model::queue_record::attempts::{Attempts, Return};
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use posthouse_storage::meta::MetaPos;
@@ -276,7 +276,7 @@ impl Serving {
         let failure = unpacking::failure_of(queue, &mut queue.lock(), *id).map(Bytes::from);
         if let Some(failure) = &failure {
             let number = NodeNumber(*node as u16);
-            if number == shard.own || shard.wire.may_speak(&shard.name(number), SELF_HEALING) {
+            if number == shard.own || shard.wire.may_have(&shard.name(number), Feature::ReaderFailures) {
                 return self.leader.stop_reader(*node, *consumer, failure.clone());
             }
             // A node of release 0.3 may forget the reader without detaching it.

@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use posthouse_cluster::consuming::{self, ConsumingFrame};
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::lanes::{LaneFrame, Receiver};
-use posthouse_cluster::peers::ONE_PATH;
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, RwLock};
@@ -305,7 +305,8 @@ impl Shard {
                 Some(buffering) => buffering.turn(broker, self),
                 None => awaited = self.fill_lane(broker, committed).into_iter().chain(awaited).min(),
             }
-            let takes_batches = self.home.is_none_or(|home| self.wire.may_speak(&self.name(home), ONE_PATH));
+            let takes_batches =
+                self.home.is_none_or(|home| self.wire.may_have(&self.name(home), Feature::Lanes));
             while takes_batches && let Some((leader, batch)) = self.next_for_leader(ShardClient::next_batch) {
                 self.send_settlements(requests.as_mut());
                 self.send(leader, PeerMessage::Lane(LaneFrame::Batch(batch)));
@@ -375,7 +376,7 @@ mod tests {
             Vec::new()
         }
 
-        fn may_speak(&self, _: &Name, _: u16) -> bool {
+        fn may_have(&self, _: &Name, _: Feature) -> bool {
             true
         }
     }

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use posthouse_cluster::Replicas;
-use posthouse_cluster::peers::SELF_HEALING;
+use posthouse_cluster::features::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::placement::ReplicaNodes;
 use super::status::shared_replicas;
 use crate::broker::Broker;
-use crate::cluster::requests::relay::{BRIEF_TIME, Command, SURVEY_TIME, may_speak};
+use crate::cluster::requests::relay::{BRIEF_TIME, Command, SURVEY_TIME};
 use crate::session::reply::Reply;
 
 /// The nodes of a group, by name.
@@ -74,8 +74,10 @@ fn own_in_sync(broker: &Broker) -> Vec<(u16, InSync)> {
 
 /// Asks the leaders of all groups, and leaves out the groups of those that are silent.
 pub fn survey_in_sync(broker: &Broker) -> Reply<BTreeMap<u16, InSync>> {
-    let (asked, earlier): (Vec<_>, Vec<_>) =
-        broker.other_names().into_iter().partition(|node| may_speak(broker, node, SELF_HEALING));
+    let (asked, earlier): (Vec<_>, Vec<_>) = broker
+        .other_names()
+        .into_iter()
+        .partition(|node| broker.features().may_have(node, Feature::LagReports));
     let (answers, mut own) =
         (join_all(asked.iter().map(|it| broker.call(it, &ListInSync))), own_in_sync(broker));
     // A leader of release 0.3 cannot tell, so all its voters count.

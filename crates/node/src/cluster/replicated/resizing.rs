@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::size::Size;
 use posthouse_model::name::Name;
 use posthouse_model::queue_settings::QueueSettings;
@@ -39,7 +40,7 @@ pub(crate) fn note_target(services: &Services, queue: &QueueDefinition) {
     if let Some(groups) = services.groups().filter(|groups| groups.shared_replicas().is_some())
         && queue.replication_group().is_some()
         && !is_placed_by_name(&queue.name)
-        && !services.may_have_earlier_node()
+        && services.all_have(Feature::ReplicaCounts)
     {
         groups.placing.retargeted.lock().insert((queue.vhost.clone(), queue.name.clone()), Instant::now());
     }
@@ -67,7 +68,7 @@ impl Broker {
                 && let Some(broker) = theirs.upgrade()
             {
                 let usual = Sizing::of(&broker).usual;
-                if searched_with != Some(usual) && !broker.may_have_earlier_node() {
+                if searched_with != Some(usual) && broker.features().all_have(Feature::ReplicaCounts) {
                     note_small_queues(&broker);
                     searched_with = Some(usual);
                 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::{Apply, Members, Replicas, ReplicasError};
 use posthouse_model::fail_points;
@@ -138,7 +139,11 @@ impl Broker {
         seals.inspect(|seals| seals.forget_proposed());
         groups.lead(group, term);
         if let Some(bounds) = groups.lanes().bounds(group) {
-            bounds.lead(self.services(), self.queues_of(group), !self.may_have_earlier_node());
+            bounds.lead(
+                self.services(),
+                self.queues_of(group),
+                self.features().all_have(Feature::DeliveryBounds),
+            );
         }
         self.in_all_queues(group, lead_unless_moving);
         self.assert_role(group, true);

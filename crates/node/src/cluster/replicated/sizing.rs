@@ -1,5 +1,6 @@
 //! Which size of replication group gives a queue the replicas that it asks for.
 
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::size::Size;
 use posthouse_model::field::FieldTable;
 use posthouse_model::queue_settings::QueueSettings;
@@ -53,7 +54,7 @@ impl Sizing {
             Some(membership) => Self {
                 nodes: broker.nodes().names.len().max(1),
                 usual: membership.usual_replicas(),
-                has_sizes: !broker.may_have_earlier_node(),
+                has_sizes: broker.features().all_have(Feature::ReplicaCounts),
             },
             None => Self { nodes: 1, usual: None, has_sizes: false },
         }

@@ -19,8 +19,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::link::{Frame, Purpose, kind};
-use posthouse_cluster::peers::{ONE_PATH, SELF_HEALING};
 use posthouse_model::backoff::Backoff;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, RwLock};
@@ -46,8 +46,8 @@ pub trait Transport: Send + Sync + 'static {
     /// Sends a request. There is no timeout while the connection lasts.
     fn send(&self, node: &str, purpose: Purpose, request: Frame) -> PendingAnswer;
 
-    /// Whether a node supports a version of the protocol, judging by its last connection.
-    fn may_speak(&self, node: &str, protocol: u16) -> bool;
+    /// Whether a node has a feature, judging by its last connection.
+    fn may_have(&self, node: &str, feature: Feature) -> bool;
 
     /// The address at which this node reaches another one, if it knows any.
     fn ip_of(&self, _node: &str) -> Option<IpAddr> {
@@ -88,14 +88,9 @@ impl Requests {
         &self.own
     }
 
-    /// Whether a node knows all commands, judging by its last connection.
-    pub(crate) fn is_current(&self, node: &str) -> bool {
-        self.transport.may_speak(node, ONE_PATH)
-    }
-
-    /// See [`Transport::may_speak`].
-    pub(crate) fn may_speak(&self, node: &str, protocol: u16) -> bool {
-        self.transport.may_speak(node, protocol)
+    /// See [`Transport::may_have`].
+    pub(crate) fn may_have(&self, node: &str, feature: Feature) -> bool {
+        self.transport.may_have(node, feature)
     }
 
     /// See [`Transport::ip_of`].
@@ -148,14 +143,14 @@ impl Requests {
         if *node == *self.own {
             return self.run(request.clone()).await;
         }
-        if !self.is_current(node)
+        if !self.may_have(node, Feature::Commands)
             && let Some(frame) = protocol_8::requests::encode(request)
         {
             return protocol_8::requests::read_answer(
                 &self.transport.send(node, Purpose::Control, frame).await?,
             );
         }
-        let frame = request.clone().into_frame(self.transport.may_speak(node, SELF_HEALING))?;
+        let frame = request.clone().into_frame(self.transport.may_have(node, Feature::BinaryRequests))?;
         let send = |purpose| self.transport.send(node, purpose, frame.clone());
         let answer = match send(if request.is_bulky { Purpose::Copy } else { Purpose::Control }).await {
             // A node counts as online before all of its connections are open.

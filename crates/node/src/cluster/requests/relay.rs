@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use posthouse_cluster::features::Feature;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::name::Name;
 use serde::Serialize;
@@ -144,11 +145,6 @@ fn begin_calls(
     Reply::new(join_all(nodes.iter().map(|node| begin_call(requests, node, request.clone(), patience))))
 }
 
-/// Whether a node supports a version of the protocol, judging by its last connection.
-pub fn may_speak(broker: &Broker, node: &str, protocol: u16) -> bool {
-    broker.requests.get().is_none_or(|requests| requests.may_speak(node, protocol))
-}
-
 /// A request that follows the leader of a queue through an election.
 pub(crate) struct LeaderCall {
     pub(crate) requests: Arc<Requests>,
@@ -210,7 +206,10 @@ impl LeaderCall {
 
     /// A request cannot be recalled, so a destructive one goes only to a node that has just answered.
     async fn attempt(&self, leader: &Name, command: &Request, patience: Duration) -> CallResult<Output> {
-        if self.is_destructive && leader != self.requests.own() && self.requests.is_current(leader) {
+        if self.is_destructive
+            && leader != self.requests.own()
+            && self.requests.may_have(leader, Feature::Commands)
+        {
             self.requests.call(leader, &request(&SignOfLife {})?, patience).await?;
         }
         self.requests.call(leader, command, patience).await

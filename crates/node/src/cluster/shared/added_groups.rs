@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use posthouse_cluster::AddedGroups;
-use posthouse_cluster::peers::SELF_HEALING;
+use posthouse_cluster::features::Feature;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable};
 use serde::{Deserialize, Serialize};
 
@@ -80,7 +80,7 @@ impl Definitions {
     /// # Errors
     /// No majority of the nodes has answered in time.
     pub fn begin_with_sizes(&self) -> Result<(), MetaError> {
-        match self.is_empty() && self.all_speak(SELF_HEALING) {
+        match self.is_empty() && self.all_have(Feature::ReplicaCounts) {
             true => self.change_members(vec![put_begun_with_sizes()]),
             false => Ok(()),
         }

@@ -36,7 +36,7 @@ impl Definitions {
     /// Proposes to record whether it has one. No node of release 0.3 may be left.
     pub(crate) fn propose_compared(&self, group: u16, differ: bool) {
         if self.doubts(group) != differ {
-            self.rely_on_ids();
+            self.commit_to_common_protocol();
             let value = if differ { b"differ".to_vec() } else { Vec::new() };
             self.put(vec![MetaOp::Put { table: MetaTable::System, key: key_of(group), value }], false);
         }

@@ -5,7 +5,7 @@
 //! standalone store ignores it: its key is one byte, followed by the key of a definition, which begins with `[`. The
 //! condition [`if_same`] has an id between the two, as a little-endian `u64`.
 
-use posthouse_cluster::peers::{ONE_PATH, SELF_HEALING};
+use posthouse_cluster::features::Feature;
 use posthouse_storage::meta::{MetaOp, MetaTable};
 
 use super::ops::Key;
@@ -67,11 +67,16 @@ pub(super) fn is_condition(op: &MetaOp) -> bool {
     read(op).is_some()
 }
 
-/// The version of the links that all nodes need for a condition. An earlier node would ignore it, and then have other
+/// The feature that all nodes need for a condition. An earlier node would ignore it, and then have other
 /// definitions than the rest.
-pub(super) fn protocol_of(op: &MetaOp) -> Option<u16> {
-    read(op)
-        .map(|(condition, _)| if matches!(condition, Condition::Same(_)) { SELF_HEALING } else { ONE_PATH })
+pub(super) fn feature_of(op: &MetaOp) -> Option<Feature> {
+    read(op).map(|(condition, _)| {
+        if matches!(condition, Condition::Same(_)) {
+            Feature::DeclarationIds
+        } else {
+            Feature::ConditionalDeclarations
+        }
+    })
 }
 
 /// The conditions of one change that have failed so far.

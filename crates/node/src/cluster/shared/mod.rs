@@ -32,6 +32,7 @@ pub(crate) mod replies;
 mod revisions;
 mod succession;
 mod tables;
+mod upgrades;
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -41,6 +42,7 @@ use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::shared::{Shared, State};
 use posthouse_model::sync::{Condvar, Mutex};
 use posthouse_storage::meta::{Consensus, MetaError, MetaOp, MetaPos, MetaStore, MetaTable, MetaWaiter};
@@ -237,7 +239,7 @@ impl Definitions {
         if self.is_adopter() || shared.iter().all(conditions::is_condition) {
             shared.clear();
         }
-        shared.retain(|op| conditions::protocol_of(op).is_none_or(|protocol| self.all_speak(protocol)));
+        shared.retain(|op| conditions::feature_of(op).is_none_or(|feature| self.all_have(feature)));
         let mut progress = self.progress.lock();
         let position = progress.begin();
         if !shared.is_empty() || anyway {
@@ -274,10 +276,10 @@ impl Definitions {
         tables.has_other_than(&key, queue.id.0) && !tables.superseded(&key).contains(&queue.id)
     }
 
-    fn all_speak(&self, protocol: u16) -> bool {
+    fn all_have(&self, feature: Feature) -> bool {
         self.broker
             .upgrade()
-            .is_some_and(|broker| broker.membership().is_some_and(|all| all.all_speak(protocol)))
+            .is_some_and(|broker| broker.membership().is_some_and(|all| all.all_have(feature)))
     }
 
     /// Whether the caller repeats a change that is already decided.

@@ -15,6 +15,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::placement::{Goal, Layout, Move, Placement, Work};
 use posthouse_storage::meta::{MetaError, MetaOp, MetaTable};
 use serde::{Deserialize, Serialize};
@@ -118,7 +119,7 @@ impl Definitions {
     /// # Errors
     /// No majority of the nodes has answered in time.
     pub fn put_placement(&self, mut placement: Placement) -> Result<bool, MetaError> {
-        placement.work.revision += u64::from(self.relies_on_ids());
+        placement.work.revision += u64::from(self.is_committed_to(Feature::Balancing));
         self.change_members(vec![put_placement(placement.clone())])?;
         Ok(self.placement() == Some(placement))
     }

@@ -8,12 +8,10 @@
 
 use std::collections::{HashMap, HashSet};
 
-use posthouse_cluster::peers::SELF_HEALING;
 use posthouse_storage::meta::{MetaOp, MetaTable};
 
-use super::Definitions;
 use super::ops::Key;
-use super::tables::{IDS_KEY, Tables, names};
+use super::tables::{PROTOCOL_KEY, Tables, names};
 use crate::broker::Broker;
 use crate::definitions::declarations::DeclarationId;
 use crate::definitions::records;
@@ -50,7 +48,9 @@ impl Succession {
         for op in done {
             match op {
                 _ if self.has_ended => return,
-                MetaOp::Put { table: MetaTable::System, key, .. } if key == IDS_KEY => self.has_ended = true,
+                MetaOp::Put { table: MetaTable::System, key, .. } if key == PROTOCOL_KEY => {
+                    self.has_ended = true
+                }
                 MetaOp::Put { table: table @ MetaTable::Exchanges, key, .. } => {
                     self.declaring.insert((*table, key.clone()));
                 }
@@ -115,25 +115,6 @@ impl Succession {
 
     fn as_of(&self, key: &Key) -> u64 {
         if self.has_ended || self.is_outdated(key) { 0 } else { self.adopted }
-    }
-}
-
-impl Definitions {
-    /// Whether the nodes rely on the ids of declarations, so that older versions cannot be members.
-    pub fn relies_on_ids(&self) -> bool {
-        self.tables.lock().has_ids()
-    }
-
-    /// Proposes to rely on ids, if all nodes know them.
-    pub fn rely_on_ids(&self) {
-        let (table, key) = (MetaTable::System, IDS_KEY.to_vec());
-        // Nodes of a new cluster take any record for the first definitions.
-        if self.relies_on_ids() || self.is_empty() || !self.all_speak(SELF_HEALING) {
-            return;
-        }
-        if !self.progress.lock().is_changing(&(table, key.clone())) {
-            self.put(vec![MetaOp::Put { table, key, value: Vec::new() }], false);
-        }
     }
 }
 

@@ -6,6 +6,7 @@ mod forms;
 #[cfg(not(feature = "packs"))]
 mod unbuilt;
 
+use posthouse_cluster::features::Feature;
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::message::pack::{Form, Pack};
 use posthouse_model::message::record::Record;
@@ -20,7 +21,7 @@ pub use unbuilt::*;
 
 /// Whether packs may be made: this build has them, and no node of release 0.3 could get one.
 pub fn may_pack(services: &Services) -> bool {
-    cfg!(feature = "packs") && !services.may_have_earlier_node()
+    cfg!(feature = "packs") && services.all_have(Feature::Packs)
 }
 
 /// Returns the [summary](filter::summarize) of a block's filter values, with those that the broker has compressed.

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use posthouse_cluster::Replicas;
+use posthouse_cluster::features::Feature;
 use posthouse_model::fail_points;
 use posthouse_model::sync::Mutex;
 use serde::{Deserialize, Serialize};
@@ -272,9 +273,10 @@ fn heal(broker: &Broker, group: u16, found: &Comparison<'_>) -> Option<()> {
 
 /// Whether no node of release 0.3 is left.
 fn can_compare(broker: &Broker) -> bool {
-    broker
-        .shared_definitions()
-        .is_some_and(|definitions| definitions.relies_on_ids() || !broker.may_have_earlier_node())
+    broker.shared_definitions().is_some_and(|definitions| {
+        definitions.is_committed_to(Feature::ReplicaComparison)
+            || broker.features().all_have(Feature::ReplicaComparison)
+    })
 }
 
 /// Whether a group's replicas differ, or were not found equal since release 0.3 ran it.

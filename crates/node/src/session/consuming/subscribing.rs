@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use posthouse_cluster::features::Feature;
 use posthouse_model::args::ConsumerArguments;
 use posthouse_model::args::selection::{EXCLUSIVE_RANK_MIN, Selection};
 use posthouse_model::args::streams::StreamConsumerArguments;
@@ -79,7 +80,7 @@ impl<W> Consuming<W> {
             let resource = Resource::queue(client.vhost.name(), &new.queue.definition.name);
             let arguments = ConsumerArguments::parse(new.arguments, new.queue.kind(), resource)?;
             if arguments.priority >= EXCLUSIVE_RANK_MIN
-                && client.broker.may_have_earlier_node()
+                && !client.broker.features().all_have(Feature::ExclusiveConsumers)
                 && !new.queue.lock().setup.settings().single_active_consumer
             {
                 return Err(BrokerError::OlderNode("exclusive consumers"));

@@ -2,6 +2,7 @@
 
 use posthouse_kafka::ErrorCode;
 use posthouse_kafka::groups::{SETTINGS, Settings};
+use posthouse_node::cluster::features::Feature;
 use posthouse_node::session::reply::Reply;
 use posthouse_node::topics::config::{Change, Operation};
 
@@ -23,7 +24,7 @@ pub(super) fn admit(group: &str, is_allowed: bool) -> Outcome<&str> {
 
 pub(super) fn settings(context: &Context<'_>, group: &str) -> Reply<Outcome<Settings>> {
     // Nothing can have been set, and the coordinator may not know the question.
-    if context.client.broker.may_have_earlier_node() {
+    if !context.client.broker.features().all_have(Feature::KafkaGroupProtocol) {
         return Reply::ready(Ok(Settings::default()));
     }
     send(context, group, Vec::new(), true)
@@ -36,7 +37,7 @@ pub(super) fn configure(
     changes: Vec<Change>,
     (only_validates, resets): (bool, bool),
 ) -> Outcome<Reply<Outcome>> {
-    if context.client.broker.may_have_earlier_node() {
+    if !context.client.broker.features().all_have(Feature::KafkaGroupProtocol) {
         return Err(Failure::new(
             ErrorCode::UnsupportedVersion,
             "groups have settings once all nodes are upgraded",

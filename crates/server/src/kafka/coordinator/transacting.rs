@@ -10,6 +10,7 @@ use posthouse_kafka::copies::TransactionId;
 use posthouse_kafka::transactions::{Participant, Producer, Transaction, Transactions};
 use posthouse_model::fail_points;
 use posthouse_node::broker::coordinators::{coordinator_stream_of, coordinator_streams};
+use posthouse_node::cluster::features::Feature;
 use posthouse_node::cluster::requests::relay::{CallError, Command};
 use posthouse_node::log::{Leader, Turn};
 use posthouse_node::random::Random;
@@ -175,7 +176,7 @@ impl Coordinators {
         let question = Question::Enlist { name, epoch: producer.epoch, adds, participants: named.collect() };
         let answers = match self.ask(vhost, stream, producer.id, question).await {
             // Release 0.3 knows only the participants that it has told itself.
-            Err(CallError::Unsupported) if self.broker.may_have_earlier_node() => {
+            Err(CallError::Unsupported) if !self.broker.features().all_have(Feature::KafkaTransactions2) => {
                 return vec![Err(ErrorCode::TransactionAbortable); participants.len()];
             }
             answers => answers.unwrap_or_default(),

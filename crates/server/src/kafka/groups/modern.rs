@@ -11,6 +11,7 @@ use posthouse_kafka::groups::{MAX_MEMBER_BYTES, MAX_MEMBERS};
 use posthouse_kafka::{ErrorCode, Reader, WireError, Writer};
 use posthouse_node::broker::declare::unique_name;
 use posthouse_node::clock::uptime_ms;
+use posthouse_node::cluster::features::Feature;
 use posthouse_node::session::permissions::Operation;
 use posthouse_node::session::reply::Reply;
 use tracing::debug;
@@ -136,7 +137,7 @@ fn accept(
         Ok((modern.is_some(), member.map(|it| (it.profile.pattern.clone(), it.stamp()))))
     })?;
     // Release 0.3 could not read the table any more, and would coordinate none of its groups.
-    if !is_modern && context.client.broker.may_have_earlier_node() {
+    if !is_modern && !context.client.broker.features().all_have(Feature::KafkaGroupProtocol) {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
     let catalog = coordinator.catalog(!is_modern);

@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use posthouse_cluster::features::Feature;
 use posthouse_cluster::lanes::{BATCH_BYTES, Messages, Refused};
-use posthouse_cluster::peers::ONE_PATH;
 use posthouse_cluster::peers::Series;
 use posthouse_model::fail_points;
 use posthouse_model::ids::{QueueId, Seq};
@@ -172,7 +172,11 @@ impl Buffering {
         if std::mem::take(&mut self.has_warned) {
             info!(node = %shard.name(self.home), "node is back: it gets the messages for its queues");
         }
-        if shard.wire.may_speak(&shard.name(self.home), ONE_PATH) { Reach::Lane } else { Reach::Forwarding }
+        if shard.wire.may_have(&shard.name(self.home), Feature::Lanes) {
+            Reach::Lane
+        } else {
+            Reach::Forwarding
+        }
     }
 
     fn find_buffers(&mut self, shards: &Shards, shard: &Arc<Shard>) {

@@ -44,8 +44,8 @@ const SHARED: [MetaTable; 10] = [
     MetaTable::System,
 ];
 
-/// The key in the table `system` that says that all nodes give declarations ids. Its value is empty.
-pub(super) const IDS_KEY: &[u8] = b"declaration-ids";
+/// The key in the table `system` of the protocol that all nodes speak. If it exists, they give declarations ids.
+pub(super) const PROTOCOL_KEY: &[u8] = b"declaration-ids";
 
 /// Prefix of names of queues that were each node's own in earlier releases, whatever they were for.
 const FORMERLY_OWN: &str = "mqtt-";
@@ -61,7 +61,7 @@ pub(super) fn is_shared(table: MetaTable, key: &[u8]) -> bool {
         MetaTable::Queues => names::<2>(key).is_some_and(|[_, queue]| QueueRole::of(&queue).is_local()),
         MetaTable::Bindings => names::<6>(key)
             .is_some_and(|[_, _, kind, to, ..]| kind == "queue" && QueueRole::of(&to).is_local()),
-        MetaTable::System if [SECTIONS_KEY, IDS_KEY, SIZES_KEY].contains(&key) => false,
+        MetaTable::System if [SECTIONS_KEY, PROTOCOL_KEY, SIZES_KEY].contains(&key) => false,
         MetaTable::System if compared::is_key(key) => false,
         MetaTable::System => {
             !is_about_nodes(key)
@@ -157,7 +157,7 @@ impl Tables {
 
     /// Whether all nodes give declarations ids.
     pub(super) fn has_ids(&self) -> bool {
-        self.all.contains_key(&(MetaTable::System, IDS_KEY.to_vec()))
+        self.all.contains_key(&(MetaTable::System, PROTOCOL_KEY.to_vec()))
     }
 
     /// Returns the ids that a queue's name has lost.
@@ -405,7 +405,7 @@ impl Tables {
             MetaTable::Parameters => names::<3>(key).is_some_and(|[vhost, ..]| has_vhost(&vhost)),
             MetaTable::System if conversions::is_key(key) => self.allows_conversion(key, value),
             MetaTable::System if added_groups::group_in(key).is_some() => current.is_none(),
-            MetaTable::System if [SECTIONS_KEY, IDS_KEY, SIZES_KEY].contains(&key) => true,
+            MetaTable::System if [SECTIONS_KEY, PROTOCOL_KEY, SIZES_KEY].contains(&key) => true,
             MetaTable::System if compared::is_key(key) => true,
             MetaTable::System if placement::is_key(key) => {
                 current.is_none_or(|it| placement::follows(value, it))

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod defaults;
+mod greeting;
 mod hardened;
 mod identity;
 mod printed_settings;

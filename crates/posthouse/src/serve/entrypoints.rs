@@ -97,6 +97,7 @@ pub(super) fn start_servers(
         [Own::Amqp, Own::Mqtt, Own::Stomp].map(|protocol| listeners.take(protocol));
     let of_kafka = listeners.take(Own::Kafka);
     let Listeners { http: http_listeners, titles, endpoints, .. } = listeners;
+    let hints = super::greeting::hints(settings, &endpoints);
     let backups = Backups::start(
         broker,
         settings.backup.clone(),
@@ -143,7 +144,7 @@ pub(super) fn start_servers(
         of_mqtt.into_iter().for_each(|listener| server.accept_mqtt(listener, mqtt));
         mqtt::bridge(&mut server, mqtt, settings)?;
     }
-    greet(settings, titles, control.is_some());
+    greet(settings, titles, control.is_some(), &hints);
     Ok(Entrypoints {
         #[cfg(feature = "links")]
         links: start_links(broker, server.amqp_inside(amqp_settings)),
@@ -167,7 +168,7 @@ fn start_links(
 }
 
 /// Prints where the broker listens and keeps its data.
-fn greet(settings: &Settings, listeners: Vec<(&str, Address)>, has_control: bool) {
+fn greet(settings: &Settings, listeners: Vec<(&str, Address)>, has_control: bool, hints: &str) {
     let mut greeting = String::new();
     for (name, address) in listeners {
         // Writing to a string cannot fail.
@@ -183,7 +184,7 @@ fn greet(settings: &Settings, listeners: Vec<(&str, Address)>, has_control: bool
         let _ =
             writeln!(greeting, "posthouse ctl is off: there is no data directory and no --control-socket");
     }
-    cli::print(&greeting);
+    cli::print(&(greeting + hints));
 }
 
 fn start_control(

@@ -5,6 +5,7 @@ mod advertised;
 mod audit;
 mod definitions;
 mod entrypoints;
+mod greeting;
 pub(super) mod http;
 mod identity;
 mod kafka;

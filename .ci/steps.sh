@@ -33,7 +33,7 @@ beside() {
     echo "== $name, beside what follows: $*"
     set -m # A process group of its own, which can be ended as a whole.
     (
-        renice -n 5 "$BASHPID" >/dev/null
+        renice -n 5 "$BASHPID" >/dev/null || true
         step "$@"
     ) >"$outputs/$name" 2>&1 &
     groups[$name]=$!

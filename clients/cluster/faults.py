@@ -25,6 +25,8 @@ from collections.abc import Callable, Iterator
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "lib"))
 import hosts  # noqa: E402
+import needs  # noqa: E402
+import tally  # noqa: E402
 import placement  # noqa: E402
 from audit import audit  # noqa: E402
 from checks import Failed, equal, true  # noqa: E402
@@ -197,11 +199,11 @@ def choose_faults(cluster: Cluster, options: argparse.Namespace) -> None:
     if {*moves.CRASHES, *tiering.CRASHES}.intersection(faults):
         true(cluster.members[0].has_fail_points(), "expected a build with --features fail-points")
     for kinds, is_possible, need in (
-        ({*POWER_CUTS, files.damaged_before_a_power_cut}, HAS_POWER_CUTS, "loop devices"),
+        ({*POWER_CUTS, files.damaged_before_a_power_cut}, HAS_POWER_CUTS, needs.LOOP_DEVICES),
         (AT_FAIL_POINTS, cluster.members[0].has_fail_points(), "a build with --features fail-points"),
     ):
         if not is_possible and (left_out := [fault.__name__ for fault in faults if fault in kinds]):
-            print(f"left out for lack of {need}: {', '.join(left_out)}", flush=True)
+            tally.skip(", ".join(left_out), need)
             faults = [fault for fault in faults if fault not in kinds]
     combinable = [fault for fault in faults if fault in COMBINABLE and not options.standalone]
     combined = [combined_with(combinable)] if combinable else []

@@ -37,6 +37,8 @@ def isolate():
 def connect():
     """Makes the network that hosts are connected with, and this program with them."""
     run("mount", "--make-rprivate", "/")
+    if not os.access("/run", os.W_OK):
+        run("mount", "-t", "tmpfs", "run", "/run")
     pathlib.Path("/run/netns").mkdir(exist_ok=True)
     run("mount", "-t", "tmpfs", "hosts", "/run/netns")
     run("ip", "link", "set", "lo", "up")

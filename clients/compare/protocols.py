@@ -15,6 +15,7 @@ import install
 import listening
 import newer
 import raw_amqp10
+import tally
 from api import Api
 from playing import Broker, hold, play
 from raw_stomp import like_activemq, like_rabbitmq, talking
@@ -51,7 +52,7 @@ def with_rabbitmq(posthouse: listening.Variables) -> int:
     try:
         newer.rabbitmq()
     except install.Problem as problem:
-        print(f"left out the current RabbitMQ, which cannot be had here: {problem}")
+        tally.skip("protocols/compare with RabbitMQ", problem.need())
         return 0
     scripts = like_rabbitmq.CONVERSATIONS
     with listening.rabbitmq() as rabbitmq:

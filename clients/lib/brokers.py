@@ -21,6 +21,7 @@ import checks
 from api import Api
 from install import Problem
 
+RABBITMQ_PACKAGES = {"/usr/lib/rabbitmq/bin/rabbitmq-server": "rabbitmq-server"}
 LISTENING = re.compile(r"listening for AMQP 0-9-1 on (\S+:\d+)")
 # Set to have every Posthouse be three nodes behind a load balancer.
 IN_CLUSTER = "POSTHOUSE_TEST_CLUSTER"

@@ -4,7 +4,9 @@ Knows which Debian packages and lock files there are; knows nothing of what the 
 """
 
 import contextlib
+import functools
 import hashlib
+import importlib
 import os
 import pathlib
 import re
@@ -15,6 +17,8 @@ import tarfile
 import time
 import zipfile
 
+import tally
+
 CLIENTS = pathlib.Path(__file__).resolve().parent.parent
 ROOT = CLIENTS.parent
 PYTHON = CLIENTS / ".venv/bin/python"
@@ -23,6 +27,20 @@ ANSIBLE = CLIENTS / ".venv/ansible"
 
 class Problem(Exception):
     """What stops a run before any program could; one line for the user."""
+
+    def need(self) -> str:
+        """What a test lacks if this problem has stopped its installation."""
+        return f"a working installation: {self}"
+
+
+class Missing(Problem):
+    """This machine lacks a program or a privilege. The argument names it, and says how to get it."""
+
+    def need(self) -> str:
+        return str(self.args[0])
+
+    def __str__(self) -> str:
+        return f"this needs {self.need()}"
 
 
 def command(arguments, **options):
@@ -38,18 +56,31 @@ def command(arguments, **options):
 
 def debian_packages(wanted):
     """Installs the Debian packages whose program is missing; `wanted` maps programs to packages."""
-    path = f"{os.environ.get('PATH', '')}:/usr/sbin"  # Where daemons are, and a plain user does not look.
-    packages = [package for program, package in wanted.items() if not shutil.which(program, path=path)]
+    packages = _missing(wanted)
     if not packages:
         return
-    if os.geteuid() != 0:
-        raise Problem(f"missing packages, install them as root: apt-get install {' '.join(packages)}")
+    if os.geteuid() != 0 or not shutil.which("apt-get") or not _apt_installs(packages):
+        raise Missing(tally.PACKAGES + " ".join(packages))
+    importlib.invalidate_caches()
+
+
+def _missing(wanted: dict[str, str]) -> tuple[str, ...]:
+    path = f"{os.environ.get('PATH', '')}:/usr/sbin"  # Where daemons are, and a plain user does not look.
+    return tuple(sorted({package for program, package in wanted.items() if not shutil.which(program, path=path)}))
+
+
+@functools.cache
+def _apt_installs(packages: tuple[str, ...]) -> bool:
     environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
-    if not _package_lists_are_fresh():
-        command(["apt-get", "update"])
-    # Daemons of these packages are started by hand on free ports, never by the package.
-    with _no_service_starts():
-        command(["apt-get", "install", "-y", "--no-install-recommends", *packages], env=environment)
+    try:
+        if not _package_lists_are_fresh():
+            command(["apt-get", "update"])
+        # Daemons of these packages are started by hand on free ports, never by the package.
+        with _no_service_starts():
+            command(["apt-get", "install", "-y", "--no-install-recommends", *packages], env=environment)
+    except Problem:
+        return False
+    return True
 
 
 def _package_lists_are_fresh():

@@ -10,7 +10,7 @@ import shutil
 import subprocess
 from collections.abc import Callable
 
-from install import CLIENTS, Problem
+from install import CLIENTS, Missing, Problem
 
 ARCHIVE_KEYS = "/usr/share/keyrings/debian-archive-keyring.gpg"
 # RabbitMQ 4.3 refuses or ignores by default what it is about to drop; its clients still use it.
@@ -48,6 +48,8 @@ def _unpacked(package: str, kept: pathlib.Path, adapt: Callable[[pathlib.Path], 
     """The folder with a package's files, which are fetched and adapted when it is not there yet."""
     root = kept / "root"
     if not root.exists():
+        if not (shutil.which("apt-get") and pathlib.Path(ARCHIVE_KEYS).exists()):
+            raise Missing(f"{package} of Debian sid: run the tests on Debian")
         unfinished = kept / "unfinished"
         shutil.rmtree(unfinished, ignore_errors=True)
         for directory in ("state/lists/partial", "cache/archives/partial", "root"):

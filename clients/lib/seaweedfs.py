@@ -3,7 +3,6 @@
 import os
 import pathlib
 import shutil
-import sys
 
 import install
 
@@ -16,11 +15,7 @@ def installed() -> str:
     if found := shutil.which(prefix / "bin/weed") or shutil.which("weed"):
         return str(found)
     if not shutil.which("micromamba"):
-        sys.exit("the tests of backups need SeaweedFS: put its program weed, or micromamba, on the PATH")
+        raise install.Missing("SeaweedFS: put its program weed, or micromamba, on the PATH")
     package = f"seaweedfs={VERSION}"
     install.command(["micromamba", "create", "--yes", "--prefix", prefix, "--channel", "conda-forge", package])
     return str(prefix / "bin/weed")
-
-
-if __name__ == "__main__":
-    installed()

@@ -19,10 +19,6 @@ use crate::management::eventually;
 
 const MESSAGE_BYTES: usize = 64 << 10;
 
-fn is_long() -> bool {
-    std::env::var_os("POSTHOUSE_LONG").is_some()
-}
-
 /// Creates streams, each with so many messages.
 fn fill(node: &Broker, streams: Range<usize>, messages: u8) {
     let (mut peer, mut sent) = (node.peer(), 0);
@@ -239,10 +235,8 @@ fn slow_move_shows_its_progress_until_an_administrator_cancels_it() {
 }
 
 #[test]
+#[ignore = "long: five nodes wait until one counts as absent"]
 fn next_leader_replaces_an_absent_node_until_that_is_cancelled() {
-    if !is_long() {
-        return;
-    }
     let mut cluster = Cluster::start_nodes(5, |_, options| {
         let options = short_log(options).set("POSTHOUSE__CLUSTER__CATCH_UP_RATE", "128KiB");
         options.set("POSTHOUSE__CLUSTER__REPLACE_AFTER", "10s")
@@ -260,10 +254,8 @@ fn next_leader_replaces_an_absent_node_until_that_is_cancelled() {
 }
 
 #[test]
+#[ignore = "long: six nodes move data through several crashes"]
 fn six_nodes_share_the_data_of_three_despite_crashes_of_the_leader() {
-    if !is_long() {
-        return;
-    }
     let mut cluster = Cluster::start_with(short_log);
     fill(&cluster.nodes[0], 0..60, 10);
     (3..6).for_each(|_| cluster.grow(|options| options));
@@ -294,11 +286,9 @@ fn six_nodes_share_the_data_of_three_despite_crashes_of_the_leader() {
 }
 
 #[test]
+#[ignore = "long: it upgrades four nodes and moves data twice"]
 fn upgraded_cluster_cancels_a_decommissioning_and_repeats_it_under_load() {
     const PROTOCOL: &str = "POSTHOUSE_PROTOCOL_MAX";
-    if !is_long() {
-        return;
-    }
     let mut cluster = Cluster::start_nodes(4, |node, it| if node == 3 { it.set(PROTOCOL, 9) } else { it });
     fill(&cluster.nodes[0], 0..6, 2);
     cluster.nodes[0].peer().declare(1, &Queue::durable("orders"));

@@ -185,10 +185,8 @@ fn replica_that_has_led_keeps_the_messages_that_only_it_has() {
 }
 
 #[test]
+#[ignore = "long: it compares and rebuilds replicas around a move"]
 fn group_without_a_complete_node_heals_once_a_queue_has_left() {
-    if !is_long() {
-        return;
-    }
     let cluster = Cluster::with_orders(&quorum("orders"));
     let group = group_of(&cluster.nodes[0], "orders");
     cluster.nodes[0].peer().declare(1, &quorum("other"));

@@ -241,10 +241,8 @@ fn scheduled_messages_go_on_waiting_for_a_full_queue_that_moves() {
 }
 
 #[test]
+#[ignore = "long: it waits out two failures of a leader"]
 fn scheduled_messages_go_on_waiting_for_a_full_queue_whose_leader_hangs_or_dies() {
-    if !is_long() {
-        return;
-    }
     keeps_its_limit(|cluster| {
         cluster.let_lead(1);
         cluster.nodes[1].process().signal(Signal::STOP);
@@ -425,10 +423,8 @@ fn move_needs_a_tenth_more_room_than_its_queue() {
 }
 
 #[test]
+#[ignore = "long: it restores copies that were taken during moves"]
 fn commits_backups_and_standbys_stay_whole_while_queues_move() {
-    if !is_long() {
-        return;
-    }
     let (cluster, mut copies) = (&Cluster::with_relay(|_, name| quorum(name)), Vec::new());
     let addresses: Vec<_> = cluster.nodes.iter().map(Broker::address).collect();
     Relay::run(&addresses, 0, |relay| {
@@ -446,10 +442,8 @@ fn commits_backups_and_standbys_stay_whole_while_queues_move() {
 }
 
 #[test]
+#[ignore = "long: a conversion and two moves follow one another"]
 fn absent_node_brings_what_it_has_buffered_to_a_queue_that_was_converted_and_has_moved_twice() {
-    if !is_long() {
-        return;
-    }
     let mut cluster = cluster_with_queue();
     cluster.nodes[0].stop();
     let count = publish_while(&cluster.nodes[2], "buffered", 0, |count| count < 10);
@@ -462,10 +456,8 @@ fn absent_node_brings_what_it_has_buffered_to_a_queue_that_was_converted_and_has
 }
 
 #[test]
+#[ignore = "long: it waits until a frozen node counts as lost"]
 fn clients_of_a_frozen_node_follow_their_queue_back_to_its_group_or_hear_of_its_end() {
-    if !is_long() {
-        return;
-    }
     let mut cluster = Cluster::start();
     ["orders", "deleted"]
         .into_iter()
@@ -486,10 +478,8 @@ fn clients_of_a_frozen_node_follow_their_queue_back_to_its_group_or_hear_of_its_
 }
 
 #[test]
+#[ignore = "long: it fills the log until a node needs a snapshot"]
 fn snapshot_has_an_unfinished_copy_and_the_seal() {
-    if !is_long() {
-        return;
-    }
     let mut cluster = Cluster::start_with(super::catching_up::short_log);
     cluster.nodes[0].peer().declare(1, &quorum("orders"));
     cluster.nodes[2].stop();

@@ -131,11 +131,8 @@ fn added_node_brings_replicas_and_groups_over_which_concurrent_streams_spread() 
 }
 
 #[test]
+#[ignore = "long: it waits until a group counts as lost"]
 fn lost_group_of_one_blocks_no_change_and_begins_again_without_its_node() {
-    // Most of its time is the wait before a group counts as lost.
-    if std::env::var_os("POSTHOUSE_LONG").is_none() {
-        return;
-    }
     let mut cluster = Cluster::start();
     set_target(&cluster.nodes[0], ("quorum_queues", "^orders"), 1);
     cluster.nodes[0].peer().declare(1, &quorum("orders"));
@@ -187,10 +184,8 @@ fn cleared_target_cancels_its_move_and_forbids_a_group_of_one() {
 }
 
 #[test]
+#[ignore = "long: it waits for a group that has no leader"]
 fn switch_to_a_group_without_a_leader_holds_up_no_other_dead_letters() {
-    if std::env::var_os("POSTHOUSE_LONG").is_none() {
-        return;
-    }
     let mut cluster = Cluster::start();
     cluster.nodes[0].peer().declare(1, &quorum("orders"));
     cluster.all_fail_at("queue_move.completed", "pause");

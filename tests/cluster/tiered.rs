@@ -85,10 +85,8 @@ fn move_to_another_group_carries_only_the_notes_and_the_local_part() {
 }
 
 #[test]
+#[ignore = "long: a move runs beside uploads"]
 fn stream_moves_to_another_group_while_its_messages_move_to_objects() {
-    if std::env::var_os("POSTHOUSE_LONG").is_none() {
-        return;
-    }
     let tier = Tier::new();
     let mut cluster = start(&tier);
     keep(&cluster.nodes[0], 2 * KEPT_BYTES);

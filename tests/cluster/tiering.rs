@@ -7,10 +7,8 @@ use crate::protection::tiering::{add_object, await_reason, await_sweep, hasty, p
 use crate::protection::{Vault, alone, run};
 
 #[test]
+#[ignore = "long: it restarts nodes with different stores"]
 fn uploads_wait_for_a_node_that_could_not_read_them_and_deletions_for_one_that_is_down() {
-    if std::env::var_os("POSTHOUSE_LONG").is_none() {
-        return;
-    }
     let (tier, other, vault) = (Tier::new(), Tier::new(), Vault::new());
     vault.add_key();
     let mut cluster = Cluster::start_nodes(3, |_, options| hasty(tier.of(options.http())));

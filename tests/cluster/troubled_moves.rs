@@ -4,7 +4,7 @@ use posthouse_testkit::process::Signal;
 use posthouse_testkit::{FieldTable, FieldValue, table};
 
 use super::healing::{FORCE_FORGET, lose, placed_cluster};
-use super::moving_queues::{await_group, consumer, is_long, publish_with};
+use super::moving_queues::{await_group, consumer, publish_with};
 use super::placement::await_three_replicas;
 use super::replicated::{await_confirm, quorum};
 use super::{Cluster, name};
@@ -13,10 +13,8 @@ use crate::management::eventually;
 use crate::protection::{confirming, send};
 
 #[test]
+#[ignore = "long: it holds a node back during a move"]
 fn commit_of_a_node_that_is_slow_to_switch_is_only_delayed() {
-    if !is_long() {
-        return;
-    }
     let cluster = Cluster::start();
     cluster.nodes[0].peer().declare(1, &quorum("orders"));
     send(&cluster.nodes[0], "orders", ["job"]);
@@ -103,15 +101,13 @@ fn recover_at(point: &str, loses_source: bool) {
 }
 
 #[test]
+#[ignore = "long: it recovers two clusters from the loss of a majority"]
 fn move_ends_after_its_source_is_recovered() {
-    if is_long() {
-        ["queue_move.copied", "queue_move.completed"].into_iter().for_each(|point| recover_at(point, true));
-    }
+    ["queue_move.copied", "queue_move.completed"].into_iter().for_each(|point| recover_at(point, true));
 }
 
 #[test]
+#[ignore = "long: it recovers two clusters from the loss of a majority"]
 fn move_ends_after_its_target_is_recovered() {
-    if is_long() {
-        ["queue_move.copied", "queue_move.completed"].into_iter().for_each(|point| recover_at(point, false));
-    }
+    ["queue_move.copied", "queue_move.completed"].into_iter().for_each(|point| recover_at(point, false));
 }

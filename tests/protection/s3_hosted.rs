@@ -96,10 +96,8 @@ fn locks_that_cannot_be_deleted_stop_no_backup_and_no_pruning() {
 }
 
 #[test]
+#[ignore = "long: it waits twice for a lock of a minute to run out"]
 fn neither_a_deletion_nor_a_manifest_outlives_its_lock() {
-    if std::env::var_os("POSTHOUSE_LONG").is_none() {
-        return;
-    }
     let bucket = Bucket::start(None);
     let fail_from = |request: &'static str| {
         let mut began = None::<Instant>;
@@ -129,7 +127,8 @@ fn proxy_forwards_plain_requests_and_tunnels_the_others() {
     let settings =
         format!("Listen {host}\nPort {port}\nBasicAuth ann s3cret\nLogFile {:?}\n", vault.path("log"));
     std::fs::write(vault.path("proxy"), settings + "LogLevel Connect\n").unwrap();
-    let _proxy = Process::spawn(Command::new("tinyproxy").args(["-d", "-c", &vault.path("proxy")]));
+    let tinyproxy = posthouse_testkit::needs::installed("tinyproxy", "tinyproxy-bin");
+    let _proxy = Process::spawn(Command::new(tinyproxy).args(["-d", "-c", &vault.path("proxy")]));
     eventually(|| TcpStream::connect(&address).ok());
     let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     std::fs::write(vault.path("ca"), own.cert.pem()).unwrap();

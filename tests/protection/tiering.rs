@@ -340,10 +340,8 @@ fn store_that_was_exchanged_gets_no_uploads() {
 }
 
 #[test]
+#[ignore = "long: it waits until a frozen S3 server counts as silent"]
 fn s3_takes_new_credentials_backups_and_deletions() {
-    if std::env::var_os("POSTHOUSE_LONG").is_none() {
-        return;
-    }
     let (mut server, vault) = (S3::start(), Vault::new());
     let log_in = |secret: &str| {
         let file = format!("aws_access_key_id = {KEY_ID}\naws_secret_access_key = {secret}\n");

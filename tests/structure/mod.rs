@@ -4,6 +4,7 @@ mod binaries;
 mod documents;
 mod fail_points;
 mod lines;
+mod long_tests;
 mod permissions;
 mod platform;
 mod profiles;

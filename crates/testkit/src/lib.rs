@@ -18,6 +18,7 @@ pub mod http;
 mod in_database;
 pub mod kafka;
 pub mod mqtt;
+pub mod needs;
 pub mod peer;
 pub mod ports;
 pub mod postgres;

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::TIMEOUT;
 use crate::ports::free_address;
 use crate::sql::Sql;
+use crate::{TIMEOUT, needs};
 
 /// The user `nobody`. Neither server runs as root.
 const NOBODY: u32 = 65_534;
@@ -70,7 +70,7 @@ pub fn program(name: &str) -> PathBuf {
     let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let found =
         versions.map(|version| version.path().join("bin").join(name)).filter(|path| path.exists()).max();
-    found.unwrap_or_else(|| name.into())
+    found.unwrap_or_else(|| needs::installed(name, "postgresql"))
 }
 
 fn free_port() -> u16 {
@@ -233,7 +233,8 @@ impl Postgres {
         );
         write_own(&directory.join("pgbouncer.ini"), settings.as_bytes());
         write_own(&directory.join("users"), format!("\"broker\" \"{PASSWORD}\"\n").as_bytes());
-        self.pooler = Some(Server::start(directory, Path::new("/usr/sbin/pgbouncer"), &["pgbouncer.ini"]));
+        self.pooler =
+            Some(Server::start(directory, &needs::installed("pgbouncer", "pgbouncer"), &["pgbouncer.ini"]));
         self.wait_for(&Self::url(port, database));
         port
     }

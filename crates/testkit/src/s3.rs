@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 use crate::ports::free_address;
-use crate::{TIMEOUT, binary};
+use crate::{TIMEOUT, binary, needs};
 
 /// The login that the server accepts.
 pub const KEY_ID: &str = "test";
@@ -27,7 +27,10 @@ pub struct S3 {
 
 fn weed() -> std::path::PathBuf {
     let installed = binary::posthouse().ancestors().nth(2).map(|target| target.join("seaweedfs/bin/weed"));
-    installed.filter(|path| path.exists()).unwrap_or("weed".into())
+    installed
+        .filter(|path| path.exists())
+        .or_else(|| needs::find("weed"))
+        .unwrap_or_else(|| needs::skip("SeaweedFS: put its program weed, or micromamba, on the PATH"))
 }
 
 impl S3 {

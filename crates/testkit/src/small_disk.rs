@@ -10,6 +10,8 @@ use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
+use crate::needs;
+
 /// A file system in memory.
 pub struct SmallDisk {
     holder: Child,
@@ -22,14 +24,16 @@ impl SmallDisk {
     pub fn of_mib(size: u64) -> Self {
         let mount_point = TempDir::new().expect("a temporary directory");
         let script = format!("mount -t tmpfs -o size={size}m small \"$0\" && echo mounted && exec cat");
-        let mut command = Command::new("unshare");
+        let mut command = Command::new(needs::installed("unshare", "util-linux"));
         command.args(["--map-root-user", "--mount", "sh", "-c", &script]).arg(mount_point.path());
         let mut holder =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("unshare is installed");
         let said = BufReader::new(holder.stdout.as_mut().expect("it is piped")).lines().next();
         let path = format!("/proc/{}/root{}", holder.id(), mount_point.path().display()).into();
         let disk = Self { holder, path, _mount_point: mount_point };
-        assert!(said.is_some(), "cannot mount a file system: this test needs user namespaces");
+        if said.is_none() {
+            needs::skip("namespaces: run as root outside a container, or allow unprivileged user namespaces");
+        }
         disk
     }
 

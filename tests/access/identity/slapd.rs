@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use posthouse_testkit::{Process, free_address};
+use posthouse_testkit::{Process, free_address, needs};
 use tempfile::TempDir;
 
 use crate::management::eventually;
@@ -58,7 +58,8 @@ impl Slapd {
         {
             std::fs::write(directory.path().join(name), text).unwrap();
         }
-        let mut command = Command::new("/usr/sbin/slapd");
+        needs::installed("/etc/ldap/schema/core.schema", "slapd ldap-utils");
+        let mut command = Command::new(needs::installed("slapd", "slapd ldap-utils"));
         command.args([
             "-d",
             "stats",
@@ -113,7 +114,7 @@ impl Slapd {
 
     /// Applies LDIF.
     pub(super) fn change(&self, ldif: &str) {
-        let mut command = Command::new("ldapmodify");
+        let mut command = Command::new(needs::installed("ldapmodify", "ldap-utils"));
         command.args(["-a", "-x", "-H", &format!("ldap://{}", self.address), "-D", ADMIN.0, "-w", ADMIN.1]);
         let mut running = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
         running.stdin.take().unwrap().write_all(ldif.as_bytes()).unwrap();

@@ -26,7 +26,7 @@ impl Terminal {
             name = name.display(),
             program = Path::new(&program).display(),
         );
-        let child = Command::new("script")
+        let child = Command::new(posthouse_testkit::needs::installed("script", "bsdutils"))
             .args(["--quiet", "--return", "--command", &line, "/dev/null"])
             .env("SHELL", "/bin/sh")
             .stdin(Stdio::piped())

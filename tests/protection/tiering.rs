@@ -122,7 +122,7 @@ fn backup_holds(broker: &Broker) -> usize {
 }
 
 /// Runs a command that must succeed, and returns its warnings.
-fn warnings(words: &[&str]) -> String {
+pub(super) fn warnings(words: &[&str]) -> String {
     let output = program().args(words).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stderr).unwrap()
@@ -172,7 +172,7 @@ fn pruning_needs_no_store_and_releases_only_the_holds_of_backups_that_are_gone()
     // As if the pruning had crashed just before it deleted this manifest.
     fs::write(oldest, manifest).unwrap();
     for (keep, holds) in [("2", 2), ("1", 1)] {
-        assert_eq!((prune(keep), backup_holds(&broker)), (String::new(), holds));
+        assert_eq!((prune(keep).contains("warning"), backup_holds(&broker)), (false, holds));
     }
     assert!(files(vault.path("target/receipts")).is_empty());
 }
@@ -220,7 +220,7 @@ fn standby_keeps_its_history_and_deletes_that_of_the_primary_only_as_its_heir() 
     let mut west = Broker::start(hasty(tier.of(options)));
     await_caught_up(&west);
     add_object(&east, 1);
-    eventually(|| east.ctl(&["list_tiering_holds", "objects"]).contains('2').then_some(()));
+    eventually(|| east.ctl(&["list_tiering_holds", "objects"]).eq("2\n2\n").then_some(()));
     await_caught_up(&west);
     west.kill();
     east.ctl(&["delete_queue", "orders"]);

@@ -87,6 +87,7 @@ features! {
         KafkaTopicIds: "The topic ids that old nodes report are accepted too.",
     }
     V0_5 {
+        OrphanHolds: "No tiered objects are deleted.",
     }
 }
 

@@ -99,6 +99,11 @@ impl Repository {
         Self { tier, ..self }
     }
 
+    /// Returns whether the settings or the backup name a store of tiered streams.
+    pub fn knows_tier_of(&self, manifest: &Manifest) -> bool {
+        self.tier.is_some() || manifest.tiered.is_some()
+    }
+
     /// Opens the store of a backup's tiered part.
     ///
     /// # Errors

@@ -16,7 +16,7 @@ pub struct Claim {
     /// The process that has uploaded the object.
     pub(super) run: Run,
     pub(super) id: u64,
-    written_ms: i64,
+    pub(super) written_ms: i64,
 }
 
 fn path(Run { owner, number }: Run, id: u64) -> String {

@@ -28,7 +28,8 @@ const HANDLE_BYTES: usize = 53;
 pub struct Name {
     /// The id of the cluster or standalone broker that has written it.
     pub owner: u64,
-    /// The id that its stream had there.
+    /// The id that its stream had there before any move. For a restored stream, release 0.4 has used the id of the
+    /// original instead, which another stream can have too.
     pub stream: u64,
     /// The number of its first message.
     pub first: u64,
@@ -153,14 +154,33 @@ pub(super) fn open_unit(name: Name, key: Option<&Key>, at: u64, unit: &[u8]) -> 
     Some(content)
 }
 
+/// The place and the content of each unit of an object.
+pub type Units = Vec<(Range<u64>, Vec<u8>)>;
+
+/// Returns the handle that an object's own header implies.
+pub(super) fn handle_of(name: Name, object: &[u8]) -> Handle {
+    let key = object.as_chunks().0.get(2).and_then(|field| KeyId::of_field(u32::from_le_bytes(*field)));
+    Handle { name, bytes: object.len() as u64, key }
+}
+
 /// Checks a whole object. The error is the position of the first damage.
 pub(super) fn check(handle: &Handle, key: Option<&Key>, object: &[u8]) -> Result<(), u64> {
+    each_unit(handle, key, object, &mut |_, _| {})
+}
+
+/// Like [`check`], and passes the place and the content of each unit to `visit`.
+pub(super) fn each_unit(
+    handle: &Handle,
+    key: Option<&Key>,
+    object: &[u8],
+    visit: &mut dyn FnMut(Range<u64>, Vec<u8>),
+) -> Result<(), u64> {
     let mut rest = object.strip_prefix(&header(key)[..]).ok_or(0_u64)?;
     let mut at = HEADER_BYTES as u64;
     while !rest.is_empty() || at != handle.bytes {
         let length = u32::from_le_bytes(*rest.first_chunk().ok_or(at)?) as usize;
         let unit = rest.split_off(..length.saturating_add(UNIT_HEADER_BYTES)).ok_or(at)?;
-        open_unit(handle.name, key, at, unit).ok_or(at)?;
+        visit(at..at + unit.len() as u64, open_unit(handle.name, key, at, unit).ok_or(at)?);
         at += unit.len() as u64;
     }
     Ok(())

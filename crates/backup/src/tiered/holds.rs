@@ -4,6 +4,7 @@
 //! ```text
 //! holds/backup-BROKER-ID   the objects of a backup, until that is pruned
 //! holds/broker-OWNER-RUN   the objects of other owners that a process needs
+//! holds/orphans-OWNER-ID   objects that streams have lost: see `orphans.rs`
 //! ```
 //!
 //! Each process renews its hold, even an empty one. That shows the other nodes that it has the same store, and shows a
@@ -55,7 +56,7 @@ pub(super) struct Hold {
 }
 
 impl Hold {
-    fn holder(&self) -> String {
+    pub(super) fn holder(&self) -> String {
         self.run.map_or_else(|| self.name.clone(), Run::holder)
     }
 }
@@ -67,7 +68,7 @@ pub struct HoldRow {
     pub name: String,
     /// The last writer, in its own words.
     pub holder: String,
-    /// How many objects are held.
+    /// How many objects are held. A broker also holds all objects in its folders.
     pub objects: usize,
     /// When it was last written, in milliseconds since the Unix epoch.
     pub written_at: i64,
@@ -134,6 +135,11 @@ impl Tier {
         self.holds()?.into_iter().for_each(|hold| holders.entry(hold.holder()).or_default().push(hold));
         let row = |(name, holds): (String, Vec<Hold>)| {
             let (mut row, mut ids) = (HoldRow { name, ..HoldRow::default() }, BTreeSet::new());
+            if let Some(run) = holds.iter().find_map(|hold| hold.run) {
+                for owner in self.folders_of(run.owner)? {
+                    self.each_object(owner, &mut |name, _| _ = ids.insert(name.id))?;
+                }
+            }
             for hold in holds {
                 let list =
                     self.read_hold(&hold).unwrap_or_else(|Error(about)| List { about, ..List::default() });
@@ -143,42 +149,10 @@ impl Tier {
                     (row.holder, row.written_at) = (list.about, hold.written_ms);
                 }
             }
-            HoldRow { objects: ids.len(), ..row }
+            Ok(HoldRow { objects: ids.len(), ..row })
         };
         let uploads = self.abandoned_claims()?.into_iter().map(super::claims::row);
-        Ok(holders.into_iter().map(row).chain(uploads).collect())
-    }
-
-    /// Deletes the holds of a backup or a broker that is gone for good. The `heir` takes over that broker's folder.
-    /// Also takes the name of a stamp, or of abandoned claims.
-    ///
-    /// # Errors
-    /// There is no such holder, it still runs, or the store cannot be written.
-    pub fn release(&self, holder: &str, heir: u64) -> Result<()> {
-        if let Some(stamp) = super::stamps::path_of(holder)
-            && self.store().has(&stamp)?
-        {
-            return self.delete(&stamp);
-        }
-        if let Some(claims) = self.abandoned_claims()?.get(holder) {
-            return self.delete_claims(claims);
-        }
-        let holds: Vec<_> = self.holds()?.into_iter().filter(|hold| hold.holder() == holder).collect();
-        let first = holds.first().ok_or_else(|| Error(format!("{} has no hold '{holder}'", self.target)))?;
-        for hold in &holds {
-            let list = List::decode(&self.store().get(&path(&hold.name))?).unwrap_or_default();
-            if hold.age_ms < list.lifetime_ms {
-                return Err(Error(format!(
-                    "{} has renewed {holder} lately: stop it, and wait until list_tiering_holds shows that",
-                    list.about
-                )));
-            }
-        }
-        if let Some(Run { owner, .. }) = first.run {
-            self.inherit(heir, owner)?;
-            self.delete_claims(self.claims()?.iter().filter(|claim| claim.run.owner == owner))?;
-        }
-        holds.iter().try_for_each(|hold| self.delete_hold(&hold.name))
+        holders.into_iter().map(row).chain(uploads.map(Ok)).collect()
     }
 
     pub(super) fn holds(&self) -> Result<Vec<Hold>> {
@@ -186,7 +160,7 @@ impl Tier {
         let newest_ms = files.iter().map(|file| file.modified_ms).max().unwrap_or(0);
         let holds = files
             .into_iter()
-            .filter(|file| file.name.starts_with("broker-") || file.name.starts_with("backup-"));
+            .filter(|file| ["broker-", "backup-", "orphans-"].iter().any(|kind| file.name.starts_with(kind)));
         let holds = holds.map(|file| Hold {
             run: file
                 .name

@@ -5,6 +5,7 @@
 //! claims/OWNER-RUN-ID                 empty; an object may have been recorded: see `claims.rs`
 //! holds/NAME                          the objects that a backup or another broker needs: see `holds.rs`
 //! heirs/HEIR-OWNER                    empty; a broker has taken over the folder of one that is gone
+//! inventories/OWNER                   the objects that each stream had at the last sweep: see `orphans.rs`
 //! marks/OWNER                         since when objects are not needed: see `sweep.rs`
 //! stamps/IDENTITY                     how far a data directory has come: see `stamps.rs`
 //! ```
@@ -16,7 +17,9 @@ mod claims;
 mod format;
 mod holds;
 mod list;
+mod orphans;
 mod receipts;
+mod releasing;
 mod stamps;
 mod sweep;
 #[cfg(test)]
@@ -34,8 +37,10 @@ use crate::store::Store;
 use crate::target::{S3Settings, Target};
 use crate::{Error, Purpose, Result};
 pub use claims::Claim;
-pub use format::{Handle, Name, Packing};
+pub use format::{Handle, Name, Packing, Units};
 pub use holds::{HoldRow, Run};
+pub use orphans::StreamCensus;
+pub use releasing::Unheld;
 pub use sweep::{Census, Sweeper, Swept};
 
 pub(crate) const STREAMS: &str = "streams";
@@ -175,6 +180,21 @@ impl Tier {
             .map_err(|at| Error(format!("{} is damaged at byte {at}", self.place(handle.name))))
     }
 
+    /// Reads and checks an object that is known only by its name.
+    ///
+    /// # Errors
+    /// The object is missing or damaged, or its key is missing.
+    pub fn read_whole(&self, name: Name, keys: Option<&Keyring>) -> Result<(Handle, Units)> {
+        let bytes = self.store().get(&name.to_string())?;
+        let (handle, mut units) = (format::handle_of(name, &bytes), Units::new());
+        let key = self.key_of(&handle, keys).map_err(|lacking| Error(lacking.text))?;
+        format::each_unit(&handle, key.as_deref(), &bytes, &mut |place, content| {
+            units.push((place, content))
+        })
+        .map_err(|at| Error(format!("{} is damaged at byte {at}", self.place(name))))?;
+        Ok((handle, units))
+    }
+
     /// Whether an object is there.
     ///
     /// # Errors
@@ -207,7 +227,10 @@ impl Tier {
     }
 
     /// Passes the objects of an owner's folder to `visit`, with their sizes.
-    fn each_object(&self, owner: u64, visit: &mut dyn FnMut(Name, u64)) -> Result<()> {
+    ///
+    /// # Errors
+    /// The store cannot be listed.
+    pub fn each_object(&self, owner: u64, visit: &mut dyn FnMut(Name, u64)) -> Result<()> {
         self.store().each(&Name::folder(owner), &mut |file| {
             Name::parse(owner, &file.name).into_iter().for_each(|name| visit(name, file.bytes));
         })

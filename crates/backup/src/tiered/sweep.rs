@@ -10,11 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::list::List;
-use super::{Claim, Name, Tier};
+use super::orphans::{Evidence, Inventory};
+use super::{Claim, Name, StreamCensus, Tier};
 use crate::{Error, Result};
 
 /// After this time nobody is still writing a file in a directory.
 const UNFINISHED_AGE: Duration = Duration::from_secs(86_400);
+
+/// An upload that is still pending so long after its claim, and that no stream has, was never recorded.
+const STALLED_AGE_MS: i64 = 3_600_000;
 
 /// What all nodes of a broker need.
 #[derive(Clone, Debug, Default)]
@@ -29,8 +33,12 @@ pub struct Census {
     pub recorded: BTreeSet<u64>,
     /// The owners of those.
     pub folders: BTreeSet<u64>,
+    /// The streams, by the ids in the names of their new objects.
+    pub streams: BTreeMap<u64, StreamCensus>,
     /// The ids of uploads that may yet be recorded.
     pub pending: BTreeSet<u64>,
+    /// What [`Tier::unaccounted`] has returned before the census began.
+    pub unaccounted: BTreeSet<u64>,
     /// The claims that the sweep ends. Since the census has [decided](Self::decides) them, all nodes must have raised
     /// their stamps beyond those of all copies.
     pub decided: Vec<Claim>,
@@ -54,6 +62,15 @@ pub struct Swept {
     pub missing: BTreeSet<u64>,
     /// The size of the objects that stay only for the claims of stopped processes.
     pub abandoned_bytes: u64,
+    /// The names of the broker's holds on orphans.
+    pub orphan_holds: Vec<String>,
+}
+
+/// How the store differs from a census.
+struct Differences {
+    /// The names and sizes of the objects in the broker's folders that no stream has, by id.
+    unneeded: BTreeMap<u64, (Name, u64)>,
+    missing: BTreeSet<u64>,
 }
 
 /// What one sweep passes to the next.
@@ -63,6 +80,8 @@ pub struct Sweeper {
     has_marked: bool,
     /// When unknown processes with the broker's id had written their holds, as first seen.
     strangers: BTreeMap<String, i64>,
+    /// The ids of the uploads that had been pending for [`STALLED_AGE_MS`] at the last sweep.
+    stalled: BTreeSet<u64>,
 }
 
 impl Sweeper {
@@ -85,20 +104,7 @@ impl Sweeper {
     ) -> Result<Option<Swept>> {
         let (may_delete, path) = (std::mem::take(&mut self.has_marked), marks_path(census.owner));
         let Some(own) = self.sole_folders(tier, &census)? else { return Ok(None) };
-        // Only now, because a copy that runs could have raised the same stamps.
-        tier.delete_claims(census.decided.iter().filter(|claim| own.contains(&claim.run.owner)))?;
-        let (mut unneeded, mut missing) = (BTreeMap::new(), census.recorded.clone());
-        for &owner in own.union(&census.folders) {
-            tier.each_object(owner, &mut |name, bytes| {
-                missing.remove(&name.id);
-                if own.contains(&owner)
-                    && !census.recorded.contains(&name.id)
-                    && !census.pending.contains(&name.id)
-                {
-                    unneeded.insert(name.id, (name, bytes));
-                }
-            })?;
-        }
+        let Differences { mut unneeded, missing } = self.reconcile(tier, &census, &own, now_ms)?;
         let mut abandoned_bytes = 0;
         if !unneeded.is_empty() {
             let claims = tier.claims()?;
@@ -122,11 +128,67 @@ impl Sweeper {
         self.has_marked = true;
         unneeded.retain(|id, _| may_delete && Duration::from_millis(now_ms - marks[id]) > delete_after);
         unneeded.values().try_for_each(|(name, _)| tier.delete(&name.to_string()))?;
-        for owner in own {
+        for &owner in &own {
             let is_object = |file: &str| Name::parse(owner, file).is_some();
             tier.store().delete_unfinished(&Name::folder(owner), &is_object, UNFINISHED_AGE);
         }
-        Ok(Some(Swept { deleted: unneeded.len() as u64, missing, abandoned_bytes }))
+        let mut holds = tier.holds()?;
+        holds.retain(|hold| hold.orphaned_by().is_some_and(|owner| own.contains(&owner)));
+        let orphan_holds = holds.into_iter().map(|hold| hold.name).collect();
+        Ok(Some(Swept { deleted: unneeded.len() as u64, missing, abandoned_bytes, orphan_holds }))
+    }
+
+    /// Compares the store with the census, holds the [orphans](super::orphans), and ends claims. No copy of the broker
+    /// may be running, because it could have raised the same stamps.
+    fn reconcile(
+        &mut self,
+        tier: &Tier,
+        census: &Census,
+        own: &BTreeSet<u64>,
+        now_ms: u64,
+    ) -> Result<Differences> {
+        let (previous, claims) = (tier.read_inventory(census.owner)?, tier.claims()?);
+        let decided = census.decided.iter().filter(|claim| own.contains(&claim.run.owner));
+        let abandoned = claims.iter().filter(|claim| !census.runs.contains(&claim.run.number));
+        let evidence = Evidence {
+            census,
+            previous: previous.as_ref(),
+            abandoned: abandoned.map(|claim| claim.id).collect(),
+            newly_recorded: decided
+                .clone()
+                .map(|claim| claim.id)
+                .filter(|id| !self.stalled.contains(id))
+                .collect(),
+        };
+        let mut folders = own | &census.folders;
+        folders.extend(previous.iter().flat_map(|previous| &previous.folders));
+        let (mut unneeded, mut missing, mut orphans) =
+            (BTreeMap::new(), census.recorded.clone(), BTreeSet::new());
+        for owner in folders {
+            tier.each_object(owner, &mut |name, bytes| {
+                missing.remove(&name.id);
+                if census.recorded.contains(&name.id) {
+                    return;
+                }
+                if evidence.is_orphan(name) {
+                    orphans.insert(name.id);
+                } else if own.contains(&owner) && !census.pending.contains(&name.id) {
+                    unneeded.insert(name.id, (name, bytes));
+                }
+            })?;
+        }
+        // In this order, a crash leaves each object with a hold, a place in the inventory, or a claim.
+        tier.hold_orphans(census.owner, &orphans)?;
+        let inventory = Inventory::of(census);
+        if previous.as_ref() != Some(&inventory) {
+            tier.write_inventory(census.owner, &inventory)?;
+        }
+        let orphaned =
+            claims.iter().filter(|claim| own.contains(&claim.run.owner) && orphans.contains(&claim.id));
+        tier.delete_claims(decided.chain(orphaned))?;
+        let old = claims.iter().filter(|claim| claim.written_ms + STALLED_AGE_MS < now_ms as i64);
+        self.stalled = old.map(|claim| claim.id).filter(|id| census.pending.contains(id)).collect();
+        Ok(Differences { unneeded, missing })
     }
 
     /// Returns the owners of the broker's folders, unless a process outside the census may be using one. Deletes the

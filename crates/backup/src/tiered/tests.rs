@@ -42,9 +42,17 @@ impl Site {
         fs::File::open(path).unwrap().set_modified(SystemTime::now() - PERIOD * periods_ago).unwrap();
     }
 
+    /// Gives the stream of all objects these offsets and objects.
+    fn set_stream(&mut self, offsets: Range<u64>, objects: &[u64]) {
+        self.census.recorded = objects.iter().copied().collect();
+        let objects = self.census.recorded.clone();
+        self.census.streams.insert(2, StreamCensus { floor: offsets.start, end: offsets.end, objects });
+    }
+
     fn sweep_after(&mut self, ms: u64) -> Result<Option<Swept>> {
         self.now_ms += ms;
         self.census.decided = self.tier.claims()?.into_iter().filter(|it| self.census.decides(it)).collect();
+        self.census.unaccounted = self.tier.unaccounted(OWN.owner)?;
         self.sweeper.sweep(&self.tier, self.census.clone(), self.now_ms, DELETE_AFTER)
     }
 
@@ -208,4 +216,52 @@ fn directory_behind_its_stamp_is_refused_until_that_is_released() {
     assert!(refusal.starts_with("a newer copy"));
     site.tier.release(refusal.rsplit(' ').next().unwrap(), 1).unwrap();
     assert_eq!(next(4).unwrap(), 5);
+}
+
+#[test]
+fn object_that_leaves_its_stream_is_held_unless_retention_or_a_deletion_explains_it() {
+    for (offsets, loses_node, is_held) in [
+        (Some(0..0), false, true),
+        (Some(3..9), false, true),
+        (Some(4..9), true, false),
+        (None, false, false),
+        (None, true, true),
+    ] {
+        // Object 10 is in the inventory, 11 is newer than that, and 12 is a failed upload.
+        let mut site = Site::with(&[(1, 10), (1, 11), (1, 12)]);
+        site.census.former_owners = [7, 8].into();
+        site.set_stream(0..4, &[10]);
+        site.sweep_after(0).unwrap();
+        let stored =
+            list::List::decode(&fs::read(site.dir.path().join("inventories/0000000000000001")).unwrap());
+        assert_eq!(stored.unwrap().numbers, [2, 7, 8, 0, 10, 2]);
+        site.tier.claim(OWN, 11).unwrap();
+        site.set_stream(offsets.clone().unwrap_or_default(), &[]);
+        site.census.streams.retain(|_, _| offsets.is_some());
+        site.census.former_owners.retain(|node| *node == 7 || !loses_node);
+        assert_eq!(site.survivors(), if is_held { vec![10, 11] } else { vec![] }, "{offsets:?} {loses_node}");
+        for hold in site.sweep_after(0).unwrap().unwrap().orphan_holds {
+            assert_eq!(site.tier.unheld_after(&hold, 1).unwrap().unwrap().len(), 2);
+            site.tier.release(&hold, 1).unwrap();
+        }
+        assert!(site.survivors().is_empty());
+    }
+}
+
+#[test]
+fn first_sweep_holds_objects_beyond_the_end_of_their_stream() {
+    let mut site = Site::with(&[(1, 10)]);
+    site.set_stream(0..0, &[]);
+    assert_eq!(site.survivors(), [10]);
+}
+
+#[test]
+fn upload_of_a_deposed_leader_is_no_orphan() {
+    let mut site = Site::with(&[(1, 10)]);
+    site.set_stream(0..4, &[]);
+    site.tier.claim(OWN, 10).unwrap();
+    site.census.pending = [10].into();
+    site.sweep_after(site.tier.claims().unwrap()[0].written_ms as u64 + 7_200_000).unwrap();
+    site.census.pending.clear();
+    assert!(site.survivors().is_empty());
 }

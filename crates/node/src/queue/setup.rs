@@ -75,7 +75,7 @@ impl QueueSetup {
     }
 
     /// The id that the queue had before any move, given its present one.
-    pub(crate) fn lasting_id(&self, id: QueueId) -> QueueId {
+    pub fn lasting_id(&self, id: QueueId) -> QueueId {
         self.moved.as_ref().map_or(id, |lineage| QueueId(lineage.origin))
     }
 

@@ -30,6 +30,7 @@ use crate::workers::Workers;
 pub use settings::TieringSettings;
 pub(crate) use settings::absence;
 use status::{Area, Problems};
+pub use sweeping::needed_objects;
 
 /// Whether this build tiers streams.
 pub const IS_BUILT: bool = cfg!(feature = "tiering");
@@ -127,7 +128,11 @@ impl Objects {
         objects.iter().try_for_each(check).map_err(|lacking| Error(lacking.text))
     }
 
-    fn run(&self) -> Result<Run, Error> {
+    /// Returns the name of this process in the store.
+    ///
+    /// # Errors
+    /// The process has not reached the store yet.
+    pub fn run(&self) -> Result<Run, Error> {
         self.run.get().copied().ok_or_else(|| not_reached(self.tier.target()))
     }
 
@@ -152,8 +157,13 @@ impl Objects {
     pub fn begin(self: &Arc<Self>, queue: &QueueHandle, plan: &Plan) -> Result<Upload, ObjectError> {
         let Plan { numbers, bytes, .. } = plan;
         let (key, run, id) = (self.common_key()?, self.run()?, Random::seeded().next_number());
-        let name =
-            Name { owner: run.owner, stream: queue.first_id().0, first: numbers.start, end: numbers.end, id };
+        let name = Name {
+            owner: run.owner,
+            stream: queue.lasting_id().0,
+            first: numbers.start,
+            end: numbers.end,
+            id,
+        };
         self.pending.lock().insert(id, (Instant::now(), key.as_ref().map(|key| key.id())));
         let unfinished = Unfinished { pending: self.pending.clone(), id: Some(id) };
         let mut packing = Packing::new(name, key);
@@ -309,7 +319,7 @@ fn streams(broker: &Broker) -> Vec<Arc<QueueHandle>> {
 }
 
 /// Returns the objects of this node's replica of a stream; none if one is of a newer version.
-fn objects_of(queue: &QueueHandle) -> Option<Vec<Handle>> {
+pub fn objects_of(queue: &QueueHandle) -> Option<Vec<Handle>> {
     let mut state = queue.lock();
     let Some(stream) = state.machine.stream() else { return Some(Vec::new()) };
     stream.objects().map(|object| Handle::decode(object.handle)).collect()

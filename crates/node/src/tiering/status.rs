@@ -38,6 +38,7 @@ pub(super) enum Area {
     Abandoned,
     Sweeps,
     Stamp,
+    Orphans,
 }
 
 impl Area {

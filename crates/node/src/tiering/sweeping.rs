@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_backup::tiered::{Census, Sweeper, Swept};
 use posthouse_backup::{Error, Result};
+use posthouse_cluster::features::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::status::Area;
@@ -50,6 +51,18 @@ struct Needs {
     /// The ids of the streams that it knows, and of those of which it has everything that is committed.
     streams: Vec<u64>,
     complete: Vec<u64>,
+    /// The same streams, in the order in which `recorded` has their objects. Release 0.4 does not send this.
+    #[serde(default)]
+    extents: Vec<Extent>,
+}
+
+/// What one replica has of a stream.
+#[derive(Serialize, Deserialize)]
+struct Extent {
+    lasting_id: u64,
+    floor: u64,
+    end: u64,
+    objects: usize,
 }
 
 pub(super) fn serve_commands(broker: &Arc<Broker>) {
@@ -63,7 +76,7 @@ pub(super) fn rounds() -> Round {
         let swept = sweep(&mut sweeper, &mut lacking_since, broker, objects);
         let problem = swept.as_ref().err().map(|problem| format!("old objects are not deleted: {problem}"));
         objects.problems.set(Area::Sweeps, problem);
-        let Ok(Some(Swept { deleted, missing, abandoned_bytes })) = swept else {
+        let Ok(Some(Swept { deleted, missing, abandoned_bytes, orphan_holds })) = swept else {
             sweeper.skip();
             return objects.settings.period(RETRY);
         };
@@ -73,6 +86,9 @@ pub(super) fn rounds() -> Round {
             |id| format!("{to} lacks {count} of the streams' objects; the name of one ends in {id:016x}");
         objects.problems.set(Area::Missing, missing.first().map(problem));
         objects.problems.set(Area::Abandoned, abandoned(abandoned_bytes));
+        let problem =
+            |hold| format!("streams have lost tiered messages, which the hold {hold} keeps in {to}");
+        objects.problems.set(Area::Orphans, orphan_holds.first().map(problem));
         objects.settings.period(PERIOD)
     })
 }
@@ -88,20 +104,31 @@ fn sweep(
     if nodes.iter().any(|node| node.as_str() < broker.settings().node_name.as_str()) {
         objects.problems.set(Area::Missing, None);
         objects.problems.set(Area::Abandoned, None);
+        objects.problems.set(Area::Orphans, None);
         return Ok(None);
     }
     if objects.others.lock().is_err() {
         return Ok(None);
     }
-    let claims = objects.tier.claims()?;
+    let owner = objects.run()?.owner;
+    let (claims, unaccounted) = (objects.tier.claims()?, objects.tier.unaccounted(owner)?);
     let answers = Inquiry::of_others(broker, &ListNeeds {}).answers();
     if let Some(silent) = nodes.iter().find(|node| answers.iter().all(|(of, _)| of != *node)) {
         return Err(Error(format!("node {silent} does not answer")));
     }
-    let mut census = Census { owner: objects.run()?.owner, ..Census::default() };
+    let mut census = Census { owner, unaccounted, ..Census::default() };
     let (mut streams, mut complete) = (BTreeSet::new(), BTreeSet::new());
     for needs in answers.into_iter().map(|(_, needs)| needs).chain([needs(broker)]) {
-        let Some(needs) = needs else { return Ok(None) };
+        // Without the extents, a sweep could not tell retention from a loss.
+        let Some(needs) = needs.filter(|needs| needs.extents.len() == needs.streams.len()) else {
+            return Ok(None);
+        };
+        let mut recorded = needs.recorded.iter();
+        for extent in &needs.extents {
+            let stream = census.streams.entry(extent.lasting_id).or_default();
+            (stream.floor, stream.end) = (stream.floor.max(extent.floor), stream.end.max(extent.end));
+            stream.objects.extend(recorded.by_ref().take(extent.objects));
+        }
         census.former_owners.insert(needs.former_owner);
         census.runs.insert(needs.run);
         census.recorded.extend(needs.recorded);
@@ -122,6 +149,14 @@ fn sweep(
     sweeper.sweep(&objects.tier, census, now_ms(), objects.settings.delete_after)
 }
 
+/// Returns the ids of the objects that streams have or are uploading, and whether all nodes have told theirs. Blocks.
+pub fn needed_objects(broker: &Broker) -> (BTreeSet<u64>, bool) {
+    let answers = Inquiry::of_others(broker, &ListNeeds {}).with_own(needs(broker));
+    let is_complete = answers.iter().flatten().count() > broker.other_names().len();
+    let ids = answers.into_iter().flatten().flat_map(|needs| needs.recorded.into_iter().chain(needs.pending));
+    (ids.chain(super::all_objects(broker).map(|object| object.name.id)).collect(), is_complete)
+}
+
 fn abandoned(bytes: u64) -> Option<String> {
     (bytes >= ABANDONED_BYTES_MIN).then(|| {
         format!(
@@ -139,6 +174,10 @@ fn wait_for_streams(count: usize, waited: Duration) -> Result<Option<Swept>> {
 }
 
 fn needs(broker: &Broker) -> Option<Needs> {
+    // This also stops the sweeps of release 0.4, which would delete orphans.
+    if !broker.features().all_have(Feature::OrphanHolds) {
+        return None;
+    }
     let objects = broker.services().objects().filter(|objects| objects.is_stamped.load(Ordering::Acquire))?;
     // Before the streams are read, to which uploads pass from here.
     let pending = objects.pending.lock().keys().copied().collect();
@@ -156,7 +195,12 @@ fn needs(broker: &Broker) -> Option<Needs> {
         let is_current = has_replica()
             && group
                 .is_none_or(|(group, all)| *caught_up.entry(group).or_insert_with(|| all.catch_up(group)));
-        for object in objects_of(&stream)? {
+        let handles = objects_of(&stream)?;
+        // The floor is read after the objects, so that it explains every object that retention has removed.
+        let (floor, end) =
+            stream.lock().machine.stream().map_or((0, 0), |state| (state.floor(), state.next_seq()));
+        needs.extents.push(Extent { lasting_id: stream.lasting_id().0, floor, end, objects: handles.len() });
+        for object in handles {
             needs.recorded.push(object.name.id);
             needs.folders.insert(object.name.owner);
         }

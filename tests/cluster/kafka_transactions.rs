@@ -197,6 +197,20 @@ fn aborted_records_stay_hidden_in_objects() {
 }
 
 #[test]
+fn attached_objects_decide_a_transaction_that_was_open_in_the_backup() {
+    let (tier, vault) = (Tier::new(), Vault::new());
+    let broker = Broker::start(tier.of(alone().kafka()));
+    let mut producer = Producer::start(from_ref(&broker));
+    producer.write(TOPICS[0], 0);
+    broker.ctl(&["backup", &vault.target()]);
+    (0..6).for_each(|number| producer.transact(number));
+    keep(&broker, 0);
+    await_local(&broker, "left-0", 0);
+    let copy = vault.restored(tier.of(alone().kafka()), &["--attach-tiered"]);
+    assert_eq!(read_stream(&copy, "left-0"), ["0", "1", "3", "4"]);
+}
+
+#[test]
 fn first_node_to_return_lists_one_that_is_still_starting() {
     let mut cluster = Cluster::start_with(Options::kafka);
     // The first client needs the versions of all nodes, which a new cluster may not have stored yet.

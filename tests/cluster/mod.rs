@@ -63,6 +63,7 @@ mod stomp;
 mod streams;
 mod survivor;
 mod tiered;
+mod tiered_losses;
 mod tiering;
 mod transactions;
 mod transfers;

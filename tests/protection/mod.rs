@@ -1,8 +1,10 @@
 //! Backups, standbys and encryption at rest. `cluster/backups.rs` and `cluster/standbys.rs` use the same steps on
 //! three nodes.
 
+pub(crate) mod attaching;
 mod backups;
 pub(crate) mod contents;
+mod dry_runs;
 mod encryption;
 pub(crate) mod load;
 mod s3;

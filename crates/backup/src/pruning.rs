@@ -22,6 +22,12 @@ pub struct Pruned {
     pub warning: Option<String>,
 }
 
+/// The backups that a pruning deletes, by id and without their images, and the objects that the other backups need.
+struct Choice {
+    old: Vec<(String, Manifest)>,
+    needed: HashSet<String>,
+}
+
 impl Repository {
     /// Of the backups that `may_go`, deletes those that have `keep` whole ones of the same broker after them. One that
     /// lacks an object does not count. `writer` is as for [`Self::upload`].
@@ -42,21 +48,8 @@ impl Repository {
         };
         // Before the manifests are listed: a backup that ends meanwhile has its manifest among them.
         let mut pruned = Pruned { is_deferred: lock.sees(locks::BACKUP)?, ..Pruned::default() };
-        let (mut newer, mut old, mut needed) = (HashMap::new(), Vec::new(), HashSet::new());
         let present = self.objects()?;
-        for id in self.ids()?.into_iter().rev() {
-            let manifest = self.manifest(&id).map_err(|Error(problem)| {
-                Error(format!("{problem}; delete that file if its backup is not needed"))
-            })?;
-            let newer: &mut usize = newer.entry(manifest.broker.clone()).or_default();
-            if may_go(&manifest) && *newer >= keep.get() {
-                old.push((id, Manifest { images: Vec::new(), ..manifest }));
-            } else {
-                let is_there = manifest.pieces().all(|piece| present.get(&piece.name) == Some(&piece.bytes));
-                *newer += usize::from(may_go(&manifest) && manifest.is_whole() && is_there);
-                needed.extend(manifest.pieces().map(|piece| piece.name.clone()));
-            }
-        }
+        let Choice { old, needed } = self.choose(&present, keep.get(), may_go)?;
         for (id, manifest) in old {
             self.prepare_release(&manifest)?;
             delete(manifest_path(&id))?;
@@ -75,5 +68,37 @@ impl Repository {
         }
         self.store.delete_unfinished(objects::FOLDER, &objects::is_name, Duration::ZERO);
         Ok(pruned)
+    }
+
+    /// Returns the backups that [`Self::prune`] would delete, newest first and without their images.
+    ///
+    /// # Errors
+    /// The target or a manifest cannot be read.
+    pub fn prunable(&self, keep: usize, may_go: &dyn Fn(&Manifest) -> bool) -> Result<Vec<Manifest>> {
+        let Choice { old, .. } = self.choose(&self.objects()?, keep, may_go)?;
+        Ok(old.into_iter().map(|(_, manifest)| manifest).collect())
+    }
+
+    fn choose(
+        &self,
+        present: &HashMap<String, u64>,
+        keep: usize,
+        may_go: &dyn Fn(&Manifest) -> bool,
+    ) -> Result<Choice> {
+        let (mut newer, mut old, mut needed) = (HashMap::new(), Vec::new(), HashSet::new());
+        for id in self.ids()?.into_iter().rev() {
+            let manifest = self.manifest(&id).map_err(|Error(problem)| {
+                Error(format!("{problem}; delete that file if its backup is not needed"))
+            })?;
+            let newer: &mut usize = newer.entry(manifest.broker.clone()).or_default();
+            if may_go(&manifest) && *newer >= keep {
+                old.push((id, Manifest { images: Vec::new(), ..manifest }));
+            } else {
+                let is_there = manifest.pieces().all(|piece| present.get(&piece.name) == Some(&piece.bytes));
+                *newer += usize::from(may_go(&manifest) && manifest.is_whole() && is_there);
+                needed.extend(manifest.pieces().map(|piece| piece.name.clone()));
+            }
+        }
+        Ok(Choice { old, needed })
     }
 }

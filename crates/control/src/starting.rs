@@ -47,6 +47,12 @@ pub trait Standby: Send + Sync {
     /// # Errors
     /// It stays a standby, for this reason.
     fn promote(&self, is_forced: bool) -> Result<Value, String>;
+
+    /// Returns the rows of what a promotion would lose.
+    ///
+    /// # Errors
+    /// The promotion would be refused.
+    fn losses_of_promotion(&self, is_forced: bool) -> Result<Value, String>;
 }
 
 /// The socket of a [`StartingNode`]; dropping it makes way for [`Control`](super::Control).
@@ -131,6 +137,10 @@ impl Responder {
             (Some("standby_status"), Some(standby)) => Ok(Outcome::Done(json!([standby.status()]))),
             (Some("promote_standby"), Some(standby)) => {
                 standby.promote(request["args"]["force"] == true).map(Outcome::Done).map_err(Failure::state)
+            }
+            (Some(commands::DRY_RUN), Some(standby)) if request["args"]["command"] == "promote_standby" => {
+                let is_forced = request["args"]["args"]["force"] == true;
+                standby.losses_of_promotion(is_forced).map(Outcome::Done).map_err(Failure::state)
             }
             (Some("status"), _) => Ok(Outcome::Done(json!({
                 "version": version,

@@ -6,7 +6,9 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use posthouse_admin::backup::restoring::{self, Restored};
+use posthouse_admin::backup::losses;
+use posthouse_admin::backup::restoring::{self, RestoreOptions, Restored};
+use posthouse_admin::losses::Loss;
 use posthouse_backup::manifest::Manifest;
 use posthouse_backup::target::Target;
 use posthouse_backup::{Pruned, Repository};
@@ -14,6 +16,7 @@ use posthouse_node::random::Random;
 use posthouse_storage::keys::Keyring;
 use serde_json::{Value, json};
 
+use crate::ctl::dry_run;
 use crate::offline::OfflineArgs;
 use crate::output::meter::{Meter, amount, counted};
 use crate::output::terminal::{STATE, absolute, fail, print, warn};
@@ -70,6 +73,9 @@ enum Command {
         /// How many whole backups of each broker stay
         #[arg(long, value_name = "N", value_parser = count)]
         keep: NonZeroUsize,
+        /// Only list the backups that would be deleted
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 
@@ -102,6 +108,12 @@ pub(crate) struct RestoreArgs {
     /// Accept a backup that was made without some nodes or files, or whose tiered part is out of reach
     #[arg(long)]
     partial: bool,
+    /// Continue streams with the messages that the original has tiered since the backup
+    #[arg(long)]
+    attach_tiered: bool,
+    /// Rehearse the restore, say what it would lack, and empty the directory again
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     settings: OfflineArgs,
 }
@@ -168,7 +180,7 @@ pub(crate) fn run(BackupArgs { command, settings }: &BackupArgs) -> ExitCode {
         Command::List { json, .. } => list(&opened.repository, *json),
         Command::Verify { id, .. } => verify(&opened, id.as_ref()),
         Command::Hold { id, .. } => hold(&opened, id.as_ref()),
-        Command::Prune { keep, .. } => prune(&opened.repository, *keep),
+        Command::Prune { keep, dry_run, .. } => prune(&opened.repository, *keep, *dry_run),
     });
     finish("backup", result)
 }
@@ -268,7 +280,12 @@ fn metered(all: u64) -> impl FnMut(u64) {
     }
 }
 
-fn prune(repository: &Repository, keep: NonZeroUsize) -> Result<String> {
+fn prune(repository: &Repository, keep: NonZeroUsize, is_dry_run: bool) -> Result<String> {
+    let losses = losses::of_pruning(repository, keep.get(), &|_| true)?;
+    if is_dry_run {
+        return Ok(dry_run::table(&losses));
+    }
+    dry_run::announce(&losses);
     let writer = format!("{:016x}", Random::seeded().next_number());
     let Pruned { backups, bytes, is_deferred, warning } = repository.prune(&writer, keep, &|_| true)?;
     warning.iter().for_each(|warning| warn(format_args!("backup: warning: {warning}")));
@@ -290,21 +307,38 @@ pub(crate) fn restore(args: &RestoreArgs) -> ExitCode {
             .into());
         }
         let into = (&*dir, opened.keys);
-        let Restored { queues, messages, warnings } = restoring::restore(
-            &opened.repository,
-            &manifest,
-            into,
-            args.partial,
-            &mut metered(manifest.bytes()),
-        )?;
+        let options = RestoreOptions {
+            partial: args.partial,
+            attaches_tiered: args.attach_tiered,
+            is_dry_run: args.dry_run,
+        };
+        let (Restored { queues, messages, warnings }, attached) =
+            restoring::restore(&opened.repository, &manifest, into, options, &mut metered(manifest.bytes()))?;
         warnings.iter().for_each(|warning| warn(format_args!("restore: warning: {warning}")));
         let (queues, messages) = (counted(queues, "queue"), counted(messages, "message"));
-        let tiered = match manifest.tiered_bytes() {
+        if args.dry_run {
+            let mut losses =
+                vec![Loss::uncounted("other changes", format!("the original since backup {id}"))];
+            losses.extend(manifest.missing.iter().map(|part| Loss::uncounted("messages", part)));
+            let table = dry_run::table(&[attached.left, losses].concat());
+            return Ok(format!("Backup {id} would restore {queues}, {messages}.\n{table}"));
+        }
+        for Loss { count, what, of } in attached.left.iter().filter(|loss| !loss.is_nothing()) {
+            warn(format_args!("restore: warning: left out {what} ({}) of {of}", count.unwrap_or(0)));
+        }
+        let attached_bytes: u64 = attached.objects.iter().map(|object| object.bytes).sum();
+        let mut tiered = match manifest.tiered_bytes() + attached_bytes {
             0 => String::new(),
             bytes => {
                 format!("Its streams have {} more in their store, so it needs tiering.to.\n", amount(bytes))
             }
         };
+        if args.attach_tiered {
+            tiered += &format!(
+                "Attached {} from after the backup.\n",
+                counted(attached.messages, "tiered message")
+            );
+        }
         Ok(format!(
             "Restored {}backup {id} into {}: {queues}, {messages}.\n{tiered}\
              Bridges, links, databases and backups are paused until posthouse ctl resume_external.\n",

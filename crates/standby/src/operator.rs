@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 
 use posthouse_admin::backup::feeds::StandbyRow;
+use posthouse_admin::losses::Loss;
 use posthouse_model::sync::Mutex;
 use posthouse_node::clock::now_ms;
 use serde::Serialize;
@@ -117,30 +118,55 @@ impl Operator {
     /// # Errors
     /// It has no copy; or the promotion is not forced, and might lose something.
     pub fn promote(&self, is_forced: bool) -> Result<Promoted, String> {
-        if let Some(rival) = self.rival().filter(|_| !is_forced) {
-            return Err(self.demotion(&rival));
-        }
+        self.check_promotion(is_forced)?;
         let (answer, answered) = mpsc::channel();
-        let obstacle = self.obstacle().filter(|_| !is_forced);
         let mut status = self.status.lock();
-        match (status.as_of_ms, obstacle) {
-            (None, _) => return Err("the standby has no complete copy yet: see standby_status".to_owned()),
-            (_, Some(obstacle)) => {
-                return Err(format!(
-                    "{obstacle}; --force promotes it as it is, and loses what standby_status reports"
-                ));
-            }
-            _ if self.is_forced() || (status.is_promoting && !is_forced) => {
-                return Err("the standby is being promoted".to_owned());
-            }
-            _ => status.is_promoting = true,
+        if self.is_forced() || (status.is_promoting && !is_forced) {
+            return Err("the standby is being promoted".to_owned());
         }
+        status.is_promoting = true;
         self.is_forced.send_replace(is_forced);
         let sent = self.wishes.send(Wish { is_forced, answer });
         drop(status);
         sent.ok()
             .and_then(|()| answered.recv().ok())
             .unwrap_or_else(|| Err("the standby has ended".to_owned()))
+    }
+
+    /// Returns what a promotion would lose now. A planned one loses no durable data.
+    ///
+    /// # Errors
+    /// As [`Self::promote`].
+    pub fn losses_of_promotion(&self, is_forced: bool) -> Result<Vec<Loss>, String> {
+        self.check_promotion(is_forced)?;
+        let StandbyRow { primary, lag_seconds, .. } = self.status();
+        let mut losses =
+            vec![Loss::uncounted("transient messages and queues", format!("the primary {primary}"))];
+        if is_forced {
+            const CHANGES: &str = "confirmed messages and other changes";
+            let lag = lag_seconds.unwrap_or_default();
+            losses.push(Loss::uncounted(
+                CHANGES,
+                format!("the last {lag:.1} seconds of the primary {primary}"),
+            ));
+            let of_rival = |rival| format!("the standby {rival}, for which the primary was demoted");
+            losses.extend(self.rival().map(|rival| Loss::uncounted(CHANGES, of_rival(rival))));
+            let at_risk = |problem| Loss::uncounted("tiered messages", format!("this standby: {problem}"));
+            losses.extend(self.hold_problem().map(at_risk));
+        }
+        Ok(losses)
+    }
+
+    fn check_promotion(&self, is_forced: bool) -> Result<(), String> {
+        if let Some(rival) = self.rival().filter(|_| !is_forced) {
+            return Err(self.demotion(&rival));
+        }
+        if self.status.lock().as_of_ms.is_none() {
+            return Err("the standby has no complete copy yet: see standby_status".to_owned());
+        }
+        self.obstacle().filter(|_| !is_forced).map_or(Ok(()), |obstacle| {
+            Err(format!("{obstacle}; --force promotes it as it is, and loses what standby_status reports"))
+        })
     }
 
     /// Returns why the standby cannot get everything that the primary has, if it cannot.

@@ -7,6 +7,7 @@
 
 pub mod feeds;
 pub mod health;
+pub mod losses;
 pub mod restoring;
 mod schedule;
 mod source;
@@ -158,22 +159,28 @@ impl Backups {
         self.spawn(order, None).map(|(id, _)| id)
     }
 
-    /// `unless_newer` makes it a scheduled backup, which gives way to another node's that is younger than this.
-    fn spawn(
-        self: &Arc<Self>,
-        order: Order,
-        unless_newer: Option<Duration>,
-    ) -> Result<(String, std::thread::JoinHandle<()>)> {
+    /// Returns the broker, the target of a backup, and how many backups stay there.
+    fn resolve(&self, order: &Order) -> Result<(Arc<Broker>, Target, Option<NonZeroUsize>)> {
         let refuse = |problem: &str| Error(problem.to_owned());
         let broker = self.broker.upgrade().filter(|_| posthouse_backup::IS_BUILT);
         let broker = broker.ok_or_else(|| refuse("this build has no backups"))?;
-        let to = order.to.or(self.settings.to.clone());
+        let to = order.to.clone().or(self.settings.to.clone());
         let to =
             to.ok_or_else(|| refuse("expected a directory or s3://BUCKET/PREFIX, or the setting backup.to"))?;
         let keep = order.keep.or(self.settings.keep.filter(|_| self.settings.to.as_ref() == Some(&to)));
         if let Some(pause) = broker.external_pause() {
             return Err(refuse(pause));
         }
+        Ok((broker, to, keep))
+    }
+
+    /// `unless_newer` makes it a scheduled backup, which gives way to another node's that is younger than this.
+    fn spawn(
+        self: &Arc<Self>,
+        order: Order,
+        unless_newer: Option<Duration>,
+    ) -> Result<(String, std::thread::JoinHandle<()>)> {
+        let (broker, to, keep) = self.resolve(&order)?;
         let began_ms = now_ms();
         let (id, mut rows) = (Manifest::id_at(began_ms), self.rows.lock());
         if let Some(running) = rows.back().filter(|row| row.state == RUNNING) {

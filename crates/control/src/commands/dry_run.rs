@@ -37,6 +37,7 @@ pub(super) fn run(shared: &Shared, command: Command) -> Result<Value, Failure> {
         Subject::Schemas(command) => super::schemas::losses(shared, command),
         Subject::Links(command) => super::links::losses(shared, command),
         Subject::Moves(command) => super::moves::losses(shared, command),
+        Subject::Protection(command) => super::protection::losses(shared, command),
         Subject::Streams(command) => super::streams::losses(shared, command),
         _ => Err(missing()),
     }?;

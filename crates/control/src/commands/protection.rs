@@ -2,7 +2,8 @@
 
 use std::num::NonZeroUsize;
 
-use posthouse_admin::backup::Order;
+use posthouse_admin::backup::{Order, losses};
+use posthouse_admin::losses::Loss;
 use posthouse_admin::{self as admin, AdminError};
 use posthouse_model::name::Name;
 use posthouse_node::broker::{demoted, restored};
@@ -13,7 +14,7 @@ use posthouse_node::tiering::status as tiering;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Failure, Shared, rows};
+use super::{Failure, Shared, dry_run, rows};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -57,15 +58,12 @@ pub(super) enum Command {
 pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Result<Value, Failure> {
     Ok(match command {
         Command::BeginBackup { to, keep, partial } => {
-            let to = to
-                .map(|to| to.parse())
-                .transpose()
-                .map_err(|expected| Failure::usage(format!("expected {expected}")))?;
-            json!({"id": facts.backups.begin(Order { to, keep, partial }).map_err(|error| Failure::state(error.0))?})
+            let order = order(to, keep, partial)?;
+            json!({"id": facts.backups.begin(order).map_err(|error| Failure::state(error.0))?})
         }
         Command::BackupStatus {} => rows(facts.backups.list()),
         Command::CancelBackup {} => {
-            json!({"id": facts.backups.cancel().ok_or_else(|| Failure::state("this node runs no backup"))?})
+            json!({"id": facts.backups.cancel().ok_or_else(no_backup)?})
         }
         Command::Scrub { .. } if broker.wal().is_none() => {
             return Err(Failure::state("a broker without a data directory has nothing to scrub"));
@@ -83,14 +81,9 @@ pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Re
             json!({"state": if resumed.map_err(AdminError::from)? { "resume" } else { "were not paused" }})
         }
         Command::StandbyStatus {} => rows(facts.backups.feeds().list()),
-        Command::PromoteStandby { force } => {
-            let command = if force { "promote_standby --force" } else { "promote_standby" };
-            return Err(Failure::state(format!("{command}: expected a standby, got a broker")));
-        }
+        Command::PromoteStandby { force } => return Err(not_a_standby(force)),
         Command::ForgetStandby { name } if facts.backups.feeds().forget(broker, &name) => Value::Null,
-        Command::ForgetStandby { name } => {
-            return Err(Failure::state(format!("there is no standby '{name}'")));
-        }
+        Command::ForgetStandby { name } => return Err(unknown_standby(&name)),
         Command::CancelDemotion { force } => {
             if !force {
                 demoted::check_not_replaced(broker).map_err(|error| Failure::state(error.to_string()))?;
@@ -110,4 +103,61 @@ pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Re
             .map(|()| Value::Null)
             .map_err(|error| Failure::state(error.0))?,
     })
+}
+
+/// Returns what the command would lose.
+pub(super) fn losses(Shared { broker, facts, .. }: &Shared, command: Command) -> Result<Vec<Loss>, Failure> {
+    Ok(match command {
+        Command::BeginBackup { to, keep, partial } => facts
+            .backups
+            .losses_of_backup(&order(to, keep, partial)?)
+            .map_err(|error| Failure::state(error.0))?,
+        Command::CancelBackup {} => vec![facts.backups.loss_of_cancelling().ok_or_else(no_backup)?],
+        Command::PromoteStandby { force } => return Err(not_a_standby(force)),
+        Command::ForgetStandby { name } => {
+            // In a cluster, a node that has restarted does not know the standbys that the others still feed.
+            if broker.other_names().is_empty()
+                && facts.backups.feeds().list().iter().all(|row| row.name != name)
+            {
+                return Err(unknown_standby(&name));
+            }
+            vec![Loss::uncounted(
+                "unread changes",
+                format!("the standby {name}, which then needs a new full copy"),
+            )]
+        }
+        Command::CancelDemotion { force: true } => {
+            let of =
+                |standby| format!("the standby {standby}, if it was promoted: they never reach this broker");
+            Vec::from_iter(
+                demoted::demoted_for(broker).map(|standby| Loss::uncounted("new messages", of(standby))),
+            )
+        }
+        Command::CancelDemotion { force: false } => {
+            demoted::check_not_replaced(broker).map_err(|error| Failure::state(error.to_string()))?;
+            Vec::new()
+        }
+        Command::ReleaseTieringHold { name } => {
+            losses::of_release(broker, &name).map_err(|error| Failure::state(error.0))?
+        }
+        _ => return Err(dry_run::missing()),
+    })
+}
+
+fn order(to: Option<String>, keep: Option<NonZeroUsize>, partial: bool) -> Result<Order, Failure> {
+    let to = to.map(|to| to.parse()).transpose();
+    Ok(Order { to: to.map_err(|expected| Failure::usage(format!("expected {expected}")))?, keep, partial })
+}
+
+fn no_backup() -> Failure {
+    Failure::state("this node runs no backup")
+}
+
+fn not_a_standby(is_forced: bool) -> Failure {
+    let command = if is_forced { "promote_standby --force" } else { "promote_standby" };
+    Failure::state(format!("{command}: expected a standby, got a broker"))
+}
+
+fn unknown_standby(name: &str) -> Failure {
+    Failure::state(format!("there is no standby '{name}'"))
 }

@@ -97,4 +97,8 @@ impl starting::Standby for Commands {
     fn promote(&self, is_forced: bool) -> Result<Value, String> {
         self.0.promote(is_forced).map(|promoted| json!(promoted))
     }
+
+    fn losses_of_promotion(&self, is_forced: bool) -> Result<Value, String> {
+        self.0.losses_of_promotion(is_forced).map(|losses| json!(losses))
+    }
 }

@@ -47,7 +47,8 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             } else if object.is_timed && object.greatest_ms < Some(ms) {
                 seq = seq.max(object.numbers.end);
             } else if let Some(index) = self.fetched.index(object.numbers.end) {
-                seq = index.times.iter().copied().fold(seq, skip);
+                // After a restore, the offsets beyond an attached object belong to other messages than its index says.
+                seq = index.times.iter().copied().fold(seq, skip).min(object.numbers.end);
             }
         }
         self.spans().fold(seq, skip)

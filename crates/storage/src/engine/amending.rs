@@ -4,10 +4,11 @@ use bytes::Bytes;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::queue_record::{Payload, QueueRecord};
+use posthouse_queue::durable::DurableQueue;
 
 use super::restoring::{Result, append};
 use super::{Appended, Replay};
-use crate::segment::SegmentStore;
+use crate::segment::{Location, SegmentStore};
 
 /// Changes of the queues of a copy, by the ids that they have there.
 #[derive(Default, Debug)]
@@ -37,6 +38,11 @@ impl<'a> CopiedNotes<'a> {
     /// Returns the keys and values of one queue, in order.
     pub fn of(self, queue: QueueId) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
         self.0.queues().get(&queue).into_iter().flat_map(|queue| queue.state.notes())
+    }
+
+    /// Returns the whole state of a stream, unless the copy has no record of the stream.
+    pub fn stream(self, stream: QueueId) -> Option<&'a DurableQueue<Location>> {
+        self.0.queues().get(&stream).map(|stream| &stream.state)
     }
 
     /// Returns the keys and values of all queues, each after the floor of its queue.

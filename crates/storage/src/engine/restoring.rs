@@ -187,6 +187,8 @@ pub(super) fn restore_messages(
         apply_journal(&mut replay, *image, Part::Journal)?;
         traces.push(apply_journal(&mut replay, *image, Part::LateJournal)?);
     }
+    // This closes the last chunk of each queue, so that `amend` sees all messages.
+    replay.write_all()?;
     amend(CopiedNotes(&replay), traces)?.apply(&mut replay, &segments, appended)?;
     // A checkpoint without a log counts as an incomplete directory.
     let options = WalOptions { has_threads: false, ..WalOptions::default() };

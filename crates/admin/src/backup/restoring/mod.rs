@@ -3,6 +3,7 @@
 //! That has no cluster id and no addresses of peers, so it cannot meet the nodes that the backup is of. It becomes a
 //! cluster as any standalone broker does.
 
+mod attaching;
 mod commits;
 #[cfg(feature = "kafka")]
 mod kafka;
@@ -28,6 +29,8 @@ use posthouse_storage::meta::read_dump;
 use posthouse_storage::segment::SegmentId;
 
 use super::source::kind_of;
+pub use attaching::Attached;
+use attaching::LaterObjects;
 use commits::{Copied, NodeTrace, places_of};
 use plan::Plan;
 pub use promoting::{Source, promote};
@@ -45,8 +48,19 @@ pub struct Restored {
     pub warnings: Vec<String>,
 }
 
+/// What an operator chooses for a restore.
+#[derive(Clone, Copy, Debug)]
+pub struct RestoreOptions {
+    /// Whether a tiered part that cannot be secured or read only causes a warning.
+    pub partial: bool,
+    /// Whether streams continue with the objects that the original has uploaded since the backup.
+    pub attaches_tiered: bool,
+    /// Whether the directory is emptied again at the end, and nothing is written to the store of tiered streams.
+    pub is_dry_run: bool,
+}
+
 /// Restores a backup into an empty or missing directory, which is encrypted if there are `keys`. `progress` gets the
-/// size of each object that was read. A `partial` restore only warns if it cannot secure the tiered part.
+/// size of each object that was read.
 ///
 /// # Errors
 /// An object is missing or damaged, a key is missing, or the directory cannot be used. It is then as it was before.
@@ -54,9 +68,9 @@ pub fn restore(
     repository: &Repository,
     manifest: &Manifest,
     (dir, keys): (&Path, Option<Keyring>),
-    partial: bool,
+    options: RestoreOptions,
     progress: &mut dyn FnMut(u64),
-) -> Result<Restored> {
+) -> Result<(Restored, Attached)> {
     let (key, progress) = (repository.key_of(manifest)?, RefCell::new(progress));
     let reader = Reader {
         repository,
@@ -71,19 +85,16 @@ pub fn restore(
             "the backup has the database default, which cannot be encrypted: restore without keys".into()
         );
     }
-    let restoring = Restoring::begin(dir, keys)?;
+    let restoring = Restoring::begin(dir, keys.clone())?;
     let identity = Random::seeded().next_number();
-    let mut hold = tiered::Hold::of(identity);
-    let unheld = match hold.take(repository, manifest, dir) {
-        Err(problem) if !partial => return Err(format!("{problem}; --partial restores the rest").into()),
-        held => held.err().map(|problem| format!("tiered messages may be unreadable: {problem}")),
+    let mut hold = tiered::Hold::of(identity, options.is_dry_run);
+    let mut secure = |attached: &[_]| match hold.take(repository, manifest, attached, dir) {
+        Err(problem) if !options.partial => Err(format!("{problem}; --partial restores the rest")),
+        held => Ok(held.err().map(|problem| format!("tiered messages may be unreadable: {problem}"))),
     };
-    let dumps = images.iter().map(|image| image.whole(Kind::Definitions)).collect::<Result<Vec<_>>>()?;
-    let entries = dumps.iter().map(|dump| read_dump(dump)).collect::<Option<Vec<_>>>();
-    let entries = entries.ok_or("the backup has definitions in a form that this version cannot read")?;
-    let mut plan = Plan::of(&manifest.images, &entries, None)?;
-    plan.definitions.push(skip_lost_ids(&plan.definitions));
-    plan.definitions.extend([restored::mark(&manifest.id), put_identity(identity)]);
+    let mut unheld = secure(&[])?;
+    let later = LaterObjects::list(repository, manifest, keys, options)?;
+    let plan = plan_of(manifest, &images, identity)?;
     // Each image has a pseudo-queue with the same id, and groups have numbers of 16 bits.
     let places =
         |at: usize| places_of(&manifest.images[at]).map(move |id| (id, QueueId(id.0 + ((at as u64) << 16))));
@@ -98,7 +109,7 @@ pub fn restore(
         .missing
         .iter()
         .map(|problem| commits::torn_by(&format!("the backup is partial ({problem})")));
-    let warnings = RefCell::new(lacks.chain(unheld).collect());
+    let (warnings, attached) = (RefCell::new(lacks.collect()), RefCell::new(Attached::default()));
     let written = restoring.add_messages(&all, &plan.appended, &|notes, traces| {
         let nodes = traces.into_iter().enumerate().map(|(at, trace)| NodeTrace {
             places: places(at).map(|(_, here)| here).collect(),
@@ -106,16 +117,35 @@ pub fn restore(
             cutoff: manifest.images[at].cutoff,
             is_absent: false,
         });
-        Copied { plan: &plan, notes, nodes: nodes.collect(), dir, is_behind: true }
-            .make_whole(&mut warnings.borrow_mut())
+        let copied = Copied { plan: &plan, notes, nodes: nodes.collect(), dir, is_behind: true };
+        let mut amendments = copied.make_whole(&mut warnings.borrow_mut())?;
+        if let Some(later) = &later {
+            attached.replace(later.attach(&copied, &mut amendments, &mut warnings.borrow_mut())?);
+        }
+        Ok(amendments)
     })?;
-    restoring.finish(plan.definitions)?;
-    hold.keep();
-    Ok(Restored {
-        queues: plan.queues,
-        messages: count_messages(dir, &written, &plan.counted),
-        warnings: warnings.into_inner(),
-    })
+    let (mut warnings, attached) = (warnings.into_inner(), attached.into_inner());
+    if !attached.objects.is_empty() {
+        unheld = secure(&attached.objects)?;
+    }
+    warnings.extend(unheld);
+    let messages = count_messages(dir, &written, &plan.counted);
+    if !options.is_dry_run {
+        restoring.finish(plan.definitions)?;
+        hold.keep();
+    }
+    Ok((Restored { queues: plan.queues, messages, warnings }, attached))
+}
+
+/// Reads the definitions of the images, and plans the broker with this identity.
+fn plan_of(manifest: &Manifest, images: &[Stored<'_>], identity: u64) -> Result<Plan> {
+    let dumps = images.iter().map(|image| image.whole(Kind::Definitions)).collect::<Result<Vec<_>>>()?;
+    let entries = dumps.iter().map(|dump| read_dump(dump)).collect::<Option<Vec<_>>>();
+    let entries = entries.ok_or("the backup has definitions in a form that this version cannot read")?;
+    let mut plan = Plan::of(&manifest.images, &entries, None)?;
+    plan.definitions.push(skip_lost_ids(&plan.definitions));
+    plan.definitions.extend([restored::mark(&manifest.id), put_identity(identity)]);
+    Ok(plan)
 }
 
 /// Counts the messages of a finished directory: those `written` for the `counted` queues, and those of its database.

@@ -47,6 +47,8 @@ pub(super) struct Plan {
     pub(super) targets: HashMap<Origin, Rc<Target>>,
     /// The same for the queues of databases, by their former ids.
     pub(super) in_databases: HashMap<QueueId, Rc<Target>>,
+    /// All streams, including those of which no image has a replica.
+    pub(super) streams: Vec<Rc<Target>>,
 }
 
 /// A queue or a schedule as the restored broker has it.
@@ -54,6 +56,8 @@ pub(super) struct Target {
     pub(super) id: QueueId,
     /// None for a schedule.
     pub(super) defined: Option<(QueueDefinition, QueueSetup)>,
+    /// The id that the queue had in the original before any move.
+    pub(super) lasting_id: Option<QueueId>,
 }
 
 /// A queue of an image, by the image's place.
@@ -68,6 +72,8 @@ struct Gathered {
     in_database: Option<QueueId>,
     /// The id that it keeps, unless that names a node.
     id: Option<QueueId>,
+    /// See [`Target::lasting_id`].
+    lasting_id: Option<QueueId>,
     /// Whose state it gets.
     base: Option<Origin>,
     /// Whose messages follow.
@@ -170,6 +176,7 @@ impl Planner<'_> {
     }
 
     fn add_queue(&mut self, image: usize, (id, definition, mut setup): Stored) {
+        let lasting_id = Some(setup.lasting_id(id));
         setup.moved = None;
         let (mut base, mut behind) = self.origins(image, id, &definition);
         let name = (!definition.is_shared_schedule()).then(|| standalone(&definition.name));
@@ -190,7 +197,14 @@ impl Planner<'_> {
             Entry::Vacant(new) => {
                 let group = definition.group.filter(|_| definition.is_in_database());
                 let defined = name.map(|name| (QueueDefinition { name, group, ..definition }, setup));
-                new.insert(Gathered { defined, in_database: group.map(|_| id), id: Some(id), base, behind });
+                new.insert(Gathered {
+                    defined,
+                    in_database: group.map(|_| id),
+                    id: Some(id),
+                    lasting_id,
+                    base,
+                    behind,
+                });
             }
         }
     }
@@ -318,8 +332,8 @@ impl Planner<'_> {
                 .filter(|id| self.given.is_none() && kept.insert(*id));
         }
         let (mut queues, mut counted) = (0, Vec::new());
-        let (mut targets, mut in_databases) = (HashMap::new(), HashMap::new());
-        for ((vhost, _), Gathered { defined, in_database, id, base, behind }) in all {
+        let (mut targets, mut in_databases, mut streams) = (HashMap::new(), HashMap::new(), Vec::new());
+        for ((vhost, _), Gathered { defined, in_database, id, lasting_id, base, behind }) in all {
             let id = id.unwrap_or_else(|| self.new_id(base));
             if defined.as_ref().is_none_or(|(queue, _)| !QueueRole::of(&queue.name).is_coordinator()) {
                 queues += u64::from(defined.is_some());
@@ -340,8 +354,9 @@ impl Planner<'_> {
                 Some((definition, setup)) => records::put_queue(id, definition, setup),
                 None => records::put_schedule(&vhost, id),
             });
-            let target = Rc::new(Target { id, defined });
+            let target = Rc::new(Target { id, defined, lasting_id });
             targets.extend(base.into_iter().chain(behind).map(|origin| (origin, target.clone())));
+            streams.extend((target.kind() == Some(QueueKind::Stream)).then(|| target.clone()));
             in_databases.extend(in_database.map(|former| (former, target)));
         }
         for (vhost, exchange, (image, old)) in std::mem::take(&mut self.windows) {
@@ -350,7 +365,7 @@ impl Planner<'_> {
             self.definitions.push(records::put_window(&vhost, &exchange, id));
         }
         self.definitions.push(records::put_next_queue_id(self.next_id));
-        Plan { definitions: self.definitions, ids, appended, queues, counted, targets, in_databases }
+        Plan { definitions: self.definitions, ids, appended, queues, counted, targets, in_databases, streams }
     }
 }
 

@@ -7,10 +7,10 @@ use posthouse_backup::target;
 use posthouse_storage::keys::add_key;
 use serde_json::{Value, json};
 
-use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest};
+use super::{Answer, Command, CtlOption, DONE, DryRun, OptionKind, Rest};
 use crate::ctl::client::{self, CtlError, Target};
 use crate::ctl::command_line::Request;
-use crate::ctl::steps;
+use crate::ctl::{dry_run, steps};
 use crate::output::meter::{Meter, amount};
 use crate::output::terminal::{absolute, warn};
 
@@ -23,6 +23,7 @@ const KEYS: &[&str] = &["node", "key", "state", "bytes"];
 pub(super) const COMMANDS: &[Command] = &[
     Command {
         name: "backup",
+        dry_run: DryRun::ByCtl(|request| dry_run::ask_broker(request, "begin_backup", order_of(request)?)),
         rest: Rest::List("target"),
         options: &[CtlOption { name: "keep", kind: OptionKind::Number, default: None }],
         flags: &["partial"],
@@ -57,6 +58,7 @@ pub(super) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "cancel_backup",
+        dry_run: DryRun::ByBroker,
         answer: Answer::Done("Cancelling backup {id} ..."),
         about: "end the backup that this node is making",
         ..DONE
@@ -148,8 +150,8 @@ fn add_encryption_key(request: &Request, _: &Target) -> Result<Value, CtlError> 
     Ok(json!({"key": add_key(&file).map_err(CtlError::State)?.to_string()}))
 }
 
-/// Begins a backup, and follows it to its end.
-fn back_up(request: &Request, broker: &Target) -> Result<Value, CtlError> {
+/// Returns the arguments of `begin_backup`.
+fn order_of(request: &Request) -> Result<Value, CtlError> {
     let to = match request.args.get("target").and_then(Value::as_array).map_or(&[][..], Vec::as_slice) {
         [] => None,
         [to] => Some(to.as_str().unwrap_or_default().parse::<target::Target>()),
@@ -158,7 +160,12 @@ fn back_up(request: &Request, broker: &Target) -> Result<Value, CtlError> {
     let to = to.transpose().map_err(|expected| CtlError::Usage(format!("backup: expected {expected}")))?;
     let (keep, partial) =
         (steps::number(request, "keep")?, request.args.get("partial") == Some(&json!(true)));
-    let order = json!({"to": to.map(|to| to.to_string()), "keep": keep, "partial": partial});
+    Ok(json!({"to": to.map(|to| to.to_string()), "keep": keep, "partial": partial}))
+}
+
+/// Begins a backup, and follows it to its end.
+fn back_up(request: &Request, broker: &Target) -> Result<Value, CtlError> {
+    let order = order_of(request)?;
     let (id, began, mut meter) =
         (client::ask(broker, "begin_backup", order, &[])?["id"].take(), Instant::now(), Meter::new());
     let name = id.as_str().unwrap_or_default();

@@ -1,10 +1,12 @@
 //! Warm standbys.
 
+use posthouse_admin::losses::Loss;
 use serde_json::{Value, json};
 
-use super::{Answer, Command, DONE, Rest};
+use super::{Answer, Command, DONE, DryRun, Rest};
 use crate::ctl::client::{self, CtlError, Target};
 use crate::ctl::command_line::Request;
+use crate::ctl::dry_run;
 use crate::output::terminal::warn;
 
 const COLUMNS: &[&str] = &["name", "primary", "state", "lag_seconds", "lag_bytes", "problem"];
@@ -21,6 +23,7 @@ pub(super) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "promote_standby",
+        dry_run: DryRun::ByBroker,
         flags: &["force"],
         answer: Answer::Done("The standby is promoted, and serves {queues} queues with {messages} messages."),
         about: "demote the primary, and start this standby as a broker with all that it had",
@@ -31,6 +34,7 @@ pub(super) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "cancel_demotion",
+        dry_run: DryRun::ByCtl(losses_of_cancelling),
         flags: &["force"],
         answer: Answer::Done("This broker {state}."),
         about: "let a demoted primary serve clients again",
@@ -40,12 +44,21 @@ pub(super) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "forget_standby",
+        dry_run: DryRun::ByBroker,
         positional: &["name"],
         answer: Answer::Done("Forgetting standby {name} ..."),
         about: "on a primary, drop what its nodes keep for a standby that is gone",
         ..DONE
     },
 ];
+
+/// Without `--force` nothing is lost, so the real command does not wait for the standby twice.
+fn losses_of_cancelling(request: &Request) -> Result<Vec<Loss>, CtlError> {
+    match request.is_dry_run || request.args.get("force") == Some(&json!(true)) {
+        true => dry_run::ask_broker(request, "cancel_demotion", request.args.clone().into()),
+        false => Ok(Vec::new()),
+    }
+}
 
 /// Promotes the standby, and waits until its broker has started.
 fn promote(request: &Request, standby: &Target) -> Result<Value, CtlError> {

@@ -1,6 +1,6 @@
 //! The store of tiered streams.
 
-use super::{Answer, Command, DONE, Rest};
+use super::{Answer, Command, DONE, DryRun, Rest};
 
 const STATUS: &[&str] =
     &["node", "to", "uploads", "uploaded_bytes", "reads", "read_bytes", "failures", "deleted", "problem"];
@@ -29,6 +29,7 @@ pub(super) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "release_tiering_hold",
+        dry_run: DryRun::ByBroker,
         positional: &["name"],
         answer: Answer::Done("Releasing the hold {name} ..."),
         about: "declare a backup, standby or broker gone, so that its objects can be deleted",

@@ -167,6 +167,25 @@ impl Index {
         self.aborted.get(self.aborted.partition_point(|(_, last)| *last < seq)).copied()
     }
 
+    /// Describes the object that has this index at `place`. The sizes and the time of the upload are left empty.
+    pub(super) fn object<'a>(&self, numbers: Range<Seq>, place: Range<u64>, handle: &'a [u8]) -> Object<'a> {
+        let timed_below = self.times.iter().fold(numbers.start, |seq, &(first, [end, _, _, timed])| {
+            if first <= seq && end - first == timed { end } else { seq }
+        });
+        Object {
+            is_timed: timed_below >= numbers.end,
+            numbers,
+            bytes: 0,
+            index: place,
+            handle,
+            last_ms: self.blocks.iter().map(|block| block.last_ms).max().unwrap_or(0),
+            greatest_ms: self.times.iter().map(|(_, [_, greatest, ..])| *greatest).max(),
+            uploaded_ms: 0,
+            is_small: false,
+            shares: &[],
+        }
+    }
+
     /// Returns its unit.
     pub fn write(&self) -> Vec<u8> {
         let [blocks, aborted, times] =

@@ -3,6 +3,7 @@
 //! The leader uploads what exceeds the local limits, and then proposes a note. Applying that note drops the blocks, so
 //! each message is either tiered or local. Between reads, the note is all that a replica has of an [`Object`].
 
+mod attaching;
 mod fetching;
 mod format;
 mod reading;
@@ -16,6 +17,7 @@ use posthouse_model::message::chunk::shares::UserNumber;
 use super::Stream;
 use super::table::KIND_OBJECT;
 use super::unpacking::Unreadable;
+pub use attaching::{Continuation, Misfit};
 pub(super) use fetching::Fetched;
 pub use fetching::{Failure, Fetch, Room, Unit};
 pub use format::{ABORTED_KEPT, Index, Object, TieredBlock};

@@ -137,10 +137,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             let bytes = u64::from(block.bytes) * count / (end - first);
             block.shares.divide(bytes, |user, part| shares::add(&mut list, user, part as u32));
         }
-        list.retain(|share| share.user != UserNumber::NONE);
-        list.sort_unstable_by_key(|share| std::cmp::Reverse(share.bytes));
-        list.truncate(SHARES_MAX);
-        list.iter().flat_map(|it| it.user.0.to_le_bytes().into_iter().chain(it.bytes.to_le_bytes())).collect()
+        write_shares(list)
     }
 
     /// Notes an object, and returns false unless it continues the tiered part now. [`Self::take_notes`] has the
@@ -150,21 +147,13 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         if !self.wants(plan) || !self.may_note_object() || plan.numbers.start > self.local_floor() {
             return false;
         }
-        let timed_below = index.times.iter().fold(plan.numbers.start, |seq, &(first, [end, _, _, timed])| {
-            if first <= seq && end - first == timed { end } else { seq }
-        });
         let shares = self.shares_within(&plan.numbers);
         let object = Object {
-            numbers: plan.numbers.clone(),
             bytes: *bytes,
-            index: place.clone(),
-            handle,
-            last_ms: index.blocks.iter().map(|block| block.last_ms).max().unwrap_or(0),
-            greatest_ms: index.times.iter().map(|(_, [_, greatest, ..])| *greatest).max(),
-            is_timed: timed_below >= plan.numbers.end,
             uploaded_ms: now_ms,
             is_small: plan.is_small,
             shares: &shares,
+            ..index.object(plan.numbers.clone(), place.clone(), handle)
         };
         let note = object.note();
         self.table.set(&note.key, note.value);
@@ -174,4 +163,12 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
         true
     }
+}
+
+/// Returns the users' shares in the form of a note.
+pub(super) fn write_shares(mut list: Vec<Share>) -> Vec<u8> {
+    list.retain(|share| share.user != UserNumber::NONE);
+    list.sort_unstable_by_key(|share| std::cmp::Reverse(share.bytes));
+    list.truncate(SHARES_MAX);
+    list.iter().flat_map(|it| it.user.0.to_le_bytes().into_iter().chain(it.bytes.to_le_bytes())).collect()
 }

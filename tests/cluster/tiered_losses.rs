@@ -31,7 +31,9 @@ fn restore_attaches_what_a_lost_cluster_has_tiered_since_its_backup() {
     publish(&copy, 2400..2401);
     copy.kill();
     copy.start_again();
-    expect(&copy, 0..2401);
+    // A reader gets at most 2,000 messages without acknowledging.
+    expect(&copy, 0..1500);
+    expect(&copy, 1500..2401);
     copy.stop();
     copy.check();
 }

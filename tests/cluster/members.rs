@@ -237,7 +237,7 @@ fn node_that_is_gone_is_forgotten() {
     let mut command = program();
     command.args(["ctl", "--data-dir"]).arg(cluster.nodes[1].data_dir());
     let said = command.args(["forget_cluster_node", "rabbit-3@test"]).output().unwrap();
-    let said = String::from_utf8([said.stdout, said.stderr].concat()).unwrap();
+    let said = String::from_utf8([said.stderr, said.stdout].concat()).unwrap();
     assert!(said.contains("another node: 1. Queues without replicas deleted with it: 0."), "{said}");
     assert!(said.ends_with("start empty: 0\n"), "{said}");
     let left = ["rabbit-1@test", "rabbit-2@test"];

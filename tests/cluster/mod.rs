@@ -35,6 +35,7 @@ mod late_deletions;
 mod leader_changes;
 mod limits;
 mod links;
+mod lost_majority;
 mod maintenance;
 mod members;
 mod moving_queues;

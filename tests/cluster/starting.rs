@@ -12,7 +12,7 @@ use super::{Cluster, name};
 use crate::management::eventually;
 
 /// Waits until the status of a node has a text.
-fn await_status(data_dir: &Path, text: &str) {
+pub(super) fn await_status(data_dir: &Path, text: &str) {
     eventually(|| {
         let output = program().args(["ctl", "status", "--data-dir"]).arg(data_dir).output().unwrap();
         String::from_utf8(output.stdout).unwrap().contains(text).then_some(())

@@ -88,6 +88,7 @@ features! {
     }
     V0_5 {
         OrphanHolds: "No tiered objects are deleted.",
+        MinorityRecovery: "`force_forget_cluster_nodes --without-majority` is refused if a survivor is old.",
     }
 }
 

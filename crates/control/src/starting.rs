@@ -1,13 +1,14 @@
 //! The control socket of a node that waits for its cluster, or of a standby. It answers `ping`, `status` and `stop`,
 //! and refuses the commands of a broker with the reason. The answers to the first two have `waiting_for`. A connection
-//! has one request.
+//! has one request. A node whose cluster has lost its majority also accepts the command that recovers it.
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use posthouse_model::lasting;
+use posthouse_node::broker::Broker;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -16,6 +17,7 @@ use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
 use super::addressee::Addressee;
+use super::commands::lost_nodes::ForceForget;
 use super::commands::{self, Failure, Outcome};
 use super::{MAX_CONNECTIONS, MAX_REQUEST_BYTES, PATIENCE, bind};
 
@@ -31,6 +33,8 @@ pub struct StartingNode {
     pub data_dir: PathBuf,
     /// Says what it waits for now.
     pub waiting_for: Box<dyn Fn() -> String + Send + Sync>,
+    /// Its broker, once that runs a replica of the definitions.
+    pub broker: Arc<OnceLock<Weak<Broker>>>,
     /// Ends the process.
     pub stop: fn(),
     /// Set if it is a standby.
@@ -130,6 +134,14 @@ impl Responder {
         let is_meant = |node: Addressee| node.find(name, &nodes) == Ok(name.as_str());
         let is_for_this_node =
             request["node"].is_null() || Addressee::deserialize(&request["node"]).is_ok_and(is_meant);
+        let broker = self.node.broker.get().and_then(Weak::upgrade);
+        if is_for_this_node
+            && standby.is_none()
+            && request["resolve"] != true
+            && let Some(answer) = ForceForget::answer_while_starting(broker, request)
+        {
+            return answer.map(Outcome::Done);
+        }
         let command = request["command"].as_str().filter(|_| is_for_this_node);
         match (command, standby) {
             (Some(_), _) if request["resolve"] == true => Ok(Outcome::Done(json!({"node": name}))),

@@ -57,6 +57,8 @@ pub const INSPECT: u8 = 0x51;
 pub const RECOVER: u8 = 0x52;
 /// Has the node lost all connections to the group's leader too, and where does its log end?
 pub const ORPHANED: u8 = 0x53;
+/// A step in recovering the definitions after the loss of a majority. Since protocol 11.
+pub const RECOVER_DEFINITIONS: u8 = 0x54;
 /// What does the node have of a group, even if its replica has lost records? Since protocol 10.
 pub const REMAINS: u8 = 0x60;
 

@@ -6,4 +6,5 @@ pub mod forming;
 pub mod joining;
 mod node_copies;
 pub mod node_file;
+pub mod removal;
 pub mod survivor;

@@ -13,7 +13,7 @@ mod progress;
 pub(crate) mod recovery;
 mod replica;
 pub(crate) mod reports;
-mod role;
+pub(crate) mod role;
 mod slot;
 mod slots;
 mod status;

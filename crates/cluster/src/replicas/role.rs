@@ -116,7 +116,7 @@ impl Watch {
 }
 
 /// Whether a majority has answered a leader so recently that no timeout can have led to an election.
-pub(super) fn has_lease(metrics: &RaftMetrics<Types>, timing: &Timing) -> bool {
+pub(crate) fn has_lease(metrics: &RaftMetrics<Types>, timing: &Timing) -> bool {
     let voters = metrics.membership_config.membership().voter_ids().count();
     voters == 1 || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < timing.election.end)
 }

@@ -6,6 +6,7 @@
 //!             "purged"                term u32 | index u64: the last entry that was removed from the beginning
 //!             "applied"               see machine.rs
 //!             "members of group "..   see ../replicas/stored_members.rs
+//!             "refused node "..       see recovery.rs
 //! ```
 
 use std::collections::BTreeMap;
@@ -97,16 +98,27 @@ impl SharedLog {
         Ok((Self { store, state: Arc::new(Mutex::new(state)) }, marks))
     }
 
-    /// Returns the changes of the store that make a node the only voter. `applied` is the state's last entry.
-    pub(super) fn only_voter(&self, own: u64, applied: Option<EntryId>) -> io::Result<Vec<MetaOp>> {
+    /// Returns the changes of the store that make a node the only voter, in a term after `after_term` and all that it
+    /// knows. `applied` is the state's last entry.
+    pub(super) fn only_voter(
+        &self,
+        own: u64,
+        applied: Option<EntryId>,
+        after_term: u32,
+    ) -> io::Result<Vec<MetaOp>> {
         let state = self.state.lock();
-        let term = state.vote.map_or(Ok(0), |vote| to_term(vote.leader_id.term))?;
+        let term = state.vote.map_or(Ok(0), |vote| to_term(vote.leader_id.term))?.max(after_term);
         // The node was killed between installing a snapshot and purging the log that it replaces.
         let snapshot = applied.filter(|applied| state.last().is_none_or(|last| last.index < applied.index));
         let purge =
             snapshot.into_iter().flat_map(|id| state.entries.keys().map(delete).chain([put_purged(id)]));
         let (vote, entry) = survivor::only_voter(own, snapshot.or(state.last()), term);
         Ok(purge.chain([put_vote(vote), put_entry(&entry)]).collect())
+    }
+
+    /// The last entry, or the last one purged when there is none.
+    pub(super) fn last(&self) -> Option<EntryId> {
+        self.state.lock().last()
     }
 
     /// Bytes of its entries.

@@ -9,6 +9,7 @@ pub(crate) mod leases;
 pub(crate) mod log;
 mod machine;
 mod proposals;
+mod recovery;
 mod replica;
 mod spreading;
 #[cfg(test)]
@@ -25,6 +26,7 @@ use futures_util::future::BoxFuture;
 use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
 use posthouse_model::lasting;
+use posthouse_model::sync::Mutex;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaPos, MetaStore, MetaTable};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
@@ -39,6 +41,7 @@ pub use leases::LEASE;
 use log::SharedLog;
 pub(crate) use log::store_and_wait;
 use machine::{Lent, Machine};
+pub use recovery::refused_nodes;
 use replica::{Replica, Supervisor};
 pub use spreading::Spread;
 use spreading::Spreading;
@@ -147,9 +150,12 @@ impl Shared {
             changing: Changing::default(),
             is_stopping: false.into(),
             breakdown: watch::Sender::default(),
+            log: Mutex::default(),
+            recover_after: watch::Sender::default(),
         });
         let (replace, current) = watch::channel(supervisor.start().await?);
         tokio::spawn(lasting::task("agreement", supervisor.clone().run(replace)));
+        recovery::serve(&supervisor, current.clone());
         let (changes, receiver) = unbounded_channel();
         tokio::spawn(lasting::task(
             "agreement",
@@ -290,8 +296,12 @@ pub fn begin_with_data(store: &MetaStore, own: u64, mut more: Vec<MetaOp>) -> Re
 /// # Errors
 /// The store failed, or is damaged.
 pub fn continue_alone(store: &Arc<MetaStore>, own: u64) -> Result<(), SharedError> {
+    make_only_voter(store, own, 0)
+}
+
+fn make_only_voter(store: &Arc<MetaStore>, own: u64, after_term: u32) -> Result<(), SharedError> {
     let (log, marks) = SharedLog::open(store.clone())?;
-    let ops = log.only_voter(own, machine::last_applied(&marks)?);
+    let ops = log.only_voter(own, machine::last_applied(&marks)?, after_term);
     store.store(ops.map_err(|problem| SharedError::Start(problem.to_string()))?);
     Ok(store.flush_stored()?)
 }

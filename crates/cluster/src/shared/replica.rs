@@ -12,11 +12,11 @@ use posthouse_storage::meta::MetaStore;
 use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 use super::log::SharedLog;
 use super::machine::{Lent, Machine};
-use super::{GROUP, SharedError, SharedOptions, bound, bypass_cuts, proposals};
+use super::{GROUP, SharedError, SharedOptions, bound, bypass_cuts, make_only_voter, proposals};
 use crate::consensus::{Changing, Fence, Lost, Network, cause_of_stop, follow, stopped};
 use crate::group::{Types, config};
 use crate::peers::Peers;
@@ -34,6 +34,10 @@ pub(super) struct Supervisor {
     pub(super) is_stopping: AtomicBool,
     /// Why the replica cannot be restarted, once that is so.
     pub(super) breakdown: watch::Sender<Option<String>>,
+    /// The log of the current replica.
+    pub(super) log: posthouse_model::sync::Mutex<Option<SharedLog>>,
+    /// The term after which the replica is ordered to [continue alone](super::recovery); 0 without an order.
+    pub(super) recover_after: watch::Sender<u32>,
 }
 
 fn cannot_start(problem: impl ToString) -> SharedError {
@@ -56,6 +60,7 @@ impl Supervisor {
         let network = Network::<Bytes>::new(peers.clone(), GROUP);
         let raft = Raft::new(peers.identity().node, Arc::new(config), network, log.clone(), machine);
         let raft = Box::pin(raft).await.map_err(cannot_start)?;
+        *self.log.lock() = Some(log.clone());
         peers.add_replica(GROUP, raft.clone(), (), Lost::default(), Fence::default());
         proposals::serve(peers, raft.clone());
         tokio::spawn(lasting::task("agreement", bound(raft.clone(), log)));
@@ -76,43 +81,59 @@ impl Supervisor {
         Ok(raft)
     }
 
-    /// Replaces the current replica whenever it fails.
+    /// Replaces the current replica whenever it fails, or is ordered to continue alone.
     pub(super) async fn run(self: Arc<Self>, current: watch::Sender<Replica>) {
+        let mut orders = self.recover_after.subscribe();
         loop {
             let raft = current.borrow().clone();
-            tokio::select! {
-                () = stopped(&raft) => {}
+            let is_ordered = tokio::select! {
+                () = stopped(&raft) => false,
                 // openraft notices the end of its state machine only with the next entry.
-                _ = self.state.lock() => {}
-            }
+                _ = self.state.lock() => false,
+                _ = orders.changed() => true,
+            };
             if self.is_stopping.load(Ordering::Acquire) {
                 return;
             }
             let _ = raft.shutdown().await;
-            let problem = cause_of_stop(&raft);
-            error!(problem, "replica of the definitions failed: it has stepped down, and is restarted");
+            if is_ordered {
+                warn!(
+                    "recovering the definitions from this node: changes that only the lost nodes had are gone"
+                );
+            } else {
+                let problem = cause_of_stop(&raft);
+                error!(problem, "replica of the definitions failed: it has stepped down, and is restarted");
+            }
             // A leader's lease relies on this replica not voting for so long.
             sleep(self.options.timing.election.end).await;
             if self.is_stopping.load(Ordering::Acquire) {
                 return;
             }
-            match self.restart().await {
+            let alone_after = is_ordered.then(|| *orders.borrow_and_update());
+            match self.restart(alone_after).await {
                 Ok(raft) => _ = current.send_replace(raft),
                 Err(problem) => {
                     self.breakdown.send_replace(Some(problem.to_string()));
                     return;
                 }
             }
-            info!("replica of the definitions restarted after its failure");
+            if !is_ordered {
+                info!("replica of the definitions restarted after its failure");
+            }
         }
     }
 
-    async fn restart(&self) -> Result<Replica, SharedError> {
+    /// Starts the next replica. With a term, it is the only voter after that term.
+    async fn restart(&self, alone_after: Option<u32>) -> Result<Replica, SharedError> {
         if self.state.lock().await.is_ahead_of_store {
             return Err(cannot_start("it has failed in the middle of a change"));
         }
-        let store = self.store.clone();
-        spawn_blocking(move || store.flush_stored()).await.map_err(cannot_start)??;
+        let (store, own) = (self.store.clone(), self.peers.identity().node);
+        let prepare = move || {
+            store.flush_stored()?;
+            alone_after.map_or(Ok(()), |term| make_only_voter(&store, own, term))
+        };
+        spawn_blocking(prepare).await.map_err(cannot_start)??;
         self.start().await
     }
 }

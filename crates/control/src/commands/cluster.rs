@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use posthouse_admin::descriptions::other_nodes;
+use posthouse_admin::losses::Loss;
 use posthouse_admin::{AdminError, cluster, quorum_critical};
 use posthouse_model::errors::BrokerError;
 use posthouse_model::queue_kind::QueueKind;
@@ -10,11 +11,12 @@ use posthouse_node::actions::drain::drain;
 use posthouse_node::actions::forgetting::{QueuesOfNode, count_only_replicas};
 use posthouse_node::broker::condition::Minority;
 use posthouse_node::cluster::balancing::departure::REMOVING;
+use posthouse_node::cluster::nodes::Removal;
 use posthouse_node::cluster::replicated::status::replicas_of;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Failure, Shared, root, rows};
+use super::{Failure, Shared, dry_run, lost_nodes, root, rows};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -85,6 +87,16 @@ pub(super) fn run(shared: &Shared, command: &Command) -> Result<Value, Failure> 
             Value::Null
         }
     })
+}
+
+/// Lists what a command would lose.
+pub(super) fn losses(shared: &Shared, command: Command) -> Result<Vec<Loss>, Failure> {
+    match command {
+        Command::ForgetClusterNode { node } => {
+            lost_nodes::losses(&shared.broker, "forget_cluster_node", &[node], Removal::Safe)
+        }
+        _ => Err(dry_run::missing()),
+    }
 }
 
 fn quorum_status(shared: &Shared, vhost: &str, name: &str) -> Result<Value, AdminError> {

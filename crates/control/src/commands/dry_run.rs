@@ -30,6 +30,8 @@ pub(super) fn run(shared: &Shared, command: Command) -> Result<Value, Failure> {
         Subject::Messages(command) => super::messages::losses(shared, command),
         Subject::Topology(command) => super::topology::losses(shared, command),
         Subject::Connections(command) => super::connections::losses(shared, command),
+        Subject::Cluster(command) => super::cluster::losses(shared, command),
+        Subject::Replicas(command) => super::replicas::losses(shared, &command),
         Subject::Users(command) => super::users::losses(shared, command),
         Subject::Vhosts(command) => super::vhosts::losses(shared, command),
         Subject::Policies(command) => super::policies::losses(shared, command),

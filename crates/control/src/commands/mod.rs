@@ -8,6 +8,7 @@ mod connections;
 mod definitions;
 mod dry_run;
 mod links;
+pub(crate) mod lost_nodes;
 mod messages;
 mod moves;
 mod parameters;

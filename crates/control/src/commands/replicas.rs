@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_admin::AdminError;
 use posthouse_admin::cluster::{self, ReplicaRow};
+use posthouse_admin::losses::Loss;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::text::pattern::Pattern;
 use posthouse_node::broker::Broker;
@@ -15,7 +16,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::cluster::{PATIENCE, PAUSE, check_is_node};
-use super::{Failure, Shared, root};
+use super::lost_nodes::ForceForget;
+use super::{Failure, Shared, dry_run, root};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -25,7 +27,7 @@ pub(super) enum Command {
     DeleteMember(OfQueue),
     Grow { node: String, strategy: String, vhost_pattern: String, queue_pattern: String },
     Shrink { node: String },
-    ForceForgetClusterNodes { nodes: Vec<String> },
+    ForceForgetClusterNodes(ForceForget),
 }
 
 #[derive(Deserialize)]
@@ -65,13 +67,21 @@ pub(super) fn run(shared: &Shared, command: &Command) -> Result<Value, Failure> 
             let groups = groups_to_grow(broker, node, strategy, (vhost_pattern, queue_pattern))?;
             return await_votes(broker, members, &groups, node).map(|()| json!({"groups": groups.len()}));
         }
-        Command::ForceForgetClusterNodes { nodes } => return force_forget(members, nodes),
+        Command::ForceForgetClusterNodes(command) => return command.run(members),
         Command::Shrink { node } => {
             check_is_node(shared, "shrink", node)?;
             return check_has_none(broker, node, |_| true).map(|()| Value::Null);
         }
     };
     Ok(json!({"group": group}))
+}
+
+/// Lists what a command would lose.
+pub(super) fn losses(shared: &Shared, command: &Command) -> Result<Vec<Loss>, Failure> {
+    match command {
+        Command::ForceForgetClusterNodes(command) => command.losses(&shared.broker),
+        _ => Err(dry_run::missing()),
+    }
 }
 
 impl OfQueue {
@@ -181,24 +191,4 @@ fn transfer_leadership(broker: &Broker, group: u16, node: &str) -> Result<(), Fa
         "{node} cannot lead replication group {group} now: it must be up to date, not drained and without alarms, and \
          the group needs a leader of this version; see list_replicas"
     )))
-}
-
-fn force_forget(members: &dyn Membership, nodes: &[String]) -> Result<Value, Failure> {
-    if nodes.is_empty() {
-        return Err(Failure::usage(
-            "force_forget_cluster_nodes: expected the names of the lost nodes, got none",
-        ));
-    }
-    let refused = |reason| Failure::state(format!("force_forget_cluster_nodes: {reason}"));
-    let (mut groups, mut lines) = (Vec::new(), Vec::new());
-    for (recovered, node) in members.force_forget(nodes).map_err(refused)? {
-        let group = recovered.group;
-        lines.push(match recovered.last_index {
-            Some(index) => format!("Group {group} continues from entry {index} of {node}."),
-            None => format!("Group {group} had no replica left: its queues are empty."),
-        });
-        groups.push(json!({"group": group, "node": node, "last_index": recovered.last_index}));
-    }
-    let summary = if lines.is_empty() { "No group had to be recovered.".to_owned() } else { lines.join(" ") };
-    Ok(json!({"groups": groups, "summary": summary}))
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use posthouse_cluster::RecoveredGroup;
 use posthouse_cluster::features::Feature;
 use posthouse_cluster::membership::first_member::{FIRST, STANDALONE};
+pub use posthouse_cluster::membership::removal::{Removal, RemovalPlan};
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 
@@ -55,7 +56,7 @@ impl Nodes {
     }
 
     /// Returns the node that owns the queues created by `node`: that node, unless it was replaced.
-    pub(crate) fn heir_of(&self, node: NodeNumber) -> NodeNumber {
+    pub fn heir_of(&self, node: NodeNumber) -> NodeNumber {
         self.former.iter().find(|(former, _)| *former == node).map_or(node, |(_, heir)| *heir)
     }
 
@@ -121,7 +122,24 @@ pub trait Membership: Send + Sync + 'static {
     ///
     /// # Errors
     /// That is not safe now; the reason is one line. The call can be repeated.
-    fn force_forget(&self, nodes: &[String]) -> Result<Vec<(RecoveredGroup, String)>, String>;
+    fn force_forget(
+        &self,
+        nodes: &[String],
+        removal: Removal,
+    ) -> Result<Vec<(RecoveredGroup, String)>, String>;
+
+    /// Takes only the first step of [`Removal::WithoutMajority`], which a node can do while it starts: the remaining
+    /// nodes refuse these ones, and continue the definitions without them.
+    ///
+    /// # Errors
+    /// As [`Self::force_forget`].
+    fn recover_definitions(&self, nodes: &[String]) -> Result<(), String>;
+
+    /// Describes the removal of stopped nodes, and changes nothing.
+    ///
+    /// # Errors
+    /// The removal would be refused; the reason is one line.
+    fn plan_removal(&self, nodes: &[String], removal: Removal) -> Result<RemovalPlan, String>;
 
     /// Whether the named node is still receiving its replicas.
     fn is_joining(&self, node: &str) -> bool;

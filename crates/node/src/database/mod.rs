@@ -143,11 +143,7 @@ impl Databases {
     ///
     /// # Errors
     /// Two names have the same group.
-    pub(crate) fn new(
-        settings: &[DatabaseSettings],
-        data_dir: &Path,
-        default_vhost: &str,
-    ) -> Result<Self, String> {
+    pub fn new(settings: &[DatabaseSettings], data_dir: &Path, default_vhost: &str) -> Result<Self, String> {
         let implied = DatabaseSettings { name: DEFAULT.to_owned(), ..DatabaseSettings::default() };
         let implied = settings.iter().all(|given| given.name != DEFAULT).then_some(&implied);
         let mut all: Vec<Arc<Database>> = Vec::new();

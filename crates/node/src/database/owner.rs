@@ -29,6 +29,21 @@ impl Database {
         self.owner(broker) == Owner::Own
     }
 
+    /// Whether it is an SQLite file that the cluster expects on the named node, which need not be running.
+    pub fn is_file_on(&self, broker: &Broker, node: &str) -> bool {
+        let nodes = broker.nodes();
+        nodes.names.iter().any(|(number, name)| **name == *node && Some(*number) == self.file_node(&nodes))
+    }
+
+    /// The node that should have its SQLite file; `None` for PostgreSQL, and if the settings name no member.
+    pub fn file_node(&self, nodes: &Nodes) -> Option<NodeNumber> {
+        match &self.node {
+            _ if self.login.address.dialect() != Dialect::Sqlite => None,
+            Some(name) => nodes.names.iter().find(|(_, known)| **known == **name).map(|(node, _)| *node),
+            None => oldest(nodes),
+        }
+    }
+
     /// PostgreSQL belongs to the leader of the definitions, and an SQLite file to the node that has it.
     pub(super) fn owner(&self, broker: &Broker) -> Owner {
         let hindrance = match self.name == DEFAULT {

@@ -18,7 +18,7 @@ use posthouse_cluster::shared::Shared;
 use posthouse_cluster::size::Size;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
-use posthouse_node::cluster::nodes::{ClusterIdentity, Membership, NodeNumber};
+use posthouse_node::cluster::nodes::{ClusterIdentity, Membership, NodeNumber, Removal, RemovalPlan};
 use posthouse_node::cluster::shared::Definitions;
 use posthouse_node::cluster::shared::members::{Member, MemberState, Members, heir_of};
 use tokio::runtime::Handle;
@@ -55,13 +55,6 @@ pub(super) struct MembershipManager {
     /// Held while this node decides.
     pub(super) turn: Mutex<()>,
     pub(super) identity: OnceLock<ClusterIdentity>,
-}
-
-/// Whether a node may be removed while a replication group has no majority.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Removal {
-    Safe,
-    Forced,
 }
 
 impl MembershipManager {
@@ -156,7 +149,7 @@ impl MembershipManager {
         decided.await.unwrap_or_else(|problem| Err(problem.to_string()))
     }
 
-    fn without_majority(&self) -> String {
+    pub(super) fn without_majority(&self) -> String {
         let (all, online) = self.count();
         format!(
             "the cluster's nodes cannot decide now, {online} of {all} run: start others until most of them do, and try \
@@ -212,8 +205,12 @@ impl MembershipManager {
         self.change(&members, number, &new)
     }
 
-    /// Removes a node.
-    pub(super) fn remove_node(&self, name: &str, removal: Removal) -> Reply {
+    /// Finds a member, and checks that it may be removed.
+    pub(super) fn find_removable(
+        &self,
+        name: &str,
+        removal: Removal,
+    ) -> Result<(NodeNumber, Member), String> {
         let members = self.members();
         let found =
             members.iter().find(|(_, member)| member.name == name && member.state != MemberState::Gone);
@@ -227,9 +224,15 @@ impl MembershipManager {
             self.check_placed_majorities()?;
         }
         self.check_queues_can_move(name)?;
+        Ok((*number, member.clone()))
+    }
+
+    /// Removes a node.
+    pub(super) fn remove_node(&self, name: &str, removal: Removal) -> Reply {
+        let (number, member) = self.find_removable(name, removal)?;
         let broker = self.broker.upgrade().ok_or("the node is stopping")?;
-        self.definitions.inherit_queues(&broker, *number).map_err(|problem| problem.to_string())?;
-        self.change(&members, *number, &Member { state: MemberState::Gone, ..member.clone() })
+        self.definitions.inherit_queues(&broker, number).map_err(|problem| problem.to_string())?;
+        self.change(&self.members(), number, &Member { state: MemberState::Gone, ..member })
     }
 
     /// Removes this node, which has nothing left. It stops when it adopts that.
@@ -466,8 +469,20 @@ impl Membership for MembershipManager {
             && 2 * others.filter(|member| takes_over(&member.name)).count() <= voters.len()
     }
 
-    fn force_forget(&self, nodes: &[String]) -> Result<Vec<(RecoveredGroup, String)>, String> {
-        self.recover_without(nodes)
+    fn force_forget(
+        &self,
+        nodes: &[String],
+        removal: Removal,
+    ) -> Result<Vec<(RecoveredGroup, String)>, String> {
+        self.recover_without(nodes, removal)
+    }
+
+    fn recover_definitions(&self, nodes: &[String]) -> Result<(), String> {
+        self.recover_definitions_without(nodes)
+    }
+
+    fn plan_removal(&self, nodes: &[String], removal: Removal) -> Result<RemovalPlan, String> {
+        self.plan_without(nodes, removal)
     }
 
     fn is_joining(&self, node: &str) -> bool {

@@ -11,14 +11,14 @@ mod placement;
 mod recovery;
 mod relayed;
 mod remote;
-mod survivor;
+pub(crate) mod survivor;
 mod threads;
 mod waiting;
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use posthouse_admin::cluster::own_replicas;
@@ -73,6 +73,8 @@ pub(crate) struct Prepared {
     is_standalone: bool,
     settings: config::Cluster,
     waiting: Waiting,
+    /// Set once operators can recover the cluster through this node, although it is still starting.
+    broker: Arc<OnceLock<Weak<Broker>>>,
     /// The cluster that the data directory belongs to; without names when it belongs to none.
     pub(crate) nodes: Nodes,
 }
@@ -125,6 +127,7 @@ pub(crate) fn prepare(settings: &Settings) -> Result<Option<Prepared>, String> {
         is_standalone,
         settings: settings.cluster.clone(),
         waiting: Waiting::default(),
+        broker: Arc::default(),
         nodes,
     }))
 }
@@ -204,7 +207,7 @@ impl Prepared {
         }
         let own_name = broker.settings().node_name.clone();
         let config::Cluster { buffer_limit, groups, replicas, .. } = self.settings;
-        let (peers, cluster) = runtime.block_on(self.find_others(&mut file, &own_name, tls, links))?;
+        let (peers, cluster) = runtime.block_on(self.find_others(&mut file, broker, tls, links))?;
         broker.join(nodes(&cluster, &own_name)?);
         if cluster.has_only_first_member() {
             first_member::share_definitions(broker.store().meta(), file.id(), &own_name).map_err(text)?;
@@ -244,6 +247,7 @@ impl Prepared {
         let node = Node { threads, peers, group, definitions, members, arrivals: Arc::default() };
         condition::exchange(&node.members);
         log_mark::start(broker, &node.members, self.settings.sync_twice);
+        self.broker.get_or_init(|| Arc::downgrade(broker));
         node.catch_up();
         broker.finish_deletions();
         if self.settings.pause_minority {
@@ -274,7 +278,7 @@ impl Prepared {
     async fn find_others(
         &self,
         file: &mut NodeFile,
-        own_name: &str,
+        broker: &Broker,
         tls: Option<Arc<Tls>>,
         link_threads: &Handle,
     ) -> Result<(Peers, Cluster), String> {
@@ -287,17 +291,19 @@ impl Prepared {
             cluster: file.cluster().map_or([0; 16], |cluster| cluster.id),
             node: file.id(),
             boot: file.boot(),
-            name: own_name.to_owned(),
+            name: broker.settings().node_name.clone(),
         };
         // Of two nodes, one may still be joining.
         let needs_others = file.cluster().is_some_and(|cluster| cluster.members.len() > 2);
         if !needs_others {
             file.record_start().map_err(text)?;
         }
+        let refused = recovery::nodes_to_refuse(broker.store().meta()).map_err(text)?;
         let peers = {
             let _on = link_threads.enter();
             self.link(identity, tls)?
         };
+        refused.into_iter().filter(|node| *node != file.id()).for_each(|node| peers.forget(node));
         // Held while the file is written.
         let data_dir = Arc::new(Mutex::new(self.data_dir.clone()));
         tokio::spawn(lasting::task("members", exit_when_refused(peers.clone(), data_dir.clone())));

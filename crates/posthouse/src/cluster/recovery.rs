@@ -1,21 +1,45 @@
 //! `posthouse ctl force_forget_cluster_nodes`: removes lost nodes although replication groups have no majority without
 //! them, and has those groups [recovered](posthouse_cluster::Replicas::recover). A group of one needs no force.
+//!
+//! With `--without-majority`, the [definitions are recovered](posthouse_cluster::shared::Shared::recover) first. The
+//! survivors keep their identities, and so their classic queues and everything else that they store.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use posthouse_cluster::features::Feature;
 use posthouse_cluster::size::is_single;
-use posthouse_cluster::{RecoveredGroup, RecoveryError};
+use posthouse_cluster::{RecoveredGroup, RecoveryError, Replicas, shared};
+use posthouse_model::fail_points;
+use posthouse_node::cluster::nodes::{Removal, RemovalPlan};
 use posthouse_node::cluster::replicated::status::shared_replicas;
-use posthouse_node::cluster::shared::members::{Member, MemberState};
+use posthouse_node::cluster::shared::members::{Member, MemberState, removed_in};
+use posthouse_storage::meta::{MetaError, MetaStore};
 
-use super::members::{MembershipManager, Removal};
+use super::members::MembershipManager;
 use super::text;
 
 /// How long a group of one must lack a leader before its replica is looked for. A new group has begun by then.
 const LEADERLESS_TIME: Duration = Duration::from_secs(5);
+
+/// How long the other survivors may take to finish their start, once the definitions have a leader again.
+const START_TIME: Duration = Duration::from_secs(30);
+
+/// The pause between two questions to a survivor that is starting.
+const START_PAUSE: Duration = Duration::from_millis(200);
+
+/// The ids of the current and former members, divided by a removal.
+struct Sides {
+    remaining: BTreeSet<u64>,
+    lost: BTreeSet<u64>,
+}
+
+/// Returns the nodes that a starting node must refuse from its first connection on. Lost nodes that return together can
+/// elect leaders of their own, which would overwrite the recovered logs.
+pub(super) fn nodes_to_refuse(store: &MetaStore) -> Result<Vec<u64>, MetaError> {
+    Ok([shared::refused_nodes(store)?, removed_in(store)?].concat())
+}
 
 impl MembershipManager {
     /// Restarts the groups of one whose node was removed or replaced, while this node leads the definitions. Their
@@ -49,17 +73,103 @@ impl MembershipManager {
     }
 
     /// See [`force_forget`](posthouse_node::cluster::nodes::Membership::force_forget).
-    pub(super) fn recover_without(&self, names: &[String]) -> Result<Vec<(RecoveredGroup, String)>, String> {
+    pub(super) fn recover_without(
+        &self,
+        names: &[String],
+        removal: Removal,
+    ) -> Result<Vec<(RecoveredGroup, String)>, String> {
         let broker = self.broker.upgrade().ok_or("the node is stopping")?;
         let replicas = shared_replicas(broker.services()).ok_or("the node is starting")?;
-        if let Some(missing) = self.missing_for_majority() {
-            return Err(format!(
-                "the cluster itself has no majority without {}: start enough of them, or use force_standalone_boot",
-                missing.join(", ")
-            ));
-        }
+        let patience = match removal {
+            Removal::WithoutMajority => self.recover_definitions_without(names).map(|()| START_TIME)?,
+            Removal::Safe | Removal::Forced => self.check_majority().map(|()| Duration::ZERO)?,
+        };
         let _turn = self.turn.lock();
         self.definitions.catch_up().map_err(text)?;
+        let Sides { remaining, lost } = self.check_replicas(replicas, names, patience)?;
+        fail_points::reach("forgetting.checked");
+        for member in self.members().values() {
+            if member.state != MemberState::Gone && lost.contains(&member.id) {
+                tracing::warn!(node = member.name, "removing a lost node by force");
+                self.remove_node(&member.name, removal)?;
+            }
+        }
+        let recovered = self.runtime.block_on(replicas.recover(&remaining, &lost, &|_| true));
+        let recovered = recovered.map_err(|error| self.explain(error))?;
+        Ok(recovered.into_iter().map(|group| (group, self.name_of(group.node))).collect())
+    }
+
+    /// See [`recover_definitions`](posthouse_node::cluster::nodes::Membership::recover_definitions).
+    pub(super) fn recover_definitions_without(&self, names: &[String]) -> Result<(), String> {
+        let Sides { remaining, lost } = self.check_definitions(names)?;
+        tracing::warn!(lost = ?names, "continuing without a majority of the cluster");
+        self.runtime.block_on(self.group.recover(&remaining, &lost)).map_err(|error| self.explain(error))
+    }
+
+    /// See [`plan_removal`](posthouse_node::cluster::nodes::Membership::plan_removal).
+    pub(super) fn plan_without(&self, names: &[String], removal: Removal) -> Result<RemovalPlan, String> {
+        let broker = self.broker.upgrade().ok_or("the node is stopping")?;
+        let replicas = shared_replicas(broker.services());
+        let remaining = match removal {
+            Removal::Safe if self.missing_for_majority().is_some() => return Err(self.without_majority()),
+            Removal::Safe => {
+                let ids =
+                    names.iter().map(|name| self.find_removable(name, removal).map(|(_, member)| member.id));
+                &self.nodes.ids() - &ids.collect::<Result<BTreeSet<_>, _>>()?
+            }
+            Removal::Forced => {
+                self.check_majority()?;
+                self.check_replicas(replicas.ok_or("the node is starting")?, names, Duration::ZERO)?.remaining
+            }
+            Removal::WithoutMajority => self.check_definitions(names)?.remaining,
+        };
+        let mut plan = RemovalPlan::new(&self.nodes.cluster(), remaining, self.definitions.placement());
+        // The placement says where replicas belong, but the last leaders have reported where they are.
+        for (group, voters) in &mut plan.voters {
+            if let Some(reported) = replicas.and_then(|replicas| replicas.members(*group)) {
+                *voters = reported.voters;
+            }
+        }
+        Ok(plan)
+    }
+
+    fn check_majority(&self) -> Result<(), String> {
+        let Some(missing) = self.missing_for_majority() else { return Ok(()) };
+        Err(format!(
+            "the cluster itself has no majority without {}: start enough of them, or add --without-majority if they \
+             are lost for good",
+            missing.join(", ")
+        ))
+    }
+
+    /// Checks that all other nodes than the named ones can help to recover the definitions.
+    fn check_definitions(&self, names: &[String]) -> Result<Sides, String> {
+        let sides = self.divide(names, Feature::MinorityRecovery)?;
+        let checked = self.runtime.block_on(self.group.check_lost(&sides.remaining, &sides.lost));
+        checked.map(|()| sides).map_err(|error| self.explain(error))
+    }
+
+    /// Checks that all other nodes than the named ones report on their replicas, at the latest after `patience`.
+    fn check_replicas(
+        &self,
+        replicas: &Replicas,
+        names: &[String],
+        patience: Duration,
+    ) -> Result<Sides, String> {
+        let (sides, begun) = (self.divide(names, Feature::ForcedRecovery)?, Instant::now());
+        loop {
+            match self.runtime.block_on(replicas.check_lost(&sides.remaining, &sides.lost)) {
+                Ok(()) => return Ok(sides),
+                Err(RecoveryError::Silent(_)) if begun.elapsed() < patience => {
+                    std::thread::sleep(START_PAUSE)
+                }
+                Err(error) => return Err(self.explain(error)),
+            }
+        }
+    }
+
+    /// Divides the members, and checks that the named ones are down and that all others have a feature.
+    fn divide(&self, names: &[String], needed: Feature) -> Result<Sides, String> {
         let members = self.members();
         // A removed node may be named again, to finish a recovery.
         if let Some(unknown) = names.iter().find(|name| members.values().all(|member| member.name != **name))
@@ -73,22 +183,11 @@ impl MembershipManager {
         if let Some(running) = lost.iter().find(|member| runs(member)) {
             return Err(format!("node {} runs: stop it first", running.name));
         }
-        if let Some(old) =
-            remaining.iter().find(|member| !self.peers.may_have(member.id, Feature::ForcedRecovery))
-        {
+        if let Some(old) = remaining.iter().find(|member| !self.peers.may_have(member.id, needed)) {
             return Err(format!("node {} runs an older version: upgrade it first", old.name));
         }
         let ids = |members: &[&Member]| members.iter().map(|member| member.id).collect::<BTreeSet<_>>();
-        let (lost_ids, remaining_ids) = (ids(&lost), ids(&remaining));
-        let explain = |error| self.explain(error);
-        self.runtime.block_on(replicas.check_lost(&remaining_ids, &lost_ids)).map_err(explain)?;
-        for member in lost.iter().filter(|member| member.state != MemberState::Gone) {
-            tracing::warn!(node = member.name, "removing a lost node by force");
-            self.remove_node(&member.name, Removal::Forced)?;
-        }
-        let recovered =
-            self.runtime.block_on(replicas.recover(&remaining_ids, &lost_ids, &|_| true)).map_err(explain)?;
-        Ok(recovered.into_iter().map(|group| (group, self.name_of(group.node))).collect())
+        Ok(Sides { remaining: ids(&remaining), lost: ids(&lost) })
     }
 
     fn explain(&self, error: RecoveryError) -> String {
@@ -100,6 +199,10 @@ impl MembershipManager {
             ),
             RecoveryError::Linked(node) => format!(
                 "node {} is connected to one of the lost nodes: stop that one, and repeat the command",
+                self.name_of(node)
+            ),
+            RecoveryError::KnowsOtherMembers(node) => format!(
+                "node {} knows members that this node does not: run the command there",
                 self.name_of(node)
             ),
             RecoveryError::Leaderless(groups) => {

@@ -9,22 +9,27 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_admin::losses::Loss;
+use posthouse_admin::losses::lost_nodes::LostNodes;
 use posthouse_cluster::link::{Identity, Refusal};
 use posthouse_cluster::membership::node_file::{Cluster, NodeFile};
 use posthouse_cluster::membership::survivor::Forced;
 use posthouse_cluster::peers::Peers;
 use posthouse_cluster::shared::has_begun;
-use posthouse_node::cluster::nodes::NodeNumber;
+use posthouse_node::cluster::nodes::{NodeNumber, RemovalPlan};
 use posthouse_node::cluster::shared::Definitions;
 use posthouse_node::cluster::shared::members::{self, Member, MemberState};
+use posthouse_node::cluster::shared::placement::placement_in;
+use posthouse_node::database::Databases;
 use posthouse_storage::datadir::DataDir;
-use posthouse_storage::keys::Keyring;
-use posthouse_storage::meta::MetaStore;
+use posthouse_storage::keys::{KeySource, Keyring};
+use posthouse_storage::meta::{self, MetaStore};
 use posthouse_tls::server::Tls;
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 
 use super::{Prepared, call_members, nodes, text};
+use crate::config::Settings;
 
 /// How long other members have to answer.
 const SEARCH_TIME: Duration = Duration::from_secs(3);
@@ -96,11 +101,31 @@ impl Prepared {
     }
 }
 
+/// Lists what the stopped node in `dir` would lose by continuing alone. Changes nothing.
+///
+/// # Errors
+/// Its definitions cannot be read with the keys of these settings.
+pub(crate) fn losses(dir: &DataDir, file: &NodeFile, settings: &Settings) -> Result<Vec<Loss>, String> {
+    let cluster = file.cluster().ok_or("the node belongs to no cluster")?;
+    let own = cluster.member(file.id()).ok_or("the node is no member of its cluster")?;
+    let keys = settings.encryption.source()?.as_ref().map(KeySource::load).transpose()?;
+    let stored = meta::inspect(&dir.meta_file(), keys.as_ref()).map_err(text)?;
+    let lost = LostNodes {
+        plan: &RemovalPlan::new(cluster, [own.id].into(), placement_in(&stored.system)),
+        nodes: &nodes(cluster, &own.name)?,
+        // The virtual host of an outbox does not matter here.
+        databases: Some(&Databases::new(&settings.databases, dir.path(), "/")?),
+        are_replaced: true,
+    };
+    Ok(lost.list(&stored.queues))
+}
+
 /// Why a node must not continue alone.
 #[derive(Debug, thiserror::Error)]
 enum Obstacle {
     #[error(
-        "node {0} runs: start this node again to stay in the cluster, or stop all other nodes and repeat the command"
+        "node {0} runs: start this node again to stay in the cluster; if that has lost its majority for good, \
+         force_forget_cluster_nodes --without-majority keeps the data of both nodes"
     )]
     Runs(String),
     #[error("a running node refuses this one: {0}")]

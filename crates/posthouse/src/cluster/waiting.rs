@@ -78,6 +78,7 @@ impl Prepared {
             nodes: self.nodes.names.iter().map(|(_, name)| name.to_string()).collect(),
             data_dir: self.data_dir.clone(),
             waiting_for: Box::new(move || waiting.describe()),
+            broker: self.broker.clone(),
             // As for a signal: every step of the start can be interrupted.
             stop: || std::process::exit(0),
             standby: None,

@@ -3,6 +3,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use posthouse_admin::losses::Loss;
 use posthouse_cluster::membership::node_file::NodeFile;
 use posthouse_cluster::membership::survivor::Forced;
 use posthouse_control::addressee::Addressee;
@@ -12,7 +13,8 @@ use serde_json::{Value, json};
 
 use super::client::CtlError;
 use super::command_line::Request;
-use crate::cli;
+use crate::cluster::survivor;
+use crate::{cli, config};
 
 /// Runs the command, and returns its answer; `None` for a command that needs a broker.
 pub(super) fn run(request: &Request) -> Option<Result<Value, CtlError>> {
@@ -54,13 +56,28 @@ fn check_owner(dir: &Path, node: &Addressee) -> Result<(), String> {
     }
 }
 
+/// Lists what `force_standalone_boot` would lose.
+pub(super) fn losses_of_standalone_boot(request: &Request) -> Result<Vec<Loss>, CtlError> {
+    let (dir, config_file) = (directory(request)?, request.config.as_deref().map(Path::new));
+    let loaded = config::load(config_file, std::env::vars_os(), Vec::new(), config::Machine::detect())
+        .map_err(|error| CtlError::Usage(error.to_string()))?;
+    open_member(&dir)
+        .and_then(|(locked, file)| survivor::losses(&locked, &file, &loaded.settings))
+        .map_err(|problem| CtlError::State(format!("{}: {problem}", request.command.name)))
+}
+
+/// Locks the directory of a stopped member of a cluster, and reads its identity.
+fn open_member(dir: &Path) -> Result<(DataDir, NodeFile), String> {
+    let locked = DataDir::open_read_only(dir).map_err(advise)?;
+    match NodeFile::load(dir).map_err(|problem| problem.to_string())? {
+        Some(file) if file.cluster().is_some() => Ok((locked, file)),
+        _ => Err(format!("data directory {} belongs to no cluster: start it as it is", dir.display())),
+    }
+}
+
 /// Marks the directory. The next start does the rest.
 fn force_standalone_boot(dir: &Path) -> Result<(), String> {
-    let _locked = DataDir::open_read_only(dir).map_err(advise)?;
-    let file = NodeFile::load(dir).map_err(|problem| problem.to_string())?;
-    let Some(mut file) = file.filter(|file| file.cluster().is_some()) else {
-        return Err(format!("data directory {} belongs to no cluster: start it as it is", dir.display()));
-    };
+    let (_locked, mut file) = open_member(dir)?;
     if dir.join("FORMAT").metadata().is_ok_and(|format| format.uid() != rustix::process::geteuid().as_raw()) {
         return Err("run this as the broker's user, who could not read the new file otherwise".to_owned());
     }

@@ -71,6 +71,7 @@ pub(super) fn follow(
         nodes: Vec::new(),
         data_dir,
         waiting_for: Box::new(|| "its promotion".to_owned()),
+        broker: std::sync::Arc::default(),
         // As for a signal: what the standby has reported is on its disk.
         stop: || std::process::exit(0),
         standby: Some(Box::new(Commands(standby.operator()))),

@@ -30,31 +30,31 @@ const GROUP_BYTES: usize = 23;
 
 /// A node's answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Inspection {
-    pub(super) is_linked_with_lost: bool,
-    pub(super) refuses_lost: bool,
-    pub(super) groups: BTreeMap<u16, ReplicaState>,
+pub(crate) struct Inspection {
+    pub(crate) is_linked_with_lost: bool,
+    pub(crate) refuses_lost: bool,
+    pub(crate) groups: BTreeMap<u16, ReplicaState>,
 }
 
 /// A node's part in one group.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(super) struct ReplicaState {
+pub(crate) struct ReplicaState {
     /// The highest term that the node knows, even without a replica.
-    pub(super) term: u32,
-    pub(super) runs: bool,
+    pub(crate) term: u32,
+    pub(crate) runs: bool,
     /// Its log has reached its fence.
-    pub(super) votes: bool,
+    pub(crate) votes: bool,
     /// A majority answers it.
-    pub(super) leads: bool,
-    pub(super) last: Option<EntryId>,
-    pub(super) loss: Option<Loss>,
+    pub(crate) leads: bool,
+    pub(crate) last: Option<EntryId>,
+    pub(crate) loss: Option<Loss>,
     /// The sets of voters in its log: two during a change.
-    pub(super) voters: Vec<BTreeSet<u64>>,
+    pub(crate) voters: Vec<BTreeSet<u64>>,
 }
 
 /// What a group needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Need {
+pub(crate) enum Need {
     Nothing,
     /// It can elect a leader by itself, or its best replica is yet to start.
     Time,
@@ -63,7 +63,7 @@ pub(super) enum Need {
 }
 
 /// Decides from the replicas of all remaining nodes. The most recent log has every entry that any of them has applied.
-pub(super) fn need_of(replicas: &BTreeMap<u64, &ReplicaState>) -> Need {
+pub(crate) fn need_of(replicas: &BTreeMap<u64, &ReplicaState>) -> Need {
     if replicas.values().any(|replica| replica.leads) {
         return Need::Nothing;
     }
@@ -79,7 +79,7 @@ pub(super) fn need_of(replicas: &BTreeMap<u64, &ReplicaState>) -> Need {
 }
 
 impl Inspection {
-    pub(super) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let mut out: Vec<u8> = vec![self.is_linked_with_lost.into(), self.refuses_lost.into()];
         out.put_u32_le(self.groups.len() as u32);
         for (group, ReplicaState { term, runs, votes, leads, last, loss, voters }) in &self.groups {
@@ -102,7 +102,7 @@ impl Inspection {
         out.into()
     }
 
-    pub(super) fn decode(mut bytes: Bytes) -> Result<Self, Malformed> {
+    pub(crate) fn decode(mut bytes: Bytes) -> Result<Self, Malformed> {
         let (is_linked_with_lost, refuses_lost) = (bytes.try_get_u8()? == 1, bytes.try_get_u8()? == 1);
         let groups = body::list(&mut bytes, GROUP_BYTES, |bytes| {
             let (group, term, flags) =

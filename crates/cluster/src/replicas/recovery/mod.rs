@@ -1,4 +1,4 @@
-//! Recovers the groups that have lost their majority for good, in a cluster that still has its own.
+//! Recovers the groups that have lost their majority for good, once the definitions have a leader.
 //!
 //! The lost nodes are removed from the cluster first. Nothing happens until every remaining node refuses them and has
 //! no link with them, so their replicas cannot meet the recovered group. The most recent remaining replica then
@@ -35,7 +35,7 @@ use crate::tasks::spawn_blocking;
 use inspection::{Inspection, Need, ReplicaState, need_of};
 
 /// How long a node may take to answer.
-const ANSWER_TIME: Duration = Duration::from_secs(5);
+pub(crate) const ANSWER_TIME: Duration = Duration::from_secs(5);
 /// How long all groups may take to get a leader.
 const RECOVERY_TIME: Duration = Duration::from_secs(60);
 
@@ -57,6 +57,8 @@ pub enum RecoveryError {
     Silent(u64),
     /// This remaining node has a link with a lost one.
     Linked(u64),
+    /// This remaining node has more recent definitions, with members that the asking node does not know.
+    KnowsOtherMembers(u64),
     /// These groups have got no leader in time.
     Leaderless(Vec<u16>),
 }

@@ -104,6 +104,16 @@ pub fn numbers_in(store: &MetaStore) -> Result<Vec<NodeNumber>, MetaError> {
     Ok(store.scan(MetaTable::System)?.iter().filter_map(|(key, _)| number_in(key)).collect())
 }
 
+/// Returns the ids of the removed nodes in a store.
+///
+/// # Errors
+/// The store cannot be read.
+pub fn removed_in(store: &MetaStore) -> Result<Vec<u64>, MetaError> {
+    let entries = store.scan(MetaTable::System)?;
+    let members = entries.iter().filter_map(|(key, value)| number_in(key).and_then(|_| Member::read(value)));
+    Ok(members.filter(|member| member.state == MemberState::Gone).map(|member| member.id).collect())
+}
+
 /// Returns the node that owns the queues created by `node`: that node, unless it was replaced.
 pub fn heir_of(members: &Members, mut node: NodeNumber) -> NodeNumber {
     // Later nodes have higher numbers, so this ends.

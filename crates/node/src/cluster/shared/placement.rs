@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use posthouse_cluster::features::Feature;
 use posthouse_cluster::placement::{Goal, Layout, Move, Placement, Work};
-use posthouse_storage::meta::{MetaError, MetaOp, MetaTable};
+use posthouse_storage::meta::{MetaEntries, MetaError, MetaOp, MetaTable};
 use serde::{Deserialize, Serialize};
 
 use super::Definitions;
@@ -83,6 +83,12 @@ pub(super) fn is_key(key: &[u8]) -> bool {
 pub(super) fn follows(new: &[u8], current: &[u8]) -> bool {
     let [new, current] = [new, current].map(|value| read_placement(value).map_or(0, |it| it.work.revision));
     (new, current) == (0, 0) || new.checked_sub(1) == Some(current)
+}
+
+/// Returns the placement among the stored entries of the table `system`, if the cluster has one.
+pub fn placement_in(system: &MetaEntries) -> Option<Placement> {
+    let wanted = records::key(&[PLACEMENT]);
+    system.iter().find(|(key, _)| *key == wanted).and_then(|(_, value)| read_placement(value))
 }
 
 fn node_in(key: &[u8]) -> Option<u64> {

@@ -1,6 +1,6 @@
 //! The nodes of a cluster, and their replicas.
 
-use super::{Answer, Command, DONE, Rest};
+use super::{Answer, Command, DONE, DryRun, Rest};
 use crate::ctl::upgrades;
 
 const REPLICA_COLUMNS: &[&str] = &[
@@ -80,7 +80,8 @@ pub(super) const COMMANDS: &[Command] = &[
         about: "remove a permanently stopped node from the cluster",
         details: "Its durable classic queues move to a running node, with their bindings and the messages that other \
                   nodes have buffered for them. The messages that only the removed node had are lost, and its \
-                  transient queues are deleted.",
+                  transient queues are deleted. Queues in its SQLite files lose their messages too.",
+        dry_run: DryRun::ByBroker,
         ..DONE
     },
     Command {

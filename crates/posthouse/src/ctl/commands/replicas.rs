@@ -1,6 +1,10 @@
 //! RabbitMQ's commands for the replicas of quorum queues. Here they concern the queues' replication groups.
 
-use super::{Answer, Command, CtlOption, DONE, OptionKind, Rest};
+use serde_json::{Value, json};
+
+use super::{Answer, Command, CtlOption, DONE, DryRun, OptionKind, Rest};
+use crate::ctl::client::{self, CtlError, Target};
+use crate::ctl::command_line::Request;
 
 const PATTERNS: &[CtlOption] = &[
     CtlOption { name: "vhost_pattern", kind: OptionKind::Text, default: Some(".*") },
@@ -23,11 +27,14 @@ pub(super) const COMMANDS: &[Command] = &[
     Command {
         name: "force_forget_cluster_nodes",
         rest: Rest::List("nodes"),
+        flags: &["without_majority"],
+        dry_run: DryRun::ByBroker,
         answer: Answer::Done("Removed from the cluster: {nodes}. {summary}"),
         about: "remove lost nodes, and recover the replication groups that needed them",
-        details: "Name all nodes that are lost for good; all others must run, and be a majority of the cluster. Each \
-                  such group continues from its most recent replica. Confirmed messages that only the lost nodes had \
-                  are lost. If the command is interrupted, repeat it.",
+        details: "Name all nodes that are lost for good, and start all others. If those are no majority of the \
+                  cluster, add --without-majority. Each group continues from its most recent replica on any of them. \
+                  Confirmed messages that only the lost nodes had are lost. If the command is interrupted, repeat it.",
+        by_ctl: Some(force_forget),
         ..DONE
     },
     Command {
@@ -71,3 +78,20 @@ pub(super) const COMMANDS: &[Command] = &[
         ..DONE
     },
 ];
+
+/// Sends `force_forget_cluster_nodes`. A node that waits for a majority takes only the first step, and gets the command
+/// again when it has started.
+fn force_forget(request: &Request, broker: &Target) -> Result<Value, CtlError> {
+    let ask = || client::ask(broker, request.command.name, request.args.clone().into(), &[]);
+    let mut answer = ask()?;
+    while answer["starting"] == true {
+        client::wait_for_broker(broker);
+        if let Some(reason) = client::ask(broker, "ping", json!({}), &[])?["waiting_for"].as_str() {
+            return Err(CtlError::State(format!(
+                "the lost nodes are refused, but this node still waits for {reason}; repeat the command afterwards"
+            )));
+        }
+        answer = ask()?;
+    }
+    Ok(answer)
+}

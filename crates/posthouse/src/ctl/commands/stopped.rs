@@ -25,8 +25,9 @@ pub(super) const COMMANDS: &[Command] = &[
              be delivered again.",
         ),
         about: "let a stopped node continue alone, when its cluster's majority is lost for good",
-        details: "Needs --data-dir. Stop all nodes, choose the one that ran last, and start it with its usual settings \
-                  after this command. Whatever only the other nodes have is lost.",
+        dry_run: DryRun::ByCtl(crate::ctl::stopped::losses_of_standalone_boot),
+        details: "Needs --data-dir. Start the node with its usual settings after this command. Whatever only the other \
+                  nodes have is lost, so if several nodes are left, use force_forget_cluster_nodes instead.",
         ..DONE
     },
 ];

@@ -182,6 +182,7 @@ impl Connection {
 impl protocol::Session for Connection {
     const PROTOCOL: &'static str = "AMQP 1.0";
     const METRICS_NAME: &'static str = "amqp10";
+    const CLIENT_CLOSES_SOCKET: bool = true;
 
     type Agreed = Agreed;
 
@@ -342,7 +343,11 @@ impl protocol::Session for Connection {
             write_refusal(&mut bytes, &self.client.broker, error);
         }
         let frame_max = self.terms.frame_max_in;
-        FinalOutput { bytes, is_last: true, find_answer: Box::new(move |input| find_close(input, frame_max)) }
+        FinalOutput {
+            bytes,
+            is_last: false,
+            find_answer: Box::new(move |input| find_close(input, frame_max)),
+        }
     }
 }
 

@@ -34,7 +34,7 @@ use super::memory;
 use super::outbox::Outbox;
 use super::protocol::{FinalOutput, FindAnswer, Opened, Session};
 
-/// How long a peer is waited for after an error.
+/// How long a peer is waited for at the end of its connection.
 const CLOSE_WAIT: Duration = Duration::from_secs(3);
 
 /// A connection that is woken again this soon yields to other tasks first. For a lone message, yielding costs more than
@@ -134,8 +134,10 @@ async fn finish<S: Session>(
         Ok(()) => {
             // Best effort: write the remaining output, which ends with the reply to the peer's close.
             if matches!(timeout(CLOSE_WAIT, io.write_all()).await, Ok(Ok(()))) {
+                if !S::CLIENT_CLOSES_SOCKET {
+                    io.transport.end_writing();
+                }
                 // A client may have sent its close ahead of other frames. Unread input would reset the connection.
-                io.transport.end_writing();
                 wait_for_answer(&mut io, Box::new(|input: &[u8]| (input.len(), false))).await;
             }
         }

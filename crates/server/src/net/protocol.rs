@@ -116,6 +116,10 @@ pub(crate) trait Session: Sized + Send {
     /// The protocol's name in metrics.
     const METRICS_NAME: &'static str;
 
+    /// Whether the client closes the socket after a normal close. Such a client may report an error if the end of the
+    /// stream arrives together with the broker's last reply.
+    const CLIENT_CLOSES_SOCKET: bool = false;
+
     /// The terms that were agreed on while the connection was opened.
     type Agreed: Send;
 

@@ -292,6 +292,7 @@ impl Session {
 impl protocol::Session for Session {
     const PROTOCOL: &'static str = "AMQP 0-9-1";
     const METRICS_NAME: &'static str = "amqp091";
+    const CLIENT_CLOSES_SOCKET: bool = true;
 
     type Agreed = Agreed;
 

@@ -41,6 +41,7 @@ final class Depot {
             }
             Checks.run("topology", depot::topology);
             Checks.run("refusals", depot::refusals);
+            Checks.run("refused virtual host", () -> refusedHost(environment, "amqp://" + broker.getAuthority()));
             Checks.run("properties", depot::properties);
             Checks.run("outcomes", depot::outcomes);
             Checks.run("pause and batch", depot::pauseAndBatch);
@@ -81,6 +82,18 @@ final class Depot {
         management.exchangeDelete("copies");
         management.queueDelete(queue);
         refused(AmqpException.AmqpEntityDoesNotExistException.class, () -> management.queueInfo(queue));
+    }
+
+    private static void refusedHost(Environment environment, String uri) {
+        try {
+            environment.connectionBuilder().uri(uri).virtualHost("elsewhere").build();
+        } catch (AmqpException.AmqpConnectionException refusal) {
+            // RabbitMQ gives no reason.
+            boolean isOriginal = System.getenv("ORIGINAL_BROKER") != null;
+            Checks.equal(isOriginal || refusal.getMessage().contains("elsewhere"), true, refusal.toString());
+            return;
+        }
+        throw new AssertionError("expected a refusal, got a connection");
     }
 
     private void refusals() throws Exception {

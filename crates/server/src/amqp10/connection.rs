@@ -340,7 +340,7 @@ impl protocol::Session for Connection {
             let field = OwnedMap::new(|map| _ = map.symbol("invalid-field").symbol("container-id"));
             let info = Some(field.pairs()).filter(|_| fault.condition == condition::INVALID_FIELD);
             let error = Error { info: info.unwrap_or_default(), ..fault.error() };
-            write_refusal(&mut bytes, &self.client.broker, error);
+            write_refusal(&mut bytes, &self.client.broker, &self.terms.product, error);
         }
         let frame_max = self.terms.frame_max_in;
         FinalOutput {

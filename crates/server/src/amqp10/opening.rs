@@ -17,7 +17,7 @@ use std::sync::Arc;
 use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
 use posthouse_amqp::handshake::tune::Tune;
 use posthouse_amqp10::client::LINK_CAPABILITY;
-use posthouse_amqp10::composites::performatives::Open;
+use posthouse_amqp10::composites::performatives::{Close, Open};
 use posthouse_amqp10::composites::{Field, OwnedMap, Symbols, Text, sasl};
 use posthouse_amqp10::fault::{Fault, condition};
 use posthouse_amqp10::frame::{self, AMQP_HEADER, Kind, MIN_MAX_BYTES, SASL_HEADER};
@@ -222,6 +222,7 @@ impl Handshake {
             channel_max: sessions.wrapping_sub(1).min(CHANNEL_MAX).min(open.channel_max.unwrap_or(u16::MAX)),
             heartbeat_s,
             idle_s,
+            product: self.product.as_str().into(),
             greeting: Vec::new(),
         };
         self.client_properties = tables::read_lossy(open.properties);
@@ -259,11 +260,22 @@ impl Handshake {
         bytes
     }
 
+    /// This client returns a connection to its application as soon as any `open` arrives, so its refusal has none.
+    fn is_rabbitmq_java_client(&self) -> bool {
+        let has = |name, text: &str| self.client_properties.get(name) == Some(&FieldValue::string(text));
+        has("product", "RabbitMQ") && has("platform", "Java")
+    }
+
     fn fail(&mut self, layer: Kind, fault: &Fault, out: &mut Vec<u8>) -> Step {
         self.state = State::Waiting;
         match layer {
             Kind::Sasl => _ = frame::write(out, layer, 0, &sasl::Outcome { code: sasl::REFUSED }),
-            Kind::Amqp => write_refusal(out, &self.broker, fault.error()),
+            Kind::Amqp if self.is_rabbitmq_java_client() => {
+                // With this condition the client throws the same class of exception as when RabbitMQ refuses it.
+                let fault = Fault::new(condition::NOT_ALLOWED, &fault.description);
+                frame::write(out, layer, 0, &Close { error: Some(fault.error()) });
+            }
+            Kind::Amqp => write_refusal(out, &self.broker, &self.product, fault.error()),
         }
         Step::Close { reason: fault.to_string(), after_error: true }
     }

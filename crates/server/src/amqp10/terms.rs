@@ -1,5 +1,6 @@
 //! The result of opening a connection: its terms, or a refusal.
 
+use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
 use posthouse_amqp10::composites::performatives::{Close, Open};
 use posthouse_amqp10::composites::states::Error;
 use posthouse_amqp10::composites::{OwnedMap, Text};
@@ -25,13 +26,19 @@ pub(crate) struct Agreed {
     pub heartbeat_s: u16,
     /// Seconds of the broker's own heartbeat setting.
     pub idle_s: u16,
+    /// The product name that the broker announces.
+    pub product: Box<str>,
     /// The broker's `open`, until it is sent.
     pub greeting: Vec<u8>,
 }
 
 /// Refuses a connection. A `close` must follow an `open`, which tells JMS clients to wait for it.
-pub(super) fn write_refusal(out: &mut Vec<u8>, broker: &Broker, error: Error<'_>) {
-    let properties = OwnedMap::new(|map| _ = map.symbol("amqp:connection-establishment-failed").bool(true));
+pub(super) fn write_refusal(out: &mut Vec<u8>, broker: &Broker, product: &str, error: Error<'_>) {
+    let properties = OwnedMap::new(|map| {
+        map.symbol("amqp:connection-establishment-failed").bool(true);
+        // RabbitMQ's clients check these before they read the error.
+        map.symbol("product").string(product).symbol("version").string(COMPATIBLE_VERSION);
+    });
     let container_id = Text(&broker.settings().node_name);
     frame::write(
         out,

@@ -30,6 +30,7 @@ mod groups;
 mod healing;
 mod health;
 mod incomplete;
+mod kafka_listings;
 mod kafka_transactions;
 mod late_deletions;
 mod leader_changes;

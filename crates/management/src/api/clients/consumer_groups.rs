@@ -74,7 +74,9 @@ fn show(call: &Call<'_>) -> Answer {
 fn delete(call: &Call<'_>) -> Answer {
     let (vhost, name) = (call.vhost()?, call.part(1));
     call.client(&vhost)?.check(Operation::DeleteGroup(name))?;
-    match call.broker().consumer_groups().ok_or_else(Refusal::not_found)?.delete(&vhost, name) {
+    let groups = call.broker().consumer_groups().ok_or_else(Refusal::not_found)?;
+    groups.await_coordinators(std::slice::from_ref(&vhost));
+    match groups.delete(&vhost, name) {
         Ok(()) => Ok(Reply::Done),
         Err(GroupRefusal::NotHere) => Err(Refusal::not_found()),
         Err(GroupRefusal::InUse) => Err(Refusal::bad_request(
@@ -86,6 +88,7 @@ fn delete(call: &Call<'_>) -> Answer {
 
 fn find(call: &Call<'_>, vhosts: &[Arc<VirtualHost>], name: Option<&str>) -> Vec<GroupRow> {
     let Some(groups) = call.broker().consumer_groups() else { return Vec::new() };
+    groups.await_coordinators(vhosts);
     let mut sees = visibility(call, vhosts);
     groups.list(vhosts, &mut |vhost, group| name.is_none_or(|name| name == group) && sees(vhost, group))
 }

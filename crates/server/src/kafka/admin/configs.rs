@@ -335,12 +335,13 @@ pub(in crate::kafka) fn list_resources(context: &mut Context<'_>, request: &mut 
     // The names of groups come too late to be checked one by one, so they are for those who may describe the cluster.
     let groups = match wants(GROUP) && context.check(|client| client.may(DescribeCluster))? {
         true => context.kafka.coordinators.configured_groups(&context.client.vhost),
-        false => Reply::ready(Vec::new()),
+        false => Reply::ready(Some(Default::default())),
     };
     let nodes = context.brokers.list();
     Ok(Reply::new(async move {
         let (nodes, groups) = (nodes.await, groups.await);
-        let groups = groups.into_iter().map(|name| (name, GROUP));
+        let code = if groups.is_some() { code } else { ErrorCode::CoordinatorLoadInProgress };
+        let groups = groups.into_iter().flatten().map(|name| (name, GROUP));
         let brokers = nodes.iter().filter(|_| wants(BROKER)).map(|node| (node.id.to_string(), BROKER));
         let topics =
             names.into_iter().zip(are_allowed).filter_map(|(name, may)| may.then_some((name, TOPIC)));

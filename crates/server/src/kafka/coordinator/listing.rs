@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use posthouse_kafka::ErrorCode;
 use posthouse_kafka::groups::{Group, Partition, consumer};
 use posthouse_model::support::sort::ColdSort;
@@ -59,6 +60,11 @@ impl ConsumerGroups for Coordinators {
         drop(delays);
         rows.cold_sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
         rows
+    }
+
+    fn await_coordinators(&self, vhosts: &[Arc<VirtualHost>]) {
+        let Some(all) = self.itself.upgrade() else { return };
+        self.block_on(join_all(vhosts.iter().map(|vhost| all.clone().until_covered(vhost.clone()))));
     }
 
     fn behind(&self) -> Vec<GroupDelay> {

@@ -4,6 +4,7 @@
 //! stream's table into a [`Coordinator`], which is void as soon as another node leads.
 
 mod catalog;
+mod coverage;
 mod delays;
 mod listing;
 mod orphans;
@@ -55,6 +56,7 @@ pub(super) struct Coordinators {
     runtime: Handle,
     itself: Weak<Self>,
     by_stream: Mutex<HashMap<QueueId, Loaded>>,
+    promises: Mutex<coverage::Promises>,
     delays: Mutex<delays::ByGroup<GroupDelay>>,
     offsets_retention_ms: u64,
 }
@@ -74,10 +76,12 @@ impl Coordinators {
             runtime: Handle::current(),
             itself: itself.clone(),
             by_stream: Mutex::default(),
+            promises: Mutex::default(),
             delays: Mutex::default(),
             offsets_retention_ms: settings.offsets_retention.as_millis() as u64,
         });
         broker.show_consumer_groups(Arc::downgrade(&all) as Weak<dyn ConsumerGroups>);
+        coverage::serve(&all);
         participants::serve(&all);
         settings::serve(&all);
         transacting::serve(&all);
@@ -131,6 +135,7 @@ impl Coordinators {
         if number.is_multiple_of(TICKS_PER_SEARCH) {
             self.broker.vhosts().list().iter().for_each(|vhost| drop(self.all_of(vhost)));
         }
+        self.expire_promises();
         let mut running = Vec::new();
         self.by_stream.lock().retain(|_, (_, coordinator)| match coordinator {
             Some(coordinator) if coordinator.is_current() => {

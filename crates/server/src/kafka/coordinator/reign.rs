@@ -93,7 +93,7 @@ impl Coordinator {
         if machines.has_resigned || !self.leads() {
             return Err(ErrorCode::NotCoordinator);
         }
-        let outcome = call(&mut machines, self.clock_base_ms + uptime_ms());
+        let outcome = call(&mut machines, self.now_ms());
         self.carry_out(&mut machines);
         outcome
     }
@@ -120,8 +120,13 @@ impl Coordinator {
     }
 
     /// Reads the machines, which may be out of date.
-    pub(super) fn look<T>(&self, look: impl FnOnce(&Machines) -> T) -> T {
+    pub(in crate::kafka) fn look<T>(&self, look: impl FnOnce(&Machines) -> T) -> T {
         look(&self.machines.lock())
+    }
+
+    /// The time by which the state machines run, in milliseconds.
+    pub(in crate::kafka) fn now_ms(&self) -> u64 {
+        self.clock_base_ms + uptime_ms()
     }
 
     /// Waits until all changes so far are safe from crashes and failovers.

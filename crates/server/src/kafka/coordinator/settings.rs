@@ -1,5 +1,6 @@
 //! Reads and changes the settings of groups. Clients ask any node for that, which passes it on to the coordinator.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -101,16 +102,25 @@ impl ConfigureGroup {
 }
 
 impl Coordinators {
-    /// The groups that have settings, from all nodes that answer.
-    pub(in crate::kafka) fn configured_groups(&self, vhost: &Arc<VirtualHost>) -> Reply<Vec<String>> {
-        let own = self.configured_here(vhost);
-        let others = self.broker.call_others(&ListConfigured { vhost: vhost.name().to_string() });
-        others.map(|others| others.into_iter().flatten().chain(own).collect())
+    /// The groups that have settings, from all nodes; none while some groups have no coordinator.
+    pub(in crate::kafka) fn configured_groups(
+        self: &Arc<Self>,
+        vhost: &Arc<VirtualHost>,
+    ) -> Reply<Option<BTreeSet<String>>> {
+        let (all, vhost) = (self.clone(), vhost.clone());
+        Reply::new(async move {
+            if !all.clone().until_covered(vhost.clone()).await {
+                return None;
+            }
+            let own = all.configured_here(&vhost);
+            let others = all.broker.call_others(&ListConfigured { vhost: vhost.name().to_string() }).await;
+            Some(others.into_iter().flatten().chain(own).collect())
+        })
     }
 
     fn configured_here(&self, vhost: &Arc<VirtualHost>) -> Vec<String> {
         let mut names = Vec::new();
-        for coordinator in self.all_of(vhost) {
+        for (_, coordinator) in self.current_and_promised(vhost) {
             coordinator.look(|machines| {
                 let configured =
                     machines.groups.iter().filter(|(_, group)| group.settings != Settings::default());

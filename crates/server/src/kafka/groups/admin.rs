@@ -16,28 +16,31 @@ pub(in crate::kafka) fn list_groups(context: &mut Context<'_>, request: &mut Rea
     let (states, types) = (read_filter(request, 4)?, read_filter(request, 5)?);
     let selects =
         |filter: &BTreeSet<_>, name: &str| filter.is_empty() || filter.contains(&name.to_ascii_lowercase());
-    let (mut groups, mut code) = (Vec::new(), ErrorCode::None);
-    for coordinator in context.kafka.coordinators.all_of(&context.client.vhost) {
-        let listed = coordinator.run(|machines, _| {
+    let (mut groups, coverage) = (Vec::new(), context.kafka.coordinators.cover(&context.client.vhost));
+    for coordinator in coverage.coordinators {
+        coordinator.look(|machines| {
             for (name, group) in machines.groups.iter().filter(|(_, group)| group.is_listed()) {
                 let (state, type_name) = (group.state().name(), group.type_name());
                 if selects(&states, state) && selects(&types, type_name) {
                     groups.push((name.to_owned(), group.protocol_type().to_owned(), state, type_name));
                 }
             }
-            Ok(())
         });
-        code = listed.map_or(ErrorCode::CoordinatorLoadInProgress, |()| code);
     }
     let allowed =
         context.may_list(Operation::ListGroup, &groups.iter().map(|(name, ..)| name).collect::<Vec<_>>())?;
-    let groups: Vec<_> = groups.iter().zip(allowed).filter_map(|(group, may)| may.then_some(group)).collect();
-    let mut writer = context.writer();
-    writer.throttle_time(1).error(code).structs(groups, |writer, (name, protocol_type, state, type_name)| {
-        writer.string(name).string(protocol_type).since(4, |writer| writer.string(state));
-        writer.since(5, |writer| writer.string(type_name));
-    });
-    Ok(Reply::ready(writer))
+    let groups: Vec<_> =
+        groups.into_iter().zip(allowed).filter_map(|(group, may)| may.then_some(group)).collect();
+    context.answer_with(coverage.is_complete, move |writer, is_complete| {
+        let code = if is_complete { ErrorCode::None } else { ErrorCode::CoordinatorLoadInProgress };
+        writer.throttle_time(1).error(code).structs(
+            &groups,
+            |writer, (name, protocol_type, state, type_name)| {
+                writer.string(name).string(protocol_type).since(4, |writer| writer.string(state));
+                writer.since(5, |writer| writer.string(type_name));
+            },
+        );
+    })
 }
 
 fn read_filter(request: &mut Reader<'_>, since: i16) -> Result<BTreeSet<String>, WireError> {

@@ -36,21 +36,25 @@ pub(in crate::kafka) fn list(context: &mut Context<'_>, request: &mut Reader<'_>
             && older_than_ms.is_none_or(|ms| now.saturating_sub(status.began.unwrap_or(0)) > ms)
     };
     let (mut listed, mut reads) = (Listed::new(), Vec::new());
-    for coordinator in context.kafka.coordinators.all_of(&context.client.vhost) {
-        let read = Tentative::run(Ok(coordinator), |machines, now| {
+    let coverage = context.kafka.coordinators.cover(&context.client.vhost);
+    for coordinator in coverage.coordinators {
+        let now = coordinator.now_ms();
+        coordinator.look(|machines| {
             let wanted = machines.transactions.list().filter(|(_, status)| is_wanted(status, now));
             listed.extend(wanted.map(|(name, status)| (name.to_owned(), status)));
-            Ok(())
         });
-        reads.push(read.safe());
+        if coordinator.is_current() {
+            reads.push(async move { coordinator.until_safe().await });
+        }
     }
+    let is_complete = coverage.is_complete;
     let names: Vec<_> = listed.iter().map(|(name, _)| name).collect();
     let mut allowed = context.may_list(Operation::DescribeTransaction, &names)?.into_iter();
     listed.retain(|_| allowed.next() == Some(true));
     let unknown: Vec<_> =
         states.into_iter().filter(|state| !STATES.contains(state)).map(str::to_owned).collect();
     let listed = async move {
-        if join_all(reads).await.iter().any(Result::is_err) {
+        if !is_complete.await || join_all(reads).await.iter().any(Result::is_err) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
         if pattern.is_empty() {

@@ -67,6 +67,13 @@ impl Setup {
         let expected =
             json!([{"protocol": protocol, "user": "ann", "ssl": true, "auth_mechanism": "EXTERNAL"}]);
         assert_eq!(self.broker.http().get("connections?columns=protocol,user,ssl,auth_mechanism"), expected);
+        let row = self.broker.ctl(&[
+            "list_connections",
+            "-s",
+            "ssl_protocol,peer_cert_subject,peer_cert_serial_number",
+        ]);
+        let serial = row.trim_end().strip_prefix("TLSv1.3\tCN=ann\t");
+        assert!(serial.is_some_and(|serial| serial.bytes().all(|digit| digit.is_ascii_hexdigit())), "{row}");
     }
 }
 

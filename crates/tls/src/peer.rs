@@ -41,6 +41,8 @@ pub struct PeerCertificate {
     pub issuer: String,
     /// The days on which it begins and ceases to be valid.
     pub validity: String,
+    /// The serial number in hexadecimal.
+    pub serial_number: String,
     /// The names of the client in it.
     pub names: PeerNames,
 }
@@ -90,6 +92,7 @@ impl PeerCertificate {
             subject: distinguished(parsed.subject(), Spelling::RabbitMq),
             issuer: distinguished(parsed.issuer(), Spelling::RabbitMq),
             validity: format!("{} - {}", validity.not_before, validity.not_after),
+            serial_number: format!("{:X}", parsed.serial),
             names,
         })
     }

@@ -1,5 +1,6 @@
 //! Operators' commands, policies and limits.
 
+mod columns;
 mod events;
 mod firehose;
 mod limits;

@@ -14,6 +14,7 @@ use posthouse_node::session::connections::disconnects::LastDisconnect;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::listings::connection_columns;
 use crate::mqtt::{bridges, sessions};
 use crate::{Result, listings};
 
@@ -29,6 +30,12 @@ pub enum ListClients {
     MqttConnections,
     /// See [`bridges::list`].
     MqttBridges,
+    /// [`Self::Connections`] with all of RabbitMQ's columns.
+    ConnectionDetails,
+    /// The same for MQTT, for which each session is asked.
+    MqttDetails,
+    /// The same for STOMP.
+    StompDetails,
 }
 
 impl Command for ListClients {
@@ -50,6 +57,9 @@ impl ListClients {
         let (vhosts, connections) = (broker.vhosts(), broker.connections());
         let rows = match self {
             Self::Connections => json!(listings::connections(connections, broker.alarms())),
+            Self::ConnectionDetails => connection_columns::of_all(broker).into(),
+            Self::MqttDetails => connection_columns::of_mqtt(broker)?.into(),
+            Self::StompDetails => connection_columns::of_stomp(broker)?.into(),
             Self::Channels => json!(listings::channels(connections, |_| true)?),
             Self::MqttConnections => json!(sessions::connections(vhosts, connections)),
             Self::MqttBridges => json!(bridges::list(vhosts, connections)),

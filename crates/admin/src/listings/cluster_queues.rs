@@ -6,8 +6,10 @@ use std::sync::Arc;
 use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
+use posthouse_node::cluster::replicated::status::{QueueReplicas, replicas_of};
 use posthouse_node::cluster::requests::relay::Command;
 use posthouse_node::queue::role::QueueRole;
+use posthouse_queue::delivery::single_active::Activity;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -51,21 +53,32 @@ pub fn all_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
     Ok(rows)
 }
 
-/// Fills in the single active consumers whose tags and channels only their sessions know. The rows are sorted by name.
+/// Fills in the single active and the exclusive consumers, whose tags and channels only their sessions know. The rows
+/// are sorted by name.
 fn name_active_consumers(broker: &Broker, vhost: &str, rows: &mut [Value]) -> Result<()> {
     const TAG: &str = "single_active_consumer_tag";
     let host = find_vhost(broker.vhosts(), vhost)?;
     let unnamed = rows.iter().filter(|row| row["consumers"].as_u64() > Some(0) && row[TAG] == "");
-    let queues = unnamed.filter_map(|row| host.find_queue(name(row)));
-    let queues: Vec<_> =
-        queues.filter(|queue| queue.lock().setup.settings().single_active_consumer).collect();
+    let queues = unnamed.filter_map(|row| {
+        let is_exclusive =
+            row["exclusive_consumer_tag"].is_string() && row["exclusive_consumer_pid"].is_null();
+        host.find_queue(name(row))
+            .filter(|queue| is_exclusive || queue.lock().setup.settings().single_active_consumer)
+    });
+    let queues: Vec<_> = queues.collect();
     if queues.is_empty() {
         return Ok(());
     }
     for consumer in consumers_of(broker, &queues)?.into_iter().filter(|consumer| consumer.active) {
         if let Ok(at) = rows.binary_search_by(|row| name(row).cmp(consumer.queue_name.as_str())) {
-            rows[at][TAG] = consumer.consumer_tag.into();
-            rows[at]["single_active_consumer_pid"] = consumer.channel_pid.into();
+            if consumer.exclusive {
+                rows[at]["exclusive_consumer_tag"] = consumer.consumer_tag.as_str().into();
+                rows[at]["exclusive_consumer_pid"] = consumer.channel_pid.as_str().into();
+            }
+            if consumer.activity_status == Activity::SingleActive.name() {
+                rows[at][TAG] = consumer.consumer_tag.into();
+                rows[at]["single_active_consumer_pid"] = consumer.channel_pid.into();
+            }
         }
     }
     Ok(())
@@ -91,6 +104,16 @@ fn known_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
             let counts = row.as_object_mut()?.values_mut().filter(|value| value.is_number());
             counts.for_each(|count| *count = Value::Null);
         }
+        row["pid"] = queue.id.0.into();
+        // All queues share one log, so no read or write belongs to one of them.
+        (row["disk_reads"], row["disk_writes"]) = (Value::Null, Value::Null);
+        [row["leader"], row["members"], row["online"]] =
+            if row["type"] != "classic" || queue.definition.group.is_some() {
+                let QueueReplicas { leader, members, online, .. } = replicas_of(broker, &queue);
+                [leader.into(), members.into(), online.into()]
+            } else {
+                <[Value; 3]>::default()
+            };
         Some(row)
     });
     Ok(rows.collect())

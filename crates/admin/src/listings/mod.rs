@@ -22,6 +22,7 @@ use crate::AdminError;
 use crate::all_nodes::bindings::BindingFilter;
 pub use channels::{ChannelRow, channels};
 pub use cluster_queues::{all_queues, own_queues};
+pub use connection_columns::tls_columns;
 pub use consumers::{ConsumerRow, consumers, consumers_of, consumers_of_unshared};
 pub use parameter_rows::{GlobalParameterRow, ParameterRow, global_parameters, parameters};
 pub use queue_sizes::{SizeColumns, StreamColumns};
@@ -35,6 +36,7 @@ pub use vhost_rows::{VhostRow, vhosts};
 
 mod channels;
 pub(super) mod cluster_queues;
+pub(super) mod connection_columns;
 pub(super) mod consumers;
 mod parameter_rows;
 mod queue_sizes;

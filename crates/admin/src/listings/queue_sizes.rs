@@ -13,6 +13,10 @@ pub struct SizeColumns {
     pub messages_persistent: Option<u64>,
     /// Messages whose bodies are in memory.
     pub messages_ram: Option<u64>,
+    /// Those of them that are ready or delayed.
+    pub messages_ready_ram: Option<u64>,
+    /// Those of them that are unacknowledged.
+    pub messages_unacknowledged_ram: Option<u64>,
     /// Bytes of all bodies.
     pub message_bytes: Option<u64>,
     /// Body bytes of ready messages, delayed ones included.
@@ -32,9 +36,13 @@ impl SizeColumns {
     pub fn of(state: &QueueState) -> Self {
         let sizes = state.machine.sizes(|location| location.len as usize);
         let Some(sizes) = sizes else { return Self::default() };
+        // Both are estimates in a long backlog.
+        let unacknowledged_ram = sizes.unacknowledged_in_memory.min(sizes.in_memory.messages);
         Self {
             messages_persistent: Some(sizes.persistent.messages),
             messages_ram: Some(sizes.in_memory.messages),
+            messages_ready_ram: Some(sizes.in_memory.messages - unacknowledged_ram),
+            messages_unacknowledged_ram: Some(unacknowledged_ram),
             message_bytes: Some(sizes.all.bytes),
             message_bytes_ready: Some(sizes.ready_bytes()),
             message_bytes_unacknowledged: Some(sizes.unacknowledged.bytes),

@@ -62,6 +62,12 @@ pub struct QueueRow {
     pub vhost: String,
     /// Name of the connection it belongs to, or empty.
     pub owner_connection: String,
+    /// The `pid` of that connection.
+    pub owner_pid: Option<u64>,
+    /// The tag of the exclusive consumer. It is empty if only the consumer's node knows it.
+    pub exclusive_consumer_tag: Option<String>,
+    /// The `pid` of that consumer's channel.
+    pub exclusive_consumer_pid: Option<String>,
     /// The tag of the single active consumer, or empty.
     pub single_active_consumer_tag: String,
     /// The `pid` of its channel, or empty.
@@ -159,6 +165,9 @@ pub fn queue_row(services: &Services, queue: &QueueHandle, connections: &[Arc<Co
     let delayed = state.machine.delayed();
     let sizes = SizeColumns::of(&state);
     let active = state.machine.consumers().active_waker();
+    let consumers = Some(state.machine.consumers()).filter(|consumers| consumers.has_exclusive());
+    let exclusive =
+        consumers.and_then(|all| all.iter().find_map(|(_, one)| one.exclusive.then_some(&one.waker)));
     // Without a log nothing is persisted, whatever the queue was declared as.
     let durability = services.wal().map_or(Durability::Memory, |_| queue.durability(&state));
     QueueRow {
@@ -181,6 +190,9 @@ pub fn queue_row(services: &Services, queue: &QueueHandle, connections: &[Arc<Co
         state: state_now,
         vhost: definition.vhost.to_string(),
         owner_connection: owner.map(|info| info.name.clone()).unwrap_or_default(),
+        owner_pid: owner.map(|info| info.id),
+        exclusive_consumer_tag: exclusive.map(|consumer| consumer.tag().to_owned()),
+        exclusive_consumer_pid: exclusive.and_then(|consumer| consumer_pid(consumer, connections)),
         single_active_consumer_tag: active.map(|consumer| consumer.tag().to_owned()).unwrap_or_default(),
         single_active_consumer_pid: active.and_then(|c| consumer_pid(c, connections)).unwrap_or_default(),
         messages_published: state.counters.published,

@@ -1,6 +1,6 @@
 //! Rows of virtual hosts.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use posthouse_model::queue_kind::QueueKind;
@@ -24,6 +24,10 @@ pub struct VhostRow {
     pub protected_from_deletion: bool,
     /// Whether the firehose is on, on any node.
     pub tracing: bool,
+    /// Its description, tags and other metadata together.
+    pub metadata: serde_json::Value,
+    /// `running` or `nodedown`, by node.
+    pub cluster_state: BTreeMap<String, &'static str>,
     /// Scheduled messages.
     pub messages_scheduled: u64,
     /// Scheduled messages that were unroutable when they were due, since the broker started.
@@ -33,11 +37,18 @@ pub struct VhostRow {
 /// All virtual hosts.
 pub fn vhosts(broker: &Broker) -> Vec<VhostRow> {
     let nodes = Inquiry::of_others(broker, &ReportVhosts {}).with_own(ReportVhosts::run(broker));
+    let mut cluster_state = BTreeMap::new();
+    cluster_state.insert(broker.settings().node_name.clone(), "running");
+    for node in broker.other_names() {
+        cluster_state.insert(node.to_string(), if broker.is_online(&node) { "running" } else { "nodedown" });
+    }
     let rows = broker.vhosts().list().into_iter().map(|vhost| {
         let metadata = vhost.metadata();
         let reports = || nodes.iter().filter_map(|node| node.get(vhost.name().as_str()));
         VhostRow {
             name: vhost.name().to_string(),
+            metadata: metadata.to_value().into(),
+            cluster_state: cluster_state.clone(),
             description: metadata.description,
             tags: metadata.tags,
             default_queue_type: metadata.default_queue_type.map_or("", QueueKind::name),

@@ -164,32 +164,33 @@ pub struct ConnectionRow {
 
 /// Lists the connections of MQTT clients, oldest first.
 pub fn connections(vhosts: &VirtualHosts, connections: &Connections) -> Vec<ConnectionRow> {
-    let open = connections.list();
-    let rows = open.iter().filter_map(|info| {
-        let (client_id, vhost) = (info.client_id()?, vhosts.get(&info.vhost).ok()?);
-        let session = Session::of(&vhost, client_id, Some(info)).row();
-        let [(peer_host, peer_port), (host, port)] = addresses(&info.name);
-        Some(ConnectionRow {
-            client_id: session.client_id,
-            conn_name: session.connection,
-            user: info.user.clone(),
-            backend: info.backend,
-            vhost: session.vhost,
-            protocol: info.protocol.name(),
-            peer_host: peer_host.to_owned(),
-            peer_port,
-            host: host.to_owned(),
-            port,
-            ssl: info.tls.is_some(),
-            connected_at: info.connected_at_ms,
-            timeout: info.terms.heartbeat_s,
-            clean_sess: !session.durable,
-            subscriptions: session.subscriptions,
-            messages: session.messages,
-            messages_unacknowledged: session.messages_unacknowledged,
-        })
-    });
-    rows.collect()
+    connections.list().iter().filter_map(|info| connection_row(vhosts, info)).collect()
+}
+
+/// The row of a connection; none unless it is an MQTT client's.
+pub(crate) fn connection_row(vhosts: &VirtualHosts, info: &Arc<ConnectionInfo>) -> Option<ConnectionRow> {
+    let (client_id, vhost) = (info.client_id()?, vhosts.get(&info.vhost).ok()?);
+    let session = Session::of(&vhost, client_id, Some(info)).row();
+    let [(peer_host, peer_port), (host, port)] = addresses(&info.name);
+    Some(ConnectionRow {
+        client_id: session.client_id,
+        conn_name: session.connection,
+        user: info.user.clone(),
+        backend: info.backend,
+        vhost: session.vhost,
+        protocol: info.protocol.name(),
+        peer_host: peer_host.to_owned(),
+        peer_port,
+        host: host.to_owned(),
+        port,
+        ssl: info.tls.is_some(),
+        connected_at: info.connected_at_ms,
+        timeout: info.terms.heartbeat_s,
+        clean_sess: !session.durable,
+        subscriptions: session.subscriptions,
+        messages: session.messages,
+        messages_unacknowledged: session.messages_unacknowledged,
+    })
 }
 
 /// A session whose details are read only when it is shown: there may be very many.

@@ -70,16 +70,25 @@ pub(super) enum Command {
         #[serde(default = "root")]
         vhost: String,
     },
-    ListConnections {},
+    ListConnections {
+        #[serde(default)]
+        details: bool,
+    },
     ListDatabases {},
     ListMqttBridges {},
-    ListMqttConnections {},
+    ListMqttConnections {
+        #[serde(default)]
+        details: bool,
+    },
     ListMqttSessions(ChosenSessions),
     ListMqttDisconnects {
         #[serde(default)]
         client: String,
     },
-    ListStompConnections {},
+    ListStompConnections {
+        #[serde(default)]
+        details: bool,
+    },
     ListChannels {},
     BrowseQueue(Browsed),
     ListUnacknowledged(Browsed),
@@ -197,8 +206,14 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
         Command::ListExchanges { vhost } => rows(listings::exchanges(broker.vhosts(), &vhost)?),
         Command::ListBindings { vhost } => rows(listings::bindings(broker, &vhost)?),
         Command::ListConsumers { vhost } => rows(listings::consumers(broker, &vhost)?),
-        Command::ListConnections {} => ListClients::Connections.of_all_nodes(broker)?.into(),
-        Command::ListStompConnections {} => {
+        Command::ListConnections { details: true } => {
+            ListClients::ConnectionDetails.of_all_nodes(broker)?.into()
+        }
+        Command::ListConnections { .. } => ListClients::Connections.of_all_nodes(broker)?.into(),
+        Command::ListStompConnections { details: true } => {
+            ListClients::StompDetails.of_all_nodes(broker)?.into()
+        }
+        Command::ListStompConnections { .. } => {
             let mut all = ListClients::Connections.of_all_nodes(broker)?;
             all.retain(|row| row["protocol"].as_str().is_some_and(|name| name.contains("STOMP")));
             all.into()
@@ -206,7 +221,10 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
         Command::ListChannels {} => ListClients::Channels.of_all_nodes(broker)?.into(),
         Command::ListDatabases {} => rows(posthouse_admin::databases::list(broker)),
         Command::ListMqttBridges {} => ListClients::MqttBridges.of_all_nodes(broker)?.into(),
-        Command::ListMqttConnections {} => ListClients::MqttConnections.of_all_nodes(broker)?.into(),
+        Command::ListMqttConnections { details: true } => {
+            ListClients::MqttDetails.of_all_nodes(broker)?.into()
+        }
+        Command::ListMqttConnections { .. } => ListClients::MqttConnections.of_all_nodes(broker)?.into(),
         Command::ListMqttSessions(chosen) => rows(sessions::list(broker, &chosen.vhost, &chosen.which())?),
         Command::ListMqttDisconnects { client } => rows(mqtt_disconnects(broker, &client)),
         Command::BrowseQueue(which) => {

@@ -127,6 +127,8 @@ pub struct ChannelReport {
     pub counts: ChannelCounts,
     /// What it has in the stream protocol.
     pub streams: StreamReport,
+    /// The columns that only the listing of its protocol has, by name.
+    pub protocol_columns: Vec<(&'static str, serde_json::Value)>,
 }
 
 /// A consumer, as its session knows it.

@@ -118,11 +118,14 @@ pub(super) fn report(_: &Request, broker: &Target) -> Done {
     let vhosts = ask(broker, "list_vhosts")?;
     for command in REPORTED.into_iter().filter_map(commands::find) {
         let Answer::Rows { title, columns, .. } = command.answer else { continue };
-        let columns: Vec<String> = columns.iter().map(|&column| column.to_owned()).collect();
         let of_vhosts = vhosts.as_array().into_iter().flatten().map(|vhost| json!({"vhost": vhost["name"]}));
         for args in if command.vhost { of_vhosts.collect() } else { vec![json!({})] } {
             text += &format!("\n{}\n", title.replace("{vhost}", &table::cell(&args["vhost"])));
-            text += &table::table(&columns, &client::ask(broker, command.name, args, &[])?, true, false);
+            let rows = client::ask(broker, command.name, args, &[])?;
+            // Some columns are only sent on request.
+            let sent = columns.iter().filter(|column| rows[0].get(**column).is_some());
+            text +=
+                &table::table(&sent.map(|&column| column.to_owned()).collect::<Vec<_>>(), &rows, true, false);
         }
     }
     Ok(text.trim_end().into())

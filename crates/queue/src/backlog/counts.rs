@@ -30,6 +30,8 @@ pub struct Sizes {
     pub persistent: Amount,
     /// Those whose bodies are in memory.
     pub in_memory: Amount,
+    /// How many of those are unacknowledged.
+    pub unacknowledged_in_memory: u64,
 }
 
 impl Sizes {

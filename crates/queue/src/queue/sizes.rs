@@ -72,12 +72,17 @@ impl<L: Copy> Backlog<L> {
         if self.tail.persistence() == Some(Persistence::Persistent) {
             sizes.persistent += tail;
         }
-        let mut unacked = Amount::default();
+        let (mut unacked, mut resident) = (Amount::default(), Amount::default());
         for held in spread(&self.chunks, self.chunks.index_at_or_after(self.taken_below()) + 1) {
             let runs = self.unacked_in(held, groups).into_iter();
             let delta = |seq: Seq| (seq - held.first_seq) as u32;
-            unacked += bodies(held).among(runs.map(|run| (delta(run.first), delta(run.last))));
+            let amount = bodies(held).among(runs.map(|run| (delta(run.first), delta(run.last))));
+            unacked += amount;
+            if held.page_state.chunk().is_some() {
+                resident += amount;
+            }
         }
+        sizes.unacknowledged_in_memory += scaled(resident, counts.unacked, unacked.messages).messages;
         sizes.unacknowledged += scaled(unacked, counts.unacked, unacked.messages);
     }
 

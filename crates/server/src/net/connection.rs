@@ -233,6 +233,8 @@ async fn drive<S: Session>(
         }
         session.client().flush_refusal();
         let written = flush(io, session, &mut heartbeat)?;
+        let unsent_bytes = session.out().pending();
+        session.client().info.traffic.set_unsent(unsent_bytes);
         if session.is_closed() {
             return Ok(());
         }

@@ -282,11 +282,12 @@ impl Secured {
 
     fn terms(&self, tls: &Tls) -> (TlsTerms, Option<PeerNames>) {
         let Facts { protocol, cipher, key_exchange } = Facts::of(&self.connection);
-        let terms = TlsTerms { protocol, cipher, key_exchange, certificate: None };
+        let terms = TlsTerms { protocol, cipher, key_exchange, certificate: None, login_name: None };
         match tls.peer(&self.connection) {
             None => (terms, None),
-            Some(PeerCertificate { subject, issuer, validity, names }) => {
-                (TlsTerms { certificate: Some([subject, issuer, validity]), ..terms }, Some(names))
+            Some(PeerCertificate { subject, issuer, validity, serial_number, names }) => {
+                let certificate = Some([subject, issuer, validity, serial_number]);
+                (TlsTerms { certificate, login_name: names.user.clone(), ..terms }, Some(names))
             }
         }
     }

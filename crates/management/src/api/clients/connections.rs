@@ -113,17 +113,9 @@ fn value(
     if let Some(client_id) = info.client_id() {
         value["client_id"] = client_id.into();
     }
-    if let Some(tls) = &info.tls {
-        value["ssl_protocol"] = tls.protocol.into();
-        value["ssl_cipher"] = tls.cipher.as_str().into();
-        // A cipher suite's name ends with its hash.
-        value["ssl_hash"] = tls.cipher.rsplit('_').next().map(str::to_lowercase).into();
-        value["ssl_key_exchange"] = tls.key_exchange.as_str().into();
-        let certificate = tls.certificate.iter().flatten();
-        for (field, text) in
-            ["peer_cert_subject", "peer_cert_issuer", "peer_cert_validity"].iter().zip(certificate)
-        {
-            value[*field] = text.as_str().into();
+    for (field, text) in listings::tls_columns(info.tls.as_deref()) {
+        if !text.is_null() {
+            value[field] = text;
         }
     }
     if let Value::Object(fields) = &mut value {

@@ -176,8 +176,10 @@ pub struct TlsTerms {
     pub cipher: String,
     /// Key exchange.
     pub key_exchange: String,
-    /// The client's certificate: subject, issuer and validity.
-    pub certificate: Option<[String; 3]>,
+    /// The client's certificate: subject, issuer, validity and serial number.
+    pub certificate: Option<[String; 4]>,
+    /// The user name in that certificate.
+    pub login_name: Option<String>,
 }
 
 /// Terms that client and broker negotiated for a connection.
@@ -200,6 +202,7 @@ pub struct Traffic {
     reads: AtomicU64,
     sent_bytes: AtomicU64,
     writes: AtomicU64,
+    unsent_bytes: AtomicU64,
 }
 
 /// Counts of [`Traffic`].
@@ -235,6 +238,17 @@ impl Traffic {
     pub fn sent(&self, bytes: usize) {
         self.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         self.writes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Notes how many bytes wait to be written.
+    #[inline]
+    pub fn set_unsent(&self, bytes: usize) {
+        self.unsent_bytes.store(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Returns how many bytes wait to be written.
+    pub fn unsent_bytes(&self) -> u64 {
+        self.unsent_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the counts.

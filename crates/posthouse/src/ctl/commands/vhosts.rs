@@ -119,4 +119,6 @@ const VHOST_COLUMNS: &[&str] = &[
     "tracing",
     "messages_scheduled",
     "messages_scheduled_dropped",
+    "metadata",
+    "cluster_state",
 ];

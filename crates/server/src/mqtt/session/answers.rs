@@ -120,6 +120,12 @@ impl Answers {
         self.needs_log = true;
     }
 
+    /// How many of the client's messages have no answer yet.
+    pub(in crate::mqtt) fn unconfirmed(&self) -> u64 {
+        let decided = self.decided.iter().flat_map(|(_, answers)| answers);
+        decided.chain(&self.undecided).filter(|answer| answer.is_of_publish()).count() as u64
+    }
+
     /// Whether the client must not send more.
     pub(in crate::mqtt) fn are_too_many(&self) -> bool {
         self.count + self.undecided.len() >= ANSWERS_MAX

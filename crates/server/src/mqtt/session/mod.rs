@@ -3,6 +3,7 @@
 mod admission;
 mod answers;
 pub(super) mod audit;
+mod columns;
 mod consumers;
 mod deliver;
 pub(super) mod exactly_once;
@@ -98,6 +99,8 @@ pub(crate) struct Session {
     pub(in crate::mqtt) is_bridge: bool,
     /// The packet with the will; none after a normal disconnect.
     pub(in crate::mqtt) connect: Option<ConnectBytes>,
+    /// The user properties of CONNECT, for listings.
+    user_properties: Rare<Vec<(String, String)>>,
     /// The will on disk.
     pub(in crate::mqtt) stored_will: Option<StoredWill>,
     pub(in crate::mqtt) logged_in: LoggedIn,
@@ -256,6 +259,8 @@ impl Session {
             prefetch_global: self.deliveries.prefetch,
             held: wanted.map_or_else(Vec::new, |wanted| self.deliveries.held(wanted, std::iter::empty())),
             counts: ChannelCounts { published: *self.published, delivered: self.deliveries.counts },
+            unconfirmed: self.answers.unconfirmed(),
+            protocol_columns: self.columns(),
             ..ChannelReport::default()
         };
         SessionReport {
@@ -288,6 +293,7 @@ impl protocol::Session for Session {
             stage: Stage::Waiting,
             rules,
             is_bridge: false,
+            user_properties: columns::user_properties(&connect).into(),
             connect: Some(connect),
             stored_will: None,
             logged_in,

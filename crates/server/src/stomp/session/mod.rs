@@ -199,6 +199,7 @@ impl Session {
                 self.deliveries.held(wanted, open().flat_map(|it| it.settled()))
             }),
             counts: ChannelCounts { published: self.published, delivered: self.deliveries.counts },
+            protocol_columns: vec![("session_id", self.agreed.session.to_string().into())],
             ..ChannelReport::default()
         };
         SessionReport {

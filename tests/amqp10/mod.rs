@@ -9,6 +9,8 @@ mod operating;
 pub(crate) mod outcomes;
 mod refusals;
 mod replies;
+mod sql_filters;
+pub(crate) mod timeouts;
 mod transactions;
 
 use posthouse_amqp10::composites::states::{Accepted, State};

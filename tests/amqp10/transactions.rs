@@ -10,6 +10,7 @@ use posthouse_testkit::amqp10::message;
 use posthouse_testkit::{Amqp10Peer, Broker};
 
 use super::jms::control;
+use super::timeouts::{take_slowly, verdict};
 use super::{both_ways, start};
 
 const CONTROL_CHANNEL: u16 = 2;
@@ -160,4 +161,14 @@ fn commit_is_rolled_back_after_any_refusal_of_its_work() {
         assert_eq!(transaction.discharge(&mut peer, false), "amqp:transaction:rollback", "{case}");
         assert_eq!(contents(&broker)[1], "", "{case}");
     }
+}
+
+#[test]
+fn delivery_that_has_timed_out_cannot_be_committed() {
+    let (_broker, mut peer) = start();
+    let transaction = Transaction::declare(&mut peer);
+    take_slowly(&mut peer, "in");
+    assert_eq!(verdict(&mut peer), "released 0");
+    transaction.accept(&mut peer, 0, true);
+    assert_eq!(transaction.discharge(&mut peer, false), "amqp:transaction:rollback");
 }

@@ -11,6 +11,7 @@ use super::replicated::quorum;
 use crate::amqp10::ACCEPTED;
 use crate::amqp10::jms::sole;
 use crate::amqp10::outcomes::{answer, modified, next, note};
+use crate::amqp10::timeouts::check_takeover;
 
 #[test]
 fn drain_asks_the_leader_and_accepted_messages_outlast_it() {
@@ -40,6 +41,16 @@ fn drain_asks_the_leader_and_accepted_messages_outlast_it() {
     consumer.send(&Close::default(), &[]);
     assert_eq!(consumer.ended(), "close ");
     assert!(Amqp10Peer::open(cluster.nodes[1].address(), "guest", &sole("client")).is_ok());
+}
+
+#[test]
+fn single_active_consumer_of_another_node_makes_way_after_a_timeout() {
+    let (cluster, mut queue) = (Cluster::start(), quorum("q"));
+    queue.arguments.0.push(("x-single-active-consumer".to_owned(), FieldValue::Bool(true)));
+    cluster.nodes[1].peer().declare(1, &queue);
+    cluster.move_leaders(&["q"], 0);
+    let [slow, other] = [1, 2].map(|node| Amqp10Peer::guest(cluster.nodes[node].address()));
+    check_takeover(slow, other);
 }
 
 #[test]

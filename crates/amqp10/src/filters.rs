@@ -2,6 +2,7 @@
 //! selector, so the broker has one evaluator.
 
 use posthouse_model::field::FieldTable;
+use posthouse_model::text::selector::AMQP_SQL;
 
 use crate::fault::Fault;
 use crate::message::urn_of;
@@ -38,6 +39,16 @@ const PROPERTIES: [(&str, &str); 13] = [
 const KEYWORDS: [&str; 11] =
     ["AND", "BETWEEN", "ESCAPE", "FALSE", "IN", "IS", "LIKE", "NOT", "NULL", "OR", "TRUE"];
 
+/// The rules for SQL filters and for timestamps in property filters. A JMS selector always has those of JMS.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Rules {
+    /// RabbitMQ's.
+    #[default]
+    Amqp,
+    /// Those of JMS selectors. The selector's text is the one that releases up to 0.4 make and store.
+    Jms,
+}
+
 /// What the filters of a source ask for.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Filters {
@@ -47,6 +58,7 @@ pub struct Filters {
     pub conditions: Vec<String>,
     /// Whether the client does not want its own messages.
     pub no_local: bool,
+    rules: Rules,
 }
 
 impl Filters {
@@ -55,8 +67,8 @@ impl Filters {
     ///
     /// # Errors
     /// A filter is unknown or malformed. To leave it out would give the client messages that it does not want.
-    pub fn read(set: Pairs<'_>) -> Result<Self, Fault> {
-        let mut filters = Self::default();
+    pub fn read(set: Pairs<'_>, rules: Rules) -> Result<Self, Fault> {
+        let mut filters = Self { rules, ..Self::default() };
         for pair in limited(set)? {
             match pair? {
                 (_, Value::Null) => {}
@@ -89,7 +101,9 @@ impl Filters {
         } else if kind.is(0x468c_0000_0003, "apache.org:no-local-filter:list") {
             self.no_local = true;
         } else if kind.is(0x120, "amqp:sql-filter") {
-            self.conditions.push(translate_sql(text()?)?);
+            let condition = translate_sql(text()?, self.rules)?;
+            let is_marked = self.rules == Rules::Amqp && !condition.trim().is_empty();
+            self.conditions.push(if is_marked { format!("{AMQP_SQL}({condition})") } else { condition });
         } else if kind.is(0x173, "amqp:properties-filter") {
             self.add_fields(value, true)?;
         } else if kind.is(0x174, "amqp:application-properties-filter") {
@@ -120,6 +134,10 @@ impl Filters {
                 (Value::Uuid(uuid), _) => test_of_bytes(&urn_of(uuid)),
                 (Value::Char(letter), _) => test_of_bytes(letter.to_string().as_bytes()),
                 (Value::Timestamp(ms), _) if are_properties => format!("= {ms}"),
+                (Value::Timestamp(ms), _) if self.rules == Rules::Amqp => {
+                    self.conditions.push(format!("{AMQP_SQL}({name} = {ms})"));
+                    continue;
+                }
                 // A header has whole seconds.
                 (Value::Timestamp(ms), _) => format!("= {}", ms.max(0) / 1000),
                 // The broker sees an id that is a number as a text.
@@ -177,8 +195,8 @@ fn test_of_text(text: &str) -> String {
 }
 
 /// Rewrites the names and quotes of an AMQP SQL filter. The selector's parser finds what is malformed.
-fn translate_sql(mut rest: &str) -> Result<String, Fault> {
-    let mut selector = String::new();
+fn translate_sql(mut rest: &str, rules: Rules) -> Result<String, Fault> {
+    let (mut selector, mut depth) = (String::new(), 0);
     while let Some(first) = rest.chars().next() {
         let is_of_word = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '.');
         if matches!(first, '\'' | '"') {
@@ -192,8 +210,10 @@ fn translate_sql(mut rest: &str) -> Result<String, Fault> {
             let is_delimited = rest.starts_with('[') && (word.is_empty() || word.ends_with('.'));
             let (section, name) = word.split_once('.').unwrap_or(("", word));
             if is_delimited {
-                selector.push_str(&field(section, &take_delimited(&mut rest, ']')?)?);
-            } else if KEYWORDS.iter().any(|keyword| keyword.eq_ignore_ascii_case(word)) {
+                let name = take_delimited(&mut rest, ']')?;
+                let name = if rules == Rules::Amqp { name.replace("[[", "[") } else { name };
+                selector.push_str(&field(section, &name)?);
+            } else if is_keyword(&selector, word, rest) {
                 selector.push_str(word);
             } else {
                 selector.push_str(&field(section, name)?);
@@ -202,11 +222,32 @@ fn translate_sql(mut rest: &str) -> Result<String, Fault> {
             selector.push_str("<>");
             rest = after;
         } else {
+            depth += i32::from(first == '(') - i32::from(first == ')');
+            if depth < 0 {
+                return Err(Fault::invalid("expected ( before ) in the SQL filter, got none"));
+            }
             selector.push(first);
             rest = &rest[first.len_utf8()..];
         }
     }
     Ok(selector)
+}
+
+/// Whether a word between these texts is no name. `UTC` and `BETWEEN` can be both.
+fn is_keyword(before: &str, word: &str, after: &str) -> bool {
+    if word == "UTC" {
+        return after.trim_start().starts_with('(');
+    }
+    if word.eq_ignore_ascii_case("BETWEEN") {
+        // The operator follows an operand, with at most a NOT between them.
+        let tokens = before.split_inclusive(|letter: char| !letter.is_alphanumeric()).rev().map(str::trim);
+        let mut tokens = tokens.filter(|token| !token.is_empty() && !token.eq_ignore_ascii_case("NOT"));
+        return tokens.next().is_some_and(|last| {
+            last.ends_with(|letter: char| letter.is_alphanumeric() || "\"').".contains(letter))
+                && !["AND", "OR"].iter().any(|operator| operator.eq_ignore_ascii_case(last))
+        });
+    }
+    KEYWORDS.iter().any(|keyword| keyword.eq_ignore_ascii_case(word))
 }
 
 fn field(section: &str, name: &str) -> Result<String, Fault> {
@@ -249,9 +290,14 @@ mod tests {
     use crate::composites::OwnedMap;
     use crate::types::Writer;
 
+    fn translate_sql(sql: &str) -> Result<String, Fault> {
+        super::translate_sql(sql, Rules::Amqp)
+    }
+
     fn read(name: &str, write: impl FnOnce(&mut Writer<'_>)) -> Result<Filters, Fault> {
         Filters::read(
             OwnedMap::new(|set| write(set.symbol("any").descriptor(Descriptor::Name(name)))).pairs(),
+            Rules::Amqp,
         )
     }
 

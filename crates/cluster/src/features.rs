@@ -89,6 +89,7 @@ features! {
     V0_5 {
         OrphanHolds: "No tiered objects are deleted.",
         MinorityRecovery: "`force_forget_cluster_nodes --without-majority` is refused if a survivor is old.",
+        SqlFilters: "The SQL filters of AMQP 1.0 follow the rules of JMS selectors.",
     }
 }
 

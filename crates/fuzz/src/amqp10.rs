@@ -7,7 +7,7 @@ use posthouse_amqp10::address::{self, Address, Hint};
 use posthouse_amqp10::client;
 use posthouse_amqp10::composites::performatives::Performative;
 use posthouse_amqp10::composites::{Field, OwnedMap, sasl};
-use posthouse_amqp10::filters::Filters;
+use posthouse_amqp10::filters::{Filters, Rules};
 use posthouse_amqp10::frame::{self, Kind};
 use posthouse_amqp10::management::{Envelope, Request};
 use posthouse_amqp10::message;
@@ -47,7 +47,7 @@ pub(crate) fn frames_and_messages(input: &[u8]) {
 }
 
 fn filters(set: Pairs<'_>) {
-    if let Some(selector) = Filters::read(set).ok().and_then(|filters| filters.selector()) {
+    if let Some(selector) = Filters::read(set, Rules::Amqp).ok().and_then(|filters| filters.selector()) {
         let _ = black_box(Selector::parse_as(&selector, Dialect::Jms));
     }
 }

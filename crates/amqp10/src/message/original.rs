@@ -10,10 +10,10 @@ use super::sections::{Content, data_of};
 use super::{MessageError, Properties, Sections};
 use crate::types::{DecodeError, Pairs, Reader, Value, Writer};
 
-const PROTOCOL: &[u8] = b"amqp1";
+const PROTOCOL: &[u8] = section::AMQP10;
 
 const ANNOTATIONS: u8 = FIRST_OF_PROTOCOL;
-const PREFIX: u8 = FIRST_OF_PROTOCOL + 1;
+const PREFIX: u8 = section::AMQP10_PREFIX;
 const DATA_HEADS: u8 = FIRST_OF_PROTOCOL + 2;
 const FOOTER: u8 = FIRST_OF_PROTOCOL + 3;
 const ENTRY: u8 = FIRST_OF_PROTOCOL + 4;

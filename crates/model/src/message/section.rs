@@ -56,6 +56,12 @@ pub mod more {
 /// The first of the tags whose meaning the publisher's protocol defines.
 pub const FIRST_OF_PROTOCOL: u8 = 16;
 
+/// The [`PROTOCOL`] of AMQP 1.0.
+pub const AMQP10: &[u8] = b"amqp1";
+
+/// In a section of [`AMQP10`], the tag of the bare message up to its body.
+pub const AMQP10_PREFIX: u8 = FIRST_OF_PROTOCOL + 1;
+
 /// Returns whether a stored content header has a section.
 #[inline]
 pub fn is_in(header: &[u8]) -> bool {

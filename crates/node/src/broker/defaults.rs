@@ -16,6 +16,10 @@ pub struct Defaults {
     pub of_activemq: bool,
     /// The time for acknowledging a delivery, in milliseconds.
     pub consumer_timeout_ms: Option<u64>,
+    /// How many milliseconds a link of AMQP 1.0 has to settle deliveries that timed out; none for no limit.
+    pub consumer_timeout_grace_ms: Option<u64>,
+    /// Whether the SQL and property filters of AMQP 1.0 follow the rules of JMS selectors.
+    pub filters_as_jms: bool,
     /// `retention.ms` of the topics that Kafka's clients create.
     pub topic_retention_ms: Option<u64>,
     /// Their `retention.bytes`.
@@ -29,6 +33,8 @@ impl Default for Defaults {
             queue_type: None,
             of_activemq: false,
             consumer_timeout_ms: None,
+            consumer_timeout_grace_ms: None,
+            filters_as_jms: false,
             topic_retention_ms: None,
             topic_retention_bytes: None,
         }

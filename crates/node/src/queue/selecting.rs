@@ -7,6 +7,7 @@ use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::ids::Seq;
 use posthouse_queue::delivery::consumers::ConsumerId;
 
+use crate::clock::now_ms;
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations::admit_consumer;
 use crate::queue::paging::{READ_AGAIN_AFTER, Unread, read_chunk};
@@ -31,9 +32,10 @@ pub(crate) fn add_consumer(
     consumer: ConsumerId,
     waker: ConsumerWaker,
     exclusive: bool,
-    selection: Selection,
+    mut selection: Selection,
     seen: &[Seq],
 ) -> Result<(), BrokerError> {
+    selection.selector.iter_mut().for_each(|selector| selector.set_clock(now_ms));
     let mut state = queue.lock();
     // A browser is no consumer that would keep the queue from expiring, so it counts like a `basic.get`.
     state.renew_lease();

@@ -173,6 +173,10 @@ pub(crate) struct Amqp {
     pub(crate) handshake_timeout: Duration,
     /// The time to acknowledge a delivery, where neither its queue nor its consumer has one.
     pub(crate) consumer_timeout: Option<Duration>,
+    /// The time that a link of AMQP 1.0 has to settle deliveries that timed out.
+    pub(crate) consumer_timeout_grace: Option<Duration>,
+    /// Whether the filters of AMQP 1.0 follow the rules of JMS selectors.
+    pub(crate) filters_as_jms: bool,
     /// Largest message body, bytes.
     pub(crate) max_message_size: u64,
     /// All listeners together.
@@ -548,6 +552,8 @@ impl Default for Amqp {
             heartbeat: Duration::from_secs(60),
             handshake_timeout: Duration::from_secs(10),
             consumer_timeout: None,
+            consumer_timeout_grace: Some(Duration::from_secs(30)),
+            filters_as_jms: false,
             max_message_size: 16 << 20,
             max_connections: 65_536,
             max_consumers_per_channel: 65_536,

@@ -75,6 +75,11 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
                     .filter(|kind| *kind != QueueKind::Classic),
                 of_activemq: settings.server.activemq_defaults,
                 consumer_timeout_ms: settings.amqp.consumer_timeout.map(|timeout| timeout.as_millis() as u64),
+                consumer_timeout_grace_ms: settings
+                    .amqp
+                    .consumer_timeout_grace
+                    .map(|time| time.as_millis() as u64),
+                filters_as_jms: settings.amqp.filters_as_jms,
                 topic_retention_ms: settings.kafka.retention.map(|time| time.as_millis() as u64),
                 topic_retention_bytes: settings.kafka.retention_size,
             },

@@ -292,7 +292,7 @@ impl protocol::Session for Connection {
         }
         inbox.cancelled.take().into_iter().for_each(|slot| self.on_queue_gone(slot));
         if inbox.overdue {
-            self.end_overdue();
+            self.handle_timeouts();
         }
         for asker in inbox.asked.take() {
             asker.send(self.report(asker.wanted.as_deref()));

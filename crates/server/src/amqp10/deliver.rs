@@ -17,6 +17,7 @@ use super::connection::Connection;
 use super::links::{At, Link, Member, Outbound};
 use super::outgoing::{Label, Outgoing, Payload};
 use super::session::Session;
+use super::timeouts::Pauses;
 use crate::net::outbox::{BY_REFERENCE_BYTES, Outbox};
 
 /// The deliveries of one turn of a link.
@@ -51,10 +52,15 @@ impl Connection {
 
     fn serve(&mut self, at: At, slot: u32) {
         let Some(session) = self.sessions.get(at.channel) else { return };
-        let Session { links, deliveries, outgoing, .. } = &mut *session;
+        let Session { links, deliveries, outgoing, pauses, .. } = &mut *session;
         let Some(Link::Outbound(link)) = links.get(at.handle) else { return };
         let (bytes, first_tag) = (self.out.capacity(), deliveries.unacked.last_tag() + 1);
-        let room = self.consuming.consumer(slot).map_or(0, |consumer| room_of(consumer));
+        let room = if pauses.contains(slot) {
+            pauses.make_way(&self.client, &mut self.consuming, slot);
+            0
+        } else {
+            self.consuming.consumer(slot).map_or(0, |consumer| room_of(consumer))
+        };
         self.consuming.grant(slot, link.credit.left.min(outgoing.room()).min(room));
         let mut turn = Turn { out: &mut self.out, outgoing, link, oversize: None };
         let write = |consumer: &Consumer<u32>, run: &Run, tag| turn.write(consumer, run, tag);
@@ -74,7 +80,7 @@ impl Connection {
             return self.fail_link(at, &Fault::new(condition::MESSAGE_SIZE_EXCEEDED, why));
         }
         // The link is served again when its session's window opens.
-        if !outgoing.is_behind() && link.credit.owes_answer(link.is_at_end(&mut self.consuming)) {
+        if !outgoing.is_behind() && link.credit.owes_answer(link.is_at_end(&mut self.consuming, pauses)) {
             self.answer_flow(at, slot);
         }
     }
@@ -83,7 +89,8 @@ impl Connection {
     fn answer_flow(&mut self, at: At, slot: u32) {
         let Some(session) = self.sessions.get(at.channel) else { return };
         let Some(Link::Outbound(link)) = session.links.get(at.handle) else { return };
-        let (is_at_end, is_empty) = (link.is_at_end(&mut self.consuming), self.consuming.is_at_end(slot));
+        let (is_at_end, is_empty) =
+            (link.is_at_end(&mut self.consuming, &session.pauses), self.consuming.is_at_end(slot));
         let Some(consumer) = self.consuming.consumer(slot).filter(|consumer| consumer.has_started) else {
             return;
         };
@@ -131,9 +138,10 @@ impl Connection {
 
 impl Outbound {
     /// Whether none of its consumers can get anything more, so that a drain ends.
-    fn is_at_end(&self, consuming: &mut Consuming<u32>) -> bool {
+    fn is_at_end(&self, consuming: &mut Consuming<u32>, pauses: &Pauses) -> bool {
         self.members.iter().all(|&Member { slot, .. }| {
             consuming.is_at_end(slot)
+                || pauses.contains(slot)
                 || consuming.consumer(slot).is_some_and(|consumer| room_of(consumer) == 0)
         })
     }

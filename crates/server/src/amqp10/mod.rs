@@ -16,6 +16,7 @@ mod route;
 mod session;
 mod settle;
 mod terms;
+mod timeouts;
 mod transactions;
 mod waiting;
 

@@ -16,6 +16,7 @@ use super::answers::Answers;
 use super::connection::Connection;
 use super::links::{At, HANDLE_MAX, Link, Links, Member};
 use super::outgoing::Outgoing;
+use super::timeouts::Pauses;
 use super::transactions::{Shares, Transactions};
 use crate::net::events;
 
@@ -37,6 +38,7 @@ pub(super) struct Session {
     pub(super) answers: Answers,
     pub(super) published: PublishCounts,
     pub(super) shares: Shares,
+    pub(super) pauses: Pauses,
 }
 
 /// The sessions of a connection, by channel. The broker answers on the channel that the client has chosen.
@@ -159,6 +161,7 @@ impl Connection {
             answers: Answers::default(),
             published: PublishCounts::default(),
             shares: Shares::default(),
+            pauses: Pauses::default(),
         }));
         self.client.info.channels.fetch_add(1, Relaxed);
         events::channel_created(&self.client, number_of(channel));

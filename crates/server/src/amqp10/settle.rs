@@ -1,10 +1,10 @@
-//! The outcomes that a client gives its deliveries, and deliveries that get none in time.
+//! The outcomes that a client gives its deliveries.
 
 use std::ops::RangeInclusive;
 
 use posthouse_amqp10::composites::performatives::Disposition;
 use posthouse_amqp10::composites::states::{Outcome, State};
-use posthouse_amqp10::fault::{Fault, condition};
+use posthouse_amqp10::fault::Fault;
 use posthouse_amqp10::message;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_node::session::client::Client;
@@ -20,10 +20,11 @@ impl Connection {
     pub(super) fn on_disposition(&mut self, channel: u16, disposition: &Disposition<'_>) {
         let Disposition { is_receiver, first, last, settled, ref state } = *disposition;
         let transaction = TransactionId::named_by(state.as_ref()).filter(|_| is_receiver);
-        let Some(Session { deliveries, .. }) = self.sessions.get(channel) else {
+        let Some(Session { deliveries, pauses, .. }) = self.sessions.get(channel) else {
             self.fail_transaction(transaction);
             return self.on_stray_frame(channel);
         };
+        let has_pauses = !pauses.is_empty();
         let outcome = state.as_ref().and_then(State::outcome);
         // The broker has settled what the client has sent, when it gave the outcome.
         if !is_receiver || outcome.is_none() && !settled {
@@ -59,24 +60,13 @@ impl Connection {
                 self.consuming.settle(&self.client, deliveries, &run, verdict);
             }
         }
+        if has_pauses {
+            self.settle_released(channel, &tags, settled);
+        }
         if settled && let Some(session) = self.sessions.get(channel) {
             session.shares.note_settled(&tags);
         } else if transaction.is_none() {
             self.send(channel, &Disposition { is_receiver: false, settled: true, ..disposition.clone() });
-        }
-    }
-
-    /// Detaches the links that did not settle in time.
-    pub(super) fn end_overdue(&mut self) {
-        self.consuming.forget_deadline(&self.client);
-        for channel in self.sessions.channels() {
-            let Some(session) = self.sessions.get(channel) else { continue };
-            for consumer in self.consuming.return_overdue(&self.client, &mut session.deliveries) {
-                let why = format!("a delivery was not settled within {} ms", consumer.timeout_ms);
-                if let Some(at) = self.link_of(consumer.slot) {
-                    self.fail_link(at, &Fault::new(condition::DETACH_FORCED, why));
-                }
-            }
         }
     }
 }

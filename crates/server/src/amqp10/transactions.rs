@@ -141,6 +141,11 @@ impl Shares {
         self.all.iter_mut().for_each(|share| share.verdicts.forget_consumer(slot, deliveries));
     }
 
+    /// Notes that the delivery with this tag has returned to its queue without an outcome from the client.
+    pub(super) fn note_returned(&mut self, tag: u64) {
+        self.returned_through = self.returned_through.max(tag);
+    }
+
     fn position(&self, id: TransactionId) -> Option<usize> {
         self.all.iter().position(|share| share.id == id)
     }

@@ -4,7 +4,7 @@
 //! binding stays the name of a header.
 
 use super::value::{self, Value};
-use super::{Operator, Scope, Stored};
+use super::{Operator, Scope, Stored, amqp_sql};
 use crate::message::headers::group;
 use crate::message::props::Property;
 use crate::message::reply_to::ReplyTo;
@@ -27,6 +27,8 @@ pub enum Dialect {
     /// Those of JMS, but a text is read as a number or a truth value where one is needed. For protocols whose headers
     /// are all texts.
     JmsConverting,
+    /// Those of the SQL filters of AMQP 1.0.
+    AmqpSql,
 }
 
 /// A header field of JMS, or a property of AMQP 1.0, that a selector may name.
@@ -196,6 +198,9 @@ impl Dialect {
     pub(super) fn binary<'a>(self, operator: Operator, left: Value<'a>, right: Value<'a>) -> Value<'a> {
         if self == Self::Binding || left == Value::Unknown || right == Value::Unknown {
             return value::binary(operator, left, right);
+        }
+        if self == Self::AmqpSql {
+            return amqp_sql::binary(operator, left, right);
         }
         if operator.computes() {
             return match (operator, self.number(left), self.number(right)) {

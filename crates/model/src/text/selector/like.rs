@@ -16,6 +16,11 @@ enum Piece {
 impl Pattern {
     /// Reads a pattern; an escape character at its end, or before another one than `%`, `_` and itself, is an error.
     pub(super) fn new(pattern: &str, escape: Option<char>) -> Result<Self, &'static str> {
+        Self::read(pattern, escape, false)
+    }
+
+    /// Like [`Self::new`]. With `escapes_any`, every character may follow the escape character.
+    pub(super) fn read(pattern: &str, escape: Option<char>, escapes_any: bool) -> Result<Self, &'static str> {
         let (mut pieces, mut bytes) = (Vec::new(), [0; 4]);
         let mut characters = pattern.chars();
         while let Some(character) = characters.next() {
@@ -23,7 +28,7 @@ impl Pattern {
                 it if Some(it) == escape => {
                     let after = characters
                         .next()
-                        .filter(|&after| matches!(after, '%' | '_') || Some(after) == escape);
+                        .filter(|&after| escapes_any || matches!(after, '%' | '_') || Some(after) == escape);
                     after.ok_or("%, _ or the escape character itself after an escape character")?
                 }
                 '%' => {

@@ -10,6 +10,8 @@
 //! be computed or compared; AND, OR and NOT have three truth values. A message is selected when the whole condition is
 //! true. The selectors of consumers follow JMS more closely than those of bindings: see [`Dialect`].
 
+mod amqp_sql;
+mod amqp_values;
 mod jms;
 mod like;
 mod spellings;
@@ -23,6 +25,8 @@ use std::cell::{Cell, OnceCell};
 use crate::message::props::{HeaderView, Property};
 use crate::message::record::Record;
 
+pub use amqp_sql::AMQP_SQL;
+use amqp_sql::Clock;
 pub use jms::Dialect;
 use jms::Field;
 use like::Pattern;
@@ -40,7 +44,7 @@ const CONVERTING: &str = "convert_string_expressions:";
 
 /// A condition on a message's headers and properties.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Selector(Expression, Dialect);
+pub struct Selector(Expression, Dialect, Clock);
 
 /// Why a text is no selector: the expected and the actual text, and the position.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -68,9 +72,13 @@ enum Expression {
     Negate(Box<Expression>),
     Binary(Operator, Box<Expression>, Box<Expression>),
     Between(Box<[Expression; 3]>),
-    In(Box<Expression>, Vec<Literal>),
+    In(Box<Expression>, Vec<Expression>),
     Like(Box<Expression>, Pattern),
     IsNull(Box<Expression>),
+    /// A condition that follows [`Dialect::AmqpSql`].
+    AmqpSql(Box<Expression>),
+    /// `UTC()`
+    Now,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -94,12 +102,13 @@ enum Operator {
     Subtract,
     Multiply,
     Divide,
+    Remainder,
 }
 
 impl Operator {
     /// Whether its result is a number.
     fn computes(self) -> bool {
-        matches!(self, Self::Add | Self::Subtract | Self::Multiply | Self::Divide)
+        matches!(self, Self::Add | Self::Subtract | Self::Multiply | Self::Divide | Self::Remainder)
     }
 }
 
@@ -112,8 +121,9 @@ struct Scope<'a> {
     reply_address: &'a OnceCell<String>,
     /// None before the message is in a queue.
     stored: Option<Stored<'a>>,
-    /// Whether the selector has asked for that in vain.
-    is_early: Cell<bool>,
+    clock: Clock,
+    /// Whether the selector has asked in vain for the time, or for what a queue knows.
+    is_early: &'a Cell<bool>,
 }
 
 /// What a queue knows about a message.
@@ -126,8 +136,12 @@ struct Stored<'a> {
 
 impl<'a> Scope<'a> {
     fn stored(&self) -> Option<Stored<'a>> {
-        self.is_early.set(self.stored.is_none());
-        self.stored
+        self.needed(self.stored)
+    }
+
+    fn needed<T>(&self, fact: Option<T>) -> Option<T> {
+        self.is_early.set(self.is_early.get() || fact.is_none());
+        fact
     }
 }
 
@@ -148,7 +162,7 @@ impl Selector {
         check_length(text)?;
         let converting = text.strip_prefix(CONVERTING).filter(|_| dialect != Dialect::Binding);
         let (text, dialect) = converting.map_or((text, dialect), |rest| (rest, Dialect::JmsConverting));
-        Ok(Self(sql::parse(text, dialect)?, dialect))
+        Ok(Self(sql::parse(text, dialect)?, dialect, Clock::default()))
     }
 
     /// Reads a selector as RabbitMQ's JMS client sends it: the text of an Erlang term, such as
@@ -158,7 +172,12 @@ impl Selector {
     /// As [`Self::parse`].
     pub fn parse_term(text: &str) -> Result<Self, InvalidSelector> {
         check_length(text)?;
-        Ok(Self(term::parse(text)?, Dialect::Binding))
+        Ok(Self(term::parse(text)?, Dialect::Binding, Clock::default()))
+    }
+
+    /// Sets the source of `UTC()`, in milliseconds since 1970. Without one, a result that needs the time is in doubt.
+    pub fn set_clock(&mut self, now_ms: fn() -> u64) {
+        self.2 = Clock(Some(now_ms));
     }
 
     /// Returns whether a message with this content header is selected. It is not when the comparison takes more than
@@ -186,8 +205,9 @@ impl Selector {
 
     fn decide(&self, header: HeaderView<'_>, stored: Option<Stored<'_>>, steps: &Steps) -> Option<bool> {
         let (own, reply_address, is_early) =
-            (steps.share(Steps::OF_A_SELECTOR), &OnceCell::new(), Cell::new(false));
-        let scope = Scope { header, steps: &own, dialect: self.1, reply_address, stored, is_early };
+            (steps.share(Steps::OF_A_SELECTOR), &OnceCell::new(), &Cell::new(false));
+        let scope =
+            Scope { header, steps: &own, dialect: self.1, reply_address, stored, clock: self.2, is_early };
         let selected = self.0.truth(&scope) == Value::Bool(true);
         let is_certain = !own.are_used_up() && !scope.is_early.get();
         steps.requeue(own);
@@ -265,6 +285,13 @@ impl Expression {
         }
         match self {
             Self::Literal(literal) => literal.value(),
+            Self::Header(_) | Self::Field(_) if dialect == Dialect::AmqpSql => {
+                self.exact(self.converted(scope).unwrap_or(Value::Unknown), scope)
+            }
+            Self::AmqpSql(condition) => condition.evaluate(&Scope { dialect: Dialect::AmqpSql, ..*scope }),
+            Self::Now => {
+                scope.needed(scope.clock.0).map_or(Value::Unknown, |now_ms| Value::of_number(now_ms()))
+            }
             Self::Header(name) => Value::of_header(scope, name),
             Self::Property(property) => Value::of_property(header, *property),
             Self::Field(field) => field.value(scope),
@@ -275,6 +302,9 @@ impl Expression {
                 _ => Value::Unknown,
             },
             Self::Negate(it) => dialect.number(it.evaluate(scope)).negated(),
+            Self::Binary(operator, left, right) if operator.computes() => {
+                dialect.binary(*operator, left.evaluate(scope), right.evaluate(scope))
+            }
             Self::Binary(operator, left, right) => {
                 let (one, other) = (left.evaluate(scope), right.evaluate(scope));
                 dialect.binary(
@@ -285,6 +315,7 @@ impl Expression {
             }
             Self::Between(parts) => {
                 let [it, from, to] = [0, 1, 2].map(|part| parts[part].evaluate(scope));
+                let it = if dialect == Dialect::AmqpSql { parts[0].in_form_of(it, to, scope) } else { it };
                 let above =
                     value::binary(Operator::GreaterOrEqual, dialect.like(it, from), dialect.like(from, it));
                 let below = value::binary(Operator::LessOrEqual, dialect.like(it, to), dialect.like(to, it));
@@ -292,14 +323,13 @@ impl Expression {
             }
             Self::In(operand, list) => match operand.evaluate(scope) {
                 Value::Unknown => Value::Unknown,
-                it if steps.take(list.len()) => {
-                    let mut values = list.iter().map(Literal::value);
+                it => {
+                    let mut values = list.iter().map(|item| item.evaluate(scope));
                     let like = |other| dialect.like(operand.spelled_as(it, other, scope), other);
                     Value::Bool(values.any(|other| value::equal(like(other), other)))
                 }
-                _ => Value::Unknown,
             },
-            Self::Like(it, pattern) => match it.evaluate(scope) {
+            Self::Like(it, pattern) => match it.converted(scope).unwrap_or_else(|| it.evaluate(scope)) {
                 Value::Text(text) => it.is_like(text, pattern, scope).map_or(Value::Unknown, Value::Bool),
                 _ => Value::Unknown,
             },

@@ -3,7 +3,7 @@
 //! A JMS client of AMQP 1.0 shows an id with its type, as in `ID:AMQP_ULONG:7`, and ActiveMQ writes a destination as
 //! `queue://orders`. These texts are made only for a literal that begins like one.
 
-use super::{Expression, Field, Pattern, Scope, Value};
+use super::{Dialect, Expression, Field, Pattern, Scope, Value};
 use crate::message::section;
 
 const ID: &[u8] = b"ID:";
@@ -14,6 +14,7 @@ const TOPIC: &[u8] = b"topic://";
 impl Expression {
     /// Returns `other` if that is a spelling of this expression's value `it`, and otherwise `it`.
     pub(super) fn spelled_as<'a>(&self, it: Value<'a>, other: Value<'a>, scope: &Scope<'a>) -> Value<'a> {
+        let it = if scope.dialect == Dialect::AmqpSql { self.in_form_of(it, other, scope) } else { it };
         let (Self::Field(field), Value::Text(text), Value::Text(wanted)) = (self, it, other) else {
             return it;
         };

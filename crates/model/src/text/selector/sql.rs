@@ -18,8 +18,11 @@
 //!
 //! Words such as AND may be in either case. The dialects of JMS also have octal numbers (`017`), bytes (`X'00ff'`),
 //! and any header's name in double quotes (`"x-tenant"`).
+//!
+//! In those dialects, `AMQP_SQL ( condition )` is a factor too. That condition may have `%`, `UTC ( )`, sums in the
+//! list of IN, and any character after an escape character. It has no octal numbers.
 
-use super::{DEPTH_MAX, Dialect, Expression, Field, InvalidSelector, Literal, Operator, Pattern};
+use super::{AMQP_SQL, DEPTH_MAX, Dialect, Expression, Field, InvalidSelector, Literal, Operator, Pattern};
 
 /// Words that are no names.
 const KEYWORDS: [&str; 11] =
@@ -43,7 +46,15 @@ const SYMBOLS: [&str; 13] = ["<>", "<=", ">=", "=", "<", ">", "+", "-", "*", "/"
 /// Reads a whole selector.
 pub(super) fn parse(text: &str, dialect: Dialect) -> Result<Expression, InvalidSelector> {
     let is_jms = dialect != Dialect::Binding;
-    let mut parser = Parser { text, is_jms, at: 0, token: Token::End, token_at: 0, depth: 0 };
+    let mut parser = Parser {
+        text,
+        is_jms,
+        is_amqp: dialect == Dialect::AmqpSql,
+        at: 0,
+        token: Token::End,
+        token_at: 0,
+        depth: 0,
+    };
     parser.advance()?;
     let (at, condition) = (parser.token_at, parser.condition()?);
     match parser.token {
@@ -55,6 +66,8 @@ pub(super) fn parse(text: &str, dialect: Dialect) -> Result<Expression, InvalidS
 struct Parser<'a> {
     text: &'a str,
     is_jms: bool,
+    /// Whether the parser is within an SQL filter of AMQP 1.0.
+    is_amqp: bool,
     /// The position after [`Self::token`].
     at: usize,
     token: Token,
@@ -97,7 +110,7 @@ impl Parser<'_> {
 
     /// Refuses a number or a text in the place of a condition, as JMS does.
     fn checked(&self, condition: Expression, at: usize) -> Result<Expression, InvalidSelector> {
-        if self.is_jms && !condition.is_condition() {
+        if self.is_jms && !self.is_amqp && !condition.is_condition() {
             return Err(InvalidSelector::new("a condition", "a number or a text", at));
         }
         Ok(condition)
@@ -139,24 +152,28 @@ impl Parser<'_> {
         Ok(if negated { test.not() } else { test })
     }
 
-    fn list(&mut self) -> Result<Vec<Literal>, InvalidSelector> {
+    fn list(&mut self) -> Result<Vec<Expression>, InvalidSelector> {
         self.expect_symbol("(")?;
         let mut list = Vec::new();
         loop {
-            let negative = self.take_symbol("-")?;
-            let literal = match (&self.token, negative) {
-                (Token::Literal(Literal::Int(it)), true) => Literal::Int(-it),
-                (Token::Literal(Literal::Float(it)), true) => Literal::Float(-it),
-                (Token::Literal(literal), false) => literal.clone(),
-                _ => return Err(self.wrong("a text or a number")),
-            };
-            self.advance()?;
-            list.push(literal);
+            list.push(if self.is_amqp { self.sum()? } else { Expression::Literal(self.signed_literal()?) });
             if !self.take_symbol(",")? {
                 self.expect_symbol(")")?;
                 return Ok(list);
             }
         }
+    }
+
+    fn signed_literal(&mut self) -> Result<Literal, InvalidSelector> {
+        let negative = self.take_symbol("-")?;
+        let literal = match (&self.token, negative) {
+            (Token::Literal(Literal::Int(it)), true) => Literal::Int(-it),
+            (Token::Literal(Literal::Float(it)), true) => Literal::Float(-it),
+            (Token::Literal(literal), false) => literal.clone(),
+            _ => return Err(self.wrong("a text or a number")),
+        };
+        self.advance()?;
+        Ok(literal)
     }
 
     fn pattern(&mut self) -> Result<Pattern, InvalidSelector> {
@@ -171,7 +188,7 @@ impl Parser<'_> {
                 return Err(InvalidSelector::new("one escape character", &format!("{text:?}"), at));
             }
         }
-        Pattern::new(&pattern, escape)
+        Pattern::read(&pattern, escape, self.is_amqp)
             .map_err(|expected| InvalidSelector::new(expected, &format!("{pattern:?}"), at))
     }
 
@@ -191,7 +208,11 @@ impl Parser<'_> {
 
     fn product(&mut self) -> Result<Expression, InvalidSelector> {
         let left = self.factor()?;
-        self.chain(left, &[("*", Operator::Multiply), ("/", Operator::Divide)], Self::factor)
+        self.chain(
+            left,
+            &[("*", Operator::Multiply), ("/", Operator::Divide), ("%", Operator::Remainder)],
+            Self::factor,
+        )
     }
 
     /// Reads more operands. Each makes the expression one level deeper.
@@ -212,7 +233,10 @@ impl Parser<'_> {
 
     fn factor(&mut self) -> Result<Expression, InvalidSelector> {
         if self.take_symbol("+")? {
-            return self.deeper(Self::factor);
+            let (operand, negated) =
+                (self.deeper(Self::factor)?, |operand| Expression::Negate(Box::new(operand)));
+            // Two negations leave a number as it is, and make any other value unknown.
+            return Ok(if self.is_amqp { negated(negated(operand)) } else { operand });
         }
         if self.take_symbol("-")? {
             return self.deeper(|parser| Ok(Expression::Negate(Box::new(parser.factor()?))));
@@ -221,6 +245,14 @@ impl Parser<'_> {
             let inner = self.deeper(Self::condition)?;
             self.expect_symbol(")")?;
             return Ok(inner);
+        }
+        if self.is_jms && !self.is_amqp && self.is_at_call(AMQP_SQL) {
+            return self.amqp_sql();
+        }
+        if self.is_amqp && self.is_at_call("UTC") {
+            self.advance()?;
+            self.expect_symbol("(")?;
+            return self.expect_symbol(")").map(|()| Expression::Now);
         }
         let factor = match &self.token {
             Token::Literal(literal) => Expression::Literal(literal.clone()),
@@ -235,6 +267,21 @@ impl Parser<'_> {
         };
         self.advance()?;
         Ok(factor)
+    }
+
+    fn is_at_call(&self, function: &str) -> bool {
+        matches!(&self.token, Token::Name(name) if name == function)
+            && self.text[self.at..].trim_start().starts_with('(')
+    }
+
+    fn amqp_sql(&mut self) -> Result<Expression, InvalidSelector> {
+        self.is_amqp = true;
+        self.advance()?;
+        self.expect_symbol("(")?;
+        let condition = self.condition()?;
+        self.is_amqp = false;
+        self.expect_symbol(")")?;
+        Ok(Expression::AmqpSql(Box::new(condition)))
     }
 
     fn deeper<T>(
@@ -324,7 +371,10 @@ impl Parser<'_> {
             let keyword = KEYWORDS.into_iter().find(|known| known.eq_ignore_ascii_case(word));
             (keyword.map_or_else(|| Token::Name(word.to_owned()), Token::Keyword), length)
         } else {
-            let symbol = SYMBOLS.into_iter().find(|symbol| rest.starts_with(symbol));
+            let symbol = SYMBOLS
+                .into_iter()
+                .chain(self.is_amqp.then_some("%"))
+                .find(|symbol| rest.starts_with(symbol));
             let symbol = symbol.ok_or_else(|| {
                 InvalidSelector::new("a name, a literal or an operator", &format!("{first:?}"), self.at)
             })?;
@@ -373,7 +423,10 @@ impl Parser<'_> {
         }
         let word = &rest[..length];
         let whole = word.strip_suffix(['l', 'L']).unwrap_or(word);
-        let is_octal = self.is_jms && whole.starts_with('0') && whole.bytes().all(|it| it.is_ascii_digit());
+        let is_octal = self.is_jms
+            && !self.is_amqp
+            && whole.starts_with('0')
+            && whole.bytes().all(|it| it.is_ascii_digit());
         let literal = match word.strip_prefix("0x").or_else(|| word.strip_prefix("0X")) {
             Some(digits) => i64::from_str_radix(digits, 16).ok().map(Literal::Int),
             None if is_octal => i64::from_str_radix(whole, 8).ok().map(Literal::Int),

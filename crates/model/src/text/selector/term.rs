@@ -210,13 +210,13 @@ impl Term {
         }
     }
 
-    fn literals(self) -> Result<Vec<Literal>, InvalidSelector> {
+    fn literals(self) -> Result<Vec<Expression>, InvalidSelector> {
         let at = self.at;
         let Kind::List(members) = self.kind else {
             return Err(InvalidSelector::new("a list", "another term", at));
         };
         let literals = members.into_iter().map(|member| match member.expression()? {
-            Expression::Literal(literal) => Ok(literal),
+            literal @ Expression::Literal(_) => Ok(literal),
             _ => Err(InvalidSelector::new("literals in a list", "another term", at)),
         });
         literals.collect()

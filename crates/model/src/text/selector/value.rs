@@ -133,6 +133,10 @@ pub(super) fn binary<'a>(operator: Operator, left: Value<'a>, right: Value<'a>) 
         Operator::Multiply => compute(left, right, i64::checked_mul, |a, b| a * b),
         // Whole numbers, too: 7 / 2 is 3.5.
         Operator::Divide => compute(left, right, |_, _| None, |a, b| a / b),
+        Operator::Remainder => match (left, right) {
+            (Value::Int(left), Value::Int(right)) if right != 0 => Value::Int(left.wrapping_rem(right)),
+            _ => Value::Unknown,
+        },
     }
 }
 

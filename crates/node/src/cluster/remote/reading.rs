@@ -89,7 +89,8 @@ impl Reader {
         progress: Progress,
     ) -> Result<Option<u64>, BrokerError> {
         let stream = Resource::queue(&queue.definition.vhost, &queue.definition.name);
-        let arguments = StreamConsumerArguments::parse(&self.arguments, stream, self.since_ms)?;
+        let mut arguments = StreamConsumerArguments::parse(&self.arguments, stream, self.since_ms)?;
+        arguments.selector.iter_mut().for_each(|selector| selector.set_clock(crate::clock::now_ms));
         broker.resume_reader(queue, consumer, waker, &arguments, (self.name.as_deref(), progress))
     }
 }

@@ -130,6 +130,34 @@ impl<W> Consuming<W> {
         })
     }
 
+    /// Makes a consumer the newest one of its queue, so that others take over its message groups and its role as the
+    /// single active consumer. While it `is_paused`, it also has the lowest priority.
+    pub fn rejoin(&mut self, client: &Client, slot: u32, is_paused: bool) {
+        let Some(consumer) = self.consumers.get_mut(slot).filter(|consumer| !consumer.is_exclusive) else {
+            return;
+        };
+        let (broker, queue) = (&client.broker, &consumer.queue);
+        let resource = Resource::queue(client.vhost.name(), &queue.definition.name);
+        let parsed = ConsumerArguments::parse(FieldTable::clone(&consumer.arguments), queue.kind(), resource);
+        // A consumer that its queue has cancelled must stay cancelled.
+        let Some(arguments) = parsed.ok().filter(|_| !broker.has_ended(queue, consumer.id)) else { return };
+        let terms = ConsumerTerms {
+            priority: if is_paused { i32::MIN.into() } else { arguments.priority },
+            others: Others::Allowed,
+            no_ack: consumer.no_ack,
+            credit: 0,
+            selection: arguments.selection,
+        };
+        let waker = ConsumerWaker::new(client.waker().clone(), slot, consumer.channel, consumer.tag.clone());
+        // The new entry comes first, or an auto-delete queue would be deleted.
+        let id = broker.next_consumer_id();
+        if deliver::attach(broker, queue, id, waker, terms).is_ok() {
+            deliver::detach(broker, &client.vhost, queue, std::mem::replace(&mut consumer.id, id));
+            consumer.blocked = false;
+            self.consumers.schedule_consumer(slot);
+        }
+    }
+
     /// Moves a consumer to the queue that has replaced its own, and returns whether there is one. Its outstanding
     /// deliveries remain those of the former queue. A browser does not follow: it would see messages again.
     pub fn follow_conversion(&mut self, client: &Client, slot: u32) -> bool {

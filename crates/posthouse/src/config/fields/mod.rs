@@ -257,6 +257,13 @@ const GENERAL: &[Field] = &[
         |g| consumer_timeout(g),
         |v| v.map_or_else(|| quoted("none"), duration)
     ),
+    field!(
+        amqp.consumer_timeout_grace,
+        "time until an AMQP 1.0 link with timed-out deliveries is closed, \"none\" for never",
+        |g| super::values::none_or(g, |g| g.duration(Duration::ZERO..=Duration::from_secs(86_400))),
+        |v| v.map_or_else(|| quoted("none"), duration)
+    ),
+    field!(amqp.filters_as_jms, "AMQP 1.0 filters follow JMS's rules", |g| word(g, FLAG), |v| v.to_string()),
     field!(amqp.max_message_size, "largest message body", |g| g.size(1..=512 << 20), |v| size(*v)),
     field!(amqp.max_connections, "on all listeners together", |g| small(g, 1, 10_000_000), |v| v.to_string()),
     field!(amqp.max_consumers_per_channel, "then 530", |g| small(g, 1, 10_000_000), |v| v.to_string()),

@@ -276,7 +276,7 @@ impl Connection {
 
     /// Ends what a link has begun, and leaves it detached. Returns the queue of its durable subscription, if any.
     pub(super) fn release_link(&mut self, at: At) -> Option<String> {
-        let Session { links, deliveries, answers, shares, .. } = self.sessions.get(at.channel)?;
+        let Session { links, deliveries, answers, shares, pauses, .. } = self.sessions.get(at.channel)?;
         let lifetime = match std::mem::replace(links.get(at.handle)?, Link::Detached) {
             Link::Detached | Link::Replies(_) => return None,
             Link::Inbound(link) => {
@@ -289,6 +289,7 @@ impl Connection {
             Link::Outbound(link) => {
                 for member in &link.members {
                     shares.forget_consumer(member.slot, deliveries);
+                    pauses.forget(member.slot);
                     let why =
                         if self.is_forced || self.terms.is_link { Return::Released } else { member.at_end };
                     self.consuming.withdraw(&self.client, deliveries, member.slot, why);

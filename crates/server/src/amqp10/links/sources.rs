@@ -7,14 +7,15 @@ use posthouse_amqp10::composites::performatives::{Attach, SETTLED, UNSETTLED};
 use posthouse_amqp10::composites::termini::Source;
 use posthouse_amqp10::composites::{Symbol, Symbols, Text};
 use posthouse_amqp10::fault::{Fault, condition};
-use posthouse_amqp10::filters::Filters;
+use posthouse_amqp10::filters::{Filters, Rules};
 use posthouse_amqp10::tables;
-use posthouse_model::args::selection::{BROWSE, DISCARDS, SELECTOR, Selection};
+use posthouse_model::args::selection::{BROWSE, DISCARDS, OF_SUBSCRIPTION, SELECTOR, Selection};
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_model::text::destinations::Composite;
+use posthouse_node::cluster::features::Feature;
 use posthouse_node::log::TOPIC_MESSAGE_BYTES_MAX;
 use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::client::Client;
@@ -191,6 +192,28 @@ impl Plan {
                 || changes_selector(client, &self.binding(topic, client)))
     }
 
+    /// Reads the filters of a source. A subscription keeps the rules by which it was made, because another selector
+    /// would delete its messages.
+    fn filters(&self, source: &Source<'_>, client: &Client, container: &str) -> Result<Filters, Fault> {
+        let read = |rules| {
+            let mut filters = Filters::read(source.filter, rules)?;
+            if filters.no_local {
+                filters.exclude(CONTAINER_HEADER, container);
+            }
+            Ok::<_, Fault>(filters)
+        };
+        let (amqp, jms) = (read(Rules::Amqp)?, read(Rules::Jms)?);
+        let topic = self.topic.as_ref().filter(|_| amqp.conditions != jms.conditions);
+        let stored = topic.map(|topic| client.variants_of(&topic_binding(&self.queue, topic)));
+        let is_stored = |filters: &Filters| {
+            let selector = filters.selector().map(|text| FieldValue::string(&text));
+            stored.iter().flatten().any(|binding| binding.arguments.get(OF_SUBSCRIPTION) == selector.as_ref())
+        };
+        let prefers_amqp = !client.broker.settings().defaults.filters_as_jms
+            && client.broker.features().all_have(Feature::SqlFilters);
+        Ok(if is_stored(&amqp) || prefers_amqp && !is_stored(&jms) { amqp } else { jms })
+    }
+
     fn with_arguments(
         self,
         attach: &Attach<'_>,
@@ -198,11 +221,10 @@ impl Plan {
         client: &Client,
         container: &str,
     ) -> Result<Self, Fault> {
-        let (mut filters, is_subscription) = (Filters::read(source.filter)?, self.kind == Kind::Subscription);
+        let (filters, is_subscription) =
+            (self.filters(source, client, container)?, self.kind == Kind::Subscription);
         if filters.no_local && !is_subscription {
             return Err(Fault::unsupported("the no-local filter is supported for topics only"));
-        } else if filters.no_local {
-            filters.exclude(CONTAINER_HEADER, container);
         }
         let (selector, mut arguments) = (filters.selector(), filters.arguments);
         let is_stream = client.vhost.find_queue(&self.queue).is_some_and(|queue| queue.is_stream);
@@ -231,7 +253,8 @@ impl Connection {
             Err(fault) => return self.refuse(&attaching, &fault),
         };
         let source = attaching.request().source.unwrap_or_default();
-        self.marks_messages |= Filters::read(source.filter).is_ok_and(|filters| filters.no_local);
+        self.marks_messages |=
+            Filters::read(source.filter, Rules::Amqp).is_ok_and(|filters| filters.no_local);
         self.attach_member(attaching, plan);
     }
 

@@ -10,7 +10,7 @@ mod failures;
 mod publishers;
 mod queue_features;
 mod setup;
-mod stream_queues;
+pub(crate) mod stream_queues;
 
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicU32, Ordering};

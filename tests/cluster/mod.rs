@@ -38,6 +38,7 @@ mod limits;
 mod links;
 mod lost_majority;
 mod maintenance;
+mod many_publishers;
 mod members;
 mod moving_queues;
 mod mqtt;

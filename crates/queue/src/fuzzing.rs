@@ -16,6 +16,7 @@ pub fn note(input: &[u8]) {
             Remembered::Publisher(name, id, seq) => Note::publisher(name, id, seq),
         }),
         Note::read_entered(key, value).map(|(name, highest, gaps)| Note::entered(name, highest, &gaps)),
+        Note::read_activity(key, value).map(|(name, stamp)| Note::activity(name, stamp)),
         Note::read_producer(key, value).map(|(name, id, seq, before)| Note::producer(name, id, seq, before)),
     ];
     for note in written.into_iter().flatten() {

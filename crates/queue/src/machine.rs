@@ -196,14 +196,6 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Returns whether all publishers that have numbered these records can be remembered.
-    pub fn publishers_fit(&self, records: &[u8]) -> bool {
-        match self {
-            Self::Queue(queue) => queue.producers.as_ref().is_none_or(|producers| producers.fit(records)),
-            Self::Stream(stream) => stream.publishers_fit(records),
-        }
-    }
-
     /// Returns how much could enter now; see [`Queue::capacity`]. Streams refuse nothing.
     pub fn capacity(&self) -> Capacity {
         match self {
@@ -450,7 +442,9 @@ impl<L: Copy, W: Clone> Machine<L, W> {
     pub fn removed_counts(&self) -> RemovedCounts {
         match self {
             Self::Queue(queue) => queue.removed_counts(),
-            Self::Stream(_) => RemovedCounts::default(),
+            Self::Stream(stream) => {
+                RemovedCounts { publishers: stream.forgotten_publishers(), ..RemovedCounts::default() }
+            }
         }
     }
 

@@ -10,6 +10,7 @@
 //!                more
 //!        kind 4, the same, in one record with its messages: its highest publishing id u64 |
 //!                (the first and the last id u64 of a gap, all of which have not entered) x n
+//!        kind 16, when a publisher of kind 4 was last active: its stamp u64. Release 0.4 skips it
 //!
 //! key:   kind u8 | the first stamp u64
 //! value: kind 5, values that were seen: (stamp u64 | hash u128 | remembered until u64, ms since the Unix epoch) x n
@@ -35,6 +36,7 @@ const KIND_ENTERED: u8 = 4;
 const KIND_NEW_VALUES: u8 = 5;
 const KIND_KEPT_VALUES: u8 = 6;
 const KIND_AMENDMENT: u8 = 7;
+const KIND_ACTIVITY: u8 = 16;
 
 /// Bytes of a value.
 pub(crate) const VALUE_BYTES: usize = 32;
@@ -114,6 +116,21 @@ impl Note {
         let read = |gap: &[[u8; 8]; 2]| (u64::from_le_bytes(gap[0]), u64::from_le_bytes(gap[1]));
         let gaps: Vec<_> = gaps.iter().map(read).collect();
         rest.is_empty().then(|| (name, u64::from_le_bytes(*highest), gaps))
+    }
+
+    /// When a publisher to a queue was last active, relative to the others.
+    pub(crate) fn activity(name: &[u8], stamp: u64) -> Self {
+        Self { key: [&[KIND_ACTIVITY], name].concat(), value: stamp.to_le_bytes().to_vec() }
+    }
+
+    /// Reads such a note back: name and stamp; `None` when it has another form.
+    pub(crate) fn read_activity<'a>(key: &'a [u8], value: &[u8]) -> Option<(&'a [u8], u64)> {
+        Some((key.strip_prefix(&[KIND_ACTIVITY])?, u64::from_le_bytes(value.try_into().ok()?)))
+    }
+
+    /// Deletes the notes of a publisher to a queue.
+    pub(crate) fn forgetting(name: &[u8]) -> [Self; 2] {
+        [KIND_ENTERED, KIND_ACTIVITY].map(|kind| Self { key: [&[kind], name].concat(), value: Vec::new() })
     }
 
     /// Reads a note of kind 3 back: name, id, message, and the id before; `None` when it has another form.
@@ -202,6 +219,11 @@ pub(crate) fn amended_message(key: &[u8]) -> Option<Seq> {
     key.strip_prefix(&[KIND_AMENDMENT])?.try_into().ok().map(Seq::from_le_bytes)
 }
 
+/// The name of the publisher to a queue whose numbers a note has, or deletes; `None` for other notes.
+pub(crate) fn name_of_publisher(key: &[u8]) -> Option<&[u8]> {
+    key.strip_prefix(&[KIND_ENTERED])
+}
+
 /// The name of the readers whose offset a note has, or deletes; `None` for other notes.
 pub(crate) fn name_of_offset(key: &[u8]) -> Option<&[u8]> {
     key.strip_prefix(&[KIND_OFFSET])
@@ -261,6 +283,13 @@ mod tests {
         for (key, bytes) in [(&b"\x03p"[..], 8), (b"\x04p", 0), (b"\x04p", 9), (b"\x04p", 16), (b"", 8)] {
             assert_eq!(Note::read_entered(key, &vec![0; bytes]), None);
         }
+    }
+
+    #[test]
+    fn activity_note_bytes_are_fixed() {
+        let note = Note::activity(b"p", 0x0102);
+        assert_eq!((&note.key[..], &note.value[..]), (&b"\x10p"[..], &b"\x02\x01\0\0\0\0\0\0"[..]));
+        assert_eq!(Note::read_activity(&note.key, &note.value), Some((&b"p"[..], 0x0102)));
     }
 
     #[test]

@@ -1,8 +1,10 @@
-//! How a message names its publisher, and how many publishers a queue or stream remembers.
+//! How a message names its publisher, and which publishers a queue or stream remembers.
 
-use hashbrown::HashSet;
+use std::collections::BTreeSet;
+
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
 use posthouse_model::field::raw_table::{RawTable, RawValue};
-use posthouse_model::message::chunk::Records;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::Record;
 
@@ -12,7 +14,7 @@ pub const REFERENCE: &[u8] = b"x-stream-publisher-reference";
 /// The header with its number of the message.
 pub const PUBLISHING_ID: &[u8] = b"x-stream-publishing-id";
 
-/// Publishers that a stream or queue remembers; the messages of further ones are refused.
+/// Publishers that a stream or queue remembers. Beyond that, it forgets those that have been idle longest.
 pub const PUBLISHERS_MAX: usize = 100_000;
 
 /// Bytes of a publisher's name.
@@ -41,9 +43,41 @@ pub(crate) fn publishing_of_record<'a>(record: &Record<'a>) -> Option<(&'a [u8],
     publishing_of(HeaderView::parse(record.header()).ok()?.headers()?)
 }
 
-/// Whether the publishers of these records fit into a table that has `known` ones.
-pub(crate) fn publishers_fit(records: &[u8], known: usize, is_known: impl Fn(&[u8]) -> bool) -> bool {
-    let names = Records::new(records).filter_map(|record| Some(publishing_of_record(&record)?.0));
-    let new: HashSet<_, foldhash::fast::FixedState> = names.filter(|name| !is_known(name)).collect();
-    new.len() <= PUBLISHERS_MAX.saturating_sub(known)
+/// How many idle publishers one pass over a table collects.
+const CANDIDATES: usize = PUBLISHERS_MAX / 16;
+
+/// Finds the longest idle publisher in a table whose entries have *stamps*, which rise with use.
+///
+/// It collects candidates only once the table is full, so publishing maintains no index.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct IdleNames(BTreeSet<(u64, Box<[u8]>)>);
+
+impl IdleNames {
+    /// Removes and returns the entry with the lowest stamp. The name decides between equal stamps.
+    pub(crate) fn remove_longest_idle<T>(
+        &mut self,
+        table: &mut HashMap<Box<[u8]>, T, FixedState>,
+        stamp_of: impl Fn(&T) -> u64,
+    ) -> Option<(Box<[u8]>, T)> {
+        loop {
+            if self.0.is_empty() {
+                let mut all: Vec<_> = table.iter().map(|(name, entry)| (stamp_of(entry), name)).collect();
+                if all.len() > CANDIDATES {
+                    all.select_nth_unstable(CANDIDATES);
+                }
+                self.0.extend(all.into_iter().take(CANDIDATES).map(|(stamp, name)| (stamp, name.clone())));
+            }
+            let (stamp, name) = self.0.pop_first()?;
+            if table.get(&name).is_some_and(|entry| stamp_of(entry) == stamp) {
+                return table.remove_entry(&name);
+            }
+        }
+    }
+
+    /// Reports a stamp that may be lower than those of other entries, as during recovery.
+    pub(crate) fn consider(&mut self, name: &[u8], stamp: u64) {
+        if self.0.last().is_some_and(|(highest, _)| stamp < *highest) {
+            self.0.insert((stamp, name.into()));
+        }
+    }
 }

@@ -1,16 +1,16 @@
-//! Named publishers are remembered or refused, and never silently forgotten.
+//! Named publishers are remembered up to a limit. Beyond it, the longest idle are forgotten and counted.
 
 use std::ops::Range;
 
 use posthouse_testkit::calls::persistent;
-use posthouse_testkit::{Broker, FieldValue, Method, Options, Peer, Properties, Publish, Queue, table, text};
+use posthouse_testkit::{Broker, FieldValue, Options, Peer, Properties, Publish, Queue, table, text};
 
 const LIMIT: u32 = 100_000;
 
-fn send(peer: &mut Peer, channel: u16, publisher: u32) {
+fn send(peer: &mut Peer, channel: u16, publisher: u32, id: i64) {
     let headers = Some(table([
-        ("x-stream-publisher-reference", text(&publisher.to_string())),
-        ("x-stream-publishing-id", FieldValue::I64(1)),
+        ("x-stream-publisher-reference", text(&format!("{publisher:06}"))),
+        ("x-stream-publishing-id", FieldValue::I64(id)),
     ]));
     let properties = Properties { headers, ..persistent() };
     peer.publish_with(channel, &Publish { properties, ..Publish::to("", "q") });
@@ -20,7 +20,7 @@ fn send(peer: &mut Peer, channel: u16, publisher: u32) {
 fn publish(peer: &mut Peer, publishers: Range<u32>) {
     peer.open_channel(2);
     peer.select_confirms(2);
-    publishers.clone().for_each(|publisher| send(peer, 2, publisher));
+    publishers.clone().for_each(|publisher| send(peer, 2, publisher, 1));
     peer.confirmed_up_to(2, publishers.len() as u64);
     peer.close_channel(2);
 }
@@ -41,27 +41,44 @@ fn streams_and_queues_remember_1100_publishers_across_a_restart() {
     }
 }
 
-#[test]
-fn publisher_beyond_the_limit_is_refused_alone() {
-    let broker = Broker::start(Options::log());
-    let mut peer = broker.peer();
-    peer.declare(1, &Queue { arguments: table([("x-queue-type", text("stream"))]), ..Queue::durable("q") });
-    (0..LIMIT).step_by(10_000).for_each(|first| publish(&mut peer, first..first + 10_000));
-    peer.select_confirms(1);
-    peer.publish(1, "", "q", "not numbered");
-    send(&mut peer, 1, LIMIT);
-    for _ in 0..2 {
-        match peer.method(1).get() {
-            Method::BasicAck { delivery_tag: 1, .. } | Method::BasicNack { delivery_tag: 2, .. } => {}
-            other => panic!("{other:?}"),
-        }
+/// Fills the queue `q` with one publisher more than it remembers. The publisher 0 is the first, but stays active.
+pub(crate) fn exceed_the_limit(broker: &Broker, queue_type: &str) {
+    let mut arguments = table([("x-queue-type", text(queue_type))]);
+    if queue_type != "stream" {
+        arguments.0.push(("x-publisher-deduplication".to_owned(), FieldValue::Bool(true)));
     }
-    publish(&mut peer, 0..1);
-    peer.open_channel(3);
-    peer.send(3, &Method::TxSelect {});
-    assert_eq!(peer.method(3).get(), Method::TxSelectOk {});
-    send(&mut peer, 3, LIMIT);
-    peer.send(3, &Method::TxCommit {});
-    assert!(matches!(peer.method(3).get(), Method::ChannelClose { reply_code: 406, .. }));
-    assert_eq!(peer.counts(1, "q").0, LIMIT + 1);
+    let mut peer = broker.peer();
+    peer.declare(1, &Queue { arguments, ..Queue::durable("q") });
+    (0..LIMIT).step_by(5_000).for_each(|first| publish(&mut peer, first..first + 5_000));
+    peer.select_confirms(1);
+    send(&mut peer, 1, 0, 2);
+    send(&mut peer, 1, LIMIT, 1);
+    peer.confirmed_up_to(1, 2);
+    assert_eq!(broker.ctl(&["list_queues", "publishers_forgotten"]), "1\n");
+}
+
+/// Checks that [`exceed_the_limit`] has displaced the publisher 1, and that the order of the others is known.
+pub(crate) fn assert_longest_idle_are_forgotten(broker: &Broker) {
+    let (mut peer, mut messages) = (broker.peer(), LIMIT + 2);
+    // The return of the publisher 1 displaces the next one.
+    for (publisher, is_forgotten) in
+        [(0, false), (2, false), (LIMIT, false), (1, true), (0, false), (2, true)]
+    {
+        publish(&mut peer, publisher..publisher + 1);
+        messages += u32::from(is_forgotten);
+        peer.await_counts(1, "q", (messages, 0));
+    }
+}
+
+#[test]
+fn publisher_beyond_the_limit_displaces_the_longest_idle_one_also_after_a_crash() {
+    for queue_type in ["classic", "stream"] {
+        let mut broker = Broker::start(Options::log());
+        exceed_the_limit(&broker, queue_type);
+        broker.kill();
+        broker.start_again();
+        // The first start has read the log, and the second reads a checkpoint.
+        broker.restart();
+        assert_longest_idle_are_forgotten(&broker);
+    }
 }

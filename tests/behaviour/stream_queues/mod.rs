@@ -1,6 +1,6 @@
 //! Streams and their consumers.
 
-mod many_publishers;
+pub(crate) mod many_publishers;
 mod partitions;
 mod selectors;
 mod stream_consumers;

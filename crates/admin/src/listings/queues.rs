@@ -100,6 +100,8 @@ pub struct QueueRow {
     pub messages_delivery_limit: u64,
     /// Messages removed as duplicates since the start.
     pub messages_duplicate: u64,
+    /// Named publishers and Kafka's producers forgotten since the start, to make room for others.
+    pub publishers_forgotten: u64,
 }
 
 /// A queue, and how far behind its consumers are.
@@ -209,6 +211,7 @@ pub fn queue_row(services: &Services, queue: &QueueHandle, connections: &[Arc<Co
         messages_dlx_cycle: state.counters.dead_letters_dropped.cycle,
         messages_delivery_limit: state.machine.removed_counts().delivery_limit,
         messages_duplicate: state.machine.removed_counts().duplicate,
+        publishers_forgotten: state.machine.removed_counts().publishers,
     }
 }
 

@@ -11,7 +11,7 @@ use posthouse_queue::chunks::Persistence;
 use posthouse_storage::wal::Payload;
 
 use super::pieces::Pieces;
-use super::{Appendable, Log, LogError, LogResult, Producer, Stream};
+use super::{Appendable, Log, LogResult, Producer, Stream};
 use crate::cluster::replicated::recorder::Recorder;
 use crate::publish::publishing::{Message, Publishing};
 use crate::publish::{check_properties, enqueue, route_bytes};
@@ -215,7 +215,6 @@ impl Batch {
     /// Makes the stream's notes of the batch. Returns the offset to answer with if there is nothing to add.
     fn admit(&mut self, stream: &mut Stream, writer: Writer<'_>, is_routed: bool) -> LogResult<Option<Seq>> {
         let highest = match writer {
-            Writer::Named(name) if !stream.has_room_for(name) => return Err(LogError::TooManyNames),
             Writer::Named(name) => self.deduplicate(stream.publishing_id(name)).map(|id| (name, id)),
             _ => None,
         };

@@ -76,8 +76,8 @@ pub enum LogError {
     /// A transactional batch has no open transaction, or another batch has one.
     #[error("a batch must be transactional exactly while its producer's transaction is open")]
     OutsideTransaction,
-    /// The stream remembers as many names of offsets, publishers or producers as it can.
-    #[error("the stream has reached its limit of stored offsets, publishers or producers")]
+    /// The stream stores offsets for as many names as it can.
+    #[error("the stream has reached its limit of stored offsets")]
     TooManyNames,
     /// A stored batch cannot be unpacked, or an object is damaged. The text names the stream and the offsets.
     #[error("{0}")]
@@ -93,7 +93,6 @@ impl From<Refusal> for LogError {
             Refusal::OutOfSequence => Self::OutOfSequence,
             Refusal::Fenced => Self::Fenced,
             Refusal::OutsideTransaction => Self::OutsideTransaction,
-            Refusal::TooMany => Self::TooManyNames,
         }
     }
 }

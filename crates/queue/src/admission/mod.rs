@@ -18,7 +18,7 @@ use posthouse_model::message::record::Record;
 
 use crate::admission::deduplication_window::{DeduplicationWindow, Stamp};
 use crate::admission::publisher_numbers::{Changed, RestoredNote};
-use crate::notes::Note;
+use crate::notes::{Note, name_of_publisher};
 use crate::publisher_names::publishing_of_record;
 use crate::queue::Queue;
 use crate::topology::duplicate_marks::DuplicateMark;
@@ -32,8 +32,6 @@ pub struct Batch<'a> {
     pub logged: bool,
     /// Whether messages may be refused; false if they were batched before the limit was set.
     pub may_refuse: bool,
-    /// Whether the messages of publishers beyond their limit may be refused.
-    pub may_refuse_publishers: bool,
     /// The time of arrival, in milliseconds since the Unix epoch.
     pub now_ms: u64,
 }
@@ -45,8 +43,6 @@ pub struct Admission {
     pub entered_before: Vec<u32>,
     /// Messages for which there is no capacity.
     pub refused: Vec<u32>,
-    /// Whether some are refused because no further publisher can be remembered.
-    pub has_too_many_publishers: bool,
     /// Notes to log in the same record as the admitted messages.
     pub notes: Vec<Note>,
 }
@@ -70,14 +66,6 @@ impl<L: Copy, W: Clone> Queue<L, W> {
                 admission.entered_before.push(position);
                 continue;
             }
-            if let Some((producers, (name, _))) = self.producers.as_ref().zip(publishing)
-                && batch.may_refuse_publishers
-                && !producers.has_room_for(name)
-            {
-                admission.refused.push(position);
-                admission.has_too_many_publishers = true;
-                continue;
-            }
             let fits = capacity.as_mut().is_none_or(|capacity| capacity.take(record.body().len() as u64));
             if !fits {
                 admission.refused.push(position);
@@ -92,10 +80,17 @@ impl<L: Copy, W: Clone> Queue<L, W> {
                 arrived.extend(self.enter_window(mark, batch.now_ms));
             }
         }
-        if batch.logged
-            && let Some(producers) = &mut self.producers
-        {
-            producers.log(changed, &mut admission.notes);
+        if let Some(producers) = &mut self.producers {
+            // An excess from release 0.4 shrinks gradually, so that the batch's record stays small.
+            let forgotten_max = 2 * changed.len();
+            if batch.logged {
+                producers.log(changed, &mut admission.notes);
+            }
+            let forgotten =
+                producers.forget_idle(forgotten_max, batch.logged.then_some(&mut admission.notes));
+            if forgotten > 0 {
+                self.common.removed_counts.publishers += forgotten;
+            }
         }
         if let Some(window) = &mut self.window {
             admission.notes.extend(settle(window, arrived, batch.logged));
@@ -146,9 +141,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             if let Some(window) = &mut self.window {
                 window.note_committed();
             }
-        } else if let Some((producers, (_, name))) = self.producers.as_mut().zip(key.split_first())
-            && crate::notes::amended_message(key).is_none()
-        {
+        } else if let Some((producers, name)) = self.producers.as_mut().zip(name_of_publisher(key)) {
             producers.note_committed(name);
         }
     }
@@ -175,6 +168,10 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     pub fn remember_producer(&mut self, key: &[u8], value: &[u8]) -> RestoredNote {
         if let Some((name, highest, gaps)) = Note::read_entered(key, value) {
             self.producers.get_or_insert_default().restore(name, highest, gaps);
+            return RestoredNote::AsItSays;
+        }
+        if let Some((name, stamp)) = Note::read_activity(key, value) {
+            self.producers.get_or_insert_default().restore_stamp(name, stamp);
             return RestoredNote::AsItSays;
         }
         let Some((name, id, first_seq, before)) = Note::read_producer(key, value) else {

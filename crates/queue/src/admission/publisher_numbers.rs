@@ -13,7 +13,9 @@
 //! A checkpoint contains only durable state: changes that the log has not synced yet are left out. If they become
 //! durable later, their notes are replayed from the log.
 //!
-//! No publisher is forgotten. When there are too many, new ones are refused.
+//! When there are too many publishers, the leader forgets those that have been idle longest, and logs the deletion of
+//! their notes with the batch that has displaced them. Followers and recovery only obey. The order of activity is in
+//! notes too, so the next leader continues with it.
 
 use std::collections::VecDeque;
 
@@ -22,10 +24,13 @@ use hashbrown::HashMap;
 use posthouse_model::ids::Lsn;
 
 use crate::notes::{Gaps, Note};
-use crate::publisher_names::{PUBLISHERS_MAX, publishers_fit};
+use crate::publisher_names::{IdleNames, PUBLISHERS_MAX};
 
 /// Maximum gaps per publisher. The lowest is evicted first, because publishers resend refused messages in order.
 pub const GAPS_MAX: usize = 100;
+
+/// This many publishers count as equally recent. A queue with no more active publishers logs nothing about their order.
+const RECENT_PUBLISHERS: u64 = 1000;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Producers {
@@ -33,8 +38,11 @@ pub(crate) struct Producers {
     names_bytes: usize,
     /// The gaps of all publishers.
     gaps: usize,
-    /// Whether unknown publishers may have been refused before a restart.
-    was_restarted: bool,
+    /// Whether unknown publishers may have been refused: before a restart, or while there were too many.
+    has_unknown_refusals: bool,
+    /// The highest stamp of any publisher.
+    last_stamp: u64,
+    idle: IdleNames,
     /// Notes that the log may not have on disk yet, the oldest first.
     pending: VecDeque<Pending>,
 }
@@ -55,6 +63,8 @@ pub(crate) struct Entered {
     highest: u64,
     /// Ascending.
     gaps: Gaps,
+    /// Higher for publishers that were active more recently; 0 if there were few publishers at the time.
+    stamp: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -64,6 +74,8 @@ struct Producer {
     /// Between which two numbers above the highest some may have been refused. The second one is [`u64::MAX`] where
     /// that is not known, because of a restart.
     refused: Option<(u64, u64)>,
+    /// Whether its stamp has changed since its last note.
+    has_new_stamp: bool,
 }
 
 impl Entered {
@@ -94,6 +106,10 @@ impl Entered {
 }
 
 impl Producer {
+    fn stamp(&self) -> u64 {
+        self.entered.as_ref().map_or(0, |entered| entered.stamp)
+    }
+
     fn gaps(&self) -> usize {
         self.entered.as_ref().map_or(0, |entered| entered.gaps.len())
     }
@@ -107,9 +123,10 @@ impl Producer {
         let gap = refused.filter(|(first, _)| *first < id).map(|(first, _)| (first, id - 1));
         self.refused =
             self.refused.filter(|(_, last)| *last > id).map(|(first, last)| (first.max(id + 1), last));
+        let stamp = self.stamp();
         let mut gaps = self.entered.take().map(|entered| entered.gaps).unwrap_or_default();
         gaps.extend(gap);
-        self.entered.insert(Entered { highest: id, gaps }).give_up_lowest();
+        self.entered.insert(Entered { highest: id, gaps, stamp }).give_up_lowest();
     }
 
     /// Records that a new number was refused.
@@ -125,16 +142,6 @@ impl Producer {
 pub(crate) type Changed<'a> = Vec<(&'a [u8], Option<Entered>)>;
 
 impl Producers {
-    /// Returns whether a publisher is known, or can be remembered.
-    pub(crate) fn has_room_for(&self, name: &[u8]) -> bool {
-        self.by_name.len() < PUBLISHERS_MAX || self.by_name.contains_key(name)
-    }
-
-    /// Returns the same for all publishers of these records together.
-    pub(crate) fn fit(&self, records: &[u8]) -> bool {
-        publishers_fit(records, self.by_name.len(), |name| self.by_name.contains_key(name))
-    }
-
     /// Returns whether a publisher's number has entered before.
     pub(crate) fn has(&self, name: &[u8], id: u64) -> bool {
         self.by_name.get(name).and_then(|producer| producer.entered.as_ref()).is_some_and(|it| it.has(id))
@@ -143,17 +150,31 @@ impl Producers {
     /// Records a new number as entered; `refuses` is whether the queue may refuse messages.
     pub(crate) fn enter<'a>(&mut self, name: &'a [u8], id: u64, refuses: bool, changed: &mut Changed<'a>) {
         self.make_known(name);
+        let has_many = self.by_name.len() as u64 > RECENT_PUBLISHERS;
         let Some(producer) = self.by_name.get_mut(name) else { return };
-        if !changed.iter().any(|(known, _)| *known == name) {
+        if producer.entered.is_none() || !changed.iter().any(|(known, _)| *known == name) {
             changed.push((name, producer.entered.clone()));
         }
         self.gaps -= producer.gaps();
         producer.enter(id, refuses);
         self.gaps += producer.gaps();
+        if has_many
+            && let Some(entered) = &mut producer.entered
+            && entered.stamp <= self.last_stamp.saturating_sub(RECENT_PUBLISHERS)
+        {
+            self.last_stamp += 1;
+            entered.stamp = self.last_stamp;
+            producer.has_new_stamp = true;
+        }
     }
 
     /// Records that a new number was refused.
     pub(crate) fn refuse(&mut self, name: &[u8], id: u64) {
+        if self.by_name.len() >= PUBLISHERS_MAX && !self.by_name.contains_key(name) {
+            // Only a message that enters displaces another publisher.
+            self.has_unknown_refusals = true;
+            return;
+        }
         self.make_known(name);
         if let Some(producer) = self.by_name.get_mut(name) {
             producer.refuse(id);
@@ -163,12 +184,46 @@ impl Producers {
     /// Appends the notes of a batch, to be logged in the same record.
     pub(crate) fn log(&mut self, changed: Changed<'_>, notes: &mut Vec<Note>) {
         for (name, before) in changed {
-            let Some(entered) = self.by_name.get(name).and_then(|producer| producer.entered.as_ref()) else {
+            let Some(Producer { entered: Some(entered), has_new_stamp, .. }) = self.by_name.get_mut(name)
+            else {
                 continue;
             };
             notes.push(Note::entered(name, entered.highest, &entered.gaps));
+            notes.extend(std::mem::take(has_new_stamp).then(|| Note::activity(name, entered.stamp)));
             self.pending.push_back(Pending { name: name.into(), before, until: Lsn::MAX });
         }
+    }
+
+    /// Forgets at most `count_max` of the publishers beyond the limit, and returns how many. `notes` are those of the
+    /// batch, if it is logged.
+    pub(crate) fn forget_idle(&mut self, count_max: usize, mut notes: Option<&mut Vec<Note>>) -> u64 {
+        let count = self.by_name.len().saturating_sub(PUBLISHERS_MAX).min(count_max);
+        for _ in 0..count {
+            let Some((name, producer)) = self.idle.remove_longest_idle(&mut self.by_name, Producer::stamp)
+            else {
+                break;
+            };
+            self.account_for_removal(&name, &producer);
+            if let Some(notes) = &mut notes {
+                notes.extend(Note::forgetting(&name));
+                self.pending.push_back(Pending { name, before: producer.entered, until: Lsn::MAX });
+            }
+        }
+        count as u64
+    }
+
+    /// Forgets a publisher that the leader has forgotten.
+    pub(crate) fn forget(&mut self, name: &[u8]) {
+        if let Some(producer) = self.by_name.remove(name) {
+            self.account_for_removal(name, &producer);
+        }
+    }
+
+    fn account_for_removal(&mut self, name: &[u8], producer: &Producer) {
+        self.names_bytes -= name.len();
+        self.gaps -= producer.gaps();
+        // If the publisher returns, a message that was refused must not count as a duplicate.
+        self.has_unknown_refusals = true;
     }
 
     /// Records that the last notes of [`Self::log`] end at log position `until`, and that the log is durable up to
@@ -193,8 +248,8 @@ impl Producers {
             return;
         }
         self.names_bytes += name.len();
-        let refused = self.was_restarted.then_some((0, u64::MAX));
-        let producer = Producer { entered: None, refused };
+        let refused = self.has_unknown_refusals.then_some((0, u64::MAX));
+        let producer = Producer { entered: None, refused, has_new_stamp: false };
         self.by_name.insert(name.into(), producer);
     }
 
@@ -204,15 +259,20 @@ impl Producers {
         for last in self.pending.iter().rev().take_while(|last| last.until > durable) {
             before.insert(&last.name, last.before.as_ref());
         }
-        self.by_name.iter().filter_map(move |(name, producer)| {
-            let entered = before.get(&name[..]).copied().unwrap_or(producer.entered.as_ref())?;
-            Some(Note::entered(name, entered.highest, &entered.gaps))
+        let forgotten = before.iter().filter(|(name, _)| !self.by_name.contains_key(**name));
+        let forgotten: Vec<_> = forgotten.filter_map(|(name, entered)| Some((*name, (*entered)?))).collect();
+        let known = self.by_name.iter().filter_map(move |(name, producer)| {
+            Some((&name[..], before.get(&name[..]).copied().unwrap_or(producer.entered.as_ref())?))
+        });
+        known.chain(forgotten).flat_map(|(name, entered)| {
+            let activity = (entered.stamp > 0).then(|| Note::activity(name, entered.stamp));
+            std::iter::once(Note::entered(name, entered.highest, &entered.gaps)).chain(activity)
         })
     }
 
     /// Marks the queue as recovered from an earlier run of the broker.
     pub(crate) fn was_restarted(&mut self) {
-        self.was_restarted = true;
+        self.has_unknown_refusals = true;
     }
 
     /// Restores a publisher's state after a restart.
@@ -220,8 +280,16 @@ impl Producers {
         self.make_known(name);
         let Some(producer) = self.by_name.get_mut(name) else { return };
         self.gaps = self.gaps - producer.gaps() + gaps.len();
-        producer.entered = Some(Entered { highest, gaps });
+        producer.entered = Some(Entered { highest, gaps, stamp: producer.stamp() });
         producer.refused = highest.checked_add(1).map(|first| (first, u64::MAX));
+    }
+
+    /// Restores a publisher's stamp, after its numbers.
+    pub(crate) fn restore_stamp(&mut self, name: &[u8], stamp: u64) {
+        if let Some(Producer { entered: Some(entered), .. }) = self.by_name.get_mut(name) {
+            entered.stamp = stamp;
+            self.last_stamp = self.last_stamp.max(stamp);
+        }
     }
 
     /// Returns their memory use in bytes.

@@ -63,6 +63,8 @@ pub struct RemovedCounts {
     pub duplicate: u64,
     /// Messages that the full queue refused, and did not dead-letter.
     pub refused: u64,
+    /// Named publishers and Kafka's producers that were forgotten to make room for others.
+    pub publishers: u64,
 }
 
 impl Removed {
@@ -73,8 +75,15 @@ impl Removed {
 }
 
 impl Unchanged for RemovedCounts {
-    const UNCHANGED: &'static Self =
-        &Self { max_length: 0, expired: 0, rejected: 0, delivery_limit: 0, duplicate: 0, refused: 0 };
+    const UNCHANGED: &'static Self = &Self {
+        max_length: 0,
+        expired: 0,
+        rejected: 0,
+        delivery_limit: 0,
+        duplicate: 0,
+        refused: 0,
+        publishers: 0,
+    };
 }
 
 impl RemovedCounts {

@@ -10,6 +10,7 @@ use crate::backlog::Backlog;
 use crate::backlog::common::Common;
 use crate::chunks::Persistence;
 use crate::durable::apply::{Holder, Retries, apply};
+use crate::notes::name_of_publisher;
 use crate::queue::Queue;
 use crate::replication::proposals::Fate;
 
@@ -88,8 +89,10 @@ impl<L: Copy, W: Clone> Holder for Replica<'_, L, W> {
         if !self.queue.is_following() {
             self.queue.note_committed(key);
         } else if let Some(value) = value {
-            // A replica evicts its oldest notes by itself; it forgets an amendment with its message.
+            // A replica evicts its oldest values by itself; it forgets an amendment with its message.
             self.queue.follow_note(key, value);
+        } else if let Some((producers, name)) = self.queue.producers.as_mut().zip(name_of_publisher(key)) {
+            producers.forget(name);
         }
     }
 

@@ -298,7 +298,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     pub fn retain(&mut self, now_ms: u64, wakes: &mut Vec<W>) {
         self.trim_table(now_ms);
         self.trim_unpacked(slices::HELD_BYTES);
-        self.publishers.forget_removed(self.floor);
+        self.publishers.drop_displaced(self.covered());
         self.remove_excess(now_ms, wakes);
     }
 

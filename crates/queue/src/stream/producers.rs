@@ -27,9 +27,12 @@ const SEQUENCES: u64 = 1 << 31;
 /// A producer without an open transaction is forgotten after this time without a batch, as in Kafka.
 pub const PRODUCER_IDLE_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// Producers that a stream remembers; further ones are refused. Those with transactions are limited by their
-/// coordinator.
+/// Producers that a stream remembers. A further one displaces those that have been idle longest, unless their
+/// transactions are open.
 pub const PRODUCERS_MAX: usize = 100_000;
+
+/// How many producers are displaced at once, because finding them takes a pass over all.
+const DISPLACED_PRODUCERS: usize = 1000;
 
 /// The producer of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,8 +56,6 @@ pub enum Refusal {
     Fenced,
     /// A transactional batch has no open transaction, or another batch has one.
     OutsideTransaction,
-    /// It is new, and there are [`PRODUCERS_MAX`] already.
-    TooMany,
 }
 
 /// How far a producer has come in a stream.
@@ -190,9 +191,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// Nothing is noted then.
     pub fn admit_batch(&mut self, of: Producer, count: u32, now_ms: u64) -> Result<Option<Seq>, Refusal> {
         let mut known = self.producer(of.id);
-        if self.table.producers >= PRODUCERS_MAX && known == Known::default() {
-            return Err(Refusal::TooMany);
-        }
+        let lacks_room = self.table.producers >= PRODUCERS_MAX && known == Known::default();
         if of.epoch < known.epoch {
             return Err(Refusal::Fenced);
         }
@@ -211,6 +210,9 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         if breaks_in || of.is_transactional && !is_open {
             return Err(Refusal::OutsideTransaction);
         }
+        if lacks_room {
+            self.displace_producers();
+        }
         let first = self.next_number();
         if known.batches.len() >= BATCHES || known.batches.first() == Some(&StoredBatch::default()) {
             known.batches.remove(0);
@@ -221,6 +223,26 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             self.note_uncommitted(of.id, first, count);
         }
         Ok(None)
+    }
+
+    /// Deletes the longest idle producers as the leader, so that the other replicas and recovery follow.
+    #[cold]
+    fn displace_producers(&mut self) {
+        let all = self.table.applied_from(KIND_PRODUCER, 0);
+        let known = all.filter_map(|(id, value)| Some((id, Known::read(value)?)));
+        let mut idle: Vec<_> =
+            known.filter(|(_, known)| !known.is_open).map(|(id, known)| (known.used_ms, id)).collect();
+        if idle.len() > DISPLACED_PRODUCERS {
+            idle.select_nth_unstable(DISPLACED_PRODUCERS);
+        }
+        for (_, id) in idle.into_iter().take(DISPLACED_PRODUCERS) {
+            let key = key_of(KIND_PRODUCER, id);
+            // With an uncommitted change, the producer is active or already being deleted.
+            if !self.table.is_changing(&key) {
+                self.table.set(&key, Vec::new());
+                self.publishers.forgotten += 1;
+            }
+        }
     }
 
     pub(super) fn forget_producers(&mut self, now_ms: u64) {

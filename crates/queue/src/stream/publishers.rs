@@ -9,6 +9,9 @@
 //! make the publisher's retry look like a duplicate. So the highest numbers of messages that are not in a segment yet
 //! are tracked separately. A publisher may also name itself beside a batch, whose highest number is then logged with
 //! it.
+//!
+//! A stream remembers the [`PUBLISHERS_MAX`] publishers whose last messages are the newest. That depends only on the
+//! messages, so all replicas and every recovery forget the same publishers, and nothing about it is logged.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -21,7 +24,7 @@ use posthouse_model::message::record::{FLAG_MOVED, Record};
 use super::Stream;
 use crate::admission::{Admission, Batch};
 use crate::notes::Note;
-use crate::publisher_names::{PUBLISHERS_MAX, publishers_fit, publishing_of_record};
+use crate::publisher_names::{IdleNames, PUBLISHERS_MAX, publishing_of_record};
 
 /// The highest number of a publisher, and the message that had it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,12 +33,25 @@ struct Highest {
     seq: Seq,
 }
 
+/// A forgotten publisher, which returns if the message that has displaced it is lost.
+#[derive(Clone, Debug)]
+struct Displaced {
+    by: Seq,
+    name: Box<[u8]>,
+    recent: VecDeque<Highest>,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Publishers {
     /// Per publisher: the highest number in segments, if any, then the highest of each later batch; never empty.
     by_name: HashMap<Box<[u8]>, VecDeque<Highest>, foldhash::fast::FixedState>,
     /// Notes of batches whose messages do not name their publisher, until they are logged.
     pub(super) changed: Vec<Note>,
+    idle: IdleNames,
+    /// Publishers that were displaced by messages which are not in segments yet, the earliest first.
+    displaced: VecDeque<Displaced>,
+    /// How many publishers and producers were forgotten for messages that this replica has admitted.
+    pub(super) forgotten: u64,
 }
 
 /// A publisher as it is shown.
@@ -49,11 +65,31 @@ pub struct KnownPublisher {
 
 impl Publishers {
     pub(super) fn len(&self) -> usize {
-        self.by_name.len()
+        self.by_name.len() + self.displaced.len()
     }
 
     pub(super) fn restore(&mut self, name: &[u8], id: u64, seq: Seq) {
-        self.by_name.insert(name.into(), VecDeque::from([Highest { id, seq }]));
+        self.insert(name, Highest { id, seq }, Seq::MAX);
+    }
+
+    /// Adds a publisher, and forgets the longest idle one if there are too many then.
+    fn insert(&mut self, name: &[u8], new: Highest, covered: Seq) {
+        self.by_name.insert(name.into(), VecDeque::from([new]));
+        self.idle.consider(name, new.seq);
+        let last_seq = |recent: &VecDeque<Highest>| recent.back().map_or(0, |highest| highest.seq);
+        while self.by_name.len() > PUBLISHERS_MAX
+            && let Some((name, recent)) = self.idle.remove_longest_idle(&mut self.by_name, last_seq)
+        {
+            self.displaced.push_back(Displaced { by: new.seq, name, recent });
+            self.drop_displaced(covered);
+        }
+    }
+
+    /// Counts the publisher that the next message of this one displaces, if there is any.
+    fn count_displaced_by(&mut self, name: &[u8]) {
+        if self.by_name.len() >= PUBLISHERS_MAX && !self.by_name.contains_key(name) {
+            self.forgotten += 1;
+        }
     }
 
     /// Notes the publishers of messages that a restart found in the log, or that another replica has accepted.
@@ -78,7 +114,7 @@ impl Publishers {
     /// of them matters; those below `covered` are in segments.
     fn admit(&mut self, name: &[u8], new: Highest, batch: Seq, covered: Seq) -> bool {
         let Some(recent) = self.by_name.get_mut(name) else {
-            self.by_name.insert(name.into(), VecDeque::from([new]));
+            self.insert(name, new, covered);
             return true;
         };
         match recent.back_mut() {
@@ -93,18 +129,21 @@ impl Publishers {
             recent.pop_front();
         }
         recent.push_back(new);
+        self.idle.consider(name, new.seq);
         true
     }
 
-    /// Makes room, once half of it is taken: forgets the publishers of which no message is left.
-    pub(super) fn forget_removed(&mut self, floor: Seq) {
-        if self.len() > PUBLISHERS_MAX / 2 && floor > 0 {
-            self.by_name.retain(|_, recent| recent.back().is_some_and(|highest| highest.seq >= floor));
-        }
+    /// Drops the publishers that were displaced by messages below `covered`, which cannot be lost any more.
+    pub(super) fn drop_displaced(&mut self, covered: Seq) {
+        while self.displaced.pop_front_if(|displaced| displaced.by < covered).is_some() {}
     }
 
     /// Forgets messages from the number `first` on.
     pub(super) fn forget_from(&mut self, first: Seq) {
+        while let Some(Displaced { name, recent, .. }) = self.displaced.pop_back_if(|last| last.by >= first) {
+            self.by_name.insert(name, recent);
+        }
+        self.idle = IdleNames::default();
         self.by_name.retain(|_, recent| {
             while recent.pop_back_if(|highest| highest.seq >= first).is_some() {}
             !recent.is_empty()
@@ -121,7 +160,9 @@ impl Publishers {
 
     /// Notes of the publishers of messages below `covered`.
     pub(super) fn notes(&self, covered: Seq) -> impl Iterator<Item = Note> + '_ {
-        self.by_name.iter().filter_map(move |(name, recent)| {
+        let displaced = self.displaced.iter().filter(move |displaced| displaced.by >= covered);
+        let displaced = displaced.map(|displaced| (&displaced.name, &displaced.recent));
+        displaced.chain(&self.by_name).filter_map(move |(name, recent)| {
             let highest = recent.iter().rev().find(|highest| highest.seq < covered)?;
             Some(Note::publisher(name, highest.id, highest.seq))
         })
@@ -129,8 +170,8 @@ impl Publishers {
 }
 
 impl<L: Copy, W: Clone> Stream<L, W> {
-    /// Finds the messages that their publishers have published before, and those of publishers beyond the limit. The
-    /// others are noted as published: they must be added next.
+    /// Finds the messages that their publishers have published before. The others are noted as published: they must be
+    /// added next.
     pub fn admit(&mut self, batch: Batch<'_>, admission: &mut Admission) {
         if self.is_following() {
             // The batch will not enter, so its repetition must not count as a duplicate.
@@ -140,28 +181,19 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         let (first, covered) = (self.next_number(), if batch.logged { self.covered() } else { Seq::MAX });
         let mut next = first;
         for (position, record) in (0..).zip(Records::new(batch.records)) {
-            match publishing_of_record(&record) {
-                Some((name, _)) if batch.may_refuse_publishers && !self.has_room_for(name) => {
-                    admission.refused.push(position);
-                    admission.has_too_many_publishers = true;
-                }
-                Some((name, id))
-                    if !self.publishers.admit(name, Highest { id, seq: next }, first, covered) =>
-                {
+            if let Some((name, id)) = publishing_of_record(&record) {
+                self.publishers.count_displaced_by(name);
+                if !self.publishers.admit(name, Highest { id, seq: next }, first, covered) {
                     admission.entered_before.push(position);
+                    continue;
                 }
-                _ => next += 1,
             }
+            next += 1;
         }
     }
 
-    /// Returns whether a publisher is known, or can be remembered.
-    pub fn has_room_for(&self, name: &[u8]) -> bool {
-        self.publishers.len() < PUBLISHERS_MAX || self.publishers.by_name.contains_key(name)
-    }
-
-    pub(crate) fn publishers_fit(&self, records: &[u8]) -> bool {
-        publishers_fit(records, self.publishers.len(), |name| self.publishers.by_name.contains_key(name))
+    pub(crate) fn forgotten_publishers(&self) -> u64 {
+        self.publishers.forgotten
     }
 
     /// Returns the highest number of a publisher.
@@ -172,6 +204,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// Notes the highest number in a batch of `count` messages that is added next. [`Self::take_notes`] has it.
     pub fn note_publishing_id(&mut self, name: &[u8], id: u64, count: u32) {
         let seq = self.next_number() + Seq::from(count) - 1;
+        self.publishers.count_displaced_by(name);
         self.admit_publisher(name, id, seq);
         self.publishers.changed.push(Note::publisher(name, id, seq));
     }

@@ -146,6 +146,11 @@ impl Table {
         self.proposed.keys().any(|key| key.first() == Some(&kind))
     }
 
+    /// Whether a change of this key is not applied yet.
+    pub(super) fn is_changing(&self, key: &[u8]) -> bool {
+        self.proposed.contains_key(key)
+    }
+
     /// Forgets what is not applied.
     pub(super) fn follow(&mut self) {
         self.proposed.clear();

@@ -264,9 +264,7 @@ impl Enqueuer {
         // Without origins nothing can be refused: the limit was set after the messages were gathered.
         let origins = &slot.origins[..];
         if slot.numbered && queue.is_numbered || queue.has_window {
-            let (may_refuse, may_refuse_publishers) =
-                (slot.tracked && !self.must_enter, slot.numbered && !self.must_enter);
-            let batch = Batch { records, logged, may_refuse, may_refuse_publishers, now_ms };
+            let batch = Batch { records, logged, may_refuse: slot.tracked && !self.must_enter, now_ms };
             self.admit(queue, machine, batch);
         } else if let Some(waits) = slot.waits.as_ref().filter(|_| !self.must_enter) {
             waits.refuse(
@@ -447,9 +445,6 @@ impl Enqueuer {
         match machine {
             Machine::Queue(machine) => machine.admit(batch, &mut admission),
             Machine::Stream(stream) => stream.admit(batch, &mut admission),
-        }
-        if admission.has_too_many_publishers {
-            super::slot::warn_of_publishers(queue);
         }
         self.entered_before = admission.entered_before;
         self.left_out = admission.refused;

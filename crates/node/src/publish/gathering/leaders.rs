@@ -239,9 +239,7 @@ impl Publisher {
                 slot.builder = ChunkBuilder::with_capacity(coming);
             }
             slot.builder.copy_record_as(bytes, slot.builder.end_delta());
-            if messages.is_numbered {
-                slot.note_numbered((0, position));
-            }
+            slot.numbered |= messages.is_numbered;
             if slot.tracked {
                 slot.origins.push((0, position));
             }

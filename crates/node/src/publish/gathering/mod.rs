@@ -317,9 +317,9 @@ impl Publisher {
 
     /// Records that the publisher of the last appended message numbers its messages, so that such a queue stores it
     /// once. A repeated message is confirmed like a new one.
-    pub fn note_numbered(&mut self, id: SlotId, origin: Origin) {
+    pub fn note_numbered(&mut self, id: SlotId) {
         if let Some(slot) = self.slots.get_mut(id as usize) {
-            slot.note_numbered(origin);
+            slot.numbered = true;
         }
     }
 

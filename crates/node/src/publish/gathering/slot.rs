@@ -1,22 +1,17 @@
 //! Messages gathered for one set of queues.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::queue_settings::durability::Durability;
-use posthouse_queue::publisher_names::PUBLISHERS_MAX;
 use smallvec::SmallVec;
-use tracing::warn;
 
-use crate::clock::now_ms;
 use crate::cluster::nodes::NodeNumber;
-use crate::monitoring::tally::LogRateLimiter;
 use crate::publish::gathering::Origin;
 use crate::publish::gathering::by_priority::ByPriority;
 use crate::publish::gathering::enqueue::finish;
 use crate::publish::gathering::waiting::Waits;
-use crate::publish::own_messages::NO_ORIGIN;
 use crate::queue::handle::QueueHandle;
 use crate::vhost::deduplication::EntriesOfBatch;
 
@@ -150,16 +145,6 @@ impl Slot {
         Some(chunk)
     }
 
-    /// Notes that the last message is numbered. Its publisher may be one too many, so its origin is needed even if the
-    /// slot tracks no others.
-    pub(super) fn note_numbered(&mut self, origin: Origin) {
-        self.numbered = true;
-        if !self.tracked {
-            self.origins.resize((self.builder.count() as usize).saturating_sub(1), NO_ORIGIN);
-            self.origins.push(origin);
-        }
-    }
-
     /// Prepares for the next batch.
     pub(super) fn clear(&mut self) {
         self.by_priority.iter_mut().for_each(ByPriority::finish);
@@ -171,15 +156,5 @@ impl Slot {
     /// Returns the buffer memory that it retains.
     pub(super) fn spare(&self) -> usize {
         self.builder.spare_bytes() + self.by_priority.iter().map(ByPriority::spare_bytes).sum::<usize>()
-    }
-}
-
-/// Logs why a numbered message is refused, which its publisher does not learn.
-#[cold]
-pub(super) fn warn_of_publishers(queue: &QueueHandle) {
-    static WARNINGS: LazyLock<LogRateLimiter> = LazyLock::new(LogRateLimiter::default);
-    if let Some(times) = WARNINGS.count(now_ms()) {
-        let (vhost, queue) = (&queue.definition.vhost, &queue.definition.name);
-        warn!(%vhost, %queue, limit = PUBLISHERS_MAX, times, "messages refused: too many named publishers");
     }
 }

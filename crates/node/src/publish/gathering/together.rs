@@ -76,15 +76,11 @@ impl Collected {
     /// them is too full, which counts as its refusal.
     pub(crate) fn reserve(&self, services: &Services) -> Option<Reservations> {
         let (mut reservations, mut scheduled) = (Reservations::default(), BTreeMap::new());
-        for slot in self.0.iter().filter(|slot| slot.tracked || slot.numbered || slot.waits.is_some()) {
+        for slot in self.0.iter().filter(|slot| slot.tracked || slot.waits.is_some()) {
             let bodies = Records::new(slot.builder.bytes()).map(|record| record.body().len() as u64);
             let wanted = Capacity { messages: slot.builder.count().into(), bytes: bodies.sum() };
             for queue in slot.targets.iter().filter(|target| !target.is_led).map(|target| &target.queue) {
                 let fits = update_current(services, queue, |state, _| {
-                    if slot.numbered && !state.machine.publishers_fit(slot.builder.bytes()) {
-                        super::slot::warn_of_publishers(queue);
-                        return false;
-                    }
                     let mut refused = Vec::new();
                     if let Some(waits) = &slot.waits {
                         let earlier: &mut u64 = scheduled.entry(queue.id).or_default();

@@ -134,7 +134,7 @@ impl Publishing {
             self.note_entries(client, (slot, persistent), entries, source);
         }
         if is_numbered {
-            self.publisher.note_numbered(slot, source.origin);
+            self.publisher.note_numbered(slot);
         }
         if self.publisher.may_refuse(slot) {
             self.publisher.note_origin(slot, source.origin);

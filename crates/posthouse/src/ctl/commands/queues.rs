@@ -60,6 +60,7 @@ pub(super) const COMMANDS: &[Command] = &[
                 "messages_dlx_cycle",
                 "messages_delivery_limit",
                 "messages_duplicate",
+                "publishers_forgotten",
                 "arrival_rate",
                 "departure_rate",
                 "delay_seconds",

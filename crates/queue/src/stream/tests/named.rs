@@ -243,18 +243,20 @@ fn restart_restores_the_publishers_of_surviving_messages() {
 }
 
 #[test]
-fn publishers_beyond_the_limit_are_refused_until_the_messages_of_others_are_removed() {
-    let mut rig = Rig::new(UNLIMITED);
-    publish(&mut rig, "first", &[1]);
-    for name in 1..crate::publisher_names::PUBLISHERS_MAX {
-        rig.stream.admit_publisher(name.to_string().as_bytes(), 1, 1);
+fn displaced_publisher_returns_if_the_message_of_the_new_one_is_lost() {
+    let mut stream = Rig::new(UNLIMITED).stream;
+    let limit = crate::publisher_names::PUBLISHERS_MAX as u64;
+    for seq in 0..limit {
+        stream.admit_publisher(seq.to_string().as_bytes(), 1, seq);
     }
-    assert_eq!((publish(&mut rig, "another", &[1]), publish(&mut rig, "1", &[1, 2])), (vec![0], vec![0]));
-    rig.stream.remove_first(1, &mut rig.woken);
-    rig.stream.retain(0, &mut rig.woken);
-    publish(&mut rig, "another", &[1]);
-    let ids = ["first", "2", "another"].map(|name| rig.stream.publishing_id(name.as_bytes()));
-    assert_eq!(ids, [None, Some(1), Some(1)]);
+    stream.admit_publisher(b"0", 2, limit);
+    stream.admit_publisher(b"new", 1, limit + 1);
+    let names = ["0", "1", "new"].map(str::as_bytes);
+    assert_eq!(names.map(|name| stream.publishing_id(name)), [Some(2), None, Some(1)]);
+    let is_in_checkpoint = |covered| stream.publishers.notes(covered).any(|note| note.key[1..] == *b"1");
+    assert_eq!([limit + 1, limit + 2].map(is_in_checkpoint), [true, false]);
+    stream.publishers.forget_from(limit + 1);
+    assert_eq!(names.map(|name| stream.publishing_id(name)), [Some(2), Some(1), None]);
 }
 
 fn numbered(name: &str, id: i64) -> ChunkBuilder {

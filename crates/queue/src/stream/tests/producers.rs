@@ -51,16 +51,16 @@ fn forgotten_producer_goes_on_at_any_sequence_and_wraps() {
 }
 
 #[test]
-fn producers_beyond_the_limit_are_refused_until_others_have_been_idle_for_a_day() {
+fn producer_beyond_the_limit_displaces_the_longest_idle_ones() {
     let mut stream = Rig::new(UNLIMITED).stream;
     stream.begin_transaction(Turn { producer: u64::MAX, epoch: 0, serial: 1 }, 0).unwrap();
     for id in 0..PRODUCERS_MAX as u64 - 1 {
         stream.admit_batch(producer(id, 0, 0), 1, id).unwrap();
     }
-    stream.retain(PRODUCER_IDLE_MS, &mut Vec::new());
-    assert_eq!(stream.admit_batch(producer(1 << 40, 0, 0), 1, 0), Err(Refusal::TooMany));
-    stream.retain(PRODUCER_IDLE_MS + 2, &mut Vec::new());
-    let known = [2, 1, 0].map(|id| stream.admit_batch(producer(id, 0, 0), 1, 0).unwrap().is_some());
+    assert_eq!(stream.admit_batch(producer(1 << 40, 0, 0), 1, 0), Ok(None));
+    let deletions = stream.take_notes().iter().filter(|note| note.value.is_empty()).count();
+    assert_eq!((deletions, stream.forgotten_publishers()), (1000, 1000));
+    let known = [1000, 999, 0].map(|id| stream.admit_batch(producer(id, 0, 0), 1, 0).unwrap().is_some());
     assert_eq!(known, [true, false, false]);
     assert!(stream.producer(u64::MAX).is_open);
 }

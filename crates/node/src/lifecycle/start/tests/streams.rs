@@ -68,7 +68,7 @@ fn work(node: &Node, queue: &Arc<QueueHandle>) -> Synced {
     for round in 0..ROUNDS {
         for _ in 0..3 * BATCH {
             publisher.append(slot, false, b"\0\0", &numbered(&header, next), &body(next));
-            publisher.note_numbered(slot, (0, 0));
+            publisher.note_numbered(slot);
             next += 1;
         }
         publisher.flush();

@@ -40,7 +40,7 @@ fn records(messages: &[(&str, i64)]) -> Chunk {
 }
 
 fn one_batch(chunk: &Chunk, may_refuse: bool) -> Batch<'_> {
-    Batch { records: chunk.bytes(), logged: true, may_refuse, may_refuse_publishers: true, now_ms: 0 }
+    Batch { records: chunk.bytes(), logged: true, may_refuse, now_ms: 0 }
 }
 
 /// Publishes messages as the broker does. Returns the accepted and the refused messages, and the notes to log.
@@ -213,15 +213,21 @@ fn publisher_is_logged_once_per_batch() {
 }
 
 #[test]
-fn publishers_beyond_the_limit_are_refused() {
+fn longest_idle_publisher_is_forgotten_with_the_batch_that_displaces_it() {
     let mut queue = numbered();
-    for name in 1..PUBLISHERS_MAX {
-        let note = Note::entered(name.to_string().as_bytes(), 9, &[]);
-        queue.remember_producer(&note.key, &note.value);
+    for stamp in 1..=PUBLISHERS_MAX as u64 {
+        let name = stamp.to_string().into_bytes();
+        for note in [Note::entered(&name, 9, &[]), Note::activity(&name, stamp)] {
+            queue.remember_producer(&note.key, &note.value);
+        }
     }
-    let (new, refused, _) = offer(&mut queue, &[("last", 1), ("another", 2), ("1", 9), ("1", 10)]);
-    assert_eq!((new, refused), (vec![1, 10], vec![2]));
-    assert_eq!(queue.notes(Lsn::MAX, 0).len(), PUBLISHERS_MAX);
+    let mut admission = Admission::default();
+    queue.admit(one_batch(&records(&[("1", 10), ("another", 1)]), true), &mut admission);
+    queue.admitted(5, 0);
+    assert!(admission.refused.is_empty() && admission.notes.ends_with(&Note::forgetting(b"2")));
+    let is_in_checkpoint = |durable| queue.notes(durable, 0).contains(&Note::entered(b"2", 9, &[]));
+    assert_eq!([4, 5].map(is_in_checkpoint), [true, false]);
+    assert_eq!(queue.removed_counts().publishers, 1);
     assert!(queue.descriptor_bytes() < 250 * PUBLISHERS_MAX, "{} bytes", queue.descriptor_bytes());
 }
 

@@ -256,7 +256,7 @@ impl World {
                 }
                 None => publisher.append(slot, persistent, b"\0\0", &header, &body),
             }
-            publisher.note_numbered(slot, (0, 0));
+            publisher.note_numbered(slot);
             if publisher.may_refuse(slot) {
                 publisher.note_origin(slot, (1, self.published));
             }

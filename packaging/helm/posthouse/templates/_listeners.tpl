@@ -1,4 +1,5 @@
-{{/* The listeners by name, as YAML. Each has its variable and its port, which is 0 if it is off. */}}
+{{/* The listeners by name, as YAML. Each has its variable and its port, which is 0 if it is off. A listener
+without a variable is left to the broker's own settings. */}}
 {{- define "posthouse.listeners" }}
 {{- $variables := dict
   "amqp" "AMQP__" "amqps" "AMQP__TLS_"
@@ -8,18 +9,33 @@
   "kafka" "KAFKA__" "kafkas" "KAFKA__TLS_"
   "http" "HTTP__" "https" "HTTP__TLS_"
   "metrics" "METRICS__" "metrics-tls" "METRICS__TLS_" }}
-{{- $tls := required "tls is missing: use --reset-then-reuse-values instead of --reuse-values" .Values.tls }}
-{{- $ports := $tls.only | ternary dict .Values.ports }}
+{{- $tls := .Values.tls | default dict }}
+{{- $ports := .Values.ports }}
+{{- $tlsPorts := $tls.ports }}
+{{- /* "helm upgrade --reuse-values" replaces values.yaml with that of the installed chart. Release 0.3 had no "tls". */}}
+{{- $lacksDefaults := not (and (hasKey $tls "only") (hasKey $tls "verifyClients") (hasKey $tls "ports")) }}
+{{- if $lacksDefaults }}
+{{- $ports = mergeOverwrite (dict "amqp" 5672 "mqtt" 1883 "http" 15672 "metrics" 15692) ($ports | default dict) }}
+{{- $tlsPorts = mergeOverwrite (dict "amqps" 5671 "mqtts" 8883 "https" 15671 "metrics-tls" 15691)
+  ($tlsPorts | default dict) }}
+{{- end }}
+{{- if $tls.only }}
+{{- $ports = dict }}
+{{- end }}
 {{- /* With release 0.3, "env" closed the plain ports. An upgrade must not open others beside them. */}}
 {{- if hasKey .Values.env "POSTHOUSE__AMQP__LISTENERS" }}
 {{- $ports = pick $ports "amqp" "mqtt" "http" "metrics" }}
 {{- end }}
 {{- if $tls.secret }}
-{{- $ports = merge dict $ports $tls.ports }}
+{{- $ports = merge dict $ports $tlsPorts }}
 {{- else if or $tls.only $tls.verifyClients }}
 {{- fail "tls.only and tls.verifyClients need tls.secret" }}
 {{- end }}
 {{- range $name, $variable := $variables }}
-{{ $name }}: {variable: POSTHOUSE__{{ $variable }}LISTENERS, port: {{ get $ports $name | default 0 }}}
+{{ $name }}:
+  port: {{ get $ports $name | default 0 }}
+  {{- if or (not $lacksDefaults) $tls.only (hasKey $ports $name) }}
+  variable: POSTHOUSE__{{ $variable }}LISTENERS
+  {{- end }}
 {{- end }}
 {{- end }}

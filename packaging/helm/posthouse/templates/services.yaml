@@ -3,11 +3,13 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ .Release.Name }}
-  {{- with .Values.service.annotations }}
+  {{- with (.Values.service).annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  type: {{ .Values.service.type }}
+  {{- with (.Values.service).type }}
+  type: {{ . }}
+  {{- end }}
   selector: {app: {{ .Release.Name -}} }
   ports:
     {{- /* Metrics are those of one node and need no login, so no load balancer gets them. */}}

@@ -10,6 +10,7 @@ mod amqp10;
 mod audit;
 mod behaviour;
 mod cluster;
+mod compatibility;
 mod conversions;
 mod databases;
 mod durability;

@@ -141,6 +141,7 @@ def refusal(name: str = "") -> Iterator[None]:
 
 
 def check_mixed(cluster: Cluster, new: Node, old: Node) -> None:
+    new.ctl("set_global_parameter", "posthouse_compatibility", "0.4")
     for check in (virtual_topics, composite_destinations, groups_of_jms):
         check(cluster, new, old)
         print(f"ok {check.__name__} in a mixed cluster", flush=True)

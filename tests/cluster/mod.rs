@@ -11,6 +11,7 @@ mod catching_up;
 mod classic;
 mod clocks;
 mod commit_phases;
+mod compatibility;
 mod conflicts;
 mod consuming;
 mod converting;

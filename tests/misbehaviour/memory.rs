@@ -24,6 +24,7 @@ fn start() -> Broker {
     let options = Options::log().http().stomp().standalone("it is about the memory of one process");
     let options = options.set("POSTHOUSE__MEMORY__BUDGET", "16MiB");
     let broker = Broker::start(options.set("POSTHOUSE__MEMORY__WATERMARK", "64MiB"));
+    crate::compatibility::choose(&broker, "strict");
     broker.peer().declare(1, &Queue::durable("q"));
     broker
 }

@@ -7,6 +7,7 @@
 
 pub mod args;
 pub mod backoff;
+pub mod compatibility;
 pub mod errors;
 pub mod exchange;
 pub mod fail_points;

@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use md5::{Digest, Md5};
 use posthouse_model::args::selection::{BROWSE, CONVERTS, DISCARDS, SELECTOR};
+use posthouse_model::compatibility::Compatibility;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
 use posthouse_model::queue_settings::argument_from_text;
@@ -135,6 +136,8 @@ pub struct Subscriber<'a> {
     pub unique: &'a str,
     /// Whether unknown headers `activemq.*` are refused. RabbitMQ ignores them.
     pub is_strict: bool,
+    /// How its destination is read.
+    pub compatibility: Compatibility,
 }
 
 impl Subscribe {
@@ -149,8 +152,9 @@ impl Subscribe {
     ) -> Result<Vec<Self>, StompError> {
         let text = frame.required("destination")?;
         let identity = Identity::read(frame, &text)?;
-        let text = destination::with_routing_type(text, frame, "subscription-type");
-        let Composite { members, mut options } = destination::members_of(&text, has_queue)?;
+        let text = destination::with_routing_type(text, frame, "subscription-type", subscriber.compatibility);
+        let Composite { members, mut options } =
+            destination::members_of(&text, subscriber.compatibility, has_queue)?;
         read_options(frame, &mut options, subscriber.is_strict)?;
         let read = |(index, member): (usize, &String)| {
             let number = if index == 0 { String::new() } else { index.to_string() };
@@ -439,7 +443,7 @@ mod tests {
         let bytes = format!("SUBSCRIBE\n{}\n\n\0", headers.replace(' ', "\n"));
         Subscribe::read(
             &frame(bytes.as_bytes()),
-            Subscriber { client_id, unique: "u", is_strict: false },
+            Subscriber { client_id, unique: "u", is_strict: false, compatibility: Compatibility::V0_4 },
             &|_| false,
         )
         .map(|mut members| members.remove(0))

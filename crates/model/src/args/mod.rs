@@ -32,9 +32,22 @@ pub fn database_of(arguments: &FieldTable) -> Option<&str> {
     arguments.get(DATABASE)?.as_str()
 }
 
+/// Whether this is an argument of streams that release 0.3 and RabbitMQ ignore. An application may have its own use for
+/// the name, so no value makes a declaration fail.
+fn is_never_refused(name: &str) -> bool {
+    let of_batches = [
+        "x-stream-compression",
+        "x-stream-gzip-level",
+        "x-stream-zstd-level",
+        "x-kafka-timestamp-before-max-ms",
+        "x-kafka-timestamp-after-max-ms",
+    ];
+    of_batches.contains(&name) || tiering::ARGUMENTS.contains(&name)
+}
+
 /// Returns whether an argument of a queue's declaration has a known name and a valid value.
 pub fn is_understood(name: &str, arguments: &FieldTable) -> bool {
-    if tiering::ARGUMENTS.contains(&name) && QueueKind::of_declared(arguments) != QueueKind::Stream {
+    if is_never_refused(name) && QueueKind::of_declared(arguments) != QueueKind::Stream {
         return false;
     }
     let value = arguments.get(name);
@@ -136,7 +149,7 @@ impl QueueArguments {
         let kind = QueueKind::of_declared(current);
         let classic = || FieldValue::string(QueueKind::Classic.name());
         for row in SETTINGS.iter().filter(|row| row.queues.of(kind).is_some()) {
-            let Some(name) = row.argument.filter(|name| !tiering::ARGUMENTS.contains(name)) else { continue };
+            let Some(name) = row.argument.filter(|name| !is_never_refused(name)) else { continue };
             if name == QUEUE_TYPE && QueueKind::argument(received).is_none() {
                 continue;
             }

@@ -4,6 +4,7 @@
 //! definitions; they are stored, listed, exported again, and can be cleared.
 
 use posthouse_cluster::features::Feature;
+use posthouse_model::compatibility::{self, Compatibility};
 use posthouse_model::errors::BrokerError;
 use posthouse_model::limits::VhostLimits;
 use posthouse_model::policy::{Policy, PolicyKind};
@@ -131,6 +132,9 @@ fn change_checked(broker: &Broker, vhost: &str, change: Change<'_>) -> Result<()
 
 /// Sets a global parameter, of any name.
 pub fn set_global_parameter(broker: &Broker, name: &str, value: Value) -> Result<()> {
+    if name == compatibility::PARAMETER {
+        Compatibility::read(&value).map_err(|unknown| AdminError::Invalid(unknown.to_string()))?;
+    }
     broker.parameters().put(broker.store(), broker.events(), name, value);
     Ok(broker.store().meta().flush()?)
 }

@@ -1,7 +1,9 @@
 //! Global runtime parameters.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use posthouse_model::compatibility::CurrentCompatibility;
 use posthouse_model::field::FieldValue;
 use posthouse_model::sync::Mutex;
 use serde_json::Value;
@@ -11,23 +13,31 @@ use crate::monitoring::events::Events;
 use crate::store::Store;
 
 /// The global parameters, by name.
-#[derive(Debug, Default)]
-pub struct GlobalParameters(Mutex<BTreeMap<String, Value>>);
+#[derive(Debug)]
+pub struct GlobalParameters {
+    by_name: Mutex<BTreeMap<String, Value>>,
+    compatibility: Arc<CurrentCompatibility>,
+}
 
 impl GlobalParameters {
+    /// Begins without parameters, and keeps `compatibility` up to date.
+    pub(super) fn new(compatibility: Arc<CurrentCompatibility>) -> Self {
+        Self { by_name: Mutex::default(), compatibility }
+    }
+
     /// Global parameters, by name.
     pub fn all(&self) -> BTreeMap<String, Value> {
-        self.0.lock().clone()
+        self.by_name.lock().clone()
     }
 
     /// Reads a global parameter; none when there is none of that name.
     pub fn look<T>(&self, name: &str, look: impl FnOnce(&Value) -> T) -> Option<T> {
-        self.0.lock().get(name).map(look)
+        self.by_name.lock().get(name).map(look)
     }
 
     /// Sets a global parameter.
     pub fn put(&self, store: &Store, events: &Events, name: &str, value: Value) {
-        let mut parameters = self.0.lock();
+        let mut parameters = self.by_name.lock();
         // Under the lock, so that changes are stored in the order in which they were made.
         store.persist(vec![records::put_global_parameter(name, &value)]);
         events.emit("parameter.set", |fields| {
@@ -36,14 +46,16 @@ impl GlobalParameters {
                 .text("name", name)
                 .with("value", FieldValue::string(&value.to_string()))
         });
+        self.compatibility.follow(name, Some(&value));
         parameters.insert(name.to_owned(), value);
     }
 
     /// Removes a global parameter; false when there is none of that name.
     pub(crate) fn remove(&self, store: &Store, events: &Events, name: &str) -> bool {
-        let mut parameters = self.0.lock();
+        let mut parameters = self.by_name.lock();
         let removed = parameters.remove(name).is_some();
         if removed {
+            self.compatibility.follow(name, None);
             store.persist(vec![records::delete_global_parameter(name)]);
             events.emit("parameter.cleared", |fields| fields.text("component", "global").text("name", name));
         }
@@ -52,6 +64,8 @@ impl GlobalParameters {
 
     /// Restores a stored global parameter.
     pub(crate) fn restore(&self, name: String, value: Value) {
-        self.0.lock().insert(name, value);
+        let mut parameters = self.by_name.lock();
+        self.compatibility.follow(&name, Some(&value));
+        parameters.insert(name, value);
     }
 }

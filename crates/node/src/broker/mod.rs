@@ -64,6 +64,7 @@ mod advertisements;
 pub mod alarms;
 mod audit;
 mod cluster_nodes;
+mod compatibility;
 pub mod condition;
 pub mod consumer_groups;
 pub mod coordinators;
@@ -217,8 +218,17 @@ impl Broker {
     ) -> Self {
         let (budget_bytes, cache_bytes) = (settings.memory_budget_bytes, settings.stream_cache_bytes);
         let messages = store.storage().map(|storage| &storage.messages);
-        let services =
-            Services::new(messages, (groups, databases), pager, dead_letters, budget_bytes, cache_bytes);
+        let compatibility = compatibility::initial(&settings);
+        let parameters = GlobalParameters::new(compatibility.clone());
+        let services = Services::new(
+            messages,
+            (groups, databases),
+            pager,
+            dead_letters,
+            budget_bytes,
+            cache_bytes,
+            compatibility,
+        );
         services.memory().set_watermark(settings.memory_watermark_bytes);
         Self {
             thresholds: Thresholds::new(settings.memory_watermark_bytes, settings.disk_free_limit_bytes),
@@ -238,7 +248,7 @@ impl Broker {
             condition: condition::Condition::default(),
             deadlines: Deadlines::default(),
             consumer_ids: AtomicU64::new(0),
-            parameters: GlobalParameters::default(),
+            parameters,
             events: Arc::new(Events::new(event_vhost)),
             unknown_arguments: UnknownArguments::default(),
             changing: Mutex::default(),

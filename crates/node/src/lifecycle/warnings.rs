@@ -16,16 +16,25 @@ use crate::vhost::skipped_policies;
 /// How many objects of each kind are named.
 const NAMED: usize = 5;
 
+/// The key in this node's table `system` that release 0.4 and later ones leave at the end of their first start.
+const VALIDATIONS_CHECKED: &[u8] = b"validations_checked";
+
+/// The key that a new directory gets before any definition. Backups and standbys carry all keys with this suffix.
+const BEGUN_EMPTY: &[u8] = b"compatibility_checked";
+
 /// A change, and the objects that it concerns.
 pub(crate) type Change = (&'static str, Vec<String>);
 
 /// Names the queues that policies skip, and at the first start of this release the permissions that restrict more.
 /// Names and guards the subscriptions whose topic is unknown. `enforced` are the settings in use that release 0.3
-/// ignored in `rabbitmq.conf`.
+/// ignored in `rabbitmq.conf`. A directory that release 0.4 has never run keeps the behaviour of 0.3.
 ///
 /// # Errors
 /// The metadata store cannot be read.
 pub fn warn_of_stored_settings(broker: &Broker, enforced: Vec<String>) -> Result<(), MetaError> {
+    if !is_checked(broker, BEGUN_EMPTY)? && !is_checked(broker, VALIDATIONS_CHECKED)? {
+        broker.keep_behaviour_of_0_3()?;
+    }
     for vhost in broker.vhosts().list() {
         skipped_policies::log(&vhost, &vhost.skipped_by_policies());
         for queue in vhost.mark_unknown_topics(broker.store()) {
@@ -48,7 +57,7 @@ pub fn warn_of_stored_settings(broker: &Broker, enforced: Vec<String>) -> Result
     // Release 0.3 has left this key, and a new broker gets it only below.
     let has_run = is_checked(broker, b"permissions_checked")?;
     warn_once(broker, b"databases_checked", || vec![broker.queues_outside_their_databases()])?;
-    warn_once(broker, b"validations_checked", || {
+    warn_once(broker, VALIDATIONS_CHECKED, || {
         let mut changes = vec![wider_rules(broker)];
         if has_run {
             changes.extend(changed_logins(broker));
@@ -57,6 +66,14 @@ pub fn warn_of_stored_settings(broker: &Broker, enforced: Vec<String>) -> Result
         changes
     })?;
     warn_once(broker, b"permissions_checked", || stricter_permissions(broker))
+}
+
+/// Marks a directory that has no definitions yet, so that it is never taken for one of an earlier release.
+pub(super) fn mark_if_new(broker: &Broker) {
+    if broker.vhosts().list().is_empty() && broker.authorities().users().is_empty() {
+        let mark = MetaOp::Put { table: MetaTable::System, key: BEGUN_EMPTY.to_vec(), value: Vec::new() };
+        broker.store().meta().store(vec![mark]);
+    }
 }
 
 /// Logs one warning of those changes that concern any object, unless this node's table `system` has the key `checked`.

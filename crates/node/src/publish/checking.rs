@@ -73,7 +73,7 @@ impl Publishing {
         }
         let special = header.filter(|header| self.headers.is_special(*header));
         let special = special.and_then(|header| {
-            Special::read(header, &client.identity, self.headers.dialect, reply_queue, now_ms()).ok()
+            Special::read(header, client, self.headers.dialect, reply_queue, now_ms()).ok()
         });
         let copies = special.map(|special| special.extra_keys).unwrap_or_default();
         let _ = client.check_further_keys((&strip_cr_lf(exchange), key), header, &copies);

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use posthouse_cluster::features::Feature;
+use posthouse_model::compatibility::CurrentCompatibility;
 use posthouse_model::ids::Lsn;
 use posthouse_storage::StorageError;
 use posthouse_storage::engine::MessageStore;
@@ -37,6 +38,7 @@ pub struct Services {
     memory: Arc<MemoryUse>,
     memory_budget_bytes: AtomicUsize,
     stream_cache_bytes: usize,
+    pub(crate) compatibility: Arc<CurrentCompatibility>,
     /// Where the last commit ends in the log.
     last_commit: AtomicU64,
     /// Knows the releases of the other nodes, once this one has joined them.
@@ -60,6 +62,7 @@ impl Services {
         dead_letters: DeadLetterRequests,
         memory_budget_bytes: usize,
         stream_cache_bytes: usize,
+        compatibility: Arc<CurrentCompatibility>,
     ) -> Self {
         Self {
             wal: messages.map(|messages| messages.wal().clone()),
@@ -73,6 +76,7 @@ impl Services {
             memory: Arc::default(),
             memory_budget_bytes: memory_budget_bytes.into(),
             stream_cache_bytes,
+            compatibility,
             last_commit: AtomicU64::new(0),
             membership: OnceLock::new(),
             objects: OnceLock::new(),

@@ -3,6 +3,7 @@
 
 use posthouse_cluster::features::Feature;
 use posthouse_model::args::{QUEUE_TYPE, queue_arguments};
+use posthouse_model::compatibility::Compatibility;
 use posthouse_model::errors::{BrokerError, Permission};
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
@@ -37,7 +38,8 @@ impl QueueHandle {
 impl Client {
     /// Returns the virtual topic to which a consumer must bind this queue. One that has any binding stays as it is.
     pub fn unbound_virtual_topic<'a>(&self, queue: &'a str) -> Option<&'a str> {
-        virtual_topic(queue).filter(|_| self.vhost.topics_of(queue).is_empty())
+        let binds = self.broker.compatibility() != Compatibility::V0_3;
+        virtual_topic(queue).filter(|_| binds && self.vhost.topics_of(queue).is_empty())
     }
 
     /// Adds the broker's defaults for a queue that is made by use.

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use posthouse_model::compatibility::Compatibility;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::message::props::HeaderView;
 
@@ -34,12 +35,17 @@ const BESIDE_BODY_BYTES: usize = 1 << 20;
 /// Bytes that a commit gathers at a time: about the size of one read.
 const GATHERED_BYTES_MAX: usize = 1 << 20;
 
-/// Returns the bytes that the transactions of one connection may hold: half the watermark, or one largest message if
-/// that is more and fits below the watermark. More is refused, since waiting would free none of it.
+/// Returns the bytes that the transactions of one connection may hold. More is refused, since waiting would free none
+/// of it. A largest message always fits if it is below the watermark.
 pub fn bytes_max(client: &Client) -> usize {
-    let half = 2 * client.broker.memory().pool_bytes();
-    let one = (client.broker.settings().max_message_bytes as usize).min(2 * half);
-    half.max(one + BESIDE_BODY_BYTES).min(BYTES_MAX)
+    let watermark = 4 * client.broker.memory().pool_bytes();
+    let share = match client.broker.compatibility() {
+        Compatibility::V0_3 => BYTES_MAX,
+        Compatibility::V0_4 => watermark,
+        Compatibility::Strict => watermark / 2,
+    };
+    let one = (client.broker.settings().max_message_bytes as usize).min(watermark);
+    share.max(one + BESIDE_BODY_BYTES).min(BYTES_MAX)
 }
 
 /// The publishes and settlements since the last commit or rollback.

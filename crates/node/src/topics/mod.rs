@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use posthouse_model::args::QUEUE_TYPE;
+use posthouse_model::compatibility::Compatibility;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
 use posthouse_model::policy::PolicySettings;
@@ -162,7 +163,7 @@ impl Checked {
         if partitions(vhost, name).is_ok() {
             return Err(TopicError::Exists(name.to_owned()));
         }
-        if is_internal(name) {
+        if is_internal(name) && broker.compatibility() != Compatibility::V0_3 {
             return Err(TopicError::InvalidName(format!(
                 "the name '{name}' is reserved for Kafka's internal topic"
             )));

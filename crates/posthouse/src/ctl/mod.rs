@@ -7,6 +7,7 @@ mod certificates;
 mod client;
 mod command_line;
 mod commands;
+mod compatibility;
 mod definition_files;
 #[cfg(feature = "completions")]
 pub(crate) mod description;
@@ -142,6 +143,7 @@ fn carry_out(mut request: Request) -> Result<String, CtlError> {
                     client::ask(&broker, name, args, &[])?
                 }
             };
+            compatibility::adapt_table(&mut request, &broker);
             Ok(show(&request, &answer))
         }
     }

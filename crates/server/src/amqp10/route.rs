@@ -86,7 +86,8 @@ impl Route {
 
 /// Returns the members and the options of an address, unless it is a single one without options.
 pub(super) fn read_composite(client: &Client, text: &str, hint: Hint) -> Result<Option<Composite>, Fault> {
-    Ok(Composite::read(text, hint == Hint::Topic, &|name| client.vhost.find_queue(name).is_some())?)
+    let has_queue = |name: &str| client.vhost.find_queue(name).is_some();
+    Ok(Composite::read(text, hint == Hint::Topic, client.broker.compatibility(), &has_queue)?)
 }
 
 /// Reads a single address, or a member of a composite one.

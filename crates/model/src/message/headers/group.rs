@@ -3,6 +3,7 @@
 //! A group usually counts only in a queue that is declared for groups. Programs of JMS declare no queues, so their
 //! groups count in all of them.
 
+use crate::compatibility::Compatibility;
 use crate::field::raw_table::RawValue;
 use crate::message::props::HeaderView;
 use crate::message::record::FLAG_JMS_GROUP;
@@ -14,11 +15,16 @@ pub const HEADER: &[u8] = b"x-message-group";
 /// The header with which a client of STOMP numbers the messages of a group.
 const SEQUENCE: &[u8] = b"JMSXGroupSeq";
 
-/// Returns [`FLAG_JMS_GROUP`] if a message's group was set as `JMSXGroupID`, and otherwise 0. STOMP keeps that header,
-/// and JMS clients of AMQP 1.0 annotate every message with its type.
-pub fn flag(header: HeaderView<'_>) -> u16 {
+/// Returns [`FLAG_JMS_GROUP`] if a message's group counts in every queue, and otherwise 0.
+pub fn flag(header: HeaderView<'_>, compatibility: Compatibility) -> u16 {
+    if compatibility != Compatibility::V0_3 && is_of_jms(header) { FLAG_JMS_GROUP } else { 0 }
+}
+
+/// Whether a message's group was set as `JMSXGroupID`. STOMP keeps that header, and JMS clients of AMQP 1.0 annotate
+/// every message with its type.
+pub fn is_of_jms(header: HeaderView<'_>) -> bool {
     let has = |name: &[u8]| header.headers().is_some_and(|headers| headers.get(name).is_some());
-    if has(HEADER) && (has(b"x-opt-jms-msg-type") || has(b"JMSXGroupID")) { FLAG_JMS_GROUP } else { 0 }
+    has(HEADER) && (has(b"x-opt-jms-msg-type") || has(b"JMSXGroupID"))
 }
 
 /// Returns a message's `JMSXGroupSeq`. A negative one closes its group.

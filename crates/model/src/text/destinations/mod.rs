@@ -11,6 +11,8 @@ mod options;
 
 pub use options::ConsumerOptions;
 
+use crate::compatibility::Compatibility;
+
 /// The most members of a destination.
 pub const MEMBERS_MAX: usize = 32;
 
@@ -133,8 +135,22 @@ impl Composite {
     /// an existing queue always is. `is_topic` is what the client says of names without a prefix.
     ///
     /// # Errors
-    /// It is malformed, or asks for something that the broker does not do.
+    /// It is malformed, or asks for something that the broker does not do, and the broker is strict. Otherwise such a
+    /// text is a plain name, as in RabbitMQ.
     pub fn read(
+        text: &str,
+        is_topic: bool,
+        compatibility: Compatibility,
+        has_queue: &dyn Fn(&str) -> bool,
+    ) -> Result<Option<Self>, Refusal> {
+        match compatibility {
+            Compatibility::V0_3 => Ok(None),
+            Compatibility::V0_4 => Ok(Self::read_strictly(text, is_topic, has_queue).unwrap_or_default()),
+            Compatibility::Strict => Self::read_strictly(text, is_topic, has_queue),
+        }
+    }
+
+    fn read_strictly(
         text: &str,
         is_topic: bool,
         has_queue: &dyn Fn(&str) -> bool,
@@ -174,7 +190,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<Option<Composite>, Refusal> {
-        Composite::read(text, false, &|name| name.starts_with("old") && !name.contains("?consumer."))
+        Composite::read_strictly(text, false, &|name| name.starts_with("old") && !name.contains("?consumer."))
     }
 
     #[test]

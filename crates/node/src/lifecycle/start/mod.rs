@@ -38,7 +38,7 @@ use crate::cluster::replicated::groups::Groups;
 use crate::cluster::shared::added_groups;
 use crate::database::{DatabaseSettings, Databases};
 use crate::definitions::records::{self, RecordError};
-use crate::lifecycle::{due_queues, encryption, paging_threads, transfer_threads};
+use crate::lifecycle::{due_queues, encryption, paging_threads, transfer_threads, warnings};
 use crate::monitoring::events::publisher;
 use crate::monitoring::statistics;
 use crate::queue::dead_letter_requests::{DeadLetterRequests, Request};
@@ -261,6 +261,7 @@ fn begin(
             groups.start(Replicas::start(logs, &groups.all(), &apply)?);
         }
     }
+    warnings::mark_if_new(broker);
     broker.commits.get().inspect(|commits| broker.resume_commits(0, &commits.book));
     restore::begin(broker.services(), &queues);
     broker.start_databases(options.nodes.is_none())?;

@@ -70,7 +70,7 @@ pub type SlotId = u32;
 /// Gathers and enqueues the messages that one connection publishes.
 #[derive(Debug)]
 pub struct Publisher {
-    broker: Arc<Broker>,
+    pub(super) broker: Arc<Broker>,
     waker: Arc<SessionWaker>,
     slots: Vec<Slot>,
     slot_by_queues: HashMap<SmallVec<[QueueId; 4]>, SlotId, foldhash::fast::RandomState>,

@@ -124,7 +124,8 @@ impl Publishing {
             bytes.to_mut().extend_from_slice(&special.hidden_keys);
         }
         let (persistent, kept) = (header.is_persistent(), special.header_to_store(header));
-        let mut flags = group::flag(header) | if persistent { FLAG_PERSISTENT } else { 0 };
+        let mut flags =
+            group::flag(header, client.broker.compatibility()) | if persistent { FLAG_PERSISTENT } else { 0 };
         if special.is_timed {
             self.headers.warn_of_seconds(header, &client.info.name);
             flags |= FLAG_DELIVERY_TIME;
@@ -280,7 +281,7 @@ impl Publishing {
     ) -> Result<Special, BrokerError> {
         let received_ms = self.publisher.received_ms;
         let note = |error: &BrokerError| client.note_refusal(("publish", route.exchange()), error);
-        let special = Special::read(header, &client.identity, self.headers.dialect, reply_queue, received_ms)
+        let special = Special::read(header, client, self.headers.dialect, reply_queue, received_ms)
             .inspect_err(note)?;
         client
             .check_further_keys((route.exchange(), route.key()), Some(header), &special.extra_keys)

@@ -1,8 +1,11 @@
 //! Properties of a published message that the broker acts on: `user-id`, `expiration`, `reply-to`, and the headers
 //! `CC`, `BCC`, `x-opt-delivery-time`, `JMSXGroupID` and those that schedule it.
 
+use std::sync::LazyLock;
+
 use posthouse_auth::authorities::Identity;
 use posthouse_model::args::parse_expiration;
+use posthouse_model::compatibility::Compatibility;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldValue;
 use posthouse_model::field::raw_table::{RawTable, RawValue};
@@ -13,7 +16,8 @@ use posthouse_queue::publisher_names::{REFERENCE, REFERENCE_BYTES_MAX, publishin
 use tracing::warn;
 
 use crate::monitoring::spans::PARENT_HEADER;
-use crate::session::client::IMPERSONATOR;
+use crate::monitoring::tally::LogRateLimiter;
+use crate::session::client::{Client, IMPERSONATOR};
 use crate::session::protocol::Protocol;
 use crate::vhost::REPLY_QUEUE;
 
@@ -127,7 +131,7 @@ fn has_special_header(header: HeaderView<'_>, dialect: Dialect, is_tracing: bool
             Ok(Some((name, _))) if name == REFERENCE || is_instruction(name, dialect) => return true,
             Ok(Some((PARENT_HEADER, _))) if is_tracing => return true,
             Ok(Some(_)) => {}
-            Ok(None) => return has_group && group::flag(header) != 0,
+            Ok(None) => return has_group && group::is_of_jms(header),
             Err(_) => return true,
         }
     }
@@ -155,17 +159,17 @@ impl Special {
     /// the message was received at `now_ms`, milliseconds since the Unix epoch.
     pub(in crate::publish) fn read(
         header: HeaderView<'_>,
-        identity: &Identity,
+        client: &Client,
         dialect: Dialect,
         reply_queue: Option<&str>,
         now_ms: u64,
     ) -> Result<Self, BrokerError> {
-        check_properties(header, identity)?;
+        check_properties(header, &client.identity)?;
         let mut special = Self::default();
         if let Some(table) = header.headers() {
             special.read_extra_keys(header, table)?;
             special.is_timed = delivery_time::in_header(header).is_some();
-            if let Some(request) = Request::read(view_of(&special.header, header), dialect, now_ms)? {
+            if let Some(request) = read_schedule(view_of(&special.header, header), client, dialect, now_ms)? {
                 special.due_ms = Some(request.due_ms);
                 special.recurrence = request.recurrence.map(Box::new);
                 special.header = request.header.or(special.header);
@@ -219,6 +223,31 @@ impl Special {
             }
         }
         Ok(())
+    }
+}
+
+/// Reads when a message is due. Release 0.3 and RabbitMQ leave the headers of recurring messages to applications.
+fn read_schedule(
+    header: HeaderView<'_>,
+    client: &Client,
+    dialect: Dialect,
+    now_ms: u64,
+) -> Result<Option<Request>, BrokerError> {
+    static WARNINGS: LazyLock<LogRateLimiter> = LazyLock::new(LogRateLimiter::default);
+    match client.broker.compatibility() {
+        Compatibility::V0_3 => {
+            // That release knew ActiveMQ's scheduler only in STOMP.
+            let dialect = if client.info.protocol == Protocol::Amqp10 { Dialect::Native } else { dialect };
+            Request::read_without_native(header, dialect, now_ms)
+        }
+        Compatibility::V0_4 => Request::read(header, dialect, now_ms).or_else(|problem| {
+            let request = Request::read_without_native(header, dialect, now_ms)?;
+            if let Some(times) = WARNINGS.count(now_ms) {
+                warn!(connection = %client.info.name, %problem, times, "a message does not recur");
+            }
+            Ok(request)
+        }),
+        Compatibility::Strict => Request::read(header, dialect, now_ms),
     }
 }
 

@@ -1,6 +1,7 @@
 //! DeleteRecords: raises the first offset of partitions.
 
 use posthouse_kafka::{ErrorCode, Reader};
+use posthouse_model::compatibility::Compatibility;
 use posthouse_model::queue_settings::topic::Cleanup;
 use posthouse_node::log::Trimmable;
 use posthouse_node::session::client::Client;
@@ -56,7 +57,9 @@ fn remove(client: &Client, partition: &Trimmable, offset: i64) -> Reply<Outcome<
         let text = format!("expected an offset up to the end of the partition, got {offset}");
         Failure::new(ErrorCode::OffsetOutOfRange, text)
     };
-    if partition.log().queue().lock().machine.settings().topic.cleanup == Cleanup::Compact {
+    if client.broker.compatibility() != Compatibility::V0_3
+        && partition.log().queue().lock().machine.settings().topic.cleanup == Cleanup::Compact
+    {
         return Reply::ready(Err(Failure::new(ErrorCode::PolicyViolation, "the topic is only compacted")));
     }
     if offset < END {

@@ -79,6 +79,8 @@ pub(in crate::mqtt) struct About {
     pub(in crate::mqtt) packet_id: Option<u16>,
     /// Milliseconds after which it is delivered.
     pub(in crate::mqtt) delay_ms: Option<i64>,
+    /// Whether user properties such as `x-deliver-every` are meant for the broker.
+    pub(in crate::mqtt) recurs: bool,
 }
 
 /// Makes content headers for the messages of one client.
@@ -206,7 +208,7 @@ fn describe(about: About, properties: property::Properties<'_>, client_id: &str)
                 path = Some(value);
             }
             (Property::User, Value::Pair(name, value))
-                if is_instruction(name.as_bytes(), Dialect::Native) =>
+                if about.recurs && is_instruction(name.as_bytes(), Dialect::Native) =>
             {
                 add(name, FieldValue::string(value));
             }

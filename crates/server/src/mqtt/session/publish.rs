@@ -2,11 +2,13 @@
 
 use std::borrow::Cow;
 
+use posthouse_model::compatibility::Compatibility;
 use posthouse_model::errors::BrokerError;
+use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::headers::delivery_time;
-use posthouse_model::message::headers::recurrence::{Dialect, is_instruction};
-use posthouse_model::message::props::HeaderView;
+use posthouse_model::message::headers::recurrence::{Dialect, Request, is_instruction};
+use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::text::{long_keys, topic_keys};
 use posthouse_mqtt::errors::PacketError;
 use posthouse_mqtt::packet::{Kind, Publish, PublishHead, Qos, Version};
@@ -113,7 +115,7 @@ impl Session {
         };
         // In a cluster, the schedule and the marks share no log.
         let is_alone = !self.client.broker.is_in_cluster();
-        let is_now = || delay_ms.is_none() && !recurs(publish);
+        let is_now = || delay_ms.is_none() && !recurs(publish, &self.client);
         let also = also.filter(|marks| is_now() || is_alone && marks.definition.group.is_none());
         let also = also.map(|marks| marks.id);
         self.published.publish += 1;
@@ -229,15 +231,17 @@ impl Publisher<'_> {
             return Ok(Published::Routed);
         }
         let retain = if publish.head.retain { Retain::Wanted } else { Retain::No };
-        let about =
-            About { qos: publish.head.qos, retain, packet_id: also.map(|_| publish.head.id), delay_ms };
+        let about = About {
+            qos: publish.head.qos,
+            retain,
+            packet_id: also.map(|_| publish.head.id),
+            delay_ms,
+            recurs: recurs(publish, self.client),
+        };
         if retain == Retain::No {
             return self.send(name, publish, about, also);
         }
-        if delay_ms.is_some()
-            || recurs(publish)
-            || is_due_later(publish)
-            || named_queues::target(name).is_some()
+        if delay_ms.is_some() || about.recurs || is_due_later(publish) || named_queues::target(name).is_some()
         {
             let text = "expected no retained message: it is delayed, or for a queue";
             return Err(Failure::new(Reason::IMPLEMENTATION_SPECIFIC_ERROR, text));
@@ -306,7 +310,7 @@ impl Publisher<'_> {
         let is_resent_if_refused = self.is_bridge && head.qos != Qos::AtMostOnce;
         let is_checked = (head.qos == Qos::ExactlyOnce || is_resent_if_refused)
             && about.delay_ms.is_none()
-            && !recurs(publish);
+            && !about.recurs;
         if is_checked && self.publishing.refuses_now(route, payload.len()) {
             return Ok(Published::Refused);
         }
@@ -392,12 +396,28 @@ fn answer_to(qos: Qos) -> Kind {
     if qos == Qos::ExactlyOnce { Kind::PubRec } else { Kind::PubAck }
 }
 
-/// Whether a message has a property of recurring ones.
-fn recurs(publish: &Publish<'_>) -> bool {
-    let mut values = publish.properties.iter().map(|(_, value)| value);
-    values.any(
-        |value| matches!(value, Value::Pair(name, _) if is_instruction(name.as_bytes(), Dialect::Native)),
-    )
+/// Whether a message has properties of recurring ones that are not the application's own.
+fn recurs(publish: &Publish<'_>, client: &Client) -> bool {
+    let instructions = publish.properties.iter().filter_map(|(_, value)| match value {
+        Value::Pair(name, text) if is_instruction(name.as_bytes(), Dialect::Native) => {
+            Some((name.to_owned(), FieldValue::string(text)))
+        }
+        _ => None,
+    });
+    let instructions = FieldTable(instructions.collect());
+    if instructions.is_empty() {
+        return false;
+    }
+    match client.broker.compatibility() {
+        Compatibility::V0_3 => false,
+        Compatibility::V0_4 => {
+            let mut header = Vec::new();
+            Properties { headers: Some(instructions), ..Properties::default() }.encode(0, &mut header);
+            HeaderView::parse(&header)
+                .is_ok_and(|view| Request::read(view, Dialect::Native, now_ms()).is_ok())
+        }
+        Compatibility::Strict => true,
+    }
 }
 
 /// Whether a message has a delivery time that has not come yet.

@@ -44,7 +44,7 @@ impl Session {
     }
 
     fn rehearse_send(&mut self, frame: &Frame<'_>) -> Result<(), StompError> {
-        let send = Send::read(frame)?;
+        let send = Send::read(frame, self.client.broker.compatibility())?;
         if let Some(reply_to) = send.reply_to.as_deref().filter(|reply_to| is_temporary(reply_to)) {
             self.prepare_replies(frame, reply_to)?.inspect(|pending| self.rehearse_steps(pending));
         }

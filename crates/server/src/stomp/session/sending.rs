@@ -24,7 +24,7 @@ impl Session {
     /// Publishes a message, or adds it to a transaction.
     #[inline]
     pub(super) fn on_send(&mut self, frame: &Frame<'_>, now_ms: u64) -> Result<Handled, Failure> {
-        let send = Send::read(frame)?;
+        let send = Send::read(frame, self.client.broker.compatibility())?;
         if self.client.broker.settings().defaults.of_activemq {
             self.check_activemq_headers(frame, "destination-type")?;
         }
@@ -178,7 +178,8 @@ impl Session {
     }
 
     pub(super) fn members_of(&self, text: &str) -> Result<Vec<String>, StompError> {
-        Ok(members_of(text, &|name| self.client.vhost.find_queue(name).is_some())?.members)
+        let compatibility = self.client.broker.compatibility();
+        Ok(members_of(text, compatibility, &|name| self.client.vhost.find_queue(name).is_some())?.members)
     }
 
     /// Returns the declaration that a SEND to this destination needs.

@@ -97,7 +97,12 @@ impl Session {
         if is_strict {
             self.check_activemq_headers(frame, "subscription-type")?;
         }
-        let subscriber = Subscriber { client_id: &self.agreed.client_id, unique: &unique, is_strict };
+        let subscriber = Subscriber {
+            client_id: &self.agreed.client_id,
+            unique: &unique,
+            is_strict,
+            compatibility: self.client.broker.compatibility(),
+        };
         let members =
             Subscribe::read(frame, subscriber, &|name| self.client.vhost.find_queue(name).is_some())?;
         let (destination, mut steps) = (frame.required("destination")?, Vec::new());

@@ -384,6 +384,20 @@ const scenarios = {
     await assert.rejects(broker.call('GET', `mqtt/retained/%2F/rooms%2F${EVIL_IN_PATH}`), /404/);
   },
 
+  async 'a topic is deleted as a whole, also from the page of its exchange'({ page, broker }) {
+    for (const list of ['exchanges', 'topics']) {
+      await broker.call('PUT', 'stream/super-streams/%2F/doomed', { partitions: 2 });
+      await page.goto(`${broker.url}#/${list}/%2F/doomed`);
+      await page.getByText('doomed-1').first().waitFor({ state: 'attached' });
+      await page.getByRole('button', { name: 'Delete', exact: true }).click();
+      await page.getByRole('dialog').getByText('They hold').waitFor();
+      await page.getByRole('dialog').getByRole('textbox').fill('doomed');
+      await page.getByRole('dialog').getByRole('button', { name: 'Delete' }).click();
+      await page.getByRole('dialog').waitFor({ state: 'detached' });
+      await assert.rejects(broker.call('GET', 'queues/%2F/doomed-0'), /404/);
+    }
+  },
+
   async 'queues are found again by stars and saved filters'({ page, broker }) {
     await page.goto(`${broker.url}#/queues?name=orders`);
     await page.getByRole('button', { name: 'Star orders.dead' }).click();

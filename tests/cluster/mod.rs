@@ -35,6 +35,7 @@ mod kafka_listings;
 mod kafka_transactions;
 mod late_deletions;
 mod leader_changes;
+mod leftovers;
 mod limits;
 mod links;
 mod lost_majority;

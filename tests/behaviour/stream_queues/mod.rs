@@ -1,5 +1,6 @@
 //! Streams and their consumers.
 
+mod leftovers;
 pub(crate) mod many_publishers;
 mod partitions;
 mod selectors;

@@ -41,7 +41,8 @@ pub fn delete_super_stream(broker: &Broker, vhost: &str, name: &str) -> Result<V
     let host = find_vhost(broker.vhosts(), vhost)?;
     let partitions = super_streams::partitions(&host, name)?;
     let names = partitions.iter().map(|stream| stream.definition.name.to_string()).collect();
-    let mut losses = with_definitions(&host, &contents::count(broker, vhost, Some(names))?, Some(name));
+    let exchange = host.has_exchange(name).then_some(name);
+    let mut losses = with_definitions(&host, &contents::count(broker, vhost, Some(names))?, exchange);
     losses.extend(scheduled::for_exchange(broker, vhost, name)?);
     Ok(losses)
 }

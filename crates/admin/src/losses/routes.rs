@@ -18,6 +18,7 @@ pub fn delete_exchange(broker: &Broker, vhost: &str, name: &str, if_unused: bool
     host.with_topology(|topology| {
         topology.check_exchange(name).and_then(|()| topology.check_deletion(name, if_unused))
     })?;
+    posthouse_node::topics::check_exchange_deletion(broker, &host, name)?;
     let exchange = Name::truncated(name);
     let filter = BindingFilter { source: Some(exchange.clone()), destination: None };
     let outgoing = filter.of_all_nodes(broker, std::slice::from_ref(&host)).concat();

@@ -160,6 +160,9 @@ fn broker_errors_about_permissions_and_what_exists() {
         (BrokerError::SubscriptionInUse(queue("x")), Conflict, 406,
             "queue 'x' in vhost '/' is a subscription that is in use with another topic or selector"),
         (BrokerError::InUse(exchange("x")), Conflict, 406, "exchange 'x' in vhost '/' in use"),
+        (BrokerError::ExchangeOfTopic(exchange("x")), Conflict, 406,
+            "exchange 'x' in vhost '/' belongs to a topic: delete the topic, for example with posthouse ctl \
+             delete_super_stream"),
         (BrokerError::NotEmpty(queue("x")), Conflict, 406, "queue 'x' in vhost '/' not empty"),
         (BrokerError::QueueLimit { queue: own("newq"), vhost: own("/"), limit: 1 }, Limit, 406,
             "cannot declare queue 'newq': queue limit in vhost '/' (1) is reached"),

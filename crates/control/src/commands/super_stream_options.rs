@@ -2,6 +2,7 @@
 
 use posthouse_admin::AdminError;
 use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_node::topics::leftovers::Reuse;
 use posthouse_node::topics::super_streams::SuperStream;
 use serde::Deserialize;
 
@@ -58,7 +59,7 @@ impl SuperStreamOptions {
         if let Some(size) = self.initial_cluster_size {
             add("x-initial-cluster-size", FieldValue::I64(size));
         }
-        Ok(SuperStream::with_keys(name, keys, arguments))
+        Ok(SuperStream { reuse: Reuse::All, ..SuperStream::with_keys(name, keys, arguments) })
     }
 }
 

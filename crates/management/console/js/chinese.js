@@ -29,6 +29,8 @@ export const chinese = {
   'The node has a defect:': '节点存在故障：',
   'The audit log cannot be written.': '无法写入审计日志。',
   'See the log': '查看日志',
+  'They hold {size}.': '它们共有 {size}。',
+  'This deletes the whole topic: its exchange, and its partitions with all their records.': '这将删除整个主题：它的交换机，以及它的分区和其中的所有记录。',
   'Topic': '主题',
   'begun': '已开始',
   'no members': '没有成员',

@@ -65,6 +65,9 @@ pub enum BrokerError {
     /// Clients may not publish to an internal exchange.
     #[error("cannot publish to internal {0}")]
     InternalExchange(OwnedResource),
+    /// The exchange has partitions, and `server.protect_topics` is on.
+    #[error("{0} belongs to a topic: delete the topic, for example with posthouse ctl delete_super_stream")]
+    ExchangeOfTopic(OwnedResource),
     /// Only the broker puts messages into this queue.
     #[error("cannot put messages into internal {0}")]
     InternalQueue(OwnedResource),
@@ -368,6 +371,7 @@ impl BrokerError {
             | Self::SubscriptionInUse(_)
             | Self::InUse(_)
             | Self::NotEmpty(_)
+            | Self::ExchangeOfTopic(_)
             | Self::Inequivalent { .. } => ErrorKind::Conflict,
             Self::ConnectionLimit(_)
             | Self::VhostConnectionLimit { .. }

@@ -24,6 +24,8 @@ pub struct Defaults {
     pub topic_retention_ms: Option<u64>,
     /// Their `retention.bytes`.
     pub topic_retention_bytes: Option<u64>,
+    /// Whether a topic's exchange can be deleted only together with its partitions.
+    pub protects_topics: bool,
 }
 
 impl Default for Defaults {
@@ -37,6 +39,7 @@ impl Default for Defaults {
             filters_as_jms: false,
             topic_retention_ms: None,
             topic_retention_bytes: None,
+            protects_topics: false,
         }
     }
 }

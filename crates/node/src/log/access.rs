@@ -9,6 +9,7 @@ use posthouse_model::errors::BrokerError;
 use super::Log;
 use crate::session::client::Client;
 use crate::session::permissions::{Operation, Readable};
+use crate::topics::leftovers::{self, Reuse};
 use crate::topics::super_streams::partition_name;
 use crate::vhost::VirtualHost;
 
@@ -43,6 +44,8 @@ pub struct TopicPermit {
     topic: String,
     /// Its [foreign](foreign_streams) streams when the permission was checked.
     streams: Vec<String>,
+    /// The leftover streams that the user may make partitions.
+    reusable: Vec<String>,
 }
 
 /// A refusal, for the audit log.
@@ -113,7 +116,23 @@ impl Client {
         let streams = foreign_streams(&self.vhost, topic);
         let refuse = |name: &String| Some(denial(name, self.check(Operation::ConfigureQueue(name)).err()?));
         let denials: Vec<_> = streams.iter().filter_map(refuse).collect();
-        if denials.is_empty() { Ok(TopicPermit { topic: topic.to_owned(), streams }) } else { Err(denials) }
+        let mut reusable = Vec::new();
+        if matches!(change(topic), Operation::CreateTopic(_) | Operation::GrowTopic(_)) {
+            let found = self.vhost.look(|inner| leftovers::numbered_streams(inner, topic));
+            reusable.extend(found.iter().map(|stream| stream.definition.name.to_string()));
+            reusable.retain(|stream| self.may_reuse(stream));
+        }
+        if denials.is_empty() {
+            Ok(TopicPermit { topic: topic.to_owned(), streams, reusable })
+        } else {
+            Err(denials)
+        }
+    }
+
+    /// Whether the user may make an existing stream a partition, which the topic's users can then write to and delete.
+    pub fn may_reuse(&mut self, stream: &str) -> bool {
+        // A rehearsal must ask both questions.
+        [Operation::ConfigureQueue(stream), Operation::Enqueue(stream)].map(|it| self.may(it)) == [true; 2]
     }
 }
 
@@ -137,9 +156,16 @@ impl TopicPermit {
         &self.topic
     }
 
+    /// What the topic may reuse when it is created or grows.
+    pub fn reuse(&self) -> Reuse {
+        Reuse::Streams(self.reusable.clone())
+    }
+
     /// Whether the topic still has the streams that were checked.
     pub fn holds(&self, vhost: &VirtualHost) -> bool {
-        foreign_streams(vhost, &self.topic) == self.streams
+        let streams = foreign_streams(vhost, &self.topic);
+        // Another client may have reused or deleted the former partitions, which is no reason for a denial.
+        streams.is_empty() || streams == self.streams
     }
 
     /// Returns the partitions that it covers, by their numbers.
@@ -174,9 +200,14 @@ impl Client {
 }
 
 /// Returns the partitions of a topic that are not named after it and a number. Any stream can be bound as a partition,
-/// so the permission for the exchange does not cover these.
+/// so the permission for the exchange does not cover these. Nor does it cover the former partitions of a deleted
+/// exchange.
 fn foreign_streams(vhost: &VirtualHost, topic: &str) -> Vec<String> {
-    let places = vhost.places(topic).unwrap_or_default().into_iter().enumerate();
+    let Some(places) = vhost.places(topic) else {
+        let former = vhost.look(|inner| leftovers::former_partitions(inner, topic));
+        return former.iter().map(|stream| stream.definition.name.to_string()).collect();
+    };
+    let places = places.into_iter().enumerate();
     let names = places.filter_map(|(number, place)| place.queue.map(|_| (number, place.name.to_string())));
     names.filter(|(number, name)| *name != partition_name(topic, number)).map(|(_, name)| name).collect()
 }

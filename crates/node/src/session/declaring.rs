@@ -165,11 +165,18 @@ impl Client {
     /// Deletes an exchange; a missing one is no error.
     pub fn delete_exchange(&mut self, name: &str, if_unused: bool) -> Result<(), BrokerError> {
         self.check(Operation::DeleteExchange(name))?;
+        let partitions = crate::topics::check_exchange_deletion(&self.broker, &self.vhost, name)?;
         // In the other cases it keeps its bindings.
         if !if_unused && !name.starts_with("amq.") {
             self.vhost.mark_topics_of(self.broker.store(), name);
         }
         self.vhost.delete_exchange(self.broker.store(), name, if_unused)?;
+        if partitions > 0 {
+            tracing::warn!(
+                vhost = %self.vhost.name(), topic = name, partitions,
+                "a topic's exchange is deleted, and its streams keep their records: create the topic again or delete it"
+            );
+        }
         self.audit_step("delete_exchange", name);
         Ok(())
     }

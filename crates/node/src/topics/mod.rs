@@ -4,6 +4,7 @@
 //! Nothing here checks permissions. Nothing in this file or in [`config`] blocks, so sessions may call it.
 
 pub mod config;
+pub mod leftovers;
 mod settings;
 pub mod super_streams;
 
@@ -12,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::compatibility::Compatibility;
+use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
 use posthouse_model::policy::PolicySettings;
@@ -29,6 +31,7 @@ use crate::topics::super_streams::{
 };
 use crate::vhost::{VirtualHost, apply_policies};
 use config::Change;
+use leftovers::Reuse;
 
 /// Kafka's limit of a topic's name. With `-` and a partition's number it fits into a queue's name.
 const NAME_BYTES_MAX: usize = 249;
@@ -98,6 +101,22 @@ pub fn partitions(vhost: &VirtualHost, name: &str) -> Result<Vec<Arc<QueueHandle
     partitions.filter(|all| !all.is_empty()).ok_or_else(|| TopicError::Missing(name.to_owned()))
 }
 
+/// Checks the deletion of an exchange alone. Returns the number of partitions that it leaves behind.
+///
+/// # Errors
+/// There are any, and the settings protect topics.
+pub fn check_exchange_deletion(
+    broker: &Broker,
+    vhost: &VirtualHost,
+    exchange: &str,
+) -> std::result::Result<usize, BrokerError> {
+    let count = partitions(vhost, exchange).map_or(0, |all| all.len());
+    if count > 0 && broker.settings().defaults.protects_topics {
+        return Err(BrokerError::ExchangeOfTopic(Resource::exchange(vhost.name(), exchange).into()));
+    }
+    Ok(count)
+}
+
 /// Whether this node has only a part of another node's change to the partitions of a topic. A producer that learnt
 /// their number now would send its keys to the wrong ones.
 pub fn is_arriving(broker: &Broker, vhost: &VirtualHost, name: &str) -> bool {
@@ -133,7 +152,8 @@ pub fn check_name(name: &str) -> Result<()> {
     Err(TopicError::InvalidName(format!("expected {expected}, got '{name:.300}'")))
 }
 
-/// Checks and creates a topic.
+/// Checks and creates a topic for its first use. This reuses no [`leftovers`], because a program may be deleting or
+/// declaring the parts of the topic one by one.
 pub fn create(
     broker: &Arc<Broker>,
     vhost: &Arc<VirtualHost>,
@@ -141,7 +161,7 @@ pub fn create(
     partitions: usize,
     configs: &[Change],
 ) -> Reply<Result<()>> {
-    match Checked::creation(broker, vhost, name, (partitions as i64, None), configs) {
+    match Checked::creation(broker, vhost, name, (partitions as i64, None), configs, Reuse::Nothing) {
         Ok(checked) => checked.carry_out(broker, vhost),
         Err(error) => Reply::ready(Err(error)),
     }
@@ -158,6 +178,7 @@ impl Checked {
         name: &str,
         (count, factor): (i64, Option<usize>),
         configs: &[Change],
+        reuse: Reuse,
     ) -> Result<Self> {
         check_name(name)?;
         if partitions(vhost, name).is_ok() {
@@ -169,24 +190,24 @@ impl Checked {
             )));
         }
         let policy = config::policy_of(vhost, &partition_name(name, 0));
-        let mut arguments = config::inherited(broker);
+        let first =
+            vhost.look(|inner| leftovers::unassigned_stream(inner, &partition_name(name, 0)).cloned());
+        let mut arguments = first.map_or_else(|| config::inherited(broker), |first| arguments_of(&first));
         if let Some(factor) = factor {
             config::ask_for_replicas(broker, &policy, &mut arguments, factor);
         }
         let arguments = config::changed(broker, &policy, arguments, configs)?;
-        Self::extension(vhost, name, (0, count), arguments)
+        Self::extension(vhost, name, (0, count), arguments, reuse)
     }
 
     /// Checks that a topic can grow to `count` partitions. The new ones get the arguments of the first.
     ///
     /// # Errors
     /// There is no such topic, it has that many already, or the new streams cannot be declared.
-    pub fn growth(vhost: &VirtualHost, name: &str, count: i64) -> Result<Self> {
+    pub fn growth(vhost: &VirtualHost, name: &str, count: i64, reuse: Reuse) -> Result<Self> {
         let partitions = partitions(vhost, name)?;
-        let mut arguments = FieldTable::clone(&partitions[0].lock().setup.arguments);
-        arguments.0.retain(|(name, _)| name != QUEUE_TYPE);
         let existing = vhost.places(name).map_or(partitions.len(), |places| places.len());
-        Self::extension(vhost, name, (existing, count), arguments)
+        Self::extension(vhost, name, (existing, count), arguments_of(&partitions[0]), reuse)
     }
 
     fn extension(
@@ -194,6 +215,7 @@ impl Checked {
         name: &str,
         (existing, count): (usize, i64),
         arguments: FieldTable,
+        reuse: Reuse,
     ) -> Result<Self> {
         let least = existing + 1;
         let Some(count) =
@@ -204,7 +226,7 @@ impl Checked {
             return Err(TopicError::InvalidPartitions(text));
         };
         let keys = (existing..count).map(|key| key.to_string()).collect();
-        let wanted = SuperStream::with_keys(name, keys, arguments);
+        let wanted = SuperStream { reuse, ..SuperStream::with_keys(name, keys, arguments) };
         super_streams::rehearse(vhost, &wanted, existing)
             .map_err(|error| explain(vhost, &wanted, existing, &error))?;
         Ok(Self(Action::Extend(wanted, existing)))
@@ -281,6 +303,13 @@ impl Checked {
             }),
         }
     }
+}
+
+/// Returns the arguments that a partition passes on to new ones.
+fn arguments_of(partition: &QueueHandle) -> FieldTable {
+    let mut arguments = FieldTable::clone(&partition.lock().setup.arguments);
+    arguments.0.retain(|(name, _)| name != QUEUE_TYPE);
+    arguments
 }
 
 /// Whether a partition has yet to get the replicas whose majority honours its `min.insync.replicas`.

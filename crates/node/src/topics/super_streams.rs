@@ -12,6 +12,7 @@ use posthouse_queue::topology::super_streams::{PARTITION_ORDER, SUPER_STREAM};
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord};
 use posthouse_storage::meta::{MetaOp, MetaTable};
 
+use super::leftovers::{self, Reuse};
 use crate::actions::{AdminError, Result, find_vhost};
 use crate::broker::Broker;
 use crate::broker::declare::{QueueDeclaration, new_stream};
@@ -37,6 +38,8 @@ pub struct SuperStream {
     pub partitions: Vec<Partition>,
     /// The arguments of each partition's declaration, except its type.
     pub arguments: FieldTable,
+    /// What it may take over from an earlier super stream of its name.
+    pub reuse: Reuse,
 }
 
 /// A partition to create.
@@ -70,7 +73,7 @@ impl SuperStream {
     /// Describes a super stream whose partitions are [named after their keys](partition_name).
     pub fn with_keys(name: &str, keys: Vec<String>, arguments: FieldTable) -> Self {
         let partitions = keys.into_iter().map(|key| Partition { name: partition_name(name, &key), key });
-        Self { name: name.to_owned(), partitions: partitions.collect(), arguments }
+        Self { name: name.to_owned(), partitions: partitions.collect(), arguments, reuse: Reuse::Nothing }
     }
 }
 
@@ -78,7 +81,7 @@ impl SuperStream {
 /// a crash.
 ///
 /// # Errors
-/// When a queue or exchange of one of the names exists, an argument is refused, or there would be too many queues.
+/// When one of the names is taken and cannot be reused, an argument is refused, or there would be too many queues.
 pub fn add_super_stream(broker: &Broker, vhost: &str, wanted: &SuperStream) -> Result<()> {
     let vhost = find_vhost(broker.vhosts(), vhost)?;
     let partitions = add(broker, &vhost, wanted, 0)?;
@@ -130,13 +133,15 @@ pub fn begin_deleting(broker: &Arc<Broker>, vhost: &Arc<VirtualHost>, name: &str
     }
 }
 
-/// Returns the streams that are the partitions of a super stream, in order.
+/// Returns the partitions of a super stream in order, or its [former ones](leftovers) if its exchange is deleted.
 ///
 /// # Errors
 /// When there is no such super stream.
 pub fn partitions(vhost: &VirtualHost, name: &str) -> Result<Vec<Arc<QueueHandle>>> {
     let missing = || AdminError::NoSuchSuperStream { name: name.to_owned(), vhost: vhost.name().to_string() };
-    vhost.look(|inner| partitions_in(inner, name)).ok_or_else(missing)
+    let former =
+        |inner: &Inner| Some(leftovers::former_partitions(inner, name)).filter(|all| !all.is_empty());
+    vhost.look(|inner| partitions_in(inner, name).or_else(|| former(inner))).ok_or_else(missing)
 }
 
 pub(crate) fn partitions_in(inner: &Inner, name: &str) -> Option<Vec<Arc<QueueHandle>>> {
@@ -170,10 +175,16 @@ fn add(
     check(wanted)?;
     vhost.change(|inner| {
         let declarations = check_free(inner, vhost, wanted, existing)?;
+        // While another node's new super stream arrives, its parts look like leftovers.
+        let is_reusing = declarations.len() < wanted.partitions.len()
+            || (existing == 0 && inner.topology.exchange(&wanted.name).is_some());
+        if is_reusing && super::is_arriving(broker, vhost, &wanted.name) {
+            return Err(changed_meanwhile(&wanted.name));
+        }
         if let Some(first) = declarations.first() {
             broker.warn_if_untiered(&first.arguments, Resource::queue(vhost.name(), &first.name));
         }
-        let (partitions, made) = make(broker, inner, vhost, (wanted, existing), declarations)?;
+        let (partitions, made) = make(broker, inner, vhost, wanted, declarations)?;
         // In one batch, so that a crash leaves all of it or nothing; under the lock, so that changes are stored in
         // order.
         broker.store().persist(made);
@@ -266,7 +277,7 @@ pub fn partition_name(super_stream: &str, key: impl std::fmt::Display) -> String
     format!("{super_stream}-{key}")
 }
 
-/// Returns the declarations of the partitions, none of which exists.
+/// Returns the declarations of the partitions that do not exist yet. The others can be reused.
 fn check_free(
     inner: &Inner,
     vhost: &VirtualHost,
@@ -279,7 +290,10 @@ fn check_free(
         return Err(BrokerError::ReservedPrefix(Resource::exchange(vhost.name(), name).into()).into());
     }
     let is_there = |what: Resource<'_>| AdminError::SuperStreamExists(what.to_string());
-    if existing == 0 && inner.topology.exchange(name).is_some() {
+    let is_empty =
+        wanted.reuse != Reuse::Nothing && inner.places(name).is_some_and(|places| places.is_empty());
+    if existing == 0 && inner.topology.exchange(name).is_some_and(|exchange| !(is_empty && exchange.durable))
+    {
         return Err(is_there(Resource::exchange(vhost.name(), name)));
     }
     let places = inner.places(name).unwrap_or_default();
@@ -293,18 +307,43 @@ fn check_free(
         if name.starts_with("amq.") {
             return Err(BrokerError::ReservedPrefix(stream.into()).into());
         }
-        if inner.topology.queue_id(&name).is_some() {
+        let leftover = leftovers::unassigned_stream(inner, &name)
+            .filter(|_| name == partition_name(&wanted.name, &key) && wanted.reuse.includes(&name));
+        if leftover.is_none() && inner.topology.queue_id(&name).is_some() {
             return Err(is_there(stream));
         }
         if taken_keys.contains(key.as_str()) {
             return Err(repeated_key(&key));
         }
+        if let Some(leftover) = leftover {
+            // The stream's arguments stay, because a shorter retention would delete records.
+            let Some(argument) = leftovers::differing_argument(leftover, &wanted.arguments) else { continue };
+            return Err(invalid(format!(
+                "{stream} already exists with another {argument}: omit that setting, or delete the stream"
+            )));
+        }
         let mut arguments = wanted.arguments.clone();
         arguments.0.push((QUEUE_TYPE.to_owned(), FieldValue::string("stream")));
         declarations.push(QueueDeclaration { name, durable: true, arguments, ..QueueDeclaration::default() });
     }
+    if declarations.len() < wanted.partitions.len() {
+        check_none_omitted(inner, wanted)?;
+    }
     inner.check_queues_limit(vhost.name(), name, declarations.len())?;
     Ok(declarations)
+}
+
+/// Refuses to reuse only some former partitions, because consumers would miss the records of the others.
+fn check_none_omitted(inner: &Inner, wanted: &SuperStream) -> Result<()> {
+    let names: HashSet<_> = wanted.partitions.iter().map(|partition| partition.name.as_str()).collect();
+    let former = leftovers::former_partitions(inner, &wanted.name);
+    match former.iter().map(|stream| stream.definition.name.as_str()).rfind(|name| !names.contains(name)) {
+        Some(last) => Err(invalid(format!(
+            "'{}' has left streams up to '{last}': ask for enough partitions to reuse all, or delete it first",
+            wanted.name
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Creates everything. Returns the partitions, and the records to store.
@@ -312,7 +351,7 @@ fn make(
     broker: &Broker,
     inner: &mut Inner,
     vhost: &VirtualHost,
-    (wanted, existing): (&SuperStream, usize),
+    wanted: &SuperStream,
     declarations: Vec<QueueDeclaration>,
 ) -> std::result::Result<(Vec<Arc<QueueHandle>>, Vec<MetaOp>), BrokerError> {
     let mut machines = Vec::new();
@@ -329,26 +368,27 @@ fn make(
         internal: false,
         arguments: FieldTable(vec![(SUPER_STREAM.to_owned(), FieldValue::Bool(true))]),
     };
-    let mut changes = if existing == 0 { inner.topology.declare_exchange(exchange)? } else { Vec::new() };
+    let is_new = inner.topology.exchange(&source).is_none();
+    let mut changes = if is_new { inner.topology.declare_exchange(exchange)? } else { Vec::new() };
     inner.apply_exchange_policy(&source);
     let (mut partitions, mut ops) = (Vec::new(), Vec::new());
     if broker.shares_definitions() {
-        let condition = if existing == 0 { if_absent } else { if_present };
+        let condition = if is_new { if_absent } else { if_present };
         ops.push(condition(MetaTable::Exchanges, vhost.name(), &source));
-        ops.extend(wanted.partitions.iter().map(|it| if_absent(MetaTable::Queues, vhost.name(), &it.name)));
+        for Partition { name, .. } in &wanted.partitions {
+            let condition = if inner.topology.queue_id(name).is_none() { if_absent } else { if_present };
+            ops.push(condition(MetaTable::Queues, vhost.name(), name));
+        }
     }
-    let made = declarations.into_iter().zip(machines).zip(wanted.partitions.iter().map(|it| &it.key));
     // Orders need not be consecutive, and new partitions come last.
     let last = inner.places(&source).and_then(|places| Some(places.last()?.order));
     let mut siblings = Occupancy::default();
     let group_of = |queue: &QueueHandle| queue.definition.group.map_or(0, |group| group.get());
     partitions_in(inner, &source).iter().flatten().for_each(|queue| siblings.add(group_of(queue), 1));
-    for (order, ((declaration, machine), key)) in (last.map_or(0, |last| last + 1)..).zip(made) {
-        let order = i64::try_from(order).unwrap_or(i64::MAX);
-        let name = Name::truncated(&declaration.name);
+    for (declaration, machine) in declarations.into_iter().zip(machines) {
         let definition = QueueDefinition {
             vhost: vhost.name().clone(),
-            name: name.clone(),
+            name: Name::truncated(&declaration.name),
             durable: true,
             auto_delete: false,
             owner: None,
@@ -356,11 +396,14 @@ fn make(
         };
         let (queue, more) = broker.insert_queue(inner, definition, declaration.arguments, machine, &siblings);
         siblings.add(group_of(&queue), 1);
-        partitions.push(queue);
         ops.extend(more);
+    }
+    for (order, Partition { name, key }) in (last.map_or(0, |last| last + 1)..).zip(&wanted.partitions) {
+        let order = i64::try_from(order).unwrap_or(i64::MAX);
+        partitions.extend(inner.topology.queue_id(name).and_then(|id| inner.queues.get(&id)).cloned());
         changes.extend(inner.topology.bind(BindingRecord {
             source: source.clone(),
-            destination: DestinationName::Queue(name),
+            destination: DestinationName::Queue(Name::truncated(name)),
             routing_key: Name::truncated(key),
             arguments: FieldTable(vec![(PARTITION_ORDER.to_owned(), FieldValue::I64(order))]),
         })?);

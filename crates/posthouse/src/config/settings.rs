@@ -122,6 +122,8 @@ pub(crate) struct Server {
     pub(crate) event_exchange: Option<String>,
     /// Mode of the files of listeners' Unix sockets.
     pub(crate) socket_mode: u32,
+    /// Whether a topic's exchange can be deleted only together with its partitions.
+    pub(crate) protect_topics: bool,
     /// The virtual host of a new broker.
     pub(crate) default_vhost: Name,
     /// The type of queues for which neither the client nor the virtual host names one.
@@ -465,6 +467,7 @@ impl Settings {
                 load_definitions: None,
                 event_exchange: None,
                 socket_mode: 0o660,
+                protect_topics: false,
                 default_vhost: Name::truncated("/"),
                 default_queue_type: QueueKind::Classic,
                 activemq_defaults: false,

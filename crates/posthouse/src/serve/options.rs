@@ -82,6 +82,7 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
                 filters_as_jms: settings.amqp.filters_as_jms,
                 topic_retention_ms: settings.kafka.retention.map(|time| time.as_millis() as u64),
                 topic_retention_bytes: settings.kafka.retention_size,
+                protects_topics: settings.server.protect_topics,
             },
         },
         auth: AuthSettings {

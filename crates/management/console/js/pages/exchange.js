@@ -7,6 +7,7 @@ import { useLive } from '../live.js';
 import { t } from '../text.js';
 import { Bindings } from '../ui/bindings.js';
 import { Chart } from '../ui/charts/chart.js';
+import { DeleteTopic } from '../ui/delete_topic.js';
 import { Act, Confirm, Field, parseObject } from '../ui/widgets/dialog.js';
 import { PolicyLink, QueueLink, exchangeName, queueAddress } from '../ui/widgets/links.js';
 import { Facts, Failure, Head, Pending, tableText } from '../ui/widgets/parts.js';
@@ -130,6 +131,7 @@ export function Exchange({ vhost, name, query }) {
   if (!live.data || !ends.data) return html`${head}<${Pending} of=${live.data ? ends : live} name=${name} />`;
   const exchange = live.data;
   const { bindings, into } = ends.data;
+  const isTopic = exchange.arguments['x-super-stream'] === true;
   return html`
     ${head}
     <${Facts} of=${[
@@ -154,7 +156,8 @@ export function Exchange({ vhost, name, query }) {
       </div>
     </div>
     ${open === 'publish' && html`<${Publish} vhost=${vhost} message=${{ exchange: name }} onClose=${close} />`}
-    ${open === 'delete' && html`
+    ${open === 'delete' && isTopic && html`<${DeleteTopic} vhost=${vhost} name=${name} next="#/exchanges" onClose=${() => setOpen('')} />`}
+    ${open === 'delete' && !isTopic && html`
       <${Confirm} title=${t('Delete {name}', { name })} action=${t('Delete')} name=${name} onSubmit=${remove} onClose=${() => setOpen('')}>
         ${t('Its {n} binding is lost. Programs that publish to it fail.|Its {n} bindings are lost. Programs that publish to it fail.', { n: bindings?.total_count ?? 0 })}
       <//>`}`;

@@ -2,6 +2,7 @@
 
 use posthouse_admin::queues::tracking::{self, Tracked};
 use posthouse_node::session::permissions::Operation;
+use posthouse_node::topics::leftovers::Reuse;
 use posthouse_node::topics::super_streams::{self, SuperStream};
 use serde_json::{Value, json};
 
@@ -80,12 +81,15 @@ fn add_super_stream(call: &Call<'_>) -> Answer {
         (Some(count), None) if count.is_i64() => SuperStream::keys_of(count.as_i64(), None)?,
         _ => return Err(Refusal::bad_request("expected partitions to be a number, or binding-keys instead")),
     };
-    let wanted = SuperStream::with_keys(name, keys, table(&body)?);
+    let mut wanted = SuperStream::with_keys(name, keys, table(&body)?);
     let mut client = call.client(&vhost)?;
     client.check(Operation::CreateTopic(name))?;
     for partition in &wanted.partitions {
         client.check(Operation::ConfigureQueue(&partition.name))?;
     }
+    let existing =
+        wanted.partitions.iter().map(|it| &it.name).filter(|name| vhost.find_queue(name).is_some());
+    wanted.reuse = Reuse::Streams(existing.filter(|name| client.may_reuse(name)).cloned().collect());
     super_streams::add_super_stream(call.broker(), vhost.name(), &wanted)?;
     Ok(Reply::Created(None))
 }

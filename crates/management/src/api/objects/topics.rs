@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use posthouse_admin::topics::{self, TopicRow};
 use posthouse_node::session::permissions::Operation;
+use posthouse_node::topics::super_streams;
 use posthouse_node::vhost::VirtualHost;
 use serde_json::{Value, json};
 
 use crate::http::access::Needs::Management;
 use crate::http::request::call::Call;
-use crate::http::response::reply::{Answer, Refusal};
+use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Content::{List, Object};
 use crate::http::route::Route;
-use crate::http::route::Verb::Get;
+use crate::http::route::Verb::{Delete, Get};
 use crate::listing::{listed, shown};
 
 pub(crate) const ROUTES: &[Route] = &[
@@ -23,6 +24,8 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::new(Get, "topics/:vhost/:name", Management, show)
         .about("Shows a topic with its configuration, and the leader, offsets and size of each partition")
         .gives(Object),
+    Route::new(Delete, "topics/:vhost/:name", Management, delete)
+        .about("Deletes a topic with its partitions and their records"),
 ];
 
 fn list(call: &Call<'_>) -> Answer {
@@ -34,6 +37,17 @@ fn show(call: &Call<'_>) -> Answer {
     let mut value = summarize(&topic);
     (value["partitions"], value["config"]) = (json!(topic.partitions), json!(topic.config));
     shown(call.request, value)
+}
+
+fn delete(call: &Call<'_>) -> Answer {
+    let (vhost, name) = (call.vhost()?, call.part(1));
+    let mut client = call.client(&vhost)?;
+    client.check(Operation::DeleteExchange(name))?;
+    for partition in super_streams::partitions(&vhost, name).map_err(|_| Refusal::not_found())? {
+        client.check(Operation::DeleteQueue(&partition.definition.name))?;
+    }
+    super_streams::delete_super_stream(call.broker(), vhost.name(), name)?;
+    Ok(Reply::Done)
 }
 
 /// The topics that the caller may see: with the tag `monitoring` all, and otherwise those that a Kafka client of the

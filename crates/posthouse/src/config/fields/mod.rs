@@ -144,6 +144,12 @@ const GENERAL: &[Field] = &[
         |g| filled(g, "a path or \"none\"").map(|path| (path != "none").then(|| path.into())),
         |v| quoted(&v.as_deref().map_or("none".into(), |path| path.to_string_lossy()))
     ),
+    field!(
+        server.protect_topics,
+        "refuse to delete an exchange that has partitions",
+        |g| word(g, FLAG),
+        |v| v.to_string()
+    ),
     field!(server.default_vhost, "the virtual host of a new broker", |g| vhost(g), |v| quoted(v)),
     field!(
         server.default_queue_type,

@@ -8,12 +8,13 @@ use posthouse_node::log::Log;
 use posthouse_node::session::permissions::Operation::{CreateTopic, DeleteTopic, DescribeTopic, GrowTopic};
 use posthouse_node::session::reply::Reply;
 use posthouse_node::topics::config::{self, Change, Entry, Operation};
+use posthouse_node::topics::leftovers::Reuse;
 use posthouse_node::topics::super_streams::{PARTITIONS_MAX, partition_name};
 use posthouse_node::topics::{self, Checked, TopicError};
 use posthouse_node::vhost::VirtualHost;
 
 use super::configs::source_of;
-use super::{Failure, Manner, Outcome, change, once_each, outcomes, permits, write_outcome};
+use super::{Failure, Manner, Outcome, TopicPermit, change, once_each, outcomes, permits, write_outcome};
 use crate::kafka::context::{Answer, Context};
 use crate::kafka::partitions::{topic_id, topic_name};
 
@@ -46,10 +47,11 @@ pub(in crate::kafka) fn create_topics(context: &mut Context<'_>, request: &mut R
         (Manner { action: "create_topic", only_validates }, permits(context, CreateTopic, &names)?);
     let usual = context.kafka.settings.partitions as i32;
     let total: i64 = wanted.iter().flatten().map(|topic| i64::from(topic.count(usual).max(0))).sum();
-    let begin = |(permit, wanted): (_, Outcome<NewTopic>)| {
+    let begin = |(permit, wanted): (Outcome<TopicPermit>, Outcome<NewTopic>)| {
+        let reuse = permit.as_ref().map_or(Reuse::Nothing, TopicPermit::reuse);
         change(context, manner, permit, move |broker, vhost, name| {
             check_total(total)?;
-            wanted?.check(broker, vhost, name, usual)
+            wanted?.check(broker, vhost, name, usual, reuse)
         })
     };
     let changes = permits.into_iter().zip(wanted).map(begin).collect();
@@ -121,6 +123,7 @@ impl NewTopic {
         vhost: &VirtualHost,
         name: &str,
         usual: i32,
+        reuse: Reuse,
     ) -> Outcome<(Checked, Created)> {
         let (partitions, placed) = (self.count(usual), self.check_replicas(broker));
         let set = |(name, value): (String, Option<String>)| match value {
@@ -132,11 +135,12 @@ impl NewTopic {
         };
         let configs = self.configs.into_iter().map(set).collect::<Outcome<Vec<_>>>()?;
         let factor = self.assignments.first().map(|(_, nodes)| nodes.len()).or(self.replicas.try_into().ok());
-        let checked = match Checked::creation(broker, vhost, name, (partitions.into(), factor), &configs) {
-            // Kafka checks the replicas after the name and the settings, and before the number of partitions.
-            checked @ (Ok(_) | Err(TopicError::InvalidPartitions(_))) => placed.map(|()| checked)??,
-            Err(error) => return Err(error.into()),
-        };
+        let checked =
+            match Checked::creation(broker, vhost, name, (partitions.into(), factor), &configs, reuse) {
+                // Kafka checks the replicas after the name and the settings, and before the number of partitions.
+                checked @ (Ok(_) | Err(TopicError::InvalidPartitions(_))) => placed.map(|()| checked)??,
+                Err(error) => return Err(error.into()),
+            };
         let configs =
             checked.arguments().map(|it| config::of_arguments(broker, vhost, &partition_name(name, 0), it));
         let replicas = replicas_of(broker, vhost, name, &checked);
@@ -199,11 +203,12 @@ pub(in crate::kafka) fn create_partitions(context: &mut Context<'_>, request: &m
         count.checked_sub(existing.map_or(0, |all| all.len()))
     });
     let total = added.sum::<usize>() as i64;
-    let begin = |(permit, wanted): (_, Outcome<Growth>)| {
+    let begin = |(permit, wanted): (Outcome<TopicPermit>, Outcome<Growth>)| {
+        let reuse = permit.as_ref().map_or(Reuse::Nothing, TopicPermit::reuse);
         change(context, manner, permit, move |broker, vhost, name| {
             let (count, assignments) = wanted?;
             check_total(total)?;
-            let checked = Checked::growth(vhost, name, count.into())?;
+            let checked = Checked::growth(vhost, name, count.into(), reuse)?;
             if let Some(assignments) = assignments {
                 let (added, got) = (checked.added(), assignments.len());
                 if got != added {

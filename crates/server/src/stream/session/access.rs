@@ -11,6 +11,7 @@ use posthouse_node::session::logins::Proof;
 use posthouse_node::session::logins::verifying::log_in;
 use posthouse_node::session::permissions::Operation;
 use posthouse_node::session::reply::Reply;
+use posthouse_node::topics::super_streams;
 use posthouse_stream::Code;
 use posthouse_stream::request::{Command, CreateSuperStream, Request, Subscribe};
 use posthouse_stream::response::Response;
@@ -38,9 +39,9 @@ fn check<'a>(client: &mut Client, request: &Request<'a>) -> (&'static str, &'a s
             ("add_super_stream", name, Operation::DefineSuperStream { name, partitions })
         }
         Request::DeleteSuperStream { name } => {
+            let partitions = super_streams::partitions(&client.vhost, name).unwrap_or_default();
             let partitions =
-                client.vhost.with_topology(|topology| topology.partitions(name)).unwrap_or_default();
-            let partitions = &Vec::from_iter(partitions.iter().map(|partition| partition.as_str()));
+                &Vec::from_iter(partitions.iter().map(|partition| partition.definition.name.as_str()));
             let checked = client.check(Operation::DeleteSuperStream { name, partitions });
             return ("delete_super_stream", name, checked);
         }

@@ -5,6 +5,7 @@ use posthouse_model::field::FieldValue;
 use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::monitoring::events;
 use posthouse_node::session::defining::{Defining, Request};
+use posthouse_node::topics::leftovers::Reuse;
 use posthouse_node::topics::super_streams::{self, Partition, SuperStream};
 use posthouse_stream::request::CreateSuperStream;
 use posthouse_stream::response::Response;
@@ -56,6 +57,8 @@ impl Session {
             name: asked.name.to_owned(),
             partitions: partitions.collect(),
             arguments: arguments::of_stream(&asked.arguments)?,
+            // The user may configure and write to each partition.
+            reuse: Reuse::All,
         };
         let client = &self.client;
         let added = events::acting(&client.identity.user, || {
@@ -74,10 +77,7 @@ impl Session {
     }
 
     pub(super) fn delete_super_stream(&self, name: &str) -> Result<Work, Refusal> {
-        self.client
-            .vhost
-            .with_topology(|topology| topology.partitions(name))
-            .ok_or(Code::StreamDoesNotExist)?;
+        super_streams::partitions(&self.client.vhost, name).map_err(|_| Code::StreamDoesNotExist)?;
         let client = &self.client;
         let deleted = events::acting(&client.identity.user, || {
             super_streams::begin_deleting(&client.broker, &client.vhost, name)

@@ -3,10 +3,12 @@
 import { link, refine } from '../../address.js';
 import { get, path } from '../../api.js';
 import { bytes, count } from '../../format.js';
-import { html, onValue } from '../../html.js';
+import { html, onValue, useState } from '../../html.js';
 import { useLive } from '../../live.js';
 import { t } from '../../text.js';
+import { DeleteTopic } from '../../ui/delete_topic.js';
 import { VhostChoice, useVhosts, vhostColumn } from '../../ui/vhosts.js';
+import { Act } from '../../ui/widgets/dialog.js';
 import { ExchangeLink, QueueLink } from '../../ui/widgets/links.js';
 import { Empty, Facts, Figures, Head, Pending, Tag } from '../../ui/widgets/parts.js';
 import { Pages, SortAgain, Table, columns, useSteady } from '../../ui/widgets/table.js';
@@ -80,13 +82,18 @@ function Topic({ vhost, name }) {
   const at = path('topics', vhost, name);
   const live = useLive(() => get(at), [at]);
   const topic = live.data;
-  const head = html`<${Head} title=${name} path=${html`<a href="#/topics">${t('Topics')}</a>`} />`;
+  const [isDeleting, setDeleting] = useState(false);
+  const head = html`
+    <${Head} title=${name} path=${html`<a href="#/topics">${t('Topics')}</a>`}>
+      ${topic && html`<${Act} kind="danger" onClick=${() => setDeleting(true)}>${t('Delete')}<//>`}
+    <//>`;
   if (!topic) return html`${head}<${Pending} of=${live} name=${name} />`;
   return html`
     ${head}
     <${Figures} of=${[[t('Partitions'), count(topic.partition_count)], [t('Offsets'), count(topic.offsets)], [t('Size'), bytes(topic.bytes)]]} />
     <${Partitions} topic=${topic} />
     <${Configuration} topic=${topic} />
+    ${isDeleting && html`<${DeleteTopic} vhost=${vhost} name=${name} next="#/topics" onClose=${() => setDeleting(false)} />`}
     <${Facts} of=${[[t('Virtual host'), vhost], [t('Exchange'), html`<${ExchangeLink} vhost=${vhost} name=${name} />`]]} />`;
 }
 

@@ -9,7 +9,7 @@ mod exchanges;
 mod failures;
 mod publishers;
 mod queue_features;
-mod setup;
+pub(crate) mod setup;
 pub(crate) mod stream_queues;
 
 use std::cell::RefCell;

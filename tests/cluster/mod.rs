@@ -74,6 +74,7 @@ mod transactions;
 mod transfers;
 mod transient;
 mod troubled_moves;
+mod unchanged_definitions;
 mod undecided_queues;
 mod versions;
 mod views;

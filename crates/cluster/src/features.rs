@@ -90,6 +90,7 @@ features! {
         OrphanHolds: "No tiered objects are deleted.",
         MinorityRecovery: "`force_forget_cluster_nodes --without-majority` is refused if a survivor is old.",
         SqlFilters: "The SQL filters of AMQP 1.0 follow the rules of JMS selectors.",
+        DefinitionHashes: "Old nodes import their definitions at every start, even if the files are unchanged.",
     }
 }
 

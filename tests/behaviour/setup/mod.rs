@@ -8,3 +8,15 @@ mod identity;
 mod printed_settings;
 mod small_devices;
 mod terminal;
+pub(crate) mod unchanged_definitions;
+
+use std::path::Path;
+
+use posthouse_testkit::Options;
+
+/// Writes a `rabbitmq.conf` into a directory, and makes it the configuration. No plugin opens a listener.
+fn with_rabbitmq_conf(options: Options, directory: &Path, text: &str) -> Options {
+    std::fs::write(directory.join("rabbitmq.conf"), text).unwrap();
+    std::fs::write(directory.join("enabled_plugins"), "[].").unwrap();
+    options.flag("--config", directory.display())
+}

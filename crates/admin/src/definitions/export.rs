@@ -30,10 +30,9 @@ const SHA256: &str = "rabbit_password_hashing_sha256";
 /// predeclared objects. `rabbitmq_version` is the version whose form this is, `version` the broker's.
 pub fn export(broker: &Broker, rabbitmq_version: &str, version: &str) -> Value {
     let vhosts = broker.vhosts().list();
-    let global =
-        broker.parameters().all().into_iter().filter(|(name, _)| {
-            ![restored::PARAMETER, demoted::PARAMETER, FIRST_ID].contains(&name.as_str())
-        });
+    let global = broker.parameters().all().into_iter().filter(|(name, _)| {
+        ![restored::PARAMETER, demoted::PARAMETER, FIRST_ID, super::unchanged::HASH].contains(&name.as_str())
+    });
     let global: Vec<Value> = global.map(|(name, value)| json!({"name": name, "value": value})).collect();
     let mut document = origin("cluster", rabbitmq_version, version);
     document.extend(objects(broker, &vhosts));

@@ -27,6 +27,7 @@ mod registries;
 mod remarks;
 #[cfg(test)]
 mod tests;
+mod unchanged;
 
 use posthouse_auth::password::PasswordHash;
 use posthouse_model::limits::{UserLimits, VhostLimits};
@@ -42,6 +43,7 @@ use serde_json::{Map, Value};
 use crate::AdminError;
 pub use export::{export, export_vhost, users_without_portable_password};
 use remarks::Notes;
+pub use unchanged::import_if_changed;
 
 /// Prefix of names that the broker defines: every virtual host has them anyway.
 const RESERVED_PREFIX: &str = "amq.";
@@ -212,10 +214,14 @@ fn check_and_apply(
 /// Imports the definitions that the broker is started with. Conflicts with objects that have changed after an earlier
 /// start do not prevent this one.
 pub fn import_at_start(broker: &Broker, files: &[DefinitionsFile]) -> std::result::Result<(), AdminError> {
+    apply_at_start(broker, merge::read_all(files)?)
+}
+
+fn apply_at_start(broker: &Broker, definitions: Definitions) -> std::result::Result<(), AdminError> {
     const LOG_TARGET: &str = "posthouse_node::lifecycle::start::first_definitions";
     let options =
         ImportOptions { leaves_out_conflicts: !broker.vhosts().list().is_empty(), ..Default::default() };
-    let imported = check_and_apply(broker, merge::read_all(files)?, options).inspect_err(|error| {
+    let imported = check_and_apply(broker, definitions, options).inspect_err(|error| {
         if let AdminError::Definitions(error) = error {
             for mistake in error.mistakes() {
                 tracing::error!(target: LOG_TARGET, mistake, "definitions refused");

@@ -22,6 +22,9 @@ const VALIDATIONS_CHECKED: &[u8] = b"validations_checked";
 /// The key that a new directory gets before any definition. Backups and standbys carry all keys with this suffix.
 const BEGUN_EMPTY: &[u8] = b"compatibility_checked";
 
+/// The key that every start leaves from release 0.5 on.
+const RESTRICTIONS_CHECKED: &[u8] = b"restrictions_checked";
+
 /// A change, and the objects that it concerns.
 pub(crate) type Change = (&'static str, Vec<String>);
 
@@ -74,6 +77,27 @@ pub(super) fn mark_if_new(broker: &Broker) {
         let mark = MetaOp::Put { table: MetaTable::System, key: BEGUN_EMPTY.to_vec(), value: Vec::new() };
         broker.store().meta().store(vec![mark]);
     }
+}
+
+/// Whether release 0.3 or 0.4 made the last complete start with this node's data.
+///
+/// # Errors
+/// The metadata store cannot be read.
+pub fn was_last_run_before_0_5(broker: &Broker) -> Result<bool, MetaError> {
+    Ok(is_checked(broker, b"permissions_checked")? && !is_checked(broker, RESTRICTIONS_CHECKED)?)
+}
+
+/// Names the `keys` of `rabbitmq.conf` that release 0.4 ignored, at the first start after an upgrade. Call it before
+/// [`warn_of_stored_settings`], which makes a new broker look like one that has run.
+///
+/// # Errors
+/// The metadata store cannot be read.
+pub fn warn_of_enforced_keys(broker: &Broker, keys: &[String]) -> Result<(), MetaError> {
+    if posthouse_model::fail_points::skips("start.enforced_keys") {
+        return Ok(());
+    }
+    let keys = if was_last_run_before_0_5(broker)? { keys.to_vec() } else { Vec::new() };
+    warn_once(broker, RESTRICTIONS_CHECKED, || vec![("these keys of rabbitmq.conf now take effect", keys)])
 }
 
 /// Logs one warning of those changes that concern any object, unless this node's table `system` has the key `checked`.

@@ -57,6 +57,8 @@ pub(crate) struct Loaded {
     pub(crate) settings: Settings,
     /// Variables that probably were meant to be settings, one line each.
     pub(crate) warnings: Vec<String>,
+    /// The keys of `rabbitmq.conf` that take effect, and that release 0.4 ignored.
+    pub(crate) newly_enforced: Vec<String>,
     origins: Vec<Origin>,
     /// The names of the secrets that the file [lacks](left_out).
     left_out: Vec<String>,
@@ -143,6 +145,7 @@ impl Loaded {
             settings: Settings::new(machine),
             warnings: Vec::new(),
             origins: vec![Origin::Default; FIELDS.len()],
+            newly_enforced: Vec::new(),
             left_out: Vec::new(),
             by_plugins: Vec::new(),
         }

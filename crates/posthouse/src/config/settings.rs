@@ -118,6 +118,8 @@ pub(crate) struct Server {
     pub(crate) undefined_queues: UndefinedQueues,
     /// File or directory of definitions that every start imports; `None` for none.
     pub(crate) load_definitions: Option<PathBuf>,
+    /// Whether a start skips those definitions if their files have not changed.
+    pub(crate) skip_unchanged_definitions: bool,
     /// Virtual host of the event exchange; `None` for no events.
     pub(crate) event_exchange: Option<String>,
     /// Mode of the files of listeners' Unix sockets.
@@ -465,6 +467,7 @@ impl Settings {
                 node_name: None,
                 undefined_queues: UndefinedQueues::default(),
                 load_definitions: None,
+                skip_unchanged_definitions: false,
                 event_exchange: None,
                 socket_mode: 0o660,
                 protect_topics: false,

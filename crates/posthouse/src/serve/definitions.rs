@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use posthouse_admin::definitions::import_at_start;
+use posthouse_admin::definitions::{import_at_start, import_if_changed};
 use posthouse_model::support::sort::ColdSort;
 use posthouse_model::text::files::decode;
 use posthouse_node::definitions::MAX_BYTES;
@@ -17,7 +17,7 @@ use crate::config::Loaded;
 use crate::config::rabbitmq::Image;
 
 /// Reads at most [`MAX_BYTES`] in all.
-pub(super) fn read(path: &Path) -> Result<FirstDefinitions, String> {
+pub(super) fn read(path: &Path, skips_unchanged: bool) -> Result<FirstDefinitions, String> {
     let paths = match path.is_dir() {
         true => files_in(path).map_err(|error| refusal(path, error))?,
         false => vec![path.to_owned()],
@@ -33,7 +33,7 @@ pub(super) fn read(path: &Path) -> Result<FirstDefinitions, String> {
         room = room.checked_sub(read.map_err(|error| refusal(&path, error))?).ok_or_else(too_long)?;
         files.push(DefinitionsFile { name: path.display().to_string(), document });
     }
-    Ok(FirstDefinitions { files, import: import_at_start })
+    Ok(FirstDefinitions { files, import: if skips_unchanged { import_if_changed } else { import_at_start } })
 }
 
 /// Whether the definitions come in addition to the first user and virtual host, instead of in their place.

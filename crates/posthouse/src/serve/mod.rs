@@ -26,7 +26,7 @@ use posthouse_management::shared::SCRAPES_MAX;
 use posthouse_model::lasting;
 use posthouse_node::broker::Broker;
 use posthouse_node::lifecycle::start::{self, StorageMode};
-use posthouse_node::lifecycle::warnings::warn_of_stored_settings;
+use posthouse_node::lifecycle::warnings::{warn_of_enforced_keys, warn_of_stored_settings};
 use posthouse_storage::engine::StorageOptions;
 use sd_notify::NotifyState;
 use tokio::runtime::{Builder, Runtime};
@@ -121,7 +121,8 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>, when_ready: &str)
     let node = node.transpose().inspect_err(|_| start::abandon(&broker))?;
     let imported = additional.map_or(Ok(()), |additional| (additional.import)(&broker, &additional.files));
     imported.map_err(|e| format!("server.load_definitions: {e}")).inspect_err(|_| start::abandon(&broker))?;
-    warn_of_stored_settings(&broker, provider_tls::newly_enforced(loaded))
+    warn_of_enforced_keys(&broker, &loaded.newly_enforced)
+        .and_then(|()| warn_of_stored_settings(&broker, provider_tls::newly_enforced(loaded)))
         .map_err(|e| e.to_string())
         .inspect_err(|_| start::abandon(&broker))?;
     runtime.block_on(async {

@@ -57,6 +57,7 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
         given => given.to_owned(),
     };
     let objects = Objects::open(&settings.tiering, &settings.s3, storage_mode.keys().cloned());
+    let read_definitions = |path| super::definitions::read(path, settings.server.skip_unchanged_definitions);
     Ok(StartOptions {
         objects: objects.map_err(|problem| format!("tiering.to: {problem}"))?,
         settings: broker::Settings {
@@ -93,7 +94,7 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
             tokens: settings.auth_oauth2.verifier()?.map(Arc::new),
             ..AuthSettings::default()
         },
-        definitions: settings.server.load_definitions.as_deref().map(super::definitions::read).transpose()?,
+        definitions: settings.server.load_definitions.as_deref().map(read_definitions).transpose()?,
         databases: settings.databases.clone(),
         nodes: None,
         event_vhost: settings.server.event_exchange.clone(),

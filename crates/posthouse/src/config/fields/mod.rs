@@ -145,6 +145,12 @@ const GENERAL: &[Field] = &[
         |v| quoted(&v.as_deref().map_or("none".into(), |path| path.to_string_lossy()))
     ),
     field!(
+        server.skip_unchanged_definitions,
+        "import those definitions only if their files have changed",
+        |g| word(g, FLAG),
+        |v| v.to_string()
+    ),
+    field!(
         server.protect_topics,
         "refuse to delete an exchange that has partitions",
         |g| word(g, FLAG),

@@ -1,6 +1,6 @@
 //! The table of RabbitMQ's keys, and what each means here.
 
-use Meaning::{Joins, Nothing, Only, Refused, Sets};
+use Meaning::{Joins, Nothing, Only, Refused, Sets, Tries};
 
 /// Converts a value; none leaves the setting as it is.
 type Convert = fn(&str) -> Option<String>;
@@ -10,6 +10,8 @@ type Convert = fn(&str) -> Option<String>;
 pub(super) enum Meaning {
     /// It is this setting.
     Sets(&'static str, Convert),
+    /// The same, but an invalid value causes only a warning, because release 0.4 ignored the key.
+    Tries(&'static str, Convert),
     /// It goes into this setting together with other keys, in one of the modules beside this one.
     Joins(&'static str),
     /// These values say what Posthouse does anyway. Others refuse the start, for this reason.
@@ -155,10 +157,9 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
         Nothing("the provider's endpoints are found by discovery"),
     ),
     ("auth_oauth2.end_session_endpoint", Nothing("logging out ends the session at the broker only")),
-    (
-        "definitions.tls.* definitions.https.* definitions.skip_if_unchanged definitions.hashing.*",
-        Nothing("definitions are read from a file at every start"),
-    ),
+    ("definitions.skip_if_unchanged", Tries("server.skip_unchanged_definitions", same)),
+    ("definitions.hashing.*", Nothing("files are compared by an Argon2id hash")),
+    ("definitions.tls.* definitions.https.*", Nothing("definitions are read from a file")),
     ("ssl_options.verify", Sets("tls.verify", same)),
     ("ssl_options.fail_if_no_peer_cert", Sets("tls.fail_if_no_peer_cert", same)),
     ("TLS.certfile", Joins("tls.certfile")),

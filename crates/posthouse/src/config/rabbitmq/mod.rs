@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use super::error::{ConfigError, Origin};
 use super::layers::{self, One};
 use super::units::Given;
-use super::{Loaded, conf_files};
+use super::{FIELDS, Loaded, Machine, Settings, conf_files};
 use crate::output::one_line::escaped;
 pub(crate) use image::Image;
 use keys::Meaning;
@@ -69,7 +69,13 @@ pub(super) fn read(path: &Path, variables: &Variables, loaded: &mut Loaded) -> R
         terms.read_arguments(variables)?;
     }
     let whole = Origin::File { path: path.to_owned(), line: 1 };
-    let mut to = Translation { entries: &entries, whole, given: Vec::new(), warnings: &mut loaded.warnings };
+    let mut to = Translation {
+        entries: &entries,
+        whole,
+        given: Vec::new(),
+        newly_enforced: Vec::new(),
+        warnings: &mut loaded.warnings,
+    };
     let plugins = match variables.get("RABBITMQ_ENABLED_PLUGINS").filter(|_| is_image) {
         Some(names) => Some(plugins::names_in(names)),
         None => plugins::read(&plugins::path(directory, variables.get(plugins::VARIABLE)))?,
@@ -81,6 +87,7 @@ pub(super) fn read(path: &Path, variables: &Variables, loaded: &mut Loaded) -> R
         to.check_erlang_terms(&advanced)?;
         to.check_erlang_terms(&directory.join("rabbitmq.config"))?;
     }
+    loaded.newly_enforced = to.newly_enforced;
     Ok(to.given)
 }
 
@@ -106,6 +113,8 @@ struct Translation<'a> {
     /// The origin of settings that follow from RabbitMQ's defaults.
     whole: Origin,
     given: Vec<One>,
+    /// See [`Loaded::newly_enforced`].
+    newly_enforced: Vec<String>,
     warnings: &'a mut Vec<String>,
 }
 
@@ -137,6 +146,11 @@ impl Translation<'_> {
                     .into_iter()
                     .for_each(|value| self.set_given(setting, text(value), Some(entry)));
             }
+            Some(Meaning::Tries(setting, convert)) => {
+                convert(&entry.value)
+                    .into_iter()
+                    .for_each(|value| self.try_set(setting, Given::One(value), entry));
+            }
             Some(Meaning::Joins(_)) => {}
             Some(Meaning::Only(values, _)) if values.contains(&&*entry.value) => {}
             Some(Meaning::Only(_, why) | Meaning::Refused(why)) => return Err(entry.refusal(why)),
@@ -163,6 +177,27 @@ impl Translation<'_> {
         debug_assert!(field.is_some(), "{setting} is no setting");
         let origin = from.map_or(&self.whole, |entry| &entry.origin);
         self.given.extend(field.map(|field| One { field, value, origin: origin.clone() }));
+    }
+
+    /// Sets a value for a key that release 0.4 ignored. That release started with any value, so a value that the
+    /// setting refuses causes only a warning.
+    fn try_set(&mut self, setting: &str, value: Given, from: &Entry) {
+        let (section, key) = setting.split_once('.').unwrap_or_default();
+        if let Some(absent) = crate::parts::refuse_section(section) {
+            return self.warn(from, &absent);
+        }
+        let mut scratch = Settings::new(Machine { memory: 0 });
+        match layers::find(section, key).map(|field| (FIELDS[field].set)(&mut scratch, &value)) {
+            Some(Err(expected)) => self.warn_unenforced(from, &format!("expected {expected}")),
+            _ => {
+                self.newly_enforced.push(from.key.clone());
+                self.set_given(setting, value, Some(from));
+            }
+        }
+    }
+
+    fn warn_unenforced(&mut self, Entry { origin, key, .. }: &Entry, advice: &str) {
+        self.warnings.push(escaped(&format!("{origin}: the restriction {key} is NOT enforced: {advice}")));
     }
 
     /// Gives a list the values of all keys below a prefix, if there are any.
@@ -211,7 +246,13 @@ pub(super) fn translate_texts(
     terms.read_file(path, advanced)?;
     terms.read_arguments(&variables)?;
     let whole = Origin::File { path: path.to_owned(), line: 1 };
-    let mut to = Translation { entries: &entries, whole, given: Vec::new(), warnings: &mut Vec::new() };
+    let mut to = Translation {
+        entries: &entries,
+        whole,
+        given: Vec::new(),
+        newly_enforced: Vec::new(),
+        warnings: &mut Vec::new(),
+    };
     to.translate_all(Some(&plugins::names_in(enabled)), &variables, memory_bytes)?;
     Ok(to.given)
 }

@@ -19,7 +19,9 @@ fn tables() -> String {
     let mut others = "## Keys without an effect\n\n| key | why |\n|---|---|\n".to_owned();
     for (patterns, meaning) in KEYS {
         let (table, cells) = match *meaning {
-            Meaning::Sets(setting, _) | Meaning::Joins(setting) => (&mut settings, codes([setting])),
+            Meaning::Sets(setting, _) | Meaning::Tries(setting, _) | Meaning::Joins(setting) => {
+                (&mut settings, codes([setting]))
+            }
             Meaning::Only(values, why) => {
                 (&mut refused, format!("{} | {why}", codes(values.iter().copied())))
             }

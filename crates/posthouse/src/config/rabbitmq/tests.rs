@@ -34,7 +34,7 @@ fn shown(loaded: &Loaded, setting: &str) -> String {
 #[test]
 fn table_names_settings_that_exist() {
     for (_, meaning) in KEYS {
-        if let Meaning::Sets(setting, _) | Meaning::Joins(setting) = meaning {
+        if let Meaning::Sets(setting, _) | Meaning::Tries(setting, _) | Meaning::Joins(setting) = meaning {
             assert!(
                 setting.split_once('.').and_then(|(section, key)| layers::find(section, key)).is_some(),
                 "{setting}"

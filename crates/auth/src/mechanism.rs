@@ -10,6 +10,23 @@ pub const OFFERED: &str = "PLAIN AMQPLAIN ANONYMOUS";
 /// The mechanism that is offered besides to clients whose certificate names a user.
 pub const EXTERNAL: &str = "EXTERNAL";
 
+/// The protocols in which a way to log in is allowed. The default has all.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Protocols(pub Vec<&'static str>);
+
+impl Protocols {
+    /// Whether this has a protocol, whose name may end with a version, as in `amqp091`.
+    pub fn contains(&self, protocol: &str) -> bool {
+        self.0.iter().any(|name| protocol.starts_with(name))
+    }
+}
+
+impl Default for Protocols {
+    fn default() -> Self {
+        Self(vec!["amqp", "http", "kafka", "mqtt", "stomp", "stream"])
+    }
+}
+
 /// A way to log in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mechanism {

@@ -91,6 +91,12 @@ pub enum PasswordError {
     /// The password is blank; such a password never logs in.
     #[error("expected a password, got a blank one")]
     Blank,
+    /// The password is shorter than the settings allow.
+    #[error("expected a password of at least {0} bytes, got a shorter one")]
+    TooShort(usize),
+    /// The password does not match the pattern of the settings.
+    #[error("expected a password that matches auth.password_pattern, got another one")]
+    NoMatch,
     /// The hash algorithm is not supported.
     #[error("expected the hashing algorithm argon2id, pbkdf2-sha256, sha256, sha512 or md5, got '{0}'")]
     UnknownAlgorithm(String),

@@ -106,6 +106,7 @@ mod tests {
             crl_file: None,
             client_certificates: ClientCertificates::Required,
             speaks_tls12: true,
+            restrictions: Default::default(),
             login_from: LoginFrom::CommonName,
             client_id_from: None,
         }

@@ -17,6 +17,7 @@ pub mod outgoing;
 pub mod peer;
 pub mod pieces;
 pub mod proxy;
+pub mod restrictions;
 mod revocations;
 mod self_signed;
 pub mod server;

@@ -23,6 +23,7 @@ use crate::expiry;
 use crate::files::{authorities, certificates, complete_chain, private_key, revocations};
 use crate::hello::{HEADER_BYTES, Hello};
 use crate::peer::{LoginFrom, Names, PeerCertificate};
+use crate::restrictions::Restrictions;
 
 /// Settings of all TLS listeners.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -39,6 +40,8 @@ pub struct TlsSettings {
     pub client_certificates: ClientCertificates,
     /// Whether TLS 1.2 is spoken besides 1.3.
     pub speaks_tls12: bool,
+    /// The allowed cipher suites and certificate chains.
+    pub restrictions: Restrictions,
     /// The name in a client's certificate that `EXTERNAL` logs in.
     pub login_from: LoginFrom,
     /// The name that is its identifier in MQTT, if there is to be one.
@@ -246,7 +249,7 @@ impl Current {
     fn load(settings: &TlsSettings) -> Result<Self, TlsError> {
         // Before the files, so that a change in between is noticed.
         let stamps = stamps(settings);
-        let provider = crate::provider();
+        let provider = settings.restrictions.provider();
         let (certificates, keys) = (&settings.cert_files, &settings.key_files);
         if certificates.len() != keys.len() || certificates.is_empty() {
             return Err(TlsError::Unpaired(certificates.len(), keys.len()));
@@ -263,7 +266,8 @@ impl Current {
             ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(versions)?;
         let builder = match settings.client_certificates {
             ClientCertificates::Ignored => builder.with_no_client_auth(),
-            _ => builder.with_client_cert_verifier(verifier(settings, provider)?),
+            _ => builder
+                .with_client_cert_verifier(settings.restrictions.limit_depth(verifier(settings, provider)?)),
         };
         let by_name = Arc::new(ByName(by_name));
         let for_nodes = ServerConfig::builder_with_provider(crate::provider())

@@ -66,6 +66,7 @@ impl Site {
             crl_file: None,
             client_certificates: ClientCertificates::Optional,
             speaks_tls12: true,
+            restrictions: Default::default(),
             login_from: LoginFrom::DistinguishedName,
             client_id_from: None,
         };

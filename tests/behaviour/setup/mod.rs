@@ -6,6 +6,8 @@ mod greeting;
 mod hardened;
 mod identity;
 mod printed_settings;
+mod rabbitmq_conf;
+mod rabbitmq_tls;
 mod small_devices;
 mod terminal;
 pub(crate) mod unchanged_definitions;

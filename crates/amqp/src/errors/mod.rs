@@ -28,6 +28,11 @@ pub fn too_many_channels(opened: u32, channel_max: u32) -> ReplyError {
     ReplyError::new(NotAllowed, text)
 }
 
+/// The node has as many channels as it may have. No channel is open yet, so this closes the connection.
+pub fn node_channel_limit(reason: &dyn std::fmt::Display) -> ReplyError {
+    ReplyError::new(NotAllowed, reason.to_string())
+}
+
 /// The user has as many channels as they may have.
 pub fn user_channel_limit(user: &str, limit: u32) -> ReplyError {
     let text = format!(

@@ -166,6 +166,8 @@ fn broker_errors_about_permissions_and_what_exists() {
         (BrokerError::NotEmpty(queue("x")), Conflict, 406, "queue 'x' in vhost '/' not empty"),
         (BrokerError::QueueLimit { queue: own("newq"), vhost: own("/"), limit: 1 }, Limit, 406,
             "cannot declare queue 'newq': queue limit in vhost '/' (1) is reached"),
+        (BrokerError::BrokerLimit { objects: "queues", limit: 1 }, Limit, 406,
+            "the broker's limit of queues (1) is reached"),
         (BrokerError::OlderNode("that"), Invalid, 406,
             "a node has an older version, or has not been connected: upgrade and start all nodes for that"),
         (BrokerError::MessageTooLarge { size: 17825792, max: 16777216 }, Limit, 406,

@@ -18,8 +18,10 @@ use posthouse_model::limits::UserLimits;
 use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, RwLock};
+use posthouse_model::text::pattern::Pattern;
 
 use crate::grant::Grant;
+use crate::mechanism::Protocols;
 use crate::password::{HashCost, PasswordError, PasswordHash};
 use crate::permissions::{Access, Granted, InvalidPattern, Permissions};
 use crate::providers::Backend;
@@ -60,14 +62,41 @@ pub struct AuthSettings {
     pub tokens: Option<Arc<Verifier>>,
     /// Who verifies logins.
     pub providers: Providers,
+    /// The protocols whose clients may log in by a password.
+    pub password_logins: Protocols,
+    /// The protocols whose clients may log in by a certificate.
+    pub certificate_logins: Protocols,
+    /// The minimum length of a new password, in bytes.
+    pub password_min_length: usize,
+    /// A regular expression that a new password must match.
+    pub password_pattern: Option<String>,
 }
 
 impl AuthSettings {
+    /// Checks a new password.
+    ///
+    /// # Errors
+    /// It is too short, or does not match the pattern.
+    pub fn check_password_rules(&self, password: &[u8]) -> Result<(), PasswordError> {
+        if password.len() < self.password_min_length {
+            return Err(PasswordError::TooShort(self.password_min_length));
+        }
+        let text = String::from_utf8_lossy(password);
+        let matches =
+            |pattern: &str| Pattern::new(pattern).is_ok_and(|it| it.matches(&text).unwrap_or(false));
+        if self.password_pattern.as_deref().is_none_or(matches) {
+            Ok(())
+        } else {
+            Err(PasswordError::NoMatch)
+        }
+    }
+
     /// Hashes a new password. Takes as long as a login: call it on a blocking thread.
     ///
     /// # Errors
-    /// It is blank, or the system has no random numbers.
+    /// It is blank or breaks a rule, or the system has no random numbers.
     pub fn hash(&self, password: &[u8]) -> Result<PasswordHash, PasswordError> {
+        self.check_password_rules(password)?;
         match self.scram {
             true => PasswordHash::with_scram_key(password, self.hash_cost),
             false => PasswordHash::new(password, self.hash_cost),
@@ -85,6 +114,10 @@ impl Default for AuthSettings {
             scram: false,
             tokens: None,
             providers: Providers::default(),
+            password_logins: Protocols::default(),
+            certificate_logins: Protocols::default(),
+            password_min_length: 0,
+            password_pattern: None,
         }
     }
 }

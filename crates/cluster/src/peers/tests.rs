@@ -244,6 +244,7 @@ fn tls(dir: &Path) -> NodeTls {
         crl_file: None,
         client_certificates: ClientCertificates::Ignored,
         speaks_tls12: true,
+        restrictions: Default::default(),
         login_from: LoginFrom::CommonName,
         client_id_from: None,
     };

@@ -93,7 +93,8 @@ pub(crate) async fn log_in(
 /// Whether the console accepts the way in which a user has logged in.
 pub(crate) fn may_have_session(shared: &Shared, user: &Identity) -> bool {
     user.backend() == Backend::OAuth2
-        || shared.facts.sign_on.as_ref().is_none_or(|sign_on| !sign_on.is_required)
+        || (shared.facts.sign_on.as_ref().is_none_or(|sign_on| !sign_on.is_required)
+            && shared.broker.authorities().settings().password_logins.contains("http"))
 }
 
 /// Authenticates a client by a password or a token.

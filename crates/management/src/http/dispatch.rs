@@ -63,10 +63,13 @@ pub(crate) async fn admit(
     // Unknown paths need a login too, so that anonymous clients cannot discover routes.
     // Serializers have no tag, and take a 404 to mean that the registry lacks a feature.
     let is_registry = request.path.get(1).is_some_and(|part| part == api::registry::PATH);
-    let needs = route.map_or(if is_registry { Needs::Login } else { Needs::Management }, |route| route.needs);
+    let restrictions = &shared.facts.site.restrictions;
+    let needs = route.map_or(if is_registry { Needs::Login } else { Needs::Management }, |route| {
+        restrictions.needs_of(route)
+    });
     let caller = match needs {
         Needs::Nothing => None,
-        _ if service == Service::Metrics => None,
+        _ if service == Service::Metrics && !restrictions.metrics_need_login => None,
         _ => {
             shared.broker.until_leased().await.map_err(|paused| Refusal::unavailable(paused.to_string()))?;
             let login = access::log_in(shared, &request.headers, peer).await;
@@ -75,7 +78,10 @@ pub(crate) async fn admit(
     };
     if let Some(caller) = &caller {
         let who = (&**caller, peer);
-        needs.check(caller).inspect_err(|why| audit::note_denial(shared, &request, route, who, why))?;
+        needs
+            .check(caller)
+            .and_then(|()| route.map_or(Ok(()), |route| restrictions.check(route, &request.path)))
+            .inspect_err(|why| audit::note_denial(shared, &request, route, who, why))?;
     }
     if !request.is_utf8 {
         return Err(Refusal::bad_request(

@@ -7,6 +7,7 @@ pub(crate) mod login;
 mod options;
 pub(crate) mod request;
 pub(crate) mod response;
+pub mod restrictions;
 pub(crate) mod route;
 pub mod server;
 mod service;

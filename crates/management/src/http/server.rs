@@ -11,7 +11,7 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::body::Body;
 use hyper::body::Incoming;
-use hyper::header::{LOCATION, ORIGIN};
+use hyper::header::{HeaderValue, LOCATION, ORIGIN, STRICT_TRANSPORT_SECURITY};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request as HttpRequest, Response};
@@ -87,7 +87,9 @@ impl HttpServer {
         let leases = Arc::new(Leases::default());
         let lender: Arc<dyn LeaseHolder> = leases.clone();
         broker.connections().add_lender(Arc::downgrade(&lender));
-        let sessions = Arc::new(Sessions::open(broker.console_sessions()));
+        let sessions = Arc::new(
+            Sessions::open(broker.console_sessions()).ending_after(facts.site.restrictions.session_timeout),
+        );
         sessions.serve(&broker);
         leases.serve(&broker);
         let shared = Arc::new(Shared {
@@ -225,7 +227,13 @@ async fn serve(
     let client = Arc::new(client);
     let service = service_fn(|request| {
         let (client, shared) = (client.clone(), shared.clone());
-        async move { Ok::<_, Infallible>(answer(request, &client, shared).await) }
+        async move {
+            let policy = shared.facts.site.restrictions.hsts_policy.as_deref();
+            let policy = policy.and_then(|policy| HeaderValue::from_str(policy).ok());
+            let mut response = answer(request, &client, shared).await;
+            response.headers_mut().extend(policy.map(|policy| (STRICT_TRANSPORT_SECURITY, policy)));
+            Ok::<_, Infallible>(response)
+        }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())

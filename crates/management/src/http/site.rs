@@ -8,6 +8,8 @@ use hyper::header::{
 use posthouse_identity::oidc::SignOn;
 use posthouse_node::monitoring::tally::LogRateLimiter;
 
+use super::restrictions::Restrictions;
+
 /// Settings of the API's listeners.
 #[derive(Clone, Debug, Default)]
 pub struct Site {
@@ -15,6 +17,8 @@ pub struct Site {
     pub path_prefix: String,
     /// Origins of pages that may call the API, or `*` for all.
     pub cors_origins: Vec<String>,
+    /// What the settings forbid.
+    pub restrictions: Restrictions,
 }
 
 impl Site {

@@ -106,6 +106,9 @@ pub enum BrokerError {
     /// The virtual host has as many queues as it may have.
     #[error("cannot declare queue '{queue}': queue limit in vhost '{vhost}' ({limit}) is reached")]
     QueueLimit { queue: String, vhost: String, limit: u32 },
+    /// The broker has as many objects of a kind as the section `[limits]` of its settings allows.
+    #[error("the broker's limit of {objects} ({limit}) is reached")]
+    BrokerLimit { objects: &'static str, limit: u32 },
     /// The message's body is larger than the broker is configured for; sizes in bytes.
     #[error("message size {size} is larger than configured max size {max}")]
     MessageTooLarge { size: u64, max: u64 },
@@ -377,6 +380,7 @@ impl BrokerError {
             | Self::VhostConnectionLimit { .. }
             | Self::UserConnectionLimit { .. }
             | Self::QueueLimit { .. }
+            | Self::BrokerLimit { .. }
             | Self::MessageTooLarge { .. }
             | Self::HeadersTooLarge { .. }
             | Self::TooManyStoredOffsets { .. } => ErrorKind::Limit,

@@ -21,6 +21,7 @@ pub fn add_vhost(broker: &Broker, name: &str, metadata: &Value) -> Result<()> {
     let checked = checked.ok_or(AdminError::InvalidVhostName(name.len()))?;
     let mut all = VhostMetadata::default();
     all.update(metadata)?;
+    broker.check_vhost_limit(name)?;
     if !broker.add_vhost(&checked, all) {
         return Err(AdminError::VhostExists(name.to_owned()));
     }

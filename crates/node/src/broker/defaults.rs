@@ -3,6 +3,8 @@
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 
+use super::limits::Limits;
+use super::new_vhosts::VhostRule;
 use crate::queue::handle::QueueHandle;
 
 /// The broker's defaults.
@@ -26,6 +28,14 @@ pub struct Defaults {
     pub topic_retention_bytes: Option<u64>,
     /// Whether a topic's exchange can be deleted only together with its partitions.
     pub protects_topics: bool,
+    /// The tags of a new broker's user.
+    pub user_tags: Vec<String>,
+    /// That user's patterns to configure, write and read.
+    pub user_permissions: [String; 3],
+    /// What new virtual hosts get.
+    pub vhost_rules: Vec<VhostRule>,
+    /// The limits across all virtual hosts.
+    pub limits: Limits,
 }
 
 impl Default for Defaults {
@@ -40,6 +50,10 @@ impl Default for Defaults {
             topic_retention_ms: None,
             topic_retention_bytes: None,
             protects_topics: false,
+            user_tags: vec!["administrator".to_owned()],
+            user_permissions: [".*"; 3].map(str::to_owned),
+            vhost_rules: Vec::new(),
+            limits: Limits::default(),
         }
     }
 }

@@ -42,7 +42,11 @@ impl Broker {
 
     /// Adds a virtual host; false when it already exists.
     pub fn add_vhost(&self, name: &Name, metadata: VhostMetadata) -> bool {
-        self.add_vhost_with(name, DeclarationId::draw(), metadata, &[])
+        let is_added = self.add_vhost_with(name, DeclarationId::draw(), metadata, &[]);
+        if is_added {
+            self.apply_vhost_rules(name);
+        }
+        is_added
     }
 
     /// Adds a virtual host, and stores changes of users in the same step. If the virtual host already exists, nothing

@@ -94,6 +94,7 @@ impl Client {
     /// Like [`Self::declare_queue`], with the counts that this node has: no other node is asked.
     pub fn declare_queue_here(&mut self, declaration: QueueDeclaration) -> Result<Declared, BrokerError> {
         self.check(Operation::from(&declaration))?;
+        self.broker.check_new_queue(&self.vhost, &declaration)?;
         self.broker.declare_queue(&self.vhost, declaration, self.info.id)
     }
 
@@ -153,6 +154,7 @@ impl Client {
     /// Declares an exchange, or checks that the existing one is equivalent.
     pub fn declare_exchange(&mut self, exchange: ExchangeRecord) -> Result<(), BrokerError> {
         self.check(Operation::from(&exchange))?;
+        self.broker.check_exchange_limit(&self.vhost, &exchange.name)?;
         self.broker.declare_exchange(&self.vhost, exchange)
     }
 

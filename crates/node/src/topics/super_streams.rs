@@ -173,6 +173,9 @@ fn add(
     existing: usize,
 ) -> Result<Vec<Arc<QueueHandle>>> {
     check(wanted)?;
+    broker.check_exchange_limit(vhost, &wanted.name)?;
+    wanted.partitions.iter().try_for_each(|it| broker.check_queue_type(vhost, &it.name, "stream"))?;
+    broker.check_queue_limit(vhost, &Vec::from_iter(wanted.partitions.iter().map(|it| it.name.as_str())))?;
     vhost.change(|inner| {
         let declarations = check_free(inner, vhost, wanted, existing)?;
         // While another node's new super stream arrives, its parts look like leftovers.

@@ -21,6 +21,7 @@ mod kafka;
 mod layers;
 mod left_out;
 mod named;
+mod new_vhosts;
 mod oauth2;
 mod profile;
 mod protection;

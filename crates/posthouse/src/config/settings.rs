@@ -5,11 +5,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use posthouse_admin::backup::BackupSettings;
+use posthouse_auth::mechanism::Protocols;
 use posthouse_auth::providers::Backend;
 use posthouse_backup::target::S3Settings;
 use posthouse_management::spans::Collector;
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
+use posthouse_node::broker::limits::Limits;
 use posthouse_node::database::DatabaseSettings;
 use posthouse_node::lifecycle::start::UndefinedQueues;
 use posthouse_node::repair::scrub::ScrubSettings;
@@ -23,6 +25,7 @@ use super::cluster::Cluster;
 use super::encryption::Encryption;
 use super::identity::{AuthHttp, BackendPair, Ldap};
 use super::kafka::Kafka;
+use super::new_vhosts::NewVhosts;
 use super::oauth2::OAuth2;
 use super::stomp::Stomp;
 use super::stream::Stream;
@@ -52,6 +55,10 @@ pub(crate) struct Settings {
     pub(crate) metrics: Metrics,
     /// `[tls]`
     pub(crate) tls: Tls,
+    /// `[limits]`
+    pub(crate) limits: Limits,
+    /// `[new_vhosts]`
+    pub(crate) new_vhosts: NewVhosts,
     /// `[memory]`
     pub(crate) memory: Memory,
     /// `[disk]`
@@ -268,6 +275,12 @@ pub(crate) struct Http {
     pub(crate) oauth_authorization_endpoint_params: Vec<(String, String)>,
     pub(crate) oauth_token_endpoint_params: Vec<(String, String)>,
     pub(crate) oauth_disable_basic_auth: bool,
+    /// This and the following: see [`posthouse_management::http::restrictions::Restrictions`].
+    pub(crate) hsts_policy: Option<String>,
+    pub(crate) session_timeout: Option<Duration>,
+    pub(crate) require_login_for_reference: bool,
+    pub(crate) lock_operator_policies: bool,
+    pub(crate) lock_replicas: bool,
 }
 
 /// `[metrics]`
@@ -275,6 +288,8 @@ pub(crate) struct Http {
 pub(crate) struct Metrics {
     /// Whether `/metrics` answers as `/metrics/per-object` does.
     pub(crate) per_object: bool,
+    /// Whether scrapers must log in.
+    pub(crate) require_login: bool,
     /// Addresses where metrics need no login; none when they are off.
     pub(crate) listeners: Vec<Address>,
     /// The same with TLS.
@@ -300,6 +315,10 @@ pub(crate) struct Tls {
     pub(crate) fail_if_no_peer_cert: bool,
     /// Enabled TLS versions.
     pub(crate) versions: Vec<TlsVersion>,
+    /// The allowed cipher suites; empty for all.
+    pub(crate) ciphers: Vec<&'static str>,
+    /// The maximum number of intermediate certificates of a client.
+    pub(crate) depth: Option<u8>,
     /// The name in a client's certificate that logs in.
     pub(crate) cert_login_from: LoginName,
     /// The type of subject alternative name that is used for login.
@@ -390,6 +409,15 @@ pub(crate) struct Auth {
     pub(crate) scram: bool,
     /// Who verifies logins, in this order.
     pub(crate) backends: Vec<BackendPair>,
+    /// The tags of the default user.
+    pub(crate) default_tags: Vec<String>,
+    /// The default user's patterns to configure, write and read.
+    pub(crate) default_permissions: [String; 3],
+    /// This and the following: see [`posthouse_auth::authorities::AuthSettings`].
+    pub(crate) password_logins: Protocols,
+    pub(crate) certificate_logins: Protocols,
+    pub(crate) password_min_length: usize,
+    pub(crate) password_pattern: Option<String>,
 }
 
 /// `[logging]`
@@ -485,11 +513,14 @@ impl Settings {
             http: Http::default(),
             metrics: Metrics {
                 per_object: false,
+                require_login: false,
                 listeners: vec![loopback(15_692)],
                 tls_listeners: Vec::new(),
                 proxy_protocol: false,
             },
             tls: Tls::default(),
+            limits: Limits::default(),
+            new_vhosts: NewVhosts::default(),
             memory: Memory {
                 total: machine.memory,
                 budget: Share::Percent(40),
@@ -504,15 +535,7 @@ impl Settings {
             scrub: ScrubSettings::default(),
             standby: Standby::default(),
             s3: S3Settings::default(),
-            auth: Auth {
-                loopback_users: vec!["guest".into()],
-                anonymous_user: Some("guest".into()),
-                anonymous_pass: None,
-                default_user: "guest".into(),
-                default_pass: "guest".into(),
-                scram: false,
-                backends: vec![BackendPair { authn: Backend::Internal, authz: Backend::Internal }],
-            },
+            auth: Auth::default(),
             auth_oauth2: OAuth2::default(),
             audit: Audit::default(),
             auth_ldap: Ldap::default(),
@@ -523,6 +546,26 @@ impl Settings {
             cluster: Cluster::default(),
             bridges: Vec::new(),
             databases: Vec::new(),
+        }
+    }
+}
+
+impl Default for Auth {
+    fn default() -> Self {
+        Self {
+            loopback_users: vec!["guest".into()],
+            anonymous_user: Some("guest".into()),
+            anonymous_pass: None,
+            default_user: "guest".into(),
+            default_pass: "guest".into(),
+            scram: false,
+            backends: vec![BackendPair { authn: Backend::Internal, authz: Backend::Internal }],
+            default_tags: vec!["administrator".into()],
+            default_permissions: [".*"; 3].map(str::to_owned),
+            password_logins: Protocols::default(),
+            certificate_logins: Protocols::default(),
+            password_min_length: 0,
+            password_pattern: None,
         }
     }
 }
@@ -544,6 +587,11 @@ impl Default for Http {
             oauth_authorization_endpoint_params: Vec::new(),
             oauth_token_endpoint_params: Vec::new(),
             oauth_disable_basic_auth: false,
+            hsts_policy: None,
+            session_timeout: None,
+            require_login_for_reference: false,
+            lock_operator_policies: false,
+            lock_replicas: false,
         }
     }
 }
@@ -608,6 +656,8 @@ impl Default for Tls {
             verify: Verify::None,
             fail_if_no_peer_cert: false,
             versions: vec![TlsVersion::V12, TlsVersion::V13],
+            ciphers: Vec::new(),
+            depth: None,
             cert_login_from: LoginName::Distinguished,
             cert_login_san_type: AlternativeName::Dns,
             cert_login_san_index: 0,

@@ -9,6 +9,11 @@ pub(crate) struct Stomp {
     pub(crate) tls_listeners: Vec<Address>,
     /// Listeners for STOMP over WebSocket, in addition to those of the HTTP API.
     pub(crate) web_listeners: Vec<Address>,
+    /// The user of clients without a login; none for the anonymous user.
+    pub(crate) default_login: Option<String>,
+    pub(crate) default_passcode: String,
+    /// Whether a NACK without the header `requeue` requeues its messages.
+    pub(crate) default_nack_requeue: bool,
     /// The virtual host of clients that name none.
     pub(crate) vhost: String,
     /// Further names of the broker, which stand for that virtual host in the header `host`.
@@ -25,6 +30,9 @@ impl Default for Stomp {
             listeners: Vec::new(),
             tls_listeners: Vec::new(),
             web_listeners: Vec::new(),
+            default_login: None,
+            default_passcode: "guest".to_owned(),
+            default_nack_requeue: true,
             vhost: "/".to_owned(),
             host_names: Vec::new(),
             proxy_protocol: false,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use posthouse_management::spans::Collector;
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
+use posthouse_model::text::pattern::Pattern;
 use posthouse_node::lifecycle::start::UndefinedQueues;
 use posthouse_sockets::Address;
 use posthouse_tls::peer::AlternativeName;
@@ -105,6 +106,11 @@ pub(super) fn versions(given: &Given) -> Result<Vec<TlsVersion>, String> {
     let parse = |text: &str| VERSIONS.iter().find(|(word, _)| *word == text).map(|(_, version)| *version);
     let versions: Option<Vec<_>> = given.list()?.into_iter().map(parse).collect();
     versions.filter(|versions| versions.contains(&TlsVersion::V13)).ok_or_else(expected)
+}
+
+/// Checks a regular expression.
+pub(super) fn pattern(text: &str) -> Result<String, String> {
+    Pattern::new(text).map(|_| text.to_owned()).map_err(|problem| format!("a regular expression ({problem})"))
 }
 
 pub(super) fn paths(given: &Given) -> Result<Vec<PathBuf>, String> {

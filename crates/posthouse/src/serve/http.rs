@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use posthouse_admin::backup::Backups;
 use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
+use posthouse_management::http::restrictions::Restrictions;
 use posthouse_management::http::server::{HttpListener, HttpServer};
 use posthouse_management::http::site::Site;
 use posthouse_management::http::web_socket::WebSockets;
@@ -59,6 +60,14 @@ pub(crate) fn serve(
         site: Site {
             path_prefix: loaded.settings.http.path_prefix.clone(),
             cors_origins: loaded.settings.http.cors_allow_origins.clone(),
+            restrictions: Restrictions {
+                hsts_policy: loaded.settings.http.hsts_policy.clone(),
+                session_timeout: loaded.settings.http.session_timeout,
+                metrics_need_login: loaded.settings.metrics.require_login,
+                reference_needs_login: loaded.settings.http.require_login_for_reference,
+                locks_operator_policies: loaded.settings.http.lock_operator_policies,
+                locks_replicas: loaded.settings.http.lock_replicas,
+            },
         },
         sign_on: identity::sign_on(&loaded.settings)?,
     };

@@ -70,27 +70,17 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
             max_consumers_per_channel: settings.amqp.max_consumers_per_channel,
             max_connections: settings.amqp.max_connections,
             node_name: settings.node_name(),
-            defaults: Defaults {
-                vhost: settings.server.default_vhost.clone(),
-                queue_type: Some(settings.server.default_queue_type)
-                    .filter(|kind| *kind != QueueKind::Classic),
-                of_activemq: settings.server.activemq_defaults,
-                consumer_timeout_ms: settings.amqp.consumer_timeout.map(|timeout| timeout.as_millis() as u64),
-                consumer_timeout_grace_ms: settings
-                    .amqp
-                    .consumer_timeout_grace
-                    .map(|time| time.as_millis() as u64),
-                filters_as_jms: settings.amqp.filters_as_jms,
-                topic_retention_ms: settings.kafka.retention.map(|time| time.as_millis() as u64),
-                topic_retention_bytes: settings.kafka.retention_size,
-                protects_topics: settings.server.protect_topics,
-            },
+            defaults: defaults(settings),
         },
         auth: AuthSettings {
             loopback_users: settings.auth.loopback_users.clone(),
             anonymous_user: settings.auth.anonymous_user.clone(),
             anonymous_password: settings.auth.anonymous_pass.clone(),
             scram: settings.auth.scram,
+            password_logins: settings.auth.password_logins.clone(),
+            certificate_logins: settings.auth.certificate_logins.clone(),
+            password_min_length: settings.auth.password_min_length,
+            password_pattern: settings.auth.password_pattern.clone(),
             tokens: settings.auth_oauth2.verifier()?.map(Arc::new),
             ..AuthSettings::default()
         },
@@ -103,6 +93,24 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
         serve_commands: posthouse_admin::serve_commands,
         on_fatal: die,
     })
+}
+
+fn defaults(settings: &Settings) -> Defaults {
+    Defaults {
+        vhost: settings.server.default_vhost.clone(),
+        queue_type: Some(settings.server.default_queue_type).filter(|kind| *kind != QueueKind::Classic),
+        of_activemq: settings.server.activemq_defaults,
+        consumer_timeout_ms: settings.amqp.consumer_timeout.map(|timeout| timeout.as_millis() as u64),
+        consumer_timeout_grace_ms: settings.amqp.consumer_timeout_grace.map(|time| time.as_millis() as u64),
+        filters_as_jms: settings.amqp.filters_as_jms,
+        topic_retention_ms: settings.kafka.retention.map(|time| time.as_millis() as u64),
+        topic_retention_bytes: settings.kafka.retention_size,
+        protects_topics: settings.server.protect_topics,
+        user_tags: settings.auth.default_tags.clone(),
+        user_permissions: settings.auth.default_permissions.clone(),
+        vhost_rules: settings.new_vhosts.rules(),
+        limits: settings.limits.clone(),
+    }
 }
 
 /// Returns the options of the log's files for a profile.

@@ -30,6 +30,12 @@ fn of_sessions(settings: &Settings) -> posthouse_server::stomp::StompSettings {
     let own = ["localhost", &machine, node.rsplit('@').next().unwrap_or_default()].map(str::to_owned);
     posthouse_server::stomp::StompSettings {
         server: format!("{}/{}", settings.amqp.product, env!("CARGO_PKG_VERSION")),
+        default_login: settings
+            .stomp
+            .default_login
+            .clone()
+            .map(|user| (user, settings.stomp.default_passcode.clone())),
+        nack_requeues: settings.stomp.default_nack_requeue,
         vhost: settings.stomp.vhost.clone(),
         host_names: [&own[..], &settings.stomp.host_names].concat(),
     }

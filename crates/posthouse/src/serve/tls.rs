@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use posthouse_model::lasting;
 use posthouse_tls::peer::LoginFrom;
+use posthouse_tls::restrictions::Restrictions;
 use posthouse_tls::server::{ClientCertificates, Tls, TlsSettings};
 use tokio::signal::unix::Signal;
 
@@ -53,6 +54,7 @@ pub(crate) fn load(settings: &Settings) -> Result<Option<Arc<Tls>>, String> {
             (Verify::Peer, true) => ClientCertificates::Required,
         },
         speaks_tls12: tls.versions.contains(&TlsVersion::V12),
+        restrictions: Restrictions { ciphers: tls.ciphers.clone(), depth: tls.depth },
         login_from: from(tls.cert_login_from),
         client_id_from: mqtt.ssl_cert_client_id_from.map(from),
     };

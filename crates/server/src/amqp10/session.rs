@@ -137,6 +137,9 @@ impl Connection {
         }
         let (begin, user) = (begin.clone(), self.client.identity.user.clone());
         self.after(self.client.broker.claim_channel(&user), move |this, claimed| {
+            if let Err(error) = this.client.broker.check_channel_limit() {
+                return this.fail(Fault::limit(error.to_string()));
+            }
             let limits = this.client.broker.authorities().user_limits(&user).unwrap_or_default();
             let max = limits::bound(limits.max_channels);
             if claimed.is_ok() && this.place.add_channel(max) {

@@ -128,7 +128,8 @@ async fn run_handshakes<O: Opening>(
             };
         }
         if let Step::Admit { vhost, identity } = step {
-            let admitted = logins::admission::admit(&shared.broker, &vhost, identity.clone()).await;
+            let admitted =
+                logins::admission::admit(&shared.broker, &vhost, identity.clone(), from.protocol).await;
             audit.admission(&identity, &vhost, admitted.as_ref().err());
             step = opening.admitted(admitted, out(&mut io.out));
         }
@@ -171,7 +172,11 @@ async fn secure(
         // Until then the node may not know all users.
         shared.broker.until_leased().await.map_err(io::Error::other)?;
         let exists = |user: &str| shared.broker.authorities().identity(user).is_some();
-        opening.certified(names.of_existing_user(exists));
+        let mut names = names.of_existing_user(exists);
+        if !shared.broker.authorities().settings().certificate_logins.contains(from.protocol) {
+            names.user = None;
+        }
+        opening.certified(names);
         if let Some(Mechanisms { certified: Some(user), offers_external }) = opening.mechanisms() {
             // Boxed, to keep the future of every connection small.
             *offers_external =

@@ -383,6 +383,7 @@ mod tests {
             crl_file: None,
             client_certificates: ClientCertificates::Ignored,
             speaks_tls12: false,
+            restrictions: Default::default(),
             login_from: LoginFrom::default(),
             client_id_from: None,
         };

@@ -18,6 +18,10 @@ use opening::Opening;
 pub struct StompSettings {
     /// The header `server` of CONNECTED.
     pub server: String,
+    /// The user and password of clients without a login; none for the anonymous user.
+    pub default_login: Option<(String, String)>,
+    /// Whether a NACK without the header `requeue` requeues its messages.
+    pub nack_requeues: bool,
     /// The virtual host of clients that name none.
     pub vhost: String,
     /// Names of this broker, which in the header `host` stand for that virtual host; `*` for every unknown name.

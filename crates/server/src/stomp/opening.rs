@@ -32,6 +32,8 @@ const BODY_BYTES_MAX: usize = 1 << 10;
 pub(crate) struct Agreed {
     pub(super) version: Version,
     pub(super) beats: Beats,
+    /// See [`StompSettings::nack_requeues`].
+    pub(super) nack_requeues: bool,
     /// The header `session` of CONNECTED.
     pub(super) session: Box<str>,
     /// The header `client-id`; empty without one.
@@ -73,7 +75,10 @@ impl Opening {
         let Connect { version, host, login, passcode, client_id, beats } = Connect::read(&frame)?;
         let proof = match (login.as_deref(), passcode.as_deref(), &self.certified) {
             (None, None, Some(user)) => Proof::Certificate(user.clone()),
-            (None, None, None) => Proof::anonymous(),
+            (None, None, None) => match &self.settings.default_login {
+                Some((user, password)) => Proof::password(user, password.as_bytes()),
+                None => Proof::anonymous(),
+            },
             // A token needs no user.
             (user, password, _) => {
                 Proof::password(user.unwrap_or_default(), password.unwrap_or_default().as_bytes())
@@ -81,7 +86,7 @@ impl Opening {
         };
         let (session, client_id) = (unique_name("session-").into(), client_id.unwrap_or_default().into());
         self.asked = Some(Asked {
-            agreed: Agreed { version, beats, session, client_id },
+            agreed: Agreed { version, beats, nack_requeues: self.settings.nack_requeues, session, client_id },
             vhost: self.vhost_of(host.as_deref()).to_owned(),
             mechanism: proof.mechanism().to_owned(),
         });

@@ -159,6 +159,6 @@ export function Exchange({ vhost, name, query }) {
     ${open === 'delete' && isTopic && html`<${DeleteTopic} vhost=${vhost} name=${name} next="#/exchanges" onClose=${() => setOpen('')} />`}
     ${open === 'delete' && !isTopic && html`
       <${Confirm} title=${t('Delete {name}', { name })} action=${t('Delete')} name=${name} onSubmit=${remove} onClose=${() => setOpen('')}>
-        ${t('Its {n} binding is lost. Programs that publish to it fail.|Its {n} bindings are lost. Programs that publish to it fail.', { n: bindings?.total_count ?? 0 })}
+        ${t('Its {n} binding is lost. Programs that publish to it fail.|Its {n} bindings are lost. Programs that publish to it fail.', { n: (bindings?.total_count ?? 0) + into.filter((/** @type {any} */ it) => it.source !== name).length })}
       <//>`}`;
 }

@@ -65,6 +65,8 @@ pub(crate) struct Sessions {
     ended: Mutex<VecDeque<Key>>,
     /// The file that persists the sessions; locked while it is written.
     file: Mutex<Option<SmallFile>>,
+    /// A shorter age than [`AGE_MAX`], if the settings have one.
+    timeout: Option<Duration>,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -123,7 +125,12 @@ impl Sessions {
         let rows = stored["sessions"].as_array().filter(|_| stored["v"] == VERSION);
         let known = rows.into_iter().flatten().filter_map(Session::from_json).collect();
         let ended = stored["ended"].as_array().into_iter().flatten().filter_map(read_key).collect();
-        Self { known: Mutex::new(known), ended: Mutex::new(ended), file: Mutex::new(file) }
+        Self { known: Mutex::new(known), ended: Mutex::new(ended), file: Mutex::new(file), timeout: None }
+    }
+
+    /// Makes sessions end this long after their login.
+    pub(crate) fn ending_after(self, timeout: Option<Duration>) -> Self {
+        Self { timeout, ..self }
     }
 
     /// Persists the sessions. On failure, such as a full disk, none survives the next restart: the old file is removed
@@ -195,7 +202,9 @@ impl Sessions {
             None => authorities.accepts(Backend::Internal, Backend::Internal),
         };
         let is_stored = grant.as_deref().is_none_or(Grant::is_of_stored_user);
+        let age = Duration::from_millis(now_ms().saturating_sub(session.began_ms));
         if session.is_over(now)
+            || self.timeout.is_some_and(|timeout| age > timeout)
             || !holds
             || (is_stored && !authorities.user(&session.user).is_some_and(is_same))
         {

@@ -71,6 +71,7 @@ impl Client {
         if self.awaits_deletion(claim, self.vhost.find_queue(&declaration.name).as_slice()) {
             return Ok(None);
         }
+        self.broker.check_new_queue(&self.vhost, declaration)?;
         let mut declaration = declaration.clone();
         declaration.arguments.0.retain(|(name, _)| name != NAME_PREFIX);
         // Under the lock, so that concurrent claims count towards the queue limit.
@@ -111,6 +112,7 @@ impl Client {
         self.vhost.check_not_deleted()?;
         claim.existed = self.vhost.with_topology(|topology| topology.check_declaration(exchange))?.is_none();
         if !claim.existed {
+            self.broker.check_exchange_limit(&self.vhost, &exchange.name)?;
             let change = TopologyChange::PutExchange(exchange.clone());
             let record = records::topology_change(self.vhost.name(), &change);
             definitions.claim(claim, self, DeclarationId::draw().stamp(record), &[]);

@@ -69,6 +69,7 @@ pub(super) fn hash_ahead(options: &StartOptions) -> Result<Option<Hashing>, Star
 
 /// Hashes the default user's password.
 fn hash_first(password: &str, settings: &AuthSettings) -> Result<PasswordHash, PasswordError> {
+    settings.check_password_rules(password.as_bytes())?;
     match password {
         // This password is in every manual: a hash that is slow to guess would protect nothing, and delay the start. It
         // has no key for SCRAM.
@@ -90,8 +91,10 @@ fn first_start(
         let hashed = hashing.and_then(|hashing| hashing.join().ok());
         let hashed = hashed.unwrap_or_else(|| hash_first(password, authorities.settings()));
         user = authorities.add_user_with(name, Some(hashed.map_err(AuthError::from)?))?;
-        user.extend(authorities.set_user_tags(name, vec!["administrator".to_owned()])?);
-        user.extend(authorities.set_permissions(name, vhost, ".*", ".*", ".*")?);
+        let defaults = &broker.settings().defaults;
+        let [configure, write, read] = &defaults.user_permissions;
+        user.extend(authorities.set_user_tags(name, defaults.user_tags.clone())?);
+        user.extend(authorities.set_permissions(name, vhost, configure, write, read)?);
         broker.note_new_user();
     }
     if broker.vhosts().list().is_empty() {
@@ -99,6 +102,7 @@ fn first_start(
         let metadata = VhostMetadata { description, ..VhostMetadata::default() };
         // In one step: other nodes of a new cluster serve clients as soon as they have any definition.
         broker.add_vhost_with(vhost, DeclarationId::draw(), metadata, &user);
+        broker.apply_vhost_rules(vhost);
     } else {
         broker.store().persist_auth(&user);
     }

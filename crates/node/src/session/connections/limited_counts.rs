@@ -15,6 +15,8 @@ use crate::session::connections::Connections;
 pub(super) struct Counts {
     users: HashMap<Name, UserCount, foldhash::quality::RandomState>,
     vhosts: HashMap<Name, u32, foldhash::quality::RandomState>,
+    /// Only the protocols that have a limit.
+    protocols: HashMap<&'static str, u32, foldhash::quality::RandomState>,
     claimed: HashMap<Limited, u32, foldhash::quality::RandomState>,
     sole_names: HashSet<Limited, foldhash::quality::RandomState>,
     pub(super) channels_opened: u64,
@@ -89,11 +91,24 @@ impl Drop for SoleName {
 pub struct Place {
     user: Name,
     vhost: Name,
+    protocol: Option<&'static str>,
     channels: u32,
     counts: Arc<Mutex<Counts>>,
 }
 
 impl Place {
+    /// Counts the connection for its protocol too, unless that has `max` connections already.
+    pub(crate) fn add_protocol(&mut self, protocol: &'static str, max: u32) -> Result<(), BrokerError> {
+        let mut counts = self.counts.lock();
+        let count = counts.protocols.entry(protocol).or_default();
+        if *count >= max {
+            return Err(BrokerError::ConnectionLimit(max));
+        }
+        *count += 1;
+        self.protocol = Some(protocol);
+        Ok(())
+    }
+
     /// Counts a channel, unless the user has `max` already. Returns whether it was counted.
     pub fn add_channel(&mut self, max: Option<u32>) -> bool {
         let mut counts = self.counts.lock();
@@ -122,6 +137,9 @@ impl Drop for Place {
     fn drop(&mut self) {
         let mut counts = self.counts.lock();
         counts.channels_closed += u64::from(self.channels);
+        if let Some(protocol) = self.protocol {
+            counts.protocols.entry(protocol).and_modify(|count| *count -= 1);
+        }
         if let Some(user) = counts.users.get_mut(&self.user) {
             user.connections -= 1;
             user.channels = user.channels.saturating_sub(self.channels);
@@ -177,7 +195,13 @@ impl Connections {
         }
         *counts.vhosts.entry(vhost.clone()).or_default() += 1;
         counts.users.entry(user.clone()).or_default().connections += 1;
-        Ok(Place { user: user.clone(), vhost: vhost.clone(), channels: 0, counts: self.counts.clone() })
+        Ok(Place {
+            user: user.clone(),
+            vhost: vhost.clone(),
+            protocol: None,
+            channels: 0,
+            counts: self.counts.clone(),
+        })
     }
 }
 

@@ -32,6 +32,7 @@ pub async fn admit(
     broker: &Arc<Broker>,
     vhost: &str,
     identity: Arc<Identity>,
+    protocol: &'static str,
 ) -> Result<Admitted, BrokerError> {
     if broker.connections().is_drained() {
         return Err(BrokerError::Drained);
@@ -56,7 +57,10 @@ pub async fn admit(
         }
         _ => BrokerError::UserConnectionLimit { user: user.to_string(), limit },
     })?;
-    let place = broker.connections().take_place((name, vhost_max), (user, user_max))?;
+    let mut place = broker.connections().take_place((name, vhost_max), (user, user_max))?;
+    if let Some(max) = broker.settings().defaults.limits.connections_of(protocol) {
+        place.add_protocol(protocol, max)?;
+    }
     let access = authorities.access_of(&identity, vhost.name())?;
     Ok(Admitted { identity, vhost, access: Some(access), place })
 }

@@ -58,6 +58,16 @@ async fn verify(
 ) -> Result<Arc<Identity>, Refusal> {
     let (authorities, is_loopback) =
         (broker.authorities(), peer.address.is_loopback() && !peer.is_unlisted_page);
+    let is_password = match &proof {
+        Proof::Response(mechanism, _) => mechanism != "ANONYMOUS",
+        Proof::Scram(..) => true,
+        // Other protocols send a token in place of a password.
+        Proof::Token(_) => peer.protocol != "http",
+        Proof::Certificate(_) => false,
+    };
+    if is_password && !authorities.settings().password_logins.contains(peer.protocol) {
+        return Err(Refusal::UnknownMechanism(proof.mechanism().to_owned()));
+    }
     let origin = providers::Origin { address: Some(peer.address.to_canonical()), device };
     match attempt_of(authorities, &proof, &origin) {
         Some(attempt) => {

@@ -78,6 +78,7 @@ macro_rules! field {
 
 mod identity;
 mod kafka;
+mod restrictions;
 mod stomp;
 mod stream;
 
@@ -88,7 +89,7 @@ pub(super) static FIELDS: LazyLock<Vec<&Field>> = LazyLock::new(|| {
     all.splice(after_mqtt..after_mqtt, kafka::FIELDS);
     all.splice(after_mqtt..after_mqtt, stomp::FIELDS);
     all.splice(after_mqtt..after_mqtt, stream::FIELDS);
-    for field in identity::FIELDS {
+    for field in identity::FIELDS.iter().chain(restrictions::FIELDS) {
         let last_of = |is_it: &dyn Fn(&str) -> bool| all.iter().rposition(|known| is_it(known.section));
         let last =
             last_of(&|section| section == field.section).or_else(|| last_of(&|it| it.starts_with("auth")));

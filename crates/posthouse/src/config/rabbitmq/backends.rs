@@ -9,6 +9,7 @@ use posthouse_model::text::percent;
 use super::Translation;
 use super::keys::{Meaning, meaning_of};
 use super::lines::{Entries, Entry};
+use super::numbers::Range;
 use crate::config::error::ConfigError;
 use crate::config::identity::{self, ARROW, BackendPair};
 use crate::config::units::Given;
@@ -25,6 +26,17 @@ const ROLES: [&str; 2] = ["authn", "authz"];
 
 /// Keys whose values are durations in milliseconds.
 const DURATIONS: [&str; 3] = ["auth_ldap.timeout", "auth_http.request_timeout", "auth_cache.cache_ttl"];
+
+const TIMEOUTS: Range = Range(100, 60_000, "ms");
+const CACHE_TIMES: Range = Range(1_000, 86_400_000, "ms");
+
+/// Whether a key belongs to LDAP or OAuth 2.0, and no entry names that backend.
+pub(super) fn is_of_unused_backend(entries: &Entries, entry: &Entry) -> bool {
+    let listed = [entries.below("auth_backends"), entries.below("auth_cache")].concat();
+    ["ldap", "oauth"].into_iter().any(|name| {
+        entry.key.starts_with(&format!("auth_{name}")) && listed.iter().all(|it| !it.value.contains(name))
+    })
+}
 
 pub(super) fn translate(to: &mut Translation<'_>) -> Result<(), ConfigError> {
     let (entries, backends) = (to.entries, backends(to)?);
@@ -130,7 +142,8 @@ fn copy(to: &mut Translation<'_>, key: &str) {
         text if key.ends_with(".crl_check") => to.set(setting, text != "false", Some(entry)),
         text if key.ends_with("disable_basic_auth") => to.set(setting, text == "true", Some(entry)),
         "infinity" if DURATIONS.contains(&key) => {}
-        ms if DURATIONS.contains(&key) => to.set(setting, format!("{ms}ms"), Some(entry)),
+        ms if key == "auth_cache.cache_ttl" => to.set_nearest(setting, ms, CACHE_TIMES, entry),
+        ms if DURATIONS.contains(&key) => to.set_nearest(setting, ms, TIMEOUTS, entry),
         text if entry.is_cut => to.set_given(setting, Given::Unquoted(text.to_owned()), Some(entry)),
         text => to.set(setting, text, Some(entry)),
     }
@@ -142,7 +155,7 @@ fn directory(to: &mut Translation<'_>) {
     let is_cached =
         |entry: &Entry| entry.key.starts_with("auth_cache.cached_backend") && entry.value.ends_with("ldap");
     if let Some(ttl) = to.entries.get("auth_cache.cache_ttl").filter(|_| to.entries.all().any(is_cached)) {
-        to.set("auth_ldap.refresh_interval", format!("{}ms", ttl.value), Some(ttl));
+        to.set_nearest("auth_ldap.refresh_interval", &ttl.value, CACHE_TIMES, ttl);
     }
 }
 

@@ -1,6 +1,10 @@
 //! The table of RabbitMQ's keys, and what each means here.
 
-use Meaning::{Joins, Nothing, Only, Refused, Sets, Tries};
+use Meaning::{Joins, Nothing, Number, Only, Refused, Sets, Tries, Unenforced};
+
+use super::numbers::{self, Range};
+
+const SECONDS_MAX: u64 = u32::MAX as u64;
 
 /// Converts a value; none leaves the setting as it is.
 type Convert = fn(&str) -> Option<String>;
@@ -12,12 +16,16 @@ pub(super) enum Meaning {
     Sets(&'static str, Convert),
     /// The same, but an invalid value causes only a warning, because release 0.4 ignored the key.
     Tries(&'static str, Convert),
+    /// It is this setting. A number outside the range becomes the nearest one inside.
+    Number(&'static str, Convert, Range),
     /// It goes into this setting together with other keys, in one of the modules beside this one.
     Joins(&'static str),
     /// These values say what Posthouse does anyway. Others refuse the start, for this reason.
     Only(&'static [&'static str], &'static str),
     /// It refuses the start, for this reason.
     Refused(&'static str),
+    /// Unless it has one of these values, it restricts something that stays allowed here. A warning gives this advice.
+    Unenforced(&'static [&'static str], &'static str),
     /// It has no effect, for this reason.
     Nothing(&'static str),
 }
@@ -27,25 +35,55 @@ pub(super) enum Meaning {
 pub(super) const KEYS: &[(&str, Meaning)] = &[
     ("listeners.tcp listeners.tcp.*", Joins("amqp.listeners")),
     ("listeners.ssl listeners.ssl.*", Joins("amqp.tls_listeners")),
-    ("heartbeat", Sets("amqp.heartbeat", same)),
-    ("frame_max", Sets("amqp.frame_max", same)),
-    ("channel_max max_channels_per_connection", Sets("amqp.channel_max", channels)),
-    ("handshake_timeout", Sets("amqp.handshake_timeout", milliseconds)),
-    ("consumer_timeout", Sets("amqp.consumer_timeout", milliseconds)),
-    ("max_message_size", Sets("amqp.max_message_size", same)),
-    ("max_connections connection_max", Sets("amqp.max_connections", finite)),
-    ("consumer_max_per_channel", Sets("amqp.max_consumers_per_channel", finite)),
+    ("heartbeat", Number("amqp.heartbeat", same, Range(0, 65_535, ""))),
+    ("frame_max", Number("amqp.frame_max", frame_bytes, Range(4_096, 16 << 20, ""))),
+    (
+        "channel_max max_channels_per_connection",
+        Number("amqp.channel_max", zero_for_most, Range(1, 65_535, "")),
+    ),
+    ("handshake_timeout", Number("amqp.handshake_timeout", timeout, Range(100, 600_000, "ms"))),
+    ("consumer_timeout", Number("amqp.consumer_timeout", timeout, Range(100, SECONDS_MAX * 1_000, "ms"))),
+    ("max_message_size", Number("amqp.max_message_size", same, Range(1, 512 << 20, ""))),
+    ("max_connections connection_max", Number("amqp.max_connections", finite, Range(1, 10_000_000, ""))),
+    ("consumer_max_per_channel", Number("amqp.max_consumers_per_channel", finite, Range(1, 10_000_000, ""))),
     ("proxy_protocol", Sets("amqp.proxy_protocol", same)),
     ("cluster_partition_handling", Sets("cluster.pause_minority", pauses)),
     ("product.name", Sets("amqp.product", same)),
     ("default_user", Sets("auth.default_user", same)),
     ("default_pass", Sets("auth.default_pass", same)),
     ("default_vhost", Sets("server.default_vhost", same)),
-    ("default_queue_type", Sets("server.default_queue_type", same)),
+    ("default_queue_type", Sets("server.default_queue_type", queue_type)),
     ("anonymous_login_user", Sets("auth.anonymous_user", same)),
     ("anonymous_login_pass", Sets("auth.anonymous_pass", same)),
     ("loopback_users loopback_users.*", Joins("auth.loopback_users")),
-    ("auth_mechanisms.* mqtt.default_user mqtt.ssl_cert_login", Joins("auth.anonymous_user")),
+    ("auth_mechanisms.* mqtt.default_user", Joins("auth.anonymous_user")),
+    ("auth_mechanisms.* management.disable_basic_auth", Joins("auth.password_logins")),
+    (
+        "auth_mechanisms.* mqtt.ssl_cert_login stomp.ssl_cert_login stream.ssl_cert_login",
+        Joins("auth.certificate_logins"),
+    ),
+    (
+        "credential_validator.validation_backend credential_validator.min_length",
+        Joins("auth.password_min_length"),
+    ),
+    ("credential_validator.regexp", Joins("auth.password_pattern")),
+    ("default_user_tags.*", Joins("auth.default_tags")),
+    (
+        "default_permissions.configure default_permissions.write default_permissions.read",
+        Joins("auth.default_permissions"),
+    ),
+    ("default_permissions.*", Only(&[".*"], "the permissions are configure, write and read")),
+    ("default_users.*", Joins("new_vhosts.users")),
+    ("default_limits.vhosts.*", Joins("new_vhosts.limits")),
+    ("*.classic_queues.* *.max_in_memory_*", Nothing("as in RabbitMQ 4, policies have no such setting")),
+    ("default_policies.operator.*", Joins("new_vhosts.operator_policies")),
+    ("vhost_max", Tries("limits.vhosts", limit)),
+    ("cluster_queue_limit", Tries("limits.queues", limit)),
+    ("cluster_exchange_limit", Tries("limits.exchanges", limit)),
+    ("channel_max_per_node", Tries("limits.channels", limit)),
+    ("mqtt.max_connections", Tries("limits.mqtt_connections", limit)),
+    ("stomp.max_connections", Tries("limits.stomp_connections", limit)),
+    ("stream.max_connections", Tries("limits.stream_connections", limit)),
     (
         "auth_backends.* auth_cache.cached_backend auth_cache.cached_backend.authn auth_cache.cached_backend.authz",
         Joins("auth.backends"),
@@ -115,6 +153,7 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
         Sets("server.load_definitions", same),
     ),
     ("vm_memory_high_watermark.relative vm_memory_high_watermark.absolute", Joins("memory.watermark")),
+    ("total_memory_available_override_value", Joins("memory.watermark")),
     ("disk_free_limit.relative disk_free_limit.absolute", Joins("disk.free_limit")),
     ("log.console.level log.file.level log.default.level", Joins("logging.filter")),
     ("log.console.formatter", Sets("logging.format", format)),
@@ -125,10 +164,73 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
     ),
     ("cluster_formation.target_cluster_size_hint", Joins("cluster.expect")),
     ("distribution.listener.interface", Joins("cluster.listen")),
+    (
+        "quorum_queue.initial_cluster_size \
+         quorum_queue.continuous_membership_reconciliation.target_group_size",
+        Joins("cluster.replicas"),
+    ),
+    ("quorum_queue.member_placement_tag node_tags.*", Joins("cluster.zone")),
+    (
+        "raft.data_dir stream.data_dir",
+        Unenforced(&[], "all data is in server.data_dir, so put that on a lasting volume"),
+    ),
+    (
+        "prevent_startup_if_node_was_reset",
+        Unenforced(
+            &["false"],
+            "a node that was reset starts empty; only messages without their definitions refuse the start",
+        ),
+    ),
+    (
+        "queue_types.classic.enabled queue_types.quorum.enabled queue_types.stream.enabled",
+        Joins("limits.disabled_queue_types"),
+    ),
+    (
+        "exchange_types.* deprecated_features.*",
+        Unenforced(&["true"], "limit who may declare with configure permissions"),
+    ),
+    (
+        "message_interceptors.* mqtt.message_interceptors.*",
+        Unenforced(&["false"], "publishers can set these headers themselves, so do not trust them"),
+    ),
+    (
+        "stomp.default_topic_exchange",
+        Unenforced(&["amq.topic"], "/topic/ is amq.topic; use /exchange/ or topic permissions"),
+    ),
+    ("stomp.hide_server_info", Unenforced(&["false"], "clients learn the version once they have logged in")),
+    (
+        "ranch_connection_max web_mqtt.max_connections web_stomp.max_connections",
+        Unenforced(&["infinity"], "set max_connections, mqtt.max_connections or stomp.max_connections"),
+    ),
+    ("*.tcp.max_connections *.ssl.max_connections", Unenforced(&["infinity"], "set http.max_connections")),
+    ("session_max_per_connection", Unenforced(&[], "channel_max also limits sessions")),
+    (
+        "stomp.max_frame_size mqtt.max_packet_size_authenticated *.ws_opts.max_frame_size \
+         stream.max_uncompressed_sub_entry_batch_size",
+        Unenforced(&[], "set max_message_size, which applies to all protocols"),
+    ),
+    (
+        "initial_frame_max stream.initial_frame_max *_size_unauthenticated link_max_per_session \
+         management.http.max_body_size stream.max_super_stream_partitions",
+        Unenforced(&[], "a fixed limit applies"),
+    ),
+    ("runtime_parameters.limits.*", Unenforced(&[], "limit who has the tag policymaker")),
+    (
+        "management.http_log_dir http_dispatch.access_log_dir",
+        Unenforced(&[], "set audit.dir to record requests"),
+    ),
+    (
+        "amqp_client.ssl_options.* amqp10_client.ssl_options.*",
+        Unenforced(&[], "write the TLS options into each link's URI"),
+    ),
+    (
+        "auth_ldap.ssl_options.depth auth_ldap.ssl_options.ciphers.* auth_http.ssl_options.depth \
+         auth_http.ssl_options.ciphers.* auth_oauth2.https.depth",
+        Unenforced(&[], "restrict ciphers at the provider, and trust only its issuer in cacertfile"),
+    ),
+    ("web_stomp.allow_origins.*", Nothing("only the pages in http.allowed_origins may connect")),
     ("web_stomp.ssl.*", Nothing("WebSocket with TLS is served by the HTTPS listener, at /stomp")),
     ("web_stomp.ws_frame", Nothing("a frame is sent as text if it is UTF-8, and otherwise as binary")),
-    ("stomp.default_user stomp.default_pass", Nothing("a client without a login is anonymous_login_user")),
-    ("stomp.ssl_cert_login", Nothing("a client with a certificate and without a login is its user")),
     ("web_mqtt.ssl.*", Nothing("WebSocket with TLS is served by the HTTPS listener, at /mqtt")),
     (
         "amqp_client.* federation.* shovel.*",
@@ -166,8 +268,12 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
     ("TLS.keyfile", Joins("tls.keyfile")),
     ("TLS.cacertfile", Joins("tls.cacertfile")),
     ("TLS.verify TLS.fail_if_no_peer_cert", Joins("tls.verify")),
-    ("TLS.versions.* TLS.ciphers.*", Joins("tls.versions")),
-    ("ssl_cert_login_from", Sets("tls.cert_login_from", same)),
+    ("TLS.versions.*", Joins("tls.versions")),
+    ("TLS.ciphers.*", Joins("tls.ciphers")),
+    ("TLS.depth", Joins("tls.depth")),
+    ("mqtt.ssl_cert_login_san_type", Joins("tls.cert_login_san_type")),
+    ("mqtt.ssl_cert_login_san_index", Joins("tls.cert_login_san_index")),
+    ("ssl_cert_login_from", Sets("tls.cert_login_from", login_name)),
     ("ssl_cert_login_san_type", Sets("tls.cert_login_san_type", same)),
     ("ssl_cert_login_san_index", Sets("tls.cert_login_san_index", same)),
     (
@@ -177,6 +283,13 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
     ),
     ("management.ssl.ip management.ssl.port", Joins("http.tls_listeners")),
     ("management.path_prefix", Sets("http.path_prefix", same)),
+    ("*.hsts.policy", Sets("http.hsts_policy", same)),
+    ("management.login_session_timeout", Number("http.session_timeout", same, Range(1, 7 * 24 * 60, "m"))),
+    ("management.require_auth_for_api_reference", Sets("http.require_login_for_reference", same)),
+    ("management.restrictions.operator_policy_changes.disabled", Sets("http.lock_operator_policies", same)),
+    ("management.restrictions.quorum_queue_replica_operations.disabled", Sets("http.lock_replicas", same)),
+    ("management.restrictions.*", Only(&["false"], "the HTTP API cannot be restricted so")),
+    ("prometheus.authentication.enabled", Sets("metrics.require_login", same)),
     ("management.cors.allow_origins.*", Joins("http.cors_allow_origins")),
     ("prometheus.tcp.ip prometheus.tcp.port prometheus.tcp.listener", Joins("metrics.listeners")),
     ("prometheus.ssl.ip prometheus.ssl.port", Joins("metrics.tls_listeners")),
@@ -188,12 +301,15 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
     ("stream.advertised_port", Sets("stream.advertised_port", same)),
     ("stream.advertised_tls_host", Sets("stream.advertised_tls_host", same)),
     ("stream.advertised_tls_port", Sets("stream.advertised_tls_port", same)),
-    ("stream.frame_max", Sets("stream.frame_max", same)),
-    ("stream.heartbeat", Sets("stream.heartbeat", same)),
+    ("stream.frame_max", Number("stream.frame_max", frame_bytes, Range(4_096, 16 << 20, ""))),
+    ("stream.heartbeat", Number("stream.heartbeat", same, Range(0, 65_535, ""))),
     ("stream.proxy_protocol", Sets("stream.proxy_protocol", same)),
     ("stomp.listeners.tcp stomp.listeners.tcp.*", Joins("stomp.listeners")),
     ("stomp.listeners.ssl stomp.listeners.ssl.*", Joins("stomp.tls_listeners")),
     ("stomp.default_vhost", Sets("stomp.vhost", same)),
+    ("stomp.default_user", Tries("stomp.default_login", same)),
+    ("stomp.default_pass", Tries("stomp.default_passcode", same)),
+    ("stomp.default_nack_requeue", Tries("stomp.default_nack_requeue", same)),
     ("stomp.proxy_protocol", Sets("stomp.proxy_protocol", same)),
     ("web_stomp.tcp.ip web_stomp.tcp.port web_stomp.tcp.listener", Joins("stomp.web_listeners")),
     ("web_stomp.proxy_protocol", Sets("stomp.web_proxy_protocol", same)),
@@ -207,61 +323,68 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
     ("mqtt.durable_queue_type", Sets("mqtt.durable_queue_type", same)),
     ("mqtt.exchange", Sets("mqtt.exchange", same)),
     ("mqtt.ignore_colons_in_username", Sets("mqtt.ignore_colons_in_username", same)),
-    ("mqtt.prefetch", Sets("mqtt.prefetch", same)),
+    ("mqtt.prefetch", Number("mqtt.prefetch", zero_for_most, Range(1, 65_535, ""))),
     ("mqtt.proxy_protocol", Sets("mqtt.proxy_protocol", same)),
     ("mqtt.ssl_cert_client_id_from", Sets("mqtt.ssl_cert_client_id_from", same)),
-    ("mqtt.topic_alias_maximum", Sets("mqtt.topic_alias_maximum", same)),
+    ("mqtt.topic_alias_maximum", Number("mqtt.topic_alias_maximum", same, Range(0, 65_535, ""))),
     ("mqtt.vhost", Sets("mqtt.vhost", same)),
-    ("mqtt.max_session_expiry_interval_seconds", Sets("mqtt.max_session_expiry", session_seconds)),
-    ("mqtt.subscription_ttl", Sets("mqtt.max_session_expiry", session_milliseconds)),
-    ("mqtt.retained_message_store.max_messages", Sets("mqtt.max_retained_messages", finite)),
-    ("mqtt.retained_message_store.max_size_bytes", Sets("mqtt.max_retained_bytes", finite)),
-    ("default_permissions.*", Only(&[".*"], "the first user may do everything; import definitions instead")),
     (
-        "default_user_tags.administrator",
-        Only(&["true"], "the first user is an administrator; import definitions instead"),
-    ),
-    ("definitions.import_backend", Only(&["local_filesystem", "local"], "definitions are read from a file")),
-    (
-        "management.disable_basic_auth management.restrictions.*",
-        Only(&["false"], "the HTTP API cannot be restricted so"),
+        "mqtt.max_session_expiry_interval_seconds",
+        Number("mqtt.max_session_expiry", session_seconds, Range(1, SECONDS_MAX, "")),
     ),
     (
-        "prometheus.authentication.enabled",
-        Only(&["false"], "switch this listener off, and scrape /metrics of the HTTP API"),
+        "mqtt.subscription_ttl",
+        Number("mqtt.max_session_expiry", session_milliseconds, Range(1, SECONDS_MAX, "")),
     ),
-    ("TLS.crl_check", Only(&["false"], "set tls.crlfile instead")),
-    ("auth_oauth2.require_exp", Only(&["true"], "tokens must expire")),
+    (
+        "mqtt.retained_message_store.max_messages",
+        Number("mqtt.max_retained_messages", finite, Range(0, 1 << 30, "")),
+    ),
+    (
+        "mqtt.retained_message_store.max_size_bytes",
+        Number("mqtt.max_retained_bytes", finite, Range(0, 1 << 50, "")),
+    ),
+    (
+        "definitions.import_backend",
+        Only(
+            &["local_filesystem", "local", "rabbit_definitions_import_local_filesystem"],
+            "definitions are read from a file",
+        ),
+    ),
+    ("TLS.crl_check", Only(&["false", "best_effort"], "set tls.crlfile instead")),
+    ("ssl_options.crl_sources.*", Refused("set tls.crlfile instead")),
+    (
+        "TLS.cert TLS.key.* TLS.psk_identity",
+        Refused("put the certificate and its key into certfile and keyfile"),
+    ),
+    ("http_dispatch.auth_backends.*", Refused("the HTTP API uses auth_backends")),
+    ("auth_oauth2.require_exp", Nothing("tokens must always expire")),
     ("auth_oauth2.scope_pattern_syntax", Only(&["wildcard"], "scopes cannot be regular expressions")),
     ("auth_oauth2.resource_server_type", Refused("the claim authorization_details is not read; use scopes")),
-    ("TLS.password", Refused("the private key must not be encrypted; openssl pkey decrypts it")),
-    ("default_users.*", Refused("import users as definitions instead")),
-    ("credential_validator.*", Refused("passwords are not checked against rules")),
+    ("TLS.password", Nothing("an encrypted private key stops the start; openssl pkey decrypts it")),
+    (
+        "ssl_options management.listener.ssl_opts tcp_listen_options *.tcp_listen_options *.allow_origins",
+        Nothing("none is the default"),
+    ),
+    ("management.credential_encryption_secret", Nothing("the console's cookie contains no credentials")),
     ("trust_store.*", Refused("certificates are checked against authorities only")),
-    ("*.hsts.policy", Refused("let a proxy add this header")),
-    ("management.login_session_timeout", Refused("sessions of the console have a fixed length")),
     (
         "auth_oauth2.resource_servers.* auth_oauth2.oauth_providers.* auth_oauth2.default_oauth_provider",
         Refused("there is one provider and one resource server; write their keys directly below auth_oauth2"),
     ),
-    ("default_user_tags.*", Nothing("the first user is an administrator")),
     ("stream.*", Nothing("streams have no such setting")),
     ("stomp.* web_stomp.*", Nothing("STOMP has no such setting")),
     ("mqtt.default_pass", Nothing("it is anonymous_login_pass in RabbitMQ 4")),
     ("password_hashing_module", Nothing("new passwords are hashed with Argon2id")),
     (
-        "TLS.depth TLS.honor_* TLS.secure_renegotiate TLS.client_renegotiation TLS.reuse_sessions TLS.log_* \
-         TLS.dh TLS.dhfile TLS.bypass_pem_cache",
+        "TLS.honor_* TLS.secure_renegotiate TLS.client_renegotiation TLS.reuse_sessions TLS.log_* \
+         TLS.dh TLS.dhfile TLS.bypass_pem_cache ssl_allow_poodle_attack",
         Nothing("the TLS library decides"),
     ),
     ("ssl_handshake_timeout mqtt.login_timeout", Nothing("amqp.handshake_timeout applies")),
     ("management.oauth_*", Nothing("the console signs on at auth_oauth2.issuer")),
     ("management.csp.* management.headers.*", Nothing("the console sets its own headers")),
     ("cluster_name", Nothing("use posthouse ctl set_cluster_name")),
-    (
-        "default_limits.* default_policies.*",
-        Nothing("set limits and policies, or import them as definitions"),
-    ),
     ("cluster_partition_handling.*", Nothing("the majority of the nodes always goes on")),
     (
         "cluster_formation.* distribution.* net_ticktime cluster_keepalive_interval queue_master_locator \
@@ -269,11 +392,10 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
         Nothing("clusters work in another way"),
     ),
     ("log.*", Nothing("the log goes to standard error")),
-    ("deprecated_features.*", Nothing("no feature is deprecated")),
     (
         "tcp_listen_options.* *.tcp_listen_options.* num_acceptors.* *.num_acceptors.* listeners.startup_delay \
          management.listener.server.* *.backlog *.idle_timeout \
-         *.inactivity_timeout *.request_timeout *.shutdown_timeout *.compress",
+         *.inactivity_timeout *.request_timeout *.shutdown_timeout *.compress *.max_keepalive",
         Nothing("sockets need no tuning"),
     ),
     (
@@ -282,7 +404,7 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
         Nothing("statistics are always collected"),
     ),
     (
-        "vm_memory_* total_memory_* background_gc_* hipe_compile raft.* quorum_queue.* classic_queue.* \
+        "vm_memory_* background_gc_* hipe_compile raft.* quorum_queue.* classic_queue.* \
          queue_index_* msg_store_* mnesia_*",
         Nothing("it tunes RabbitMQ's runtime or storage"),
     ),
@@ -314,8 +436,8 @@ fn finite(value: &str) -> Option<String> {
     (!matches!(value, "infinity" | "undefined")).then(|| value.to_owned())
 }
 
-fn milliseconds(value: &str) -> Option<String> {
-    finite(value).filter(|value| value != "false").map(|value| value + "ms")
+fn timeout(value: &str) -> Option<String> {
+    finite(value).filter(|value| value != "false")
 }
 
 /// Only a majority can go on, so `pause_if_all_down` pauses a minority too. The setting refuses unknown values.
@@ -327,7 +449,30 @@ fn pauses(value: &str) -> Option<String> {
     })
 }
 
-fn channels(value: &str) -> Option<String> {
+/// A negative limit allows any number.
+fn limit(value: &str) -> Option<String> {
+    finite(value).filter(|value| !value.starts_with('-'))
+}
+
+/// A size of 0 stands for no limit.
+fn frame_bytes(value: &str) -> Option<String> {
+    match numbers::size(value, 1_024) {
+        Some(0) => Some(u32::MAX.to_string()),
+        Some(bytes) => Some(bytes.to_string()),
+        None => same(value),
+    }
+}
+
+/// RabbitMQ also takes the name of the type's module.
+fn queue_type(value: &str) -> Option<String> {
+    finite(value.trim_start_matches("rabbit_").trim_end_matches("_queue"))
+}
+
+fn login_name(value: &str) -> Option<String> {
+    same(if value == "subject_alt_name" { "subject_alternative_name" } else { value })
+}
+
+fn zero_for_most(value: &str) -> Option<String> {
     same(if value == "0" { "65535" } else { value })
 }
 

@@ -7,6 +7,8 @@ use super::keys::{self, Meaning};
 use super::lines::Entry;
 use super::{Translation, Variables, plugins, variables};
 use crate::config::error::ConfigError;
+use crate::config::units::Given;
+use crate::config::values;
 
 /// `enabled` are the plugins of `enabled_plugins`, and `of_file` the variables of `rabbitmq-env.conf`.
 pub(super) fn translate(
@@ -59,9 +61,21 @@ pub(super) fn translate(
     {
         to.warnings.push(format!("the plugin {name} is enabled, and Posthouse has nothing like it"));
     }
-    to.set_all("http.cors_allow_origins", "management.cors.allow_origins");
-    to.set_all("http.allowed_origins", "web_mqtt.allow_origins");
+    origins(to, "http.cors_allow_origins", "management.cors.allow_origins");
+    origins(to, "http.allowed_origins", "web_mqtt.allow_origins");
     Ok(())
+}
+
+/// Sets a list of origins. RabbitMQ also accepts texts that no browser sends.
+fn origins(to: &mut Translation<'_>, setting: &str, prefix: &str) {
+    let is_origin = |entry: &&Entry| values::origins(&Given::Many(vec![entry.value.clone()])).is_ok();
+    let (valid, invalid): (Vec<_>, Vec<_>) = to.entries.below(prefix).into_iter().partition(is_origin);
+    invalid
+        .into_iter()
+        .for_each(|entry| to.warn(entry, "an origin has the form https://HOST or https://HOST:PORT"));
+    if let Some(first) = valid.first() {
+        to.set_list(setting, valid.iter().map(|entry| entry.value.clone()).collect(), Some(first));
+    }
 }
 
 /// Whether the plugin whose keys have this prefix is enabled. If not, names its keys that would change a listener.
@@ -99,6 +113,7 @@ fn management(to: &mut Translation<'_>) -> Result<(), ConfigError> {
 fn named(to: &mut Translation<'_>, key: &str, setting: &str, default_port: Option<&str>) {
     let all = to.entries.below(key);
     let read = |entry: &&Entry| match entry.value.rsplit_once(':') {
+        Some((path, _)) if path.starts_with("local:") => path.replacen("local:", "unix:", 1),
         Some((ip, port)) => address(Some(ip), port),
         None => address(None, &entry.value),
     };

@@ -1,7 +1,11 @@
 //! Who may log in, from where and how.
 
+use posthouse_auth::mechanism::Protocols;
+
 use super::Translation;
+use super::lines::Entry;
 use crate::config::error::ConfigError;
+use crate::config::units::Given;
 
 /// The user of RabbitMQ's defaults, and its password.
 const GUEST: &str = "guest";
@@ -11,10 +15,8 @@ pub(super) fn translate(to: &mut Translation<'_>) -> Result<(), ConfigError> {
     let entries = to.entries;
     let mechanisms = entries.below("auth_mechanisms");
     let offers = |name: &str| mechanisms.is_empty() || mechanisms.iter().any(|entry| entry.value == name);
-    if !offers("PLAIN") && !offers("AMQPLAIN") {
-        return Err(mechanisms[0]
-            .refusal("logins by password cannot be switched off; add PLAIN, and clear passwords"));
-    }
+    let lacking = |is_offered: bool| mechanisms.first().copied().filter(|_| !is_offered);
+    ways_to_log_in(to, lacking(offers("PLAIN") || offers("AMQPLAIN")), lacking(offers("EXTERNAL")))?;
     let has_anonymous_devices = !entries.is("mqtt.allow_anonymous", "false");
     if let Some(user) =
         entries.get("mqtt.default_user").filter(|user| has_anonymous_devices && user.value != GUEST)
@@ -40,13 +42,70 @@ pub(super) fn translate(to: &mut Translation<'_>) -> Result<(), ConfigError> {
     if entries.get("anonymous_login_pass").is_none() {
         to.set("auth.anonymous_pass", GUEST, None);
     }
-    let by_certificate = entries.get("mqtt.ssl_cert_login").filter(|entry| entry.value != "true");
-    match by_certificate.filter(|_| entries.is("ssl_options.verify", "verify_peer")) {
-        Some(entry) => {
-            Err(entry.refusal("a device with a certificate and no user name always logs in by it"))
-        }
-        None => Ok(()),
+    password_rules(to)
+}
+
+/// Sets which protocols accept passwords and certificates. The arguments are set if `auth_mechanisms` lacks those.
+fn ways_to_log_in(
+    to: &mut Translation<'_>,
+    no_plain: Option<&Entry>,
+    no_external: Option<&Entry>,
+) -> Result<(), ConfigError> {
+    let entries = to.entries;
+    let unless = |key: &str, value: &str| entries.get(key).filter(|entry| entry.value != value);
+    let no_basic = unless("management.disable_basic_auth", "false");
+    if let Some(entry) = no_basic.filter(|entry| entry.value != "true") {
+        return Err(entry.invalid("true or false"));
     }
+    exclude(to, "auth.password_logins", &[("amqp", no_plain), ("stream", no_plain), ("http", no_basic)]);
+    let of_plugins =
+        ["mqtt", "stomp", "stream"].map(|name| (name, unless(&format!("{name}.ssl_cert_login"), "true")));
+    exclude(
+        to,
+        "auth.certificate_logins",
+        &[&[("amqp", no_external), ("stream", no_external)][..], &of_plugins[..]].concat(),
+    );
+    Ok(())
+}
+
+/// Sets a list of protocols to all except those that have an entry.
+fn exclude(to: &mut Translation<'_>, setting: &str, excluded: &[(&str, Option<&Entry>)]) {
+    let Some(first) = excluded.iter().find_map(|(_, entry)| *entry) else { return };
+    let is_allowed =
+        |protocol: &&str| excluded.iter().all(|(name, entry)| name != protocol || entry.is_none());
+    let allowed = Protocols::default().0.into_iter().filter(is_allowed);
+    to.try_set(setting, Given::Many(allowed.map(str::to_owned).collect()), first);
+}
+
+/// As in RabbitMQ, only the rule of the chosen validator applies.
+fn password_rules(to: &mut Translation<'_>) -> Result<(), ConfigError> {
+    const DEFAULT_MIN_LENGTH: &str = "5";
+    let entries = to.entries;
+    let [backend, mut length, mut pattern] = ["validation_backend", "min_length", "regexp"]
+        .map(|key| entries.get(&format!("credential_validator.{key}")));
+    match backend.map(|entry| (entry, entry.value.trim_start_matches("rabbit_credential_validator_"))) {
+        None | Some((_, "accept_everything")) => {}
+        Some((_, "min_password_length")) => {
+            let given = length.take();
+            to.set(
+                "auth.password_min_length",
+                given.map_or(DEFAULT_MIN_LENGTH, |it| &it.value),
+                given.or(backend),
+            );
+        }
+        Some((entry, "password_regexp")) => {
+            let given =
+                pattern.take().ok_or_else(|| entry.refusal("credential_validator.regexp is missing"))?;
+            to.set("auth.password_pattern", &given.value, Some(given));
+        }
+        Some((entry, _)) => {
+            return Err(entry.refusal("passwords are checked by their length or by a pattern"));
+        }
+    }
+    for unused in length.into_iter().chain(pattern) {
+        to.warn_unenforced(unused, "name its validator in credential_validator.validation_backend");
+    }
+    Ok(())
 }
 
 fn loopback_users(to: &mut Translation<'_>) -> Result<(), ConfigError> {

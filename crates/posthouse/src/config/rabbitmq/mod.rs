@@ -1,14 +1,17 @@
 //! RabbitMQ's configuration as settings: `rabbitmq.conf` with the files beside it, and its environment variables.
 //!
 //! One table (`keys.rs`) says what each key means here, and is also the page of the manual. A key that means nothing is
-//! named in a warning. One without which the broker would be less safe than its operator wanted refuses the start.
+//! named in a warning. One without which the broker would be less safe than its operator wanted refuses the start,
+//! unless an earlier release started with it: then a warning says that it is not enforced, and what to do instead.
 
 mod backends;
+mod defaults;
 mod image;
 mod keys;
 mod lines;
 mod listeners;
 mod logins;
+mod numbers;
 #[cfg(test)]
 mod page;
 pub(crate) mod plugins;
@@ -132,12 +135,16 @@ impl Translation<'_> {
         tls::translate(self)?;
         backends::translate(self)?;
         logins::translate(self)?;
+        defaults::translate(self);
         resources::translate(self, memory_bytes)
     }
 
     fn translate(&mut self, entry: &Entry) -> Result<(), ConfigError> {
         if entry.value.starts_with("encrypted:") {
             return Err(entry.refusal("encrypted values cannot be read; write $(VARIABLE) instead"));
+        }
+        if entry.is_cut && entry.key.starts_with("default_users.") {
+            return Err(entry.refusal("put a value with # in single quotes"));
         }
         match keys::meaning_of(&entry.key) {
             Some(Meaning::Sets(setting, convert)) => {
@@ -151,7 +158,17 @@ impl Translation<'_> {
                     .into_iter()
                     .for_each(|value| self.try_set(setting, Given::One(value), entry));
             }
+            Some(Meaning::Number(setting, convert, range)) => {
+                convert(&entry.value)
+                    .into_iter()
+                    .for_each(|value| self.set_nearest(setting, &value, range, entry));
+            }
             Some(Meaning::Joins(_)) => {}
+            Some(Meaning::Unenforced(values, _)) if values.contains(&&*entry.value) => {}
+            Some(Meaning::Unenforced(_, advice)) => self.warn_unenforced(entry, advice),
+            // The module `backends` warns of these.
+            Some(Meaning::Only(..) | Meaning::Refused(_))
+                if backends::is_of_unused_backend(self.entries, entry) => {}
             Some(Meaning::Only(values, _)) if values.contains(&&*entry.value) => {}
             Some(Meaning::Only(_, why) | Meaning::Refused(why)) => return Err(entry.refusal(why)),
             Some(Meaning::Nothing(why)) => self.warn(entry, why),

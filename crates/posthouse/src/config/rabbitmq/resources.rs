@@ -3,12 +3,14 @@
 use posthouse_node::broker::thresholds::budget_below;
 
 use super::lines::Entry;
-use super::{Translation, listeners};
+use super::{Translation, listeners, numbers};
 use crate::config::error::ConfigError;
-use crate::config::units::{parse_size, show_size};
+use crate::config::units::{Given, parse_size, show_size};
 
 /// The least that the settings of memory accept.
 const MEMORY_BYTES_MIN: u64 = 16 << 20;
+
+const DEFAULT_WATERMARK_PERCENT: u64 = 60;
 
 /// RabbitMQ 3's default, which its publishers and queued messages may need. RabbitMQ 4 has less.
 const RABBITMQ_3_MESSAGE_SIZE: &str = "128MiB";
@@ -18,24 +20,82 @@ pub(super) fn translate(to: &mut Translation<'_>, memory_bytes: u64) -> Result<(
     if entries.get("max_message_size").is_none() {
         to.set("amqp.max_message_size", RABBITMQ_3_MESSAGE_SIZE, None);
     }
-    if let Some((entry, bytes)) = amount(to, "vm_memory_high_watermark", memory_bytes)? {
+    let total = entries.get("total_memory_available_override_value").and_then(|entry| {
+        let bytes = size(&entry.value).filter(|bytes| *bytes > 0);
+        match bytes {
+            Some(_) => to.newly_enforced.push(entry.key.clone()),
+            None => to.warn_unenforced(entry, "expected a size like 2GB"),
+        }
+        Some((entry, bytes?))
+    });
+    let memory_bytes = total.map_or(memory_bytes, |(_, bytes)| bytes);
+    let default = total.map(|(entry, bytes)| (entry, bytes / 100 * DEFAULT_WATERMARK_PERCENT));
+    if let Some((entry, bytes)) = amount(to, "vm_memory_high_watermark", memory_bytes)?.or(default) {
+        if bytes == 0 {
+            to.warn_unenforced(entry, "the lowest watermark applies, which does not block all publishers");
+        }
         let shares = [("memory.watermark", bytes), ("memory.budget", budget_below(bytes))];
         for (setting, bytes) in shares {
-            let value = match entry.key.ends_with(".relative") {
-                true => format!("{}%", (bytes as f64 * 100.0 / memory_bytes as f64).round().max(1.0)),
+            let value = match entry.key.ends_with(".relative") && total.is_none() {
+                true => {
+                    format!("{}%", (bytes as f64 * 100.0 / memory_bytes as f64).round().clamp(1.0, 100.0))
+                }
                 false => show_size(bytes.max(MEMORY_BYTES_MIN)),
             };
             to.set(setting, value, Some(entry));
         }
     }
     if let Some((entry, bytes)) = amount(to, "disk_free_limit", memory_bytes)? {
-        to.set("disk.free_limit", bytes, Some(entry));
+        to.set("disk.free_limit", bytes.min(1 << 50), Some(entry));
     }
     let level = ["log.console.level", "log.file.level", "log.default.level"]
         .into_iter()
         .find_map(|key| entries.get(key));
-    level.inspect(|entry| to.set("logging.filter", &entry.value, Some(entry)));
+    // A level may have a comparison before it, as in `<=notice`.
+    level.inspect(|entry| {
+        to.set("logging.filter", entry.value.trim_start_matches(['=', '!', '<']), Some(entry))
+    });
+    replicas(to);
+    queue_types(to);
     cluster(to)
+}
+
+fn size(text: &str) -> Option<u64> {
+    parse_size(text).or_else(|| numbers::size(text, 1_000))
+}
+
+fn queue_types(to: &mut Translation<'_>) {
+    let entries = to.entries;
+    let disabled = ["classic", "quorum", "stream"].into_iter().filter_map(|name| {
+        let entry = entries.get(&format!("queue_types.{name}.enabled"))?;
+        (entry.value == "false").then(|| (name.to_owned(), entry))
+    });
+    let (names, disabling): (Vec<_>, Vec<_>) = disabled.unzip();
+    if let Some(first) = disabling.first() {
+        to.try_set("limits.disabled_queue_types", Given::Many(names), first);
+    }
+}
+
+/// Sets the number of replicas and their zones. No key lowers the default number.
+fn replicas(to: &mut Translation<'_>) {
+    let entries = to.entries;
+    let keys = ["initial_cluster_size", "continuous_membership_reconciliation.target_group_size"];
+    let sizes = keys.into_iter().filter_map(|key| entries.get(&format!("quorum_queue.{key}")));
+    let sizes = sizes.map(|entry| (entry, entry.value.parse::<u32>().unwrap_or(0)));
+    match sizes.max_by_key(|(_, size)| *size) {
+        None | Some((_, 3)) => {}
+        Some((entry, ..3)) => to.warn(entry, "a queue has at least three replicas by default"),
+        Some((entry, size)) => {
+            let odd = if size > 7 { "all".to_owned() } else { (size | 1).to_string() };
+            to.try_set("cluster.replicas", Given::One(odd), entry);
+        }
+    }
+    if let Some(tag) = entries.get("quorum_queue.member_placement_tag") {
+        match entries.get(&format!("node_tags.{}", tag.value)) {
+            Some(zone) => to.try_set("cluster.zone", Given::One(zone.value.clone()), tag),
+            None => to.warn_unenforced(tag, "node_tags lacks that tag"),
+        }
+    }
 }
 
 /// Reads `PREFIX.absolute`, or else `PREFIX.relative`, in bytes.
@@ -45,11 +105,11 @@ fn amount<'a>(
     memory_bytes: u64,
 ) -> Result<Option<(&'a Entry, u64)>, ConfigError> {
     if let Some(entry) = to.entries.get(&format!("{prefix}.absolute")) {
-        return Ok(Some((entry, parse_size(&entry.value).ok_or_else(|| entry.invalid("a size like 2GB"))?)));
+        return Ok(Some((entry, size(&entry.value).ok_or_else(|| entry.invalid("a size like 2GB"))?)));
     }
     let Some(entry) = to.entries.get(&format!("{prefix}.relative")) else { return Ok(None) };
-    let factor = entry.value.parse::<f64>().ok().filter(|factor| *factor > 0.0 && factor.is_finite());
-    let factor = factor.ok_or_else(|| entry.invalid("a multiple of the memory above 0, like 0.6"))?;
+    let factor = entry.value.parse::<f64>().ok().filter(|factor| *factor >= 0.0 && factor.is_finite());
+    let factor = factor.ok_or_else(|| entry.invalid("a multiple of the memory, like 0.6"))?;
     Ok(Some((entry, (memory_bytes as f64 * factor) as u64)))
 }
 

@@ -34,7 +34,11 @@ fn shown(loaded: &Loaded, setting: &str) -> String {
 #[test]
 fn table_names_settings_that_exist() {
     for (_, meaning) in KEYS {
-        if let Meaning::Sets(setting, _) | Meaning::Tries(setting, _) | Meaning::Joins(setting) = meaning {
+        if let Meaning::Sets(setting, _)
+        | Meaning::Tries(setting, _)
+        | Meaning::Number(setting, ..)
+        | Meaning::Joins(setting) = meaning
+        {
             assert!(
                 setting.split_once('.').and_then(|(section, key)| layers::find(section, key)).is_some(),
                 "{setting}"
@@ -184,22 +188,18 @@ fn key_that_would_leave_the_broker_less_safe_refuses_the_start() {
         "auth_backends.1.authz = rabbit_auth_backend_ip_range",
         "auth_backends.1.autz = internal",
         "auth_backends.1.authz = internal\nauth_backends.1 = ldap",
-        "auth_oauth2.scope_pattern_syntax = regex",
-        "auth_ldap.queries.tags = [{administrator, {constant, true}}]",
+        "auth_oauth2.scope_pattern_syntax = regex\nauth_backends.1 = oauth2",
+        "auth_ldap.queries.tags = [{administrator, {constant, true}}]\nauth_backends.1 = ldap",
         "anonymous_login_user = ann\nauth_mechanisms.1 = PLAIN",
-        "auth_mechanisms.1 = EXTERNAL",
         "listener.tcp.default = 127.0.0.1:5672",
         "management.listener.port = 1\nmanagement.tcp.ip = 127.0.0.1",
         "cluster_formation.peer_discovery_backend = k8s",
         "default_pass = encrypted:abc",
-        "default_permissions.write = ^$",
         "loopback_user.ann = true",
         "management.ssl.verify = verify_peer\nmanagement.ssl.fail_if_no_peer_cert = true",
         "mqtt.default_user = admin",
-        "prometheus.authentication.enabled = true",
-        "ssl_options.ciphers.1 = TLS_AES_256_GCM_SHA384",
+        "ssl_options.ciphers.1 = AES128-SHA",
         "ssl_options.crl_check = true",
-        "ssl_options.password = secret",
     ] {
         let (refusal, key) = (load_text(text).unwrap_err(), text.split(' ').next().unwrap());
         assert!(refusal.starts_with(&format!("rabbitmq.conf:1: {key} cannot be honoured: ")), "{refusal}");

@@ -1,24 +1,15 @@
 //! TLS. RabbitMQ has options for each plugin, and Posthouse one set for all listeners.
 
+use posthouse_tls::restrictions::cipher_names;
+
 use super::Translation;
 use super::lines::Entry;
 use crate::config::error::ConfigError;
+use crate::config::units::Given;
 
 /// The prefixes of RabbitMQ's options; those of AMQP and MQTT first.
 pub(super) const SETS: [&str; 4] =
     ["ssl_options", "management.ssl", "management.listener.ssl_opts", "prometheus.ssl"];
-
-/// The cipher suites that are offered, by OpenSSL's names.
-const SUITES_OF_1_3: [&str; 3] =
-    ["TLS_AES_256_GCM_SHA384", "TLS_AES_128_GCM_SHA256", "TLS_CHACHA20_POLY1305_SHA256"];
-const SUITES_OF_1_2: [&str; 6] = [
-    "ECDHE-ECDSA-AES256-GCM-SHA384",
-    "ECDHE-ECDSA-AES128-GCM-SHA256",
-    "ECDHE-ECDSA-CHACHA20-POLY1305",
-    "ECDHE-RSA-AES256-GCM-SHA384",
-    "ECDHE-RSA-AES128-GCM-SHA256",
-    "ECDHE-RSA-CHACHA20-POLY1305",
-];
 
 pub(super) fn translate(to: &mut Translation<'_>) -> Result<(), ConfigError> {
     let entries = to.entries;
@@ -53,6 +44,18 @@ pub(super) fn translate(to: &mut Translation<'_>) -> Result<(), ConfigError> {
             );
         }
     }
+    // The depth of another set counts only if that set verifies clients.
+    let verifying =
+        SETS.iter().filter(|set| **set == SETS[0] || entries.is(&format!("{set}.verify"), "verify_peer"));
+    let depths = verifying.filter_map(|set| option(set, "depth"));
+    if let Some(depth) = depths.min_by_key(|entry| entry.value.parse().unwrap_or(u8::MAX)) {
+        to.try_set("tls.depth", Given::One(depth.value.clone()), depth);
+    }
+    for check in SETS.iter().filter_map(|set| option(set, "crl_check")).filter(|it| it.value == "best_effort")
+    {
+        to.warn_unenforced(check, "revocation lists are not fetched; set tls.crlfile");
+    }
+    name_of_devices(to)?;
     versions_and_suites(to)
 }
 
@@ -67,14 +70,32 @@ fn versions_and_suites(to: &mut Translation<'_>) -> Result<(), ConfigError> {
     }
     // Who allows TLS 1.2 alone lists no suites of 1.3, which is at least as safe.
     let wants_1_3 = versions.iter().all(|list| list.is_empty() || has(list, "tlsv1.3"));
-    let offered = SUITES_OF_1_3.iter().filter(|_| wants_1_3);
-    let offered = offered.chain(SUITES_OF_1_2.iter().filter(|_| without_1_2.is_none()));
-    for list in suites.iter().filter(|list| !list.is_empty()) {
-        if let Some(suite) = offered.clone().find(|suite| !has(list, suite)) {
-            return Err(
-                list[0].refusal(&format!("cipher suites cannot be chosen, and {suite} is not in the list"))
-            );
+    let Some(first) = suites.iter().flatten().next() else { return Ok(()) };
+    let is_listed = |name: &str| suites.iter().all(|list| list.is_empty() || has(list, name));
+    let mut allowed = cipher_names();
+    allowed.retain(|name| match name.starts_with("TLS_") {
+        true => !wants_1_3 || is_listed(name),
+        false => without_1_2.is_none() && is_listed(name),
+    });
+    if allowed.is_empty() {
+        return Err(first.refusal(&format!("the lists must share one of {}", cipher_names().join(", "))));
+    }
+    to.set_list("tls.ciphers", allowed.into_iter().map(str::to_owned).collect(), Some(first));
+    Ok(())
+}
+
+/// Sets the alternative name that is an MQTT client's identifier. Logins by certificate use the same settings.
+fn name_of_devices(to: &mut Translation<'_>) -> Result<(), ConfigError> {
+    let entries = to.entries;
+    let is_shared =
+        entries.get("ssl_cert_login_from").is_some_and(|entry| entry.value.starts_with("subject_alt"));
+    for (key, default) in [("cert_login_san_type", "dns"), ("cert_login_san_index", "0")] {
+        let Some(own) = entries.get(&format!("mqtt.ssl_{key}")) else { continue };
+        if is_shared && entries.get(&format!("ssl_{key}")).map_or(default, |entry| &entry.value) != own.value
+        {
+            return Err(own.refusal("users and client identifiers come from the same alternative name"));
         }
+        to.set(&format!("tls.{key}"), &own.value, Some(own));
     }
     Ok(())
 }

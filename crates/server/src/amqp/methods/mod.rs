@@ -134,6 +134,7 @@ impl Session {
     }
 
     fn add_channel(&mut self, number: u16) -> Result<(), ReplyError> {
+        self.client.broker.check_channel_limit().map_err(|error| errors::node_channel_limit(&error))?;
         let user = &self.client.identity.user;
         let limits = self.client.broker.authorities().user_limits(user).unwrap_or_default();
         let max = limits::bound(limits.max_channels);

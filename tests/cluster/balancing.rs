@@ -99,7 +99,7 @@ impl Cluster {
         self.nodes[at].start_again();
     }
 
-    fn await_departure(&mut self, node: usize) {
+    pub(super) fn await_departure(&mut self, node: usize) {
         let staying = Vec::from_iter((0..self.nodes.len()).filter(|other| *other != node));
         await_rest(&self.nodes[staying[0]]);
         assert!(self.nodes[node].process().wait(TIMEOUT).success());
@@ -128,12 +128,6 @@ fn decommissioned_node_passes_on_all_messages_despite_a_crash() {
 
     let mut peer = cluster.nodes[leaving].peer();
     peer.declare(1, &Queue::durable("orders"));
-    peer.declare(1, &Queue { durable: false, ..Queue::durable("fleeting") });
-    super::publish(&mut peer, "", "fleeting", "stays");
-    peer.await_counts(1, "fleeting", (1, 0));
-    let refusal = cluster.nodes[other].ctl_refused(&command);
-    assert!(refusal.ends_with("delete these: 'fleeting' in vhost '/'"), "{refusal}");
-    assert_eq!(peer.drain(1, "fleeting"), ["stays"]);
 
     let before = publish_while(&cluster.nodes[leaving], "before", 0, |count| count < 50);
     cluster.crash_at("conversion.moving", |cluster| _ = cluster.nodes[other].ctl(&command));

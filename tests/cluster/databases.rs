@@ -9,7 +9,7 @@ use crate::management::eventually;
 
 impl Cluster {
     /// The node that runs a database, as one of these nodes sees it.
-    fn owner_of(&self, database: &str, running: &[usize]) -> usize {
+    pub(super) fn owner_of(&self, database: &str, running: &[usize]) -> usize {
         eventually(|| {
             let row = self.nodes[running[0]].http().get(&format!("databases/{database}"));
             running.iter().copied().find(|node| row["state"] == "running" && row["owner"] == name(*node))

@@ -211,3 +211,20 @@ fn two_directories_with_data_are_not_merged() {
     brokers[1].start_again();
     assert_eq!(brokers.map(|broker| broker.peer().drain(1, "orders")), [["0"], ["1"]]);
 }
+
+#[test]
+fn node_whose_retained_messages_are_not_replicated_is_not_decommissioned() {
+    let mut broker = Broker::start(Options::log());
+    publish_mqtt(&broker, "state", "retained", true);
+    broker.stop();
+    let (secret, peers) = (Secret::new(), [free_address()]);
+    // The node has MQTT turned off, so it does not share the message.
+    let process = spawn(broker.data_dir(), &secret.node("rabbit@first", &peers[0], &peers));
+    while !process.line(TIMEOUT).unwrap().contains("listening for AMQP") {}
+    broker.ctl(&["await_online_nodes", "1"]);
+    let refusal = broker.ctl_refused(&["decommission", "rabbit@first", "--dry-run"]);
+    assert!(
+        refusal.ends_with("with MQTT until these queues are gone: 'mqtt-retained' in vhost '/'"),
+        "{refusal}"
+    );
+}

@@ -57,6 +57,7 @@ mod remote_consumers;
 mod replica_commands;
 mod replicated;
 mod requests;
+mod retiring;
 mod schedules;
 mod sections;
 mod selectors;

@@ -53,7 +53,7 @@ pub(crate) struct Shop {
 }
 
 impl Shop {
-    fn sqlite() -> Self {
+    pub(crate) fn sqlite() -> Self {
         let directory = TempDir::new().unwrap();
         let url = format!("sqlite:{}", directory.path().join("shop.db").display());
         Self { directory, url, own_url: None }

@@ -12,6 +12,7 @@ pub mod audit;
 pub mod backup;
 pub mod cluster;
 pub mod databases;
+pub mod decommission;
 pub mod definitions;
 pub mod descriptions;
 pub mod feature_flags;

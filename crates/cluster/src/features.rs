@@ -91,6 +91,7 @@ features! {
         MinorityRecovery: "`force_forget_cluster_nodes --without-majority` is refused if a survivor is old.",
         SqlFilters: "The SQL filters of AMQP 1.0 follow the rules of JMS selectors.",
         DefinitionHashes: "Old nodes import their definitions at every start, even if the files are unchanged.",
+        TransientHandover: "`decommission` moves no transient queues, and an old node that leaves repeats deliveries.",
     }
 }
 

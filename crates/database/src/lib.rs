@@ -46,10 +46,22 @@ pub fn copy_sqlite(from: &std::path::Path, to: &std::path::Path) -> error::Resul
 ///
 /// # Errors
 /// It is missing, cannot be read, or lacks the tables.
-#[cfg_attr(not(feature = "drivers"), expect(unused_variables, reason = "nothing is read"))]
 pub fn count_in_sqlite(path: &std::path::Path) -> error::Result<u64> {
+    count_rows(path, &["posthouse_messages"])
+}
+
+/// Like [`count_in_sqlite`], but also counts the rows of the outbox and the rejected rows.
+///
+/// # Errors
+/// The file is missing, cannot be read, or lacks the tables.
+pub fn count_kept_in_sqlite(path: &std::path::Path) -> error::Result<u64> {
+    count_rows(path, &["posthouse_messages", "posthouse_outbox", "posthouse_rejected"])
+}
+
+#[cfg_attr(not(feature = "drivers"), expect(unused_variables, reason = "nothing is read"))]
+fn count_rows(path: &std::path::Path, tables: &[&str]) -> error::Result<u64> {
     #[cfg(feature = "drivers")]
-    return drivers::sqlite::count_messages(path);
+    return drivers::sqlite::count_rows(path, tables);
     #[cfg(not(feature = "drivers"))]
     Err(error::Error::unavailable(NOT_BUILT))
 }

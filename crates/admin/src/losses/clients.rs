@@ -6,7 +6,7 @@ use std::sync::Arc;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::mqtt_groups::memberships;
 use posthouse_node::cluster::all_nodes::{Inquiry, check_confirmed};
-use posthouse_node::cluster::requests::relay::Command;
+use posthouse_node::cluster::requests::relay::{BRIEF_TIME, Command};
 use posthouse_node::mqtt::sessions::{QUEUES, is_for_marks, queues_of};
 use posthouse_node::queue::mqtt_names::{QUEUE_PREFIX, client_id_in, of_cluster, queue_name};
 use posthouse_node::vhost::VirtualHost;
@@ -18,7 +18,27 @@ use crate::{AdminError, ConnectionFilter, Result, check_vhost, find_vhost, listi
 
 /// Returns the losses of [`crate::close_connections`]: the connections, and the queues that end with them.
 pub fn close(broker: &Broker, which: ConnectionFilter) -> Result<Vec<Loss>> {
-    let (by_vhost, mut losses) = find(broker, which)?;
+    let (by_vhost, losses) = find(broker, which)?;
+    add_ending_queues(broker, by_vhost, losses)
+}
+
+/// Returns the losses of draining the named node: its connections, and the queues that end with them.
+pub fn drain(broker: &Broker, node: &str) -> Result<Vec<Loss>> {
+    let command = FindClosed(ConnectionFilter::All);
+    let by_vhost = match node == broker.settings().node_name {
+        true => command.run(broker),
+        false => broker.call_within(node, &command, BRIEF_TIME).wait().map_err(|why| why.on(node))?,
+    };
+    let connections = by_vhost.values().map(|closed| closed.count).sum();
+    add_ending_queues(broker, by_vhost, vec![Loss::new(connections, "connections", format!("node {node}"))])
+}
+
+/// Adds the losses of the queues that end with these connections.
+fn add_ending_queues(
+    broker: &Broker,
+    by_vhost: BTreeMap<String, Closed>,
+    mut losses: Vec<Loss>,
+) -> Result<Vec<Loss>> {
     for (vhost, Closed { connections, mut queues, .. }) in by_vhost {
         let Ok(host) = broker.vhost(&vhost) else { continue };
         let auto_delete = host.queues_where(|queue| queue.definition.auto_delete);

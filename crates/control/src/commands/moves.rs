@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use posthouse_admin::decommission::decommission;
 use posthouse_admin::losses::{self, Loss};
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::balancing::{listing, operations};
@@ -43,7 +44,7 @@ pub(super) enum Command {
 pub(super) fn run(broker: &Arc<Broker>, command: Command) -> Result<Value, Failure> {
     Ok(match command {
         Command::RebalanceData { dry_run } => rows(operations::rebalance(broker, dry_run)?),
-        Command::Decommission { node, dry_run } => rows(operations::decommission(broker, &node, dry_run)?),
+        Command::Decommission { node, dry_run } => rows(decommission(broker, &node, dry_run)?),
         Command::MoveQueue { vhost, queue, group, force } => {
             let [before, after] = moves::begin(broker, &vhost, &queue, group_number(group)?, force)?;
             json!({"replicas_before": before, "replicas": after})

@@ -132,11 +132,12 @@ impl Connection for Sqlite {
     }
 }
 
-/// Counts the messages of all queues in a file.
-pub(crate) fn count_messages(path: &Path) -> Result<u64> {
+/// Counts the rows of these tables in a file, at one moment.
+pub(crate) fn count_rows(path: &Path, tables: &[&str]) -> Result<u64> {
     let path = std::path::absolute(path).map_err(Error::unavailable)?;
     let connection = rusqlite::Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
-    let count: i64 = connection.query_row("SELECT count(*) FROM posthouse_messages", (), |row| row.get(0))?;
+    let counts: Vec<_> = tables.iter().map(|table| format!("(SELECT count(*) FROM {table})")).collect();
+    let count: i64 = connection.query_row(&format!("SELECT {}", counts.join(" + ")), (), |row| row.get(0))?;
     Ok(count.unsigned_abs())
 }
 

@@ -118,7 +118,6 @@ impl Command for HasConverted {
 /// Whether this node has no messages left to move into a converted queue.
 pub(crate) fn has_converted(broker: &Broker, vhost: &str, name: &str) -> bool {
     let queue = broker.vhost(vhost).ok().and_then(|vhost| vhost.find_queue(name));
-    let queue = queue.filter(|queue| queue.definition.durable);
     let is_successor = |queue: &QueueHandle| {
         queue.definition.group.is_some() || broker.conversion_to(queue.id, &queue.definition).is_some()
     };

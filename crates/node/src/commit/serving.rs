@@ -463,8 +463,7 @@ fn seize_all(
     let mut persistent = Vec::new();
     for (done, (queue, ranges)) in deliveries.iter().enumerate() {
         // A conversion copies the deliveries of the former queue.
-        let is_replaced = queue.lock().is_replaced();
-        let seized = match is_replaced {
+        let seized = match broker.copies_deliveries_of(queue) {
             true => Some(Err(Obstacle::Gone)),
             false => effects
                 .update(broker.services(), queue, |state, _| state.seized.seize(&mut state.machine, ranges)),

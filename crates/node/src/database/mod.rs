@@ -15,6 +15,7 @@ mod keeper;
 mod loading;
 mod outbox;
 mod owner;
+pub(crate) mod retiring;
 mod rows;
 pub(crate) mod status;
 mod writer;

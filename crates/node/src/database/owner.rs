@@ -7,6 +7,7 @@ use super::{DEFAULT, Database, NOT_ENCRYPTED};
 use crate::broker::Broker;
 use crate::broker::condition::Minority;
 use crate::broker::declare::DeleteIf;
+use crate::cluster::balancing::departure::REMOVING;
 use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::queue::handle::QueueHandle;
 
@@ -60,12 +61,14 @@ impl Database {
                 return Owner::Nobody(Minority::InCluster.reason().to_owned());
             }
             Dialect::Postgres => membership.leader_of_definitions(),
+            Dialect::Sqlite if broker.is_being_removed() && self.file_node(&nodes) == Some(nodes.own) => {
+                return Owner::Nobody(REMOVING.to_owned());
+            }
             Dialect::Sqlite => match &self.node {
                 Some(name) if nodes.names.iter().all(|(_, known)| **known != **name) => {
                     return Owner::Nobody(format!("the cluster has no node {name}"));
                 }
-                Some(name) => nodes.names.iter().find(|(_, known)| **known == **name).map(|(node, _)| *node),
-                None => oldest(&nodes),
+                _ => self.file_node(&nodes),
             },
         };
         match nodes.names.iter().find(|(node, _)| Some(*node) == chosen) {

@@ -148,6 +148,8 @@ pub struct QueueState {
 pub(crate) enum Intake {
     /// It takes their messages.
     Open,
+    /// It takes their messages but delivers none, because it is to be replaced once its deliveries are settled.
+    Settling,
     /// It was replaced, and takes their messages until it is empty.
     Draining,
     /// It takes the messages that were read, and makes their publishers wait.
@@ -248,7 +250,13 @@ pub struct QueueGuard<'a> {
 impl QueueState {
     /// Whether a replicated queue has replaced it.
     pub fn is_replaced(&self) -> bool {
-        cfg!(feature = "cluster") && self.intake != Intake::Open
+        cfg!(feature = "cluster") && !matches!(self.intake, Intake::Open | Intake::Settling)
+    }
+
+    /// Whether consumers get no messages for now.
+    #[inline]
+    pub(crate) fn withholds_deliveries(&self) -> bool {
+        self.setup.paused || self.has_intake(Intake::Settling)
     }
 
     /// Whether it is in a cluster, and treats publishers in this way.

@@ -85,7 +85,7 @@ pub fn take(
     let from = runs.len();
     let taken = update_current(services, queue, |state, effects| {
         let browses = state.machine.is_browser(consumer);
-        if state.setup.paused && !browses {
+        if state.withholds_deliveries() && !browses {
             // The consumer is woken when the queue is resumed; until then limits count as if it were not there.
             state.machine.block(consumer, &mut effects.consumers);
             return PARKED;
@@ -154,7 +154,7 @@ pub fn get(
     let got = update_current(services, queue, |state, effects| {
         let mut runs = Vec::new();
         state.renew_lease();
-        if state.setup.paused {
+        if state.withholds_deliveries() {
             return Some((TakeEnd::Parked, None, 0));
         }
         // RabbitMQ hands a message to an idle consumer as it arrives. An MQTT session gets beside its own consumer.

@@ -327,8 +327,7 @@ impl<W> Committer<'_, W> {
         publisher.enqueue_with(messages, None, is_divisible.then_some(Marker::Effect(LOCAL)), |effects, _| {
             // A client of another node may have had them before, and a conversion copies them.
             let is_lost = |(queue, ranges): (&Arc<QueueHandle>, &Ranges)| {
-                let state = queue.lock();
-                state.seized.has_any(ranges) || state.is_replaced()
+                broker.copies_deliveries_of(queue) || queue.lock().seized.has_any(ranges)
             };
             let could_tear = (is_divisible || targets.len() > 1) && broker.passes_on_any(&targets);
             if could_tear || settling.removals().any(is_lost) {

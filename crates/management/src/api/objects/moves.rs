@@ -1,5 +1,6 @@
 //! Moves of replicas between nodes, and of queues between replication groups.
 
+use posthouse_admin::decommission;
 use posthouse_node::cluster::balancing::{listing, operations};
 use posthouse_node::cluster::moves;
 use serde_json::{Value, json};
@@ -49,7 +50,7 @@ fn rebalance(call: &Call<'_>) -> Answer {
 }
 
 fn decommission(call: &Call<'_>) -> Answer {
-    Ok(Reply::Json(json!(operations::decommission(call.broker(), call.part(0), is_dry_run(call)?)?)))
+    Ok(Reply::Json(json!(decommission::decommission(call.broker(), call.part(0), is_dry_run(call)?)?)))
 }
 
 fn is_dry_run(call: &Call<'_>) -> Result<bool, Refusal> {

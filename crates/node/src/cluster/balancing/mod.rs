@@ -5,6 +5,8 @@
 //! (`steering`), and a node that is decommissioned takes the last steps itself (`departure`).
 
 pub mod departure;
+mod handover;
+mod inventory;
 pub mod listing;
 pub mod operations;
 pub mod steering;
@@ -80,5 +82,6 @@ fn refused(why: impl Into<String>) -> AdminError {
 /// Registers the handlers of this module's commands.
 pub(crate) fn serve_commands(broker: &Arc<Broker>) {
     usage::serve_commands(broker);
-    departure::serve_commands(broker);
+    handover::serve_commands(broker);
+    inventory::serve_commands(broker);
 }

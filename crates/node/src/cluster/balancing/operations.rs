@@ -10,7 +10,7 @@ use posthouse_model::fail_points;
 
 use super::listing::{MoveRow, PLACEMENT, QUEUE_PREFIX, explain};
 use super::usage::Survey;
-use super::{Parts, departure, refused};
+use super::{Parts, handover, inventory, refused};
 use crate::actions::AdminError;
 use crate::broker::Broker;
 
@@ -37,11 +37,17 @@ pub fn rebalance(broker: &Arc<Broker>, is_dry_run: bool) -> Result<Vec<MoveRow>,
     })
 }
 
-/// Begins to empty and remove a running node, unless it is a dry run. Returns the moves.
+/// Begins to empty and remove a running node, unless it is a dry run. Returns the moves, the last of which also has
+/// the text about `losses`.
 ///
 /// # Errors
 /// The other nodes cannot take all that it has, or one of them is too old.
-pub fn decommission(broker: &Arc<Broker>, name: &str, is_dry_run: bool) -> Result<Vec<MoveRow>, AdminError> {
+pub fn decommission(
+    broker: &Arc<Broker>,
+    name: &str,
+    is_dry_run: bool,
+    losses: Option<String>,
+) -> Result<Vec<MoveRow>, AdminError> {
     let parts = ready(broker)?;
     let node = parts
         .nodes
@@ -51,8 +57,8 @@ pub fn decommission(broker: &Arc<Broker>, name: &str, is_dry_run: bool) -> Resul
     if survey.usage.silent.contains(&node) {
         return Err(refused(format!("node {name} does not answer: start it, or use forget_cluster_node")));
     }
-    departure::check_queues_of(broker, name)?;
-    parts.begin(Goal::Decommission(node), &survey, is_dry_run, &|planned| {
+    let notices = inventory::inspect(broker, name)?;
+    let mut rows = parts.begin(Goal::Decommission(node), &survey, is_dry_run, &|planned| {
         let (Placement { layout, work, .. }, usage) = (planned, &survey.usage);
         let is_first =
             |it: &&u64| **it != node && work.is_leaving(**it) || work.goals.contains(&Goal::Remove(**it));
@@ -69,8 +75,13 @@ pub fn decommission(broker: &Arc<Broker>, name: &str, is_dry_run: bool) -> Resul
             ));
         }
         parts.check_asked_replicas(planned)?;
-        departure::heir_of(node, planned, usage).map(drop)
-    })
+        handover::heir_of(node, planned, usage).map(drop)
+    })?;
+    // The last row is that of the node itself.
+    if let Some(row) = rows.last_mut() {
+        row.detail.extend(losses.iter().chain(&notices).flat_map(|notice| ["; ", notice]));
+    }
+    Ok(rows)
 }
 
 /// Cancels the moves of replicas with an id of the [listing](super::listing).

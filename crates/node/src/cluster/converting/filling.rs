@@ -16,6 +16,7 @@ use posthouse_storage::StorageError;
 use posthouse_storage::segment::is_gone;
 use tracing::{info, warn};
 
+use super::consumers::{Line, keeps_consumers_apart};
 use super::{Former, Remainder};
 use crate::broker::Broker;
 use crate::cluster::moves::QueueMoves;
@@ -70,6 +71,10 @@ struct Filling {
     is_resumed: bool,
     /// Deliveries that were not settled in time, and of which the successor has copies.
     copied: SeqRanges,
+    /// Whether the unsettled deliveries stay here without copies, and move only if they are requeued.
+    keeps_deliveries: bool,
+    /// The consumers that are on their way to the successor.
+    line: Line,
     /// The number of unsettled deliveries, and since when it has been that.
     unsettled: Option<(u64, Instant)>,
     /// The messages that were left before the last step, while the next waits for the rate limit.
@@ -88,6 +93,8 @@ impl Filling {
             successor,
             is_resumed,
             copied,
+            keeps_deliveries: false,
+            line: Line::default(),
             unsettled,
             left_before,
             has_warned: false,
@@ -98,15 +105,17 @@ impl Filling {
     /// Does what can be done now. Returns whether the remainder still exists.
     fn turn(&mut self, broker: &Arc<Broker>, stopping: &Stopping) -> bool {
         if self.successor.is_gone() {
+            self.line.dismiss();
             self.delete(broker);
             return false;
         }
         if !self.is_done && self.waits_for_home(broker) {
             return true;
         }
-        self.release_consumers(broker);
+        self.line.take_from(broker, &self.former);
+        let have_consumers_left = self.line.advance(broker, &self.successor);
         let is_empty = self.copy_unsettled(broker, stopping).and_then(|()| self.move_ready(broker, stopping));
-        if is_empty.is_some() && !self.is_done && self.close(broker) {
+        if is_empty.is_some() && have_consumers_left && !self.is_done && self.close(broker) {
             self.finish(broker);
         }
         true
@@ -120,26 +129,10 @@ impl Filling {
                 && broker.shards.get().is_some_and(|shards| !shards.give_up_buffer(&self.former))
     }
 
-    /// Ends the remainder's consumers. Their sessions attach them to the successor.
-    fn release_consumers(&self, broker: &Broker) {
-        if self.former.lock().machine.consumers().iter().next().is_none() {
-            return;
-        }
-        // A node that does not know the successor yet would cancel its clients' consumers.
-        broker.shared_definitions().inspect(|definitions| definitions.wait_until_spread());
-        update(broker.services(), &self.former, |state, effects| {
-            let consumers = state.machine.consumers().iter();
-            let consumers: Vec<_> = consumers.map(|(id, consumer)| (id, consumer.waker.clone())).collect();
-            for (id, waker) in consumers {
-                state.machine.remove_consumer(id, &mut Vec::new());
-                effects.cancelled.push(waker);
-            }
-        });
-    }
-
-    /// Returns the first unsettled delivery that the successor lacks.
+    /// Returns the first unsettled delivery that the successor lacks and needs.
     fn first_uncopied(&self, state: &mut QueueState) -> Option<Seq> {
-        let from = (state.machine.unacked() > 0).then(|| state.machine.nth(Which::Unacknowledged, 0))??;
+        let from = (state.machine.unacked() > 0 && !self.keeps_deliveries)
+            .then(|| state.machine.nth(Which::Unacknowledged, 0))??;
         let chunks = state.machine.peek(Which::Unacknowledged, from, usize::MAX, |_| 0);
         let mut numbers = chunks.iter().flat_map(|chunk| &chunk.ready).flat_map(|run| run.first..=run.last);
         numbers.find(|&seq| !self.copied.touches(seq, seq))
@@ -147,6 +140,8 @@ impl Filling {
 
     /// Gives the successor copies of the deliveries that are not settled in time: they may yet be requeued, and this
     /// node may be lost by then. Returns `None` while some are neither settled nor copied.
+    ///
+    /// A successor that is not replicated promises no more than this node does, and gets no copies.
     fn copy_unsettled(&mut self, broker: &Arc<Broker>, stopping: &Stopping) -> Option<()> {
         let mut state = self.former.lock();
         let (mut next, count) = (self.first_uncopied(&mut state), state.machine.unacked());
@@ -155,6 +150,10 @@ impl Filling {
         let (_, since) = self.unsettled.insert((count, since.unwrap_or_else(Instant::now)));
         if next.is_some() && since.elapsed() < PATIENCE {
             return None;
+        }
+        if next.is_some() && !broker.copies_deliveries_of(&self.former) {
+            self.keeps_deliveries = !keeps_consumers_apart(&mut self.former.lock());
+            return self.keeps_deliveries.then_some(());
         }
         while let Some(from) = next {
             if self.is_ahead_of_rate(broker) {
@@ -248,12 +247,17 @@ impl Filling {
         if records.is_empty() {
             return goes_on();
         }
-        let shard = broker.shards.get()?.lane_to(&self.successor);
+        let mut target = self.successor.clone();
+        // A delivery can be requeued long after the successor has left its own node.
+        while let Some(next) = broker.successor_of(&target).filter(|_| self.is_done) {
+            target = next;
+        }
+        let shard = broker.shards.get()?.lane_to(&target);
         self.pace(broker).inspect(|pace| _ = pace.delay_after(records.bytes().len()));
         let moves = Moves::default();
-        moves.send(&shard, Outgoing::moved_to(self.successor.clone(), records));
+        moves.send(&shard, Outgoing::moved_to(target.clone(), records));
         moves.wait(|| goes_on().is_none()).then_some(())?;
-        while shard.is_throttling(self.successor.id) {
+        while shard.is_throttling(target.id) {
             goes_on()?;
             moves.session.wait_at_most(PAUSE);
         }

@@ -11,6 +11,7 @@
 //! An emptied remainder stays until the node stops, or the successor is deleted: clients may still hold deliveries from
 //! it, and a dead letter may be on its way there.
 
+mod consumers;
 mod filling;
 
 use std::collections::{BTreeSet, HashMap};
@@ -24,6 +25,7 @@ use crate::broker::Broker;
 use crate::queue::handle::{Intake, QueueHandle};
 use crate::session::waker::SessionWaker;
 use crate::vhost::Inner;
+pub(crate) use consumers::keeps_consumers_apart;
 
 /// The remainders of this node.
 #[derive(Default)]
@@ -88,6 +90,14 @@ impl Broker {
     pub(crate) fn successor_of(&self, queue: &QueueHandle) -> Option<Arc<QueueHandle>> {
         let by_id = self.remainders.get()?.by_id.lock();
         by_id.get(&queue.id).map(|remainder| remainder.successor.clone()).filter(|next| next.id != queue.id)
+    }
+
+    /// Whether a queue was replaced by a replicated one, which gets copies of the deliveries that are not settled in
+    /// time. The queue must not be locked.
+    #[inline]
+    pub(crate) fn copies_deliveries_of(&self, queue: &QueueHandle) -> bool {
+        let is_replaced = queue.lock().is_replaced();
+        is_replaced && self.successor_of(queue).is_none_or(|successor| successor.definition.group.is_some())
     }
 
     /// Counts the queues that were replaced since this node's start.

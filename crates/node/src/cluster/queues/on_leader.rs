@@ -46,6 +46,13 @@ impl Broker {
         }
     }
 
+    /// Counts the consumers of a queue, wherever it is led. Blocks, and returns `None` if its leader does not answer.
+    pub(crate) fn count_consumers(&self, queue: &Arc<QueueHandle>) -> Option<usize> {
+        let call = LeaderCall::new(self.requests.get()?, &self.vhost(&queue.definition.vhost).ok()?, queue);
+        let counts = send(LeaderCall { deadline: Instant::now(), ..call }, &Count(target(self, queue)), None);
+        counts.wait().ok()?.map(|(_, consumers)| consumers)
+    }
+
     /// Deletes a queue, wherever it is led, after what `client` has done so far.
     pub(crate) fn delete_on_leader(
         &self,

@@ -66,8 +66,12 @@ pub(super) fn put_queue(
         *proposal.queue.lock() = created;
     } else {
         let created = put_in_place(broker, &vhost, &key, (id, definition, setup))?;
-        // It was declared before a crash, and its lifetime has ended with that.
-        let is_stale = |queue: &Arc<QueueHandle>| !queue.definition.durable && !queue.is_proxy;
+        // Unless it is inherited, it was declared before a crash, and its lifetime has ended with that.
+        let is_stale = |queue: &Arc<QueueHandle>| {
+            !queue.definition.durable
+                && !queue.is_proxy
+                && broker.conversion_to(id, &queue.definition).is_none()
+        };
         definitions.claims.abandoned.lock().extend(created.filter(is_stale));
     }
     restore_routes(broker, &vhost, routes);
@@ -155,7 +159,10 @@ fn put_in_place(
         _ if definition.group.is_none() && broker.is_changing(key) => return Ok(None),
         Some(known) if known.is_shared_schedule() => {}
         // Its id is another one if this node has lost a concurrent declaration.
-        Some(known) if replaced.is_some() && known.definition.durable && known.definition.group.is_none() => {
+        Some(known)
+            if replaced.as_ref().is_some_and(|(id, ..)| known.definition.durable || known.id == *id)
+                && known.definition.group.is_none() =>
+        {
             former = Some(known);
         }
         Some(known) => {

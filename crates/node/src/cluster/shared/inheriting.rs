@@ -1,11 +1,14 @@
-//! Moves the durable queues of a node that will not return to this one.
+//! Moves the classic queues of a node that will not return to this one.
 //!
 //! Each is [replaced](super::conversions) by a new queue, which has all its settings from the start. The proxies become
 //! remainders, whose messages follow once the node is removed. Should it return before that, its own messages go first.
 
+use std::collections::BTreeSet;
+
 use posthouse_model::field::FieldTable;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_storage::meta::{MetaError, MetaTable};
+use serde::{Deserialize, Serialize};
 
 use super::Definitions;
 use super::conversions::{Conversion, Stored};
@@ -13,6 +16,26 @@ use crate::broker::Broker;
 use crate::cluster::nodes::NodeNumber;
 use crate::definitions::records;
 use crate::queue::setup::QueueSetup;
+
+/// Chooses queues of a node by their ids. Release 0.4 knows only `end`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Batch {
+    /// The durable queues with lower ids move.
+    pub(crate) end: u64,
+    /// These durable queues stay nevertheless.
+    pub(crate) except: BTreeSet<u64>,
+    /// These transient queues move too.
+    pub(crate) transient: BTreeSet<u64>,
+    /// These transient queues are paused, which the definitions record only for durable ones.
+    pub(crate) paused: BTreeSet<u64>,
+}
+
+impl Batch {
+    fn contains(&self, queue @ (id, ..): &Stored) -> bool {
+        self.transient.contains(&id.0) || can_move(queue) && id.0 < self.end && !self.except.contains(&id.0)
+    }
+}
 
 impl Definitions {
     /// Returns the queues that only `node` has.
@@ -37,26 +60,27 @@ impl Definitions {
     pub fn inherit_queues(&self, broker: &Broker, node: NodeNumber) -> Result<(), MetaError> {
         self.catch_up()?;
         broker.delete_transient_queues_of(node);
-        self.inherit_durable_queues(broker, node, u64::MAX)
+        self.inherit_batch(broker, node, &Batch { end: u64::MAX, ..Batch::default() })
     }
 
-    /// Like [`Self::inherit_queues`], but leaves the transient queues alone, and those with an id from `end` on.
-    pub(crate) fn inherit_durable_queues(
+    /// Like [`Self::inherit_queues`], but moves the queues of a batch, and leaves all others alone.
+    pub(crate) fn inherit_batch(
         &self,
         broker: &Broker,
         node: NodeNumber,
-        end: u64,
+        batch: &Batch,
     ) -> Result<(), MetaError> {
         let mut inherited = Vec::new();
         let replace = |former: Stored| {
             let (id, definition, QueueSetup { arguments, paused, .. }) = &former;
-            let setup = QueueSetup { paused: *paused, ..QueueSetup::declared(FieldTable::clone(arguments)) };
+            let paused = if definition.durable { *paused } else { batch.paused.contains(&id.0) };
+            let setup = QueueSetup { paused, ..QueueSetup::declared(FieldTable::clone(arguments)) };
             let successor = (broker.store().next_queue_id(), definition.clone(), setup);
             inherited.push(successor.0);
             Conversion::new(&former, &successor).after(broker.conversion_to(*id, definition)).put()
         };
-        let queues = self.queues_of(broker, node).into_iter().filter(|(id, ..)| id.0 < end);
-        let conversions = queues.filter(can_move).map(replace).collect();
+        let queues = self.queues_of(broker, node).into_iter().filter(|queue| batch.contains(queue));
+        let conversions = queues.map(replace).collect();
         broker.doubt_offline_nodes(&inherited);
         broker.store().persist(conversions);
         self.catch_up()?;

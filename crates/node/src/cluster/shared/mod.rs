@@ -17,7 +17,7 @@ pub mod conversions;
 pub(crate) mod currency;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
-mod inheriting;
+pub(crate) mod inheriting;
 pub mod known;
 pub(crate) mod listeners;
 pub mod members;

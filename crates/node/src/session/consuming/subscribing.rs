@@ -168,6 +168,8 @@ impl<W> Consuming<W> {
         let resource = Resource::queue(client.vhost.name(), &successor.definition.name);
         let waker = ConsumerWaker::new(client.waker().clone(), slot, consumer.channel, consumer.tag.clone());
         let others = if consumer.is_exclusive { Others::Refused } else { Others::Allowed };
+        // A queue ranks waiting consumers by their ids, and those of other nodes get new ids there too.
+        let id = client.broker.next_consumer_id();
         let attached =
             ConsumerArguments::parse(FieldTable::clone(&consumer.arguments), successor.kind(), resource)
                 .and_then(|new| {
@@ -178,12 +180,12 @@ impl<W> Consuming<W> {
                         credit: 0,
                         selection: new.selection,
                     };
-                    deliver::attach(&client.broker, &successor, consumer.id, waker, terms)
+                    deliver::attach(&client.broker, &successor, id, waker, terms)
                 });
         if attached.is_ok() {
             let former = std::mem::replace(&mut consumer.queue, successor.clone());
             deliver::detach(&client.broker, &client.vhost, &former, consumer.id);
-            consumer.blocked = false;
+            (consumer.id, consumer.blocked) = (id, false);
             if consumer.end == End::Sought {
                 deliver::probe(&client.broker, &successor, consumer.id);
             }

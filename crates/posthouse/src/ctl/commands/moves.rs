@@ -29,8 +29,8 @@ pub(super) const COMMANDS: &[Command] = &[
         answer: PLAN,
         about: "move all data off a running node, and then remove it from the cluster",
         details: "Prints the moves and returns. Once its replicas are on other nodes, the node closes its connections, \
-                  passes on its durable classic queues with their messages, and exits. Fails if something cannot \
-                  move. With --dry-run, nothing moves.",
+                  passes on its classic queues, waits until their deliveries are settled, and exits. Fails if \
+                  something cannot move, such as an SQLite file. With --dry-run, nothing moves.",
         ..DONE
     },
     Command {

@@ -271,6 +271,11 @@ fn dry_runs_count_the_messages_that_end_with_the_connections() {
     for lost in ["2 ready messages of queue 'private'", "1 unacknowledged messages of queue 'abandoned'"] {
         assert!(plan.contains(lost) && !plan.contains("'shared'"), "{plan}");
     }
+    let losses = cluster.nodes[3].ctl(&["drain", "--dry-run"]);
+    assert!(
+        losses.contains("2\tready messages\tqueue 'private'") && !losses.contains("'shared'"),
+        "{losses}"
+    );
     assert_eq!(client.counts(1, "private"), (2, 0));
     cluster.nodes[3].ctl(&["drain"]);
     eventually(|| (cluster.nodes[0].ctl(&["list_queues", "name"]) == "shared\n").then_some(()));

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use posthouse_admin::descriptions::other_nodes;
-use posthouse_admin::losses::Loss;
+use posthouse_admin::losses::{Loss, clients};
 use posthouse_admin::{AdminError, cluster, quorum_critical};
 use posthouse_model::errors::BrokerError;
 use posthouse_model::queue_kind::QueueKind;
@@ -95,6 +95,7 @@ pub(super) fn losses(shared: &Shared, command: Command) -> Result<Vec<Loss>, Fai
         Command::ForgetClusterNode { node } => {
             lost_nodes::losses(&shared.broker, "forget_cluster_node", &[node], Removal::Safe)
         }
+        Command::Drain {} => Ok(clients::drain(&shared.broker, &shared.broker.settings().node_name)?),
         _ => Err(dry_run::missing()),
     }
 }

@@ -132,6 +132,7 @@ pub(super) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "drain",
+        dry_run: DryRun::ByBroker,
         answer: Answer::Done("This node is drained. Connections closed: {connections}"),
         about: "put this node into maintenance: no clients, no leaders",
         details: "Closes the node's AMQP and MQTT listeners and connections, and returns when other nodes lead its \

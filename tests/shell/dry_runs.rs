@@ -12,6 +12,21 @@ use serde_json::{Value, json};
 use super::{printed, refused, run};
 use crate::management::eventually;
 
+/// The commands without a dry run, apart from listings and checks. Each only reads, adds or moves something, replaces
+/// what it is given, or stops the broker as a signal does.
+const HARMLESS: &str = "\
+    add_encryption_key add_member add_super_stream add_user add_vhost alarms authenticate_user browse_queue \
+    change_password convert_queue copy_messages database_schema declare_binding declare_exchange declare_queue \
+    delete_member disable_vhost_deletion_protection enable_feature_flag enable_vhost_deletion_protection eval \
+    explain_login export_definitions export_messages grow hash_password import_definitions import_messages \
+    is_running join_cluster listeners make_certificates migrate move_messages node_health_check pause_link \
+    pause_queue ping post_upgrade publish rebalance redrive_queue report restart_federation_link restart_shovel \
+    resume_external resume_link resume_queue revive rotate_encryption_key scrub server_version set_cluster_name \
+    set_disk_free_limit set_global_parameter set_log_level set_parameter set_permissions set_permissions_globally \
+    set_schema set_topic_permissions set_user_limits set_user_tags set_validation set_vhost_limits set_vhost_tags \
+    set_vm_memory_high_watermark shrink shutdown start_app status stop trace_mqtt_client trace_off trace_on \
+    transfer_leadership update_vhost_metadata version wait";
+
 /// Runs commands, which are separated by semicolons.
 #[track_caller]
 pub(crate) fn ctl(broker: &Broker, lines: &str) -> String {
@@ -33,6 +48,36 @@ fn check(broker: &Broker, cases: &[(&str, &str)]) {
     let counted = Vec::from_iter(cases.iter().map(|(line, _)| (*line, losses(broker, line))));
     assert_eq!(counted, Vec::from_iter(cases.iter().map(|(line, lost)| (*line, (*lost).to_owned()))));
     assert_eq!(state(), before);
+}
+
+#[test]
+fn every_command_has_a_dry_run_or_is_known_to_be_harmless() {
+    let broker = Broker::start(Options::log().standalone("only the table of commands is tested"));
+    let overview = printed(&["ctl", "help"], "");
+    let names = overview.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    let mut lacking = Vec::new();
+    for name in names.filter(|name| !name.starts_with('-')) {
+        let reads = ["list_", "check_", "await_"].iter().any(|verb| name.starts_with(verb));
+        if reads || name.ends_with("_status") || HARMLESS.split(' ').any(|known| known == name) {
+            continue;
+        }
+        // The broker must know the dry run too. The usage line says which arguments it takes to get that far.
+        let (help, mut is_optional) = (printed(&["ctl", "help", name], ""), false);
+        let mut words = vec!["ctl", "--data-dir", broker.data_dir().to_str().unwrap(), name, "--dry-run"];
+        for word in help.lines().next().unwrap().split(' ').skip(4) {
+            is_optional |= word.starts_with('[');
+            words.extend((!is_optional).then_some(if word.starts_with("--") { word } else { "1" }));
+            is_optional &= !word.contains(']');
+        }
+        let complaint = String::from_utf8(run(&words, "").stderr).unwrap();
+        if ["has no option", "has no dry run", "mistyped arguments", "usage:"]
+            .iter()
+            .any(|it| complaint.contains(it))
+        {
+            lacking.push((name, complaint));
+        }
+    }
+    assert!(overview.contains("\n  delete_queue ") && lacking.is_empty(), "{lacking:#?}");
 }
 
 #[test]

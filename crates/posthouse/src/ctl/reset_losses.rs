@@ -43,7 +43,7 @@ pub(super) fn count(request: &Request) -> Result<Vec<Loss>, CtlError> {
     let database = dir.join(DEFAULT_FILE);
     if database.exists() {
         losses.push(loss(
-            posthouse_database::count_in_sqlite(&database).ok(),
+            posthouse_database::count_kept_in_sqlite(&database).ok(),
             "messages in the default database",
         ));
     }

@@ -198,14 +198,13 @@ impl Prepared {
         options: &StartOptions,
         tls: Option<Arc<Tls>>,
     ) -> Result<Node, String> {
-        let threads = Threads::start()?;
+        let (threads, own_name) = (Threads::start()?, broker.settings().node_name.clone());
         let (runtime, links) = (&threads.general, threads.replication.handle());
         let mut file = NodeFile::begin(&self.data_dir).map_err(text)?;
         let (is_new, is_survivor) = (file.cluster().is_none(), file.forced() == Some(Forced::Begun));
         if is_new && !broker.vhosts().list().is_empty() {
             return Err(has_no_cluster(&self.data_dir));
         }
-        let own_name = broker.settings().node_name.clone();
         let config::Cluster { buffer_limit, groups, replicas, .. } = self.settings;
         let (peers, cluster) = runtime.block_on(self.find_others(&mut file, broker, tls, links))?;
         broker.join(nodes(&cluster, &own_name)?);

@@ -213,8 +213,6 @@ fn attached_objects_decide_a_transaction_that_was_open_in_the_backup() {
 #[test]
 fn first_node_to_return_lists_one_that_is_still_starting() {
     let mut cluster = Cluster::start_with(Options::kafka);
-    // The first client needs the versions of all nodes, which a new cluster may not have stored yet.
-    eventually(|| connect(&cluster.nodes[1]).describe(TOPICS[0]).ok());
     cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
     let began = Instant::now();
     cluster.nodes[1].start_again();
@@ -224,6 +222,24 @@ fn first_node_to_return_lists_one_that_is_still_starting() {
         let listed = peer.call((ApiKey::Metadata, 1), |it| it.i32(0), |it| it.i32());
         assert!(listed == 3 || began.elapsed() >= Duration::from_secs(5), "{listed} nodes are listed");
     });
+}
+
+#[test]
+fn first_client_is_served_after_nodes_were_killed_right_after_their_start() {
+    const DELAY: &str = "definitions.proposing";
+    // The versions of all nodes are recorded when the last one is upgraded.
+    let mut cluster = Cluster::start_nodes(3, |node, options| match node {
+        2 => options.kafka().set("POSTHOUSE_PROTOCOL_MAX", 9),
+        _ => options.kafka(),
+    });
+    cluster.nodes[2].stop();
+    cluster.nodes[..2].iter().for_each(|node| node.fail_at(DELAY, "skip"));
+    let upgraded = cluster.options[2].clone().set("POSTHOUSE_PROTOCOL_MAX", 10);
+    cluster.nodes[2].start_again_with(upgraded.set("FAILPOINTS", format!("{DELAY}=sleep(2000)")));
+    cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
+    cluster.nodes[1].start_again();
+    let listed = connect(&cluster.nodes[1]).call((ApiKey::Metadata, 1), |it| it.i32(0), |it| it.i32());
+    assert!(listed >= 2, "{listed} nodes are listed");
 }
 
 #[test]

@@ -501,7 +501,7 @@ impl Node {
         condition::wait_for_time(waiting);
         waiting.enter(Step::Groups(self.members.broker.clone()));
         self.definitions.share_formerly_own();
-        self.definitions.commit_to_common_protocol();
+        self.definitions.await_common_protocol();
     }
 
     /// Waits for a majority of the nodes.

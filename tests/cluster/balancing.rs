@@ -80,8 +80,6 @@ fn replicas_on(asked: &Broker, node: usize) -> usize {
 
 impl Cluster {
     fn grow(&mut self, change: impl Fn(Options) -> Options) {
-        // This waits for the first placement. Before that, a new node is sent all groups.
-        self.nodes[0].ctl(&["rebalance", "--data", "--dry-run"]);
         let new = Broker::start(change(self.options_of(&name(self.nodes.len()), 0)));
         new.ctl(&["join_cluster", &name(0)]);
         self.nodes.push(new);

@@ -97,6 +97,24 @@ fn use_stream(node: &Broker) {
 }
 
 #[test]
+fn node_that_joins_a_new_cluster_at_once_is_not_sent_every_group() {
+    // The first placement needs the settings of this founder.
+    let cluster = Cluster::start_nodes(3, |node, options| match node {
+        2 => options.set("FAILPOINTS", "definitions.proposing=sleep(2000)"),
+        _ => options,
+    });
+    let new = Broker::start(cluster.options_of(&super::name(3), 0));
+    new.ctl(&["join_cluster", &super::name(0)]);
+    await_three_replicas(&new);
+    let logs = cluster.nodes.iter().map(Broker::log).collect::<String>().replace('"', "");
+    let was_sent = |group: &u16| {
+        logs.lines().any(|line| line.contains(&format!("group={group} ")) && line.contains("AddNodes"))
+    };
+    let sent = (1..=6).filter(was_sent).count();
+    assert!((1..6).contains(&sent), "{sent} groups were sent:\n{logs}");
+}
+
+#[test]
 fn clients_of_a_node_without_a_replica_survive_the_loss_of_a_zone() {
     const ZONES: [&str; 5] = ["a", "a", "b", "b", "c"];
     let in_zone = |node, options| three_replicas(options).set("POSTHOUSE__CLUSTER__ZONE", ZONES[node]);

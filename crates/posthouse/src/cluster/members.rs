@@ -198,6 +198,11 @@ impl MembershipManager {
         if !is_settled {
             return Err("the previous membership change is still in progress: this node is next".to_owned());
         }
+        if self.awaits_first_placement() {
+            return Err(
+                "the cluster is placing its replicas for the first time: this node is next".to_owned()
+            );
+        }
         let last = members.last_key_value().map_or(0, |(number, _)| number.0);
         let number = NodeNumber(last.checked_add(1).ok_or("the cluster has run out of node numbers")?);
         let (address, state) = (Some(*address), MemberState::Joining);
@@ -331,6 +336,15 @@ impl MembershipManager {
             tracing::error!(%problem, "cannot persist cluster membership");
         }
         self.place.send_modify(|placement| *placement = self.definitions.placement().map(Arc::new));
+    }
+
+    /// Whether the first placement is about to be made. A node that joined before it would be sent every group. The
+    /// placement needs all members, so nothing waits for it while one is offline: the new node may be its replacement.
+    fn awaits_first_placement(&self) -> bool {
+        let (all, online) = self.count();
+        online == all
+            && self.definitions.is_committed_to(Feature::Balancing)
+            && self.definitions.placement().is_none()
     }
 
     /// Whether replicas may have been placed on a node that is offline, so that their groups cannot move yet.

@@ -11,7 +11,7 @@ use crate::management::eventually;
 const MAINTENANCE: &str = "CONNECTION_FORCED - Node was put into maintenance mode";
 
 /// Returns how many groups each node leads, as one of them sees it.
-pub(super) fn leaders(node: &Broker) -> [usize; 3] {
+fn leaders(node: &Broker) -> [usize; 3] {
     let replicas = node.ctl(&["list_replicas", "node", "state"]);
     [1, 2, 3].map(|number| replicas.matches(&format!("rabbit-{number}@test\tleader")).count())
 }

@@ -10,7 +10,6 @@ use posthouse_testkit::{
 };
 
 use super::Cluster;
-use super::maintenance::leaders;
 use super::replicated::quorum;
 use crate::management::eventually;
 
@@ -234,14 +233,39 @@ fn recurring_message_that_is_cancelled_during_a_drain_is_gone() {
     thread::scope(|scope| {
         scope.spawn(|| node.ctl(&["drain"]));
         node.await_fail_point(POINT);
-        // The drain also hands over groups, and a cancellation fails if its leader is deposed meanwhile.
-        eventually(|| matches!(leaders(node), [0, second, third] if second + third == 6).then_some(()));
         scope.spawn(|| node.ctl(&["cancel_scheduled", "--id", id.trim()]));
         node.await_fail_point("schedule.cancelling");
         node.fail_at("schedule.cancelling", "off");
         node.fail_at(POINT, "off");
     });
     assert_eq!(cluster.nodes[1].ctl(&["list_scheduled", "id"]), "");
+}
+
+#[test]
+fn cancellations_succeed_while_the_leader_of_their_schedule_is_drained() {
+    const MESSAGES: usize = 1000;
+    let cluster = Cluster::start();
+    let mut peer = confirming(&cluster, 0);
+    peer.declare(1, &quorum("orders"));
+    (0..MESSAGES).for_each(|_| schedule(&mut peer, "orders", now_ms() + HOUR_MS, "later"));
+    peer.confirmed_up_to(1, MESSAGES as u64);
+    let list = || cluster.nodes[0].ctl(&["list_scheduled", "id", "--count", &MESSAGES.to_string()]);
+    let listed = list();
+    let mut ids = listed.lines();
+    // Commands still come to a leader that has just stepped down.
+    cluster.all_fail_at("handover.stepped_down", "sleep(300)");
+    for node in &cluster.nodes {
+        thread::scope(|scope| {
+            let drain = scope.spawn(|| node.ctl(&["drain"]));
+            while !drain.is_finished()
+                && let Some(id) = ids.next()
+            {
+                node.ctl(&["cancel_scheduled", "--id", id]);
+            }
+        });
+        node.ctl(&["revive"]);
+    }
+    assert_eq!(BTreeSet::from_iter(list().lines()), ids.collect());
 }
 
 #[test]

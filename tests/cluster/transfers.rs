@@ -54,6 +54,30 @@ fn delivery_count_never_falls_in_planned_transfers() {
     assert!(last > Some(1));
 }
 
+#[test]
+fn moves_and_purges_of_messages_continue_on_the_next_leader() {
+    let cluster = Cluster::start();
+    let mut peer = cluster.nodes[0].peer();
+    peer.declare(1, &quorum("orders"));
+    peer.declare(1, &Queue::durable("aside"));
+    cluster.publish_range("orders", 0..10);
+    let commands = [&["move_messages", "orders", "aside"][..], &["purge_messages", "orders"]];
+    for (leader, command) in commands.into_iter().enumerate() {
+        cluster.move_leaders(&["orders"], leader);
+        let node = &cluster.nodes[leader];
+        // Commands still come to a leader that has just stepped down.
+        node.fail_at("handover.stepped_down", "sleep(1000)");
+        thread::scope(|scope| {
+            scope.spawn(|| cluster.move_leaders(&["orders"], leader + 1));
+            node.await_fail_point("handover.stepped_down");
+            let said = node.ctl(&[command, &["--count", "3", "--formatter", "json"]].concat());
+            assert_eq!(said, "{\"messages\":3,\"stayed\":0}\n");
+        });
+    }
+    assert_eq!(peer.drain(1, "aside"), ["0", "1", "2"]);
+    assert_eq!(peer.drain(1, "orders"), ["6", "7", "8", "9"]);
+}
+
 /// Repeats a step while the leadership moves ten times.
 fn during_transfers(cluster: &Cluster, mut step: impl FnMut()) {
     thread::scope(|scope| {

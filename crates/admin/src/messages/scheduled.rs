@@ -17,8 +17,9 @@ use posthouse_model::text::temporary_topics::is_temporary;
 use posthouse_node::actions::messages::filter::MessageFilter;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::{Inquiry, check_confirmed};
+use posthouse_node::cluster::replicated::leader_work::{LeaderWork, WorkEnd};
 use posthouse_node::cluster::requests::queue_command::{QueueCommand, on_leader};
-use posthouse_node::cluster::requests::relay::{Command, out_of_reach};
+use posthouse_node::cluster::requests::relay::Command;
 use posthouse_node::queue::handle::{QueueDefinition, QueueHandle, SHARED_SCHEDULE};
 use posthouse_node::queue::operations;
 use posthouse_node::queue::role::QueueRole;
@@ -317,12 +318,13 @@ impl Command for CancelUnreplicated {
 
 impl CancelUnreplicated {
     fn run(&self, broker: &Broker) -> Result<u64, AdminError> {
-        let (services, vhost) = (broker.services(), crate::find_vhost(broker.vhosts(), &self.vhost)?);
+        let vhost = crate::find_vhost(broker.vhosts(), &self.vhost)?;
         let Some(schedule) = vhost.schedule() else { return Ok(0) };
-        let removed = schedule.without_handing_on(|| cancel_in(broker, &vhost, &schedule, &self.which))?;
-        if removed.count > 0 {
-            services.sync().map_err(AdminError::Unreadable)?;
-        }
+        let mut work = LeaderWork::begin(broker, schedule.queue());
+        let removed =
+            schedule.without_handing_on(|| cancel_in(broker, &vhost, &schedule, &self.which, &mut work))?;
+        // No other node can lead this schedule, so the work is complete.
+        work.finish(&vhost)?;
         if removed.has_recurring && self.which.id.is_some() && vhost.shared_schedule().is_some() {
             // The caller looks no further for an id that was found, but a crash may have left a twin there.
             on_leader(broker, &self.vhost, SHARED_SCHEDULE, &CancelScheduled(self.which.clone()))?;
@@ -345,13 +347,13 @@ impl QueueCommand for CancelScheduled {
     }
 
     fn run(&self, broker: &Broker, vhost: &VirtualHost, queue: &Arc<QueueHandle>) -> Result<u64, AdminError> {
-        let (services, term) = (broker.services(), broker.term_of(queue));
         let Some(schedule) = vhost.shared_schedule() else { return Ok(0) };
-        let cancelled = cancel_in(broker, vhost, &schedule, &self.0)?.count;
-        services.sync().map_err(AdminError::Unreadable)?;
-        // The next leader may not have the removals.
-        let is_deposed = queue.lock().machine.is_following() || broker.term_of(queue) != term;
-        if is_deposed { Err(out_of_reach(queue, "").into()) } else { Ok(cancelled) }
+        let mut work = LeaderWork::begin(broker, queue);
+        let cancelled = cancel_in(broker, vhost, &schedule, &self.0, &mut work)?.count;
+        match work.finish(vhost)? {
+            WorkEnd::Complete => Ok(cancelled),
+            WorkEnd::Interrupted => Ok(cancelled + on_leader(broker, vhost.name(), SHARED_SCHEDULE, self)?),
+        }
     }
 }
 
@@ -367,15 +369,16 @@ fn cancel_in(
     vhost: &VirtualHost,
     schedule: &Schedule,
     which: &Which,
+    work: &mut LeaderWork<'_>,
 ) -> Result<Removed, AdminError> {
     let services = broker.services();
-    let mut removed = remove(services, vhost, schedule, which, |_| true);
+    let mut removed = remove(services, vhost, schedule, which, |_| true, work);
     if which.id.is_some() && removed.count > 0 && !removed.has_recurring {
         return Ok(removed);
     }
     if which.id.is_some() && which.due_ms.is_some() {
         // A recurring message, or its twin, may have moved on since it was listed.
-        let moved = remove(services, vhost, schedule, &Which { due_ms: None, ..which.clone() }, recurs);
+        let moved = remove(services, vhost, schedule, &Which { due_ms: None, ..which.clone() }, recurs, work);
         removed.count += moved.count;
         removed.has_recurring |= moved.has_recurring;
     }
@@ -397,6 +400,7 @@ fn remove(
     schedule: &Schedule,
     which: &Which,
     is_meant: fn(&Record<'_>) -> bool,
+    work: &mut LeaderWork<'_>,
 ) -> Removed {
     let (mut cancelled, mut may_have_twin) = (0, false);
     walk(services, schedule, |chunk_view, records| {
@@ -407,7 +411,10 @@ fn remove(
         let selected = selected.inspect(|(_, record)| may_have_twin |= recurs(record));
         let ranges: Vec<(Seq, Seq)> = selected.map(|(waiting, _)| (waiting.seq, waiting.seq)).collect();
         if !ranges.is_empty() {
-            cancelled += operations::remove(services, schedule.queue(), &ranges);
+            match work.step(|| operations::remove(services, schedule.queue(), &ranges)) {
+                Some(removed) => cancelled += removed,
+                None => return ControlFlow::Break(()),
+            }
         }
         // An id identifies one message. If another thread had claimed it, it is visited again unless it is delivered.
         match which.id.is_some() && cancelled > 0 && !may_have_twin {

@@ -24,6 +24,7 @@ use crate::actions::messages::filter::MessageFilter;
 use crate::actions::{AdminError, find_vhost};
 use crate::broker::Broker;
 use crate::clock::now_ms;
+use crate::cluster::replicated::leader_work::{LeaderWork, WorkEnd};
 use crate::cluster::requests::queue_command::{QueueCommand, on_leader};
 use crate::queue::handle::QueueHandle;
 use crate::queue::operations;
@@ -198,6 +199,24 @@ impl QueueCommand for Step {
         vhost: &VirtualHost,
         source: &Arc<QueueHandle>,
     ) -> Result<Report, AdminError> {
+        let mut work = LeaderWork::begin(broker, source);
+        let report = self.run_here(broker, vhost, source, &mut work)?;
+        // A transfer of the leadership lets a step happen as a whole or not at all.
+        if report.messages == 0 && work.finish(vhost)? == WorkEnd::Interrupted {
+            return on_leader(broker, &self.request.vhost, &self.request.queue, self);
+        }
+        Ok(report)
+    }
+}
+
+impl Step {
+    fn run_here(
+        &self,
+        broker: &Broker,
+        vhost: &VirtualHost,
+        source: &Arc<QueueHandle>,
+        work: &mut LeaderWork<'_>,
+    ) -> Result<Report, AdminError> {
         let (request, writable) = (&self.request, self.writable.as_deref());
         let mut targets = Targets::new();
         if let Action::Move(name) | Action::Copy(name) = &request.action {
@@ -225,7 +244,7 @@ impl QueueCommand for Step {
         if request.dry_run {
             return Ok(Report { messages: chosen.count, stayed: chosen.stayed, progress: left });
         }
-        let report = chosen.carry_out(broker.services(), source, left);
+        let report = chosen.carry_out(broker.services(), source, left, work);
         broker.watch_memory();
         report
     }
@@ -325,10 +344,11 @@ impl Chosen<'_> {
         services: &Services,
         source: &Arc<QueueHandle>,
         progress: Option<Progress>,
+        work: &mut LeaderWork<'_>,
     ) -> Result<Report, AdminError> {
         let purged = match self.purged.is_empty() {
             true => 0,
-            false => operations::remove(services, source, &self.purged),
+            false => work.step(|| operations::remove(services, source, &self.purged)).unwrap_or(0),
         };
         let done = self.transfer.commit();
         if purged + done.moved > 0 {

@@ -179,6 +179,8 @@ impl Target {
         };
         let groups = broker.services().groups_with(group)?;
         let before = groups.leadership(group).filter(|_| !broker.is_opening(&queue))?;
+        // A planned transfer waits for the change. Otherwise the next leader would repeat it, and count only the rest.
+        let _open = Some(broker.services().open_move(&queue)).filter(|open| !open.is_late)?;
         let removed = change(&queue)?;
         let is_committed = match queue.definition.is_in_database() {
             true => {

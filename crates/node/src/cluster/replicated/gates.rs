@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -69,6 +69,8 @@ pub(super) struct Gate {
 #[derive(Default)]
 pub(super) struct Moves {
     pub(super) are_stopped: bool,
+    /// Whether everything from before the stop is committed. Commands read this after the leadership has ended.
+    pub(super) are_committed: Arc<AtomicBool>,
     /// They wait until one of the queues is sealed.
     pub(super) await_seal: bool,
     /// The position up to which the log must be durable before they are settled. Each open move has a reference.

@@ -60,7 +60,7 @@ impl Groups {
         self.with_moves(group.get(), |moves| moves.are_stopped) == Some(true)
     }
 
-    fn with_moves<T>(&self, group: u16, use_them: impl FnOnce(&mut Moves) -> T) -> Option<T> {
+    pub(super) fn with_moves<T>(&self, group: u16, use_them: impl FnOnce(&mut Moves) -> T) -> Option<T> {
         let mut gates = self.gates.lock();
         gates.by_group.get_mut(&group).filter(|gate| !gate.follows).map(|gate| use_them(&mut gate.moves))
     }
@@ -70,7 +70,10 @@ impl Broker {
     /// Keeps moves out of a group from beginning in this leadership, or allows them again.
     pub(super) fn stop_moves(&self, group: u16, are_stopped: bool) {
         if let Some(groups) = self.services().groups() {
-            groups.with_moves(group, |moves| moves.are_stopped = are_stopped);
+            groups.with_moves(group, |moves| {
+                moves.are_stopped = are_stopped;
+                moves.are_committed.store(false, Ordering::SeqCst);
+            });
         }
     }
 
@@ -82,10 +85,13 @@ impl Broker {
     ) -> BoxFuture<'static, ()> {
         self.stop_moves(group, true);
         let deadline = Instant::now() + patience;
+        let commit = move || {
+            self.commit_all(group, deadline)?;
+            let note = |moves: &mut Moves| moves.are_committed.store(moves.are_stopped, Ordering::SeqCst);
+            self.services().groups()?.with_moves(group, note)
+        };
         // A sync of a slow disk outlasts the deadline.
-        Box::pin(async move {
-            _ = timeout(patience, spawn_blocking(move || self.commit_all(group, deadline))).await
-        })
+        Box::pin(async move { _ = timeout(patience, spawn_blocking(commit)).await })
     }
 
     /// Commits a group's open moves and proposals, and calls `seal` before another move begins. Returns none if the

@@ -22,6 +22,7 @@ pub(crate) mod groups;
 mod growing;
 pub(crate) mod joining;
 pub mod lanes;
+pub mod leader_work;
 pub(crate) mod leaving;
 pub mod placement;
 pub(crate) mod recorder;

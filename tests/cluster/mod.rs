@@ -20,6 +20,7 @@ mod copying;
 mod damage;
 mod databases;
 mod deleting;
+mod delivery_limits;
 mod distrust;
 mod dry_runs;
 mod exchanges;

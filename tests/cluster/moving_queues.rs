@@ -28,7 +28,7 @@ fn group_of(node: &Broker, queue: &str) -> u16 {
 }
 
 /// Begins a move to the next group, and returns that.
-fn begin(node: &Broker, queue: &str) -> u16 {
+pub(super) fn begin(node: &Broker, queue: &str) -> u16 {
     let group = group_of(node, queue) % 6 + 1;
     node.ctl(&["move_queue", queue, "--group", &group.to_string()]);
     group

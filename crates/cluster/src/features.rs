@@ -92,6 +92,7 @@ features! {
         SqlFilters: "The SQL filters of AMQP 1.0 follow the rules of JMS selectors.",
         DefinitionHashes: "Old nodes import their definitions at every start, even if the files are unchanged.",
         TransientHandover: "`decommission` moves no transient queues, and an old node that leaves repeats deliveries.",
+        RepeatedRequeues: "A requeue during a change of leader may not count towards the delivery limit.",
     }
 }
 

@@ -1,44 +1,61 @@
 //! Which consumer of a node has which of its held messages. A new leader needs that for single active consumers and
-//! message groups.
+//! message groups. The attempts of each delivery tell a new leader whether its requeue was counted.
 
 use std::collections::BTreeMap;
 
 use posthouse_model::ids::{QueueId, Seq, join};
+use posthouse_model::queue_record::attempts::{AttemptRange, Attempts};
 use posthouse_queue::delivery::consumers::ConsumerId;
 
 #[derive(Default, Debug)]
 pub(super) struct Holders {
-    /// The last message and the consumer of disjoint runs, by their first messages.
-    runs: BTreeMap<(QueueId, Seq), (Seq, ConsumerId)>,
+    /// Disjoint runs, by their first messages.
+    runs: BTreeMap<(QueueId, Seq), HeldRun>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct HeldRun {
+    last: Seq,
+    consumer: ConsumerId,
+    attempts: Attempts,
 }
 
 impl Holders {
     /// Gives messages to a consumer, even if another one had them.
-    pub(super) fn add(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], consumer: ConsumerId) {
-        self.remove(queue, ranges);
-        self.runs.extend(ranges.iter().map(|&(first, last)| ((queue, first), (last, consumer))));
+    pub(super) fn add(&mut self, queue: QueueId, delivered: AttemptRange, consumer: ConsumerId) {
+        let AttemptRange { first, last, attempts } = delivered;
+        self.remove(queue, &[(first, last)], |_, _| {});
+        self.runs.insert((queue, first), HeldRun { last, consumer, attempts });
     }
 
-    pub(super) fn remove(&mut self, queue: QueueId, ranges: &[(Seq, Seq)]) {
+    /// Forgets messages, and passes each run of them to `removed`, in no particular order.
+    pub(super) fn remove(
+        &mut self,
+        queue: QueueId,
+        ranges: &[(Seq, Seq)],
+        mut removed: impl FnMut(AttemptRange, ConsumerId),
+    ) {
         for &(first, last) in ranges {
-            while let Some((&(_, from), &(to, consumer))) =
-                self.runs.range((queue, 0)..=(queue, last)).next_back()
-                && to >= first
+            while let Some((&(_, from), &run)) = self.runs.range((queue, 0)..=(queue, last)).next_back()
+                && run.last >= first
             {
                 match from < first {
-                    true => self.runs.insert((queue, from), (first - 1, consumer)),
+                    true => self.runs.insert((queue, from), HeldRun { last: first - 1, ..run }),
                     false => self.runs.remove(&(queue, from)),
                 };
-                if to > last {
-                    self.runs.insert((queue, last + 1), (to, consumer));
+                if run.last > last {
+                    self.runs.insert((queue, last + 1), run);
                 }
+                let part =
+                    AttemptRange { first: first.max(from), last: last.min(run.last), attempts: run.attempts };
+                removed(part, run.consumer);
             }
         }
     }
 
     pub(super) fn by_consumer(&self) -> BTreeMap<(QueueId, ConsumerId), Vec<(Seq, Seq)>> {
         let mut all = BTreeMap::new();
-        for (&(queue, first), &(last, consumer)) in &self.runs {
+        for (&(queue, first), &HeldRun { last, consumer, .. }) in &self.runs {
             join(all.entry((queue, consumer)).or_default(), first, last);
         }
         all
@@ -60,8 +77,10 @@ mod tests {
             for (queue, first, more, consumer) in changes {
                 let (queue, last) = (QueueId(queue), first + more);
                 match consumer {
-                    Some(consumer) => holders.add(queue, &[(first, last)], consumer),
-                    None => holders.remove(queue, &[(first, last)]),
+                    Some(consumer) => {
+                        holders.add(queue, AttemptRange { first, last, attempts: Attempts::default() }, consumer)
+                    }
+                    None => holders.remove(queue, &[(first, last)], |_, _| {}),
                 }
                 expected.extend((first..=last).map(|seq| ((queue, seq), consumer)));
             }

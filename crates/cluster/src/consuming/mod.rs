@@ -22,8 +22,8 @@
 //!   they had never left their queue.
 //! * Stream readers hold nothing, since other readers get the same messages. Their node reports where they resume
 //!   ([`read_progress`]).
-//! * A requeue just before a leader change or a lost connection may or may not count as an attempt. It never counts
-//!   twice, so no message is dead-lettered too early.
+//! * An unconfirmed requeue is [repeated](Request::RepeatRequeue) with the attempts that its messages had when they
+//!   were delivered. The leader skips those that have more by now, so the requeue counts exactly once.
 //!
 //! Both sides are pure state machines, without sockets, clocks or threads.
 

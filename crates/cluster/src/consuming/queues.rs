@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::headers::amendment::Amendment;
+use posthouse_model::queue_record::attempts::AttemptRange;
 use posthouse_queue::delivery::consumers::ConsumerId;
 
 use super::Settlement;
@@ -80,6 +81,12 @@ pub trait Queues {
     /// Marks the given messages as unacknowledged where they are ready, because a client holds them. Returns the
     /// messages marked.
     fn claim(&mut self, queue: QueueId, ranges: &[(Seq, Seq)]) -> Vec<(Seq, Seq)>;
+
+    /// Takes the attempts that messages had when they were delivered, and returns the messages for which no attempt was
+    /// counted since, in ascending order. Queues that keep no attempts return none.
+    fn find_uncounted(&mut self, _queue: QueueId, _delivered: &[AttemptRange]) -> Vec<(Seq, Seq)> {
+        Vec::new()
+    }
 
     /// Settles messages that are unacknowledged.
     fn settle(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], how: Settlement);

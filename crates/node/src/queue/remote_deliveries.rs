@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use posthouse_model::ids::Seq;
+use posthouse_model::queue_record::attempts::AttemptRange;
 use posthouse_queue::delivery::consumers::ConsumerId;
 
 use crate::queue::handle::QueueHandle;
@@ -53,6 +54,16 @@ fn restore_groups(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges
             next = restore((next, last)).or_else(|| restore((next, last))).unwrap_or(next + 1);
         }
     }
+}
+
+/// Returns the messages for which no attempt was counted since they were delivered, in ascending order.
+pub(crate) fn find_uncounted(queue: &QueueHandle, delivered: &[AttemptRange]) -> Vec<(Seq, Seq)> {
+    let mut uncounted = Vec::new();
+    if let Some(machine) = queue.lock().machine.queue() {
+        delivered.iter().for_each(|&run| machine.find_uncounted(run, &mut uncounted));
+    }
+    uncounted.sort_unstable();
+    uncounted
 }
 
 /// Names the consumer that has messages which were [marked](mark_delivered).

@@ -58,7 +58,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
 }
 
 impl<L: Copy> Backlog<L> {
-    fn mark_delivered(
+    pub(super) fn mark_delivered(
         &mut self,
         first: Seq,
         last: Seq,

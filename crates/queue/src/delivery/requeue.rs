@@ -58,6 +58,29 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         }
     }
 
+    /// Takes the attempts that messages had when they were delivered, and appends to `uncounted` the messages for which
+    /// no attempt was counted since. Counts that were lost with an earlier leader are restored.
+    pub fn find_uncounted(&mut self, delivered: AttemptRange, uncounted: &mut Vec<(Seq, Seq)>) {
+        if self.is_following() || self.backlog_with(delivered.first).is_none() {
+            return;
+        }
+        self.in_backlog(backlog_of(delivered.first), |backlog, _| {
+            if delivered.attempts.are_reported() {
+                backlog.restore_attempts(delivered);
+            }
+            for (mut first, end) in backlog.present(delivered.first, delivered.last) {
+                while first <= end {
+                    let (now, last) = backlog.attempts.run_at(first, end);
+                    if now.failed <= delivered.attempts.failed && now.acquired <= delivered.attempts.acquired
+                    {
+                        uncounted.push((first, last));
+                    }
+                    first = last + 1;
+                }
+            }
+        });
+    }
+
     /// Restores delivery attempts after a restart. Skips removed messages.
     pub fn restore_attempts(&mut self, attempts: impl IntoIterator<Item = AttemptRange>) {
         for range in attempts {
@@ -80,7 +103,28 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     }
 }
 
+/// Returns whether a message has failed in this queue more often than its delivery limit allows.
+fn exceeds(attempts: Attempts, limit: u64) -> bool {
+    // The lower one is how often it failed in this queue: see `AttemptMap::add`.
+    u64::from(attempts.failed.min(attempts.acquired)) > limit
+}
+
 impl<L: Copy> Backlog<L> {
+    /// Dead-letters the ready messages that are beyond the delivery limit. A new leader finds such messages if the
+    /// former one has counted their last failure, but has not moved them any more.
+    pub(crate) fn dead_letter_spent(&mut self, common: &mut Common<L>) {
+        let has_target = common.settings.dead_letter_exchange.is_some();
+        let Some(limit) = common.settings.delivery_limit().filter(|_| has_target) else { return };
+        let spent: Vec<_> = self.attempts.iter().filter(|range| exceeds(range.attempts, limit)).collect();
+        let mut claimed = Vec::new();
+        for range in spent {
+            self.mark_delivered(range.first, range.last, &mut claimed, common);
+        }
+        for (first, last) in claimed {
+            self.counts.unacked -= self.discard(first, last, Reason::DeliveryLimit, common);
+        }
+    }
+
     /// As [`Queue::requeue`]; without `requeue` no attempt is counted.
     fn requeue(&mut self, first: Seq, last: Seq, requeue: Option<Requeue>, common: &mut Common<L>) {
         let mut spent = Vec::new();
@@ -130,8 +174,7 @@ impl<L: Copy> Backlog<L> {
                 requeue.why != Return::Released && !common.settings.counts_as_failure(Return::Nacked);
             let tries = if has_uncounted { attempts.acquired } else { 0 };
             let for_delay = Attempts { failed: attempts.failed.max(tries), ..attempts };
-            // The lower one is how often it failed in this queue: see `AttemptMap::add`.
-            if failed && u64::from(attempts.failed.min(attempts.acquired)) > limit {
+            if failed && exceeds(attempts, limit) {
                 spent.push((next, end));
             } else if let Some(due_ms) = asked_ms {
                 self.delay(DelayRange { first: next, last: end, due_ms }, common);

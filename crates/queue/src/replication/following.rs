@@ -118,6 +118,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     pub fn end_opening(&mut self) -> bool {
         let was_opening = std::mem::take(&mut self.is_opening);
         if was_opening {
+            self.in_each_backlog(|backlog, common| backlog.dead_letter_spent(common));
             self.enforce_limits();
         }
         was_opening

@@ -2,6 +2,7 @@
 
 mod ending;
 mod moving;
+mod settled;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::headers::amendment::Amendment;
-use posthouse_model::queue_record::attempts::Return;
+use posthouse_model::queue_record::attempts::{AttemptRange, Return};
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run};
 
@@ -19,10 +20,11 @@ use super::held::Held;
 use super::holders::Holders;
 use super::probes::{Probe, Probes};
 use super::reading::Reading;
-use super::{Deliveries, Notices, Ranges, Request, Requests, Settlement, window_bytes};
+use super::{Deliveries, Notices, Request, Requests, Settlement, window_bytes};
 use crate::lanes::Epoch;
 pub use ending::UNREADABLE;
 pub use moving::Movers;
+use settled::{How, Settled};
 
 /// Maximum requests per frame, and ranges per hold request. Small in tests, so that connections can break between
 /// frames.
@@ -62,21 +64,6 @@ pub struct Consumers {
     /// Consumers that cannot take what has arrived, and whether [`Self::recall_stuck`] has seen them so.
     stuck: BTreeMap<ConsumerId, bool>,
     probes: Probes,
-}
-
-#[derive(Debug)]
-struct Settled {
-    queue: QueueId,
-    ranges: Ranges,
-    how: How,
-    /// Whether a leader may have received the settlement.
-    was_sent: bool,
-}
-
-#[derive(Clone, Debug)]
-enum How {
-    Settled(Settlement),
-    Amended(Amendment),
 }
 
 impl Consumers {
@@ -198,7 +185,14 @@ impl Consumers {
                 if settle {
                     self.settle(queue, &taken, Settlement::Consumed);
                 } else {
-                    self.holders.add(queue, &taken, id);
+                    for run in &runs[from..] {
+                        let delivered = AttemptRange {
+                            first: run.first_seq,
+                            last: run.last_seq(),
+                            attempts: run.attempts,
+                        };
+                        self.holders.add(queue, delivered, id);
+                    }
                 }
             }
             self.line_up(id);
@@ -248,14 +242,17 @@ impl Consumers {
     /// Settles the given messages, as far as clients of this node hold them.
     pub fn settle(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], how: Settlement) {
         let ranges = self.held.take(queue, ranges);
-        self.holders.remove(queue, &ranges);
+        let mut how = match how {
+            Settlement::Requeued(why) => How::Requeued { why, delivered: Vec::new(), is_repeated: false },
+            other => How::Settled(other),
+        };
+        self.holders.remove(queue, &ranges, |run, _| {
+            if let How::Requeued { delivered, .. } = &mut how {
+                delivered.push(run);
+            }
+        });
         if !ranges.is_empty() {
-            self.settled.push_back(Settled {
-                queue,
-                ranges: ranges.into(),
-                how: How::Settled(how),
-                was_sent: false,
-            });
+            self.settled.push_back(Settled { queue, ranges: ranges.into(), how, was_sent: false });
         }
     }
 
@@ -325,6 +322,12 @@ impl Consumers {
                 (self.answered + self.sent as u64, settled.queue, settled.ranges.clone());
             return Some(match &settled.how {
                 &How::Settled(how) => Request::Settle { number, queue, ranges, how },
+                How::Requeued { why, delivered, is_repeated: true } if !ranges.is_empty() => {
+                    Request::RepeatRequeue { number, queue, delivered: delivered.clone(), why: *why }
+                }
+                &How::Requeued { why, .. } => {
+                    Request::Settle { number, queue, ranges, how: Settlement::Requeued(why) }
+                }
                 How::Amended(_) if self.lacks_recalls => {
                     Request::Settle { number, queue, ranges: Arc::default(), how: Settlement::Acknowledged }
                 }
@@ -401,12 +404,11 @@ impl Consumers {
             return;
         }
         self.disconnect();
-        // These may have been carried out by a leader that has forgotten it, in this term too, and the messages may be
-        // with a client again. They need no repeating: a leader requeues all that the node does not report as held.
-        let was_requeued = |settled: &&mut Settled| {
-            settled.was_sent && matches!(settled.how, How::Settled(Settlement::Requeued(_)))
-        };
-        self.settled.iter_mut().filter(was_requeued).for_each(|settled| settled.ranges = Arc::default());
+        // These may have been carried out by a leader that has forgotten it, in this term too.
+        self.settled
+            .iter_mut()
+            .filter(|settled| settled.was_sent)
+            .for_each(|settled| settled.how.mark_repeated());
         self.epoch = epoch;
         self.is_connected = true;
         self.sent = 0;
@@ -534,10 +536,27 @@ impl Consumers {
 }
 
 impl Requests {
+    /// Empties the repeated requeues, for a leader that does not know them. That leader still requeues the messages,
+    /// because the node does not report them as held, but counts no failure.
+    pub fn omit_repeated_requeues(&mut self) {
+        for request in &mut self.requests {
+            if let Request::RepeatRequeue { number, queue, why, .. } = *request {
+                *request =
+                    Request::Settle { number, queue, ranges: Arc::default(), how: Settlement::Requeued(why) };
+            }
+        }
+    }
+
     /// Splits off the holds and settlements with which it begins.
     pub fn take_settlements(&mut self) -> Option<Self> {
         let is_settlement = |request: &&Request| {
-            matches!(request, Request::Hold { .. } | Request::Settle { .. } | Request::Amend { .. })
+            matches!(
+                request,
+                Request::Hold { .. }
+                    | Request::Settle { .. }
+                    | Request::RepeatRequeue { .. }
+                    | Request::Amend { .. }
+            )
         };
         let count = self.requests.iter().take_while(is_settlement).count();
         (count > 0).then(|| Self { epoch: self.epoch, requests: self.requests.drain(..count).collect() })

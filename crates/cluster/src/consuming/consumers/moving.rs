@@ -1,11 +1,12 @@
 //! Takes a node's consumers from a queue to its successor in another group, which has the same message numbers.
 
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::queue_record::attempts::AttemptRange;
 use posthouse_queue::delivery::consumers::ConsumerId;
 
-use super::{Consumers, How, RANGES_MAX, Settled};
+use super::{Consumers, RANGES_MAX, Settled};
 use crate::consuming::consumer::Consumer;
-use crate::consuming::{Ranges, Request, Settlement};
+use crate::consuming::{Ranges, Request};
 
 /// All that a node's clients have of one queue.
 #[derive(Debug)]
@@ -13,6 +14,8 @@ pub struct Movers {
     /// Each with the messages that it holds.
     consumers: Vec<(ConsumerId, Consumer, Ranges)>,
     held: Vec<(Seq, Seq)>,
+    /// The held messages again, with their attempts and consumers.
+    deliveries: Vec<(AttemptRange, ConsumerId)>,
     settled: Vec<Settled>,
 }
 
@@ -57,34 +60,35 @@ impl Consumers {
         for (number, open) in (self.answered + 1..).zip(&mut self.settled).filter(|(_, it)| it.queue == queue)
         {
             // As for a new leader: a requeue must not count twice.
-            let may_count = open.was_sent
-                && matches!(open.how, How::Settled(Settlement::Requeued(_)))
-                && !open.is_returned(number, &self.sealed);
+            if open.was_sent && !open.is_returned(number, &self.sealed) {
+                open.how.mark_repeated();
+            }
             let ranges = std::mem::take(&mut open.ranges);
-            settled.extend((!may_count).then(|| Settled { ranges, how: open.how.clone(), ..*open }));
+            settled.push(Settled { ranges, how: open.how.clone(), ..*open });
         }
         let (mut holders, held) = (self.holders.by_consumer(), self.held.take(queue, &[(0, Seq::MAX)]));
-        self.holders.remove(queue, &held);
+        let mut deliveries = Vec::new();
+        self.holders.remove(queue, &held, |run, consumer| deliveries.push((run, consumer)));
         let mut consumers = Vec::new();
         for (id, consumer) in self.consumers.extract_if(.., |_, consumer| consumer.queue == queue) {
             self.probes.forget(id);
             consumers.push((id, consumer, holders.remove(&(queue, id)).unwrap_or_default().into()));
         }
         self.change(Request::Moved { queue });
-        Movers { consumers, held, settled }
+        Movers { consumers, held, deliveries, settled }
     }
 
     /// Gives it to the successor, whose leader hears of it as a new leader would.
-    pub fn move_in(&mut self, queue: QueueId, Movers { consumers, held, settled }: Movers) {
+    pub fn move_in(&mut self, queue: QueueId, Movers { consumers, held, deliveries, settled }: Movers) {
         for ranges in held.chunks(RANGES_MAX) {
             self.held.add(queue, ranges);
             self.holds.push_back(Request::Hold { queue, ranges: ranges.into() });
         }
         self.settled.extend(settled.into_iter().map(|settled| Settled { queue, was_sent: false, ..settled }));
+        deliveries.into_iter().for_each(|(run, consumer)| self.holders.add(queue, run, consumer));
         for (id, mut consumer, held) in consumers {
             consumer.reset();
             (consumer.queue, consumer.is_creditor) = (queue, false);
-            self.holders.add(queue, &held, id);
             consumer.announce(id, held).for_each(|request| self.change(request));
             self.consumers.insert(id, consumer);
             self.line_up(id);
@@ -96,6 +100,8 @@ impl Consumers {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::consuming::Settlement;
+    use crate::consuming::consumers::How;
 
     #[test]
     fn returned_acknowledgements_do_not_outlive_the_recovery_of_their_group() {

@@ -1,5 +1,5 @@
 //! The frames between a node with consumers and the leader of their queues. Little-endian, by their kinds; the parts
-//! with `*` are new in protocol 9, those with `**` in protocol 10:
+//! with `*` are new in protocol 9, those with `**` in protocol 10, and those with `***` in protocol 11:
 //!
 //! ```text
 //! 0x30 requests:   epoch | requests u32 | request x requests |
@@ -17,6 +17,7 @@
 //!   amend *       12 u8 | number u64 | queue u64 | ranges | bytes u32 | entries of a field table |
 //!   inquire *     13 u8 | consumer u64 |
 //!   moved **      14 u8 | queue u64 |
+//!   repeat ***    15 u8 | number u64 | queue u64 | how u8 | ranges | (failed u32 | acquired u32) x ranges |
 //! 0x31 deliveries: epoch | consumer u64 | queue u64 | runs u32 | run x runs | records of all runs |
 //!                  messages left u64, the maximum for none | timeout in ms u64 * |
 //!   run            first number u64 | messages u32 | redelivered u8 | failed u32 | acquired u32 |

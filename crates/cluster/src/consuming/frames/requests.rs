@@ -3,6 +3,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::headers::amendment::Amendment;
+use posthouse_model::queue_record::attempts::{AttemptRange, Attempts, Return};
 use posthouse_queue::delivery::consumers::ConsumerId;
 
 use super::{read_bytes, read_ranges, read_settlement, write_bytes, write_ranges, write_settlement};
@@ -49,6 +50,18 @@ pub enum Request {
         ranges: Ranges,
         /// How they were settled.
         how: Settlement,
+    },
+    /// Repeats a requeue that a leader may have counted. It applies only to messages that have no more attempts than
+    /// when they were delivered.
+    RepeatRequeue {
+        /// The node's sequence number for this settlement.
+        number: u64,
+        /// The queue.
+        queue: QueueId,
+        /// The messages, with the attempts that they had when they were delivered.
+        delivered: Vec<AttemptRange>,
+        /// Why they were requeued.
+        why: Return,
     },
     /// A client has set headers of messages that it holds.
     Amend {
@@ -130,16 +143,16 @@ impl Request {
                 write_ranges(out, ranges);
             }
             Self::Held => out.put_u8(2),
-            Self::Moved { queue } => {
-                out.put_u8(14);
-                out.put_u64_le(queue.0);
-            }
+            Self::Moved { queue } => write_id(out, 14, queue.0),
             Self::Settle { number, queue, ranges, how } => {
                 out.put_u8(3);
                 out.put_u64_le(*number);
                 out.put_u64_le(queue.0);
                 write_settlement(out, how);
                 write_ranges(out, ranges);
+            }
+            Self::RepeatRequeue { number, queue, delivered, why } => {
+                write_repeat(out, *number, *queue, delivered, *why)
             }
             Self::Attach { consumer, queue, arguments, standing } => {
                 out.put_u8(if standing.is_some() { 8 } else { 4 });
@@ -151,10 +164,7 @@ impl Request {
                     write_ranges(out, held);
                 }
             }
-            Self::Detach { consumer } => {
-                out.put_u8(5);
-                out.put_u64_le(*consumer);
-            }
+            Self::Detach { consumer } => write_id(out, 5, *consumer),
             Self::Credit { consumer, credit, taken } => {
                 out.put_u8(if taken.is_some() { 9 } else { 6 });
                 out.put_u64_le(*consumer);
@@ -179,10 +189,7 @@ impl Request {
                 write_ranges(out, ranges);
                 write_bytes(out, amendment.bytes());
             }
-            Self::Inquire { consumer } => {
-                out.put_u8(13);
-                out.put_u64_le(*consumer);
-            }
+            Self::Inquire { consumer } => write_id(out, 13, *consumer),
             Self::Read { consumer, ranges, how } => {
                 out.put_u8(7);
                 out.put_u64_le(*consumer);
@@ -230,7 +237,38 @@ impl Request {
             },
             13 => Self::Inquire { consumer: from.try_get_u64_le()? },
             14 => Self::Moved { queue: QueueId(from.try_get_u64_le()?) },
-            _ => return Err(Malformed("a request of kind 1 to 14")),
+            15 => read_repeat(from)?,
+            _ => return Err(Malformed("a request of kind 1 to 15")),
         })
     }
+}
+
+/// Writes a request that consists of its kind and one id.
+fn write_id(out: &mut Vec<u8>, kind: u8, id: u64) {
+    out.put_u8(kind);
+    out.put_u64_le(id);
+}
+
+fn write_repeat(out: &mut Vec<u8>, number: u64, queue: QueueId, delivered: &[AttemptRange], why: Return) {
+    out.put_u8(15);
+    out.put_u64_le(number);
+    out.put_u64_le(queue.0);
+    write_settlement(out, &Settlement::Requeued(why));
+    write_ranges(out, &delivered.iter().map(|run| (run.first, run.last)).collect::<Ranges>());
+    for run in delivered {
+        out.put_u32_le(run.attempts.failed);
+        out.put_u32_le(run.attempts.acquired);
+    }
+}
+
+fn read_repeat(from: &mut Bytes) -> Result<Request, Malformed> {
+    let number = from.try_get_u64_le()?;
+    let queue = QueueId(from.try_get_u64_le()?);
+    let Settlement::Requeued(why) = read_settlement(from)? else { return Err(Malformed("a requeue")) };
+    let mut delivered = Vec::new();
+    for &(first, last) in read_ranges(from)?.iter() {
+        let attempts = Attempts { failed: from.try_get_u32_le()?, acquired: from.try_get_u32_le()? };
+        delivered.push(AttemptRange { first, last, attempts });
+    }
+    Ok(Request::RepeatRequeue { number, queue, delivered, why })
 }

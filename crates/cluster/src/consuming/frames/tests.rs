@@ -2,6 +2,7 @@
 
 use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::message::headers::amendment::Amendment;
+use posthouse_model::queue_record::attempts::AttemptRange;
 use proptest::prelude::*;
 
 use super::*;
@@ -181,6 +182,26 @@ fn encoding_of_protocol_9_is_stable() {
     let notices = Notices { ranks: vec![(8, 3)], recalled: vec![9], ..Notices::default() };
     let expected = [&[0; 20][..], &[1, 0, 0, 0], &number(8), &number(3), &[1, 0, 0, 0], &number(9)].concat();
     assert_eq!(body(ConsumingFrame::Notices(notices)), expected);
+}
+
+#[test]
+fn encoding_of_protocol_11_is_stable() {
+    let delivered = vec![AttemptRange { first: 4, last: 5, attempts: Attempts { failed: 2, acquired: 3 } }];
+    let repeat = Request::RepeatRequeue { number: 9, queue: QueueId(7), delivered, why: Return::Failed };
+    let requests = ConsumingFrame::Requests(Requests { epoch: EPOCH, requests: vec![repeat] });
+    let frame = whole(requests.encode(1));
+    let number = u64::to_le_bytes;
+    let expected = [
+        &[15][..],
+        &number(9),
+        &number(7),
+        &[8, 1, 0, 0, 0],
+        &number(4),
+        &number(5),
+        &[2, 0, 0, 0, 3, 0, 0, 0],
+    ];
+    assert_eq!(frame.body[12..], expected.concat());
+    assert_eq!(ConsumingFrame::decode(&frame), Ok(requests));
 }
 
 proptest! {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use posthouse_model::ids::{QueueId, Seq};
-use posthouse_model::queue_record::attempts::Return;
+use posthouse_model::queue_record::attempts::{AttemptRange, Return};
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::outlook::Outlook;
 use posthouse_queue::delivery::run::{Limits, Run};
@@ -175,14 +175,17 @@ impl Leader {
                     self.awaited.remove(&node);
                 }
                 Request::Settle { number, queue, ranges, how } => {
-                    if number > known.settled {
-                        known.settled = number;
+                    if known.is_first_time(number) {
                         known.settle(queue, &ranges, how, queues);
                     }
                 }
+                Request::RepeatRequeue { number, queue, delivered, why } => {
+                    if known.is_first_time(number) {
+                        known.repeat_requeue(queue, &delivered, why, queues);
+                    }
+                }
                 Request::Amend { number, queue, ranges, amendment } => {
-                    if number > known.settled {
-                        known.settled = number;
+                    if known.is_first_time(number) {
                         queues.amend(queue, &ranges, &amendment);
                     }
                 }
@@ -479,6 +482,33 @@ impl Node {
         let Some(claimed) = self.claimed.take() else { return };
         for (queue, ranges) in std::mem::replace(&mut self.held, claimed).iter() {
             queues.settle(queue, &ranges, Settlement::Requeued(Return::Released));
+        }
+    }
+
+    /// Records the number of a settlement, and returns whether this leader has not had it before.
+    fn is_first_time(&mut self, number: u64) -> bool {
+        let is_new = number > self.settled;
+        self.settled = self.settled.max(number);
+        is_new
+    }
+
+    /// Requeues the messages whose attempt no leader has counted, unless a client has them again.
+    fn repeat_requeue(
+        &mut self,
+        queue: QueueId,
+        delivered: &[AttemptRange],
+        why: Return,
+        queues: &mut impl Queues,
+    ) {
+        let uncounted = queues.find_uncounted(queue, delivered);
+        let mut ranges = queues.claim(queue, &uncounted);
+        if self.claimed.is_some() {
+            // The node has reported its holds after a lost connection, so no client has what is left in `held`.
+            ranges.extend(self.held.take(queue, &uncounted));
+        }
+        if !ranges.is_empty() {
+            ranges.sort_unstable();
+            queues.settle(queue, &ranges, Settlement::Requeued(why));
         }
     }
 

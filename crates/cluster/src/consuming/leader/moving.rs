@@ -62,16 +62,22 @@ impl Node {
         match request {
             Request::Hold { queue, .. } => queues.is_sealed(*queue),
             Request::Attach { queue, .. } => queues.is_sealed(*queue) && queues.lives_on(*queue),
-            Request::Settle { number, queue, ranges, .. } | Request::Amend { number, queue, ranges, .. }
-                if *number > self.settled && queues.is_sealed(*queue) =>
-            {
-                self.settled = *number;
-                if !ranges.is_empty() && self.notices.sealed.iter().all(|(sealed, _)| sealed != queue) {
-                    self.notices.sealed.push((*queue, *number));
-                }
-                true
+            Request::Settle { number, queue, ranges, .. } | Request::Amend { number, queue, ranges, .. } => {
+                queues.is_sealed(*queue) && self.return_settlement(*number, *queue, ranges.is_empty())
+            }
+            Request::RepeatRequeue { number, queue, .. } => {
+                queues.is_sealed(*queue) && self.return_settlement(*number, *queue, false)
             }
             _ => false,
         }
+    }
+
+    /// Tells the node that a sealed queue has not taken a settlement. Returns false if the settlement came before.
+    fn return_settlement(&mut self, number: u64, queue: QueueId, is_void: bool) -> bool {
+        let is_new = self.is_first_time(number);
+        if is_new && !is_void && self.notices.sealed.iter().all(|(sealed, _)| *sealed != queue) {
+            self.notices.sealed.push((queue, number));
+        }
+        is_new
     }
 }

@@ -522,6 +522,12 @@ impl Shard {
     }
 
     fn send_consuming(self: &Arc<Self>, node: NodeNumber, mut frame: ConsumingFrame) {
+        if let ConsumingFrame::Requests(requests) = &mut frame
+            && node != self.own
+            && !self.wire.may_have(&self.name(node), Feature::RepeatedRequeues)
+        {
+            requests.omit_repeated_requeues();
+        }
         if self.speaks_protocol_8(node) {
             protocol_8::consuming::downgrade(&mut frame);
         }

@@ -9,6 +9,7 @@ use posthouse_cluster::consuming::{Attached, Queues, Settlement};
 use posthouse_model::args::selection::{EXCLUSIVE_RANK_MIN, rank};
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::headers::amendment::Amendment;
+use posthouse_model::queue_record::attempts::AttemptRange;
 use posthouse_model::queue_settings::presets::Preset;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::stream::progress::Progress;
@@ -372,6 +373,10 @@ impl Queues for Changing<'_> {
         queue
             .map(|queue| remote_deliveries::mark_delivered(self.broker.services(), &queue, ranges))
             .unwrap_or_default()
+    }
+
+    fn find_uncounted(&mut self, queue: QueueId, delivered: &[AttemptRange]) -> Vec<(Seq, Seq)> {
+        self.find(queue).map(|queue| remote_deliveries::find_uncounted(&queue, delivered)).unwrap_or_default()
     }
 
     fn settle(&mut self, queue: QueueId, ranges: &[(Seq, Seq)], how: Settlement) {

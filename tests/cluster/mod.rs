@@ -25,6 +25,7 @@ mod distrust;
 mod dry_runs;
 mod exchanges;
 mod fail_points;
+mod fair_dispatch;
 mod first_member;
 mod forgetting;
 mod full_disks;

@@ -1,8 +1,8 @@
 //! A queue's consumers: their order, and which of them are parked, running or blocked.
 //!
-//! Consumers pull. A consumer that finds nothing *parks*; a push wakes parked consumers of the highest priority that
-//! can take, in the order in which they parked, so that single messages are distributed round-robin. A consumer without
-//! credit, or whose socket does not drain, is *blocked* and leaves its turn to lower priorities.
+//! Consumers pull. A consumer that finds nothing *parks*. A push deals its messages (`dealer.rs`) to the consumers of
+//! the highest priority that can take, and wakes those that are parked. A consumer without credit, or whose socket does
+//! not drain, is *blocked* and leaves its turn to the others, and to lower priorities.
 //!
 //! With a [single active consumer](crate::delivery::single_active), all other consumers are ignored.
 //!
@@ -11,6 +11,7 @@
 
 use std::collections::VecDeque;
 
+use crate::delivery::dealer::Dealer;
 use crate::delivery::single_active::SingleActive;
 use crate::dense_map::DenseMap;
 
@@ -61,6 +62,8 @@ struct Level {
     parked: VecDeque<ConsumerId>,
     running: usize,
     members: usize,
+    /// Present once messages were dealt to several consumers.
+    dealer: Option<Box<Dealer>>,
 }
 
 /// All consumers of a queue.
@@ -128,7 +131,10 @@ impl<W: Clone> Consumers<W> {
             Err(at) => {
                 // Nearly always there is only one level.
                 self.levels.reserve_exact(1);
-                self.levels.insert(at, Level { priority, parked: VecDeque::new(), running: 0, members: 1 });
+                self.levels.insert(
+                    at,
+                    Level { priority, parked: VecDeque::new(), running: 0, members: 1, dealer: None },
+                );
             }
         }
         self.follow_exclusive_consumers();
@@ -142,8 +148,10 @@ impl<W: Clone> Consumers<W> {
         let Some(consumer) = removed else { return false };
         if let Some(at) = self.level_index(consumer.priority) {
             self.levels[at].members -= 1;
-            if self.levels[at].members == 0 {
-                self.levels.remove(at);
+            match self.levels[at].members {
+                0 => _ = self.levels.remove(at),
+                1 => self.levels[at].dealer = None,
+                _ => {}
             }
         }
         self.forget_active(id);
@@ -178,6 +186,15 @@ impl<W: Clone> Consumers<W> {
         if before != standing && self.may_take(id) {
             self.uncount(id, priority, before);
             self.count(id, priority, standing);
+        }
+        let Some(dealer) = self.dealer_mut(priority) else { return };
+        match standing {
+            Standing::Running => dealer.join(id),
+            Standing::Parked => {
+                dealer.join(id);
+                dealer.reduce(id, u64::MAX);
+            }
+            Standing::Blocked => dealer.leave(id),
         }
     }
 
@@ -239,11 +256,82 @@ impl<W: Clone> Consumers<W> {
         active.map(|(id, _)| id).filter(|&id| self.may_take(id)).collect()
     }
 
-    /// Returns whether a consumer is parked, and others of its priority were woken for all `ready` messages. It would
-    /// take their turn if it looked now, as it does whenever it gets credit.
-    pub(crate) fn is_out_of_turn(&self, id: ConsumerId, ready: u64) -> bool {
-        let Some((priority, Standing::Parked)) = self.standing(id) else { return false };
-        self.level_index(priority).is_some_and(|at| self.levels[at].running as u64 >= ready)
+    /// Deals the `ready` messages that are in no share yet, and wakes the parked consumers that get some.
+    pub(crate) fn deal(&mut self, ready: u64, wakes: &mut Vec<W>) {
+        let active = self.levels.iter_mut().find(|level| level.running > 0 || !level.parked.is_empty());
+        let Some(level) = active else { return };
+        if level.members == 1 || self.single.is_some() {
+            return self.wake(ready, wakes);
+        }
+        let dealer = level.dealer.get_or_insert_with(|| {
+            let mut dealer = Box::<Dealer>::default();
+            let running = self.consumers.iter().filter(|(_, consumer)| {
+                consumer.priority == level.priority && consumer.standing == Standing::Running
+            });
+            running.map(|(id, _)| id).chain(&level.parked).for_each(|&id| dealer.join(id));
+            dealer
+        });
+        dealer.deal(ready, |id| {
+            let parked = self.consumers.get_mut(&id).filter(|consumer| consumer.standing == Standing::Parked);
+            let Some(consumer) = parked else { return };
+            if let Some(at) = level.parked.iter().position(|&other| other == id) {
+                level.parked.remove(at);
+            }
+            level.running += 1;
+            consumer.standing = Standing::Running;
+            wakes.push(consumer.waker.clone());
+        });
+    }
+
+    /// Begins the turn of a consumer that no other outranks. Returns how many of the `ready` messages it may take.
+    pub(crate) fn begin_turn(&mut self, id: ConsumerId, ready: u64, credit: u32, wakes: &mut Vec<W>) -> u32 {
+        let Some((priority, standing)) = self.standing(id) else { return 0 };
+        let dealer = self.dealer_mut(priority);
+        let share_before = dealer.as_ref().and_then(|dealer| dealer.share_of(id));
+        // A parked consumer looks whenever it gets credit.
+        if standing == Standing::Parked && dealer.is_some_and(|dealer| dealer.undealt(ready) == 0) {
+            return 0;
+        }
+        self.set(id, Standing::Running);
+        // If consumers with a share dealt too, those that wait for the disk would wake each other without end.
+        if share_before.unwrap_or(0) == 0 {
+            self.deal(ready, wakes);
+        }
+        let Some(dealer) = self.dealer_mut(priority) else { return credit };
+        if share_before.is_none() && dealer.share_of(id) == Some(0) {
+            dealer.split_with(id, credit);
+        }
+        dealer.share_of(id).unwrap_or(0).min(credit.into()) as u32
+    }
+
+    /// Ends a turn that has reached a limit after `taken` messages, with `ready` ones left. Returns false if the
+    /// consumer is to be parked, because it has credit left but no share.
+    pub(crate) fn end_turn(
+        &mut self,
+        id: ConsumerId,
+        taken: u32,
+        credit: u32,
+        ready: u64,
+        wakes: &mut Vec<W>,
+    ) -> bool {
+        let Some((priority, _)) = self.standing(id) else { return false };
+        let Some(dealer) = self.dealer_mut(priority) else { return true };
+        match taken == credit {
+            true => dealer.leave(id),
+            false => dealer.reduce(id, taken.into()),
+        }
+        self.deal(ready, wakes);
+        self.dealer_mut(priority).is_none_or(|dealer| dealer.share_of(id) != Some(0))
+    }
+
+    /// Forgets all shares, because the set of consumers that may take has changed.
+    pub(crate) fn forget_shares(&mut self) {
+        self.levels.iter_mut().for_each(|level| level.dealer = None);
+    }
+
+    fn dealer_mut(&mut self, priority: i64) -> Option<&mut Dealer> {
+        let at = self.level_index(priority)?;
+        self.levels[at].dealer.as_deref_mut()
     }
 
     /// Returns whether any consumer could take messages now.

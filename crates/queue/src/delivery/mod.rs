@@ -3,6 +3,7 @@
 mod amending;
 pub(crate) mod amendments;
 pub mod consumers;
+mod dealer;
 pub(crate) mod delays;
 pub(crate) mod groups;
 mod mark_delivered;

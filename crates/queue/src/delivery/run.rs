@@ -79,7 +79,8 @@ pub enum TakeEnd {
 /// Maximum messages per turn while several consumers share a queue: enough to amortize the wake-up.
 const TURN_MESSAGES: u64 = 64;
 
-/// Consumers that share a queue take turns: in a round each may take as much as the others.
+/// With selectors or message groups, it is not known beforehand how many messages a consumer can get. Such consumers
+/// take turns: in a round each may take as much as the others.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Round {
     /// Messages of one turn.

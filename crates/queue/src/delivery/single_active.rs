@@ -106,6 +106,7 @@ impl<W: Clone> Consumers<W> {
         for &id in &ids {
             self.leave(id);
         }
+        self.forget_shares();
         self.single = on.then(Box::default);
         for &id in &ids {
             self.enter(id);

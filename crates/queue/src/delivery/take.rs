@@ -30,7 +30,7 @@ impl<L: Copy, W: Clone> Queue<L, W> {
     /// Takes messages for a consumer, appending to `runs`. With `settle` they are settled at once (a consumer
     /// without acknowledgements), otherwise they are unacknowledged until settled or returned.
     ///
-    /// A consumer that shares the queue takes no more than its share of a round, and is then parked behind the others;
+    /// A consumer that shares the queue takes no more than the share that it was dealt, and is then parked;
     /// the consumers to wake are appended to `wakes`.
     pub fn take(
         &mut self,
@@ -59,12 +59,12 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             );
             return (TakeEnd::Parked, Settled::default());
         }
-        if sharers > 1 && self.consumers.is_out_of_turn(consumer, ready) {
+        let share = self.consumers.begin_turn(consumer, ready, limits.messages, wakes);
+        if share == 0 && limits.messages > 0 {
+            self.consumers.set_with_credit(consumer, Standing::Parked, limits.messages);
             return (TakeEnd::Parked, Settled::default());
         }
-        self.consumers.set(consumer, Standing::Running);
-        let share = if sharers == 1 { u32::MAX } else { self.round.next_share(ready, sharers) };
-        let shared = Limits { messages: limits.messages.min(share), ..limits };
+        let shared = Limits { messages: share, ..limits };
         let from = runs.len();
         let (end, settled) = self.take_by_priority(shared, settle, runs);
         if !settle {
@@ -77,18 +77,15 @@ impl<L: Copy, W: Clone> Queue<L, W> {
                 false => self.take_of_groups(consumer, limits, settle, runs, wakes),
             };
         }
-        let turn_is_over = end == TakeEnd::Limit && share < limits.messages;
-        if turn_is_over {
-            // Before this one is parked, so that it is not woken itself. If no other consumer is parked, another one is
-            // running, and wakes this one when its turn ends.
-            self.consumers.wake(self.ready(), wakes);
+        let taken = runs[from..].iter().map(|run| run.count).sum::<u32>();
+        let ready = self.ready();
+        let is_at_limit = end == TakeEnd::Limit;
+        if is_at_limit && self.consumers.end_turn(consumer, taken, limits.messages, ready, wakes) {
+            return (end, settled);
         }
-        if turn_is_over || end != TakeEnd::Limit {
-            let taken = || runs[from..].iter().map(|run| run.count).sum::<u32>();
-            let credit = if self.ready() == 0 { limits.messages - taken() } else { 0 };
-            self.consumers.set_with_credit(consumer, Standing::Parked, credit);
-        }
-        (if turn_is_over { TakeEnd::Parked } else { end }, settled)
+        let idle_credit = if is_at_limit || ready == 0 { limits.messages - taken } else { 0 };
+        self.consumers.set_with_credit(consumer, Standing::Parked, idle_credit);
+        (if is_at_limit { TakeEnd::Parked } else { end }, settled)
     }
 
     /// Takes messages for no consumer (`basic.get`, drains).

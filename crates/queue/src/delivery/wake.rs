@@ -16,8 +16,11 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             self.wake_searches(wakes);
         }
         let open = self.open();
-        if open > 0 {
-            self.consumers.wake(open, wakes);
+        match open {
+            0 => {}
+            // The owners of groups decide who gets a message, so no share can be promised.
+            _ if self.has_groups() => self.consumers.wake(open, wakes),
+            _ => self.consumers.deal(open, wakes),
         }
     }
 

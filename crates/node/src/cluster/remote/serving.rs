@@ -335,6 +335,8 @@ impl Serving {
             return;
         }
         if shard.is_congested(NodeNumber(node as u16)) {
+            // Consumers on other nodes get its share meanwhile.
+            operations::block(services, &queue, id);
             return self.postponed.push(slot);
         }
         let (limits, services) = (self.leader.limits(node, consumer), services);

@@ -23,7 +23,7 @@ use crate::backlog::common::Common;
 use crate::chunks::Settled;
 use crate::delivery::consumers::{ConsumerId, Role, Standing};
 use crate::delivery::groups::{Claim, Taker, Team};
-use crate::delivery::run::{Limits, Run, TakeEnd};
+use crate::delivery::run::{Limits, Round, Run, TakeEnd};
 use crate::queue::Queue;
 use scan::Turn;
 use search::{Member, Search};
@@ -191,8 +191,17 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             if !settle && !search.browses() {
                 self.consumers.note_taken(&runs[from..]);
             }
+            if end == TakeEnd::Parked || self.ready() == 0 {
+                search.round = Round::default();
+            }
             if end == TakeEnd::Limit && share < limits.messages {
-                successors.extend(search.parked.iter().copied());
+                // Waking only the next in line keeps the order of turns. With groups, any of them may own messages.
+                let parked = search.parked.iter().copied();
+                match self.has_groups() {
+                    true => successors.extend(parked),
+                    false => successors
+                        .extend(parked.filter(|&next| self.ready() > 0 && self.has_turn(next)).take(1)),
+                }
                 end = TakeEnd::Parked;
             }
             search.reader = (end == TakeEnd::NeedsPageIn && self.has_groups()).then_some(id);

@@ -41,7 +41,11 @@ impl Membership {
     /// Returns a broker's options as those of a node. Further listeners and bridges are on the first node only.
     pub(crate) fn options_of(&self, node: usize, options: &Options) -> Options {
         let mut options = Options { storage: Storage::Log, ..options.clone() };
-        options.listeners.retain(|(flag, _)| node == 0 || *flag == "--log");
+        // A directory has RabbitMQ's files, which define no bridge.
+        let is_directory = |path: &str| std::path::Path::new(path).is_dir();
+        options.listeners.retain(|(flag, value)| {
+            node == 0 || *flag == "--log" || (*flag == "--config" && is_directory(value))
+        });
         options.settings.insert(0, ("POSTHOUSE__LOG__FILE_SIZE", "4MiB".to_owned()));
         options
             .flag("--node-name", format!("rabbit@node{}", node + 1))

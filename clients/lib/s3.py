@@ -13,7 +13,7 @@ from typing import Literal
 
 import brokers
 import checks
-import seaweedfs
+import conda
 from relay import Relay
 
 KEY_ID, SECRET, BUCKET = "test", "a-secret-for-s3", "streams"
@@ -84,7 +84,7 @@ def serving(address: str = "127.0.0.1") -> Iterator[Store]:
     """An empty server, which makes a bucket when that is first written to. Its relay listens on this address."""
     ports = brokers.free_ports(len(PORTS))
     command = [
-        *("sh", "-c", WATCHED, "sh", seaweedfs.installed(), "server", "-dir=.", "-ip=127.0.0.1", "-s3"),
+        *("sh", "-c", WATCHED, "sh", conda.seaweedfs(), "server", "-dir=.", "-ip=127.0.0.1", "-s3"),
         *("-s3.port.iceberg=0", "-master.telemetry=false", "-master.volumeSizeLimitMB=1024", "-volume.max=1000"),
         "-volume.minFreeSpace=256MiB",  # By default it refuses writes when a hundredth of the disk is left.
         *(f"-{name}={port}" for name, port in zip(PORTS, ports, strict=True)),

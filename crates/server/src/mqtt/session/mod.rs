@@ -105,7 +105,7 @@ pub(crate) struct Session {
     pub(in crate::mqtt) stored_will: Option<StoredWill>,
     pub(in crate::mqtt) logged_in: LoggedIn,
     /// The final SCRAM message, until it is sent.
-    pub(in crate::mqtt) signature: Option<Box<str>>,
+    pub(in crate::mqtt) signature: Rare<Vec<u8>>,
     /// Seconds for which the session outlives its connection.
     pub(in crate::mqtt) expiry_s: u32,
     /// Whether its queues are durable.
@@ -297,7 +297,7 @@ impl protocol::Session for Session {
             connect: Some(connect),
             stored_will: None,
             logged_in,
-            signature: signature.map(Box::from),
+            signature: signature.unwrap_or_default().into_bytes().into(),
             expiry_s: 0,
             is_durable: false,
             is_replicated: false,

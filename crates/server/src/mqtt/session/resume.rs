@@ -101,7 +101,7 @@ impl Session {
             return Err(Failure::too_large(greeting.len()));
         }
         self.out.bytes.extend_from_slice(&greeting);
-        self.signature = None;
+        self.signature.take();
         let what = if is_present { "session resumed" } else { "new session" };
         self.note_sent(format_args!("CONNACK: {what}"));
         self.client.audit(if is_present { "resume_session" } else { "begin_session" }, &self.key.1);
@@ -259,9 +259,9 @@ impl Session {
                 };
                 properties.user(BROKER_ID, &id.to_string());
             }
-            if let Some(signature) = &self.signature {
+            if !self.signature.is_empty() {
                 properties.bytes(Property::AuthMethod, SCRAM.as_bytes());
-                properties.bytes(Property::AuthData, signature.as_bytes());
+                properties.bytes(Property::AuthData, &self.signature);
             }
             if matches!(self.logged_in, LoggedIn::ByToken) {
                 properties.bytes(Property::AuthMethod, TOKEN_METHOD.as_bytes());

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use posthouse_testkit::s3::{KEY_ID, S3, SECRET};
 use posthouse_testkit::{Broker, Options, program};
@@ -41,7 +42,9 @@ pub(crate) fn await_reason(broker: &Broker, expected: &str) {
 
 /// Waits until the owners of these objects have deleted all that they could by now, as an unrecorded object shows.
 pub(crate) fn await_sweep(beside: &[PathBuf]) {
-    let name = format!("1-{0:020}-{0:020}-{1:x}", 0, u64::MAX);
+    // An id that was used before may still be marked, and would be deleted without the delay.
+    static NEXT_ID: AtomicU64 = AtomicU64::new(u64::MAX);
+    let name = format!("1-{0:020}-{0:020}-{1:x}", 0, NEXT_ID.fetch_sub(1, Ordering::Relaxed));
     let strays = Vec::from_iter(beside.iter().map(|object| object.with_file_name(&name)));
     strays.iter().for_each(|stray| fs::write(stray, "?").unwrap());
     eventually(|| strays.iter().all(|stray| !stray.exists()).then_some(()));

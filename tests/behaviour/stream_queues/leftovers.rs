@@ -96,7 +96,7 @@ fn topic_is_deleted_with_or_without_its_exchange() {
     ];
     for has_exchange in [false, true] {
         for deletion in deletions {
-            broker.ctl(&["add_super_stream", "t"]);
+            assert_eq!(create(&mut kafka(&broker), 3), Ok(()));
             broker.ctl(&["delete_queue", "t-1"]);
             if !has_exchange {
                 broker.ctl(&["delete_exchange", "t"]);
@@ -139,6 +139,7 @@ fn streams_of_others_are_neither_reused_nor_deleted() {
     assert!(delete(&mut kafka(&broker)).is_err(), "a topic begins with partition 0");
     peer.declare(1, &stream("t-0"));
     assert!(kafka(&broker).describe("t").is_err(), "only an explicit request reuses streams");
+    assert!(delete(&mut kafka(&broker)).is_err(), "these streams were never partitions");
     broker.ctl(&["add_user", "ann", "secret"]);
     broker.ctl(&["set_user_tags", "ann", "management"]);
     let api = HttpClient::new(broker.http_address(), "ann", "secret");

@@ -8,6 +8,7 @@ use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
+use posthouse_model::queue_settings::topic::DEFAULT_COMPRESSION;
 use posthouse_queue::topology::super_streams::{PARTITION_ORDER, SUPER_STREAM};
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord};
 use posthouse_storage::meta::{MetaOp, MetaTable};
@@ -139,8 +140,13 @@ pub fn begin_deleting(broker: &Arc<Broker>, vhost: &Arc<VirtualHost>, name: &str
 /// When there is no such super stream.
 pub fn partitions(vhost: &VirtualHost, name: &str) -> Result<Vec<Arc<QueueHandle>>> {
     let missing = || AdminError::NoSuchSuperStream { name: name.to_owned(), vhost: vhost.name().to_string() };
-    let former =
-        |inner: &Inner| Some(leftovers::former_partitions(inner, name)).filter(|all| !all.is_empty());
+    // A name alone does not prove that a stream was a partition, but only topics get this argument.
+    let is_of_topic =
+        |stream: &Arc<QueueHandle>| stream.lock().setup.arguments.get(DEFAULT_COMPRESSION).is_some();
+    let former = |inner: &Inner| {
+        Some(leftovers::former_partitions(inner, name))
+            .filter(|all| !all.is_empty() && all.iter().all(is_of_topic))
+    };
     vhost.look(|inner| partitions_in(inner, name).or_else(|| former(inner))).ok_or_else(missing)
 }
 

@@ -72,7 +72,7 @@ fn first_user_and_new_virtual_hosts_get_their_defaults() {
         default_policies.operator.cap.message_ttl = 1h30m\ndefault_policies.operator.cap.classic_queues.ha_mode = all
         default_users.ann.vhost_pattern = ^shop\ndefault_users.ann.password = old\ndefault_users.ann.read = ^$";
     let broker = start(Options::log().http(), text);
-    assert_eq!(broker.http().get("whoami")["tags"], json!(["monitoring"]));
+    assert_eq!(broker.http().get("whoami")["tags"], json!(["administrator", "monitoring"]));
     assert_eq!(broker.ctl(&["list_permissions"]), "guest\t.*\t^a{1,2}$\t.*\n");
     assert!(broker.ctl(&["list_vhost_limits"]).contains('7'));
     broker.ctl(&["add_vhost", "shop"]);
@@ -128,8 +128,8 @@ fn node_limits_its_channels_and_the_connections_of_a_protocol() {
 
 #[test]
 fn stomp_client_without_a_login_is_the_default_user() {
-    let text = "stomp.default_user = ann\nstomp.default_pass = secret\nstomp.default_nack_requeue = false";
-    let broker = start(one_broker().stomp(), text);
+    let text = "stomp.default_user = ann\nstomp.default_pass = secret";
+    let broker = start(one_broker().stomp().set("POSTHOUSE__STOMP__DEFAULT_NACK_REQUEUE", false), text);
     broker.ctl(&["add_user", "ann", "secret"]);
     broker.ctl(&["set_permissions", "ann", "^own", "^amq.default", "^own"]);
     let mut ann = StompPeer::log_in(broker.stomp_address(), &[]);
@@ -151,6 +151,10 @@ fn new_passwords_must_pass_the_validator() {
         broker.ctl(&["add_user", "ann", "good enough"]);
         broker.ctl_refused(&["change_password", "ann", "weak"]);
         assert_eq!(broker.http().send("PUT", "users/ann", &json!({"password": "weak", "tags": ""})).0, 400);
+        let users = [("bob", "good enough"), ("eve", "weak")]
+            .map(|(name, password)| json!({"name": name, "password": password, "tags": ""}));
+        assert_eq!(broker.http().send("POST", "definitions", &json!({"users": users})).0, 400);
+        assert!(!broker.ctl(&["list_users"]).contains("bob"), "a refused import changes nothing");
     }
 }
 

@@ -56,6 +56,11 @@ pub(super) fn check(
     check.retain(&mut all.users, |_, user| match &user.password {
         Password::Hash(hash) if !is_first => check_known_to_all(broker, Some(hash))
             .map_err(|error| mistake(&format!("user '{}'", user.name), error)),
+        Password::Plain(text) => broker
+            .authorities()
+            .settings()
+            .check_password_rules(text.as_bytes())
+            .map_err(|error| mistake(&format!("user '{}'", user.name), error)),
         _ => Ok(()),
     });
     check.retain(&mut all.permissions, Check::permission);

@@ -33,7 +33,12 @@ fn first_user(to: &mut Translation<'_>) {
     let entries = to.entries;
     let tags = entries.below("default_user_tags");
     let chosen = tags.iter().filter(|entry| entry.value == "true");
-    let chosen: Vec<_> = chosen.filter_map(|entry| Some(entry.key.split_once('.')?.1.to_owned())).collect();
+    let mut chosen: Vec<_> =
+        chosen.filter_map(|entry| Some(entry.key.split_once('.')?.1.to_owned())).collect();
+    // Earlier releases made the first user an administrator, whichever other tags the file named.
+    if entries.get("default_user_tags.administrator").is_none() {
+        chosen.insert(0, "administrator".to_owned());
+    }
     if let Some(first) = tags.first().filter(|_| chosen != ["administrator"]) {
         to.try_set("auth.default_tags", Given::Many(chosen), first);
     }

@@ -264,6 +264,7 @@ fn dry_runs_name_what_is_lost_and_change_nothing() {
         "all messages in database 'default'\tqueue 'rows' in vhost '/'",
         "unpublished rows of the outbox\tdatabase 'default'",
         "messages on their way to other nodes\trabbit-1@test",
+        "messages that an unfinished decommission has not moved\trabbit-1@test",
         "unreplicated scheduled messages\trabbit-1@test",
         "unreplicated MQTT sessions\trabbit-1@test",
     ];

@@ -152,6 +152,7 @@ fn workers_keep_their_jobs_while_the_rest_of_the_queue_moves() {
     idle.ack(1, tag);
     assert!(plan.contains("waits for the unsettled deliveries of these queues: 'jobs'"), "{plan}");
     cluster.await_detail(0, "consumers have yet to settle deliveries of these queues: 'jobs'");
+    cluster.all_print(&[0], &["delete_queue", "jobs", "--dry-run"], "4\tunacknowledged messages");
 
     workers.iter_mut().for_each(|(peer, consumer)| peer.cancel(1, consumer));
     let [mut plain, mut transactional, failing, mut slowest] = workers.map(|(peer, _)| peer);

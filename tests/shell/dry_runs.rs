@@ -183,6 +183,7 @@ fn definitions_are_counted_with_what_depends_on_them() {
         ("clear_policy -p v wide", "1 policies, unknown messages beyond max-length 1"),
         ("clear_operator_policy -p v cap", "1 policies"),
         (r#"set_policy -p v wide q {"max-length":3} --priority 1"#, ""),
+        (r#"set_policy -p v wide q {"max-length":1,"overflow":"reject-publish"} --priority 1"#, ""),
         (r#"set_operator_policy -p v cap q {"message-ttl":5}"#, "unknown messages beyond message-ttl 5"),
         ("clear_global_parameter g", "1 parameters"),
         ("clear_parameter -p v vhost-limits limits", "1 parameters"),

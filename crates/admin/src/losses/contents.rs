@@ -28,6 +28,8 @@ pub(super) struct Contents {
     pub(super) buffered: u64,
     /// Offsets that Kafka's consumer groups have committed.
     group_offsets: u64,
+    /// Unsettled deliveries on a node that is being decommissioned.
+    left_behind: u64,
 }
 
 /// What only the leader of a queue knows.
@@ -66,6 +68,7 @@ pub(super) fn count(
         let sum = shared.entry(name).or_default();
         sum.is_stream |= part.is_stream;
         sum.led = sum.led.or(part.led);
+        sum.left_behind += part.left_behind;
         sum.buffered += part.buffered;
         sum.group_offsets += part.group_offsets;
     }
@@ -85,7 +88,7 @@ impl Contents {
         let counts = [
             (led.ready, ready),
             (led.delayed, "delayed messages"),
-            (led.unacknowledged, "unacknowledged messages"),
+            (led.unacknowledged + self.left_behind, "unacknowledged messages"),
             (led.dead_letters, "dead letters on their way"),
             (self.buffered, "messages buffered on other nodes"),
             (led.tiered_bytes, "tiered bytes"),
@@ -138,6 +141,7 @@ impl CountContents {
                 } else {
                     0
                 },
+                left_behind: broker.deliveries_left_by(queue),
                 group_offsets: offsets.get(&queue.id.0).copied().unwrap_or(0),
             };
             (queue.definition.name.to_string(), contents)

@@ -19,8 +19,12 @@ use posthouse_storage::meta::{MetaEntries, MetaError, MetaTable};
 use super::{Loss, named};
 
 /// What each node stores without the knowledge of the others.
-const OF_EACH_NODE: [&str; 3] =
-    ["messages on their way to other nodes", "unreplicated scheduled messages", "unreplicated MQTT sessions"];
+const OF_EACH_NODE: [&str; 4] = [
+    "messages on their way to other nodes",
+    "messages that an unfinished decommission has not moved",
+    "unreplicated scheduled messages",
+    "unreplicated MQTT sessions",
+];
 
 /// Lists the losses of a removal from the broker's cluster.
 ///

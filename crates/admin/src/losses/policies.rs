@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 
 use posthouse_model::policy::{Definition, Object, Policy, PolicyKind};
+use posthouse_model::queue_settings::Overflow;
 use posthouse_node::broker::Broker;
 use posthouse_node::vhost::VirtualHost;
-use posthouse_node::vhost::policies::Policies;
+use posthouse_node::vhost::policies::{Policies, effective_settings};
 use serde_json::Value;
 
 use super::{Loss, contents, named};
@@ -48,7 +49,12 @@ fn of_new_limits(broker: &Broker, vhost: &VirtualHost, after: &Policies) -> Resu
                 .map(|it| it.definition)
                 .unwrap_or_default()
         };
-        let stricter = stricter_limits(&definition(&before), &definition(after));
+        let mut stricter = stricter_limits(&definition(&before), &definition(after));
+        let applied = after.applied_now(Object::Queue(queue.kind()), name);
+        // A queue that rejects publishes keeps the messages that it has.
+        if effective_settings(&queue.lock().setup, applied.as_ref()).overflow != Overflow::DropHead {
+            stricter.retain(|(key, _)| !key.starts_with("max-length"));
+        }
         limits.extend((!stricter.is_empty()).then(|| (name.to_string(), stricter)));
     }
     let mut losses = Vec::new();

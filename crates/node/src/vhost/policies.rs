@@ -145,7 +145,7 @@ fn merge([user, operator]: [Option<&Policy>; 2]) -> AppliedPolicy {
 
 /// The settings of a queue: its arguments merged with the policies that apply to it. Called when it is declared or
 /// restored, and whenever the policies change.
-pub(crate) fn effective_settings(setup: &QueueSetup, applied: Option<&AppliedPolicy>) -> QueueSettings {
+pub fn effective_settings(setup: &QueueSetup, applied: Option<&AppliedPolicy>) -> QueueSettings {
     let Some(applied) = applied else { return setup.settings() };
     let mut settings = setup.settings_under(&applied.settings);
     // A cleanup policy may switch off a user's limits, but not an operator's.

@@ -100,6 +100,14 @@ impl Broker {
         is_replaced && self.successor_of(queue).is_none_or(|successor| successor.definition.group.is_some())
     }
 
+    /// Counts the unsettled deliveries that stayed on this node when a classic queue moved to another.
+    pub fn deliveries_left_by(&self, queue: &QueueHandle) -> u64 {
+        let remainder = self.remainders.get().and_then(|all| all.by_id.lock().get(&queue.id).cloned());
+        remainder
+            .filter(|it| it.successor.id == queue.id && queue.definition.group.is_none())
+            .map_or(0, |it| it.former.queue.lock().machine.unacked())
+    }
+
     /// Counts the queues that were replaced since this node's start.
     #[inline]
     pub(crate) fn replacements(&self) -> u64 {

@@ -16,7 +16,7 @@ pub(super) struct Counts {
     users: HashMap<Name, UserCount, foldhash::quality::RandomState>,
     vhosts: HashMap<Name, u32, foldhash::quality::RandomState>,
     /// Only the protocols that have a limit.
-    protocols: HashMap<&'static str, u32, foldhash::quality::RandomState>,
+    protocols: Vec<(&'static str, u32)>,
     claimed: HashMap<Limited, u32, foldhash::quality::RandomState>,
     sole_names: HashSet<Limited, foldhash::quality::RandomState>,
     pub(super) channels_opened: u64,
@@ -91,7 +91,8 @@ impl Drop for SoleName {
 pub struct Place {
     user: Name,
     vhost: Name,
-    protocol: Option<&'static str>,
+    /// An index into `Counts::protocols`, because a name would enlarge every connection.
+    protocol: Option<u8>,
     channels: u32,
     counts: Arc<Mutex<Counts>>,
 }
@@ -100,12 +101,17 @@ impl Place {
     /// Counts the connection for its protocol too, unless that has `max` connections already.
     pub(crate) fn add_protocol(&mut self, protocol: &'static str, max: u32) -> Result<(), BrokerError> {
         let mut counts = self.counts.lock();
-        let count = counts.protocols.entry(protocol).or_default();
+        let known = counts.protocols.iter().position(|(name, _)| *name == protocol);
+        let index = known.unwrap_or(counts.protocols.len());
+        if known.is_none() {
+            counts.protocols.push((protocol, 0));
+        }
+        let count = &mut counts.protocols[index].1;
         if *count >= max {
             return Err(BrokerError::ConnectionLimit(max));
         }
         *count += 1;
-        self.protocol = Some(protocol);
+        self.protocol = Some(index as u8);
         Ok(())
     }
 
@@ -138,7 +144,7 @@ impl Drop for Place {
         let mut counts = self.counts.lock();
         counts.channels_closed += u64::from(self.channels);
         if let Some(protocol) = self.protocol {
-            counts.protocols.entry(protocol).and_modify(|count| *count -= 1);
+            counts.protocols[usize::from(protocol)].1 -= 1;
         }
         if let Some(user) = counts.users.get_mut(&self.user) {
             user.connections -= 1;

@@ -153,6 +153,8 @@ fn workers_keep_their_jobs_while_the_rest_of_the_queue_moves() {
     assert!(plan.contains("waits for the unsettled deliveries of these queues: 'jobs'"), "{plan}");
     cluster.await_detail(0, "consumers have yet to settle deliveries of these queues: 'jobs'");
     cluster.all_print(&[0], &["delete_queue", "jobs", "--dry-run"], "4\tunacknowledged messages");
+    cluster.all_print(&[0], &["list_queues", "name", "messages_buffered"], "jobs\t4");
+    eventually(|| (cluster.nodes[0].http().get("queues")[0]["messages_buffered"] == 4).then_some(()));
 
     workers.iter_mut().for_each(|(peer, consumer)| peer.cancel(1, consumer));
     let [mut plain, mut transactional, failing, mut slowest] = workers.map(|(peer, _)| peer);

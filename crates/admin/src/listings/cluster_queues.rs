@@ -134,8 +134,9 @@ impl ListBuffered {
     fn run(&self, broker: &Broker) -> Result<HashMap<String, u64>> {
         let proxies = find_vhost(broker.vhosts(), &self.vhost)?.queues_where(|queue| queue.is_proxy);
         let counts = proxies.iter().filter_map(|queue| {
+            let left_behind = broker.deliveries_left_by(queue);
             let machine = &queue.lock().machine;
-            let messages = machine.ready() + machine.delayed() + machine.unacked();
+            let messages = machine.ready() + machine.delayed() + machine.unacked() + left_behind;
             (messages > 0).then(|| (queue.definition.name.to_string(), messages))
         });
         Ok(counts.collect())

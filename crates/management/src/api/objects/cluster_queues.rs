@@ -68,8 +68,9 @@ impl IndexQueues {
         for (place, stats) in (0..queues.count()).map(|place| (place, queues.stats(place))) {
             let definition = &stats.queue.definition;
             let name = || (definition.vhost.to_string(), definition.name.to_string());
-            if stats.buffered() > 0 {
-                index.buffered.push((name(), stats.buffered()));
+            let buffered = stats.buffered() + broker.deliveries_left_by(&stats.queue);
+            if buffered > 0 {
+                index.buffered.push((name(), buffered));
             } else if stats.is_led_here
                 && (needs_all || stats.queue.role.is_local())
                 && only.is_none_or(|only| only(stats))
@@ -128,7 +129,8 @@ pub(super) fn list(call: &Call<'_>, vhosts: Vec<String>, only: Option<Selection>
     }
     let known = (0..own.count()).filter_map(|place| {
         let (stats, key) = (own.stats(place), keys.remove(&place));
-        let buffered = stats.buffered() + buffered.get(&place).unwrap_or(&0);
+        let left_behind = call.broker().deliveries_left_by(&stats.queue);
+        let buffered = stats.buffered() + left_behind + buffered.get(&place).unwrap_or(&0);
         (key.is_some() || only.is_none_or(|only| only(stats))).then_some(Entry::Known {
             place,
             key,

@@ -252,7 +252,8 @@ fn value(
         fields.insert("state".to_owned(), "down".into());
     }
     if detail != Detail::Definition {
-        let buffered = if stats.queue.is_proxy { row.messages } else { 0 };
+        let buffered =
+            if stats.queue.is_proxy { row.messages + broker.deliveries_left_by(&stats.queue) } else { 0 };
         fields.insert("messages_buffered".to_owned(), buffered.into());
     }
     if stats.queue.is_proxy || broker.lacks_replica(&stats.queue) {

@@ -23,6 +23,9 @@ fn topic_without_its_exchange_is_created_again_and_deleted_on_other_nodes() {
     store(2);
     cluster.all_print(&[0], &["list_queues", "name,messages"], "orders-1\t2");
     delete_exchange();
+    // Nothing but their names tells the leftovers of such a super stream from unrelated streams.
+    assert!(cluster.nodes[2].ctl_refused(&["delete_super_stream", "orders"]).contains("no super stream"));
+    cluster.nodes[2].ctl(&["add_super_stream", "orders", "--partitions", "3"]);
     cluster.nodes[2].ctl(&["delete_super_stream", "orders"]);
     cluster.none_prints(&[0, 1, 2], &["list_queues"], "orders");
 }

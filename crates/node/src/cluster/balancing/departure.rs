@@ -1,7 +1,7 @@
 //! The last steps of a node that is decommissioned. It takes them itself, because only it knows what it still holds.
 //!
 //! 1. It waits until its replicas are discarded, which their groups allow once the new ones are complete.
-//! 2. It drains itself, [hands over](super::handover) its classic queues, and waits until consumers have settled the
+//! 2. It drains itself, hands over its classic queues, and waits until consumers have settled the
 //!    deliveries that it has made.
 //! 3. It replaces its goal by [`Goal::Remove`]. That change competes with a cancellation.
 //! 4. It confirms nothing more, checks all of the above again, and removes itself.

@@ -1,6 +1,6 @@
 //! Lets an operator's command that removes messages outlast a planned transfer of its queue's leadership.
 //!
-//! The command makes its changes in steps. A [transfer](super::leaving) commits the steps that were made before it
+//! The command makes its changes in steps. A transfer (`leaving.rs`) commits the steps that were made before it
 //! began, and admits no further ones. The command then continues on the next leader, and counts each message once.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-"""What this release adds, as a client of an upgraded node sees it while other nodes run release 0.3.
+"""What release 0.4 added, as a client of an upgraded node sees it while other nodes run an earlier release.
 
 Each feature works, whichever release leads its queues, or is refused by name.
 """
@@ -156,6 +156,15 @@ def check_mixed(cluster: Cluster, new: Node, old: Node) -> None:
     ):
         with refusal():
             new.ctl(*command)
+
+
+def check_nothing_is_suspended(cluster: Cluster, new: Node, old: Node) -> None:
+    """A newer protocol must turn off no feature that the old nodes have."""
+    for check in (virtual_topics, composite_destinations):
+        check(cluster, new, old)
+    for name, use in POSTPONED.items():
+        use(new)
+        print(f"ok {name} in a mixed cluster", flush=True)
 
 
 def check_upgraded(node: Node) -> None:

@@ -1,7 +1,8 @@
 """Upgrades a cluster node by node, as the manual says, under the load of faults.py and with messages in proxy queues.
 
-The release that forms the cluster is in POSTHOUSE_EARLIER, and the new binary in POSTHOUSE. With POSTHOUSE_LONG it
-has five nodes, which afterwards get queues with three replicas, move queues and replicas, and tier streams.
+The release that forms the cluster is in POSTHOUSE_EARLIER, and the new binary in POSTHOUSE. With POSTHOUSE_LONG a
+cluster of 0.3 has five nodes, which afterwards get queues with three replicas, move queues and replicas, and tier
+streams.
 """
 
 import functools
@@ -11,6 +12,7 @@ import random
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "lib"))
+import earlier
 import hosts
 import mixed
 import pika
@@ -26,7 +28,7 @@ from nodes import PATIENCE_SECONDS, Node
 from scene import Scene, publish
 from work import QUEUE, QUORUM, STREAM, Clients
 
-IS_LONG = bool(os.environ.get("POSTHOUSE_LONG"))
+IS_LONG = bool(os.environ.get("POSTHOUSE_LONG")) and earlier.is_before_0_4()
 NODES, MESSAGES_PER_SECOND = (5, 3) if IS_LONG else (3, 20)
 BUFFERED_MESSAGES = 100
 FULL: dict[str, object] = {"x-max-length": 10, "x-overflow": "reject-publish"}
@@ -88,9 +90,11 @@ def upgrade(cluster: Cluster, clients: Clients) -> None:
             clients.await_deliveries()
             print(f"ok {node.name} is upgraded", flush=True)
             if node is cluster.founders[0]:
-                mixed.check_mixed(cluster, node, cluster.founders[-1])
+                check = mixed.check_mixed if earlier.is_before_0_4() else mixed.check_nothing_is_suspended
+                check(cluster, node, cluster.founders[-1])
         cluster.is_mixed = False
-        mixed.check_upgraded(cluster.founders[0])
+        if earlier.is_before_0_4():
+            mixed.check_upgraded(cluster.founders[0])
         clients.await_other_clients()
     for backlog in [*full, *absent.values()]:
         backlog.check()

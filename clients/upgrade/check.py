@@ -17,6 +17,7 @@ from signal import SIGKILL
 import balanced
 import brokers
 import checks
+import earlier
 from contents import BODIES, PARTITIONS, Contents, begin, group, records, same
 from releases import PATIENCE, Broker, run, running
 
@@ -148,7 +149,8 @@ def batches() -> None:
 
 
 if __name__ == "__main__":
-    for scenario in standalone, encrypted, database_with_a_url, batches, cluster:
+    only_for_0_3 = [batches] if earlier.is_before_0_4() else []
+    for scenario in standalone, encrypted, database_with_a_url, *only_for_0_3, cluster:
         if scenario.__name__ in sys.argv or len(sys.argv) == 1:
             with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
                 checks.run(scenario)

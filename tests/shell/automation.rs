@@ -109,6 +109,7 @@ fn version_has_the_release_and_the_commit() {
     let (_, printed) = outcome(posthouse_testkit::program().arg("--version"));
     let rest = printed.strip_prefix(concat!("posthouse ", env!("CARGO_PKG_VERSION"))).expect(&printed);
     if std::fs::exists(concat!(env!("CARGO_MANIFEST_DIR"), "/../.git")).unwrap() {
+        posthouse_testkit::needs::installed("git", "git");
         let commit = rest.strip_prefix(" (").and_then(|rest| rest.strip_suffix(")\n")).expect(&printed);
         assert!(commit.len() == 8 && u32::from_str_radix(commit, 16).is_ok(), "{printed}");
     }

@@ -162,3 +162,19 @@ fn transaction_may_fill_the_watermark_and_exceed_it_in_0_3() {
         broker.peer().await_counts(1, "q", (80, 0));
     }
 }
+
+#[test]
+fn get_over_http_is_shortened_by_a_low_watermark_only_since_0_4() {
+    let options = Options::log().http().set("POSTHOUSE__MEMORY__BUDGET", "16MiB");
+    let broker = Broker::start(options.set("POSTHOUSE__MEMORY__WATERMARK", "64MiB"));
+    let (mut peer, body) = (broker.peer(), vec![b'x'; 1_000_000]);
+    peer.declare(1, &Queue::durable("q"));
+    (0..8).for_each(|_| peer.publish_with(1, &Publish { body: &body, ..Publish::to("", "q") }));
+    let request = serde_json::json!({"count": 8, "encoding": "auto", "ackmode": "ack_requeue_true"});
+    for (release, expected) in [("0.4", 1..8), ("0.3", 8..9)] {
+        choose(&broker, release);
+        peer.await_counts(1, "q", (8, 0));
+        let count = broker.http().send("POST", "queues/%2F/q/get", &request).1.as_array().unwrap().len();
+        assert!(expected.contains(&count), "{release}: {count}");
+    }
+}

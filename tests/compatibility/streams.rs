@@ -131,3 +131,22 @@ fn filtered_subscription_gets_one_chunk_for_a_credit_in_0_3() {
     // This fails if another chunk comes before the response.
     consumer.declare_publisher("s");
 }
+
+#[test]
+fn partitions_of_one_request_are_limited_only_since_0_4() {
+    for (release, expected) in [("0.3", ErrorCode::None), ("0.4", ErrorCode::PolicyViolation)] {
+        let broker = start(release);
+        let codes = KafkaPeer::log_in(broker.kafka_address(), "guest", "guest").call(
+            (ApiKey::CreateTopics, 1),
+            |it| {
+                let topics = (0..11).fold(it.i32(11), |it, number| {
+                    it.string(&format!("t{number}")).i32(1_000).i16(1).i32(0).i32(0)
+                });
+                let only_validates = true;
+                topics.i32(30_000).bool(only_validates)
+            },
+            |it| it.structs(|topic| Ok((topic.string()?, topic.i16()?, topic.nullable_string()?).1)),
+        );
+        assert_eq!(codes, [expected as i16; 11]);
+    }
+}

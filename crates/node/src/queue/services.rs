@@ -38,7 +38,8 @@ pub struct Services {
     memory: Arc<MemoryUse>,
     memory_budget_bytes: AtomicUsize,
     stream_cache_bytes: usize,
-    pub(crate) compatibility: Arc<CurrentCompatibility>,
+    /// The release whose programs the broker expects.
+    pub compatibility: Arc<CurrentCompatibility>,
     /// Where the last commit ends in the log.
     last_commit: AtomicU64,
     /// Knows the releases of the other nodes, once this one has joined them.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use posthouse_cluster::features::Feature;
 use posthouse_cluster::placement::{Goal, Move, Obstacle, Placement, Usage};
+use posthouse_model::compatibility::Compatibility;
 use serde::Serialize;
 
 use super::Parts;
@@ -16,6 +17,9 @@ use crate::repair::comparing;
 
 /// The id of the moves that follow from the layout, and serve no goal.
 pub(super) const PLACEMENT: &str = "placement";
+
+/// The id of the moves to nodes that have joined.
+pub const JOIN: &str = "join";
 
 /// Begins the id of a queue's move. Its name follows.
 pub const QUEUE_PREFIX: &str = "queue:";
@@ -98,7 +102,7 @@ impl Parts<'_> {
             Goal::Replace(node) | Goal::Keep(node) => format!("replace:{}", self.name(node)),
             Goal::Decommission(node) | Goal::Remove(node) => format!("decommission:{}", self.name(node)),
             Goal::Rebalance => "rebalance".to_owned(),
-            Goal::Join => "join".to_owned(),
+            Goal::Join => JOIN.to_owned(),
         }
     }
 
@@ -137,6 +141,7 @@ impl Parts<'_> {
             Goal::Rebalance | Goal::Join if rows.is_empty() && placement.work.goals.contains(&goal) => {
                 rows.push(waiting("it is planned once all nodes answer".to_owned()));
             }
+            Goal::Join if self.broker.compatibility() == Compatibility::V0_3 => {}
             Goal::Join if rows.iter().all(|row| row.state == "waiting") => {
                 let minutes = JOIN_PAUSE.as_secs() / 60;
                 let detail =

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_cluster::features::Feature;
 use posthouse_cluster::placement::{Goal, Layout, Move, Placement, Usage};
+use posthouse_model::compatibility::Compatibility;
 use posthouse_model::fail_points;
 use tracing::{info, warn};
 
@@ -77,7 +78,11 @@ impl Steering {
         self.waits_since = None;
         if is_upgraded {
             self.follow_nodes(&parts, &present, &mut next, &usage);
-            next.advance(&usage, self.joined_at.is_some_and(|at| at.elapsed() >= JOIN_PAUSE));
+            let moves_at_once = broker.compatibility() == Compatibility::V0_3;
+            next.advance(
+                &usage,
+                moves_at_once || self.joined_at.is_some_and(|at| at.elapsed() >= JOIN_PAUSE),
+            );
         }
         if !done.is_empty() {
             fail_points::reach("placement.copied");

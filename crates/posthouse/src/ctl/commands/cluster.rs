@@ -66,8 +66,8 @@ pub(super) const COMMANDS: &[Command] = &[
         answer: Answer::Done("This node is in the cluster of {node}"),
         about: "wait until this node has joined the cluster of another node",
         details: "A node joins by being started with an empty data directory and the address of a node of the cluster \
-                  in --cluster-peers. This command returns when the node has caught up. Gives up after two \
-                  minutes, or --timeout.",
+                  in --cluster-peers. This command returns when the node is a member; list_moves shows the data \
+                  that is still to move to it. Gives up after two minutes, or --timeout.",
         ..DONE
     },
     Command {
@@ -80,7 +80,7 @@ pub(super) const COMMANDS: &[Command] = &[
         about: "remove a permanently stopped node from the cluster",
         details: "Its durable classic queues move to a running node, with their bindings and the messages that other \
                   nodes have buffered for them. The messages that only the removed node had are lost, and its \
-                  transient queues are deleted. Queues in its SQLite files lose their messages too.",
+                  transient queues are deleted. Queues in its SQLite files are down until the file is back or given up.",
         dry_run: DryRun::ByBroker,
         ..DONE
     },

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use posthouse_kafka::{ErrorCode, Reader, Uuid, WireError, Writer};
+use posthouse_model::compatibility::Compatibility;
 use posthouse_node::broker::Broker;
 use posthouse_node::log::Log;
 use posthouse_node::session::permissions::Operation::{CreateTopic, DeleteTopic, DescribeTopic, GrowTopic};
@@ -50,7 +51,7 @@ pub(in crate::kafka) fn create_topics(context: &mut Context<'_>, request: &mut R
     let begin = |(permit, wanted): (Outcome<TopicPermit>, Outcome<NewTopic>)| {
         let reuse = permit.as_ref().map_or(Reuse::Nothing, TopicPermit::reuse);
         change(context, manner, permit, move |broker, vhost, name| {
-            check_total(total)?;
+            check_total(broker, total)?;
             wanted?.check(broker, vhost, name, usual, reuse)
         })
     };
@@ -72,8 +73,8 @@ pub(in crate::kafka) fn create_topics(context: &mut Context<'_>, request: &mut R
 }
 
 /// Limits the partitions that one request creates.
-fn check_total(total: i64) -> Outcome {
-    if total > PARTITIONS_MAX as i64 {
+fn check_total(broker: &Broker, total: i64) -> Outcome {
+    if total > PARTITIONS_MAX as i64 && broker.compatibility() != Compatibility::V0_3 {
         let text = format!("expected at most {PARTITIONS_MAX} new partitions in a request, got {total}");
         return Err(Failure::new(ErrorCode::PolicyViolation, text));
     }
@@ -207,7 +208,7 @@ pub(in crate::kafka) fn create_partitions(context: &mut Context<'_>, request: &m
         let reuse = permit.as_ref().map_or(Reuse::Nothing, TopicPermit::reuse);
         change(context, manner, permit, move |broker, vhost, name| {
             let (count, assignments) = wanted?;
-            check_total(total)?;
+            check_total(broker, total)?;
             let checked = Checked::growth(vhost, name, count.into(), reuse)?;
             if let Some(assignments) = assignments {
                 let (added, got) = (checked.added(), assignments.len());

@@ -31,7 +31,13 @@ pub(crate) fn frames(input: &[u8]) {
         _ = black_box(Connect::read(&frame).map(|connect| connect.beats.silence_max()));
         _ = black_box(Subscribe::read(
             &frame,
-            Subscriber { client_id: "c", unique: "u", is_strict: true, compatibility: Compatibility::Strict },
+            Subscriber {
+                client_id: "c",
+                unique: "u",
+                is_strict: true,
+                compatibility: Compatibility::Strict,
+                topic_exchange: "t",
+            },
             &|name| name == "q",
         ));
         _ = black_box((Unsubscribe::read(&frame, "c"), named_delivery(&frame, version, "s")));
@@ -54,7 +60,7 @@ fn send_and_deliver(frame: &Frame<'_>, version: Version) {
 fn deliver(header: &[u8], body: &[u8], destination: &str, version: Version) {
     let (mut builder, mut out) = (ChunkBuilder::default(), Vec::new());
     builder.push(0, 0, b"\0\x01q", header, body);
-    let writer = MessageWriter::new(version, "s", &Identity::new(Some(destination), "q"), true);
+    let writer = MessageWriter::new(version, "s", "t".into(), &Identity::new(Some(destination), "q"), true);
     for record in builder.finish().records() {
         writer.begin(&mut out, 1);
         writer.end_head(&mut out, &record, Delivery { is_repeated: false, counts: &[] });

@@ -9,7 +9,7 @@ use posthouse_model::text::destinations::Composite;
 use crate::error::{StompError, quoted};
 use crate::frame::Frame;
 
-/// The exchange of topics.
+/// The exchange of topics, unless the operator chooses another.
 pub const TOPIC_EXCHANGE: &str = "amq.topic";
 
 const ESCAPED_SLASH: &str = "%2F";
@@ -27,7 +27,7 @@ pub enum Destination<'a> {
     Qualified(Cow<'a, str>, Cow<'a, str>),
     /// `/amq/queue/NAME` and `/reply-queue/NAME`: a queue that is never declared.
     Existing(Cow<'a, str>),
-    /// `/topic/KEY` or `topic://KEY`: a key of [`TOPIC_EXCHANGE`].
+    /// `/topic/KEY` or `topic://KEY`: a key of the exchange of topics.
     Topic(Cow<'a, str>),
     /// `/exchange/NAME/KEY`, where the key is optional.
     Exchange(Cow<'a, str>, Cow<'a, str>),
@@ -76,10 +76,10 @@ impl<'a> Destination<'a> {
     ///
     /// # Errors
     /// It is temporary: others know it by another name.
-    pub fn route(&self) -> Result<(&str, &str), StompError> {
+    pub fn route<'b>(&'b self, topic_exchange: &'b str) -> Result<(&'b str, &'b str), StompError> {
         match self {
             Self::Queue(name) | Self::Qualified(_, name) | Self::Existing(name) => Ok(("", name)),
-            Self::Topic(key) => Ok((TOPIC_EXCHANGE, key)),
+            Self::Topic(key) => Ok((topic_exchange, key)),
             Self::Exchange(exchange, key) => Ok((exchange, key)),
             Self::Temporary(text) => Err(invalid(format!(
                 "expected the destination in the reply-to of a received message, got {}",
@@ -183,7 +183,12 @@ pub(crate) fn escapes_slashes(text: &str) -> bool {
 }
 
 /// Appends the destination of a message that was published with this exchange and key.
-pub(crate) fn write(out: &mut Vec<u8>, (exchange, key): (&[u8], &[u8]), escapes_slashes: bool) {
+pub(crate) fn write(
+    out: &mut Vec<u8>,
+    (exchange, key): (&[u8], &[u8]),
+    topic_exchange: &str,
+    escapes_slashes: bool,
+) {
     let escaped = |out: &mut Vec<u8>, name: &[u8]| {
         for byte in name {
             out.extend_from_slice(if *byte == b'/' {
@@ -195,7 +200,7 @@ pub(crate) fn write(out: &mut Vec<u8>, (exchange, key): (&[u8], &[u8]), escapes_
     };
     match exchange {
         b"" => out.extend_from_slice(b"/queue/"),
-        _ if exchange == TOPIC_EXCHANGE.as_bytes() => out.extend_from_slice(b"/topic/"),
+        _ if exchange == topic_exchange.as_bytes() => out.extend_from_slice(b"/topic/"),
         _ => {
             out.extend_from_slice(b"/exchange/");
             escaped(out, exchange);
@@ -221,9 +226,9 @@ mod tests {
             ("/exchange/x%2fy/k", ("x/y", "k"), "/exchange/x%2Fy/k"),
             ("/exchange//q", ("", "q"), "/queue/q"),
         ] {
-            assert_eq!(Destination::read(text).unwrap().route(), Ok(route));
+            assert_eq!(Destination::read(text).unwrap().route(TOPIC_EXCHANGE), Ok(route));
             let mut out = Vec::new();
-            write(&mut out, (route.0.as_bytes(), route.1.as_bytes()), escapes_slashes(text));
+            write(&mut out, (route.0.as_bytes(), route.1.as_bytes()), TOPIC_EXCHANGE, escapes_slashes(text));
             assert_eq!(String::from_utf8(out).unwrap(), written);
         }
     }

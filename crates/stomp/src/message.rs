@@ -2,6 +2,8 @@
 //!
 //! An identifier is RabbitMQ's: `TAG@@SESSION@@NUMBER`, with the subscription's tag and the delivery's number.
 
+use std::sync::Arc;
+
 use posthouse_model::field::raw_table::{RawTable, RawValue};
 use posthouse_model::message::props::named::PropertyValue;
 use posthouse_model::message::props::{HeaderView, Property};
@@ -34,6 +36,8 @@ pub struct MessageWriter {
     ack: Box<[u8]>,
     version: Version,
     escapes_slashes: bool,
+    /// The exchange that `/topic/` stands for.
+    topic_exchange: Arc<str>,
     /// The queue of a virtual topic, which is the destination of its messages.
     virtual_queue: Option<Box<str>>,
 }
@@ -49,7 +53,13 @@ pub struct Delivery<'a> {
 
 impl MessageWriter {
     /// Prepares for a subscription. `needs_acks` is whether its client acknowledges.
-    pub fn new(version: Version, session: &str, subscription: &Identity, needs_acks: bool) -> Self {
+    pub fn new(
+        version: Version,
+        session: &str,
+        topic_exchange: Arc<str>,
+        subscription: &Identity,
+        needs_acks: bool,
+    ) -> Self {
         let (mut start, mut ack) = (Vec::new(), Vec::new());
         let mut frame = FrameWriter::begin(&mut start, "MESSAGE", version);
         subscription.id.as_ref().inspect(|id| _ = frame.header("subscription", id));
@@ -60,7 +70,14 @@ impl MessageWriter {
             ack.extend_from_slice(["ack:", session, SEPARATOR].concat().as_bytes());
         }
         let escapes_slashes = destination::escapes_slashes(&subscription.destination);
-        Self { start: start.into(), ack: ack.into(), version, escapes_slashes, virtual_queue: None }
+        Self {
+            start: start.into(),
+            ack: ack.into(),
+            version,
+            escapes_slashes,
+            topic_exchange,
+            virtual_queue: None,
+        }
     }
 
     /// Names the queue that the subscription reads.
@@ -86,7 +103,12 @@ impl MessageWriter {
             self.virtual_queue.as_ref().filter(|_| record.exchange_and_key().0 == TOPIC_EXCHANGE)
         {
             let mut destination = Vec::new();
-            destination::write(&mut destination, (b"", queue.as_bytes()), self.escapes_slashes);
+            destination::write(
+                &mut destination,
+                (b"", queue.as_bytes()),
+                &self.topic_exchange,
+                self.escapes_slashes,
+            );
             FrameWriter::resume(out, self.version).header("destination", destination);
             out.extend_from_slice(b"original-");
         }
@@ -94,7 +116,7 @@ impl MessageWriter {
         out.extend_from_slice(b"destination:");
         let start = out.len();
         let (exchange, key) = (record.exchange_and_key().0, record.whole_key());
-        destination::write(out, (exchange, key.as_bytes()), self.escapes_slashes);
+        destination::write(out, (exchange, key.as_bytes()), &self.topic_exchange, self.escapes_slashes);
         if !escapes::is_plain(&out[start..]) {
             let destination = out.split_off(start);
             escapes::write(out, &destination, Part::Value, self.version);
@@ -104,7 +126,7 @@ impl MessageWriter {
         frame.header("redelivered", if delivery.is_repeated { "true" } else { "false" });
         delivery.counts.iter().for_each(|(name, count)| _ = frame.number(name, *count));
         if let Ok(header) = HeaderView::parse(record.header()) {
-            write_properties(&mut frame, header, delivery);
+            write_properties(&mut frame, header, delivery, &self.topic_exchange);
         }
         frame.end_head(record.body().len());
     }
@@ -113,7 +135,12 @@ impl MessageWriter {
     pub fn write_end(&self, out: &mut Vec<u8>, queue: &str) {
         self.begin(out, 0);
         let mut destination = Vec::new();
-        destination::write(&mut destination, (b"", queue.as_bytes()), self.escapes_slashes);
+        destination::write(
+            &mut destination,
+            (b"", queue.as_bytes()),
+            &self.topic_exchange,
+            self.escapes_slashes,
+        );
         FrameWriter::resume(out, self.version)
             .header("destination", destination)
             .header("browser", "end")
@@ -130,17 +157,25 @@ fn name_of(property: Property) -> Option<&'static str> {
     }
 }
 
-fn write_properties(frame: &mut FrameWriter<'_>, header: HeaderView<'_>, delivery: Delivery<'_>) {
+fn write_properties(
+    frame: &mut FrameWriter<'_>,
+    header: HeaderView<'_>,
+    delivery: Delivery<'_>,
+    topic_exchange: &str,
+) {
     for (property, value) in header.properties() {
         match (property, name_of(property), value) {
-            (_, _, PropertyValue::Table(table)) => write_table(frame, table, header, delivery),
+            (_, _, PropertyValue::Table(table)) => {
+                write_table(frame, table, header, delivery, topic_exchange)
+            }
             (Property::DeliveryMode, Some(name), PropertyValue::Number(mode)) => {
                 if mode == 2 {
                     frame.header(name, "true");
                 }
             }
             (Property::ReplyTo, _, PropertyValue::Text(text)) if !destination::has_prefix(text) => {
-                ReplyTo::of(header).inspect(|to| write_reply_to(frame, &to.exchange, &to.key));
+                ReplyTo::of(header)
+                    .inspect(|to| write_reply_to(frame, &to.exchange, &to.key, topic_exchange));
             }
             (_, Some(name), PropertyValue::Text(text)) => _ = frame.header(name, text),
             (_, Some(name), PropertyValue::Number(number)) => _ = frame.number(name, number),
@@ -149,13 +184,13 @@ fn write_properties(frame: &mut FrameWriter<'_>, header: HeaderView<'_>, deliver
     }
 }
 
-fn write_reply_to(frame: &mut FrameWriter<'_>, exchange: &[u8], key: &[u8]) {
+fn write_reply_to(frame: &mut FrameWriter<'_>, exchange: &[u8], key: &[u8], topic_exchange: &str) {
     let mut text = Vec::new();
     if exchange.is_empty() {
         // A reply must not declare a queue that has gone with its owner.
         text.extend(b"/reply-queue/".iter().chain(key));
     } else {
-        destination::write(&mut text, (exchange, key), false);
+        destination::write(&mut text, (exchange, key), topic_exchange, false);
     }
     frame.header("reply-to", text);
 }
@@ -166,6 +201,7 @@ fn write_table(
     table: RawTable<'_>,
     header: HeaderView<'_>,
     delivery: Delivery<'_>,
+    topic_exchange: &str,
 ) {
     let is_taken = |name: &[u8]| {
         let is_it = |other: &str| other.as_bytes() == name;
@@ -181,7 +217,7 @@ fn write_table(
         if let RawValue::LongStr(text) = value {
             frame.header(name, text);
             if name == b"x-reply-to-topic" && !header.has(Property::ReplyTo) {
-                write_reply_to(frame, TOPIC_EXCHANGE, text);
+                write_reply_to(frame, TOPIC_EXCHANGE, text, topic_exchange);
             }
         } else if let Some(text) = value.scalar_text() {
             frame.header(name, text);
@@ -239,7 +275,7 @@ mod tests {
         builder.push(0, 0, b"\x01x\x03a:b", &header, b"hi");
         let (chunk, mut out) = (builder.finish(), Vec::new());
         let subscription = Identity::new(Some("s"), "/queue/q");
-        let writer = MessageWriter::new(Version::V12, "session-1", &subscription, true);
+        let writer = MessageWriter::new(Version::V12, "session-1", "amq.topic".into(), &subscription, true);
         writer.begin(&mut out, 7);
         let delivery = Delivery { is_repeated: true, counts: &[("x-stream-offset", 3)] };
         writer.end_head(&mut out, &chunk.records().next().unwrap(), delivery);

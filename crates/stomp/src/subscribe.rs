@@ -10,7 +10,7 @@ use posthouse_model::name::Name;
 use posthouse_model::queue_settings::argument_from_text;
 use posthouse_model::text::destinations::{Composite, ConsumerOptions, binding_key};
 
-use crate::destination::{self, Destination, TOPIC_EXCHANGE};
+use crate::destination::{self, Destination};
 use crate::error::{StompError, flag, number};
 use crate::frame::Frame;
 
@@ -138,6 +138,8 @@ pub struct Subscriber<'a> {
     pub is_strict: bool,
     /// How its destination is read.
     pub compatibility: Compatibility,
+    /// The exchange that `/topic/` stands for.
+    pub topic_exchange: &'a str,
 }
 
 impl Subscribe {
@@ -203,7 +205,7 @@ impl Subscribe {
                 Origin::Qualified(QueueTerms::read(frame, &name)?, topic.into_owned())
             }
             Destination::Existing(name) => Origin::Existing(name.into_owned()),
-            Destination::Topic(key) => bound(TOPIC_EXCHANGE, &key, binding_key(&key))?,
+            Destination::Topic(key) => bound(subscriber.topic_exchange, &key, binding_key(&key))?,
             Destination::Exchange(exchange, key) => bound(&exchange, &key, key.to_string())?,
             Destination::Temporary(_) => Origin::Temporary,
         };
@@ -443,7 +445,13 @@ mod tests {
         let bytes = format!("SUBSCRIBE\n{}\n\n\0", headers.replace(' ', "\n"));
         Subscribe::read(
             &frame(bytes.as_bytes()),
-            Subscriber { client_id, unique: "u", is_strict: false, compatibility: Compatibility::V0_4 },
+            Subscriber {
+                client_id,
+                unique: "u",
+                is_strict: false,
+                compatibility: Compatibility::V0_4,
+                topic_exchange: destination::TOPIC_EXCHANGE,
+            },
             &|_| false,
         )
         .map(|mut members| members.remove(0))

@@ -8,7 +8,8 @@ use std::path::Path;
 
 use crate::checkpoint;
 use crate::datadir::{DataDirError, PROMOTED, shown, sync_directory, take_lock};
-use crate::format_spare;
+use crate::disk::real::private;
+use crate::{format_spare, meta};
 
 /// The content of `FORMAT` meanwhile. Every version refuses it and prints it, so none starts with a part of its data.
 const UNFINISHED: &str = "reset was interrupted: run posthouse ctl reset again\n";
@@ -35,7 +36,25 @@ const FILES: [&str; 17] = [
 ];
 const DIRECTORIES: [&str; 4] = ["wal", "segments", "spill", "databases"];
 /// These stay, `FORMAT` until the end.
-const KEPT: [&str; 3] = ["FORMAT", "LOCK", "lost+found"];
+const KEPT: [&str; 4] = ["FORMAT", "LOCK", "lost+found", MARKER];
+
+/// The empty file that says that a broker has had data in the directory.
+pub const MARKER: &str = "INITIALIZED";
+
+/// Creates the [`MARKER`] durably.
+///
+/// # Errors
+/// The directory is not writable.
+pub fn mark_initialized(path: &Path) -> io::Result<()> {
+    private().create(true).truncate(false).open(path.join(MARKER))?;
+    sync_directory(path)
+}
+
+/// Returns whether a directory has the [`MARKER`] and no definitions.
+pub fn was_reset(path: &Path) -> bool {
+    let definitions = path.join("meta.redb");
+    path.join(MARKER).exists() && !meta::exists(&definitions) && !meta::has_spare(&definitions)
+}
 
 /// Deletes all data in a directory, which then counts as new. Returns when that is durable.
 ///

@@ -1,6 +1,7 @@
 //! Names in certificates.
 
 use rustls::pki_types::CertificateDer;
+use x509_parser::asn1_rs::{Any, Tag};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
@@ -30,6 +31,8 @@ pub enum AlternativeName {
     Email,
     /// A URI.
     Uri,
+    /// An `otherName` of any type whose value is a text, such as a user principal name.
+    Other,
 }
 
 /// A client's certificate.
@@ -106,10 +109,25 @@ fn name(certificate: &X509Certificate<'_>, from: LoginFrom, spelling: Spelling) 
                 certificate.subject().iter_common_name().filter_map(|name| name.as_str().ok()).collect();
             (!names.is_empty()).then(|| names.join(","))
         }
+        LoginFrom::AlternativeName(AlternativeName::Other, place) => {
+            // Values that are no texts keep their places, so that a later name never stands in for one.
+            let mut values = alternatives(certificate).filter_map(|name| match name {
+                GeneralName::OtherName(_, value) => Some(*value),
+                _ => None,
+            });
+            text_of_other_name(values.nth(place)?)
+        }
         LoginFrom::AlternativeName(kind, place) => {
             alternatives(certificate).filter_map(|name| of_kind(name, kind)).nth(place)
         }
     }
+}
+
+fn text_of_other_name(tagged: &[u8]) -> Option<String> {
+    let (_, explicit) = Any::from_der(tagged).ok()?;
+    let (_, value) = Any::from_der(explicit.data).ok()?;
+    let is_text = [Tag::Utf8String, Tag::Ia5String, Tag::PrintableString].contains(&value.tag());
+    str::from_utf8(value.data).ok().filter(|_| is_text).map(str::to_owned)
 }
 
 fn alternatives<'a>(certificate: &'a X509Certificate<'a>) -> impl Iterator<Item = &'a GeneralName<'a>> {

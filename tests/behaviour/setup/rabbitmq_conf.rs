@@ -1,6 +1,6 @@
 //! The values that RabbitMQ accepts in `rabbitmq.conf` start the broker, and its restrictions hold.
 
-use posthouse_testkit::{Broker, HttpClient, Method, Options, Queue, StompPeer, program};
+use posthouse_testkit::{Broker, HttpClient, Method, Options, Queue, StompPeer, TIMEOUT, program};
 use serde_json::json;
 
 use super::with_rabbitmq_conf;
@@ -40,6 +40,8 @@ const VALUES: &[(&str, &str)] = &[
     ("quorum_queue.member_placement_tag = az\nnode_tags.az = west", "zone = \"west\""),
     ("management.cors.allow_origins.1 = example.org", "has no effect: an origin has the form"),
     ("auth_ldap.queries.tags = []", "auth_backends lacks ldap"),
+    ("auth_ldap.dn_lookup_bind.password = encrypted:abc", "auth_backends lacks ldap"),
+    ("management.credential_encryption_secret = encrypted:abc", "contains no credentials"),
     ("ssl_options = none", "none is the default"),
     ("raft.data_dir = /raft", "raft.data_dir is NOT enforced"),
     // Release 0.4 started with these mistakes.
@@ -128,8 +130,8 @@ fn node_limits_its_channels_and_the_connections_of_a_protocol() {
 
 #[test]
 fn stomp_client_without_a_login_is_the_default_user() {
-    let text = "stomp.default_user = ann\nstomp.default_pass = secret";
-    let broker = start(one_broker().stomp().set("POSTHOUSE__STOMP__DEFAULT_NACK_REQUEUE", false), text);
+    let text = "stomp.default_user = ann\nstomp.default_pass = secret\nstomp.default_nack_requeue = false";
+    let broker = start(one_broker().stomp(), text);
     broker.ctl(&["add_user", "ann", "secret"]);
     broker.ctl(&["set_permissions", "ann", "^own", "^amq.default", "^own"]);
     let mut ann = StompPeer::log_in(broker.stomp_address(), &[]);
@@ -140,6 +142,48 @@ fn stomp_client_without_a_login_is_the_default_user() {
     ann.call(&format!("NACK id:{}", rejected.header("ack")), "");
     assert_eq!(ann.texts(1), ["next"]);
     assert_eq!(ann.refused("SEND destination:other", "").0, "access_refused");
+}
+
+#[test]
+fn topics_of_stomp_are_those_of_the_chosen_exchange() {
+    let broker = start(Options::log().stomp(), "stomp.default_topic_exchange = browsers");
+    broker.ctl(&["declare_exchange", "browsers", "--type", "topic"]);
+    let mut stomp = StompPeer::guest(broker.stomp_address());
+    let mut sender = StompPeer::guest(broker.stomp_address());
+    stomp.call("SUBSCRIBE id:s destination:/topic/news.>", "");
+    sender.call("SEND destination:/exchange/amq.topic/news.a", "internal");
+    for destination in ["/topic/news.a", "/exchange/browsers/news.a"] {
+        sender.call(&format!("SEND destination:{destination}"), destination);
+        let message = stomp.message();
+        assert_eq!((message.header("destination"), &*message.text()), ("/topic/news.a", destination));
+    }
+    stomp.call("SUBSCRIBE id:t destination:/exchange/amq.topic/other", "");
+    sender.call("SEND destination:/topic/other", "public");
+    sender.call("SEND destination:/exchange/amq.topic/other", "internal");
+    let message = stomp.message();
+    assert_eq!((message.header("destination"), &*message.text()), ("/exchange/amq.topic/other", "internal"));
+}
+
+#[test]
+fn node_that_was_reset_starts_only_without_its_marker() {
+    let (files, options) =
+        (tempfile::tempdir().unwrap(), Options::log().standalone("it resets one directory"));
+    let options = with_rabbitmq_conf(options, files.path(), "prevent_startup_if_node_was_reset = true");
+    let mut broker = Broker::start(options.clone());
+    broker.restart();
+    broker.stop();
+    broker.ctl(&["reset"]);
+    // A refused start must leave nothing that lets the next one pass.
+    for _ in 0..2 {
+        let mut refused = broker.attempt_start(&options);
+        assert_eq!(refused.wait(TIMEOUT).code(), Some(1));
+        assert!(refused.stderr().contains("INITIALIZED to start empty"), "{}", refused.stderr());
+    }
+    std::fs::remove_file(broker.data_dir().join("INITIALIZED")).unwrap();
+    broker.start_again();
+    broker.stop();
+    broker.ctl(&["reset"]);
+    broker.start_again_with(options.set("POSTHOUSE__SERVER__REFUSE_START_AFTER_RESET", false));
 }
 
 #[test]

@@ -26,6 +26,10 @@ struct Setup {
 fn named(name: &str, is_ca: IsCa) -> CertificateParams {
     let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
+    for text in ["nobody", name] {
+        let user_principal_name = vec![1, 3, 6, 1, 4, 1, 311, 20, 2, 3];
+        params.subject_alt_names.push(rcgen::SanType::OtherName((user_principal_name, text.into())));
+    }
     params.is_ca = is_ca;
     params
 }
@@ -110,4 +114,11 @@ fn only_enabled_ways_log_in() {
             expected
         );
     }
+}
+
+#[test]
+fn other_name_of_a_certificate_is_its_user() {
+    let lines = "ssl_cert_login_from = subject_alternative_name\nssl_cert_login_san_type = other_name";
+    let logs_in = |index| stomp_login(&format!("{lines}\nssl_cert_login_san_index = {index}")).is_some();
+    assert_eq!([0, 1, 2].map(logs_in), [false, true, false]);
 }

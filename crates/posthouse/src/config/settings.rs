@@ -127,6 +127,8 @@ pub(crate) struct Server {
     pub(crate) load_definitions: Option<PathBuf>,
     /// Whether a start skips those definitions if their files have not changed.
     pub(crate) skip_unchanged_definitions: bool,
+    /// Whether a data directory that has lost its data refuses the start.
+    pub(crate) refuse_start_after_reset: bool,
     /// Virtual host of the event exchange; `None` for no events.
     pub(crate) event_exchange: Option<String>,
     /// Mode of the files of listeners' Unix sockets.
@@ -496,6 +498,7 @@ impl Settings {
                 undefined_queues: UndefinedQueues::default(),
                 load_definitions: None,
                 skip_unchanged_definitions: false,
+                refuse_start_after_reset: false,
                 event_exchange: None,
                 socket_mode: 0o660,
                 protect_topics: false,

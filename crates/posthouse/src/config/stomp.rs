@@ -14,6 +14,8 @@ pub(crate) struct Stomp {
     pub(crate) default_passcode: String,
     /// Whether a NACK without the header `requeue` requeues its messages.
     pub(crate) default_nack_requeue: bool,
+    /// The exchange that `/topic/` stands for.
+    pub(crate) default_topic_exchange: String,
     /// The virtual host of clients that name none.
     pub(crate) vhost: String,
     /// Further names of the broker, which stand for that virtual host in the header `host`.
@@ -33,6 +35,7 @@ impl Default for Stomp {
             default_login: None,
             default_passcode: "guest".to_owned(),
             default_nack_requeue: true,
+            default_topic_exchange: "amq.topic".to_owned(),
             vhost: "/".to_owned(),
             host_names: Vec::new(),
             proxy_protocol: false,

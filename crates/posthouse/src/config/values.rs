@@ -58,6 +58,7 @@ pub(super) const ALTERNATIVE_NAMES: Words<AlternativeName> = &[
     ("ip", AlternativeName::Ip),
     ("email", AlternativeName::Email),
     ("uri", AlternativeName::Uri),
+    ("other_name", AlternativeName::Other),
 ];
 
 pub(super) fn word<T: Copy>(given: &Given, words: Words<T>) -> Result<T, String> {

@@ -20,6 +20,7 @@ mod stomp;
 mod stream;
 pub(super) mod tls;
 
+use std::path::Path;
 use std::process::ExitCode;
 
 use posthouse_management::shared::SCRAPES_MAX;
@@ -28,6 +29,7 @@ use posthouse_node::broker::Broker;
 use posthouse_node::lifecycle::start::{self, StorageMode};
 use posthouse_node::lifecycle::warnings::{warn_of_enforced_keys, warn_of_stored_settings};
 use posthouse_storage::engine::StorageOptions;
+use posthouse_storage::reset;
 use sd_notify::NotifyState;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
@@ -92,6 +94,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>, when_ready: &str)
     let settings = &loaded.settings;
     loaded.check_left_out()?;
     let mut options = start_options(settings)?;
+    guarded_directory(settings, &options.storage_mode).map_or(Ok(()), refuse_if_reset)?;
     options.auth.providers = identity::providers(loaded, &options.auth, runtime.handle())?;
     let places = places(loaded, &options.storage_mode, files);
     // Before any file is written, because a port in use is the most frequent reason why a broker cannot start.
@@ -125,6 +128,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>, when_ready: &str)
         .and_then(|()| warn_of_stored_settings(&broker, provider_tls::newly_enforced(loaded)))
         .map_err(|e| e.to_string())
         .inspect_err(|_| start::abandon(&broker))?;
+    guarded_directory(settings, &options.storage_mode).into_iter().for_each(mark_initialized);
     runtime.block_on(async {
         let stop = StopSignals::new().map_err(|e| format!("cannot watch for signals: {e}"));
         starting.abort();
@@ -149,6 +153,32 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>, when_ready: &str)
     // The node's links are needed until the broker has stopped.
     node.as_ref().inspect(|node| node.stop(&broker));
     start::stop(&broker).map_err(|e| format!("the last checkpoint was not written: {e}"))
+}
+
+/// Returns the data directory if `server.refuse_start_after_reset` guards it.
+fn guarded_directory<'a>(settings: &Settings, storage_mode: &'a StorageMode) -> Option<&'a Path> {
+    match storage_mode {
+        StorageMode::InDirectory { path, .. } if settings.server.refuse_start_after_reset => Some(path),
+        _ => None,
+    }
+}
+
+fn mark_initialized(directory: &Path) {
+    if let Err(problem) = reset::mark_initialized(directory) {
+        // A broker with a full disk must still start.
+        tracing::warn!(%problem, "server.refuse_start_after_reset is NOT enforced: cannot write {}", reset::MARKER);
+    }
+}
+
+fn refuse_if_reset(directory: &Path) -> Result<(), String> {
+    if !reset::was_reset(directory) {
+        return Ok(());
+    }
+    Err(format!(
+        "server.refuse_start_after_reset: the data directory has lost its data: restore a backup, or delete {} to \
+         start empty",
+        directory.join(reset::MARKER).display()
+    ))
 }
 
 /// Reports to the service manager, if one has started the broker and waits for that.

@@ -36,6 +36,7 @@ fn of_sessions(settings: &Settings) -> posthouse_server::stomp::StompSettings {
             .clone()
             .map(|user| (user, settings.stomp.default_passcode.clone())),
         nack_requeues: settings.stomp.default_nack_requeue,
+        topic_exchange: settings.stomp.default_topic_exchange.as_str().into(),
         vhost: settings.stomp.vhost.clone(),
         host_names: [&own[..], &settings.stomp.host_names].concat(),
     }

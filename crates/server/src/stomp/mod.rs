@@ -22,6 +22,8 @@ pub struct StompSettings {
     pub default_login: Option<(String, String)>,
     /// Whether a NACK without the header `requeue` requeues its messages.
     pub nack_requeues: bool,
+    /// The exchange that `/topic/` stands for.
+    pub topic_exchange: Arc<str>,
     /// The virtual host of clients that name none.
     pub vhost: String,
     /// Names of this broker, which in the header `host` stand for that virtual host; `*` for every unknown name.

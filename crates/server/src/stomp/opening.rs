@@ -32,8 +32,7 @@ const BODY_BYTES_MAX: usize = 1 << 10;
 pub(crate) struct Agreed {
     pub(super) version: Version,
     pub(super) beats: Beats,
-    /// See [`StompSettings::nack_requeues`].
-    pub(super) nack_requeues: bool,
+    pub(super) settings: Arc<StompSettings>,
     /// The header `session` of CONNECTED.
     pub(super) session: Box<str>,
     /// The header `client-id`; empty without one.
@@ -86,7 +85,7 @@ impl Opening {
         };
         let (session, client_id) = (unique_name("session-").into(), client_id.unwrap_or_default().into());
         self.asked = Some(Asked {
-            agreed: Agreed { version, beats, nack_requeues: self.settings.nack_requeues, session, client_id },
+            agreed: Agreed { version, beats, settings: self.settings.clone(), session, client_id },
             vhost: self.vhost_of(host.as_deref()).to_owned(),
             mechanism: proof.mechanism().to_owned(),
         });

@@ -5,6 +5,7 @@
 //!   LOCK            held with flock while a process uses the directory; holds that process's number
 //!   FORMAT          "posthouse data directory, format 13\n"
 //!   ENCRYPTION      with encryption: the ids of the keys that data may be sealed with
+//!   INITIALIZED     if a start after a reset is to be refused: an empty file that a reset keeps
 //!   RESERVE         space for a full disk, without content
 //!   meta.redb       the metadata store
 //!   checkpoint-<n>  states of all queues at a log position; replay starts there
@@ -48,7 +49,7 @@ pub(crate) const PROMOTED: &str = "PROMOTED";
 
 const SUB_DIRECTORIES: [&str; 3] = ["wal", "segments", "spill"];
 /// Files that an otherwise empty directory may contain before it becomes a data directory.
-const HARMLESS: [&str; 3] = ["LOCK", "FORMAT.new", "lost+found"];
+const HARMLESS: [&str; 4] = ["LOCK", "FORMAT.new", "lost+found", crate::reset::MARKER];
 
 /// A locked data directory. Dropping it releases the lock.
 #[derive(Debug)]

@@ -159,8 +159,10 @@ impl Drop for Restoring {
             return;
         }
         let entries = fs::read_dir(self.dir.path()).into_iter().flatten().flatten();
-        let mut paths: Vec<PathBuf> =
-            entries.map(|entry| entry.path()).filter(|it| !it.ends_with("lost+found")).collect();
+        let mut paths: Vec<PathBuf> = entries
+            .map(|entry| entry.path())
+            .filter(|it| !it.ends_with("lost+found") && !it.ends_with(crate::reset::MARKER))
+            .collect();
         paths.cold_sort_by_key(|path| path.ends_with("FORMAT"));
         // After a failure `FORMAT` stays, and says what has happened.
         let _ = paths.iter().try_for_each(|path| fs::remove_file(path).or_else(|_| fs::remove_dir_all(path)));

@@ -152,6 +152,12 @@ const GENERAL: &[Field] = &[
         |v| v.to_string()
     ),
     field!(
+        server.refuse_start_after_reset,
+        "refuse to start on a data directory that has lost its data",
+        |g| word(g, FLAG),
+        |v| v.to_string()
+    ),
+    field!(
         server.protect_topics,
         "refuse to delete an exchange that has partitions",
         |g| word(g, FLAG),

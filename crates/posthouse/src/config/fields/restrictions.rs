@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use posthouse_auth::mechanism::Protocols;
+use posthouse_model::name::Name;
 use posthouse_tls::restrictions::cipher_names;
 
 use super::{Field, Secrecy};
@@ -33,6 +34,7 @@ pub(super) const FIELDS: &[Field] = &[
         |g| word(g, FLAG),
         |v| v.to_string()
     ),
+    field!(stomp.default_topic_exchange, "the exchange of /topic/", |g| exchange(g), |v| quoted(v)),
     field!(http.hsts_policy, "the header Strict-Transport-Security, or \"none\"", |g| header(g), |v| {
         or_none(v.as_ref())
     }),
@@ -129,6 +131,13 @@ pub(super) const FIELDS: &[Field] = &[
         |v| v.show()
     ),
 ];
+
+fn exchange(given: &Given) -> Result<String, String> {
+    const EXPECTED: &str = "a name of at most 255 bytes";
+    Some(filled(given, EXPECTED)?)
+        .filter(|name| name.len() <= Name::MAX_BYTES)
+        .ok_or_else(|| EXPECTED.to_owned())
+}
 
 fn limit(given: &Given) -> Result<Option<u32>, String> {
     none_or(given, |given| small(given, 0, u32::MAX.into()))

@@ -175,13 +175,6 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
         Unenforced(&[], "all data is in server.data_dir, so put that on a lasting volume"),
     ),
     (
-        "prevent_startup_if_node_was_reset",
-        Unenforced(
-            &["false"],
-            "a node that was reset starts empty; only messages without their definitions refuse the start",
-        ),
-    ),
-    (
         "queue_types.classic.enabled queue_types.quorum.enabled queue_types.stream.enabled",
         Joins("limits.disabled_queue_types"),
     ),
@@ -192,10 +185,6 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
     (
         "message_interceptors.* mqtt.message_interceptors.*",
         Unenforced(&["false"], "publishers can set these headers themselves, so do not trust them"),
-    ),
-    (
-        "stomp.default_topic_exchange",
-        Unenforced(&["amq.topic"], "/topic/ is amq.topic; use /exchange/ or topic permissions"),
     ),
     ("stomp.hide_server_info", Unenforced(&["false"], "clients learn the version once they have logged in")),
     (
@@ -259,6 +248,7 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
         Nothing("the provider's endpoints are found by discovery"),
     ),
     ("auth_oauth2.end_session_endpoint", Nothing("logging out ends the session at the broker only")),
+    ("prevent_startup_if_node_was_reset", Tries("server.refuse_start_after_reset", same)),
     ("definitions.skip_if_unchanged", Tries("server.skip_unchanged_definitions", same)),
     ("definitions.hashing.*", Nothing("files are compared by an Argon2id hash")),
     ("definitions.tls.* definitions.https.*", Nothing("definitions are read from a file")),
@@ -309,10 +299,8 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
     ("stomp.default_vhost", Sets("stomp.vhost", same)),
     ("stomp.default_user", Tries("stomp.default_login", same)),
     ("stomp.default_pass", Tries("stomp.default_passcode", same)),
-    (
-        "stomp.default_nack_requeue",
-        Unenforced(&["true"], "set POSTHOUSE__STOMP__DEFAULT_NACK_REQUEUE to let a plain NACK discard"),
-    ),
+    ("stomp.default_topic_exchange", Tries("stomp.default_topic_exchange", same)),
+    ("stomp.default_nack_requeue", Tries("stomp.default_nack_requeue", same)),
     ("stomp.proxy_protocol", Sets("stomp.proxy_protocol", same)),
     ("web_stomp.tcp.ip web_stomp.tcp.port web_stomp.tcp.listener", Joins("stomp.web_listeners")),
     ("web_stomp.proxy_protocol", Sets("stomp.web_proxy_protocol", same)),

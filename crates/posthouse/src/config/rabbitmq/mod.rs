@@ -140,13 +140,16 @@ impl Translation<'_> {
     }
 
     fn translate(&mut self, entry: &Entry) -> Result<(), ConfigError> {
-        if entry.value.starts_with("encrypted:") {
+        let meaning = keys::meaning_of(&entry.key);
+        let is_unread = matches!(meaning, Some(Meaning::Nothing(_)))
+            || backends::is_of_unused_backend(self.entries, entry);
+        if entry.value.starts_with("encrypted:") && !is_unread {
             return Err(entry.refusal("encrypted values cannot be read; write $(VARIABLE) instead"));
         }
         if entry.is_cut && entry.key.starts_with("default_users.") {
             return Err(entry.refusal("put a value with # in single quotes"));
         }
-        match keys::meaning_of(&entry.key) {
+        match meaning {
             Some(Meaning::Sets(setting, convert)) => {
                 let text = if entry.is_cut { Given::Unquoted } else { Given::One };
                 convert(&entry.value)

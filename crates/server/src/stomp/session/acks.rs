@@ -49,8 +49,8 @@ impl Session {
         let last: Option<Outstanding> = unacked.take_one(tag);
         for run in earlier.into_iter().flatten().chain(last) {
             // ActiveMQ dead-letters at a NACK.
-            let is_poison =
-                is_plain_nack && (!self.agreed.nack_requeues || run.queue.preset() == Some(Preset::ActiveMq));
+            let is_poison = is_plain_nack
+                && (!self.agreed.settings.nack_requeues || run.queue.preset() == Some(Preset::ActiveMq));
             let verdict = if is_poison { Verdict::Reject(Reason::Nacked) } else { verdict };
             match &mut transaction {
                 Some(transaction) => transaction.settle(run, verdict),

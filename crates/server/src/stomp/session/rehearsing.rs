@@ -51,7 +51,7 @@ impl Session {
         for member in self.members_of(&send.destination)? {
             let destination = Destination::read(&member)?;
             self.missing_queue(frame, &destination)?.inspect(|request| request.rehearse(&mut self.client));
-            let (exchange, key) = destination.route()?;
+            let (exchange, key) = destination.route(&self.agreed.settings.topic_exchange)?;
             // Its headers are texts, so they name no further keys.
             let publishing = self.publishing.get(&self.client);
             publishing.rehearse(&mut self.client, (member.as_bytes(), exchange, key), None, None);

@@ -16,6 +16,7 @@ use super::steps::{Pending, Step};
 use super::subscribing::declaration;
 use super::{CHANNEL, Handled, Session};
 use crate::stomp::failure::Failure;
+use crate::stomp::opening::Agreed;
 
 /// The buffer for content headers is not kept if it has grown beyond this.
 const HEADER_BYTES_KEPT: usize = 4 << 10;
@@ -79,7 +80,13 @@ impl Session {
             publishing.check(client, route, message, None).inspect_err(deny)?;
             for member in [first].into_iter().chain(others.iter().map(String::as_str)) {
                 let (destination, max) = (Destination::read(member)?, bytes_max(client));
-                self.transactions.publish(transaction, member.as_bytes(), to(&destination)?, message, max)?;
+                self.transactions.publish(
+                    transaction,
+                    member.as_bytes(),
+                    to(&destination, &self.agreed)?,
+                    message,
+                    max,
+                )?;
             }
             // It says that the transaction has the message. That of the COMMIT says that it is safe.
             send.receipt.as_ref().inspect(|id| self.send_receipt(id));
@@ -98,7 +105,7 @@ impl Session {
             publishing.publish_copy(
                 &mut self.client,
                 &mut self.published,
-                (other.as_bytes(), to(&destination)?),
+                (other.as_bytes(), to(&destination, &self.agreed)?),
                 message,
                 source,
             );
@@ -134,8 +141,11 @@ impl Session {
         if let Some(route) = publishing.find_route(member.as_bytes()) {
             return Ok(route);
         }
-        let route =
-            publishing.add_route(&mut self.client, member.as_bytes(), to(&Destination::read(member)?)?);
+        let route = publishing.add_route(
+            &mut self.client,
+            member.as_bytes(),
+            to(&Destination::read(member)?, &self.agreed)?,
+        );
         Ok(route.inspect_err(|error| self.client.audit_denial("publish", member, error))?)
     }
 
@@ -199,7 +209,10 @@ impl Session {
     }
 }
 
-fn to<'a>(destination: &'a Destination<'_>) -> Result<publishing::Destination<'a>, StompError> {
-    let (exchange, routing_key) = destination.route()?;
+fn to<'a>(
+    destination: &'a Destination<'_>,
+    agreed: &'a Agreed,
+) -> Result<publishing::Destination<'a>, StompError> {
+    let (exchange, routing_key) = destination.route(&agreed.settings.topic_exchange)?;
     Ok(publishing::Destination { exchange, routing_key, mandatory: false })
 }

@@ -102,6 +102,7 @@ impl Session {
             unique: &unique,
             is_strict,
             compatibility: self.client.broker.compatibility(),
+            topic_exchange: &self.agreed.settings.topic_exchange,
         };
         let members =
             Subscribe::read(frame, subscriber, &|name| self.client.vhost.find_queue(name).is_some())?;
@@ -244,6 +245,7 @@ impl Session {
             writer: MessageWriter::new(
                 self.agreed.version,
                 &self.agreed.session,
+                self.agreed.settings.topic_exchange.clone(),
                 identity,
                 !subscription.no_ack,
             )

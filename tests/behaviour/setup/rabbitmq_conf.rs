@@ -43,6 +43,8 @@ const VALUES: &[(&str, &str)] = &[
     ("auth_ldap.dn_lookup_bind.password = encrypted:abc", "auth_backends lacks ldap"),
     ("management.credential_encryption_secret = encrypted:abc", "contains no credentials"),
     ("ssl_options = none", "none is the default"),
+    ("stomp.default_topic_exchange = browsers", "set POSTHOUSE__STOMP__DEFAULT_TOPIC_EXCHANGE"),
+    ("stomp.default_nack_requeue = false", "set POSTHOUSE__STOMP__DEFAULT_NACK_REQUEUE"),
     ("raft.data_dir = /raft", "raft.data_dir is NOT enforced"),
     // Release 0.4 started with these mistakes.
     ("vhost_max = many", "vhost_max is NOT enforced"),
@@ -130,8 +132,8 @@ fn node_limits_its_channels_and_the_connections_of_a_protocol() {
 
 #[test]
 fn stomp_client_without_a_login_is_the_default_user() {
-    let text = "stomp.default_user = ann\nstomp.default_pass = secret\nstomp.default_nack_requeue = false";
-    let broker = start(one_broker().stomp(), text);
+    let text = "stomp.default_user = ann\nstomp.default_pass = secret";
+    let broker = start(one_broker().stomp().set("POSTHOUSE__STOMP__DEFAULT_NACK_REQUEUE", false), text);
     broker.ctl(&["add_user", "ann", "secret"]);
     broker.ctl(&["set_permissions", "ann", "^own", "^amq.default", "^own"]);
     let mut ann = StompPeer::log_in(broker.stomp_address(), &[]);
@@ -146,7 +148,8 @@ fn stomp_client_without_a_login_is_the_default_user() {
 
 #[test]
 fn topics_of_stomp_are_those_of_the_chosen_exchange() {
-    let broker = start(Options::log().stomp(), "stomp.default_topic_exchange = browsers");
+    let broker =
+        Broker::start(Options::log().stomp().set("POSTHOUSE__STOMP__DEFAULT_TOPIC_EXCHANGE", "browsers"));
     broker.ctl(&["declare_exchange", "browsers", "--type", "topic"]);
     let mut stomp = StompPeer::guest(broker.stomp_address());
     let mut sender = StompPeer::guest(broker.stomp_address());

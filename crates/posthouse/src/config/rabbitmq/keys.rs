@@ -299,8 +299,17 @@ pub(super) const KEYS: &[(&str, Meaning)] = &[
     ("stomp.default_vhost", Sets("stomp.vhost", same)),
     ("stomp.default_user", Tries("stomp.default_login", same)),
     ("stomp.default_pass", Tries("stomp.default_passcode", same)),
-    ("stomp.default_topic_exchange", Tries("stomp.default_topic_exchange", same)),
-    ("stomp.default_nack_requeue", Tries("stomp.default_nack_requeue", same)),
+    (
+        "stomp.default_topic_exchange",
+        Unenforced(
+            &["amq.topic"],
+            "set POSTHOUSE__STOMP__DEFAULT_TOPIC_EXCHANGE, or /topic/ stays amq.topic",
+        ),
+    ),
+    (
+        "stomp.default_nack_requeue",
+        Unenforced(&["true"], "set POSTHOUSE__STOMP__DEFAULT_NACK_REQUEUE to let a plain NACK discard"),
+    ),
     ("stomp.proxy_protocol", Sets("stomp.proxy_protocol", same)),
     ("web_stomp.tcp.ip web_stomp.tcp.port web_stomp.tcp.listener", Joins("stomp.web_listeners")),
     ("web_stomp.proxy_protocol", Sets("stomp.web_proxy_protocol", same)),

@@ -1,6 +1,6 @@
 //! Queues in databases, through any node and after the loss of their owner.
 
-use posthouse_testkit::{Consume, Method, Queue, table, text};
+use posthouse_testkit::{Broker, Consume, Method, Queue, table, text};
 use rustix::process::Signal;
 
 use super::{Cluster, name};
@@ -104,6 +104,27 @@ fn default_database_is_on_one_node_and_waits_for_it() {
     cluster.nodes[owner].start_again();
     assert!(matches!(publisher.method(1).get(), Method::BasicAck { .. }));
     assert_eq!(cluster.nodes[one].peer().drain(1, "orders"), ["before", "during"]);
+}
+
+#[test]
+fn node_that_inherits_a_database_without_its_file_waits_until_the_messages_are_given_up() {
+    let mut cluster = Cluster::start();
+    let queue = Queue { arguments: table([("x-database", text("default"))]), ..Queue::durable("orders") };
+    cluster.nodes[1].peer().declare(1, &queue);
+    let owner = cluster.owner_of("default", &[1, 0, 2]);
+    let other = (owner + 1) % 3;
+    publish_confirmed(&cluster.nodes[other], "orders", &["lost"]);
+    cluster.nodes[owner].kill();
+    cluster.nodes[owner] = Broker::start(cluster.options[owner].clone());
+    let give_up = ["clear_global_parameter", "expected_database.default", "--dry-run"];
+    cluster.all_print(&[0, 1, 2], &["list_databases"], &give_up[..2].join(" "));
+    cluster.all_print(&[0, 1, 2], &["list_queues", "name", "state"], "orders\tdown");
+    assert!(cluster.nodes[other].ctl(&give_up).contains("all messages"));
+    assert!(!cluster.nodes[owner].data_dir().join("databases").exists());
+    cluster.nodes[other].ctl(&give_up[..2]);
+    publish_confirmed(&cluster.nodes[other], "orders", &["new"]);
+    assert_eq!(cluster.nodes[other].peer().drain(1, "orders"), ["new"]);
+    cluster.all_print(&[0, 1, 2], &["list_global_parameters"], give_up[1]);
 }
 
 #[test]

@@ -276,5 +276,5 @@ fn dry_runs_name_what_is_lost_and_change_nothing() {
 
     lose(&mut cluster, &[0], &[1, 2, 3, 4]);
     let [said, notice] = success(ctl(cluster.nodes[1].data_dir(), &["forget_cluster_node"], &[0]));
-    assert!(notice.contains("queue 'rows'") && said.ends_with("start empty: 1\n"), "{notice}{said}");
+    assert!(notice.contains("queue 'rows'") && said.ends_with("start empty: 0\n"), "{notice}{said}");
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use posthouse_testkit::{Broker, Consume, table};
 
-use super::{Shop, assert_unconfirmed, await_problem, publish, publish_confirmed, stored};
+use super::{Shop, assert_unconfirmed, await_problem, await_state, publish, publish_confirmed, stored};
 
 const DAMAGED: &str = "is damaged";
 
@@ -55,6 +55,70 @@ fn nothing_is_confirmed_until_a_missing_file_is_back() {
     assert_unconfirmed(&mut peer);
     fs::rename(file(&shop, "away"), file(&shop, "shop.db")).unwrap();
     peer.confirmed(1, 1);
+    assert_both_survive(&shop, broker);
+}
+
+/// Moves the database with its log while no program has them open.
+fn rename(shop: &Shop, from: &str, to: &str) {
+    for end in ["", "-wal", "-shm"] {
+        let [from, to] = [from, to].map(|name| file(shop, &format!("{name}{end}")));
+        if from.exists() {
+            fs::rename(from, to).unwrap();
+        }
+    }
+}
+
+/// Restarts a broker with a message, whose database has been renamed to `away`.
+fn without_its_file() -> (Shop, Broker) {
+    let (shop, mut broker) = with_a_message();
+    broker.kill();
+    rename(&shop, "shop.db", "away");
+    broker.start_again();
+    await_problem(&broker, "clear_global_parameter expected_database.shop");
+    (shop, broker)
+}
+
+#[test]
+fn restarted_broker_takes_no_empty_database_for_its_own() {
+    let (shop, mut broker) = without_its_file();
+    assert!(!file(&shop, "shop.db").exists());
+    assert!(!broker.ctl(&["export_definitions", "-"]).contains("expected_database"));
+    let schema = broker.ctl(&["database_schema", "sqlite"]);
+    for statements in ["CREATE TABLE own (it)", &schema] {
+        broker.kill();
+        shop.sql().run(statements);
+        broker.start_again();
+        await_problem(&broker, "put the file there");
+        assert_eq!(broker.ctl(&["list_queues", "state"]), "down\n");
+    }
+    broker.kill();
+    rename(&shop, "shop.db", "empty");
+    rename(&shop, "away", "shop.db");
+    broker.start_again();
+    publish_confirmed(&broker, "orders", &["after"]);
+    assert_both_survive(&shop, broker);
+}
+
+#[test]
+fn missing_file_is_given_up_with_its_last_queue() {
+    let (_shop, broker) = without_its_file();
+    broker.ctl(&["delete_queue", "orders"]);
+    await_state(&broker, "running");
+    assert!(!broker.ctl(&["list_global_parameters"]).contains("expected_database"));
+}
+
+#[test]
+fn crash_before_the_first_commit_leaves_no_file_to_wait_for() {
+    let shop = Shop::sqlite();
+    let application = shop.sql();
+    application.run("BEGIN EXCLUSIVE");
+    let mut broker = Broker::start(shop.options(""));
+    broker.ctl(&["declare_queue", "orders", "--arguments", r#"{"x-database": "shop"}"#]);
+    broker.kill();
+    drop(application);
+    rename(&shop, "shop.db", "away");
+    broker.start_again();
+    publish_confirmed(&broker, "orders", &["before", "after"]);
     assert_both_survive(&shop, broker);
 }
 

@@ -80,6 +80,8 @@ pub struct Claimant<'a> {
     pub node: &'a str,
     /// Whom it may displace before the [`LEASE`] has ended.
     pub displaces: Displaces,
+    /// If present, the claim fails with this text unless the tables have had an owner before.
+    pub refusal_if_unused: Option<&'a str>,
     /// Chooses an epoch above the stored one. Leaving out any says that the database has lost transactions.
     pub next_epoch: &'a dyn Fn(u32) -> u32,
 }
@@ -201,6 +203,9 @@ impl Tables {
             let has_created = schema::prepare(connection, dialect)?;
             lacks_key = schema::lacks_key(connection, dialect)?;
             let (former_epoch, next_seq, is_own) = lock_former(connection, dialect, claimant)?;
+            if let Some(refusal) = claimant.refusal_if_unused.filter(|_| former_epoch == 0) {
+                return Err(Error::unavailable(refusal));
+            }
             let epoch = (claimant.next_epoch)(former_epoch);
             let next_seq = next_seq + if epoch - former_epoch > 1 { LOST_SEQS } else { 0 };
             let (broker, node) =

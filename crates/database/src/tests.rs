@@ -26,7 +26,13 @@ fn sql(directory: &TempDir, sql: &str) {
 }
 
 fn claim(tables: &mut Tables, broker: &str, displaces: Displaces) -> Result<Claim> {
-    tables.claim(&Claimant { broker, node: "n", displaces, next_epoch: &|epoch| epoch + 1 })
+    tables.claim(&Claimant {
+        broker,
+        node: "n",
+        displaces,
+        refusal_if_unused: None,
+        next_epoch: &|epoch| epoch + 1,
+    })
 }
 
 fn commit(tables: &mut Tables, records: Vec<QueueRecord<'_>>) -> Result<()> {

@@ -16,6 +16,7 @@ use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::{self, QueueDeclaration};
 use posthouse_node::broker::defaults::Defaults;
 use posthouse_node::cluster::features::Feature;
+use posthouse_node::database::expected_by;
 use posthouse_node::definitions::DefinitionsError;
 use posthouse_node::definitions::records::VHOST_LIMITS;
 use posthouse_node::vhost::VirtualHost;
@@ -94,6 +95,8 @@ pub(super) fn check(
     }
     // The remaining ones exist in every virtual host from its beginning.
     all.exchanges.retain(|(_, exchange)| !is_reserved(&exchange.name));
+    // A node of release 0.4 exports these marks, which are about the files of its own cluster.
+    all.global_parameters.retain(|(name, _)| expected_by(name).is_none());
     all.left_out = check.left_out;
     Ok(all)
 }

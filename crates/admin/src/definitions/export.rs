@@ -11,6 +11,7 @@ use posthouse_model::policy::PolicyKind;
 use posthouse_model::text::json::object_of;
 use posthouse_node::actions::registry::{FIRST_ID, first_id};
 use posthouse_node::broker::{Broker, demoted, restored};
+use posthouse_node::database::expected_by;
 use posthouse_node::definitions::arguments::table_value;
 use posthouse_node::definitions::records::{LIMITS, VHOST_LIMITS};
 use posthouse_node::links::SWITCH;
@@ -32,6 +33,7 @@ pub fn export(broker: &Broker, rabbitmq_version: &str, version: &str) -> Value {
     let vhosts = broker.vhosts().list();
     let global = broker.parameters().all().into_iter().filter(|(name, _)| {
         ![restored::PARAMETER, demoted::PARAMETER, FIRST_ID, super::unchanged::HASH].contains(&name.as_str())
+            && expected_by(name).is_none()
     });
     let global: Vec<Value> = global.map(|(name, value)| json!({"name": name, "value": value})).collect();
     let mut document = origin("cluster", rabbitmq_version, version);

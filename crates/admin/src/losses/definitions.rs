@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use posthouse_auth::providers::Backend;
 use posthouse_model::name::Name;
-use posthouse_model::policy::PolicyKind;
+use posthouse_model::policy::{Policy, PolicyKind};
 use posthouse_node::actions::parameters::{check_clearing, check_clearing_global};
 use posthouse_node::broker::Broker;
+use posthouse_node::database::expected_by;
 use posthouse_node::links;
 use posthouse_node::vhost::validation::REVISION;
 use serde_json::Value;
@@ -78,6 +79,24 @@ pub fn limits(set: &Value, name: &str, of: &str) -> Vec<Loss> {
     cleared.map(|(key, value)| Loss::new(1, "limits", format!("{key} {value} of {of}"))).collect()
 }
 
+/// Returns the losses of [`crate::set_parameter`]. Only the value of an operator policy is validated.
+pub fn set_parameter(
+    broker: &Broker,
+    vhost: &str,
+    component: &str,
+    name: &str,
+    value: &Value,
+) -> Result<Vec<Loss>> {
+    let kind = PolicyKind::Operator;
+    if component == kind.component() {
+        return policies::set(broker, vhost, kind, Policy::from_value(name, value, kind)?);
+    }
+    let all = crate::definitions::export::parameters(&*find_vhost(broker.vhosts(), vhost)?);
+    let differs =
+        |old: &Value| old["component"] == component && old["name"] == name && old["value"] != *value;
+    Ok(vec![Loss::new(all.iter().any(differs).into(), "parameters", named(component, name, vhost))])
+}
+
 /// Returns the losses of [`crate::clear_parameter`].
 pub fn clear_parameter(broker: &Broker, vhost: &str, component: &str, name: &str) -> Result<Vec<Loss>> {
     if component == PolicyKind::Operator.component() {
@@ -97,7 +116,11 @@ pub fn clear_global_parameter(broker: &Broker, name: &str) -> Result<Vec<Loss>> 
     if listings::global_parameters(broker.parameters()).iter().all(|row| row.name != name) {
         return Err(AdminError::NoSuchParameter);
     }
-    Ok(vec![Loss::new(1, "parameters", format!("global parameter '{name}'"))])
+    let mut losses = vec![Loss::new(1, "parameters", format!("global parameter '{name}'"))];
+    losses.extend(expected_by(name).map(|database| {
+        Loss::uncounted("all messages, if the file is missing", format!("database '{database}'"))
+    }));
+    Ok(losses)
 }
 
 /// Returns a loss if the parameter is of links that delete their own queues, which may be on another broker.

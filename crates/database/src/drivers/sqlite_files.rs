@@ -39,7 +39,7 @@ impl Losses {
         let is_awaited = self.database.load(Relaxed) || self.pages.load(Relaxed);
         if is_awaited && !fs::metadata(path).is_ok_and(|found| found.len() > 0) {
             return Err(Error::unavailable(format!(
-                "{name} was deleted or moved: put it back, or restart the broker to begin with an empty one"
+                "{name} was deleted or moved: put it back; to give it up, restart the broker first"
             )));
         }
         // Other programs still write to the former log.

@@ -15,17 +15,12 @@ const MOVE_TIME: Duration = Duration::from_secs(30);
 /// The pause between two checks meanwhile.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Counts the queues and streams whose only replica, or whose SQLite file, is on the named node. They start again empty
-/// without it.
+/// Counts the queues and streams whose only replica is on the named node. They start again empty without it.
 pub fn count_only_replicas(broker: &Broker, node: &str) -> usize {
     let Some(groups) = broker.services().groups() else { return 0 };
     let is_lost = |group: &u16| is_single(*group) && groups.nodes_of(*group).voters.iter().eq([node]);
     let queues = groups.all().into_iter().filter(is_lost).flat_map(|group| broker.queues_of(group));
-    let in_files = broker
-        .vhosts()
-        .all_queues()
-        .filter(|queue| broker.database_of(queue).is_some_and(|database| database.is_file_on(broker, node)));
-    queues.chain(in_files).filter(|queue| !queue.is_dormant()).count()
+    queues.filter(|queue| !queue.is_dormant()).count()
 }
 
 /// The queues that only one node has, before its removal.

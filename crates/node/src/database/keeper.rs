@@ -247,6 +247,7 @@ impl Keeper {
         database.must_reload.store(false, Ordering::Release);
         let forgets_marks = !self.has_served && !broker.is_in_cluster();
         let (rows, messages) = loading::load(broker, &database, &mut self.tables, claim, forgets_marks)?;
+        database.expect_file(broker, rows.len() > 0)?;
         database.note_available();
         broker.lead_group(&database.groups, database.group.get(), claim.epoch);
         info!(
@@ -263,6 +264,7 @@ impl Keeper {
 
     fn claim(&mut self, broker: &Broker) -> Result<Claim> {
         let database = &*self.database;
+        let refusal_if_unused = database.check_expected_file(broker)?;
         let is_embedded = database.name == DEFAULT;
         if let Address::Sqlite(file) = &database.login.address
             && let Some(directory) = file.parent().filter(|_| is_embedded)
@@ -275,9 +277,7 @@ impl Keeper {
             // The next run must know the claim as its own.
             broker.store().meta().flush().map_err(Error::unavailable)?;
         }
-        let shard = broker.shards.get().and_then(|shards| shards.group(database.group.get()));
-        let (known, was_rewound) =
-            (shard.map_or(0, |shard| shard.latest_term()).max(self.epoch), self.was_rewound);
+        let (known, was_rewound) = (database.latest_epoch(broker).max(self.epoch), self.was_rewound);
         let claim = self.tables.claim(&Claimant {
             broker: &identity,
             node: &broker.settings().node_name,
@@ -287,6 +287,7 @@ impl Keeper {
                 false if self.was_displaced && !broker.is_in_cluster() => Displaces::Nobody,
                 false => Displaces::Itself,
             },
+            refusal_if_unused: refusal_if_unused.as_deref(),
             // An era tells the nodes that committed messages may be gone.
             next_epoch: &|stored| match was_rewound || stored < known {
                 true => next_era(stored.max(known)).max(stored + 1),

@@ -11,6 +11,8 @@
 mod alone;
 mod declaring;
 mod deletions;
+pub(crate) mod epochs;
+mod expected;
 mod keeper;
 mod loading;
 mod outbox;
@@ -36,6 +38,7 @@ use crate::queue::handle::{QueueDefinition, QueueHandle};
 use crate::session::waker::SessionWaker;
 use deletions::Deletions;
 pub use deletions::is_deletion;
+pub use expected::expected_by;
 use status::Status;
 
 /// The database that needs no settings.

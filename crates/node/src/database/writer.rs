@@ -90,6 +90,7 @@ impl Writer {
         let must_commit = !changes.is_empty() || is_due || self.outbox.take_failure();
         if must_commit {
             self.commit(broker, tables, &changes, stopping)?;
+            self.database.expect_file(broker, self.rows.len() > 0)?;
         }
         self.outbox.count(&changes.outbox);
         self.database.forget_deleted(broker.store(), &deleted);

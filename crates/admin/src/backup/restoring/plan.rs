@@ -21,7 +21,7 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::broker::demoted;
 use posthouse_node::cluster::nodes::NodeNumber;
 use posthouse_node::cluster::shared::conversions::{Conversion, Stored};
-use posthouse_node::database::is_deletion;
+use posthouse_node::database::{DEFAULT, expected_by, is_deletion};
 use posthouse_node::definitions::declarations::DeclarationId;
 use posthouse_node::definitions::records::{self, RecordError};
 use posthouse_node::publish::priority;
@@ -142,6 +142,12 @@ fn common_checks(entries: &[Vec<DumpedEntry<'_>>]) -> Vec<MetaOp> {
         .collect()
 }
 
+/// Whether a global parameter makes queues wait for the file of the default database, which a partial backup and a
+/// standby that is behind may lack.
+fn expects_default(key: &[u8], value: &[u8]) -> bool {
+    records::read_global_parameter(key, value).is_ok_and(|(name, _)| expected_by(&name) == Some(DEFAULT))
+}
+
 /// The name that a queue has in a standalone broker.
 fn standalone(name: &Name) -> Name {
     mqtt_names::without_cluster(name).map_or_else(|| name.clone(), Name::truncated)
@@ -213,7 +219,9 @@ impl Planner<'_> {
         let is_kept = match table {
             MetaTable::Queues | MetaTable::Exchanges | MetaTable::Bindings | MetaTable::SharedLog => false,
             MetaTable::System => self.add_system(image, key, value)?,
-            MetaTable::GlobalParameters if demoted::is_mark(key, value) => false,
+            MetaTable::GlobalParameters if demoted::is_mark(key, value) || expects_default(key, value) => {
+                false
+            }
             _ => image == 0,
         };
         self.definitions.extend(is_kept.then(|| MetaOp::Put {

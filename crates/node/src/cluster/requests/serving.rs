@@ -24,6 +24,7 @@ fn serve_commands(broker: &Arc<Broker>) {
     actions::replicate::serve_commands(broker);
     broker::advertised::serve_commands(broker);
     broker::low_disks::serve_commands(broker);
+    crate::database::epochs::serve_commands(broker);
     cluster::absence::doomed::serve_commands(broker);
     cluster::absence::mqtt_sessions::serve_commands(broker);
     cluster::all_nodes::inquiry::serve_commands(broker);

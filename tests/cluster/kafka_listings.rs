@@ -81,4 +81,10 @@ fn listing_fails_while_a_coordinator_is_missing() {
         listed(&mut peers[(coordinator + 2) % 3]),
         [Err(ErrorCode::CoordinatorLoadInProgress as i16); 2]
     );
+    let http = cluster.nodes[(coordinator + 2) % 3].http();
+    for path in ["consumer-groups", &format!("consumer-groups/%2F/{NAME}")] {
+        let (status, body) = http.ask("GET", path);
+        assert!(status == 503 && body.to_string().contains("no coordinator"), "{path}: {status} {body}");
+    }
+    assert_eq!(http.ask("GET", "consumer-groups/%2F/other").0, 404, "its coordinator was never used");
 }

@@ -132,8 +132,9 @@ pub trait ConsumerGroups: Debug + Send + Sync {
         is_wanted: &mut dyn FnMut(&str, &str) -> bool,
     ) -> Vec<GroupRow>;
 
-    /// Blocks for up to a second while groups of these virtual hosts have no coordinator.
-    fn await_coordinators(&self, vhosts: &[Arc<VirtualHost>]);
+    /// Blocks for up to a second while groups of these virtual hosts have no coordinator, or only while the named
+    /// group has none. Returns false if a coordinator is still missing.
+    fn await_coordinators(&self, vhosts: &[Arc<VirtualHost>], group: Option<&str>) -> bool;
 
     /// Lists the groups that are behind. It neither blocks nor visits partitions.
     fn behind(&self) -> Vec<GroupDelay>;

@@ -36,6 +36,8 @@ pub(crate) const ROUTES: &[Route] = &[
         .about("Deletes a consumer group that has no members, and its offsets"),
 ];
 
+const NO_COORDINATOR: &str = "some consumer groups have no coordinator at the moment: try again";
+
 /// A group without its members and partitions.
 struct Summary(Value);
 
@@ -63,11 +65,11 @@ fn list(call: &Call<'_>) -> Answer {
             .for_each(|row| row.retain(|name, _| name != "members" && name != "partitions"));
         Summary(row)
     };
-    listed(call.request, find(call, &call.vhosts()?, None).into_iter().map(summarize).collect())
+    listed(call.request, find(call, &call.vhosts()?, None)?.into_iter().map(summarize).collect())
 }
 
 fn show(call: &Call<'_>) -> Answer {
-    let group = find(call, &[call.vhost()?], Some(call.part(1))).pop().ok_or_else(Refusal::not_found)?;
+    let group = find(call, &[call.vhost()?], Some(call.part(1)))?.pop().ok_or_else(Refusal::not_found)?;
     shown(call.request, describe(&group))
 }
 
@@ -75,7 +77,9 @@ fn delete(call: &Call<'_>) -> Answer {
     let (vhost, name) = (call.vhost()?, call.part(1));
     call.client(&vhost)?.check(Operation::DeleteGroup(name))?;
     let groups = call.broker().consumer_groups().ok_or_else(Refusal::not_found)?;
-    groups.await_coordinators(std::slice::from_ref(&vhost));
+    if !groups.await_coordinators(std::slice::from_ref(&vhost), Some(name)) {
+        return Err(Refusal::unavailable(NO_COORDINATOR));
+    }
     match groups.delete(&vhost, name) {
         Ok(()) => Ok(Reply::Done),
         Err(GroupRefusal::NotHere) => Err(Refusal::not_found()),
@@ -86,11 +90,13 @@ fn delete(call: &Call<'_>) -> Answer {
     }
 }
 
-fn find(call: &Call<'_>, vhosts: &[Arc<VirtualHost>], name: Option<&str>) -> Vec<GroupRow> {
-    let Some(groups) = call.broker().consumer_groups() else { return Vec::new() };
-    groups.await_coordinators(vhosts);
+fn find(call: &Call<'_>, vhosts: &[Arc<VirtualHost>], name: Option<&str>) -> Result<Vec<GroupRow>, Refusal> {
+    let Some(groups) = call.broker().consumer_groups() else { return Ok(Vec::new()) };
+    if !groups.await_coordinators(vhosts, name) {
+        return Err(Refusal::unavailable(NO_COORDINATOR));
+    }
     let mut sees = visibility(call, vhosts);
-    groups.list(vhosts, &mut |vhost, group| name.is_none_or(|name| name == group) && sees(vhost, group))
+    Ok(groups.list(vhosts, &mut |vhost, group| name.is_none_or(|name| name == group) && sees(vhost, group)))
 }
 
 /// The groups that are behind, among those that the caller may see.

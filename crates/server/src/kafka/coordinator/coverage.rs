@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use posthouse_model::ids::QueueId;
-use posthouse_node::broker::coordinators::coordinator_streams;
+use posthouse_node::broker::coordinators::{coordinator_stream_of, coordinator_streams};
 use posthouse_node::clock::uptime_ms;
 use posthouse_node::cluster::requests::relay::{BRIEF_TIME, CallError, Command};
 use posthouse_node::log::{Leader, Log};
@@ -72,7 +72,7 @@ pub(super) fn serve(all: &Arc<Coordinators>) {
 impl Coordinators {
     /// Begins a listing of a virtual host.
     pub(in crate::kafka) fn cover(&self, vhost: &Arc<VirtualHost>) -> Coverage {
-        let (own, are_promised) = (self.current_and_promised(vhost), self.ask_for_promises(vhost));
+        let (own, are_promised) = (self.current_and_promised(vhost), self.ask_for_promises(vhost, None));
         let coordinators = own.iter().map(|(_, coordinator)| coordinator.clone()).collect();
         // A coordinator may have arrived between the two steps.
         let is_listed = |new: &Arc<Coordinator>| own.iter().any(|(_, listed)| Arc::ptr_eq(listed, new));
@@ -88,10 +88,15 @@ impl Coordinators {
         Coverage { coordinators, is_complete }
     }
 
-    /// Waits briefly until every group of a virtual host has a coordinator. Returns whether that is so.
-    pub(super) async fn until_covered(self: Arc<Self>, vhost: Arc<VirtualHost>) -> bool {
+    /// Waits briefly until every group of a virtual host, or the named one, has a coordinator.
+    /// Returns whether that is so.
+    pub(super) async fn until_covered(
+        self: Arc<Self>,
+        vhost: Arc<VirtualHost>,
+        group: Option<String>,
+    ) -> bool {
         let covered = async {
-            while !self.ask_for_promises(&vhost).await {
+            while !self.ask_for_promises(&vhost, group.as_deref()).await {
                 sleep(RETRY_AFTER).await;
             }
         };
@@ -110,10 +115,12 @@ impl Coordinators {
         self.promises.lock().retain(|_, (_, until_ms)| *until_ms > uptime_ms());
     }
 
-    /// Returns whether other nodes promise all coordinators that this node does not have.
-    fn ask_for_promises(&self, vhost: &Arc<VirtualHost>) -> Reply<bool> {
+    /// Returns whether other nodes promise all coordinators that this node does not have, or that of one group.
+    fn ask_for_promises(&self, vhost: &Arc<VirtualHost>, group: Option<&str>) -> Reply<bool> {
         let mut by_leader = HashMap::<_, BTreeSet<_>>::new();
-        for log in self.logs(vhost).filter(|log| self.of_stream(vhost, log.name()).is_err()) {
+        let is_wanted = |log: &Log| group.is_none_or(|group| coordinator_stream_of(group) == log.name());
+        for log in self.logs(vhost).filter(is_wanted).filter(|log| self.of_stream(vhost, log.name()).is_err())
+        {
             let Leader::Node(leader) = log.leader() else { return Reply::ready(false) };
             by_leader.entry(leader).or_default().insert(log.name().to_owned());
         }

@@ -62,9 +62,11 @@ impl ConsumerGroups for Coordinators {
         rows
     }
 
-    fn await_coordinators(&self, vhosts: &[Arc<VirtualHost>]) {
-        let Some(all) = self.itself.upgrade() else { return };
-        self.block_on(join_all(vhosts.iter().map(|vhost| all.clone().until_covered(vhost.clone()))));
+    fn await_coordinators(&self, vhosts: &[Arc<VirtualHost>], group: Option<&str>) -> bool {
+        let Some(all) = self.itself.upgrade() else { return false };
+        let waits =
+            vhosts.iter().map(|vhost| all.clone().until_covered(vhost.clone(), group.map(str::to_owned)));
+        !self.block_on(join_all(waits)).contains(&false)
     }
 
     fn behind(&self) -> Vec<GroupDelay> {

@@ -109,7 +109,7 @@ impl Coordinators {
     ) -> Reply<Option<BTreeSet<String>>> {
         let (all, vhost) = (self.clone(), vhost.clone());
         Reply::new(async move {
-            if !all.clone().until_covered(vhost.clone()).await {
+            if !all.clone().until_covered(vhost.clone(), None).await {
                 return None;
             }
             let own = all.configured_here(&vhost);

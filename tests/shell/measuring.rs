@@ -3,7 +3,7 @@
 use posthouse_testkit::{Broker, Options};
 use serde_json::Value;
 
-use crate::shell::{printed, refused};
+use crate::shell::{printed, refused, run};
 
 /// Publishes 3,000 messages, of which the consumers must get `expected` copies and nothing else.
 #[track_caller]
@@ -64,6 +64,23 @@ fn stomp_broker_is_measured_and_verified() {
 #[test]
 fn amqp10_broker_is_measured_and_verified() {
     measure_queues(&Broker::start(Options::memory()), &["amqp10"]);
+}
+
+#[test]
+fn run_with_chosen_names_begins_with_a_warning() {
+    let broker = Broker::start(Options::log().streams());
+    let (uri, port) = (format!("amqp://{}", broker.address()), broker.stream_address().port().to_string());
+    for protocol in [&["amqp"][..], &["amqp10"], &["stream", "--port", &port]] {
+        let warns = |name: &[&str]| {
+            let output = run(
+                &[&["bench"], protocol, &["--uri", &uri, "--messages", "9", "--json"], name].concat(),
+                "",
+            );
+            assert!(output.status.success() && output.stdout.starts_with(b"{"), "{output:?}");
+            output.stderr.starts_with(b"posthouse: bench: warning: this run deletes")
+        };
+        assert_eq!([warns(&["--name", "jobs"]), warns(&[])], [true, false], "{protocol:?}");
+    }
 }
 
 #[track_caller]

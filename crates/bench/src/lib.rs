@@ -87,13 +87,18 @@ pub enum Failure {
 pub fn run(args: BenchArgs) -> Result<Report, Failure> {
     let plain = |text| Report { text, complaint: None };
     match args.command {
-        BenchCommand::Amqp(args) => amqp(&args.plan().map_err(Failure::Usage)?),
+        BenchCommand::Amqp(args) => {
+            let (name, plan) = (args.name.clone(), args.plan().map_err(Failure::Usage)?);
+            warn_of_deletion(name.as_deref().filter(|_| plan.deletes_queues()));
+            amqp(&plan)
+        }
         BenchCommand::Mqtt(args) => {
             args.check().map_err(Failure::Usage)?;
             mqtt(&args)
         }
         BenchCommand::Stream(args) => {
             args.check().map_err(Failure::Usage)?;
+            warn_of_deletion(args.load.name.as_deref());
             stream::run(&args).and_then(outcome).map(|shown| report(shown, args.load.json))
         }
         BenchCommand::Amqp10(args) => {
@@ -113,6 +118,16 @@ pub fn run(args: BenchArgs) -> Result<Report, Failure> {
         BenchCommand::Sink(args) => sink::run(&args).map(|()| Report::default()),
     }
     .map_err(Failure::Run)
+}
+
+/// Warns on standard error if the user has chosen the names, which an application's queues may have too.
+fn warn_of_deletion(name: Option<&str>) {
+    let Some(name) = name else { return };
+    let warning = format!(
+        "posthouse: bench: warning: this run deletes the queues or streams that it uses ({name}-00000 and so on), \
+         with any messages that they already hold"
+    );
+    results::report::print_live(&warning, true);
 }
 
 fn amqp(plan: &Plan) -> Result<Report> {
@@ -143,7 +158,10 @@ fn mqtt(args: &mqtt::MqttArgs) -> Result<Report> {
 fn on_queues(protocol: &impl queues::Protocol, args: &queues::QueueArgs) -> Result<Report> {
     let result = match args.idle_connections {
         Some(n) => objects(&queues::connections(protocol, args, n)?)?,
-        None => outcome(queues::run(protocol, args)?)?,
+        None => {
+            warn_of_deletion(args.load.name.as_deref());
+            outcome(queues::run(protocol, args)?)?
+        }
     };
     Ok(report(result, args.load.json))
 }

@@ -43,9 +43,10 @@ pub(crate) struct LoadArgs {
     /// Measure send to receive, and send to the broker's acknowledgement if there is one
     #[arg(long)]
     latency: bool,
-    /// Prefix of the names that the run uses (default: unique for this process)
+    /// Prefix of the names that the run uses (default: unique for this process); queues and streams with these
+    /// names are deleted
     #[arg(long, value_name = "TEXT")]
-    name: Option<String>,
+    pub(crate) name: Option<String>,
     /// Add this process's CPU time per message and memory
     #[arg(long, value_name = "PID")]
     pub(crate) broker_pid: Option<u32>,

@@ -90,9 +90,9 @@ pub(crate) struct AmqpArgs {
     /// Leave the queues behind
     #[arg(long)]
     keep: bool,
-    /// Prefix of queue and exchange names (default: unique for this process)
+    /// Prefix of queue and exchange names (default: unique for this process); existing ones are deleted
     #[arg(long, value_name = "TEXT")]
-    name: Option<String>,
+    pub(crate) name: Option<String>,
     /// Measure send to receive (and with --confirm, send to confirm)
     #[arg(long)]
     latency: bool,

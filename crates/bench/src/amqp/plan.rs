@@ -124,6 +124,16 @@ impl Plan {
         format!("{}-{queue:05}", self.name)
     }
 
+    /// Returns whether the run deletes its queues, at its start or at its end.
+    pub(crate) fn deletes_queues(&self) -> bool {
+        match self.workload {
+            Workload::Messages => self.roles != Roles::Consume || !self.keep,
+            Workload::Declares(_) | Workload::Expiring(_) => !self.keep,
+            Workload::Bindings(_) => true,
+            Workload::Connections(_) => false,
+        }
+    }
+
     /// Returns the queue where dead letters of queue number `queue` go.
     pub(crate) fn letters_name(&self, queue: usize) -> String {
         format!("{}-letters-{queue:05}", self.name)

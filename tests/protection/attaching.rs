@@ -88,6 +88,9 @@ fn damaged_or_missing_object_ends_the_attached_part_and_a_dry_run_says_so() {
     let third = tier.objects().remove(2);
     fs::write(&third, &fs::read(&third).unwrap()[..1000]).unwrap();
     assert!(rehearse().unwrap_err().contains(third.to_str().unwrap()));
+    // A restore that does not reach its end has given its warning too.
+    let failed = run(&["restore", &target, "--data-dir", &dir, ATTACH]).unwrap_err();
+    assert!(failed.starts_with("posthouse: restore: warning: transactions may be there in part"), "{failed}");
     assert_eq!(messages(&vault.restored(tier.of(alone()), &[ATTACH, "--partial"])), 2);
     fs::remove_file(third).unwrap();
     let said = rehearse().unwrap();

@@ -108,7 +108,8 @@ pub(crate) struct RestoreArgs {
     /// Accept a backup that was made without some nodes or files, or whose tiered part is out of reach
     #[arg(long)]
     partial: bool,
-    /// Continue streams with the messages that the original has tiered since the backup
+    /// Continue streams with the messages that the original has tiered since the backup; later transactions may be
+    /// there in part
     #[arg(long)]
     attach_tiered: bool,
     /// Rehearse the restore, say what it would lack, and empty the directory again
@@ -312,9 +313,18 @@ pub(crate) fn restore(args: &RestoreArgs) -> ExitCode {
             attaches_tiered: args.attach_tiered,
             is_dry_run: args.dry_run,
         };
-        let (Restored { queues, messages, warnings }, attached) =
-            restoring::restore(&opened.repository, &manifest, into, options, &mut metered(manifest.bytes()))?;
-        warnings.iter().for_each(|warning| warn(format_args!("restore: warning: {warning}")));
+        let give_warning = |warning: &str| {
+            Meter::erase();
+            warn(format_args!("restore: warning: {warning}"));
+        };
+        let (Restored { queues, messages, .. }, attached) = restoring::restore(
+            &opened.repository,
+            &manifest,
+            into,
+            options,
+            &mut metered(manifest.bytes()),
+            &give_warning,
+        )?;
         let (queues, messages) = (counted(queues, "queue"), counted(messages, "message"));
         if args.dry_run {
             let mut losses =
@@ -322,9 +332,6 @@ pub(crate) fn restore(args: &RestoreArgs) -> ExitCode {
             losses.extend(manifest.missing.iter().map(|part| Loss::uncounted("messages", part)));
             let table = dry_run::table(&[attached.left, losses].concat());
             return Ok(format!("Backup {id} would restore {queues}, {messages}.\n{table}"));
-        }
-        for Loss { count, what, of } in attached.left.iter().filter(|loss| !loss.is_nothing()) {
-            warn(format_args!("restore: warning: left out {what} ({}) of {of}", count.unwrap_or(0)));
         }
         let attached_bytes: u64 = attached.objects.iter().map(|object| object.bytes).sum();
         let mut tiered = match manifest.tiered_bytes() + attached_bytes {

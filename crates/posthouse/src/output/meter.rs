@@ -12,6 +12,13 @@ impl Meter {
         Self { is_shown: false }
     }
 
+    /// Removes the line, so that other text can take its place.
+    pub(crate) fn erase() {
+        if std::io::stderr().is_terminal() {
+            let _ = write!(std::io::stderr(), "\r\x1b[K");
+        }
+    }
+
     pub(crate) fn show(&mut self, done: u64, all: u64) {
         if all > 0 && std::io::stderr().is_terminal() {
             let percent = 100 * u128::from(done.min(all)) / u128::from(all);
@@ -24,7 +31,7 @@ impl Meter {
 impl Drop for Meter {
     fn drop(&mut self) {
         if self.is_shown {
-            let _ = write!(std::io::stderr(), "\r\x1b[K");
+            Self::erase();
         }
     }
 }

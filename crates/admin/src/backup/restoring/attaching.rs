@@ -38,6 +38,14 @@ pub struct Attached {
     pub left: Vec<Loss>,
 }
 
+impl Attached {
+    /// Returns a warning for each stream whose messages are left out.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+        let left = self.left.iter().filter(|loss| !loss.is_nothing());
+        left.map(|Loss { count, what, of }| format!("leaving out {what} ({}) of {of}", count.unwrap_or(0)))
+    }
+}
+
 /// The objects in the folder of the original.
 pub(super) struct LaterObjects {
     tier: Tier,

@@ -60,7 +60,8 @@ pub struct RestoreOptions {
 }
 
 /// Restores a backup into an empty or missing directory, which is encrypted if there are `keys`. `progress` gets the
-/// size of each object that was read.
+/// size of each object that was read. `warn` gets each warning as soon as it is known, and before the directory is
+/// finished, so the result has none.
 ///
 /// # Errors
 /// An object is missing or damaged, a key is missing, or the directory cannot be used. It is then as it was before.
@@ -70,6 +71,7 @@ pub fn restore(
     (dir, keys): (&Path, Option<Keyring>),
     options: RestoreOptions,
     progress: &mut dyn FnMut(u64),
+    warn: &dyn Fn(&str),
 ) -> Result<(Restored, Attached)> {
     let (key, progress) = (repository.key_of(manifest)?, RefCell::new(progress));
     let reader = Reader {
@@ -85,6 +87,7 @@ pub fn restore(
             "the backup has the database default, which cannot be encrypted: restore without keys".into()
         );
     }
+    foreseen_warnings(manifest, options).for_each(|warning| warn(&warning));
     let restoring = Restoring::begin(dir, keys.clone())?;
     let identity = Random::seeded().next_number();
     let mut hold = tiered::Hold::of(identity, options.is_dry_run);
@@ -92,7 +95,7 @@ pub fn restore(
         Err(problem) if !options.partial => Err(format!("{problem}; --partial restores the rest")),
         held => Ok(held.err().map(|problem| format!("tiered messages may be unreadable: {problem}"))),
     };
-    let mut unheld = secure(&[])?;
+    let unheld = secure(&[])?.inspect(|warning| warn(warning));
     let later = LaterObjects::list(repository, manifest, keys, options)?;
     let plan = plan_of(manifest, &images, identity)?;
     // Each image has a pseudo-queue with the same id, and groups have numbers of 16 bits.
@@ -105,11 +108,7 @@ pub fn restore(
         restoring.add_file(DEFAULT_FILE, |sink| image.each_piece(Kind::Database, sink))?;
     }
     let all: Vec<&dyn StoredImage> = images.iter().map(|image| image as _).collect();
-    let lacks = manifest
-        .missing
-        .iter()
-        .map(|problem| commits::torn_by(&format!("the backup is partial ({problem})")));
-    let (warnings, attached) = (RefCell::new(lacks.collect()), RefCell::new(Attached::default()));
+    let attached = RefCell::new(Attached::default());
     let written = restoring.add_messages(&all, &plan.appended, &|notes, traces| {
         let nodes = traces.into_iter().enumerate().map(|(at, trace)| NodeTrace {
             places: places(at).map(|(_, here)| here).collect(),
@@ -118,23 +117,36 @@ pub fn restore(
             is_absent: false,
         });
         let copied = Copied { plan: &plan, notes, nodes: nodes.collect(), dir, is_behind: true };
-        let mut amendments = copied.make_whole(&mut warnings.borrow_mut())?;
+        let mut warnings = Vec::new();
+        let mut amendments = copied.make_whole(&mut warnings)?;
         if let Some(later) = &later {
-            attached.replace(later.attach(&copied, &mut amendments, &mut warnings.borrow_mut())?);
+            attached.replace(later.attach(&copied, &mut amendments, &mut warnings)?);
         }
+        // A dry run has these losses in its table.
+        warnings.extend(attached.borrow().warnings().filter(|_| !options.is_dry_run));
+        warnings.iter().for_each(|warning| warn(warning));
         Ok(amendments)
     })?;
-    let (mut warnings, attached) = (warnings.into_inner(), attached.into_inner());
-    if !attached.objects.is_empty() {
-        unheld = secure(&attached.objects)?;
+    let attached = attached.into_inner();
+    if !attached.objects.is_empty()
+        && let Some(warning) = secure(&attached.objects)?.filter(|new| Some(new) != unheld.as_ref())
+    {
+        warn(&warning);
     }
-    warnings.extend(unheld);
     let messages = count_messages(dir, &written, &plan.counted);
     if !options.is_dry_run {
         restoring.finish(plan.definitions)?;
         hold.keep();
     }
-    Ok((Restored { queues: plan.queues, messages, warnings }, attached))
+    Ok((Restored { queues: plan.queues, messages, warnings: Vec::new() }, attached))
+}
+
+/// Returns the warnings that are known before any object is read.
+fn foreseen_warnings(manifest: &Manifest, options: RestoreOptions) -> impl Iterator<Item = String> {
+    let lacks = manifest.missing.iter().map(|problem| format!("the backup is partial ({problem})"));
+    let attaching = "--attach-tiered continues each stream to its own last object, and leaves queues and offsets as \
+                     of the backup";
+    lacks.chain(options.attaches_tiered.then(|| attaching.to_owned())).map(|reason| commits::torn_by(&reason))
 }
 
 /// Reads the definitions of the images, and plans the broker with this identity.

@@ -18,11 +18,11 @@ const HARMLESS: &str = "\
     add_encryption_key add_member add_super_stream add_user add_vhost alarms authenticate_user browse_queue \
     change_password convert_queue copy_messages database_schema declare_binding declare_exchange declare_queue \
     delete_member disable_vhost_deletion_protection enable_feature_flag enable_vhost_deletion_protection eval \
-    explain_login export_definitions export_messages grow hash_password import_definitions import_messages \
+    explain_login export_definitions export_messages grow hash_password import_messages \
     is_running join_cluster listeners make_certificates migrate move_messages node_health_check pause_link \
     pause_queue ping post_upgrade publish rebalance redrive_queue report restart_federation_link restart_shovel \
     resume_external resume_link resume_queue revive rotate_encryption_key scrub server_version set_cluster_name \
-    set_disk_free_limit set_global_parameter set_log_level set_parameter set_permissions set_permissions_globally \
+    set_disk_free_limit set_global_parameter set_log_level set_permissions set_permissions_globally \
     set_schema set_topic_permissions set_user_limits set_user_tags set_validation set_vhost_limits set_vhost_tags \
     set_vm_memory_high_watermark shrink shutdown start_app status stop trace_mqtt_client trace_off trace_on \
     transfer_leadership update_vhost_metadata version wait";
@@ -185,6 +185,12 @@ fn definitions_are_counted_with_what_depends_on_them() {
         (r#"set_policy -p v wide q {"max-length":3} --priority 1"#, ""),
         (r#"set_policy -p v wide q {"max-length":1,"overflow":"reject-publish"} --priority 1"#, ""),
         (r#"set_operator_policy -p v cap q {"message-ttl":5}"#, "unknown messages beyond message-ttl 5"),
+        (
+            r#"set_parameter -p v operator_policy cap {"pattern":"q","definition":{"max-length":1}}"#,
+            "unknown messages beyond max-length 1",
+        ),
+        (r#"set_parameter -p v vhost-limits limits {"max-queues":8}"#, "1 parameters"),
+        (r#"set_parameter -p v vhost-limits limits {"max-queues":9}"#, ""),
         ("clear_global_parameter g", "1 parameters"),
         ("clear_parameter -p v vhost-limits limits", "1 parameters"),
         ("clear_schema unused", "1 parameters"),
@@ -197,6 +203,35 @@ fn definitions_are_counted_with_what_depends_on_them() {
         losses(&broker, "delete_shovel -p w s"),
         "1 parameters, unknown messages that wait at the source"
     );
+}
+
+#[test]
+fn import_names_what_it_replaces() {
+    let (broker, file) = (Broker::start(Options::log()), tempfile::NamedTempFile::new().unwrap());
+    let define = |n: u8| {
+        let lines = format!(
+            r#"change_password u pw{n}; set_user_tags u t{n}; set_user_limits u {{"max-channels":{n}}};
+            set_permissions u a a {n}; set_topic_permissions u amq.topic a {n}; set_global_parameter g {n};
+            set_policy p q {{"max-length":{n}}}; update_vhost_metadata / --description {n};
+            set_parameter schema s {{"type":"json","source":"{{\"minimum\":{n}}}"}}"#
+        );
+        ctl(&broker, &lines);
+    };
+    ctl(&broker, "add_user u pw; declare_queue q");
+    define(1);
+    let document = ctl(&broker, "export_definitions -");
+    std::fs::write(&file, &document).unwrap();
+    let import = format!("import_definitions {}", file.path().display());
+    check(&broker, &[(&import, "")]);
+    define(9);
+    ctl(&broker, "publish q m --count 3");
+    let all = "unknown messages beyond max-length 1, 1 policies, 1 password hashes, 1 tags, 1 limits, 1 permissions, \
+               1 topic permissions, 1 parameters, 1 metadata, 1 parameters";
+    check(&broker, &[(&import, all)]);
+    let output =
+        run(&["ctl", "--data-dir", broker.data_dir().to_str().unwrap(), "import_definitions"], &document);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("about to lose tags (1): t9 of"), "{output:?}");
+    assert_eq!(losses(&broker, &import), "");
 }
 
 #[test]

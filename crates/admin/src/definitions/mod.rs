@@ -25,6 +25,7 @@ mod portable;
 mod read;
 mod registries;
 mod remarks;
+mod replaced;
 #[cfg(test)]
 mod tests;
 mod unchanged;
@@ -43,6 +44,7 @@ use serde_json::{Map, Value};
 use crate::AdminError;
 pub use export::{export, export_vhost, users_without_portable_password};
 use remarks::Notes;
+pub use replaced::losses;
 pub use unchanged::import_if_changed;
 
 /// Prefix of names that the broker defines: every virtual host has them anyway.

@@ -39,7 +39,7 @@ pub fn set(broker: &Broker, vhost: &str, kind: PolicyKind, policy: Policy) -> Re
 
 /// Names the queues with messages that get a stricter limit. What a limit removes depends on the sizes and ages of
 /// the messages and on dead-lettering, so it is not counted.
-fn of_new_limits(broker: &Broker, vhost: &VirtualHost, after: &Policies) -> Result<Vec<Loss>> {
+pub(crate) fn of_new_limits(broker: &Broker, vhost: &VirtualHost, after: &Policies) -> Result<Vec<Loss>> {
     let (before, mut limits) = (copy_policies(vhost)?, HashMap::new());
     for queue in vhost.queues_where(|queue| !queue.role.is_internal()) {
         let name = &queue.definition.name;

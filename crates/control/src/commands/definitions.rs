@@ -2,13 +2,14 @@
 
 use posthouse_admin::AdminError;
 use posthouse_admin::definitions::{self, ImportOptions};
+use posthouse_admin::losses::Loss;
 use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
 use posthouse_model::text::json::object_of;
 use posthouse_node::broker::Broker;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Shared;
+use super::{Failure, Shared, dry_run};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -53,4 +54,10 @@ pub(super) fn import(broker: &Broker, command: &Command, document: &[u8]) -> Res
     let imported = definitions::import(broker, document, options)?;
     let counts = imported.counts.into_iter().map(|(section, count)| (section.to_owned(), Value::from(count)));
     Ok(json!({"imported": Value::Object(object_of(counts)), "left_out": imported.left_out}))
+}
+
+/// Returns what the command would lose.
+pub(super) fn losses(shared: &Shared, command: &Command, document: &[u8]) -> Result<Vec<Loss>, Failure> {
+    let Command::ImportDefinitions { vhost, .. } = command else { return Err(dry_run::missing()) };
+    Ok(definitions::losses(&shared.broker, document, vhost.as_deref())?)
 }

@@ -24,7 +24,7 @@ pub(super) fn parse(args: &Value) -> Result<Command, Failure> {
 }
 
 /// Returns a row for each kind of thing that the command would lose.
-pub(super) fn run(shared: &Shared, command: Command) -> Result<Value, Failure> {
+pub(super) fn run(shared: &Shared, command: Command, payload: &[u8]) -> Result<Value, Failure> {
     let mut losses = match command.0 {
         Subject::Queues(command) => super::queues::losses(shared, command),
         Subject::Messages(command) => super::messages::losses(shared, command),
@@ -41,6 +41,7 @@ pub(super) fn run(shared: &Shared, command: Command) -> Result<Value, Failure> {
         Subject::Moves(command) => super::moves::losses(shared, command),
         Subject::Protection(command) => super::protection::losses(shared, command),
         Subject::Streams(command) => super::streams::losses(shared, command),
+        Subject::Definitions(command) => super::definitions::losses(shared, &command, payload),
         _ => Err(missing()),
     }?;
     losses.retain(|loss| !loss.is_nothing());

@@ -132,6 +132,7 @@ impl Command {
             Subject::Definitions(command) => command.payload_bytes(),
             Subject::Messages(command) => command.payload_bytes(),
             Subject::Schemas(command) => command.payload_bytes(),
+            Subject::DryRun(command) => command.payload_bytes(),
             _ => None,
         }
     }
@@ -139,6 +140,7 @@ impl Command {
     /// Returns the failure for a payload that is too large.
     pub(crate) fn refuse_payload(&self, bytes: usize) -> Failure {
         Failure::usage(match &self.0 {
+            Subject::DryRun(command) => return command.refuse_payload(bytes),
             Subject::Definitions(_) => DefinitionsError::TooLong(bytes).to_string(),
             _ => format!("expected at most {MAX_BYTES} bytes of messages, got {bytes}"),
         })
@@ -313,7 +315,7 @@ pub(crate) fn run(
 fn dispatch(shared: &Shared, command: Command, payload: &[u8], held: &Held) -> Result<Outcome, Failure> {
     match command.0 {
         Subject::Broker(command) => broker::run(shared, &command),
-        Subject::DryRun(command) => dry_run::run(shared, *command).map(Outcome::Done),
+        Subject::DryRun(command) => dry_run::run(shared, *command, payload).map(Outcome::Done),
         Subject::Checks(command) => checks::run(shared, command).map(Outcome::Done),
         Subject::Protection(command) => protection::run(shared, command).map(Outcome::Done),
         Subject::Links(command) => Ok(Outcome::Done(links::run(&shared.broker, command)?)),

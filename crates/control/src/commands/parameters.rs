@@ -66,6 +66,9 @@ fn decoded(text: &str) -> Result<Value, AdminError> {
 /// Returns what the command would lose.
 pub(super) fn losses(Shared { broker, .. }: &Shared, command: Command) -> Result<Vec<Loss>, Failure> {
     Ok(match command {
+        Command::SetParameter { vhost, component, name, value } => {
+            losses::definitions::set_parameter(broker, &vhost, &component, &name, &decoded(&value)?)?
+        }
         Command::ClearParameter { vhost, component, name } => {
             losses::definitions::clear_parameter(broker, &vhost, &component, &name)?
         }

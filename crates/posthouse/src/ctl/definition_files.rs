@@ -6,6 +6,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 
 use posthouse_admin::definitions::users_without_portable_password;
+use posthouse_admin::losses::Loss;
 use posthouse_node::definitions::MAX_BYTES;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -13,6 +14,7 @@ use serde_json::{Value, json};
 use crate::cli;
 use crate::ctl::client::{self, CtlError, Target};
 use crate::ctl::command_line::{Formatter, Request};
+use crate::ctl::dry_run;
 use crate::output::one_line::escaped;
 
 /// Stands for standard input or output.
@@ -57,19 +59,40 @@ pub(super) fn private_file(path: &str) -> std::io::Result<File> {
     Ok(file)
 }
 
-/// Reads definitions and sends them to the broker for import; returns the text to print.
-pub(super) fn import(request: &Request, broker: &Target) -> Result<String, CtlError> {
+/// Reads the document of an import, and says where it is from.
+fn read_document(request: &Request) -> Result<(Vec<u8>, String), CtlError> {
     check_format(request)?;
     let file = file(request);
-    let (document, from) = if file == STANDARD {
-        (read(std::io::stdin().lock(), "standard input")?, "standard input".to_owned())
-    } else {
-        let opened =
-            File::open(file).map_err(|error| CtlError::Usage(format!("cannot read {file}: {error}")))?;
-        (read(opened, file)?, format!("a file at \"{file}\""))
+    if file == STANDARD {
+        return Ok((read(std::io::stdin().lock(), "standard input")?, "standard input".to_owned()));
+    }
+    let opened = File::open(file).map_err(|error| CtlError::Usage(format!("cannot read {file}: {error}")))?;
+    Ok((read(opened, file)?, format!("a file at \"{file}\"")))
+}
+
+fn import_args(request: &Request, document: &[u8]) -> Value {
+    json!({"bytes": document.len(), "vhost": request.args.get("vhost")})
+}
+
+/// Reads definitions, and returns what their import would lose.
+pub(super) fn losses(request: &Request) -> Result<Vec<Loss>, CtlError> {
+    losses_by(request, &read_document(request)?.0)
+}
+
+fn losses_by(request: &Request, document: &[u8]) -> Result<Vec<Loss>, CtlError> {
+    let ask = |document: &[u8]| {
+        dry_run::ask_with_payload(request, request.command.name, import_args(request, document), document)
     };
-    let args = json!({"bytes": document.len(), "vhost": request.args.get("vhost")});
-    let answer = client::ask(broker, request.command.name, args, &document)?;
+    // A broker without dry runs would take the lines of the document for commands, so an empty document goes first.
+    ask(b"{}")?;
+    ask(document)
+}
+
+/// Reads definitions and sends them to the broker for import; returns the text to print.
+pub(super) fn import(request: &Request, broker: &Target) -> Result<String, CtlError> {
+    let (document, from) = read_document(request)?;
+    dry_run::give_notice_of(request, &|request| losses_by(request, &document));
+    let answer = client::ask(broker, request.command.name, import_args(request, &document), &document)?;
     warn_of_guest(&document, broker);
     if request.formatter == Formatter::Json {
         return Ok(format!("{answer}\n"));

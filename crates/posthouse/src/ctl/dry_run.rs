@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::client::{self, CtlError};
 use super::command_line::{Formatter, Request};
-use super::commands::DryRun;
+use super::commands::{Answer, DryRun};
 use crate::cli;
 
 /// How long a real command waits for the broker to count.
@@ -31,6 +31,14 @@ pub(super) fn run(request: &Request) -> Result<String, CtlError> {
 /// Prints what a command is about to lose. A failure to count is not reported: if the command fails for the same
 /// reason, it says so itself.
 pub(super) fn give_notice(request: &Request) {
+    // An import gives its own notice, because its input may be readable only once.
+    if !matches!(request.command.answer, Answer::Imported) {
+        give_notice_of(request, &count);
+    }
+}
+
+/// Like [`give_notice`], with the function that counts.
+pub(super) fn give_notice_of(request: &Request, count: &dyn Fn(&Request) -> Result<Vec<Loss>, CtlError>) {
     if request.quiet || request.formatter == Formatter::Json {
         return;
     }
@@ -56,11 +64,21 @@ fn count(request: &Request) -> Result<Vec<Loss>, CtlError> {
 
 /// Asks the broker what a command of the control socket would lose.
 pub(super) fn ask_broker(request: &Request, command: &str, args: Value) -> Result<Vec<Loss>, CtlError> {
+    ask_with_payload(request, command, args, &[])
+}
+
+/// Like [`ask_broker`], for a command whose line is followed by bytes.
+pub(super) fn ask_with_payload(
+    request: &Request,
+    command: &str,
+    args: Value,
+    payload: &[u8],
+) -> Result<Vec<Loss>, CtlError> {
     let mut broker = super::target(request)?;
     if !request.is_dry_run {
         broker.timeout = Some(broker.timeout.unwrap_or(NOTICE_PATIENCE).min(NOTICE_PATIENCE));
     }
-    match client::ask(&broker, DRY_RUN, json!({"command": command, "args": args}), &[]) {
+    match client::ask(&broker, DRY_RUN, json!({"command": command, "args": args}), payload) {
         Err(CtlError::Usage(problem)) if problem.starts_with(&format!("command {DRY_RUN:?}")) => Err(
             CtlError::State("--dry-run needs a broker of release 0.5 or later; nothing was changed".into()),
         ),

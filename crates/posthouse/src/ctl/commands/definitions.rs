@@ -20,6 +20,7 @@ pub(super) const COMMANDS: &[Command] = &[
         vhost: true,
         options: FORMAT,
         answer: Answer::Imported,
+        dry_run: DryRun::ByCtl(crate::ctl::definition_files::losses),
         about: "create the objects of such a file, from this broker or RabbitMQ",
         details: "Without FILE or with - it is read from standard input. -p is for a file that was exported from one \
                   virtual host.",
@@ -33,6 +34,7 @@ pub(super) const COMMANDS: &[Command] = &[
             "Setting runtime parameter \"{name}\" for component \"{component}\" to \"{value}\" in vhost \
              \"{vhost}\" ...",
         ),
+        dry_run: DryRun::ByBroker,
         about: "set a parameter, JSON, of a component such as shovel or federation-upstream",
         ..DONE
     },

@@ -23,6 +23,7 @@ pub use crate::replicas::recovery::inspection::fuzz as inspection;
 pub use crate::replicas::reports::fuzz as report;
 use crate::replicas::stored_members;
 use crate::shared::leases::Report;
+pub use crate::shared::recovery::fuzz as recovery_step;
 use crate::shared::{Applied, changes};
 
 /// Reads the input as it arrives on a link, and as the kind and the body of a frame with a right checksum.

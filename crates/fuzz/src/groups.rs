@@ -70,6 +70,7 @@ pub(crate) fn links(input: &[u8]) {
         b't' => node::exchange_contents(input),
         b'u' => auth::record(input),
         b'v' => management::session(input),
+        b'w' => cluster::recovery_step(input),
         _ => {}
     }
 }

@@ -9,7 +9,7 @@ pub(crate) mod leases;
 pub(crate) mod log;
 mod machine;
 mod proposals;
-mod recovery;
+pub(crate) mod recovery;
 mod replica;
 mod spreading;
 #[cfg(test)]

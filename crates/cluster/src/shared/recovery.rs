@@ -130,11 +130,23 @@ fn request(step: u8, term: u32, lost: &BTreeSet<u64>) -> Frame {
     Frame { kind: RECOVER_DEFINITIONS, body: body.into(), ..Frame::default() }
 }
 
+/// Returns the step, the term and the lost nodes of a request.
+fn read_request(mut body: &[u8]) -> Option<(u8, u32, BTreeSet<u64>)> {
+    let (step, term) = (body.try_get_u8().ok()?, body.try_get_u32_le().ok()?);
+    Some((step, term, body.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect()))
+}
+
+/// Reads a request for a step in recovering the definitions.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) {
+    let write = |(step, term, lost): &(u8, u32, BTreeSet<u64>)| request(*step, *term, lost).body;
+    posthouse_model::fuzzing::round_trip(input, read_request, write);
+}
+
 impl Supervisor {
     /// Carries out a request, and returns the answer.
-    async fn take_step(&self, raft: &Replica, mut body: Bytes) -> Option<Bytes> {
-        let (step, term) = (body.try_get_u8().ok()?, body.try_get_u32_le().ok()?);
-        let lost: Vec<u64> = body.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
+    async fn take_step(&self, raft: &Replica, body: Bytes) -> Option<Bytes> {
+        let (step, term, lost) = read_request(&body)?;
         if step == REFUSE {
             store_and_wait(&self.store, lost.iter().copied().map(put_refusal).collect()).await.ok()?;
             lost.iter().for_each(|node| self.peers.forget(*node));

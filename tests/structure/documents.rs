@@ -39,10 +39,8 @@ fn map_has_every_crate_above_those_that_it_uses() {
         let row = rows.iter().position(|(_, crates)| crates.split(' ').any(|drawn| drawn == name));
         row.unwrap_or_else(|| panic!("the map lacks {name}"))
     };
-    for folder in std::fs::read_dir(root.join("crates")).unwrap().map(Result::unwrap) {
-        let name = folder.file_name().into_string().unwrap();
-        let (row, manifest) =
-            (row_of(&name), std::fs::read_to_string(folder.path().join("Cargo.toml")).unwrap());
+    for (name, folder) in super::crates() {
+        let (row, manifest) = (row_of(&name), std::fs::read_to_string(folder.join("Cargo.toml")).unwrap());
         let lines = manifest.lines().take_while(|line| *line != "[dev-dependencies]");
         for (used, _) in lines.filter_map(|line| line.strip_prefix("posthouse-")?.split_once([' ', '.'])) {
             assert!(row < row_of(used), "{name} uses {used}, which is not below it");

@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
-use super::modules;
+use super::{crates, modules};
 
 #[test]
 fn every_fail_point_has_a_test() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let tests: String = modules(root).into_values().collect();
     let mut untried = Vec::new();
-    for folder in std::fs::read_dir(root.join("../crates")).unwrap() {
-        for text in modules(&folder.unwrap().path().join("src")).into_values() {
+    for folder in crates().into_values() {
+        for text in modules(&folder.join("src")).into_values() {
             let points = text.split("reach(\"").skip(1).filter_map(|rest| rest.split('"').next());
             untried.extend(points.map(|point| format!("{point:?}")).filter(|point| !tests.contains(point)));
         }

@@ -12,6 +12,21 @@ mod profiles;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+/// The folders of all crates, by the names of their packages without `posthouse-`.
+fn crates() -> BTreeMap<String, PathBuf> {
+    let mut found = BTreeMap::new();
+    let mut folders = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates")];
+    while let Some(folder) = folders.pop() {
+        if let Ok(manifest) = std::fs::read_to_string(folder.join("Cargo.toml")) {
+            let name = manifest.lines().find_map(|line| line.strip_prefix("name = ")).unwrap();
+            found.insert(name.trim_matches('"').trim_start_matches("posthouse-").to_owned(), folder);
+        } else if folder.is_dir() {
+            folders.extend(std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()));
+        }
+    }
+    found
+}
+
 /// A module's path within its crate.
 type Module = Vec<String>;
 

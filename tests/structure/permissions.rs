@@ -1,12 +1,20 @@
 //! The rules of access are in `node`, and every protocol is tried against them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
-use super::{Module, modules};
+use super::{Module, crates, modules};
 
+/// The modules of `net` and of all servers. Each path begins with `net` or with the name of the protocol.
 fn server() -> BTreeMap<Module, String> {
-    modules(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/server/src"))
+    let mut found = BTreeMap::new();
+    for (name, folder) in crates().into_iter().filter(|(name, _)| name == "net" || name.ends_with("-server"))
+    {
+        for (mut module, text) in modules(&folder.join("src")) {
+            module.insert(0, name.trim_end_matches("-server").to_owned());
+            found.insert(module, text);
+        }
+    }
+    found
 }
 
 #[test]

@@ -1,8 +1,6 @@
 //! Only the crate `platform` knows the operating system.
 
-use std::path::Path;
-
-use super::modules;
+use super::{crates, modules};
 
 const OF_LINUX: [&str; 9] = [
     "target_os",
@@ -19,13 +17,11 @@ const OF_LINUX: [&str; 9] = [
 #[test]
 fn calls_of_linux_are_in_one_crate() {
     let mut using = Vec::new();
-    for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates")).unwrap() {
-        let entry = entry.unwrap();
-        let sources = modules(&entry.path().join("src"));
+    for (name, folder) in crates() {
+        let sources = modules(&folder.join("src"));
         if sources.values().any(|text| OF_LINUX.iter().any(|call| text.contains(call))) {
-            using.push(entry.file_name());
+            using.push(name);
         }
     }
-    using.sort();
     assert_eq!(using, ["platform", "testkit"], "the crates that name one of {OF_LINUX:?}");
 }

@@ -18,7 +18,7 @@ CRATES = pathlib.Path(__file__).resolve().parents[3] / "crates"
 # After which a point is taken to need other circumstances.
 REACH_SECONDS = 30
 # Read before the clients' threads compete for the interpreter.
-SOURCES = (file.read_text() for file in CRATES.glob("*/src/**/*.rs"))
+SOURCES = (file.read_text() for file in CRATES.glob("**/src/**/*.rs"))
 NAMES = sorted({name for source in SOURCES for name in re.findall(r'fail_points::reach\("([\w.]+)"', source)})
 
 

@@ -11,9 +11,9 @@ use posthouse_control::fuzzing as control;
 use posthouse_management::fuzzing as management;
 use posthouse_mqtt::client::{Client, Event, Message};
 use posthouse_mqtt::packet::{Qos, Version};
+use posthouse_mqtt_server::fuzzing as mqtt_server;
 use posthouse_node::fuzzing as node;
 use posthouse_queue::fuzzing as queue;
-use posthouse_server::fuzzing as server;
 use posthouse_storage::fuzzing as storage;
 use posthouse_tls::fuzzing as tls;
 use posthouse_tls::hello::Hello;
@@ -22,7 +22,7 @@ use posthouse_tls::hello::Hello;
 pub(crate) fn clients(input: &[u8]) {
     let [parser, input @ ..] = input else { return };
     match parser {
-        b'a' => server::web_socket(input),
+        b'a' => posthouse_net::fuzz_web_socket(input),
         b'b' => tls_hello(input),
         b'c' => tls::certificate(input),
         b'd' => auth::response(input),
@@ -35,8 +35,8 @@ pub(crate) fn clients(input: &[u8]) {
         b'j' => as_text(input, management::headers),
         b'k' => as_text(input, admin::identifiers),
         b'l' => as_text(input, admin::filter),
-        b'm' => as_text(input, server::mqtt_topic),
-        b'n' => server::mqtt_properties(input),
+        b'm' => as_text(input, mqtt_server::topic),
+        b'n' => mqtt_server::properties(input),
         b'o' => control::command(input),
         b'p' => as_text(input, control::super_stream_option),
         b'q' => mqtt_client(input),

@@ -8,6 +8,7 @@ use posthouse_kafka::convert::{Incoming, Outgoing};
 use posthouse_kafka::groups::{Groups, consumer};
 use posthouse_kafka::pack::{self, Part, Storing};
 use posthouse_kafka::transactions::Transactions;
+use posthouse_kafka_server::{Kafka, KafkaSettings};
 use posthouse_model::message::chunk::bitmap::SeqBitmap;
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::message::pack::{Form, Pack};
@@ -15,7 +16,6 @@ use posthouse_model::message::props::HeaderView;
 use posthouse_node::broker::Broker;
 use posthouse_node::test_broker;
 use posthouse_node::topics::{self, Checked};
-use posthouse_server::kafka::{Kafka, KafkaSettings};
 use tokio::runtime::{Builder, Runtime};
 
 const MAX_BYTES: usize = 64 << 10;
@@ -55,7 +55,7 @@ fn requests(input: &[u8]) {
     let Ok(vhost) = broker.vhost("/") else { return };
     runtime.block_on(async {
         assert!(topics::create(broker, &vhost, "t", 2, &[]).await.is_ok());
-        posthouse_server::fuzzing::kafka_requests(kafka, input);
+        posthouse_kafka_server::fuzzing::requests(kafka, input);
         for deletion in topics::names(&vhost).iter().filter_map(|name| Checked::deletion(&vhost, name).ok()) {
             assert!(deletion.carry_out(broker, &vhost).await.is_ok());
         }

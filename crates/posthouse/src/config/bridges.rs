@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use posthouse_mqtt::bridge::topics::{Line, Topics};
 use posthouse_mqtt::packet::Version;
-use posthouse_server::mqtt::{BridgeSettings, SessionLimits};
+use posthouse_mqtt_server::{BridgeSettings, SessionLimits};
 use posthouse_tls::outgoing::OutgoingTls;
 
 use super::named::{Key, Section, key, path, shown_path};

@@ -18,6 +18,7 @@ use posthouse_management::recent_log::RecentLog;
 use posthouse_model::text::nearest;
 
 use crate::config::LogFormat;
+use crate::output::moved_modules;
 use crate::output::one_line::OneLine;
 
 type Reload = Box<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Sync>;
@@ -90,7 +91,7 @@ pub(crate) fn set_filter(wanted: &str) -> Result<(), String> {
 /// Parses directives, and silences the Raft library's progress logs unless the directives name it.
 fn without_raft_logs(wanted: &str) -> Option<EnvFilter> {
     // Avro's parser remarks on the style of clients' schemas.
-    let filter = parse(wanted)?.add_directive("apache_avro=off".parse().ok()?);
+    let filter = parse(&moved_modules::follow(wanted))?.add_directive("apache_avro=off".parse().ok()?);
     if wanted.contains("openraft") || filter.max_level_hint() == Some(LevelFilter::OFF) {
         return Some(filter);
     }

@@ -2,5 +2,6 @@
 
 pub(super) mod logging;
 pub(crate) mod meter;
+mod moved_modules;
 pub(super) mod one_line;
 pub(super) mod terminal;

@@ -1,8 +1,8 @@
 //! Makes the listeners of the stream protocol and of Kafka known, whose clients ask where to connect.
 
+use posthouse_net::listen::Listener;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::advertised::Advertisement;
-use posthouse_server::net::listen::Listener;
 use posthouse_sockets::Address;
 
 /// A kind of listener, the host that is set for it, and the port; 0 for its own.

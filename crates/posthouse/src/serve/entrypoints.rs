@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use posthouse_admin::backup::Backups;
 use posthouse_amqp::handshake::tune::Tune;
+use posthouse_amqp_server::AmqpSettings;
 use posthouse_control::{Control, Facts};
 use posthouse_management::http::server::{HttpServer, Service};
 use posthouse_management::http::web_socket::WebSockets;
 use posthouse_management::spans::Exporter;
+use posthouse_mqtt_server::Mqtt;
+use posthouse_net::listen::{ListenerSettings, Server};
 use posthouse_node::broker::Broker;
 use posthouse_node::lifecycle::encryption::Encryption;
 use posthouse_node::repair::scrub;
-use posthouse_server::amqp::AmqpSettings;
-use posthouse_server::mqtt::Mqtt;
-use posthouse_server::net::listen::{ListenerSettings, Server};
 use posthouse_sockets::Address;
 use posthouse_tls::server::Tls;
 
@@ -109,14 +109,7 @@ pub(super) fn start_servers(
         .and(backups)
         .map_err(|problem| format!("cannot start a thread: {problem}"))?;
     let control = start_control(broker, settings, &titles, &endpoints, tls.clone(), backups.clone())?;
-    let amqp_settings = AmqpSettings {
-        tune: Tune {
-            channel_max: amqp.channel_max,
-            frame_max: amqp.frame_max,
-            heartbeat: u16::try_from(amqp.heartbeat.as_secs()).unwrap_or(u16::MAX),
-        },
-        product: amqp.product.clone(),
-    };
+    let amqp_settings = amqp_settings(settings);
     let mut server = Server::new(broker.clone(), places.sockets);
     let browsers = ListenerSettings {
         tls: tls.clone(),
@@ -125,8 +118,11 @@ pub(super) fn start_servers(
     };
     let mqtt = (speaks_mqtt || !settings.bridges.is_empty()).then(|| mqtt::open(broker, settings));
     let web_sockets = WebSockets {
-        amqp: Some(server.amqp_entrance(browsers.clone(), amqp_settings.clone())),
-        mqtt: mqtt.as_ref().filter(|_| speaks_mqtt).map(|mqtt| server.mqtt_entrance(browsers.clone(), mqtt)),
+        amqp: Some(posthouse_amqp_server::entrance(&server, browsers.clone(), amqp_settings.clone())),
+        mqtt: mqtt
+            .as_ref()
+            .filter(|_| speaks_mqtt)
+            .map(|mqtt| posthouse_mqtt_server::entrance(&server, browsers.clone(), mqtt)),
         stomp: speaks_stomp.then(|| stomp::entrance(&server, settings, browsers)).flatten(),
         origins: settings.http.allowed_origins.clone(),
         mqtt_admits_any_page: settings.mqtt.web_any_origin,
@@ -136,18 +132,20 @@ pub(super) fn start_servers(
     let client = super::identity::client("telemetry", settings.telemetry.cacertfile.as_deref())?;
     let collector = settings.telemetry.collector.clone().zip(Some(client));
     let spans = collector.map(|collector| Exporter::start(broker, collector, env!("CARGO_PKG_VERSION")));
-    of_amqp.into_iter().for_each(|listener| server.accept_amqp(listener, amqp_settings.clone()));
+    of_amqp
+        .into_iter()
+        .for_each(|listener| posthouse_amqp_server::accept(&mut server, listener, amqp_settings.clone()));
     super::stream::accept(&mut server, broker, settings, of_streams);
     stomp::accept(&mut server, settings, of_stomp);
     kafka::accept(&mut server, broker, settings, of_kafka);
     if let Some(mqtt) = &mqtt {
-        of_mqtt.into_iter().for_each(|listener| server.accept_mqtt(listener, mqtt));
+        of_mqtt.into_iter().for_each(|listener| posthouse_mqtt_server::accept(&mut server, listener, mqtt));
         mqtt::bridge(&mut server, mqtt, settings)?;
     }
     greet(settings, titles, control.is_some(), &hints);
     Ok(Entrypoints {
         #[cfg(feature = "links")]
-        links: start_links(broker, server.amqp_inside(amqp_settings)),
+        links: start_links(broker, posthouse_amqp_server::inside(&server, amqp_settings)),
         server,
         mqtt,
         http,
@@ -156,10 +154,26 @@ pub(super) fn start_servers(
     })
 }
 
+fn amqp_settings(settings: &Settings) -> AmqpSettings {
+    let amqp = &settings.amqp;
+    AmqpSettings {
+        tune: Tune {
+            channel_max: amqp.channel_max,
+            frame_max: amqp.frame_max,
+            heartbeat: u16::try_from(amqp.heartbeat.as_secs()).unwrap_or(u16::MAX),
+        },
+        product: amqp.product.clone(),
+        #[cfg(feature = "amqp10")]
+        amqp10: Some(posthouse_amqp10_server::take_over),
+        #[cfg(not(feature = "amqp10"))]
+        amqp10: None,
+    }
+}
+
 #[cfg(feature = "links")]
 fn start_links(
     broker: &Arc<Broker>,
-    inside: posthouse_server::amqp::AmqpInside,
+    inside: posthouse_amqp_server::AmqpInside,
 ) -> posthouse_links::RunningLinks {
     posthouse_links::RunningLinks::start(
         broker,

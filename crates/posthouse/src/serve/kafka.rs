@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use posthouse_net::listen::{Listener, Server};
 use posthouse_node::broker::Broker;
-use posthouse_server::net::listen::{Listener, Server};
 
 use crate::config::Settings;
 
@@ -15,7 +15,7 @@ pub(super) fn accept(
     settings: &Settings,
     listeners: Vec<Listener>,
 ) {
-    use posthouse_server::kafka::{Kafka, KafkaSettings};
+    use posthouse_kafka_server::{Kafka, KafkaSettings};
 
     if listeners.is_empty() {
         return;
@@ -33,7 +33,7 @@ pub(super) fn accept(
     let host = own.advertised_host.as_ref();
     let kinds = [("kafka", host, own.advertised_port), ("kafka/ssl", host, own.advertised_tls_port)];
     for (kind, listener) in super::advertised::advertise(broker, listeners, kinds) {
-        server.accept_kafka(listener, kind, &kafka);
+        posthouse_kafka_server::accept(server, listener, kind, &kafka);
     }
 }
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use posthouse_management::http::server::{HttpListener, Service as Http};
-use posthouse_server::net::listen::{Listener, ListenerSettings};
+use posthouse_net::listen::{Listener, ListenerSettings};
 use posthouse_sockets::{Address, Bound};
 use posthouse_tls::server::Tls;
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use posthouse_mqtt_server::{Mqtt, MqttSettings, SessionLimits};
+use posthouse_net::listen::Server;
 use posthouse_node::broker::Broker;
-use posthouse_server::mqtt::{Mqtt, MqttSettings, SessionLimits};
-use posthouse_server::net::listen::Server;
 
 use crate::config::Settings;
 
@@ -21,7 +21,7 @@ pub(crate) fn bridge(server: &mut Server, mqtt: &Arc<Mqtt>, settings: &Settings)
             let host = node.split_once('@').map_or(&**node, |(_, host)| host);
             bridge.client_id = format!("{}.{host}", bridge.name);
         }
-        server.bridge(mqtt, bridge);
+        posthouse_mqtt_server::bridge(server, mqtt, bridge);
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! STOMP, which a build may lack. Its settings are refused there, so it has no listener.
 
-use posthouse_server::net::listen::{Listener, ListenerSettings, Server};
+use posthouse_net::listen::{Listener, ListenerSettings, Server};
 use posthouse_tls::handed_over::Entrance;
 
 use crate::config::Settings;
@@ -10,7 +10,7 @@ use crate::config::Settings;
 pub(super) fn accept(server: &mut Server, settings: &Settings, listeners: Vec<Listener>) {
     #[cfg(feature = "stomp")]
     for listener in listeners {
-        server.accept_stomp(listener, of_sessions(settings));
+        posthouse_stomp_server::accept(server, listener, of_sessions(settings));
     }
 }
 
@@ -18,17 +18,17 @@ pub(super) fn accept(server: &mut Server, settings: &Settings, listeners: Vec<Li
 #[cfg_attr(not(feature = "stomp"), expect(unused_variables, reason = "there is none"))]
 pub(super) fn entrance(server: &Server, settings: &Settings, browsers: ListenerSettings) -> Option<Entrance> {
     #[cfg(feature = "stomp")]
-    return Some(server.stomp_entrance(browsers, of_sessions(settings)));
+    return Some(posthouse_stomp_server::entrance(server, browsers, of_sessions(settings)));
     #[cfg(not(feature = "stomp"))]
     None
 }
 
 #[cfg(feature = "stomp")]
-fn of_sessions(settings: &Settings) -> posthouse_server::stomp::StompSettings {
+fn of_sessions(settings: &Settings) -> posthouse_stomp_server::StompSettings {
     let (machine, node) =
         (rustix::system::uname().nodename().to_string_lossy().into_owned(), settings.node_name());
     let own = ["localhost", &machine, node.rsplit('@').next().unwrap_or_default()].map(str::to_owned);
-    posthouse_server::stomp::StompSettings {
+    posthouse_stomp_server::StompSettings {
         server: format!("{}/{}", settings.amqp.product, env!("CARGO_PKG_VERSION")),
         default_login: settings
             .stomp

@@ -1,7 +1,7 @@
 //! RabbitMQ's stream protocol, which a build may lack. Its settings are refused there, so it has no listener.
 
+use posthouse_net::listen::{Listener, Server};
 use posthouse_node::broker::Broker;
-use posthouse_server::net::listen::{Listener, Server};
 
 use crate::config::Settings;
 
@@ -12,7 +12,7 @@ pub(super) fn accept(server: &mut Server, broker: &Broker, settings: &Settings, 
     let (host, tls_host) = (own.advertised_host.as_ref(), own.advertised_tls_host.as_ref());
     let kinds =
         [("stream", host, own.advertised_port), ("stream/ssl", tls_host.or(host), own.advertised_tls_port)];
-    let of_sessions = posthouse_server::stream::StreamSettings {
+    let of_sessions = posthouse_stream_server::StreamSettings {
         product: settings.amqp.product.clone(),
         frame_max: own.frame_max,
         heartbeat_s: u16::try_from(own.heartbeat.as_secs()).unwrap_or(u16::MAX),
@@ -20,7 +20,11 @@ pub(super) fn accept(server: &mut Server, broker: &Broker, settings: &Settings, 
         exact_filters: own.exact_filters,
         unpack_sub_entries: own.unpack_sub_entries,
     };
-    server.accept_streams(super::advertised::advertise(broker, listeners, kinds), of_sessions);
+    posthouse_stream_server::accept(
+        server,
+        super::advertised::advertise(broker, listeners, kinds),
+        of_sessions,
+    );
 }
 
 /// There are none.

@@ -1,0 +1,53 @@
+//! Log filters name modules. A filter that was written for an earlier release still selects code that has moved.
+
+/// The path of a module in a release, and its path today.
+const MOVED: &[(&str, &str)] = &[
+    ("posthouse_server::amqp", "posthouse_amqp_server"),
+    ("posthouse_server::amqp10", "posthouse_amqp10_server"),
+    ("posthouse_server::kafka", "posthouse_kafka_server"),
+    ("posthouse_server::mqtt", "posthouse_mqtt_server"),
+    ("posthouse_server::net", "posthouse_net"),
+    ("posthouse_server::stomp", "posthouse_stomp_server"),
+    ("posthouse_server::stream", "posthouse_stream_server"),
+];
+
+/// Returns the filter with further directives for today's paths of the modules that it selects.
+pub(super) fn follow(filter: &str) -> String {
+    let mut added = Vec::new();
+    for directive in filter.split(',').map(str::trim) {
+        // A directive applies to every path that begins with its target.
+        let (target, rest) = directive.split_at(directive.find(['[', '=']).unwrap_or(directive.len()));
+        for (old, new) in MOVED {
+            let inner = match target.strip_prefix(old) {
+                Some(inner) if inner.starts_with(':') => inner,
+                _ if old.starts_with(target) && !new.starts_with(target) => "",
+                _ => continue,
+            };
+            // The last directive for a path counts, so that of the longest target must come last.
+            let place = added.partition_point(|(length, _)| *length <= target.len());
+            added.insert(place, (target.len(), format!("{new}{inner}{rest},")));
+        }
+    }
+    added.into_iter().map(|(_, directive)| directive).collect::<String>() + filter
+}
+
+#[cfg(test)]
+mod tests {
+    use super::follow;
+    use crate::output::logging::parse;
+
+    #[test]
+    fn filters_of_earlier_releases_select_the_same_code() {
+        for (filter, expected) in [
+            ("info, posthouse_server=debug", "posthouse_net=debug"),
+            ("posthouse_server::mqtt::bridge", "posthouse_mqtt_server::bridge=trace"),
+            ("posthouse_server::amqp=warn", "posthouse_amqp10_server=warn"),
+            ("posthouse_server::mqtt=off,posthouse_server=debug", "posthouse_mqtt_server=off"),
+            ("posthouse_net=warn,posthouse_server=debug", "posthouse_net=warn"),
+        ] {
+            let directives = parse(&follow(filter)).unwrap().to_string();
+            assert!(directives.split(',').any(|directive| directive == expected), "{filter}: {directives}");
+        }
+        assert_eq!(follow("info,posthouse=debug,hyper=off"), "info,posthouse=debug,hyper=off");
+    }
+}

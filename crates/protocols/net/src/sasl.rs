@@ -1,0 +1,29 @@
+//! The mechanisms of the protocols in which the broker lists them and the client chooses one.
+
+use posthouse_auth::mechanism;
+use posthouse_node::session::logins::Proof;
+
+/// What one client may choose from.
+#[derive(Default)]
+pub struct Mechanisms {
+    /// The user whom its certificate names.
+    pub certified: Option<String>,
+    /// Whether that user may log in. Many clients prefer `EXTERNAL` to their password, and make only one attempt.
+    pub(super) offers_external: bool,
+}
+
+impl Mechanisms {
+    /// Their names, the preferred one first.
+    pub fn offered(&self) -> Vec<&'static str> {
+        let external = self.offers_external.then_some(mechanism::EXTERNAL);
+        external.into_iter().chain(mechanism::OFFERED.split(' ')).collect()
+    }
+
+    /// The login by the client's choice. If that is `EXTERNAL` without the offer, the refusal names the user.
+    pub fn proof(&self, chosen: &str, response: &[u8]) -> Proof {
+        match &self.certified {
+            Some(user) if chosen == mechanism::EXTERNAL => Proof::Certificate(user.clone()),
+            _ => Proof::Response(chosen.to_owned(), response.to_vec()),
+        }
+    }
+}

@@ -1,86 +1,16 @@
 //! Brokers that are one cluster.
 
-mod absence;
-mod amqp10;
-mod any_node;
-mod audit;
-mod backups;
-mod balancing;
-mod bridges;
-mod catching_up;
-mod classic;
-mod clocks;
-mod commit_phases;
-mod compatibility;
-mod conflicts;
-mod consuming;
-mod converting;
-mod copied_commits;
-mod copying;
-mod damage;
-mod databases;
-mod deleting;
-mod delivery_limits;
-mod distrust;
-mod dry_runs;
-mod exchanges;
-mod fail_points;
-mod fair_dispatch;
-mod first_member;
-mod forgetting;
-mod full_disks;
-mod groups;
-mod healing;
-mod health;
-mod incomplete;
-mod kafka_listings;
-mod kafka_transactions;
-mod late_deletions;
-mod leader_changes;
-mod leftovers;
-mod limits;
-mod links;
-mod lost_majority;
-mod maintenance;
-mod many_publishers;
-mod members;
-mod moving_queues;
-mod mqtt;
-mod mqtt_any_node;
-mod operators;
-mod overview;
-mod packs;
-mod panics;
-mod pausing;
-mod placement;
-mod races;
-pub(crate) mod recurring;
-mod remote_consumers;
-mod replica_commands;
-mod replicated;
-mod requests;
-mod retiring;
-mod schedules;
-mod sections;
-mod selectors;
-mod silence;
-mod sizes;
-mod standbys;
-mod starting;
-mod stomp;
-mod streams;
-mod survivor;
-mod tiered;
-mod tiered_losses;
-mod tiering;
-mod transactions;
-mod transfers;
-mod transient;
-mod troubled_moves;
-mod unchanged_definitions;
-mod undecided_queues;
-mod versions;
-mod views;
+mod commits;
+mod consumers;
+mod copies;
+mod definitions;
+mod faults;
+mod membership;
+mod moves;
+mod operating;
+mod protocols;
+pub(crate) mod queues;
+mod replication;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -146,7 +76,7 @@ impl Cluster {
             Options::log()
                 .http()
                 // More groups would cost larger clusters time.
-                .set(groups::GROUPS, 6)
+                .set(replication::groups::GROUPS, 6)
                 .flag("--cluster", address)
                 .flag("--cluster-peers", addresses.join(","))
                 .flag("--cluster-secret-file", file.display())

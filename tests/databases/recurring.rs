@@ -3,7 +3,7 @@
 use posthouse_testkit::{Broker, FieldValue, Properties, Publish, Queue, table};
 
 use super::{Shop, stored};
-use crate::cluster::recurring::{COPIES, copies_in, publish_series};
+use crate::cluster::queues::recurring::{COPIES, copies_in, publish_series};
 
 fn start(shop: &Shop) -> Broker {
     let broker = shop.broker();

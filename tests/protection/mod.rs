@@ -1,4 +1,4 @@
-//! Backups, standbys and encryption at rest. `cluster/backups.rs` and `cluster/standbys.rs` use the same steps on
+//! Backups, standbys and encryption at rest. The tests in `cluster/copies/` use the same steps on
 //! three nodes.
 
 pub(crate) mod attaching;

@@ -1,0 +1,150 @@
+//! Limits and quotas of users and virtual hosts hold for all nodes together.
+
+use std::sync::Arc;
+
+use posthouse_mqtt::packet::{Packet, Version};
+use posthouse_storage::meta::{MetaOp, MetaStore, MetaTable};
+use posthouse_testkit::mqtt::{MqttPeer, connect};
+use posthouse_testkit::{Broker, Handshake, Method, Peer, Publish, Queue};
+
+use crate::cluster::membership::first_member::await_line;
+use crate::cluster::queues::schedules::{now_ms, schedule};
+use crate::cluster::replication::replicated::quorum;
+use crate::cluster::{Cluster, eventually};
+
+/// Opens so many connections at the same moment, on these nodes in turn. Returns those that are admitted.
+fn admitted(nodes: &[Broker], count: usize) -> Vec<Peer> {
+    let log_in = |node: &Broker| {
+        let mut peer = node.socket();
+        peer.log_in(&Handshake::default());
+        peer.tune(&Handshake::default());
+        peer
+    };
+    let mut peers: Vec<_> = nodes.iter().cycle().take(count).map(log_in).collect();
+    peers.iter_mut().for_each(|peer| peer.send(0, &Method::ConnectionOpen { vhost: "/" }));
+    peers.retain_mut(|peer| match peer.method(0).get() {
+        Method::ConnectionOpenOk {} => true,
+        Method::ConnectionClose { reply_code: 530, class_id: 10, method_id: 40, .. } => false,
+        other => panic!("{other:?}"),
+    });
+    peers
+}
+
+#[test]
+fn connections_and_channels_are_counted_on_all_nodes() {
+    let mut cluster = Cluster::start();
+    let nodes = &mut cluster.nodes;
+    nodes[0].ctl(&["set_vhost_limits", r#"{"max-connections":4}"#]);
+    for _ in 0..3 {
+        let peers = admitted(nodes, 30);
+        assert_eq!(peers.len(), 4);
+        for node in nodes.iter() {
+            let mut device = MqttPeer::new(node.mqtt_address(), &connect("device", Version::V5, true));
+            device.packet(|packet| assert!(matches!(packet, Packet::ConnAck(ack) if ack.code != 0)));
+        }
+        peers.into_iter().for_each(Peer::close);
+        nodes.iter().for_each(|node| eventually(|| node.ctl(&["list_connections"]).is_empty().then_some(())));
+    }
+
+    nodes[0].ctl(&["set_user_limits", "guest", r#"{"max-connections":3,"max-channels":3}"#]);
+    let mut peers: Vec<_> = nodes.iter().map(Broker::peer).collect();
+    assert_eq!(admitted(nodes, 3).len(), 0);
+    peers[0].close_channel(1);
+    peers[2].open_channel(2);
+    peers[0].send(1, &Method::ChannelOpen {});
+    let text = "NOT_ALLOWED - number of channels opened for user 'guest' has reached the \
+        maximum allowed user limit of 3";
+    peers.remove(0).expect_connection_close(530, text, (0, 0));
+
+    nodes[2].kill();
+    assert_eq!(admitted(&nodes[..2], 6).len(), 2);
+}
+
+#[test]
+fn quotas_are_used_up_from_all_nodes() {
+    let cluster = Cluster::start();
+    let mut peers: Vec<_> = cluster.nodes.iter().map(Broker::peer).collect();
+    peers[0].declare(1, &quorum("replicated"));
+    peers[1].declare(1, &Queue::durable("classic"));
+    peers[2].declare(1, &Queue::durable("small"));
+    let fill = |peer: &mut Peer, queue| {
+        peer.publish_with(1, &Publish { body: &vec![0; 1_000_000], ..Publish::to("", queue) });
+    };
+    let await_throttle = |peer: &mut Peer, quota: &str| {
+        let name = peer.stream().local_addr().unwrap().to_string();
+        eventually(|| {
+            peer.publish(1, "", "small", "");
+            let rows = cluster.nodes[2].ctl(&["list_connections", "name", "throttled_by"]);
+            rows.lines().any(|row| row.starts_with(&name) && row.ends_with(quota)).then_some(())
+        });
+    };
+    cluster.nodes[0].ctl(&["set_vhost_limits", r#"{"max-scheduled-messages":1000}"#]);
+    let tomorrow_ms = now_ms() + 86_400_000;
+    (0..500).for_each(|_| schedule(&mut peers[0], "replicated", tomorrow_ms, ""));
+    (0..500).for_each(|_| schedule(&mut peers[1], "classic", tomorrow_ms, ""));
+    let (mut late, mut attempts) = (cluster.nodes[2].peer(), 0);
+    late.select_confirms(1);
+    eventually(|| {
+        attempts += 1;
+        schedule(&mut late, "small", tomorrow_ms, "");
+        matches!(late.method(1).get(), Method::BasicNack { .. }).then_some(())
+    });
+    assert!(attempts < 500, "{attempts}");
+
+    cluster.nodes[0].ctl(&["set_vhost_limits", r#"{"max-stored-bytes":1900000}"#]);
+    fill(&mut peers[0], "replicated");
+    fill(&mut peers[1], "classic");
+    for node in &cluster.nodes {
+        eventually(|| {
+            let bytes: u64 =
+                node.ctl(&["list_vhost_limits", "--columns", "stored_bytes"]).trim().parse().unwrap();
+            (bytes / 1_000_000 == 2).then_some(())
+        });
+    }
+    await_throttle(&mut peers[2], "vhost max-stored-bytes");
+    cluster.nodes[0].ctl(&["purge_queue", "classic"]);
+    cluster.none_prints(&[0, 1, 2], &["list_connections", "state"], "throttled");
+
+    cluster.nodes[0].ctl(&["clear_vhost_limits"]);
+    cluster.nodes[0].ctl(&["set_user_limits", "guest", r#"{"max-publish-bytes-per-second":20000}"#]);
+    fill(&mut peers[1], "classic");
+    await_throttle(&mut peers[2], "user max-publish-bytes-per-second");
+}
+
+#[test]
+fn upgraded_node_warns_once_of_settings_that_earlier_releases_applied_differently() {
+    let mut cluster = Cluster::start();
+    let warnings_at_restart = |node: &mut Broker, is_upgraded: bool| {
+        node.stop();
+        if is_upgraded {
+            let meta =
+                MetaStore::open(&node.data_dir().join("meta.redb"), Arc::new(|why: &str| panic!("{why}")))
+                    .unwrap();
+            meta.store(vec![MetaOp::Delete { table: MetaTable::System, key: b"settings_checked".to_vec() }]);
+            meta.close().unwrap();
+        }
+        node.start_again();
+        // The log arrives through a pipe of its own, and this line follows the warnings.
+        await_line(node.process(), "joined the cluster");
+        let log = node.log();
+        Vec::from_iter(log.lines().filter(|line| line.contains("check these settings")).map(str::to_owned))
+    };
+    let nodes = &mut cluster.nodes;
+    nodes[0].peer().declare(1, &quorum("replicated"));
+    nodes[0].peer().declare(1, &Queue::durable("remote"));
+    nodes[0].peer().declare(1, &Queue::durable("plain"));
+    nodes[0].ctl(&["set_vhost_limits", r#"{"max-queues":9,"max-connections":-1}"#]);
+    assert_eq!(warnings_at_restart(&mut nodes[2], true), [""; 0]);
+
+    nodes[0].ctl(&["set_vhost_limits", r#"{"max-stored-bytes":1900000}"#]);
+    nodes[0].ctl(&["set_user_limits", "guest", r#"{"max-channels":30}"#]);
+    nodes[0].ctl(&["set_policy", "timeout", "^re", r#"{"consumer-timeout":60000}"#]);
+    let warnings = warnings_at_restart(&mut nodes[2], true);
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    for named in ["together ('guest')", "together ('/')", "nodes ('remote' in '/', 'replicated' in '/')"] {
+        assert!(warnings[0].contains(named), "{warnings:?}");
+    }
+    for node in &mut nodes[1..] {
+        assert_eq!(warnings_at_restart(node, false), [""; 0]);
+    }
+}

@@ -1,0 +1,13 @@
+//! Damaged files, full disks, wrong clocks, crashes and the loss of a majority.
+
+mod clocks;
+mod damage;
+mod distrust;
+mod fail_points;
+mod full_disks;
+pub(super) mod healing;
+mod incomplete;
+mod lost_majority;
+mod panics;
+mod pausing;
+mod survivor;

@@ -1,0 +1,12 @@
+//! What operators see and do through any node.
+
+mod any_node;
+mod audit;
+mod dry_runs;
+mod health;
+mod maintenance;
+mod operators;
+mod overview;
+mod replica_commands;
+mod silence;
+pub(super) mod views;

@@ -1,0 +1,8 @@
+//! Replication groups, the places of their replicas, and replicas that catch up.
+
+pub(super) mod catching_up;
+pub(super) mod copying;
+pub(super) mod groups;
+pub(super) mod placement;
+pub(super) mod replicated;
+pub(super) mod sizes;

@@ -8,6 +8,7 @@ mod long_tests;
 mod permissions;
 mod platform;
 mod profiles;
+mod rebuilds;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -132,7 +133,8 @@ fn lower_folders_of_node_do_not_use_the_upper_ones() {
         "vhost" | "transfer" | "store" => UPPER.contains(&to),
         _ => false,
     };
-    let all = modules(&PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../crates/node/src"));
+    let mut all = modules(&crates()["node"].join("src"));
+    all.extend(modules(&crates()["vhosts"].join("src")));
     let mut upward = Vec::new();
     for (module, text) in all.iter().filter(|(module, _)| !module.is_empty()) {
         let used = dependencies(module, text, &all).into_iter().filter(|to| is_forbidden(&module[0], &to[0]));

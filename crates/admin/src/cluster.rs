@@ -6,19 +6,19 @@ use std::time::Duration;
 use posthouse_cluster::shared::GROUP as DEFINITIONS;
 use posthouse_cluster::{ReplicaStatus, Replicas};
 use posthouse_model::support::sort::ColdSort;
-use posthouse_node::actions::drain::set_drained;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::condition::Defect;
 use posthouse_node::cluster::all_nodes::Inquiry;
-use posthouse_node::cluster::nodes::Membership;
-use posthouse_node::cluster::replicated::GroupId;
-use posthouse_node::cluster::replicated::placement::ReplicaNodes;
 use posthouse_node::cluster::replicated::status::{
     QueueReplicas, has_lost_replicas, own_statuses, shared_replicas,
 };
 use posthouse_node::cluster::requests::relay::{BRIEF_TIME, Command};
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::queue::services::Services;
+use posthouse_upkeep::drain::set_drained;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::nodes::Membership;
+use posthouse_vhosts::replication::placement::ReplicaNodes;
 use serde::{Deserialize, Serialize};
 
 /// A replica of a replication group. Only group, node, zone and state are known of one that cannot be reached.

@@ -7,9 +7,9 @@ use posthouse_model::args::database_of;
 use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
-use posthouse_node::cluster::replicated::GroupId;
 use posthouse_node::cluster::requests::relay::Command;
-use posthouse_node::database::Database;
+use posthouse_vhosts::database::Database;
+use posthouse_vhosts::replication::ids::GroupId;
 use serde::{Deserialize, Serialize};
 
 /// A database. Counts are since the start of its owner.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use posthouse_node::broker::Broker;
-use posthouse_node::cluster::balancing::listing::MoveRow;
-use posthouse_node::cluster::balancing::operations;
+use posthouse_upkeep::balancing::listing::MoveRow;
+use posthouse_upkeep::balancing::operations;
 
 use crate::Result;
 use crate::losses::{Loss, clients};

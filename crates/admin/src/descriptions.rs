@@ -9,6 +9,7 @@ use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::{BRIEF_TIME, Command};
+use posthouse_statistics::Statistics;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -63,6 +64,8 @@ pub fn other_nodes(broker: &Broker) -> Vec<(Name, Option<Value>)> {
 }
 
 /// Registers the handler of this module's command.
-pub(crate) fn serve_commands(broker: &Arc<Broker>) {
-    broker.serve_command(|broker, ListQueues { vhost }| listings::own_queues(broker, &vhost));
+pub(crate) fn serve_commands(broker: &Arc<Broker>, statistics: &Arc<Statistics>) {
+    broker.serve_command_with(statistics, |broker, statistics, ListQueues { vhost }| {
+        listings::own_queues(broker, statistics, &vhost)
+    });
 }

@@ -4,7 +4,8 @@ use posthouse_cluster::peers::clocks::APART_NS;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::condition::Defect;
 use posthouse_node::cluster::remote::quorum::queues_without_leader;
-use posthouse_node::repair::comparing;
+use posthouse_upkeep::repair::comparing;
+use posthouse_upkeep::repair::state::Repairs;
 use serde::Serialize;
 
 use super::cluster::{failed_groups, is_rebuilding};
@@ -44,12 +45,12 @@ fn alarms_on(node: &str, are_on: [bool; 3]) -> Vec<Alarm> {
 }
 
 /// The defects of this node. Probes call this, so it neither asks other nodes nor waits for the disk.
-pub fn defects(broker: &Broker) -> Vec<Defect> {
+pub fn defects(broker: &Broker, repairs: &Repairs) -> Vec<Defect> {
     let mut found = Vec::new();
     found.extend(super::cluster::lag_defect(broker));
     found.extend(disk_defects(broker));
-    found.extend(broker.repairs.defect().map(|reason| Defect { reason, is_unready: false }));
-    if let queues @ 1.. = comparing::own_differences(broker).len() {
+    found.extend(repairs.defect().map(|reason| Defect { reason, is_unready: false }));
+    if let queues @ 1.. = comparing::own_differences(broker, repairs).len() {
         let reason =
             format!("replicas on this node are incomplete (queues: {queues}): see ctl scrub --replicas");
         found.push(Defect { reason, is_unready: false });
@@ -74,12 +75,12 @@ pub fn defects(broker: &Broker) -> Vec<Defect> {
 
 /// Says in one line what is wrong with this node, or keeps it from serving replicated queues. Unlike [`defects`], this
 /// may look at every queue.
-pub fn diagnosis(broker: &Broker) -> Option<String> {
+pub fn diagnosis(broker: &Broker, repairs: &Repairs) -> Option<String> {
     let minority = broker.minority().map(|minority| minority.reason().to_owned());
     let down = queues_without_leader(broker).len();
     let down = (down > 0).then(|| format!("no leader for {down} of the replicated queues"));
     let outages = minority.into_iter().chain(down).map(|reason| Defect { reason, is_unready: false });
-    summary(defects(broker).into_iter().chain(outages))
+    summary(defects(broker, repairs).into_iter().chain(outages))
 }
 
 /// A node that is only low on disk stays ready, because its consumers are what frees space.
@@ -110,7 +111,7 @@ pub fn summary(defects: impl IntoIterator<Item = Defect>) -> Option<String> {
 
 /// Reports a wrong system clock. The node stays ready, because it goes by the cluster's time.
 fn clock_defect() -> Option<Defect> {
-    let ahead_ns = Some(posthouse_node::clock::system_ahead_ns())
+    let ahead_ns = Some(posthouse_vhosts::clock::system_ahead_ns())
         .filter(|ahead_ns| ahead_ns.unsigned_abs() > APART_NS)?;
     let seconds = std::time::Duration::from_nanos(ahead_ns.unsigned_abs()).as_secs_f64();
     let side = if ahead_ns > 0 { "ahead of" } else { "behind" };

@@ -7,6 +7,7 @@
 //!
 //! Lines of the log have targets under `posthouse_node`, which operators' filters name.
 
+pub mod actions;
 pub mod all_nodes;
 pub mod audit;
 pub mod backup;
@@ -42,35 +43,39 @@ use posthouse_auth::users::{AuthChange, User};
 use posthouse_model::limits::UserLimits;
 use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
-use posthouse_node::actions::access::{check_known_to_all, clear_acls_of};
-use posthouse_node::actions::{Result, close_for_deleted_user};
-use posthouse_node::broker::Broker;
-use posthouse_node::broker::declare::QueueDeclaration;
-use posthouse_node::monitoring::events::Fields;
-use posthouse_node::session::client::Client;
-use posthouse_node::store::Store;
-use posthouse_node::vhost::all::VirtualHosts;
-
-pub use all_nodes::actions::{ConnectionFilter, close_connections, set_tracing, trace_mqtt_client};
 pub use posthouse_node::actions::parameters::{
-    clear_global_parameter, clear_parameter, set_global_parameter, set_parameter,
+    clear_global_parameter, clear_parameter, set_global_parameter,
 };
 pub use posthouse_node::actions::set_policy::{clear_policy, set_policy};
 pub use posthouse_node::actions::vhosts::{
     add_vhost, clear_vhost_limits, delete_vhost, set_vhost_limits, update_vhost_metadata,
 };
 pub use posthouse_node::actions::{AdminError, change, delete_queue, find_vhost, operator, purge_queue};
+use posthouse_node::actions::{Result, close_for_deleted_user};
+use posthouse_node::broker::Broker;
+use posthouse_node::broker::declare::QueueDeclaration;
+use posthouse_node::session::client::Client;
+use posthouse_runtime::Parts;
+use posthouse_topics::access::{check_known_to_all, clear_acls_of};
+use posthouse_vhosts::monitoring::events::Fields;
+use posthouse_vhosts::store::Store;
+use posthouse_vhosts::vhost::all::VirtualHosts;
+
+pub use crate::actions::set_parameter::set_parameter;
+pub use all_nodes::actions::{ConnectionFilter, close_connections, set_tracing, trace_mqtt_client};
 
 /// Registers the handlers of this crate's commands, except those of [`backup::Backups`].
-pub fn serve_commands(broker: &Arc<Broker>) {
+pub fn serve_commands(broker: &Arc<Broker>, parts: &Parts) {
+    actions::convert::serve_commands(broker);
+    actions::pause::serve_commands(broker);
     all_nodes::actions::serve_commands(broker);
     all_nodes::bindings::serve_commands(broker);
     all_nodes::clients::serve_commands(broker);
     audit::serve_commands(broker);
     cluster::serve_commands(broker);
     databases::serve_commands(broker);
-    descriptions::serve_commands(broker);
-    links::serve_commands(broker);
+    descriptions::serve_commands(broker, &parts.statistics);
+    links::serve_commands(broker, &parts.links);
     losses::serve_commands(broker);
     listings::cluster_queues::serve_commands(broker);
     listings::consumers::serve_commands(broker);

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use posthouse_link_plans::review;
+use posthouse_link_plans::status::{LinkId, LinkRow, Links};
 use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::Command;
-use posthouse_node::links::status::{LinkId, LinkRow};
-use posthouse_node::links::{COMPONENTS, SHOVEL, SWITCH, Switch, review};
+use posthouse_vhosts::vhost::link_parameters::{COMPONENTS, SHOVEL, SWITCH, Switch};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -32,14 +33,14 @@ impl Command for RestartLink {
 }
 
 impl RestartLink {
-    fn run(self, broker: &Broker) {
-        broker.links().restarts.lock().push(self.0);
+    fn run(self, links: &Links) {
+        links.restarts.lock().push(self.0);
     }
 }
 
 /// Lists the links of all nodes that answer. One that two nodes run for a moment is listed once. Blocks.
-pub fn list(broker: &Broker) -> Vec<LinkRow> {
-    let mut rows = Inquiry::of_others(broker, &ListLinks {}).with_own(broker.links().list()).concat();
+pub fn list(broker: &Broker, links: &Links) -> Vec<LinkRow> {
+    let mut rows = Inquiry::of_others(broker, &ListLinks {}).with_own(links.list()).concat();
     rows.cold_sort_by(|one, other| one.link.cmp(&other.link).then(other.since.cmp(&one.since)));
     rows.dedup_by(|one, other| one.link == other.link);
     rows
@@ -49,10 +50,11 @@ pub fn list(broker: &Broker) -> Vec<LinkRow> {
 ///
 /// # Errors
 /// There is none, or its node does not answer.
-pub fn restart(broker: &Broker, is_meant: impl Fn(&LinkRow) -> bool) -> Result<()> {
-    let LinkRow { link, node, .. } = list(broker).into_iter().find(is_meant).ok_or(AdminError::NoSuchLink)?;
+pub fn restart(broker: &Broker, links: &Links, is_meant: impl Fn(&LinkRow) -> bool) -> Result<()> {
+    let LinkRow { link, node, .. } =
+        list(broker, links).into_iter().find(is_meant).ok_or(AdminError::NoSuchLink)?;
     if node == broker.settings().node_name {
-        RestartLink(link).run(broker);
+        RestartLink(link).run(links);
         return Ok(());
     }
     broker.call(&node, &RestartLink(link)).wait().map_err(|error| error.on(&node))
@@ -85,10 +87,10 @@ pub fn switch(broker: &Broker, vhost: &str, component: Option<&str>, name: &str,
 }
 
 /// Registers the handlers of this module's commands.
-pub(crate) fn serve_commands(broker: &Arc<Broker>) {
-    broker.serve_command(|broker, ListLinks {}| Ok(broker.links().list()));
-    broker.serve_command(|broker, command: RestartLink| {
-        command.run(broker);
+pub(crate) fn serve_commands(broker: &Arc<Broker>, links: &Arc<Links>) {
+    broker.serve_command_with(links, |_, links, ListLinks {}| Ok(links.list()));
+    broker.serve_command_with(links, |_, links, command: RestartLink| {
+        command.run(links);
         Ok(())
     });
 }

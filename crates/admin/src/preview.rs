@@ -3,8 +3,8 @@
 use posthouse_model::errors::BrokerError;
 use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::policy::{InvalidPolicy, Object, Policy, PolicyKind};
-use posthouse_node::vhost::VirtualHost;
-use posthouse_node::vhost::policies::Policies;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::policies::Policies;
 use serde::Serialize;
 
 /// A queue that a policy matches.
@@ -57,7 +57,7 @@ pub fn matches(
     let name = policy.name.clone();
     alone.set(kind, policy.clone())?;
     all.set(kind, policy)?;
-    let of_kind = |applied: &posthouse_node::vhost::policies::AppliedPolicy| match kind {
+    let of_kind = |applied: &posthouse_vhosts::vhost::policies::AppliedPolicy| match kind {
         PolicyKind::User => applied.policy.clone(),
         PolicyKind::Operator => applied.operator_policy.clone(),
     };

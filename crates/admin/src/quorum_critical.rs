@@ -6,7 +6,7 @@ use std::time::Duration;
 use posthouse_cluster::shared::GROUP as DEFINITIONS;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::remote::quorum::queues_that_need_this_node;
-use posthouse_node::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::handle::QueueHandle;
 
 use super::cluster::{ReplicaRow, replicas};
 use crate::descriptions::other_nodes;

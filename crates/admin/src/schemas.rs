@@ -10,12 +10,12 @@ use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::features::Feature;
 use posthouse_node::cluster::requests::relay::Command;
-use posthouse_node::vhost::VirtualHost;
-use posthouse_node::vhost::validation::rules::{FAILURES_MAX, Failure};
-use posthouse_node::vhost::validation::{SCHEMA, schema_defect};
 use posthouse_schema::definition::Definition;
 use posthouse_schema::rule::{OnFailure, Rule};
 use posthouse_schema::violation::Violation;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::validation::rules::{FAILURES_MAX, Failure};
+use posthouse_vhosts::vhost::validation::{SCHEMA, schema_defect};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

@@ -11,11 +11,11 @@ use posthouse_model::name::Name;
 use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
 use posthouse_node::lifecycle::start::testing::{PLENTY_BYTES, broker, storage_in};
 use posthouse_node::lifecycle::start::{self, StorageMode};
-use posthouse_node::session::connections::ConnectionInfo;
-use posthouse_node::session::protocol::Protocol;
-use posthouse_node::session::waker::Inbox;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord};
 use posthouse_storage::wal::WalOptions;
+use posthouse_vhosts::connection::info::ConnectionInfo;
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::connection::waker::Inbox;
 use serde_json::json;
 
 use super::*;

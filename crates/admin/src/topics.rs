@@ -8,9 +8,8 @@ use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::Command;
 use posthouse_node::log::Log;
-use posthouse_node::topics;
-use posthouse_node::topics::config::{self, Origin};
-use posthouse_node::vhost::VirtualHost;
+use posthouse_topics::config::{self, Origin};
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
 
 /// A topic.
@@ -93,7 +92,7 @@ fn topics_of(
     vhost: &Arc<VirtualHost>,
     only: Option<&str>,
 ) -> Vec<(String, Vec<(usize, Log)>)> {
-    let all = || topics::names(vhost).iter().map(ToString::to_string).collect();
+    let all = || posthouse_topics::names(vhost).iter().map(ToString::to_string).collect();
     let with_logs = |name: String| {
         let numbered = Log::partitions(broker, vhost, &name)?.into_iter().enumerate();
         let logs: Vec<_> = numbered.filter_map(|(number, log)| Some((number, log?))).collect();

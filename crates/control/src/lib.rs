@@ -14,7 +14,7 @@
 //!
 //! After the lines of `import_definitions`, `publish` and `import_messages` come as many bytes as their argument
 //! `bytes` says: the document, the bodies of messages, or messages as lines; at most
-//! [`posthouse_node::definitions::MAX_BYTES`] bytes. One that claims more is answered, and ends the connection.
+//! [`posthouse_vhosts::definitions::MAX_BYTES`] bytes. One that claims more is answered, and ends the connection.
 //!
 //! `v` is 1. `args` may be left out when there are none; the names of commands and arguments are those of
 //! [`commands::Command`]. After a bad line the answer says why, and the connection goes on; after one that is too long
@@ -43,10 +43,11 @@ use std::time::{Duration, Instant};
 use posthouse_admin::backup::Backups;
 use posthouse_model::lasting;
 use posthouse_node::broker::Broker;
-use posthouse_node::definitions::MAX_BYTES;
-use posthouse_node::lifecycle::encryption::Encryption;
+use posthouse_runtime::Parts;
+use posthouse_runtime::encryption::Encryption;
 use posthouse_sockets::{Address, unix};
 use posthouse_tls::server::Tls;
+use posthouse_vhosts::definitions::MAX_BYTES;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Notify, Semaphore};
@@ -67,6 +68,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Process information for `status` that the broker itself does not have.
 #[derive(Clone, Debug)]
 pub struct Facts {
+    /// The state of the broker's features.
+    pub parts: Parts,
     /// The backups of this node.
     pub backups: Arc<Backups>,
     /// Its keys.

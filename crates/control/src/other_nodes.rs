@@ -10,7 +10,7 @@ use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::probing::probe;
 use posthouse_node::cluster::requests::relay::Command;
-use posthouse_node::random::Random;
+use posthouse_vhosts::random::Random;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::time::sleep;

@@ -10,8 +10,10 @@ use posthouse_node::test_broker::broker;
 fn listen(path: &Path) -> io::Result<Control> {
     let broker = broker();
     let facts = Facts {
-        backups: Backups::start(&broker, Default::default(), Default::default(), "1").unwrap(),
-        encryption: Encryption::serve(&broker, None),
+        parts: Default::default(),
+        backups: Backups::start(&broker, &Default::default(), Default::default(), Default::default(), "1")
+            .unwrap(),
+        encryption: Encryption::serve(&broker, None, None),
         version: "1.2.3",
         listeners: vec!["here".into()],
         endpoints: Vec::new(),

@@ -65,7 +65,7 @@ pub(crate) fn links(input: &[u8]) {
         b'o' => node::definition_record(input),
         b'p' => node::request(input),
         b'q' => node::forwarded_batch(input),
-        b'r' => node::copied_part(input),
+        b'r' => posthouse_upkeep::fuzz_copied_part(input),
         b's' => node::consumer_terms(input),
         b't' => node::exchange_contents(input),
         b'u' => auth::record(input),
@@ -98,8 +98,8 @@ pub(crate) fn files(input: &[u8]) {
         b'D' => storage::log_mark(input),
         b'S' => storage::spare_definitions(input),
         b'u' => posthouse_audit::fuzzing::file(input),
-        b'L' => as_text(input, node::link_parameter),
-        b'O' => node::tiered_object(input),
+        b'L' => as_text(input, posthouse_link_plans::fuzzing::link_parameter),
+        b'O' => posthouse_backup::tiered::fuzz(input),
         b'Z' => node::compressed_records(input),
         _ => {}
     }

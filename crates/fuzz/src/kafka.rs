@@ -15,7 +15,7 @@ use posthouse_model::message::pack::{Form, Pack};
 use posthouse_model::message::props::HeaderView;
 use posthouse_node::broker::Broker;
 use posthouse_node::test_broker;
-use posthouse_node::topics::{self, Checked};
+use posthouse_topics::Checked;
 use tokio::runtime::{Builder, Runtime};
 
 const MAX_BYTES: usize = 64 << 10;
@@ -30,6 +30,7 @@ static SERVER: LazyLock<(Runtime, Arc<Broker>, Arc<Kafka>)> = LazyLock::new(|| {
         offsets_retention: std::time::Duration::from_secs(60),
         max_transaction_timeout: std::time::Duration::from_secs(60),
     };
+    posthouse_runtime::register_pack_codecs();
     let broker = test_broker::broker();
     let kafka = runtime.block_on(async { Kafka::new(&broker, settings) });
     (runtime, broker, kafka)
@@ -54,9 +55,11 @@ fn requests(input: &[u8]) {
     let (runtime, broker, kafka) = &*SERVER;
     let Ok(vhost) = broker.vhost("/") else { return };
     runtime.block_on(async {
-        assert!(topics::create(broker, &vhost, "t", 2, &[]).await.is_ok());
+        assert!(posthouse_topics::create(broker, &vhost, "t", 2, &[]).await.is_ok());
         posthouse_kafka_server::fuzzing::requests(kafka, input);
-        for deletion in topics::names(&vhost).iter().filter_map(|name| Checked::deletion(&vhost, name).ok()) {
+        for deletion in
+            posthouse_topics::names(&vhost).iter().filter_map(|name| Checked::deletion(&vhost, name).ok())
+        {
             assert!(deletion.carry_out(broker, &vhost).await.is_ok());
         }
     });

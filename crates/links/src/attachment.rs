@@ -7,9 +7,9 @@ use bytes::{Buf, BytesMut};
 use posthouse_amqp::messages::assembler::MAX_BODY_BYTES;
 use posthouse_amqp10::client::{Client, Event, Problem, Request, Role};
 use posthouse_amqp10::fault::condition;
-use posthouse_node::links::endpoint::{Amqp10, Endpoint, Sasl};
-use posthouse_node::memory::MemoryUse;
+use posthouse_link_plans::endpoint::{Amqp10, Endpoint, Sasl};
 use posthouse_outbound::socket::Socket;
+use posthouse_vhosts::memory::MemoryUse;
 use tokio::io::{AsyncReadExt, ReadHalf, WriteHalf, split};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 

@@ -9,13 +9,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use posthouse_amqp::method::Method;
+use posthouse_link_plans::status::LinkRow;
+use posthouse_link_plans::wanted::Binding;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::headers::hops::{CLUSTER, HopFilter, VHOST};
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
-use posthouse_node::links::status::LinkRow;
-use posthouse_node::links::wanted::Binding;
 use posthouse_queue::topology::ExchangeRecord;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};

@@ -6,12 +6,12 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use posthouse_amqp::messages::content::max_payload;
 use posthouse_amqp10::message::{self, Changes, Reader, Sections};
+use posthouse_link_plans::plan::{Plan, Stamp, Target};
 use posthouse_model::field::FieldValue;
 use posthouse_model::message::props::Properties;
 use posthouse_model::message::record::{Record, append_head};
 use posthouse_model::message::section;
-use posthouse_node::clock::now_ms;
-use posthouse_node::links::plan::{Plan, Stamp, Target};
+use posthouse_vhosts::clock::now_ms;
 
 use crate::channel::Message;
 use crate::connection::Connection;

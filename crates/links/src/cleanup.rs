@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use posthouse_amqp::method::Method;
+use posthouse_link_plans::endpoint::Endpoint;
+use posthouse_link_plans::plan::{Feed, Plan};
+use posthouse_link_plans::status::LinkId;
+use posthouse_link_plans::wanted::WantedLink;
 use posthouse_model::field::FieldTable;
 use posthouse_node::broker::Broker;
-use posthouse_node::links::Switch;
-use posthouse_node::links::endpoint::Endpoint;
-use posthouse_node::links::plan::{Feed, Plan};
-use posthouse_node::links::status::LinkId;
-use posthouse_node::links::wanted::WantedLink;
+use posthouse_vhosts::vhost::link_parameters::Switch;
 use tokio::time::sleep;
 use tracing::warn;
 

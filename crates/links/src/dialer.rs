@@ -4,12 +4,12 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use posthouse_node::links::endpoint::{Endpoint, Standing};
-use posthouse_node::memory::MemoryUse;
-use posthouse_node::random::Random;
+use posthouse_link_plans::endpoint::{Endpoint, Standing};
 use posthouse_outbound::socket::{self, Socket};
 use posthouse_tls::client::ClientSettings;
 use posthouse_tls::outgoing::OutgoingTls;
+use posthouse_vhosts::memory::MemoryUse;
+use posthouse_vhosts::random::Random;
 use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};

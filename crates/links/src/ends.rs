@@ -4,8 +4,8 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use posthouse_amqp10::client;
+use posthouse_link_plans::endpoint::Endpoint;
 use posthouse_model::backoff::Backoff;
-use posthouse_node::links::endpoint::Endpoint;
 use posthouse_outbound::jitter::with_jitter;
 use tokio::time::{Instant, sleep};
 

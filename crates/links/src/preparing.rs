@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use posthouse_amqp::method::Method;
+use posthouse_link_plans::plan::{Declaration, Feed, LinkQueue, Plan, Target};
 use posthouse_model::field::FieldTable;
-use posthouse_node::links::plan::{Declaration, Feed, LinkQueue, Plan, Target};
 use posthouse_queue::topology::ExchangeRecord;
 
 use crate::channel::Channel;

@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use posthouse_link_plans::endpoint::{Endpoint, Standing};
+use posthouse_link_plans::status::{LinkId, LinkRow, LinkState, Links};
+use posthouse_link_plans::wanted::{self, Binding, WantedLink};
+use posthouse_link_plans::{progress, refused, review};
 use posthouse_model::lasting;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_node::actions::{self, parameters};
 use posthouse_node::broker::Broker;
-use posthouse_node::clock::now_ms;
-use posthouse_node::links::Switch;
-use posthouse_node::links::endpoint::{Endpoint, Standing};
-use posthouse_node::links::status::{LinkId, LinkRow, LinkState};
-use posthouse_node::links::wanted::{self, Binding, WantedLink};
-use posthouse_node::links::{progress, refused, review};
-use posthouse_node::monitoring::events::OPERATOR;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::monitoring::events::OPERATOR;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::link_parameters::Switch;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, timeout};
@@ -42,10 +42,11 @@ pub struct RunningLinks {
 
 impl RunningLinks {
     /// Runs them from now on, on the present runtime.
-    pub fn start(broker: &Arc<Broker>, inside: Inside) -> Self {
+    pub fn start(broker: &Arc<Broker>, links: Arc<Links>, inside: Inside) -> Self {
         let (stop, stopped) = oneshot::channel();
         let (vhosts, running, ending, dialers) = Default::default();
-        let reconciler = Reconciler { broker: broker.clone(), inside, vhosts, running, ending, dialers };
+        let reconciler =
+            Reconciler { broker: broker.clone(), links, inside, vhosts, running, ending, dialers };
         Self { stop, task: tokio::spawn(lasting::task("links", reconciler.run(stopped))) }
     }
 
@@ -77,6 +78,7 @@ struct Running {
 
 struct Reconciler {
     broker: Arc<Broker>,
+    links: Arc<Links>,
     inside: Inside,
     vhosts: HashMap<String, Wanted>,
     running: BTreeMap<LinkId, Running>,
@@ -132,7 +134,7 @@ impl Reconciler {
 
     fn reconcile(&mut self) {
         let (vhosts, pause) = (std::mem::take(&mut self.vhosts), self.broker.external_pause());
-        let restarts = std::mem::take(&mut *self.broker.links().restarts.lock());
+        let restarts = std::mem::take(&mut *self.links.restarts.lock());
         let (broker, none) = (self.broker.clone(), BTreeMap::new());
         let links_beside = |id: &LinkId| vhosts.get(&id.vhost).map_or(&none, |wanted| &wanted.links);
         let is_over = |id: &LinkId, running: &mut Running| {
@@ -200,7 +202,7 @@ impl Reconciler {
             }
         }
         let (row, (bindings, followed)) = (Arc::new(Mutex::new(row)), watch::channel(link.bindings.clone()));
-        self.broker.links().rows.lock().insert(id.clone(), row.clone());
+        self.links.rows.lock().insert(id.clone(), row.clone());
         let task = plan.ok().filter(|_| hindrance.is_none()).map(|plan| {
             let setup = Setup {
                 id: id.clone(),
@@ -230,7 +232,7 @@ impl Reconciler {
     }
 
     fn stop(&mut self, id: LinkId, running: Running, cleanup: Option<Cleanup>) {
-        self.broker.links().rows.lock().remove(&id);
+        self.links.rows.lock().remove(&id);
         let tasks = [self.ending.remove(&id), running.task.map(|(_, task)| task)];
         self.dialers.retain(|_, known| known.iter().any(|dialer| dialer.strong_count() > 0));
         let end = async move {

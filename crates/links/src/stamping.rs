@@ -1,12 +1,12 @@
 //! Changes the properties of a message as a plan says. Others keep their bytes.
 
+use posthouse_link_plans::endpoint::Endpoint;
+use posthouse_link_plans::plan::{Feed, Plan, Stamp, Target};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::headers::entries::with_entries;
 use posthouse_model::message::headers::hops::{CLUSTER, RECEIVED_FROM, VHOST};
 use posthouse_model::message::props::{HeaderView, Properties, Property};
-use posthouse_node::clock::now_ms;
-use posthouse_node::links::endpoint::Endpoint;
-use posthouse_node::links::plan::{Feed, Plan, Stamp, Target};
+use posthouse_vhosts::clock::now_ms;
 
 /// Where a message was published: the fields of its `basic.deliver`.
 #[derive(Clone, Copy)]

@@ -15,8 +15,8 @@ use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::requests::relay::Command;
 use posthouse_node::session::consuming::settling::Verdict;
-use posthouse_node::session::survey::{LeaseHolder, Leased, Wanted};
 use posthouse_queue::removal::removed::Reason;
+use posthouse_vhosts::connection::reports::{LeaseHolder, Leased, Wanted};
 use serde::{Deserialize, Serialize};
 
 use crate::http::login::Login;

@@ -1,13 +1,14 @@
 //! Counts and rates, with their names in RabbitMQ's responses.
 
 use posthouse_model::text::json::object_of;
-use posthouse_node::monitoring::statistics::QueueStats;
-use posthouse_node::monitoring::statistics::counts::{Counts, RATE_MS};
-use posthouse_node::monitoring::statistics::history::History;
-use posthouse_node::session::channel_counts::ChannelCounts;
-use posthouse_node::session::connections::{Churn, TrafficCounts};
-use posthouse_node::vhost::activity::{ActivityCounts, Counted, ExchangeCounts};
+use posthouse_node::session::connections::Churn;
+use posthouse_statistics::QueueStats;
+use posthouse_statistics::history::History;
 use posthouse_storage::wal::LogCounts;
+use posthouse_vhosts::connection::channel_counts::ChannelCounts;
+use posthouse_vhosts::connection::info::TrafficCounts;
+use posthouse_vhosts::monitoring::counts::{Counts, RATE_MS};
+use posthouse_vhosts::vhost::activity::{ActivityCounts, Counted, ExchangeCounts};
 use serde_json::{Map, Value, json};
 
 use crate::series::Series;

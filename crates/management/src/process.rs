@@ -1,7 +1,7 @@
 //! Memory, threads and files of the process: usage and limits.
 
-use posthouse_node::monitoring::statistics::history::History;
-use posthouse_node::monitoring::statistics::process::ProcessCounts;
+use posthouse_statistics::history::History;
+use posthouse_statistics::process::ProcessCounts;
 use rustix::process::{Resource, getrlimit};
 use serde_json::{Map, Value};
 

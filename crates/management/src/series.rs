@@ -1,6 +1,6 @@
 //! Historical samples, for charts: `samples` in `_details`, as RabbitMQ gives them for `lengths_age=60&lengths_incr=5`.
 
-use posthouse_node::clock;
+use posthouse_vhosts::clock;
 use serde_json::{Map, Value, json};
 
 use crate::http::request::call::Request;

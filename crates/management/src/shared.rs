@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 use posthouse_admin::backup::Backups;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
-use posthouse_node::clock;
 use posthouse_node::monitoring::tally::LogRateLimiter;
 use posthouse_node::session::logins::pending::PendingLogins;
+use posthouse_runtime::Parts;
 use posthouse_sockets::{Address, Source};
 use posthouse_tls::server::Tls;
+use posthouse_vhosts::clock;
 use tokio::sync::Semaphore;
 
 use crate::cluster::timeline::Past;
@@ -30,6 +31,8 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// Facts about the process that the broker does not know.
 #[derive(Clone, Debug)]
 pub struct Facts {
+    /// The state of the broker's features.
+    pub parts: Parts,
     /// The backups of this node.
     pub backups: Arc<Backups>,
     /// The program's version.

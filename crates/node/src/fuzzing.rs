@@ -3,7 +3,6 @@
 use std::hint::black_box;
 
 use bytes::Bytes;
-pub use posthouse_backup::tiered::fuzz as tiered_object;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::fuzzing::rewritten;
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
@@ -11,20 +10,18 @@ use posthouse_model::message::headers::recurrence;
 use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::message::record::Record;
 use posthouse_storage::meta::MetaOp;
+use posthouse_vhosts::definitions::records;
+pub use posthouse_vhosts::replication::bounds::notes::fuzz as bound_note;
+use posthouse_vhosts::vhost::recent_history::Publication;
 
 pub use crate::cluster::exchanges::commands::fuzz as exchange_contents;
 use crate::cluster::protocol_8;
 pub use crate::cluster::remote::remote_consumers::fuzz as consumer_terms;
-pub use crate::cluster::replicated::bounds::notes::fuzz as bound_note;
-pub use crate::cluster::replicated::copying::parts::fuzz as copied_part;
 use crate::cluster::requests::format::{self, Request};
 pub use crate::cluster::shared::fuzzing::{operations, system_record};
-use crate::definitions::records;
-use crate::links;
 use crate::monitoring::spans;
 use crate::publish::route_bytes;
 use crate::transfer::schedule::route::Series;
-use crate::vhost::recent_history::Publication;
 
 /// Reads a `traceparent`.
 pub fn traceparent(text: &str) {
@@ -110,17 +107,11 @@ pub fn compressed_records(input: &[u8]) {
             Pack::whole(Form::Records, places.end, plain.len() as u32, input, body).cut(places.clone());
         let mut builder = ChunkBuilder::default();
         builder.push_pack(0, 1, &[], &pack);
-        for messages in builder.finish().records().flat_map(|record| crate::queue::packing::unpack(&record)) {
+        for messages in
+            builder.finish().records().flat_map(|record| posthouse_vhosts::queue::packing::unpack(&record))
+        {
             assert!(!messages.has_packs() && messages.end_delta() <= pack.span);
         }
-    }
-}
-
-/// Reads JSON as the parameter of a shovel, an upstream, a set of upstreams and a migration.
-pub fn link_parameter(text: &str) {
-    let value = serde_json::from_str(text).unwrap_or_default();
-    for component in links::COMPONENTS.into_iter().chain([links::UPSTREAM_SET]) {
-        black_box(links::check(component, &value).is_ok());
     }
 }
 

@@ -40,10 +40,8 @@ pub fn options(storage_mode: StorageMode, memory_budget_bytes: usize) -> StartOp
         definitions: None,
         event_vhost: None,
         databases: Vec::new(),
-        objects: None,
         nodes: None,
         storage_mode,
-        serve_commands: |_| {},
         on_fatal: |problem| panic!("{problem}"),
     }
 }

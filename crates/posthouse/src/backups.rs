@@ -12,8 +12,8 @@ use posthouse_admin::losses::Loss;
 use posthouse_backup::manifest::Manifest;
 use posthouse_backup::target::Target;
 use posthouse_backup::{Pruned, Repository};
-use posthouse_node::random::Random;
 use posthouse_storage::keys::Keyring;
+use posthouse_vhosts::random::Random;
 use serde_json::{Value, json};
 
 use crate::ctl::dry_run;

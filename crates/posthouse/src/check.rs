@@ -22,9 +22,9 @@ use std::process::ExitCode;
 use posthouse_cluster::membership::node_file::NodeFile;
 use posthouse_cluster::{LogOptions, Replay};
 use posthouse_model::ids::QueueId;
-use posthouse_node::definitions::records;
 use posthouse_storage::check::{self, CheckReport};
 use posthouse_storage::meta::MetaTable;
+use posthouse_vhosts::definitions::records;
 
 use crate::cli;
 use crate::offline::OfflineArgs;

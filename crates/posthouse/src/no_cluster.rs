@@ -6,10 +6,11 @@ use std::sync::Arc;
 use posthouse_cluster::membership::node_file::NodeFile;
 use posthouse_control::starting::StartingControl;
 use posthouse_node::broker::Broker;
-use posthouse_node::cluster::nodes::Nodes;
 use posthouse_node::lifecycle::start::StartOptions;
+use posthouse_runtime::Parts;
 use posthouse_storage::keys::Keyring;
 use posthouse_tls::server::Tls;
+use posthouse_vhosts::replication::nodes::Nodes;
 use tokio::runtime::Runtime;
 
 use crate::config::{Settings, Storage};
@@ -57,7 +58,13 @@ impl Prepared {
         match self.never {}
     }
 
-    pub(crate) fn join(self, _: &Arc<Broker>, _: &StartOptions, _: Option<Arc<Tls>>) -> Result<Node, String> {
+    pub(crate) fn join(
+        self,
+        _: &Arc<Broker>,
+        _: &Parts,
+        _: &StartOptions,
+        _: Option<Arc<Tls>>,
+    ) -> Result<Node, String> {
         match self.never {}
     }
 }

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use posthouse_admin::backup::feeds::protocol::{Answer, Description, Step, kind_of};
 use posthouse_backup::manifest::{Kind, NodeImage};
-use posthouse_node::clock::now_ms;
 use posthouse_storage::engine::{Part, RestoreError, Slot};
+use posthouse_vhosts::clock::now_ms;
 
 use crate::primary::{Answered, unexpected};
 use crate::standing::{Copy, Frozen, Source, present};

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use posthouse_admin::backup::feeds::protocol::{Answer, Cut, Description, Step};
 use posthouse_admin::backup::restoring::DEFAULT_FILE;
 use posthouse_backup::manifest::Kind;
-use posthouse_node::clock::now_ms;
+use posthouse_vhosts::clock::now_ms;
 
 use crate::primary::unexpected;
 use crate::standing::{Copy, Source, present};

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use posthouse_backup::tiered::{Handle, Run};
 use posthouse_backup::{Error, Result};
-use posthouse_node::tiering::{Objects, object_of_note};
-use posthouse_node::workers::Workers;
 use posthouse_storage::engine::Mirror;
+use posthouse_tiering::{Objects, object_of_note};
+use posthouse_vhosts::workers::Workers;
 
 use crate::Operator;
 

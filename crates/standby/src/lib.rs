@@ -20,13 +20,13 @@ use std::time::{Duration, Instant};
 use posthouse_admin::backup::feeds::protocol::{StandbyId, Step};
 use posthouse_admin::backup::restoring::{self, DEFAULT_FILE};
 use posthouse_model::backoff::Backoff;
-use posthouse_node::clock::now_ms;
-use posthouse_node::repair::scrub::ScrubSettings;
-use posthouse_node::tiering::Objects;
 use posthouse_outbound::http::HttpClient;
 use posthouse_outbound::jitter::with_jitter;
 use posthouse_storage::StorageError;
 use posthouse_storage::engine::{Mirror, RestoreError, StorageOptions};
+use posthouse_tiering::Objects;
+use posthouse_upkeep::repair::scrub::ScrubSettings;
+use posthouse_vhosts::clock::now_ms;
 use tokio::runtime::Handle;
 use tracing::{info, warn};
 

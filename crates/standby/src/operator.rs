@@ -6,7 +6,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use posthouse_admin::backup::feeds::StandbyRow;
 use posthouse_admin::losses::Loss;
 use posthouse_model::sync::Mutex;
-use posthouse_node::clock::now_ms;
+use posthouse_vhosts::clock::now_ms;
 use serde::Serialize;
 use tokio::sync::watch;
 use tracing::{info, warn};

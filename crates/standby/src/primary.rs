@@ -12,10 +12,10 @@ use posthouse_admin::backup::feeds::protocol::{
     self, Answer, Ask, Fault, Moment, READ_BYTES, StandbyId, Step,
 };
 use posthouse_backup::manifest::Kind;
-use posthouse_node::clock::now_ms;
 use posthouse_outbound::http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use posthouse_outbound::http::{Bytes, HttpClient, Limits, Request};
 use posthouse_storage::engine::RestoreError;
+use posthouse_vhosts::clock::now_ms;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use posthouse_node::repair::scrub::{ScrubSettings, reading_time};
 use posthouse_storage::engine::{Mirror, Slot, Unverified};
+use posthouse_upkeep::repair::scrub::{ScrubSettings, reading_time};
 use tracing::info;
 
 use crate::Trouble;

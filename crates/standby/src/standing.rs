@@ -116,6 +116,6 @@ impl Standing {
 
     /// Returns how long ago that is.
     pub(crate) fn lag_ms(&self) -> Option<u64> {
-        self.as_of_ms().map(|at| posthouse_node::clock::now_ms().saturating_sub(at))
+        self.as_of_ms().map(|at| posthouse_vhosts::clock::now_ms().saturating_sub(at))
     }
 }

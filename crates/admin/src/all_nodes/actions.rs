@@ -5,10 +5,10 @@ use std::sync::Arc;
 use posthouse_auth::providers::Backend;
 use posthouse_model::errors::BrokerError;
 use posthouse_node::broker::Broker;
-use posthouse_node::clock::now_ms;
 use posthouse_node::cluster::all_nodes::{Inquiry, check_confirmed};
 use posthouse_node::cluster::requests::relay::Command;
-use posthouse_node::session::connections::ConnectionInfo;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::info::ConnectionInfo;
 use serde::{Deserialize, Serialize};
 
 use crate::{AdminError, Result, check_vhost, find_vhost};

@@ -8,9 +8,9 @@ use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::Command;
-use posthouse_node::queue::role::QueueRole;
-use posthouse_node::vhost::{VirtualHost, is_listening};
 use posthouse_queue::topology::{BindingRecord, DestinationName, Topology};
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::vhost::{VirtualHost, is_listening};
 use serde::{Deserialize, Serialize};
 
 /// Selects bindings by their ends; the default selects all.

@@ -7,16 +7,16 @@ use std::sync::Arc;
 
 use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
-use posthouse_node::clock::now_ms;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::Command;
 use posthouse_node::session::connections::disconnects::LastDisconnect;
+use posthouse_vhosts::clock::now_ms;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::listings::connection_columns;
+use crate::Result;
+use crate::listings::{self, connection_columns};
 use crate::mqtt::{bridges, sessions};
-use crate::{Result, listings};
 
 /// A listing in which each row belongs to one node.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroUsize;
 
-use posthouse_node::clock::{now_ms, uptime_ms};
+use posthouse_vhosts::clock::{now_ms, uptime_ms};
 use serde::Serialize;
 
 use super::Backups;

@@ -7,8 +7,9 @@ use posthouse_backup::target::Target;
 use posthouse_backup::tiered::Unheld;
 use posthouse_backup::{Repository, Result};
 use posthouse_node::broker::Broker;
-use posthouse_node::queue::handle::QueueDefinition;
-use posthouse_node::tiering::{needed_objects, objects_of, status};
+use posthouse_runtime::Parts;
+use posthouse_tiering::{needed_objects, objects_of, status};
+use posthouse_vhosts::queue::handle::QueueDefinition;
 
 use super::{Backups, Order, RUNNING, identity};
 use crate::losses::Loss;
@@ -56,14 +57,14 @@ impl Backups {
 ///
 /// # Errors
 /// The release would be refused, or the store does not answer.
-pub fn of_release(broker: &Broker, hold: &str) -> Result<Vec<Loss>> {
+pub fn of_release(broker: &Broker, parts: &Parts, hold: &str) -> Result<Vec<Loss>> {
     const WHAT: &str = "tiered objects";
-    let store = status::objects(broker)?;
+    let store = status::required(broker, parts.objects())?;
     let own = store.run()?.owner;
     let Some(unheld) = store.tier().unheld_after(hold, own)? else {
         return Ok(vec![Loss::uncounted(WHAT, "streams that only a newer copy of the data directory has")]);
     };
-    let ((needed, is_complete), mut by_stream) = (needed_objects(broker), BTreeMap::new());
+    let ((needed, is_complete), mut by_stream) = (needed_objects(broker, store), BTreeMap::new());
     for Unheld { name, keeper } in unheld.into_iter().filter(|object| !needed.contains(&object.name.id)) {
         let (count, first, end) =
             by_stream.entry((name.owner, name.stream, keeper)).or_insert((0, u64::MAX, 0));

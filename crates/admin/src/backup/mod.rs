@@ -5,6 +5,7 @@
 //! standalone broker of all images (`restoring`). A standby is a restore that continues: `feeds` has the primary's
 //! side.
 
+pub mod commit_copies;
 pub mod feeds;
 pub mod health;
 pub mod losses;
@@ -27,8 +28,9 @@ use posthouse_backup::target::{S3Settings, Target};
 use posthouse_backup::{Error, Result};
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
-use posthouse_node::clock::now_ms;
-use posthouse_node::workers::Workers;
+use posthouse_runtime::Parts;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::workers::Workers;
 use serde::Serialize;
 use tracing::{error, info, warn};
 
@@ -91,6 +93,7 @@ const FAILED: &str = "failed";
 /// The backups of one node.
 pub struct Backups {
     broker: Weak<Broker>,
+    parts: Parts,
     settings: BackupSettings,
     s3: S3Settings,
     version: &'static str,
@@ -119,15 +122,20 @@ impl Backups {
     /// A thread cannot be started.
     pub fn start(
         broker: &Arc<Broker>,
+        parts: &Parts,
         settings: BackupSettings,
         (s3, log_keep): (S3Settings, u64),
         version: &'static str,
     ) -> io::Result<Arc<Self>> {
         let (rows, is_cancelled, last_success_ms, failures) = Default::default();
-        let (source, feeds, broker) =
-            (Source::serve(broker), Feeds::serve(broker, log_keep), Arc::downgrade(broker));
+        let (source, feeds, broker) = (
+            Source::serve(broker, parts.repairs.clone()),
+            Feeds::serve(broker, log_keep),
+            Arc::downgrade(broker),
+        );
         let backups = Arc::new(Self {
             broker,
+            parts: parts.clone(),
             settings,
             s3,
             version,

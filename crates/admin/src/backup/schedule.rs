@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use posthouse_backup::{Repository, Result};
 use posthouse_node::broker::Broker;
-use posthouse_node::clock::now_ms;
-use posthouse_node::random::Random;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::random::Random;
 use tracing::debug;
 
 use super::{Backups, Order, identity};

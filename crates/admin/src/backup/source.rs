@@ -16,15 +16,18 @@ use posthouse_model::fail_points;
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
-use posthouse_node::cluster::moves;
-use posthouse_node::cluster::replicated::{GroupId, lanes};
+use posthouse_node::broker::databases::owner::is_here;
 use posthouse_node::cluster::requests::relay::{Attached, Command};
-use posthouse_node::database::{DEFAULT, DEFAULT_FILE, group_of};
-use posthouse_node::random::Random;
-use posthouse_node::repair::rounds;
-use posthouse_node::workers::Workers;
 use posthouse_storage::engine::{Image, Part, Storage};
 use posthouse_storage::segment::SegmentId;
+use posthouse_upkeep::moves;
+use posthouse_upkeep::repair::rounds;
+use posthouse_upkeep::repair::state::Repairs;
+use posthouse_vhosts::database::{DEFAULT, DEFAULT_FILE, group_of};
+use posthouse_vhosts::random::Random;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::lanes;
+use posthouse_vhosts::workers::Workers;
 use serde::{Deserialize, Serialize};
 
 use super::tiered;
@@ -145,6 +148,7 @@ pub fn kind_of(part: Part) -> Kind {
 /// This node as a source of backups.
 #[derive(Default)]
 pub(super) struct Source {
+    repairs: Arc<Repairs>,
     session: Mutex<Option<Arc<Session>>>,
     /// Why the last image was dropped early.
     dropped_for: Mutex<Option<&'static str>>,
@@ -178,8 +182,8 @@ pub(super) fn storage(broker: &Broker) -> Result<&Storage> {
 
 impl Source {
     /// Answers coordinators on other nodes from now on.
-    pub(super) fn serve(broker: &Arc<Broker>) -> Arc<Self> {
-        let source = Arc::<Self>::default();
+    pub(super) fn serve(broker: &Arc<Broker>, repairs: Arc<Repairs>) -> Arc<Self> {
+        let source = Arc::new(Self { repairs, ..Self::default() });
         let own = source.clone();
         if posthouse_backup::IS_BUILT {
             broker
@@ -305,7 +309,7 @@ impl Source {
 
     fn mend(&self, broker: &Broker, file: u64) -> Result<()> {
         self.hashes.lock().retain(|(kind, _), _| *kind != Kind::Segment(file));
-        rounds::mend(broker, SegmentId(file))
+        rounds::mend(broker, &self.repairs, SegmentId(file))
             .then_some(())
             .ok_or_else(|| failed("it has found no sound copy"))
     }
@@ -338,7 +342,7 @@ pub(super) fn offer(broker: &Broker) -> Result<Offer> {
     Ok(Offer {
         homes: broker.is_in_cluster().then(|| inherited.chain([nodes.own.0]).collect()),
         replicas: groups.iter().flat_map(|groups| groups.all()).filter(has_replica).collect(),
-        has_database: database.is_some_and(|database| database.is_here(broker))
+        has_database: database.is_some_and(|database| is_here(database, broker))
             && storage.path().join(DEFAULT_FILE).exists(),
         is_encrypted: storage.messages.keys().is_some(),
     })

@@ -16,12 +16,12 @@ use posthouse_backup::target::Target;
 use posthouse_backup::{Digest, Error, PIECE_BYTES, Repository, Result, Upload, yield_to_clients};
 use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
-use posthouse_node::clock::now_ms;
 use posthouse_node::cluster::features::Feature;
 use posthouse_node::cluster::requests::relay::{BRIEF_TIME, CallError, Command};
-use posthouse_node::session::reply::Reply;
 use posthouse_storage::StorageError;
 use posthouse_storage::segment::SegmentId;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::reply::Reply;
 use tracing::warn;
 
 use super::source::{Answer, Ask, Offer, Replicas, SILENCE_MAX, Step, storage};
@@ -76,7 +76,7 @@ impl Job {
         }
         let repository = Repository::create(&self.to, &self.backups.s3, storage.messages.keys().cloned())?;
         let repository =
-            repository.with_tier(self.broker.services().objects().map(|it| it.tier().target().clone()));
+            repository.with_tier(self.backups.parts.objects().map(|it| it.tier().target().clone()));
         repository.cancel_by(self.backups.is_cancelled.clone());
         let backups = self.backups.clone();
         repository.report_delays(move |reason| {
@@ -264,8 +264,7 @@ impl Job {
     }
 
     fn copy(&self, manifest: &mut Manifest, upload: &mut Upload<'_>, damage: &mut Damage) -> Result<()> {
-        let (no_sweeps, mut handles) =
-            (self.broker.services().objects().map(|it| it.pause_sweeps()), Vec::new());
+        let (no_sweeps, mut handles) = (self.backups.parts.objects().map(|it| it.pause_sweeps()), Vec::new());
         let mut shares = self.gather(manifest, &damage.avoided)?;
         self.ask_all(&shares, |share| Step::Begin(share.replicas.clone()))?;
         let is_alone = !self.broker.is_in_cluster() && shares.iter().all(|share| !share.offer.has_database);

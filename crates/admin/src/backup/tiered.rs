@@ -6,8 +6,8 @@ use posthouse_backup::manifest::Manifest;
 use posthouse_backup::tiered::Handle;
 use posthouse_backup::{Error, Result, Upload};
 use posthouse_node::cluster::requests::relay::Attached;
-use posthouse_node::tiering::{object_of_note, status};
 use posthouse_storage::engine::Image;
+use posthouse_tiering::{object_of_note, status};
 
 use super::source::failed;
 use super::taking::Job;
@@ -35,7 +35,7 @@ impl Job {
             self.release_tiered(manifest);
             return Ok(());
         }
-        let tier = status::objects(&self.broker).map(|objects| objects.tier());
+        let tier = status::required(&self.broker, self.backups.parts.objects()).map(|objects| objects.tier());
         upload.add_tiered(manifest, tier.as_ref().ok().map(|tier| tier.target()), &objects)?;
         tier.and_then(|tier| tier.hold_for_backup(manifest, &self.to, &objects)).or_else(|problem| {
             self.do_without(manifest, Error(format!("the tiered part of streams: {problem}")))
@@ -44,7 +44,7 @@ impl Job {
 
     /// Undoes that, for images that are given up.
     pub(super) fn release_tiered(&self, manifest: &mut Manifest) {
-        if let Some((_, objects)) = manifest.tiered.take().zip(self.broker.services().objects())
+        if let Some((_, objects)) = manifest.tiered.take().zip(self.backups.parts.objects())
             && let Err(problem) = objects.tier().release_backup(manifest)
         {
             tracing::warn!(target: super::LOG_TARGET, %problem, "a failed backup may have left its hold");

@@ -4,33 +4,32 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use posthouse_auth::authorities::Authorities;
-use posthouse_auth::authorities::check_topic_patterns;
+use posthouse_auth::authorities::{Authorities, check_topic_patterns};
 use posthouse_auth::permissions::Permissions;
+use posthouse_databases::expected::expected_by;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::limits::{self, VhostLimits};
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::actions::access::check_known_to_all;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::{self, QueueDeclaration};
 use posthouse_node::broker::defaults::Defaults;
 use posthouse_node::cluster::features::Feature;
-use posthouse_node::database::expected_by;
-use posthouse_node::definitions::DefinitionsError;
-use posthouse_node::definitions::records::VHOST_LIMITS;
-use posthouse_node::vhost::VirtualHost;
-use posthouse_node::vhost::acls::Acls;
-use posthouse_node::vhost::all::VirtualHosts;
-use posthouse_node::vhost::validation::{Change, REGISTRY, Validation};
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, Topology};
+use posthouse_topics::access::check_known_to_all;
+use posthouse_vhosts::definitions::DefinitionsError;
+use posthouse_vhosts::definitions::records::VHOST_LIMITS;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::acls::Acls;
+use posthouse_vhosts::vhost::all::VirtualHosts;
+use posthouse_vhosts::vhost::validation::{Change, REGISTRY, Validation};
 use serde_json::Value;
 
 use super::read::binding_label;
 use super::{
-    Definitions, Notes, PermissionDefinition, RESERVED_PREFIX, TopicPermissionDefinition, registries,
+    Definitions, Notes, ParameterDefinition, Password, PermissionDefinition, RESERVED_PREFIX,
+    TopicPermissionDefinition, registries,
 };
-use super::{ParameterDefinition, Password};
 
 /// Checks a document, and removes from it the objects to skip. With `leaves_out_conflicts`, those are also objects that
 /// conflict with the existing users and virtual hosts.

@@ -5,24 +5,23 @@ use std::sync::Arc;
 
 use posthouse_auth::authorities::Authorities;
 use posthouse_auth::users::User;
+use posthouse_databases::expected::expected_by;
 use posthouse_model::args::QUEUE_TYPE;
-use posthouse_model::policy::Policy;
-use posthouse_model::policy::PolicyKind;
+use posthouse_model::policy::{Policy, PolicyKind};
 use posthouse_model::text::json::object_of;
-use posthouse_node::actions::registry::{FIRST_ID, first_id};
 use posthouse_node::broker::{Broker, demoted, restored};
-use posthouse_node::database::expected_by;
-use posthouse_node::definitions::arguments::table_value;
-use posthouse_node::definitions::records::{LIMITS, VHOST_LIMITS};
-use posthouse_node::links::SWITCH;
-use posthouse_node::queue::handle::QueueDefinition;
-use posthouse_node::queue::role::QueueRole;
-use posthouse_node::vhost::validation::REVISION;
-use posthouse_node::vhost::{REPLY_QUEUE_PREFIX, VirtualHost};
 use posthouse_queue::topology::DestinationName;
+use posthouse_vhosts::definitions::arguments::table_value;
+use posthouse_vhosts::definitions::records::{LIMITS, VHOST_LIMITS};
+use posthouse_vhosts::queue::handle::QueueDefinition;
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::vhost::link_parameters::SWITCH;
+use posthouse_vhosts::vhost::validation::REVISION;
+use posthouse_vhosts::vhost::{REPLY_QUEUE_PREFIX, VirtualHost};
 use serde_json::{Map, Value, json};
 
 use super::{OWN, RESERVED_PREFIX, portable};
+use crate::actions::registry::{FIRST_ID, first_id};
 
 /// The algorithm of a user without a password.
 const SHA256: &str = "rabbit_password_hashing_sha256";

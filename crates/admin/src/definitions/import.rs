@@ -12,18 +12,18 @@ use posthouse_model::support::sort::ColdSort;
 use posthouse_node::actions::set_policy::put_policy;
 use posthouse_node::actions::vhosts::{put_metadata, put_vhost_limits};
 use posthouse_node::broker::Broker;
-use posthouse_node::definitions::DefinitionsError;
-use posthouse_node::definitions::arguments::table_value;
-use posthouse_node::definitions::records::VHOST_LIMITS;
-use posthouse_node::links;
-use posthouse_node::monitoring::events::Events;
-use posthouse_node::store::Store;
-use posthouse_node::vhost::acls::ACL;
-use posthouse_node::vhost::all::VirtualHosts;
-use posthouse_node::vhost::metadata::VhostMetadata;
-use posthouse_node::vhost::validation::{REGISTRY, REVISION, VALIDATION};
-use posthouse_node::vhost::{VirtualHost, apply_policies};
 use posthouse_queue::topology::{BindingRecord, DestinationName};
+use posthouse_vhosts::definitions::DefinitionsError;
+use posthouse_vhosts::definitions::arguments::table_value;
+use posthouse_vhosts::definitions::records::VHOST_LIMITS;
+use posthouse_vhosts::monitoring::events::Events;
+use posthouse_vhosts::store::Store;
+use posthouse_vhosts::vhost::acls::ACL;
+use posthouse_vhosts::vhost::all::VirtualHosts;
+use posthouse_vhosts::vhost::link_parameters::{COMPONENTS, SWITCH};
+use posthouse_vhosts::vhost::metadata::VhostMetadata;
+use posthouse_vhosts::vhost::validation::{REGISTRY, REVISION, VALIDATION};
+use posthouse_vhosts::vhost::{VirtualHost, apply_policies};
 use serde_json::Value;
 
 use super::read::binding_label;
@@ -80,7 +80,7 @@ pub(super) fn apply(broker: &Broker, definitions: Definitions, holds_links: bool
     }
     // A rule without its schemas would fail every message.
     parameters.cold_sort_by_key(|parameter| parameter.component == VALIDATION);
-    let has_links = parameters.iter().any(|parameter| links::COMPONENTS.contains(&&*parameter.component));
+    let has_links = parameters.iter().any(|parameter| COMPONENTS.contains(&&*parameter.component));
     parameters.into_iter().try_for_each(put)?;
     for (name, value) in global_parameters {
         broker.parameters().put(broker.store(), broker.events(), &name, value);
@@ -181,7 +181,7 @@ fn put_parameter(
     let vhost = crate::find_vhost(vhosts, &vhost)?;
     if component == VHOST_LIMITS {
         put_vhost_limits(store, events, &vhost, VhostLimits::from_value(&value)?);
-    } else if ![links::SWITCH, REGISTRY, REVISION].contains(&&*component) {
+    } else if ![SWITCH, REGISTRY, REVISION].contains(&&*component) {
         vhost.store_parameter(store, (&component, &name), Some(&value), holds_links);
     }
     Ok(())

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use posthouse_model::text::{files, json};
-use posthouse_node::definitions::{DefinitionsError, MAX_BYTES};
+use posthouse_vhosts::definitions::{DefinitionsError, MAX_BYTES};
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 use serde_json::error::Category;
 use serde_json::value::RawValue;

@@ -7,8 +7,8 @@ use std::collections::HashSet;
 use std::hash::Hash;
 
 use posthouse_model::name::Name;
-use posthouse_node::definitions::DefinitionsError;
 use posthouse_node::lifecycle::start::DefinitionsFile;
+use posthouse_vhosts::definitions::DefinitionsError;
 
 use super::read::read;
 use super::{Definitions, VhostDefinition};

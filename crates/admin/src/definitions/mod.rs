@@ -36,9 +36,9 @@ use posthouse_model::name::Name;
 use posthouse_model::policy::{Policy, PolicyKind};
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::QueueDeclaration;
-use posthouse_node::definitions::DefinitionsError;
 use posthouse_node::lifecycle::start::DefinitionsFile;
 use posthouse_queue::topology::{BindingRecord, ExchangeRecord};
+use posthouse_vhosts::definitions::DefinitionsError;
 use serde_json::{Map, Value};
 
 use crate::AdminError;

@@ -6,10 +6,10 @@ use posthouse_model::policy::PolicyKind;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::QueueSettings;
 use posthouse_model::text::json::object_of;
-use posthouse_node::definitions::records::VHOST_LIMITS;
-use posthouse_node::links::MIGRATION;
-use posthouse_node::vhost::acls::ACL;
-use posthouse_node::vhost::validation::{REGISTRY, SCHEMA, VALIDATION};
+use posthouse_vhosts::definitions::records::VHOST_LIMITS;
+use posthouse_vhosts::vhost::acls::ACL;
+use posthouse_vhosts::vhost::link_parameters::MIGRATION;
+use posthouse_vhosts::vhost::validation::{REGISTRY, SCHEMA, VALIDATION};
 use serde_json::{Map, Value, json};
 
 use super::OWN;

@@ -11,13 +11,12 @@ use posthouse_model::limits::{UserLimits, VhostLimits};
 use posthouse_model::name::Name;
 use posthouse_model::policy::{Policy, PolicyKind};
 use posthouse_model::text::json::{JsonError, object_of, parse};
-use posthouse_node::actions::registry::FIRST_ID;
 use posthouse_node::broker::declare::QueueDeclaration;
-use posthouse_node::definitions::records::{LIMITS, VHOST_LIMITS};
-use posthouse_node::definitions::{DefinitionsError, arguments};
-use posthouse_node::vhost::metadata::VhostMetadata;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, sorted_arguments};
 use posthouse_schema::registry::records::NUMBER_MAX;
+use posthouse_vhosts::definitions::records::{LIMITS, VHOST_LIMITS};
+use posthouse_vhosts::definitions::{DefinitionsError, arguments};
+use posthouse_vhosts::vhost::metadata::VhostMetadata;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
@@ -27,6 +26,7 @@ use super::{
     Definitions, Notes, OWN, ParameterDefinition, Password, PermissionDefinition, PolicyDefinition, Result,
     TopicPermissionDefinition, UserDefinition, VhostDefinition, former,
 };
+use crate::actions::registry::FIRST_ID;
 
 /// Keys that describe the origin of a document.
 const ORIGIN: [&str; 8] = [
@@ -427,7 +427,7 @@ fn read_policy(
         }
     }
     let policy = Policy::from_value(name, &Value::Object(fields), of).map_err(|e| entry.bad(e))?;
-    posthouse_node::vhost::policies::compile(&policy.pattern).map_err(|e| entry.bad(e))?;
+    posthouse_vhosts::vhost::policies::compile(&policy.pattern).map_err(|e| entry.bad(e))?;
     Ok(Some(policy))
 }
 

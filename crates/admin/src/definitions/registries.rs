@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use posthouse_model::name::Name;
-use posthouse_node::actions::registry;
 use posthouse_node::broker::Broker;
-use posthouse_node::vhost::validation::REGISTRY;
 use posthouse_schema::registry::records::Write;
 use posthouse_schema::registry::{IS_BUILT, Registry};
+use posthouse_vhosts::vhost::validation::REGISTRY;
 use serde_json::Value;
 
 use super::ParameterDefinition;
 use crate::AdminError;
+use crate::actions::registry;
 
 /// The names and values of records.
 type Records<'a> = Vec<(&'a str, &'a Value)>;

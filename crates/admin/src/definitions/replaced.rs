@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use posthouse_auth::authorities::Authorities;
 use posthouse_node::broker::Broker;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde_json::Value;
 
 use super::{Definitions, Password, check, export, read};

@@ -11,7 +11,7 @@ use posthouse_auth::password::PasswordHash;
 use posthouse_cluster::features::Feature;
 use posthouse_node::broker::Broker;
 use posthouse_node::lifecycle::start::DefinitionsFile;
-use posthouse_node::lifecycle::warnings::was_last_run_before_0_5;
+use posthouse_runtime::warnings::was_last_run_before_0_5;
 use posthouse_storage::meta::{MetaOp, MetaTable};
 
 use super::{Definitions, VhostDefinition, apply_at_start, merge};

@@ -1,12 +1,13 @@
 //! Listings of channels, which are collected from their sessions.
 
-use posthouse_node::session::channel_counts::ChannelCounts;
-use posthouse_node::session::connections::{ConnectionInfo, Connections};
-use posthouse_node::session::survey::{self, ChannelReport, SessionReport};
+use posthouse_node::session::connections::Connections;
+use posthouse_vhosts::connection::channel_counts::ChannelCounts;
+use posthouse_vhosts::connection::info::ConnectionInfo;
+use posthouse_vhosts::connection::reports::{ChannelReport, SessionReport};
 use serde::Serialize;
 
 use crate::AdminError;
-use crate::listings::Result;
+use crate::listings::{Result, survey};
 
 /// A channel.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]

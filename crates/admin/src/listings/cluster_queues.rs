@@ -8,8 +8,9 @@ use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::replicated::status::{QueueReplicas, replicas_of};
 use posthouse_node::cluster::requests::relay::Command;
-use posthouse_node::queue::role::QueueRole;
 use posthouse_queue::delivery::single_active::Activity;
+use posthouse_statistics::Statistics;
+use posthouse_vhosts::queue::role::QueueRole;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -19,18 +20,18 @@ use crate::listings::consumers::consumers_of;
 use crate::listings::{Result, paced_queues};
 
 /// The rows of this node's own queues of a virtual host.
-pub fn own_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
-    let mut rows = known_queues(broker, vhost)?;
+pub fn own_queues(broker: &Broker, statistics: &Statistics, vhost: &str) -> Result<Vec<Value>> {
+    let mut rows = known_queues(broker, statistics, vhost)?;
     rows.retain(|row| row["node"] == broker.settings().node_name);
     Ok(rows)
 }
 
 /// The rows of all queues of a virtual host, by name. Queues that no running node leads have the state `down`.
-pub fn all_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
+pub fn all_queues(broker: &Broker, statistics: &Statistics, vhost: &str) -> Result<Vec<Value>> {
     let buffered = ListBuffered { vhost: vhost.to_owned() };
     let buffered = Inquiry::of_others(broker, &buffered).with_own(buffered.run(broker)?);
     let others = Inquiry::of_others(broker, &ListQueues { vhost: vhost.to_owned() });
-    let mut rows = known_queues(broker, vhost)?;
+    let mut rows = known_queues(broker, statistics, vhost)?;
     let mut unshared = Vec::new();
     for row in others.rows() {
         match rows.binary_search_by(|known| name(known).cmp(name(&row))) {
@@ -89,9 +90,9 @@ fn name(row: &Value) -> &str {
 }
 
 /// The rows of all queues known to this node, as they are if no other node answers.
-fn known_queues(broker: &Broker, vhost: &str) -> Result<Vec<Value>> {
+fn known_queues(broker: &Broker, statistics: &Statistics, vhost: &str) -> Result<Vec<Value>> {
     let host = find_vhost(broker.vhosts(), vhost)?;
-    let rows = paced_queues(broker, vhost)?.into_iter().filter_map(|row| {
+    let rows = paced_queues(broker, statistics, vhost)?.into_iter().filter_map(|row| {
         let mut row = serde_json::to_value(row).ok()?;
         let queue = host.find_queue(name(&row))?;
         let home = host.home_elsewhere(queue.id);

@@ -1,8 +1,8 @@
 //! The columns that RabbitMQ's commands have for connections, beyond the names and addresses.
 
 use posthouse_node::broker::Broker;
-use posthouse_node::session::connections::{ConnectionInfo, TlsTerms};
-use posthouse_node::session::survey::SessionReport;
+use posthouse_vhosts::connection::info::{ConnectionInfo, TlsTerms};
+use posthouse_vhosts::connection::reports::SessionReport;
 use serde_json::{Value, json};
 
 use super::{Result, channels, connection_row};

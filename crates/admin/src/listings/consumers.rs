@@ -11,12 +11,12 @@ use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::Command;
-use posthouse_node::definitions::arguments::table_value;
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::session::connections::ConnectionInfo;
-use posthouse_node::session::survey::SessionReport;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::single_active::Activity;
+use posthouse_vhosts::connection::info::ConnectionInfo;
+use posthouse_vhosts::connection::reports::SessionReport;
+use posthouse_vhosts::definitions::arguments::table_value;
+use posthouse_vhosts::queue::handle::QueueHandle;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

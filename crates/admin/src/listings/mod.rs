@@ -9,12 +9,13 @@ use posthouse_model::name::Name;
 use posthouse_model::policy::{Definition, PolicyKind};
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::alarms::Alarms;
-use posthouse_node::definitions::arguments::table_value;
-use posthouse_node::session::connections::{self, ConnectionInfo, ConnectionState, Connections};
-use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
-use posthouse_node::vhost::all::VirtualHosts;
-use posthouse_node::vhost::policies::AppliedPolicy;
+use posthouse_node::session::connections::Connections;
 use posthouse_queue::topology::DestinationName;
+use posthouse_vhosts::connection::info::{self, ConnectionInfo, ConnectionState};
+use posthouse_vhosts::definitions::arguments::table_value;
+use posthouse_vhosts::vhost::REPLY_QUEUE_PREFIX;
+use posthouse_vhosts::vhost::all::VirtualHosts;
+use posthouse_vhosts::vhost::policies::AppliedPolicy;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -41,6 +42,7 @@ pub(super) mod consumers;
 mod parameter_rows;
 mod queue_sizes;
 mod queues;
+pub mod survey;
 pub(super) mod totals;
 mod users;
 pub(super) mod vhost_rows;
@@ -251,7 +253,7 @@ pub fn connections(connections: &Connections, alarms: &Alarms) -> Vec<Connection
 
 /// One connection.
 pub fn connection_row(alarms: &Alarms, info: &ConnectionInfo) -> ConnectionRow {
-    let [(peer_host, peer_port), (host, port)] = connections::addresses(&info.name);
+    let [(peer_host, peer_port), (host, port)] = info::addresses(&info.name);
     ConnectionRow {
         name: info.name.clone(),
         user: info.user.clone(),

@@ -2,8 +2,8 @@
 
 use posthouse_model::policy::PolicyKind;
 use posthouse_node::broker::global_parameters::GlobalParameters;
-use posthouse_node::definitions::records::{LIMITS, VHOST_LIMITS};
-use posthouse_node::vhost::all::VirtualHosts;
+use posthouse_vhosts::definitions::records::{LIMITS, VHOST_LIMITS};
+use posthouse_vhosts::vhost::all::VirtualHosts;
 use serde::Serialize;
 
 use crate::listings::Result;

@@ -1,9 +1,9 @@
 //! How large the messages of a queue are, with RabbitMQ's names.
 
 use posthouse_model::message::props::HeaderView;
-use posthouse_node::clock::now_ms;
-use posthouse_node::queue::handle::QueueState;
 use posthouse_queue::machine::Machine;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::queue::handle::QueueState;
 use serde::Serialize;
 
 /// The messages of a queue by size. Absent in streams.

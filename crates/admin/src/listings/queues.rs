@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use posthouse_model::queue_settings::durability::Durability;
 use posthouse_node::broker::Broker;
-use posthouse_node::definitions::arguments::table_value;
-use posthouse_node::monitoring::statistics::QueueStats;
-use posthouse_node::queue::handle::{QueueHandle, QueueState};
-use posthouse_node::queue::paging;
-use posthouse_node::queue::services::Services;
-use posthouse_node::session::connections::ConnectionInfo;
-use posthouse_node::session::waker::ConsumerWaker;
+use posthouse_statistics::{QueueStats, Statistics};
+use posthouse_vhosts::connection::info::ConnectionInfo;
+use posthouse_vhosts::connection::waker::ConsumerWaker;
+use posthouse_vhosts::definitions::arguments::table_value;
+use posthouse_vhosts::queue::handle::{QueueHandle, QueueState};
+use posthouse_vhosts::queue::paging;
+use posthouse_vhosts::queue::services::Services;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -126,8 +126,8 @@ pub struct PacedRow {
 }
 
 /// All queues of a virtual host, with their rates over the last five seconds.
-pub fn paced_queues(broker: &Broker, vhost: &str) -> Result<Vec<PacedRow>> {
-    let sample = broker.statistics().with_all_queues(broker);
+pub fn paced_queues(broker: &Broker, statistics: &Statistics, vhost: &str) -> Result<Vec<PacedRow>> {
+    let sample = statistics.with_all_queues(broker);
     let with_pace = |row: QueueRow| {
         let stats = sample.vhost(vhost).and_then(|stats| stats.queue(&row.name));
         let pace = stats.and_then(QueueStats::pace);
@@ -241,7 +241,7 @@ mod tests {
     use posthouse_node::lifecycle::start::StorageMode;
     use posthouse_node::lifecycle::start::testing::{PLENTY_BYTES, broker};
     use posthouse_node::publish::Publisher;
-    use posthouse_node::queue::operations;
+    use posthouse_vhosts::queue::operations;
 
     use super::*;
 

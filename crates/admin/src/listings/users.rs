@@ -1,10 +1,9 @@
 //! Rows of users and of their permissions.
 
-use posthouse_auth::authorities::AuthError;
-use posthouse_auth::authorities::Authorities;
+use posthouse_auth::authorities::{AuthError, Authorities};
 use posthouse_model::limits::UserLimits;
 use posthouse_node::broker::accounts::Accounts;
-use posthouse_node::vhost::all::VirtualHosts;
+use posthouse_vhosts::vhost::all::VirtualHosts;
 use serde::Serialize;
 
 use crate::listings::Result;

@@ -8,8 +8,8 @@ use posthouse_node::broker::declare::mqtt_groups::memberships;
 use posthouse_node::cluster::all_nodes::{Inquiry, check_confirmed};
 use posthouse_node::cluster::requests::relay::{BRIEF_TIME, Command};
 use posthouse_node::mqtt::sessions::{QUEUES, is_for_marks, queues_of};
-use posthouse_node::queue::mqtt_names::{QUEUE_PREFIX, client_id_in, of_cluster, queue_name};
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::queue::mqtt_names::{QUEUE_PREFIX, client_id_in, of_cluster, queue_name};
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
 
 use super::{Loss, contents, named, queues};

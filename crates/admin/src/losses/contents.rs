@@ -8,10 +8,10 @@ use posthouse_model::ids::QueueId;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::Command;
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::queue::mqtt_names::RETAINED;
-use posthouse_node::queue::role::QueueRole;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::mqtt_names::RETAINED;
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
 
 use super::{Loss, named};

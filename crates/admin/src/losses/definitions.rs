@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use posthouse_auth::providers::Backend;
+use posthouse_databases::expected::expected_by;
 use posthouse_model::name::Name;
 use posthouse_model::policy::{Policy, PolicyKind};
 use posthouse_node::actions::parameters::{check_clearing, check_clearing_global};
 use posthouse_node::broker::Broker;
-use posthouse_node::database::expected_by;
-use posthouse_node::links;
-use posthouse_node::vhost::validation::REVISION;
+use posthouse_vhosts::vhost::link_parameters::{SHOVEL, SWITCH, UPSTREAM, UPSTREAM_SET};
+use posthouse_vhosts::vhost::validation::REVISION;
 use serde_json::Value;
 
 use super::{Loss, clients, contents, named, policies, routes, scheduled};
@@ -50,7 +50,7 @@ pub fn delete_vhost(broker: &Broker, name: &str) -> Result<Vec<Loss>> {
         losses.extend(at_source_of_link(name, &parameter));
         *components.entry(parameter.component).or_default() += 1;
     }
-    components.retain(|component, _| ![links::SWITCH, REVISION].contains(&component.as_str()));
+    components.retain(|component, _| ![SWITCH, REVISION].contains(&component.as_str()));
     losses
         .extend(components.iter().map(|(kind, count)| Loss::new(*count, format!("{kind} parameters"), &of)));
     Ok(losses)
@@ -105,7 +105,7 @@ pub fn clear_parameter(broker: &Broker, vhost: &str, component: &str, name: &str
     check_clearing(broker, vhost, component, name)?;
     let all = listings::parameters(broker.vhosts(), vhost)?;
     let found = all.iter().find(|row| row.component == component && row.name == name);
-    let parameter = found.filter(|_| component != links::SWITCH).ok_or(AdminError::NoSuchParameter)?;
+    let parameter = found.filter(|_| component != SWITCH).ok_or(AdminError::NoSuchParameter)?;
     let own = Loss::new(1, "parameters", named(component, name, vhost));
     Ok([own].into_iter().chain(at_source_of_link(vhost, parameter)).collect())
 }
@@ -126,10 +126,10 @@ pub fn clear_global_parameter(broker: &Broker, name: &str) -> Result<Vec<Loss>> 
 /// Returns a loss if the parameter is of links that delete their own queues, which may be on another broker.
 fn at_source_of_link(vhost: &str, parameter: &listings::ParameterRow) -> Option<Loss> {
     let component = parameter.component.as_str();
-    if !links::IS_BUILT || ![links::SHOVEL, links::UPSTREAM, links::UPSTREAM_SET].contains(&component) {
+    if !posthouse_link_plans::IS_BUILT || ![SHOVEL, UPSTREAM, UPSTREAM_SET].contains(&component) {
         return None;
     }
-    let plan = links::check(component, &serde_json::from_str(&parameter.value).ok()?).ok()?;
+    let plan = posthouse_link_plans::check(component, &serde_json::from_str(&parameter.value).ok()?).ok()?;
     let of = named(component, &parameter.name, vhost);
     plan.is_none_or(|plan| plan.owns_queue).then(|| Loss::uncounted("messages that wait at the source", of))
 }

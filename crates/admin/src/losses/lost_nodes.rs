@@ -9,12 +9,12 @@ use posthouse_cluster::membership::removal::{GroupLoss, RemovalPlan};
 use posthouse_cluster::shared::GROUP as DEFINITIONS;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::broker::Broker;
-use posthouse_node::cluster::nodes::{NodeNumber, Nodes};
-use posthouse_node::database::{Database, Databases};
-use posthouse_node::definitions::records;
-use posthouse_node::queue::handle::QueueDefinition;
-use posthouse_node::queue::role::QueueRole;
 use posthouse_storage::meta::{MetaEntries, MetaError, MetaTable};
+use posthouse_vhosts::database::{Database, Databases};
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::queue::handle::QueueDefinition;
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::replication::nodes::{NodeNumber, Nodes};
 
 use super::{Loss, named};
 

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use posthouse_model::policy::{Definition, Object, Policy, PolicyKind};
 use posthouse_model::queue_settings::Overflow;
 use posthouse_node::broker::Broker;
-use posthouse_node::vhost::VirtualHost;
-use posthouse_node::vhost::policies::{Policies, effective_settings};
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::policies::{Policies, effective_settings};
 use serde_json::Value;
 
 use super::{Loss, contents, named};

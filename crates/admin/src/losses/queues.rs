@@ -6,9 +6,9 @@ use posthouse_node::actions::messages::relocate;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::DeleteIf;
 use posthouse_node::cluster::all_nodes::probing::probe_home;
-use posthouse_node::topics::super_streams;
-use posthouse_node::vhost::VirtualHost;
 use posthouse_queue::topology::DestinationName;
+use posthouse_topics::super_streams;
+use posthouse_vhosts::vhost::VirtualHost;
 
 use super::contents::{self, Contents};
 use super::{Loss, named, routes, scheduled};

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
 use posthouse_node::broker::Broker;
-use posthouse_node::vhost::VirtualHost;
 use posthouse_queue::topology::{BindingRecord, DestinationName, Topology};
+use posthouse_vhosts::vhost::VirtualHost;
 
 use super::{Loss, named, scheduled};
 use crate::all_nodes::bindings::BindingFilter;
@@ -18,7 +18,7 @@ pub fn delete_exchange(broker: &Broker, vhost: &str, name: &str, if_unused: bool
     host.with_topology(|topology| {
         topology.check_exchange(name).and_then(|()| topology.check_deletion(name, if_unused))
     })?;
-    posthouse_node::topics::check_exchange_deletion(broker, &host, name)?;
+    posthouse_node::log::leftovers::check_exchange_deletion(broker, &host, name)?;
     let exchange = Name::truncated(name);
     let filter = BindingFilter { source: Some(exchange.clone()), destination: None };
     let outgoing = filter.of_all_nodes(broker, std::slice::from_ref(&host)).concat();

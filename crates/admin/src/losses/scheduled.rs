@@ -8,11 +8,11 @@ use posthouse_node::actions::messages::filter::MessageFilter;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::{Inquiry, check_confirmed};
 use posthouse_node::cluster::requests::relay::Command;
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::transfer::schedule::Schedule;
 use posthouse_node::transfer::schedule::route::recurs;
 use posthouse_node::transfer::schedule::walk::walk;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::schedule::Schedule;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
 
 use super::{Loss, named};

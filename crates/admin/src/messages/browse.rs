@@ -15,14 +15,14 @@ use posthouse_model::text::json::object_of;
 use posthouse_node::actions::messages::filter::MessageFilter;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::requests::queue_command::{QueueCommand, on_leader};
-use posthouse_node::definitions::arguments::table_value;
-use posthouse_node::memory::{Purpose, SMALL_BYTES};
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::queue::services::Services;
-use posthouse_node::queue::walk::{TRIES_MAX, walk};
-use posthouse_node::vhost::VirtualHost;
 use posthouse_queue::queue::browse::{MessageRun, Which};
 use posthouse_storage::segment::is_gone;
+use posthouse_vhosts::definitions::arguments::table_value;
+use posthouse_vhosts::memory::{Purpose, SMALL_BYTES};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::queue::walk::{TRIES_MAX, walk};
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
@@ -330,7 +330,7 @@ mod tests {
     use posthouse_node::lifecycle::start::StorageMode;
     use posthouse_node::lifecycle::start::testing::{PLENTY_BYTES, broker, in_small_files};
     use posthouse_node::publish::Publisher;
-    use posthouse_node::queue::operations;
+    use posthouse_vhosts::queue::operations;
 
     use crate::messages::browse::*;
 

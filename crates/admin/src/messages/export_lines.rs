@@ -9,8 +9,8 @@ use posthouse_node::actions::messages::filter::MessageFilter;
 use posthouse_node::actions::messages::relocate::{self, Progress};
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::requests::queue_command::{QueueCommand, on_leader};
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
 
 use crate::messages::lines;

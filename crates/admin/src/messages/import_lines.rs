@@ -2,12 +2,12 @@
 //! routing key that they had.
 
 use posthouse_model::text::files::UTF_8_MARK;
-use posthouse_node::actions::messages::into_queue::QueueSender;
 use posthouse_node::actions::messages::send::{BATCH_BYTES, Refused};
 use posthouse_node::session::client::Client;
 use serde::{Deserialize, Serialize};
 
 use crate::AdminError;
+use crate::messages::into_queue::QueueSender;
 use crate::messages::lines;
 
 /// The progress of an import.

@@ -3,6 +3,7 @@
 pub mod browse;
 pub mod export_lines;
 pub mod import_lines;
+pub mod into_queue;
 pub mod lines;
 pub mod scheduled;
 pub mod tailing;

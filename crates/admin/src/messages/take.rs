@@ -12,15 +12,15 @@ use posthouse_node::cluster::remote::give_up_get;
 use posthouse_node::cluster::requests::queue_command::on_leader;
 use posthouse_node::cluster::requests::relay::out_of_reach;
 use posthouse_node::publish::lazy::LazyPublishing;
-use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::consuming::deliveries::Deliveries;
 use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_node::session::consuming::{Consuming, Got};
-use posthouse_node::session::survey::{HeldRun, Wanted};
-use posthouse_node::session::waker::Inbox;
 use posthouse_queue::delivery::run::Run;
 use posthouse_queue::queue::browse::MessageRun;
+use posthouse_vhosts::connection::reports::{HeldRun, Wanted};
+use posthouse_vhosts::connection::waker::Inbox;
+use posthouse_vhosts::queue::handle::QueueHandle;
 use serde::Serialize;
 
 use crate::messages::browse::{self, Browse, MessageRow, Request};
@@ -233,7 +233,6 @@ fn row(position: u64, run: &Run, left: u64) -> Option<GotRow> {
 #[cfg(test)]
 mod tests {
     use posthouse_model::queue_kind::QueueKind;
-    use posthouse_node::actions::convert::convert;
     use posthouse_node::actions::messages::send::Published;
     use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
     use posthouse_node::lifecycle::start::StorageMode;
@@ -241,6 +240,7 @@ mod tests {
     use posthouse_queue::removal::removed::Reason;
 
     use super::*;
+    use crate::actions::convert::convert;
 
     fn bodies(rows: &[GotRow]) -> Vec<(&str, bool, u64)> {
         rows.iter()
@@ -301,8 +301,9 @@ mod tests {
             get(&broker, "/", "q", 2, Some(Verdict::Acknowledge)).unwrap();
         };
         let delete_queue = || broker.delete_queue(&vhost, "q", DeleteIf::default(), None).unwrap();
+        let statistics = posthouse_statistics::Statistics::default();
         let sampled = || {
-            let sample = broker.statistics().sample(&broker);
+            let sample = statistics.sample(&broker);
             let acknowledged = sample.totals().deliveries[0][QueueKind::Classic as usize].ack;
             assert_eq!(sample.messages.counts.ack, acknowledged);
             acknowledged
@@ -330,8 +331,9 @@ mod tests {
             send(&broker, ("", "q"), &vec![&b"a"[..]; count]).unwrap();
             get(&broker, "/", "q", count, Some(verdict)).unwrap();
         };
+        let statistics = posthouse_statistics::Statistics::default();
         let sampled = || {
-            let totals = broker.statistics().sample(&broker).totals();
+            let totals = statistics.sample(&broker).totals();
             [QueueKind::Classic, QueueKind::Quorum].map(|kind| {
                 (totals.deliveries[0][kind as usize].get, totals.kinds[kind as usize].counts.removed.rejected)
             })

@@ -9,17 +9,18 @@ use std::sync::Arc;
 
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_node::broker::Broker;
-use posthouse_node::clock::{now_ms, uptime_ms};
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::queue_command::{QueueCommand, on_leader};
 use posthouse_node::cluster::requests::relay::Command;
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::session::survey::{self, HeldRun, Wanted};
-use posthouse_node::vhost::VirtualHost;
 use posthouse_queue::queue::browse::Which;
+use posthouse_vhosts::clock::{now_ms, uptime_ms};
+use posthouse_vhosts::connection::reports::{HeldRun, Wanted};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
 
 use crate::AdminError;
+use crate::listings::survey;
 use crate::messages::browse::{self, MessageRow, Request};
 
 /// An unacknowledged message.

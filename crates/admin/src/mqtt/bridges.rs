@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use posthouse_node::session::connections::Connections;
 use posthouse_node::session::connections::bridges::{BridgeInfo, Forwarded};
-use posthouse_node::vhost::all::VirtualHosts;
+use posthouse_vhosts::vhost::all::VirtualHosts;
 use serde::Serialize;
 
 use crate::mqtt::sessions;

@@ -1,8 +1,8 @@
 //! Retained messages of MQTT topics, as operators see them: a tree of which one level is shown at a time.
 
 pub use posthouse_node::broker::retained_topics::{COUNTED_MAX, RetainedTopics, TopicRow, Which};
-use posthouse_node::queue::services::Services;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::vhost::VirtualHost;
 
 use crate::AdminError;
 use crate::messages::browse::{self, MessageRow};

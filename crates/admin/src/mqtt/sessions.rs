@@ -15,12 +15,13 @@ use posthouse_node::cluster::requests::relay::Command;
 use posthouse_node::mqtt::sessions::{QUEUES, is_for_marks, is_of_bridge, queues_of};
 use posthouse_node::mqtt::subscriptions::{self, SubscriptionRow};
 use posthouse_node::publish::quotas::stored_bytes;
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::queue::mqtt_names::{client_id_in, queue_name, session_in};
+use posthouse_node::session::connections::Connections;
 use posthouse_node::session::connections::disconnects::LastDisconnect;
-use posthouse_node::session::connections::{ConnectionInfo, Connections, addresses};
-use posthouse_node::vhost::VirtualHost;
-use posthouse_node::vhost::all::VirtualHosts;
+use posthouse_vhosts::connection::info::{ConnectionInfo, addresses};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::mqtt_names::{client_id_in, queue_name, session_in};
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::all::VirtualHosts;
 use serde::{Deserialize, Serialize};
 
 use crate::AdminError;

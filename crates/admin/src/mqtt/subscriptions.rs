@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use posthouse_model::text::topic_keys;
 use posthouse_node::mqtt::subscriptions::{SubscriptionRow, of_queue};
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::queue::mqtt_names::{QUEUE_PREFIX, client_id_in};
-use posthouse_node::vhost::{VirtualHost, sort_by_name};
 use posthouse_queue::topology::trie::{MatchScratch, Trie};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::mqtt_names::{QUEUE_PREFIX, client_id_in};
+use posthouse_vhosts::vhost::{VirtualHost, sort_by_name};
 
 /// Selects subscriptions. An empty field matches all.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -49,15 +49,14 @@ fn matches(filter: &str, key: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use posthouse_model::field::FieldTable;
-    use posthouse_model::field::FieldValue;
+    use posthouse_model::field::{FieldTable, FieldValue};
     use posthouse_model::name::Name;
     use posthouse_node::broker::declare::QueueDeclaration;
     use posthouse_node::lifecycle::start::StorageMode;
     use posthouse_node::lifecycle::start::testing::{PLENTY_BYTES, broker};
     use posthouse_node::mqtt::subscriptions::OPTIONS;
-    use posthouse_node::queue::mqtt_names::{SHARED, queue_name};
     use posthouse_queue::topology::{BindingRecord, DestinationName};
+    use posthouse_vhosts::queue::mqtt_names::{SHARED, queue_name};
 
     use super::*;
 

@@ -2,9 +2,9 @@
 
 use posthouse_model::policy::{Definition, PolicyKind};
 use posthouse_model::queue_settings::QueueSettings;
-use posthouse_node::definitions::arguments::table_value;
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::definitions::arguments::table_value;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -32,7 +32,7 @@ pub fn settings(vhost: &VirtualHost, queue: &QueueHandle) -> Vec<SettingRow> {
         (state.setup.arguments.clone(), state.policy.clone())
     };
     let definition_of = |kind, name: Option<&str>| -> Option<Definition> {
-        let found = |inner: &posthouse_node::vhost::Inner| {
+        let found = |inner: &posthouse_vhosts::vhost::Inner| {
             let policy = inner.policies.get(kind, name?);
             policy.map(|policy| policy.definition.clone())
         };

@@ -7,11 +7,11 @@ use posthouse_model::ids::Seq;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::queues::on_leader::forget_offset;
 use posthouse_node::cluster::requests::queue_command::{QueueCommand, on_leader};
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::vhost::VirtualHost;
-use posthouse_node::vhost::all::VirtualHosts;
 use posthouse_queue::stream::offsets::StoredOffset;
 use posthouse_queue::stream::publishers::KnownPublisher;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::all::VirtualHosts;
 use serde::{Deserialize, Serialize};
 
 use crate::{AdminError, Result, find_vhost};

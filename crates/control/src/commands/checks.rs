@@ -68,7 +68,7 @@ pub(super) fn run(shared: &Shared, command: Command) -> Result<Value, Failure> {
         Command::CheckAlarms {} => refuse_alarms(&health::alarms(broker))?,
         Command::CheckLocalAlarms {} => refuse_alarms(&health::own_alarms(broker))?,
         Command::CheckDefects {} => {
-            if let Some(reason) = health::diagnosis(broker) {
+            if let Some(reason) = health::diagnosis(broker, &shared.facts.parts.repairs) {
                 return Err(Failure::state(reason));
             }
         }

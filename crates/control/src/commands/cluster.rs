@@ -2,19 +2,19 @@
 
 use std::time::{Duration, Instant};
 
+use posthouse_admin::actions::forgetting::{QueuesOfNode, count_only_replicas};
 use posthouse_admin::descriptions::other_nodes;
 use posthouse_admin::losses::{Loss, clients};
 use posthouse_admin::{AdminError, cluster, quorum_critical};
 use posthouse_model::compatibility::Compatibility;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::actions::drain::drain;
-use posthouse_node::actions::forgetting::{QueuesOfNode, count_only_replicas};
 use posthouse_node::broker::condition::Minority;
-use posthouse_node::cluster::balancing::departure::REMOVING;
-use posthouse_node::cluster::balancing::listing::{self, MoveRow};
-use posthouse_node::cluster::nodes::Removal;
 use posthouse_node::cluster::replicated::status::replicas_of;
+use posthouse_upkeep::balancing::listing::{self, MoveRow};
+use posthouse_upkeep::drain::drain;
+use posthouse_vhosts::replication::nodes::Removal;
+use posthouse_vhosts::replication::placement::REMOVING;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

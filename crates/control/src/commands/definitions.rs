@@ -3,7 +3,7 @@
 use posthouse_admin::AdminError;
 use posthouse_admin::definitions::{self, ImportOptions};
 use posthouse_admin::losses::Loss;
-use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
+use posthouse_model::compatibility::COMPATIBLE_VERSION;
 use posthouse_model::text::json::object_of;
 use posthouse_node::broker::Broker;
 use serde::Deserialize;

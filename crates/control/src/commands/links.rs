@@ -2,11 +2,10 @@
 
 use posthouse_admin::losses::{self, Loss};
 use posthouse_admin::{self as admin, AdminError, links};
+use posthouse_link_plans::status::LinkRow;
 use posthouse_model::name::Name;
-use posthouse_node::broker::Broker;
-use posthouse_node::links::SHOVEL;
-use posthouse_node::links::status::LinkRow;
-use posthouse_node::monitoring::events::OPERATOR;
+use posthouse_vhosts::monitoring::events::OPERATOR;
+use posthouse_vhosts::vhost::link_parameters::SHOVEL;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -49,9 +48,9 @@ pub(super) enum Command {
 }
 
 /// Runs the command.
-pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError> {
+pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Result<Value, AdminError> {
     let list = |is_shown: &dyn Fn(&LinkRow) -> bool| {
-        Ok(rows(links::list(broker).into_iter().filter(is_shown).collect::<Vec<_>>()))
+        Ok(rows(links::list(broker, &facts.parts.links).into_iter().filter(is_shown).collect::<Vec<_>>()))
     };
     let operator = Name::truncated(OPERATOR);
     let switch = |Named { vhost, name, component }, is_on| {
@@ -69,11 +68,13 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError
             admin::change(broker, &operator, || admin::clear_parameter(broker, &vhost, SHOVEL, &name))?;
         }
         Command::RestartShovel(Shovel { vhost, name }) => {
-            links::restart(broker, |row| {
+            links::restart(broker, &facts.parts.links, |row| {
                 row.link.kind == SHOVEL && row.link.vhost == vhost && row.link.name == name
             })?;
         }
-        Command::RestartFederationLink { id } => links::restart(broker, |row| row.id == id)?,
+        Command::RestartFederationLink { id } => {
+            links::restart(broker, &facts.parts.links, |row| row.id == id)?
+        }
     }
     Ok(Value::Null)
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use posthouse_admin::losses::{Loss, lost_nodes};
 use posthouse_node::broker::Broker;
-use posthouse_node::cluster::nodes::{Membership, Removal};
+use posthouse_vhosts::replication::nodes::{Membership, Removal};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

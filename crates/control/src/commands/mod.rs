@@ -32,8 +32,8 @@ use posthouse_auth::authorities::AuthError;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
 use posthouse_node::broker::Broker;
-use posthouse_node::definitions::{DefinitionsError, MAX_BYTES};
-use posthouse_node::monitoring::events;
+use posthouse_vhosts::definitions::{DefinitionsError, MAX_BYTES};
+use posthouse_vhosts::monitoring::events;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -318,14 +318,14 @@ fn dispatch(shared: &Shared, command: Command, payload: &[u8], held: &Held) -> R
         Subject::DryRun(command) => dry_run::run(shared, *command, payload).map(Outcome::Done),
         Subject::Checks(command) => checks::run(shared, command).map(Outcome::Done),
         Subject::Protection(command) => protection::run(shared, command).map(Outcome::Done),
-        Subject::Links(command) => Ok(Outcome::Done(links::run(&shared.broker, command)?)),
+        Subject::Links(command) => Ok(Outcome::Done(links::run(shared, command)?)),
         Subject::Cluster(command) => cluster::run(shared, &command).map(Outcome::Done),
         Subject::Moves(command) => moves::run(&shared.broker, command).map(Outcome::Done),
         Subject::Replicas(command) => replicas::run(shared, &command).map(Outcome::Done),
         Subject::Definitions(definitions::Command::ExportDefinitions {}) => {
             Ok(Outcome::Done(definitions::export(shared)))
         }
-        Subject::Reading(command) => reading::run(&shared.broker, command).map(Outcome::Done),
+        Subject::Reading(command) => reading::run(shared, command).map(Outcome::Done),
         Subject::Messages(command) => {
             messages::run(&shared.broker, command, payload, held).map(Outcome::Done)
         }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use posthouse_admin::decommission::decommission;
 use posthouse_admin::losses::{self, Loss};
 use posthouse_node::broker::Broker;
-use posthouse_node::cluster::balancing::{listing, operations};
-use posthouse_node::cluster::moves;
+use posthouse_upkeep::balancing::{listing, operations};
+use posthouse_upkeep::moves;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

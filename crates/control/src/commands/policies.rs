@@ -4,7 +4,7 @@ use posthouse_admin::losses::{self, Loss};
 use posthouse_admin::{self as admin, AdminError};
 use posthouse_model::policy::{ApplyTo, Policy, PolicyKind};
 use posthouse_node::broker::Broker;
-use posthouse_node::vhost::skipped_policies;
+use posthouse_vhosts::vhost::skipped_policies;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -7,10 +7,10 @@ use posthouse_admin::losses::Loss;
 use posthouse_admin::{self as admin, AdminError};
 use posthouse_model::name::Name;
 use posthouse_node::broker::{demoted, restored};
-use posthouse_node::lifecycle::encryption;
-use posthouse_node::monitoring::events::OPERATOR;
-use posthouse_node::repair::{comparing, scrub};
-use posthouse_node::tiering::status as tiering;
+use posthouse_runtime::encryption;
+use posthouse_tiering::status as tiering;
+use posthouse_upkeep::repair::{comparing, scrub};
+use posthouse_vhosts::monitoring::events::OPERATOR;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -68,13 +68,12 @@ pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Re
         Command::Scrub { .. } if broker.wal().is_none() => {
             return Err(Failure::state("a broker without a data directory has nothing to scrub"));
         }
-        Command::Scrub { replicas: true } => comparing::check(broker)
+        Command::Scrub { replicas: true } => comparing::check(broker, &facts.parts.repairs)
             .map(|()| json!({"state": "All replicas are equal."}))
             .map_err(Failure::state)?,
-        Command::Scrub { .. } => {
-            scrub::begin(broker).map(|()| json!({"state": "Scrubbing the stored data of all nodes ..."}))?
-        }
-        Command::ScrubStatus {} => rows(scrub::status(broker)),
+        Command::Scrub { .. } => scrub::begin(broker, &facts.parts.repairs)
+            .map(|()| json!({"state": "Scrubbing the stored data of all nodes ..."}))?,
+        Command::ScrubStatus {} => rows(scrub::status(broker, &facts.parts.repairs)),
         Command::ResumeExternal {} => {
             let resumed =
                 admin::change(broker, &Name::truncated(OPERATOR), || restored::resume_external(broker));
@@ -94,12 +93,12 @@ pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Re
             json!({"state": if changed { "serves clients again" } else { "was not demoted" }})
         }
         Command::RotateEncryptionKey {} => rows(facts.encryption.rotate(broker)?),
-        Command::EncryptionStatus {} => rows(encryption::status(broker)),
-        Command::TieringStatus {} => rows(tiering::list(broker)),
-        Command::ListTieringHolds {} => {
-            rows(tiering::list_holds(broker).map_err(|error| Failure::state(error.0))?)
-        }
-        Command::ReleaseTieringHold { name } => tiering::release_hold(broker, &name)
+        Command::EncryptionStatus {} => rows(encryption::status(broker, facts.parts.objects())),
+        Command::TieringStatus {} => rows(tiering::list(broker, facts.parts.objects())),
+        Command::ListTieringHolds {} => rows(
+            tiering::list_holds(broker, facts.parts.objects()).map_err(|error| Failure::state(error.0))?,
+        ),
+        Command::ReleaseTieringHold { name } => tiering::release_hold(broker, facts.parts.objects(), &name)
             .map(|()| Value::Null)
             .map_err(|error| Failure::state(error.0))?,
     })
@@ -138,7 +137,7 @@ pub(super) fn losses(Shared { broker, facts, .. }: &Shared, command: Command) ->
             Vec::new()
         }
         Command::ReleaseTieringHold { name } => {
-            losses::of_release(broker, &name).map_err(|error| Failure::state(error.0))?
+            losses::of_release(broker, &facts.parts, &name).map_err(|error| Failure::state(error.0))?
         }
         _ => return Err(dry_run::missing()),
     })

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use posthouse_admin::actions::{convert, pause};
 use posthouse_admin::losses::{self, Loss};
 use posthouse_admin::{self as admin, AdminError};
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::actions::{convert, pause};
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
-use posthouse_node::definitions::arguments;
+use posthouse_vhosts::definitions::arguments;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -1,10 +1,9 @@
 //! Read-only commands.
 
-use posthouse_admin as admin;
 use posthouse_admin::all_nodes::clients::{ListClients, mqtt_disconnects};
-use posthouse_admin::listings;
 use posthouse_admin::messages::{browse, scheduled, unacknowledged};
 use posthouse_admin::mqtt::sessions;
+use posthouse_admin::{self as admin, listings};
 use posthouse_model::policy::PolicyKind;
 use posthouse_node::actions::messages::filter::MessageFilter;
 use posthouse_node::broker::Broker;
@@ -14,6 +13,7 @@ use serde_json::Value;
 use tokio::runtime::Handle;
 
 use super::{Failure, root, rows};
+use crate::Shared;
 
 /// `vhost` is `/` when left out.
 #[derive(Deserialize)]
@@ -178,7 +178,7 @@ impl ChosenSessions {
 }
 
 /// Runs the command.
-pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
+pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Result<Value, Failure> {
     let value = match command {
         Command::AuthenticateUser { name, password } => {
             admin::authenticate_user(broker.authorities(), &name, password.as_bytes())?;
@@ -202,7 +202,7 @@ pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, Failure> {
         Command::ListUserLimits { user, global } => user_limits(broker, user.filter(|_| !global))?,
         Command::ListVhostLimits { vhost, global } => vhost_limits(broker, vhost.filter(|_| !global))?,
         Command::ListVhosts {} => rows(listings::vhosts(broker)),
-        Command::ListQueues { vhost } => rows(listings::all_queues(broker, &vhost)?),
+        Command::ListQueues { vhost } => rows(listings::all_queues(broker, &facts.parts.statistics, &vhost)?),
         Command::ListExchanges { vhost } => rows(listings::exchanges(broker.vhosts(), &vhost)?),
         Command::ListBindings { vhost } => rows(listings::bindings(broker, &vhost)?),
         Command::ListConsumers { vhost } => rows(listings::consumers(broker, &vhost)?),

@@ -10,8 +10,8 @@ use posthouse_admin::losses::Loss;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::text::pattern::Pattern;
 use posthouse_node::broker::Broker;
-use posthouse_node::cluster::nodes::Membership;
-use posthouse_node::cluster::replicated::assignments::ask_to_lead;
+use posthouse_topics::assignments::ask_to_lead;
+use posthouse_vhosts::replication::nodes::Membership;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -4,9 +4,9 @@ use posthouse_admin::losses::{self, Loss};
 use posthouse_admin::{self as admin, AdminError, schemas};
 use posthouse_model::name::Name;
 use posthouse_node::broker::Broker;
-use posthouse_node::monitoring::events;
-use posthouse_node::vhost::validation::{SCHEMA, VALIDATION};
 use posthouse_schema::definition::Format;
+use posthouse_vhosts::monitoring::events;
+use posthouse_vhosts::vhost::validation::{SCHEMA, VALIDATION};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 

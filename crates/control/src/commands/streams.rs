@@ -4,7 +4,7 @@ use posthouse_admin::AdminError;
 use posthouse_admin::losses::{self, Loss};
 use posthouse_admin::queues::tracking::{self, Tracked};
 use posthouse_node::broker::Broker;
-use posthouse_node::topics::super_streams;
+use posthouse_topics::super_streams;
 use serde::Deserialize;
 use serde_json::Value;
 

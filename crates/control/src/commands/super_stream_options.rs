@@ -2,8 +2,8 @@
 
 use posthouse_admin::AdminError;
 use posthouse_model::field::{FieldTable, FieldValue};
-use posthouse_node::topics::leftovers::Reuse;
-use posthouse_node::topics::super_streams::SuperStream;
+use posthouse_node::log::leftovers::Reuse;
+use posthouse_topics::super_streams::SuperStream;
 use serde::Deserialize;
 
 #[derive(Deserialize)]

@@ -8,8 +8,8 @@ use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
 use posthouse_node::broker::Broker;
-use posthouse_node::definitions::arguments;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, sorted_arguments};
+use posthouse_vhosts::definitions::arguments;
 use serde::Deserialize;
 use serde_json::Value;
 

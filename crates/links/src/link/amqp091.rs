@@ -8,8 +8,8 @@ use bytes::Bytes;
 use posthouse_amqp::messages::ack::Ack;
 use posthouse_amqp::messages::invalid::Invalid;
 use posthouse_amqp::method::Method;
+use posthouse_link_plans::plan::{Feed, Limit, Plan, Target};
 use posthouse_model::args::streams;
-use posthouse_node::links::plan::{Feed, Limit, Plan, Target};
 use tokio::time::Instant;
 
 use super::consumer::{Consumer, number_in};

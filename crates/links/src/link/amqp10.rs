@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use posthouse_amqp10::client::{Answer, Event, Filter, Role};
 use posthouse_amqp10::fault::condition;
-use posthouse_node::links::plan::Interest;
-use posthouse_node::links::status::LinkId;
+use posthouse_link_plans::plan::Interest;
+use posthouse_link_plans::status::LinkId;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 

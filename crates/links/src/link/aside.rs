@@ -8,11 +8,11 @@ use posthouse_amqp::frame::SLACK_BYTES;
 use posthouse_amqp::messages::content::max_payload;
 use posthouse_amqp::method::Method;
 use posthouse_amqp10::address;
+use posthouse_link_plans::plan::{Plan, Target};
+use posthouse_link_plans::refused;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::headers::entries::{shortened, with_entries};
 use posthouse_model::message::props::{HeaderView, Property};
-use posthouse_node::links::plan::{Plan, Target};
-use posthouse_node::links::refused;
 
 use super::Setup;
 use crate::carried::Carried;

@@ -7,12 +7,12 @@
 use std::time::Duration;
 
 use posthouse_amqp::method::Method;
+use posthouse_link_plans::plan::Plan;
+use posthouse_link_plans::progress::Progress;
 use posthouse_model::args::streams;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::props::HeaderView;
-use posthouse_node::clock::now_ms;
-use posthouse_node::links::plan::Plan;
-use posthouse_node::links::progress::Progress;
+use posthouse_vhosts::clock::now_ms;
 use tokio::time::Instant;
 
 use crate::channel::Channel;

@@ -5,7 +5,8 @@
 
 use std::sync::Arc;
 
-use posthouse_node::links::{HALTED, MIGRATION, MIGRATION_NOTES, progress};
+use posthouse_link_plans::progress;
+use posthouse_vhosts::vhost::link_parameters::{HALTED, MIGRATION, MIGRATION_NOTES};
 use tokio::task::spawn_blocking;
 
 use super::Setup;

@@ -15,16 +15,16 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use posthouse_link_plans::endpoint::Endpoint;
+use posthouse_link_plans::plan::{Limit, Plan, Target};
+use posthouse_link_plans::progress::Progress;
+use posthouse_link_plans::status::{LinkId, LinkRow};
+use posthouse_link_plans::wanted::Binding;
 use posthouse_model::backoff::Backoff;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
-use posthouse_node::links::endpoint::Endpoint;
-use posthouse_node::links::plan::{Limit, Plan, Target};
-use posthouse_node::links::progress::Progress;
-use posthouse_node::links::status::{LinkId, LinkRow};
-use posthouse_node::links::wanted::Binding;
-use posthouse_node::queue::handle::QueueHandle;
 use posthouse_outbound::jitter::with_jitter;
+use posthouse_vhosts::queue::handle::QueueHandle;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 

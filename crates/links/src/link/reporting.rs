@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_link_plans::endpoint::Endpoint;
+use posthouse_link_plans::refused;
+use posthouse_link_plans::status::{LinkRow, LinkState};
 use posthouse_model::sync::Mutex;
-use posthouse_node::clock::now_ms;
-use posthouse_node::links::endpoint::Endpoint;
-use posthouse_node::links::refused;
-use posthouse_node::links::status::{LinkRow, LinkState};
+use posthouse_vhosts::clock::now_ms;
 use tokio::time::Instant;
 use tracing::{info, warn};
 

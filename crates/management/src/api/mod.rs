@@ -8,14 +8,20 @@ mod objects;
 pub(crate) mod registry;
 pub(crate) mod status;
 
+pub(crate) use nodes::{serve_commands, sync_seconds};
 use posthouse_admin::AdminError;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::{Name, strip_cr_lf};
-use posthouse_node::definitions::arguments;
+use posthouse_vhosts::definitions::arguments;
 use serde_json::{Map, Value};
 
+use crate::http::request::call::Call;
+use crate::http::response::live::{Live, STREAMS_MAX, Source};
+use crate::http::response::reply::{Answer, Refusal, Reply};
+use crate::http::route::Route;
 use accounts::{logins, permissions, sessions, users};
 use clients::{channels, connections, consumer_groups, mqtt, retained};
+pub(crate) use messages::cluster_tails::serve as serve_tails;
 use messages::{contents, files, programs, publishing, tails};
 use objects::{
     bindings, definitions, exchanges, links, members, moves, parameters, policies, previews, queues,
@@ -24,14 +30,6 @@ use objects::{
 use status::{
     audit, backups, databases, events, features, health, nodes, overview, problems, scrub, standbys,
 };
-
-use crate::http::request::call::Call;
-use crate::http::response::live::{Live, STREAMS_MAX, Source};
-use crate::http::response::reply::{Answer, Refusal, Reply};
-use crate::http::route::Route;
-
-pub(crate) use messages::cluster_tails::serve as serve_tails;
-pub(crate) use nodes::{serve_commands, sync_seconds};
 
 /// Routes of one subject, and its name.
 pub(crate) type Subject = (&'static str, &'static [Route]);

@@ -1,6 +1,6 @@
 //! Which nodes run the handler of a route, and how much of the answer each one forms.
 
-use posthouse_node::queue::role::QueueRole;
+use posthouse_vhosts::queue::role::QueueRole;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -11,6 +11,7 @@ use hyper::header::{AUTHORIZATION, HeaderMap};
 use posthouse_auth::authorities::Identity;
 use posthouse_auth::providers::Backend;
 use posthouse_node::session::logins::{self, Proof};
+use posthouse_vhosts::connection::info::Peer;
 
 use crate::http::response::reply::Refusal;
 use crate::http::sessions::CONSOLE;
@@ -99,7 +100,7 @@ pub(crate) fn may_have_session(shared: &Shared, user: &Identity) -> bool {
 
 /// Authenticates a client by a password or a token.
 pub(crate) async fn verify(shared: &Shared, proof: Proof, address: IpAddr) -> Result<Arc<Identity>, Refusal> {
-    let peer = logins::Peer { protocol: "http", address, is_unlisted_page: false };
+    let peer = Peer { protocol: "http", address, is_unlisted_page: false };
     let broker = &shared.broker;
     let proof = proof.or_token(broker.authorities());
     let mechanism = proof.mechanism().to_owned();

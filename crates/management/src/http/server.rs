@@ -8,34 +8,33 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use hyper::StatusCode;
-use hyper::body::Body;
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::header::{HeaderValue, LOCATION, ORIGIN, STRICT_TRANSPORT_SECURITY};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Request as HttpRequest, Response};
+use hyper::{Request as HttpRequest, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use posthouse_admin::messages::import_lines::Imported;
 use posthouse_model::lasting;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::{SilentNode, noting_silence};
-use posthouse_node::memory::Purpose;
 use posthouse_node::monitoring::tally::LogRateLimiter;
 use posthouse_node::session::logins::pending::PendingLogin;
-use posthouse_node::session::survey::LeaseHolder;
 use posthouse_sockets::{Address, Listener, Source, Stream};
 use posthouse_tls::proxy;
 use posthouse_tls::server::Tls;
+use posthouse_vhosts::connection::reports::LeaseHolder;
+use posthouse_vhosts::memory::Purpose;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::{debug, error, info, warn};
 
-use crate::api::registry;
+use crate::api::{self, registry};
 use crate::cluster::{SILENT_NODES, timeline};
+use crate::console;
 use crate::http::audit::Audited;
 use crate::http::dispatch::{self, Admitted};
 use crate::http::request::call::Request;
@@ -50,7 +49,6 @@ use crate::http::slots::Slots;
 use crate::http::{options, sign_on};
 use crate::leases::Leases;
 use crate::shared::{Facts, PATIENCE, SCRAPES_MAX, Shared, blocking};
-use crate::{api, console};
 
 /// Pause before a waiting call is retried.
 const ASK_AGAIN: Duration = Duration::from_millis(50);

@@ -13,8 +13,8 @@ use hyper::header::{CACHE_CONTROL, HeaderValue, LOCATION, ORIGIN, REFERRER_POLIC
 use hyper::{Method, Response, StatusCode};
 use posthouse_auth::providers::Denial;
 use posthouse_identity::oidc::Flow;
-use posthouse_node::clock::now_ms;
 use posthouse_node::session::logins::Proof;
+use posthouse_vhosts::clock::now_ms;
 use serde_json::json;
 
 use crate::http::access::{self, Needs};

@@ -3,11 +3,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::monitoring::statistics::Totals;
-use posthouse_node::monitoring::statistics::counts::Removed;
-use posthouse_node::session::channel_counts::DeliveryCounts;
-use posthouse_node::session::protocol::Protocol;
-use posthouse_node::vhost::activity::{Counted, SIZE_LIMITS};
+use posthouse_statistics::Totals;
+use posthouse_vhosts::connection::channel_counts::DeliveryCounts;
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::monitoring::counts::Removed;
+use posthouse_vhosts::vhost::activity::{Counted, SIZE_LIMITS};
 
 use super::View;
 use super::text::{Family, Kind, Text};

@@ -1,6 +1,6 @@
 //! Metrics of the shovels and upstreams whose links this node runs.
 
-use posthouse_node::links::status::LinkRow;
+use posthouse_link_plans::status::LinkRow;
 
 use super::View;
 use super::text::{Family, Kind, Text};
@@ -53,7 +53,7 @@ pub(super) fn write(text: &mut Text, view: &View) {
     fn labels(row: &LinkRow) -> [(&'static str, &str); 3] {
         [("vhost", &row.link.vhost), ("component", &row.link.component), ("name", &row.link.name)]
     }
-    let links = view.shared.broker.links().list();
+    let links = view.shared.facts.parts.links.list();
     if links.is_empty() {
         return;
     }

@@ -1,7 +1,7 @@
 //! Metrics for Prometheus: RabbitMQ's names, labels and types, so that its dashboards and alert rules work, and the
 //! broker's own beside them.
 //!
-//! A scrape reads the latest sample of the [statistics](posthouse_node::monitoring::statistics) and locks no queue,
+//! A scrape reads the latest sample of the [statistics](posthouse_statistics) and locks no queue,
 //! except for the sizes of the group `queue_metrics` and the ends of the streams that consumer groups read. Metrics of
 //! each queue are written as the client reads them.
 
@@ -9,7 +9,7 @@ use std::iter::once;
 use std::sync::Arc;
 
 use posthouse_admin::listings;
-use posthouse_node::monitoring::statistics::Sample;
+use posthouse_statistics::Sample;
 
 use crate::api::{Subject, sync_seconds};
 use crate::http::access::Needs::Monitoring;
@@ -77,7 +77,7 @@ struct View {
 
 impl View {
     fn of(call: &Call<'_>) -> Self {
-        let sample = call.broker().statistics().with_all_queues(call.broker());
+        let sample = call.parts().statistics.with_all_queues(call.broker());
         Self { shared: call.shared.clone(), sync_seconds: sync_seconds(&sample), sample }
     }
 }

@@ -5,10 +5,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use posthouse_node::memory::Purpose;
-use posthouse_node::monitoring::statistics::VhostStats;
 use posthouse_node::session::logins::LoginCounts;
-use posthouse_node::vhost::activity::Counted;
+use posthouse_statistics::VhostStats;
+use posthouse_vhosts::memory::Purpose;
+use posthouse_vhosts::vhost::activity::Counted;
 use sha2::{Digest, Sha256};
 
 use super::View;

@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering;
 
 use posthouse_admin::listings::ChannelRow;
 use posthouse_model::name::Name;
-use posthouse_node::monitoring::statistics::Sample;
-use posthouse_node::session::channel_counts::{DeliveryCounts, PublishCounts};
-use posthouse_node::session::connections::TrafficCounts;
-use posthouse_node::vhost::activity::Counted;
+use posthouse_statistics::Sample;
+use posthouse_vhosts::connection::channel_counts::{DeliveryCounts, PublishCounts};
+use posthouse_vhosts::connection::info::TrafficCounts;
+use posthouse_vhosts::vhost::activity::Counted;
 
 use super::View;
 use super::text::{Family, Kind, Text};

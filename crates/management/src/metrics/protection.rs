@@ -1,7 +1,7 @@
 //! Metrics of backups, of standbys, of scrubbing and of encryption at rest, if the node has any.
 
-use posthouse_node::lifecycle::encryption;
-use posthouse_node::repair::scrub;
+use posthouse_runtime::encryption;
+use posthouse_upkeep::repair::scrub;
 
 use super::View;
 use super::text::{Family, Kind, Text};
@@ -57,7 +57,7 @@ pub(super) fn write(text: &mut Text, view: &View) {
         }
     }
     if view.shared.broker.wal().is_some() {
-        let row = scrub::own_row(&view.shared.broker);
+        let row = scrub::own_row(&view.shared.broker, &view.shared.facts.parts.repairs);
         let values =
             [row.last_pass_at.unwrap_or(0) / 1000, row.scrubbed_bytes, row.repairs, row.damaged_blocks];
         for (family, value) in [LAST_PASS, SCRUBBED, REPAIRS, DAMAGED].into_iter().zip(values) {
@@ -74,7 +74,7 @@ pub(super) fn write(text: &mut Text, view: &View) {
     }
     if view.shared.broker.is_encrypted() {
         text.family(KEY_BYTES);
-        for row in encryption::own_rows(&view.shared.broker) {
+        for row in encryption::own_rows(&view.shared.broker, view.shared.facts.parts.objects()) {
             text.value(
                 KEY_BYTES.name,
                 &[("key", &row.key), ("state", &row.state)],

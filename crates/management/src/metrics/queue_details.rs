@@ -2,8 +2,8 @@
 
 use posthouse_admin::listings::{SizeColumns, StreamColumns};
 use posthouse_node::broker::Broker;
-use posthouse_node::monitoring::statistics::counts::{Counts, Stored};
-use posthouse_node::monitoring::statistics::{QueueStats, VhostStats};
+use posthouse_statistics::{QueueStats, VhostStats};
+use posthouse_vhosts::monitoring::counts::{Counts, Stored};
 
 use super::queues::Reading;
 use super::text::{Family, Kind, Text};

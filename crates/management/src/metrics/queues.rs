@@ -3,8 +3,8 @@
 use std::fmt::{self, Display, Formatter};
 
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::monitoring::statistics::QueueStats;
-use posthouse_node::monitoring::statistics::counts::Counts;
+use posthouse_statistics::QueueStats;
+use posthouse_vhosts::monitoring::counts::Counts;
 
 use super::View;
 use super::text::{Family, Kind, Text};

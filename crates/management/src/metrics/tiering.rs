@@ -7,7 +7,7 @@ use super::text::{Family, Kind, Text};
 use crate::api::status::tiering::own_row;
 
 pub(super) fn write(text: &mut Text, view: &View) {
-    let row = own_row(&view.shared.broker, &view.sample);
+    let row = own_row(&view.shared, &view.sample);
     if row.to.is_none() && row.problem.is_empty() {
         return;
     }

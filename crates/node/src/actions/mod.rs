@@ -3,15 +3,8 @@
 //!
 //! These calls block, and return when their result survives a restart. Change definitions by way of [`change`].
 
-pub mod access;
-pub mod convert;
-pub mod drain;
-pub mod forgetting;
 pub mod messages;
 pub mod parameters;
-pub mod pause;
-pub mod registry;
-pub(crate) mod replicate;
 pub mod set_policy;
 pub mod vhosts;
 
@@ -25,6 +18,14 @@ use posthouse_model::name::Name;
 use posthouse_model::policy::InvalidPolicy;
 use posthouse_storage::StorageError;
 use posthouse_storage::meta::MetaError;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::definitions::DefinitionsError;
+use posthouse_vhosts::monitoring::events;
+use posthouse_vhosts::monitoring::events::declarations::{PURGED, purge_fields};
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::all::VirtualHosts;
+use posthouse_vhosts::vhost::metadata::InvalidMetadata;
 
 use crate::broker::Broker;
 use crate::broker::accounts::Accounts;
@@ -32,14 +33,8 @@ use crate::broker::declare::DeleteIf;
 use crate::cluster::all_nodes::probing::probe_home;
 use crate::cluster::queues::unshared::{delete_unshared, purge_unshared};
 use crate::cluster::requests::format::CallError;
-use crate::definitions::DefinitionsError;
-use crate::monitoring::events;
-use crate::monitoring::events::declarations::{PURGED, purge_fields};
 use crate::session::client::Client;
 use crate::session::connections::Connections;
-use crate::vhost::VirtualHost;
-use crate::vhost::all::VirtualHosts;
-use crate::vhost::metadata::InvalidMetadata;
 
 /// Why an action failed.
 #[derive(Debug, thiserror::Error)]
@@ -257,4 +252,14 @@ pub fn operator(broker: &Arc<Broker>, vhost: &str) -> Result<Client> {
 /// The virtual host of that name.
 pub fn find_vhost(vhosts: &VirtualHosts, name: &str) -> Result<Arc<VirtualHost>> {
     vhosts.get(name).map_err(|_| AdminError::NoSuchVhost(name.to_owned()))
+}
+
+/// Waits until the changes of definitions so far are stored, and this node knows how they have ended.
+pub fn until_stored(broker: &Arc<Broker>) -> Reply<()> {
+    let (broker, settled) = (broker.clone(), broker.until_settled());
+    let needs = Positions { meta: broker.store().applied(), ..Positions::default() };
+    Reply::new(async move {
+        broker.until_passed(&Arc::default(), needs).await;
+        settled.await;
+    })
 }

@@ -5,57 +5,18 @@
 
 use posthouse_cluster::features::Feature;
 use posthouse_model::compatibility::{self, Compatibility};
-use posthouse_model::errors::BrokerError;
-use posthouse_model::limits::VhostLimits;
-use posthouse_model::policy::{Policy, PolicyKind};
+use posthouse_model::policy::PolicyKind;
+use posthouse_vhosts::definitions::records::{LIMITS, VHOST_LIMITS};
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::acls::ACL;
+use posthouse_vhosts::vhost::link_parameters::SWITCH;
+use posthouse_vhosts::vhost::validation::{Change, REGISTRY, REVISION};
 use serde_json::Value;
 
 use super::{AdminError, Result, find_vhost};
-use crate::actions::set_policy::{clear_policy, set_policy};
-use crate::actions::vhosts::{clear_vhost_limits, set_vhost_limits};
+use crate::actions::set_policy::clear_policy;
+use crate::actions::vhosts::clear_vhost_limits;
 use crate::broker::Broker;
-use crate::definitions::records::{LIMITS, VHOST_LIMITS};
-use crate::links::{self, SWITCH, UPSTREAM_SET};
-use crate::vhost::VirtualHost;
-use crate::vhost::acls::ACL;
-use crate::vhost::validation::{Change, REGISTRY, REVISION, SCHEMA, VALIDATION};
-
-/// Sets a parameter of a virtual host.
-pub fn set_parameter(broker: &Broker, vhost: &str, component: &str, name: &str, value: &Value) -> Result<()> {
-    if component == PolicyKind::User.component() {
-        return Err(AdminError::PolicyAsParameter("set"));
-    }
-    if component == PolicyKind::Operator.component() {
-        let kind = PolicyKind::Operator;
-        return set_policy(broker, vhost, kind, Policy::from_value(name, value, kind)?);
-    }
-    if matches!(component, ACL | SCHEMA | VALIDATION) {
-        check_name(component, name)?;
-        return change_checked(broker, vhost, Change { component, name, value: Some(value) });
-    }
-    if links::IS_BUILT && (links::COMPONENTS.contains(&component) || component == UPSTREAM_SET) {
-        check_name(component, name)?;
-        let checked = links::check(component, value).and_then(|plan| match plan {
-            Some(plan) if plan.speaks_amqp10() && !broker.services().all_have(Feature::Amqp10Shovels) => {
-                Err(BrokerError::OlderNode("shovels of AMQP 1.0").to_string())
-            }
-            Some(plan) => broker.links().check_hosts(&plan),
-            None => Ok(()),
-        });
-        checked.map_err(|problem| AdminError::Invalid(format!("{component} '{name}': {problem}")))?;
-        broker.keep_cluster_name();
-        return change_checked(broker, vhost, Change { component, name, value: Some(value) });
-    }
-    if component != VHOST_LIMITS {
-        return Err(AdminError::Invalid(format!("component {component} not found")));
-    }
-    if name != LIMITS {
-        return Err(AdminError::Invalid(format!(
-            "expected the name '{LIMITS}' for {component}, got '{name}'"
-        )));
-    }
-    set_vhost_limits(broker, vhost, VhostLimits::from_value(value)?)
-}
 
 /// Clears a parameter of a virtual host.
 pub fn clear_parameter(broker: &Broker, vhost: &str, component: &str, name: &str) -> Result<()> {
@@ -105,17 +66,8 @@ fn check_change(broker: &Broker, found: &VirtualHost, change: Change<'_>) -> Res
     Ok(())
 }
 
-fn check_name(component: &str, name: &str) -> Result<()> {
-    match (1..=255).contains(&name.len()) && !name.contains(char::is_control) {
-        true => Ok(()),
-        false => Err(AdminError::Invalid(format!(
-            "expected a {component} name of 1 to 255 bytes without control characters, got {name:.300?}"
-        ))),
-    }
-}
-
 /// Sets or removes a parameter that is no policy and no limit, unless a schema or rule would then not work.
-fn change_checked(broker: &Broker, vhost: &str, change: Change<'_>) -> Result<()> {
+pub fn change_checked(broker: &Broker, vhost: &str, change: Change<'_>) -> Result<()> {
     let (found, Change { component, name, value }) = (find_vhost(broker.vhosts(), vhost)?, change);
     check_change(broker, &found, change)?;
     let event = if value.is_some() { "parameter.set" } else { "parameter.cleared" };

@@ -3,13 +3,13 @@
 use posthouse_cluster::features::Feature;
 use posthouse_model::field::FieldValue;
 use posthouse_model::policy::{InvalidPolicy, Policy, PolicyKind};
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::monitoring::events::Events;
+use posthouse_vhosts::store::Store;
+use posthouse_vhosts::vhost::{VirtualHost, apply_policies, skipped_policies};
 
 use crate::actions::{AdminError, Result, find_vhost};
 use crate::broker::Broker;
-use crate::definitions::records;
-use crate::monitoring::events::Events;
-use crate::store::Store;
-use crate::vhost::{VirtualHost, apply_policies, skipped_policies};
 
 /// Adds a policy to a virtual host or replaces the one of that name, and applies it to existing objects.
 pub fn set_policy(broker: &Broker, vhost: &str, kind: PolicyKind, policy: Policy) -> Result<()> {

@@ -3,17 +3,17 @@
 use posthouse_model::limits::VhostLimits;
 use posthouse_model::name::Name;
 use posthouse_storage::meta::MetaTable;
+use posthouse_vhosts::definitions::conditions;
+use posthouse_vhosts::definitions::records::{self, LIMITS, VHOST_LIMITS};
+use posthouse_vhosts::monitoring::events::Events;
+use posthouse_vhosts::store::Store;
+use posthouse_vhosts::vhost::all::VirtualHosts;
+use posthouse_vhosts::vhost::metadata::{InvalidMetadata, VhostMetadata};
+use posthouse_vhosts::vhost::{Inner, VirtualHost};
 use serde_json::Value;
 
 use super::{AdminError, Result, find_vhost};
 use crate::broker::Broker;
-use crate::cluster::shared::conditions;
-use crate::definitions::records::{self, LIMITS, VHOST_LIMITS};
-use crate::monitoring::events::Events;
-use crate::store::Store;
-use crate::vhost::all::VirtualHosts;
-use crate::vhost::metadata::{InvalidMetadata, VhostMetadata};
-use crate::vhost::{Inner, VirtualHost};
 
 /// Adds a virtual host without permissions, with the JSON form of its metadata.
 pub fn add_vhost(broker: &Broker, name: &str, metadata: &Value) -> Result<()> {

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
-
-use crate::publish::quotas::account::Account;
+use posthouse_vhosts::quotas::account::Account;
 
 /// Accounts of users who had a quota while they were connected.
 #[derive(Debug, Default)]

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use posthouse_model::name::Name;
+use posthouse_vhosts::connection::reply::Reply;
 use serde::{Deserialize, Serialize};
 
 use crate::broker::Broker;
 use crate::broker::advertisements::LastAnswer;
 pub use crate::broker::advertisements::{Advertisement, Arrival, NodeAddress};
 use crate::cluster::requests::relay::{BRIEF_TIME, CallError, Command, SURVEY_TIME};
-use crate::session::reply::Reply;
 
 /// Asks a node for its listeners of a kind.
 #[derive(Serialize, Deserialize)]

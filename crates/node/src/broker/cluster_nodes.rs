@@ -1,13 +1,15 @@
 //! The nodes of the cluster that a broker belongs to.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use posthouse_vhosts::queue::expiry;
+use posthouse_vhosts::queue::update::update;
+use posthouse_vhosts::replication::groups::Groups;
+use posthouse_vhosts::replication::nodes::{Membership, Nodes};
+
 use crate::broker::Broker;
-use crate::cluster::nodes::{Membership, Nodes};
-use crate::cluster::replicated::groups::Groups;
-use crate::queue::expiry;
-use crate::queue::update::update;
 
 impl Broker {
     /// Joins a cluster. The ids of new queues identify the node that created them.
@@ -32,7 +34,7 @@ impl Broker {
     }
 
     /// Whether a node has [finished joining](Self::finish_joining).
-    pub(crate) fn has_joined(&self) -> bool {
+    pub fn has_joined(&self) -> bool {
         self.has_joined.get().is_some()
     }
 
@@ -102,5 +104,17 @@ impl Broker {
         }
         self.vhosts().list().iter().for_each(|vhost| self.open_ways_of_replies(vhost));
         Ok(())
+    }
+
+    /// Whether this node is about to remove itself from its cluster, so that a message would be lost with it.
+    #[inline]
+    pub fn is_being_removed(&self) -> bool {
+        self.services().groups().is_some_and(|it| it.placing.departure.is_removing.load(Ordering::SeqCst))
+    }
+
+    /// Whether some queues confirm apart from this broker's log: it is a node of a cluster, or uses a database.
+    #[inline]
+    pub fn has_lanes(&self) -> bool {
+        self.is_in_cluster() || self.shards.get().is_some()
     }
 }

@@ -21,7 +21,7 @@ impl Broker {
     }
 
     /// Chooses release 0.3 for the whole cluster, unless an operator or another node has made a choice.
-    pub(crate) fn keep_behaviour_of_0_3(&self) -> Result<(), MetaError> {
+    pub fn keep_behaviour_of_0_3(&self) -> Result<(), MetaError> {
         if self.parameters().look(PARAMETER, |_| ()).is_some() {
             return Ok(());
         }

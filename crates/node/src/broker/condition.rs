@@ -5,11 +5,11 @@ use std::sync::atomic::AtomicI64;
 use std::time::{Duration, Instant};
 
 use posthouse_model::sync::Mutex;
+use posthouse_vhosts::replication::groups::Groups;
+use posthouse_vhosts::replication::of_cluster::OfCluster;
 use tracing::{info, warn};
 
 use super::Broker;
-use crate::cluster::of_cluster::OfCluster;
-use crate::cluster::replicated::groups::Groups;
 
 /// A disk is slow if one sync takes longer.
 const SLOW_SYNC: Duration = Duration::from_secs(2);

@@ -4,9 +4,8 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::Serialize;
-
-use crate::vhost::VirtualHost;
 
 /// A consumer group.
 #[derive(Clone, Debug, Serialize)]

@@ -6,16 +6,16 @@ use std::sync::{Arc, Weak};
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::queue::role::COORDINATOR_PREFIX;
+use posthouse_vhosts::vhost::VirtualHost;
 
 use crate::broker::Broker;
 use crate::broker::consumer_groups::ConsumerGroups;
 use crate::broker::declare::QueueDeclaration;
 use crate::cluster::shared::claims::Claim;
-use crate::queue::role::COORDINATOR_PREFIX;
 use crate::session::client::Client;
-use crate::session::positions::Positions;
-use crate::session::reply::Reply;
-use crate::vhost::VirtualHost;
 
 /// The last letters of the streams' names. Consecutive letters give consecutive replication groups. Stored groups and
 /// transactional ids are found by their number, so it cannot change.

@@ -2,10 +2,10 @@
 
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
+use posthouse_vhosts::queue::handle::QueueHandle;
 
 use super::limits::Limits;
 use super::new_vhosts::VhostRule;
-use crate::queue::handle::QueueHandle;
 
 /// The broker's defaults.
 #[derive(Clone, Debug)]
@@ -36,6 +36,8 @@ pub struct Defaults {
     pub vhost_rules: Vec<VhostRule>,
     /// The limits across all virtual hosts.
     pub limits: Limits,
+    /// The hosts that shovels and federation may connect to; empty for any host.
+    pub link_hosts: Vec<String>,
 }
 
 impl Default for Defaults {
@@ -54,6 +56,7 @@ impl Default for Defaults {
             user_permissions: [".*"; 3].map(str::to_owned),
             vhost_rules: Vec::new(),
             limits: Limits::default(),
+            link_hosts: Vec::new(),
         }
     }
 }

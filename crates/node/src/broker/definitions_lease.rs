@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use posthouse_cluster::shared::LEASE;
 use posthouse_model::errors::BrokerError;
+use posthouse_vhosts::clock::steady_ns;
 use tracing::{info, warn};
 
 use super::Broker;
 use super::condition::Minority;
 use crate::broker::condition::Defect;
-use crate::clock::steady_ns;
 use crate::session::connections::Absence;
 
 /// How often a waiter checks the lease.

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::errors::BrokerError;
 use posthouse_storage::meta::MetaError;
+use posthouse_vhosts::database::Databases;
+use posthouse_vhosts::definitions::records;
 use tracing::{info, warn};
 
 use crate::broker::Broker;
-use crate::database::Databases;
-use crate::definitions::records;
 use crate::session::connections::Absence;
 
 /// The name of the parameter. Its value is the name of the standby.

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use posthouse_model::compatibility::CurrentCompatibility;
 use posthouse_model::field::FieldValue;
 use posthouse_model::sync::Mutex;
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::monitoring::events::Events;
+use posthouse_vhosts::store::Store;
 use serde_json::Value;
-
-use crate::definitions::records;
-use crate::monitoring::events::Events;
-use crate::store::Store;
 
 /// The global parameters, by name.
 #[derive(Debug)]
@@ -51,7 +50,7 @@ impl GlobalParameters {
     }
 
     /// Removes a global parameter; false when there is none of that name.
-    pub(crate) fn remove(&self, store: &Store, events: &Events, name: &str) -> bool {
+    pub fn remove(&self, store: &Store, events: &Events, name: &str) -> bool {
         let mut parameters = self.by_name.lock();
         let removed = parameters.remove(name).is_some();
         if removed {

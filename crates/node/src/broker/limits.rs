@@ -6,11 +6,11 @@
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::queue_kind::QueueKind;
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::vhost::VirtualHost;
 
 use crate::broker::Broker;
 use crate::broker::declare::{QueueDeclaration, with_default_type};
-use crate::queue::role::QueueRole;
-use crate::vhost::VirtualHost;
 
 /// The section `[limits]` of the settings. `None` allows any number.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -69,12 +69,7 @@ impl Broker {
     }
 
     /// Refuses a new queue of a disabled type. The caller holds no virtual host's lock.
-    pub(crate) fn check_queue_type(
-        &self,
-        vhost: &VirtualHost,
-        name: &str,
-        kind: &str,
-    ) -> Result<(), BrokerError> {
+    pub fn check_queue_type(&self, vhost: &VirtualHost, name: &str, kind: &str) -> Result<(), BrokerError> {
         if self.settings().defaults.limits.disabled_queue_types.contains(&kind) && is_new(vhost, name) {
             let reason = format!("\"{kind} is among limits.disabled_queue_types\"");
             return Err(BrokerError::invalid_argument(
@@ -87,14 +82,14 @@ impl Broker {
     }
 
     /// Refuses queues if those that do not exist yet would exceed the limit. The caller holds no virtual host's lock.
-    pub(crate) fn check_queue_limit(&self, vhost: &VirtualHost, names: &[&str]) -> Result<(), BrokerError> {
+    pub fn check_queue_limit(&self, vhost: &VirtualHost, names: &[&str]) -> Result<(), BrokerError> {
         let Some(limit) = self.settings().defaults.limits.queues else { return Ok(()) };
         let added = names.iter().filter(|name| is_new(vhost, name)).count();
         check("queues", limit, added, || self.vhosts().list().iter().map(|it| it.queue_count()).sum())
     }
 
     /// Refuses a new exchange at the limit. The caller holds no virtual host's lock.
-    pub(crate) fn check_exchange_limit(&self, vhost: &VirtualHost, name: &str) -> Result<(), BrokerError> {
+    pub fn check_exchange_limit(&self, vhost: &VirtualHost, name: &str) -> Result<(), BrokerError> {
         let Some(limit) = self.settings().defaults.limits.exchanges else { return Ok(()) };
         check("exchanges", limit, usize::from(!vhost.has_exchange(name)), || {
             self.vhosts().list().iter().map(|it| it.with_topology(|topology| topology.exchange_count())).sum()

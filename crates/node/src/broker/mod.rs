@@ -6,13 +6,30 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use posthouse_auth::authorities::Authorities;
 use posthouse_model::errors::BrokerError;
-use posthouse_model::ids::Lsn;
-use posthouse_model::ids::QueueId;
+use posthouse_model::ids::{Lsn, QueueId};
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, MutexGuard, RwLock};
-use posthouse_storage::meta::{MetaPos, MetaWaiter};
+use posthouse_storage::meta::MetaPos;
 use posthouse_storage::segment::SegmentStore;
 use posthouse_storage::wal::Wal;
+use posthouse_vhosts::connection::info::ConnectionInfo;
+use posthouse_vhosts::connection::positions::{Awaited, Positions};
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::database::Databases;
+use posthouse_vhosts::memory::MemoryUse;
+use posthouse_vhosts::monitoring::events::Events;
+use posthouse_vhosts::queue::dead_letter_requests::DeadLetterRequests;
+use posthouse_vhosts::queue::paging::pager::Pager;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::replication::groups::Groups;
+use posthouse_vhosts::replication::nodes::{Membership, Nodes};
+use posthouse_vhosts::replication::of_cluster::OfCluster;
+use posthouse_vhosts::schedule::ScheduleWaker;
+use posthouse_vhosts::store::Store;
+use posthouse_vhosts::vhost::all::VirtualHosts;
+use posthouse_vhosts::vhost::claims::Claims;
+use posthouse_vhosts::vhost::unknown_arguments::UnknownArguments;
+use posthouse_vhosts::workers::Workers;
 
 use crate::broker::accounts::Accounts;
 use crate::broker::advertisements::Advertised;
@@ -24,39 +41,20 @@ use crate::broker::retained_topics::RetainedTopics;
 use crate::broker::thresholds::Thresholds;
 use crate::cluster::absence::Absences;
 use crate::cluster::converting::Remainders;
-use crate::cluster::moves::QueueMoves;
-use crate::cluster::nodes::{Membership, Nodes};
-use crate::cluster::of_cluster::OfCluster;
+use crate::cluster::moving::QueueMoves;
 use crate::cluster::remote::Shards;
 use crate::cluster::remote::deleted::DeletedQueues;
-use crate::cluster::replicated::groups::Groups;
 use crate::cluster::requests::Requests;
 use crate::cluster::shared::Definitions;
 use crate::commit::own::Commits;
-use crate::database::Databases;
-use crate::links::status::Links;
+use crate::lifecycle::extension::Extension;
 use crate::log::shared::Logs;
-use crate::memory::MemoryUse;
-use crate::monitoring::events::Events;
 use crate::monitoring::spans::SpanSink;
-use crate::monitoring::statistics::Statistics;
-use crate::queue::dead_letter_requests::DeadLetterRequests;
-use crate::queue::paging::pager::Pager;
-use crate::queue::services::Services;
-use crate::repair::state::Repairs;
-use crate::session::connections::{ConnectionInfo, Connections};
+use crate::session::connections::Connections;
 use crate::session::consuming::deadlines::Deadlines;
 use crate::session::logins::Logins;
-use crate::session::positions::{Awaited, Positions};
-use crate::session::waker::SessionWaker;
-use crate::store::Store;
 use crate::transfer::Mover;
 use crate::transfer::late::LateMoves;
-use crate::transfer::schedule::ScheduleWaker;
-use crate::vhost::all::VirtualHosts;
-use crate::vhost::claims::Claims;
-use crate::vhost::unknown_arguments::UnknownArguments;
-use crate::workers::Workers;
 
 pub mod accounts;
 pub mod advertised;
@@ -68,18 +66,22 @@ mod compatibility;
 pub mod condition;
 pub mod consumer_groups;
 pub mod coordinators;
+pub mod databases;
 pub mod declare;
 pub mod defaults;
 pub mod definitions_lease;
 pub mod demoted;
 pub mod global_parameters;
+pub(crate) mod keys;
 pub mod limits;
 pub(crate) mod low_disks;
 pub mod new_vhosts;
 pub mod restored;
 pub mod retained_topics;
 mod schedules;
+pub(crate) mod staged;
 pub mod thresholds;
+pub mod untiered;
 mod virtual_hosts;
 mod watching;
 
@@ -135,9 +137,6 @@ pub struct Broker {
     vhosts: VirtualHosts,
     connections: Connections,
     logins: Logins,
-    /// The damage that this node has found, and its repair.
-    pub repairs: Repairs,
-    statistics: Statistics,
     alarms: Alarms,
     low_disks: low_disks::LowDisks,
     thresholds: Thresholds,
@@ -161,7 +160,6 @@ pub struct Broker {
     consumer_groups: OnceLock<Weak<dyn ConsumerGroups>>,
     /// The sink for spans of traced messages; absent unless span export is enabled.
     spans: OnceLock<SpanSink>,
-    links: Links,
     pub(crate) logs: Logs,
     /// Absent unless the audit log is on.
     audit: OnceLock<Arc<posthouse_audit::log::AuditLog>>,
@@ -172,23 +170,23 @@ pub struct Broker {
     /// Queues whose deletion was interrupted, until the cluster's nodes agree on it.
     pub(crate) interrupted_deletions: Mutex<BTreeMap<(String, String), QueueId>>,
     /// What depends on nodes that are out of reach.
-    pub(crate) absences: OfCluster<Absences>,
+    pub absences: OfCluster<Absences>,
     /// Queues that other nodes may still send messages to, in a cluster.
-    pub(crate) deleted_queues: OfCluster<DeletedQueues>,
+    pub deleted_queues: OfCluster<DeletedQueues>,
     /// Commits that involve other logs than this broker's.
-    pub(crate) commits: OfCluster<Commits>,
+    pub commits: OfCluster<Commits>,
     /// Moves that a database has yet to answer.
     late_moves: LateMoves,
     /// Queues that replicated ones have replaced, in a cluster.
-    pub(crate) remainders: OfCluster<Remainders>,
+    pub remainders: OfCluster<Remainders>,
     /// The queues that move between replication groups.
-    pub(crate) queue_moves: OfCluster<QueueMoves>,
+    pub queue_moves: OfCluster<QueueMoves>,
     /// Queues grouped by their leader, in a cluster.
-    pub(crate) shards: OfCluster<Shards>,
+    pub shards: OfCluster<Shards>,
     /// Commands for other nodes and from them, in a cluster.
-    pub(crate) requests: OfCluster<Arc<Requests>>,
-    /// Registers the commands of the crates above when `requests` is set.
-    pub(crate) serve_commands: OfCluster<fn(&Arc<Self>)>,
+    pub requests: OfCluster<Arc<Requests>>,
+    /// The crates above this one.
+    pub(crate) extension: OnceLock<Arc<dyn Extension>>,
     /// Grants the use of deduplication windows and histories, in a cluster.
     pub(crate) exchange_claims: OfCluster<Box<dyn Claims>>,
     /// Set when a starting node has the cluster's definitions, and its replicas run.
@@ -222,7 +220,7 @@ impl Broker {
         let messages = store.storage().map(|storage| &storage.messages);
         let compatibility = compatibility::initial(&settings);
         let parameters = GlobalParameters::new(compatibility.clone());
-        let services = Services::new(
+        let mut services = Services::new(
             messages,
             (groups, databases),
             pager,
@@ -231,6 +229,7 @@ impl Broker {
             cache_bytes,
             compatibility,
         );
+        services.awaits_batches |= cfg!(test);
         services.memory().set_watermark(settings.memory_watermark_bytes);
         Self {
             thresholds: Thresholds::new(settings.memory_watermark_bytes, settings.disk_free_limit_bytes),
@@ -243,8 +242,6 @@ impl Broker {
             vhosts: VirtualHosts::default(),
             connections: Connections::default(),
             logins: Logins::default(),
-            repairs: Repairs::default(),
-            statistics: Statistics::default(),
             alarms: Alarms::default(),
             low_disks: low_disks::LowDisks::default(),
             condition: condition::Condition::default(),
@@ -261,7 +258,6 @@ impl Broker {
             retained: OnceLock::new(),
             consumer_groups: OnceLock::new(),
             spans: OnceLock::new(),
-            links: Links::default(),
             logs: Logs::default(),
             audit: OnceLock::new(),
             on_fatal: OnceLock::new(),
@@ -275,7 +271,7 @@ impl Broker {
             queue_moves: OfCluster::new(),
             shards: OfCluster::new(),
             requests: OfCluster::new(),
-            serve_commands: OfCluster::new(),
+            extension: OnceLock::new(),
             exchange_claims: OfCluster::new(),
             has_joined: OfCluster::new(),
             membership: OfCluster::new(),
@@ -290,7 +286,7 @@ impl Broker {
     }
 
     /// Ends the process because the disk has failed: durability can no longer be guaranteed.
-    pub(crate) fn fatal(&self, problem: &str) {
+    pub fn fatal(&self, problem: &str) {
         if let Some(on_fatal) = self.on_fatal.get() {
             on_fatal(problem);
         }
@@ -345,11 +341,6 @@ impl Broker {
         &self.events
     }
 
-    /// Counts and rates of queues and connections.
-    pub fn statistics(&self) -> &Statistics {
-        &self.statistics
-    }
-
     /// Users and their permissions.
     pub fn authorities(&self) -> &Arc<Authorities> {
         &self.authorities
@@ -380,11 +371,6 @@ impl Broker {
         }
     }
 
-    /// The shovels and federation links that this node runs.
-    pub fn links(&self) -> &Links {
-        &self.links
-    }
-
     /// The cluster's permanent id; a standalone broker has none.
     pub fn cluster_id(&self) -> Option<&str> {
         Some(&self.membership()?.identity().id)
@@ -402,7 +388,7 @@ impl Broker {
     }
 
     /// The parts that move messages between queues.
-    pub(crate) fn mover(&self) -> Mover<'_> {
+    pub fn mover(&self) -> Mover<'_> {
         let Self {
             services,
             vhosts,
@@ -487,7 +473,7 @@ impl Broker {
     }
 
     /// Takes the lock that serializes operators' changes.
-    pub(crate) fn lock_changes(&self) -> MutexGuard<'_, ()> {
+    pub fn lock_changes(&self) -> MutexGuard<'_, ()> {
         self.changing.lock()
     }
 
@@ -542,11 +528,5 @@ impl Broker {
     /// Removes a closed connection.
     pub fn connection_closed(&self, info: &ConnectionInfo) {
         self.connections.remove(info.id);
-    }
-}
-
-impl MetaWaiter for SessionWaker {
-    fn committed(&self, _pos: MetaPos) {
-        self.position_passed();
     }
 }

@@ -3,12 +3,12 @@
 use posthouse_model::limits::VhostLimits;
 use posthouse_model::policy::{Policy, PolicyKind};
 use posthouse_model::text::pattern::Pattern;
+use posthouse_vhosts::vhost::apply_policies;
 
 use crate::actions::set_policy::put_policy;
 use crate::actions::vhosts::put_vhost_limits;
 use crate::actions::{Result, find_vhost};
 use crate::broker::Broker;
-use crate::vhost::apply_policies;
 
 /// A default for the new virtual hosts whose names match a pattern.
 #[derive(Clone, PartialEq, Debug)]

@@ -3,9 +3,9 @@
 //! it too.
 
 use posthouse_storage::meta::{MetaError, MetaOp};
+use posthouse_vhosts::definitions::records;
 
 use crate::broker::Broker;
-use crate::definitions::records;
 
 /// The name of the parameter. Its value is the id of the backup, or `standby`.
 pub const PARAMETER: &str = "restored_from_backup";

@@ -4,10 +4,9 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use posthouse_model::ids::Seq;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::Serialize;
-
-use crate::queue::handle::QueueHandle;
-use crate::vhost::VirtualHost;
 
 /// Limit of topics counted below a row.
 pub const COUNTED_MAX: usize = 1_000;

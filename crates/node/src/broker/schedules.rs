@@ -5,15 +5,15 @@ use std::sync::Arc;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::queue::handle::{Machine, QueueDefinition, QueueHandle, SHARED_SCHEDULE};
+use posthouse_vhosts::queue::setup::QueueSetup;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::schedule::{QUEUE_NAME, Schedule};
+use posthouse_vhosts::vhost::{Inner, VirtualHost};
 
 use crate::broker::Broker;
-use crate::clock::now_ms;
-use crate::cluster::replicated::GroupId;
-use crate::definitions::records;
-use crate::queue::handle::{Machine, QueueDefinition, QueueHandle, SHARED_SCHEDULE};
-use crate::queue::setup::QueueSetup;
-use crate::transfer::schedule::{QUEUE_NAME, Schedule};
-use crate::vhost::{Inner, VirtualHost};
 
 impl Broker {
     /// Returns this node's own schedule of a virtual host, which is created with its first message.
@@ -39,10 +39,7 @@ impl Broker {
     ///
     /// # Errors
     /// When the virtual host is deleted.
-    pub(crate) fn shared_schedule_of(
-        &self,
-        vhost: &VirtualHost,
-    ) -> Result<Option<Arc<Schedule>>, BrokerError> {
+    pub fn shared_schedule_of(&self, vhost: &VirtualHost) -> Result<Option<Arc<Schedule>>, BrokerError> {
         let Some((groups, membership)) = self.services().groups().zip(self.membership()) else {
             return Ok(None);
         };

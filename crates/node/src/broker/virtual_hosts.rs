@@ -9,17 +9,17 @@ use posthouse_model::name::Name;
 use posthouse_model::policy::PolicyKind;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_storage::meta::{MetaOp, MetaTable};
+use posthouse_vhosts::definitions::conditions;
+use posthouse_vhosts::definitions::declarations::DeclarationId;
+use posthouse_vhosts::definitions::records::{self, LIMITS, VHOST_LIMITS};
+use posthouse_vhosts::store::auth_op;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::metadata::VhostMetadata;
+use posthouse_vhosts::vhost::policies::Policies;
 
 use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
-use crate::cluster::shared::conditions;
-use crate::definitions::declarations::DeclarationId;
-use crate::definitions::records::{self, LIMITS, VHOST_LIMITS};
-use crate::monitoring::events::publisher;
-use crate::store::auth_op;
-use crate::vhost::VirtualHost;
-use crate::vhost::metadata::VhostMetadata;
-use crate::vhost::policies::Policies;
+use crate::monitoring::publisher;
 
 impl Broker {
     /// The virtual host of that name, or the error of `connection.open`.

@@ -2,13 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
+use posthouse_platform::own_usage;
 use posthouse_storage::reserve::Reserve;
 use posthouse_storage::wal::{DiskState, Shortage};
+use posthouse_vhosts::replication::groups::Groups;
 
 use super::Broker;
 use super::thresholds::{Thresholds, budget_below};
-use crate::cluster::replicated::groups::Groups;
-use crate::monitoring::statistics::process;
 
 impl Broker {
     /// The limits at which publishers are blocked.
@@ -67,7 +67,7 @@ impl Broker {
     /// Sets the memory alarm as soon as a publisher crosses the watermark: a fast one sends 100 MB until the next
     /// [`Self::watch`], which is what clears the alarm.
     #[inline]
-    pub(crate) fn watch_memory(&self) {
+    pub fn watch_memory(&self) {
         if self.alarms.may_exceed_memory(self.memory().bytes(), self.thresholds.watermark_bytes())
             && !self.alarms.memory()
             && self.is_over_watermark()
@@ -80,7 +80,7 @@ impl Broker {
     fn is_over_watermark(&self) -> bool {
         let watermark_bytes = self.thresholds.watermark_bytes();
         watermark_bytes == 0
-            || self.alarms.measure_memory(self.memory().bytes(), watermark_bytes, process::held_memory_bytes)
+            || self.alarms.measure_memory(self.memory().bytes(), watermark_bytes, held_memory_bytes)
     }
 
     fn notify_alarms(&self, before: Option<&'static str>, disk_free_bytes: Option<u64>) {
@@ -116,4 +116,10 @@ impl Broker {
             || self.wal().is_some_and(|wal| wal.is_congested())
             || self.services().groups().is_some_and(Groups::is_congested)
     }
+}
+
+/// Returns the bytes that the process has in RAM and in swap space; none where that is unknown.
+pub(crate) fn held_memory_bytes() -> Option<usize> {
+    let usage = own_usage()?;
+    usize::try_from(usage.resident_bytes + usage.swapped_bytes.unwrap_or_default()).ok()
 }

@@ -3,21 +3,16 @@
 
 pub mod absence;
 pub mod all_nodes;
-pub mod balancing;
-pub(crate) mod batches;
-pub(crate) mod converting;
+pub mod converting;
 pub(crate) mod exchanges;
 pub mod features;
-pub mod moves;
-pub mod nodes;
-pub mod of_cluster;
+pub mod moving;
 pub mod protocol_8;
 pub mod queues;
 pub mod remote;
 pub mod replicated;
 pub mod requests;
 pub mod shared;
-pub mod upgrade_warning;
 
 /// Whether a broker of this build can be a node of a cluster.
 pub const IS_BUILT: bool = cfg!(feature = "cluster");

@@ -9,22 +9,23 @@ use futures_util::future::join_all;
 use posthouse_cluster::features::Feature;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::QueueId;
+use posthouse_vhosts::commit::parts::{Batch, CommitId, Part, Place};
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::memory::{Charge, CommitTurn, Role};
+use posthouse_vhosts::queue::handle::QueueHandle;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use super::{Answer, Batch, CommitId, Order, Part, Place, Step, decider};
+use super::{Answer, Order, Step, decider};
 use crate::broker::Broker;
 use crate::cluster::remote::Shards;
 use crate::cluster::requests::BACKOFF;
 use crate::cluster::requests::format::{Request, decode};
 use crate::cluster::requests::relay::{BRIEF_TIME, CallError, CallResult, Command, SUCCESSOR_TIME, request};
 use crate::cluster::requests::serving::register;
-use crate::memory::{Charge, CommitTurn, Role};
 use crate::publish::Collected;
-use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 use crate::session::consuming::settling::Settling;
-use crate::session::positions::Positions;
 
 /// How long a commit waits for a node whose queues it needs. For a replication group or a database it waits as long
 /// as its client does.

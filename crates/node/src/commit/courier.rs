@@ -8,18 +8,16 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use posthouse_model::sync::Mutex;
+use posthouse_vhosts::commit::parts::{CommitId, PATIENCE, Part, Place};
+use posthouse_vhosts::queue::handle::QueueHandle;
 use tokio::time::sleep;
 
 use super::coordinating::{call, is_down};
 use super::serving::time_for;
-use super::{Answer, CommitId, Order, Part, Place, Step};
+use super::{Answer, Order, Step};
 use crate::broker::Broker;
 use crate::cluster::requests::BACKOFF;
 use crate::cluster::requests::relay::CallError;
-use crate::queue::handle::QueueHandle;
-
-/// How long another place may hold up the thread for a small step. A ticket lasts longer.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(3);
 
 /// What the thread keeps from one commit to the next.
 #[derive(Debug)]

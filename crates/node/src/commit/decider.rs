@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use posthouse_cluster::size::is_single;
 use posthouse_database::address::Address;
+use posthouse_vhosts::commit::parts::{Part, Place};
+use posthouse_vhosts::replication::ids::GroupId;
 
-use super::{Part, Place};
 use crate::broker::Broker;
-use crate::cluster::replicated::GroupId;
 
 /// Returns one of the places of `parts`, or a replication group that only keeps the decision; none without parts.
 pub(super) fn choose(broker: &Broker, parts: &BTreeMap<Place, Part>) -> Option<Place> {

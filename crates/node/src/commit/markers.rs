@@ -11,19 +11,22 @@
 use bytes::Bytes;
 use posthouse_storage::engine::OWN_NOTES;
 use posthouse_storage::engine::trace::{CHANGES_BEGIN, CHANGES_END};
+use posthouse_vhosts::commit::parts::CommitId;
+use posthouse_vhosts::database::{DEFAULT, group_of, is_database};
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::lanes;
+use posthouse_vhosts::replication::recorder::Recorder;
 
-use super::CommitId;
-use crate::cluster::replicated::recorder::Recorder;
-use crate::cluster::replicated::{GroupId, lanes};
-use crate::database::{DEFAULT, group_of, is_database};
-use crate::queue::services::Services;
-
-pub(super) const IN_DATABASE: &[u8] = b"commitd";
-pub(super) const FORGOTTEN: &[u8] = b"commitf";
-pub(super) const LAST_IN_DATABASE: &[u8] = b"commitl";
+/// The key prefix of the note that a commit takes effect in the database next.
+pub const IN_DATABASE: &[u8] = b"commitd";
+/// The key prefix of the note that the database forgets a decision next.
+pub const FORGOTTEN: &[u8] = b"commitf";
+/// The key of the note with the last commit that has taken effect in the database.
+pub const LAST_IN_DATABASE: &[u8] = b"commitl";
 
 /// The id of all commits that are one record in the log of their session's node.
-pub(crate) const LOCAL: CommitId = 0;
+pub const LOCAL: CommitId = 0;
 
 /// What a record means to a copy.
 #[derive(Clone, Copy, Debug)]
@@ -73,6 +76,6 @@ pub(super) fn put(recorder: &mut Recorder<'_>, group: Option<GroupId>, key: &[u8
 }
 
 /// Returns the id in a key of this kind.
-pub(super) fn read(key: &[u8], kind: &[u8]) -> Option<CommitId> {
+pub fn read(key: &[u8], kind: &[u8]) -> Option<CommitId> {
     key.strip_prefix(kind)?.try_into().ok().map(CommitId::from_le_bytes)
 }

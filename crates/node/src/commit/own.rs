@@ -7,11 +7,10 @@ use posthouse_model::ids::Seq;
 use posthouse_model::sync::Mutex;
 use posthouse_storage::checkpoint::QueueState;
 use posthouse_storage::engine::OWN_NOTES;
-
-use super::book::Book;
-use super::{CommitId, Place};
-use crate::queue::capacity::Reservations;
-use crate::queue::handle::QueueHandle;
+use posthouse_vhosts::commit::book::Book;
+use posthouse_vhosts::commit::parts::{CommitId, Place};
+use posthouse_vhosts::queue::capacity::Reservations;
+use posthouse_vhosts::queue::handle::QueueHandle;
 
 /// Deliveries of one queue.
 pub(super) type OfQueue = (Arc<QueueHandle>, Vec<(Seq, Seq)>);
@@ -24,7 +23,7 @@ pub(super) type Decisions = Vec<(CommitId, Vec<Place>)>;
 
 /// A node's own state of commits. Its locks are leaves.
 #[derive(Default)]
-pub(crate) struct Commits {
+pub struct Commits {
     /// That of its log.
     pub(crate) book: Book,
     /// Those that it coordinates.
@@ -47,7 +46,7 @@ pub(super) struct Claim {
 
 impl Commits {
     /// The notes of the node's log for a checkpoint, if there are any.
-    pub(crate) fn state(&self) -> Option<QueueState> {
+    pub fn state(&self) -> Option<QueueState> {
         let notes = self.book.notes();
         (!notes.is_empty()).then(|| QueueState::of_notes(OWN_NOTES, notes))
     }

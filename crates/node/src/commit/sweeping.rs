@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_vhosts::commit::book::{Book, Overdue};
+use posthouse_vhosts::commit::parts::{Head, Place};
+use posthouse_vhosts::database::Databases;
 use tracing::warn;
 
-use super::book::{Book, Overdue};
 use super::coordinating::{request_of, send};
-use super::{Answer, Head, Place, Step};
+use super::{Answer, Step};
 use crate::broker::Broker;
 use crate::cluster::requests::relay::{BRIEF_TIME, CallError};
-use crate::database::Databases;
 
 /// A node that is still unknown after this time has left the cluster. Earlier it may just have joined.
 const UNKNOWN_TIME: Duration = Duration::from_secs(60);

@@ -10,12 +10,12 @@ use posthouse_storage::StorageError;
 use posthouse_storage::checkpoint::{BlockRef, QueueState};
 use posthouse_storage::engine::{ChunkSink, LiveChunk, QueueOwner};
 use posthouse_storage::segment::{Class, Location, is_gone};
+use posthouse_vhosts::clock;
+use posthouse_vhosts::queue::handle::{Machine, QueueHandle};
+use posthouse_vhosts::queue::{paging, streams};
 
 use crate::broker::Broker;
-use crate::clock;
 use crate::commit::own::Commits;
-use crate::queue::handle::{Machine, QueueHandle};
-use crate::queue::{paging, streams};
 
 impl QueueOwner for Broker {
     fn collect(&self, below: Lsn, sink: ChunkSink<'_>) -> Result<(), StorageError> {

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::queue::expiry;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::mqtt_names::is_session;
+use posthouse_vhosts::queue::update::update;
+use posthouse_vhosts::workers::Stopping;
+
 use crate::broker::Broker;
 use crate::broker::declare::mqtt_groups;
-use crate::clock::now_ms;
-use crate::queue::expiry;
-use crate::queue::handle::QueueHandle;
-use crate::queue::mqtt_names::is_session;
-use crate::queue::update::update;
-use crate::workers::Stopping;
 
 /// Queues that are due within this time are handled together.
 const PAUSE: Duration = Duration::from_millis(5);

@@ -2,9 +2,7 @@
 
 pub mod checkpoint;
 pub(crate) mod due_queues;
-pub mod encryption;
-mod former_topics;
+pub mod extension;
 mod paging_threads;
 pub mod start;
 mod transfer_threads;
-pub mod warnings;

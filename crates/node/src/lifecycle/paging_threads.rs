@@ -7,16 +7,15 @@ use std::time::Duration;
 
 use posthouse_model::sync::RwLock;
 use posthouse_storage::segment::SegmentStore;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::paging::pager::{Excess, Work};
+use posthouse_vhosts::queue::paging::stream_cache::{self, ROOM_PERIOD, Turns};
+use posthouse_vhosts::queue::paging::{page_in, page_out};
+use posthouse_vhosts::queue::tier::fetcher::{Fetcher, REVIEW_PERIOD, Turn};
+use posthouse_vhosts::queue::update::update_current;
+use posthouse_vhosts::workers::Stopping;
 
 use crate::broker::Broker;
-use crate::log::uploading;
-use crate::queue::handle::QueueHandle;
-use crate::queue::paging::pager::{Excess, Work};
-use crate::queue::paging::stream_cache::{self, ROOM_PERIOD, Turns};
-use crate::queue::paging::{page_in, page_out};
-use crate::queue::tier::fetcher::{Fetcher, REVIEW_PERIOD, Turn};
-use crate::queue::update::update_current;
-use crate::workers::Stopping;
 
 /// Pause after the windows of streams could not be written. Their publishers wait meanwhile.
 const TRIM_AGAIN_AFTER: Duration = Duration::from_millis(250);
@@ -61,11 +60,11 @@ pub(crate) fn start(work: Work, broker: &Arc<Broker>, segments: Arc<SegmentStore
         let weak = Arc::downgrade(broker);
         broker.workers().spawn("fetch", move |stopping| fetch_in_turns(&weak, &fetch, stopping))?;
     }
-    uploading::start(broker)
+    Ok(())
 }
 
 fn fetch_in_turns(broker: &Weak<Broker>, turns: &Receiver<Turn>, stopping: &Stopping) {
-    let mut fetcher = Fetcher::new();
+    let mut fetcher = Fetcher::default();
     while !stopping.is_requested() {
         let turn = turns.recv_timeout(REVIEW_PERIOD).ok();
         let Some(broker) = broker.upgrade() else { return };

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
+use posthouse_vhosts::queue::dead_letter_requests::Request;
+use posthouse_vhosts::workers::Workers;
+
 use crate::broker::Broker;
 use crate::commit::courier::Courier;
 use crate::publish::owners::KnownOwners;
-use crate::queue::dead_letter_requests::Request;
 use crate::transfer::{dead_letters, schedule};
-use crate::workers::Workers;
 
 /// Pause while the log has too much to write.
 const CONGESTED_PAUSE: Duration = Duration::from_millis(5);
@@ -72,7 +73,7 @@ pub(super) fn start_schedules(broker: &Arc<Broker>) -> std::io::Result<()> {
 fn hand_on_doubtful(broker: &Broker) {
     for vhost in broker.vhosts().list().into_iter().filter(|_| broker.is_in_cluster()) {
         if let Some((own, shared)) = vhost.schedule().zip(vhost.shared_schedule()) {
-            own.hand_on_doubtful(broker.mover(), &shared);
+            schedule::leaving::hand_on_doubtful(&own, broker.mover(), &shared);
         }
     }
 }

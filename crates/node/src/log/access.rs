@@ -5,13 +5,13 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use posthouse_model::errors::BrokerError;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::partitions::partition_name;
 
 use super::Log;
+use crate::log::leftovers::{self, Reuse};
 use crate::session::client::Client;
 use crate::session::permissions::{Operation, Readable};
-use crate::topics::leftovers::{self, Reuse};
-use crate::topics::super_streams::partition_name;
-use crate::vhost::VirtualHost;
 
 /// A log to which a client may append one batch. Its messages count as published to an exchange with a key: the default
 /// exchange and the stream's name, or a super stream and the key of the partition.

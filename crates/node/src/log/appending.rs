@@ -9,18 +9,18 @@ use posthouse_model::message::record::{FIXED_BYTES, FLAG_PERSISTENT, stamp};
 use posthouse_model::message::section;
 use posthouse_queue::chunks::Persistence;
 use posthouse_storage::wal::Payload;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::queue::handle::QueueState;
+use posthouse_vhosts::queue::update::Effects;
+use posthouse_vhosts::replication::recorder::Recorder;
+use posthouse_vhosts::vhost::activity::Sizes;
+use posthouse_vhosts::vhost::validation::rules::Check;
 
 use super::pieces::Pieces;
 use super::{Appendable, Log, LogResult, Producer, Stream};
-use crate::cluster::replicated::recorder::Recorder;
 use crate::publish::publishing::{Message, Publishing};
 use crate::publish::{check_properties, enqueue, route_bytes};
-use crate::queue::handle::QueueState;
-use crate::queue::update::Effects;
 use crate::session::client::Client;
-use crate::session::reply::Reply;
-use crate::vhost::activity::Sizes;
-use crate::vhost::validation::rules::Check;
 
 /// No message is added to a batch of this size. It must fit into one record of the log, and one frame of a link.
 const BATCH_BYTES_MAX: usize = 256 << 20;

@@ -16,17 +16,17 @@ use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::Record;
 use posthouse_queue::delivery::run::Run;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::connection::waker::{Inbox, SessionWaker};
+use posthouse_vhosts::workers::Stopping;
 use tracing::error;
 
 use super::reading::{PORTION, woken, yield_once};
 use super::{Log, LogResult};
 use crate::broker::Broker;
-use crate::clock::now_ms;
 use crate::publish::publishing::Publishing;
 use crate::session::client::Client;
-use crate::session::reply::Reply;
-use crate::session::waker::{Inbox, SessionWaker};
-use crate::workers::Stopping;
 
 /// How often full queues, alarms and throttled queues are tried again.
 const RETRY: Duration = Duration::from_millis(100);

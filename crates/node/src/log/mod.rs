@@ -10,13 +10,13 @@
 mod access;
 mod appending;
 pub(crate) mod forwarding;
+pub mod leftovers;
 mod pieces;
 mod reading;
 pub(crate) mod relaying;
 mod removing;
 pub(crate) mod shared;
 mod surveying;
-pub(crate) mod uploading;
 mod watching;
 
 use std::sync::Arc;
@@ -31,20 +31,19 @@ use posthouse_queue::stream::replication::Proposed;
 pub use posthouse_queue::stream::table::Entry;
 pub use posthouse_queue::stream::transactions::Turn;
 use posthouse_storage::segment::Location;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::connection::waker::{ConsumerWaker, SessionWaker};
+use posthouse_vhosts::definitions::declarations::DeclarationId;
+use posthouse_vhosts::queue::handle::{QueueHandle, QueueState};
+use posthouse_vhosts::queue::update::Effects;
+use posthouse_vhosts::replication::recorder::Recorder;
+use posthouse_vhosts::replication::seals::Seal;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::departures::Generation;
 use serde::{Deserialize, Serialize};
 
 use crate::broker::Broker;
-use crate::cluster::moves::seals::Seal;
-use crate::cluster::replicated::recorder::Recorder;
-use crate::definitions::declarations::DeclarationId;
-use crate::queue::handle::{QueueHandle, QueueState};
-use crate::queue::update::Effects;
-use crate::session::positions::Positions;
-use crate::session::reply::Reply;
-use crate::session::waker::{ConsumerWaker, SessionWaker};
-use crate::vhost::VirtualHost;
-use crate::vhost::departures::Generation;
-
 pub(crate) use access::Topics;
 pub use access::{Appendable, Denial, Partitions, Searchable, TopicPermit, Trimmable};
 pub(crate) use appending::Appended;
@@ -337,12 +336,13 @@ impl Log {
         Ok(stream)
     }
 
-    fn look<T>(&self, look: impl FnOnce(&mut Stream) -> T) -> LogResult<T> {
+    /// Runs a function on the stream under its lock, if this node leads the stream.
+    pub fn look<T>(&self, look: impl FnOnce(&mut Stream) -> T) -> LogResult<T> {
         self.led(&mut self.queue.lock()).map(look)
     }
 
     /// Changes the stream's notes, and replies when that is safe.
-    fn change<T: Send + 'static>(
+    pub fn change<T: Send + 'static>(
         &self,
         change: impl FnOnce(&mut Stream, &mut Vec<ConsumerWaker>) -> LogResult<T>,
     ) -> Reply<LogResult<T>> {
@@ -433,5 +433,10 @@ impl Log {
         drop(state);
         // Afterwards: under another leader the same numbers stand for other messages.
         if self.leadership()? == reign { Ok(is_applied) } else { Err(LogError::NotLeader) }
+    }
+
+    /// The broker that has the stream.
+    pub fn broker(&self) -> &Arc<Broker> {
+        &self.broker
     }
 }

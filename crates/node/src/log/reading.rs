@@ -12,16 +12,16 @@ use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use posthouse_queue::stream::filter::Filter;
 use posthouse_queue::stream::{PackTerms, ReaderOptions};
+use posthouse_vhosts::connection::channel_counts::DeliveryCounts;
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::connection::waker::{ConsumerWaker, Inbox, SessionWaker};
+use posthouse_vhosts::queue::update::update;
+use posthouse_vhosts::queue::{streams, unpacking};
 
 use super::{Ends, Log, LogError, LogResult, Searchable};
-use crate::queue::update::update;
-use crate::queue::{streams, unpacking};
-use crate::session::channel_counts::DeliveryCounts;
 use crate::session::client::Client;
 use crate::session::permissions::Readable;
-use crate::session::protocol::Protocol;
-use crate::session::reply::Reply;
-use crate::session::waker::{ConsumerWaker, Inbox, SessionWaker};
 
 /// What the broker's own readers take at once.
 pub(super) const PORTION: Limits = Limits { messages: 4096, bytes: 256 << 10 };

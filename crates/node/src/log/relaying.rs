@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use posthouse_model::args::streams::StreamOffset;
 use posthouse_model::ids::{QueueId, Seq};
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::reply::Reply;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::{Ends, Log, LogError, LogResult, Turn};
 use crate::broker::Broker;
-use crate::clock::now_ms;
 use crate::cluster::requests::format::decode;
 use crate::cluster::requests::relay::{CallError, CallResult, Command, ELECTION_TIME, LeaderCall, request};
 use crate::cluster::requests::serving::register;
 use crate::session::permissions::Readable;
-use crate::session::reply::Reply;
 
 /// A request for the leader of a stream. Each may be repeated.
 #[derive(Serialize, Deserialize)]

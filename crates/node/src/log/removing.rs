@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use posthouse_model::ids::Seq;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::connection::waker::SessionWaker;
 
 use super::{Log, LogResult, Trimmable};
-use crate::session::reply::Reply;
-use crate::session::waker::SessionWaker;
 
 impl Trimmable {
     /// Removes the messages below `floor`, or without one all safe messages, on the leader. When that is safe, replies

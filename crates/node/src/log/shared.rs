@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
+use posthouse_vhosts::connection::waker::SessionWaker;
 use tokio::sync::oneshot;
-
-use crate::session::waker::SessionWaker;
 
 /// What a broker keeps for its logs.
 #[derive(Debug, Default)]

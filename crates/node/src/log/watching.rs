@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use posthouse_vhosts::connection::waker::{ConsumerWaker, SessionWaker};
+
 use super::{Log, LogError, LogResult};
 use crate::session::client::Client;
-use crate::session::waker::{ConsumerWaker, SessionWaker};
 
 /// A session's interest in one [reign](Log::reign). It ends when this is dropped.
 #[derive(Debug)]

@@ -1,8 +1,6 @@
 //! Views of a running broker for operators: events, statistics, live tails, spans of traced messages, and rate-limited
 //! log lines.
 
-pub mod events;
+pub(crate) mod publisher;
 pub mod spans;
-pub mod statistics;
-pub mod tail;
 pub mod tally;

@@ -11,10 +11,9 @@ use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::props::HeaderView;
 use posthouse_queue::delivery::run::Run;
+use posthouse_vhosts::clock::now_ns;
+use posthouse_vhosts::queue::handle::QueueHandle;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
-
-use crate::clock::now_ns;
-use crate::queue::handle::QueueHandle;
 
 /// The header that names a message's trace.
 pub(crate) const PARENT_HEADER: &[u8] = b"traceparent";

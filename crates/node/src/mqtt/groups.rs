@@ -7,6 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use posthouse_model::ids::QueueId;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::mqtt_names::{QUEUE_PREFIX, of_cluster};
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -14,9 +17,6 @@ use crate::broker::Broker;
 use crate::broker::declare::{DeleteIf, mqtt_groups};
 use crate::cluster::requests::BACKOFF;
 use crate::cluster::requests::relay::{BRIEF_TIME, Command, Reply};
-use crate::queue::handle::QueueHandle;
-use crate::queue::mqtt_names::{QUEUE_PREFIX, of_cluster};
-use crate::vhost::VirtualHost;
 
 /// How long a deletion may take, and new members wait for it.
 const CLOSING_TIME: Duration = Duration::from_secs(3);

@@ -3,14 +3,12 @@
 use std::sync::Arc;
 
 use posthouse_model::field::FieldValue;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::mqtt_names::{OF_BRIDGE, of_cluster, queue_name, session_in};
+use posthouse_vhosts::vhost::VirtualHost;
 
 use crate::broker::Broker;
-use crate::monitoring::statistics::Sample;
 use crate::mqtt::subscriptions;
-use crate::publish::quotas::stored_bytes;
-use crate::queue::handle::QueueHandle;
-use crate::queue::mqtt_names::{OF_BRIDGE, QUEUE_PREFIX, of_cluster, queue_name, session_in};
-use crate::vhost::VirtualHost;
 
 /// Maximum number of queues per session.
 pub const QUEUES: usize = 3;
@@ -51,33 +49,6 @@ pub fn is_of_bridge(broker: &Broker, vhost: &str, client_id: &str) -> bool {
     };
     broker.connections().bridges().has_client(vhost, client_id)
         || broker.is_in_cluster() && is_marked().is_some()
-}
-
-/// The sums over all sessions.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Stored {
-    /// Messages for clients.
-    pub messages: u64,
-    /// Bytes of these messages in memory or on disk.
-    pub bytes: u64,
-    /// Messages that the sessions' limits dropped since the broker started.
-    pub dropped: u64,
-}
-
-/// Sums the stored messages of all sessions. Only queues with messages are locked.
-pub fn stored(sample: &Sample) -> Stored {
-    let mut all = Stored::default();
-    for stats in sample.vhosts.iter().flat_map(|vhost| vhost.queues.iter()) {
-        let name = &stats.queue.definition.name;
-        if name.starts_with(QUEUE_PREFIX) && !is_for_marks(name) {
-            let counts = stats.counts();
-            all.dropped += counts.removed.max_length;
-            let messages = counts.messages() + counts.for_leader;
-            all.messages += messages;
-            all.bytes += if messages > 0 { stored_bytes(&stats.queue.lock().machine) } else { 0 };
-        }
-    }
-    all
 }
 
 /// Whether this queue of a session holds its marks, and no messages for its client.

@@ -3,11 +3,10 @@
 use posthouse_model::field::FieldValue;
 use posthouse_model::text::{long_keys, topic_keys};
 use posthouse_queue::topology::{BindingRecord, DestinationName};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::mqtt_names::{client_id_in, is_for_qos_0};
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::Serialize;
-
-use crate::queue::handle::QueueHandle;
-use crate::queue::mqtt_names::{client_id_in, is_for_qos_0};
-use crate::vhost::VirtualHost;
 
 /// The argument of a subscription's binding with the client's options, as the byte that SUBSCRIBE has.
 pub const OPTIONS: &str = "x-mqtt-options";

@@ -6,8 +6,8 @@ use posthouse_model::errors::{BrokerError, Permission};
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::name::strip_cr_lf;
 use posthouse_model::text::long_keys;
+use posthouse_vhosts::clock::now_ms;
 
-use crate::clock::now_ms;
 use crate::publish::publishing::Publishing;
 use crate::publish::routing::special::Special;
 use crate::session::client::Client;

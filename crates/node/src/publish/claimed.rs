@@ -16,18 +16,19 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::props::HeaderView;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::sender::Origin;
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::vhost::claims::Uses;
+use posthouse_vhosts::vhost::deduplication::AcceptedEntry;
 use tokio::runtime::Handle;
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::publish::Origin;
 use crate::publish::held::{HeldBatch, HeldMessage};
 use crate::publish::publishing::{Message, Outcome, Publishing, Source};
 use crate::publish::routing::routes::Route;
 use crate::session::client::Client;
-use crate::session::positions::Positions;
-use crate::session::waker::SessionWaker;
-use crate::vhost::claims::Uses;
-use crate::vhost::deduplication::AcceptedEntry;
 
 /// How often a throttled task polls. Notifications go to its other half, which waits for confirms.
 const THROTTLE_POLL: Duration = Duration::from_millis(10);

@@ -1,13 +1,13 @@
 //! The publishing side of a commit: it collects the messages, and enqueues them here or starts the task that
 //! [commits](crate::commit) them wherever their queues are.
 
+use posthouse_vhosts::connection::sender::{Origin, Sender};
 use tokio::runtime::Handle;
 
 use crate::commit::coordinating::Pending;
 use crate::publish::held::HeldBatch;
 use crate::publish::publishing::Publishing;
-use crate::publish::sender::Sender;
-use crate::publish::{Collected, Origin, Publisher};
+use crate::publish::{Collected, Publisher};
 use crate::session::client::Client;
 
 impl Publishing {

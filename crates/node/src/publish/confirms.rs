@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::session::positions::Positions;
+use posthouse_vhosts::connection::positions::Positions;
 
 /// A confirm (ack or nack) for publishes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,8 +1,9 @@
 //! The copies of a message for the further members of a composite destination. They have the origin of the first, so
 //! the client gets one answer for all.
 
+use posthouse_vhosts::connection::channel_counts::PublishCounts;
+
 use crate::publish::publishing::{Destination, Message, Outcome, Publishing, Source};
-use crate::session::channel_counts::PublishCounts;
 use crate::session::client::Client;
 
 impl Publishing {
@@ -18,7 +19,7 @@ impl Publishing {
     ) {
         let route = self.find_route(sent).map_or_else(|| self.add_route(client, sent, to), Ok);
         let outcome =
-            route.and_then(|route| published.count(self, |it| it.publish(client, route, message, source)));
+            route.and_then(|route| self.counted(published, |it| it.publish(client, route, message, source)));
         if matches!(outcome, Err(_) | Ok(Outcome::Unroutable(_))) {
             self.refuse(source.origin);
         }

@@ -7,13 +7,13 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use crate::publish::Origin;
+use posthouse_vhosts::connection::sender::{Origin, Sender};
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::deduplication::{Awaited, WindowEntry};
+
 use crate::publish::publishing::Publishing;
-use crate::publish::sender::Sender;
 use crate::session::client::Client;
-use crate::session::waker::SessionWaker;
-use crate::vhost::VirtualHost;
-use crate::vhost::deduplication::{Awaited, WindowEntry};
 
 /// Publishes that were dropped.
 #[derive(Debug, Default)]

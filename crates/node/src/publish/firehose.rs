@@ -10,11 +10,11 @@ use posthouse_model::ids::QueueId;
 use posthouse_model::message::props::named::PropertyValue;
 use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_queue::delivery::run::Run;
+use posthouse_vhosts::queue::handle::QueueHandle;
 
 use crate::publish::own_messages::NO_ORIGIN;
 use crate::publish::publishing::{Message, Publishing};
 use crate::publish::routing::routes::{Route, route_bytes};
-use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 
 /// The exchange that copies are published to.

@@ -3,19 +3,18 @@
 
 use std::sync::Arc;
 
+use posthouse_vhosts::connection::sender::{Origin, Sender};
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::vhost::claims::Uses;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::broker::Broker;
 use crate::cluster::requests::BACKOFF;
 use crate::commit::coordinating::Pending;
-use crate::publish::Origin;
 use crate::publish::routing::routes::Route;
 use crate::publish::routing::special::Special;
-use crate::publish::sender::Sender;
 use crate::session::client::Client;
-use crate::session::waker::SessionWaker;
-use crate::vhost::claims::Uses;
 
 /// A session's messages that are not enqueued yet. All of its later messages join them, to keep their order.
 #[derive(Debug, Default)]

@@ -1,14 +1,14 @@
 //! The publishing side of a session, made when the client first publishes: many clients only consume.
 
 use posthouse_queue::delivery::run::Run;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::sender::Sender;
+use posthouse_vhosts::queue::handle::QueueHandle;
 
-use crate::clock::now_ms;
 use crate::publish::publishing::{Answers, Publishing};
-use crate::publish::sender::Sender;
 use crate::publish::throttling::{Alarm, Pause};
-use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
-use crate::session::positions::Positions;
 
 /// The publishing side of a session, made when the client first publishes. Its methods are those of [`Publishing`]:
 /// they do nothing before that.

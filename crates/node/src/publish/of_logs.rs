@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::record::{FLAG_MOVED, FLAG_PERSISTENT, Record};
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::sender::Origin;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::activity::Sizes;
 
-use crate::clock::now_ms;
 use crate::log::Appended;
-use crate::publish::Origin;
 use crate::publish::publishing::Publishing;
-use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
-use crate::vhost::activity::Sizes;
 
 impl Publishing {
     /// The time of the present batch of input, in milliseconds since the Unix epoch.

@@ -7,20 +7,23 @@ use std::sync::Arc;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::ids::QueueId;
 use posthouse_queue::admission::limits::Capacity;
+use posthouse_vhosts::queue::capacity::Room;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::replication::ids::GroupId;
 use smallvec::SmallVec;
 
-use crate::cluster::replicated::GroupId;
 use crate::publish::SlotId;
 use crate::publish::publishing::{Destination, Message, Outcome, Publishing, Source};
-use crate::queue::capacity::Room;
-use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 
 /// What has become of a row.
 #[derive(Clone, Debug)]
-pub(crate) enum RowOutcome {
+pub enum RowOutcome {
     /// Its message is gathered, and enters queues of its database with the next flush if `enters_own`.
-    Gathered { enters_own: bool },
+    Gathered {
+        /// Whether the message enters a queue of the row's own database.
+        enters_own: bool,
+    },
     /// This queue is full, or has no leader.
     Waits(Arc<QueueHandle>),
 }
@@ -40,7 +43,7 @@ pub(super) struct OutboxRows {
 
 impl Publishing {
     /// Creates the publishing side of the outbox of a database, which this node owns.
-    pub(crate) fn of_outbox(client: &Client, group: GroupId) -> Self {
+    pub fn of_outbox(client: &Client, group: GroupId) -> Self {
         let mut publishing = Self::new(client);
         publishing.publisher.serve_outbox(group);
         let (rooms, outcome) = (BTreeMap::new(), Ok(RowOutcome::Gathered { enters_own: false }));
@@ -49,7 +52,7 @@ impl Publishing {
     }
 
     /// Like [`Self::begin_batch`].
-    pub(crate) fn begin_rows(&mut self, client: &Client, now_ms: u64) {
+    pub fn begin_rows(&mut self, client: &Client, now_ms: u64) {
         self.begin_batch(client, now_ms);
         // Quotas of stored bytes apply only to clients that have published.
         let _ = self.note_publish(client);
@@ -60,7 +63,7 @@ impl Publishing {
     ///
     /// # Errors
     /// Why it can never be published.
-    pub(crate) fn publish_row(
+    pub fn publish_row(
         &mut self,
         client: &mut Client,
         (sent, to): (&[u8], Destination<'_>),

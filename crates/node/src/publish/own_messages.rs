@@ -7,14 +7,15 @@ use posthouse_model::message::headers::{delivery_time, group};
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::{FLAG_DELIVERY_TIME, FLAG_OF_BROKER, FLAG_PERSISTENT};
 use posthouse_queue::topology::DestinationName;
+use posthouse_vhosts::connection::sender::Origin;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::recent_history::Kept;
 
+use crate::publish::SlotId;
 use crate::publish::publishing::{Destination, Message, Publishing};
 use crate::publish::routing::routes::route_bytes;
 use crate::publish::routing::special::check_properties;
-use crate::publish::{Origin, SlotId};
-use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
-use crate::vhost::recent_history::Kept;
 
 /// No client has this channel and number.
 pub(super) const NO_ORIGIN: Origin = (0, 0);
@@ -84,7 +85,7 @@ impl Publishing {
     ///
     /// # Errors
     /// As [`Self::publish_into`].
-    pub(crate) fn publish_numbered_into(
+    pub fn publish_numbered_into(
         &mut self,
         client: &Client,
         queue: &QueueHandle,

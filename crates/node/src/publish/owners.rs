@@ -10,19 +10,19 @@ use posthouse_model::message::headers::recurrence::{COPY_GROWTH_BYTES, Recurrenc
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::Record;
 use posthouse_model::name::Name;
+use posthouse_vhosts::clock::{monotonic_us, now_ms};
+use posthouse_vhosts::connection::info::ConnectionInfo;
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::quotas::account::Published;
+use posthouse_vhosts::vhost::VirtualHost;
 
 use crate::broker::Broker;
-use crate::clock::{monotonic_us, now_ms};
 use crate::publish::check_properties;
 use crate::publish::quotas::Quota;
-use crate::publish::quotas::account::Published;
 use crate::session::client::Client;
-use crate::session::connections::ConnectionInfo;
-use crate::session::protocol::Protocol;
 use crate::transfer::extra_keys;
 use crate::transfer::schedule::recurring::{Admission, Owners};
 use crate::transfer::schedule::route::{Login, Owner, hidden_keys};
-use crate::vhost::VirtualHost;
 
 /// Limit of the owners that are remembered.
 const KNOWN_MAX: usize = 256;

@@ -21,27 +21,27 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::text::long_keys;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::sender::Origin;
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::random::Random;
+use posthouse_vhosts::replication::batches::OpenBatch;
+use posthouse_vhosts::vhost::activity::Sizes;
+use posthouse_vhosts::vhost::deduplication::AcceptedEntry;
 use smallvec::SmallVec;
 
 use crate::broker::condition::Minority;
-use crate::cluster::batches::OpenBatch;
 use crate::publish::duplicate_answers::{Duplicates, Wait};
 use crate::publish::held::HeldMessages;
 use crate::publish::outbox_rows::OutboxRows;
 use crate::publish::routing::by_exchange::ByExchange;
+pub use crate::publish::routing::routes::{Outcome, RouteId};
 use crate::publish::routing::routes::{Route, Routes, route_bytes};
 use crate::publish::routing::special::{HeaderCheck, check_numbered};
 use crate::publish::throttling::Throttle;
-use crate::publish::{Origin, Publisher, SlotId};
-use crate::queue::handle::QueueHandle;
-use crate::random::Random;
+use crate::publish::{Publisher, SlotId};
 use crate::session::client::Client;
-use crate::session::positions::Positions;
-use crate::session::waker::SessionWaker;
-use crate::vhost::activity::Sizes;
-use crate::vhost::deduplication::AcceptedEntry;
-
-pub use crate::publish::routing::routes::{Outcome, RouteId};
 
 /// The publishing side of a session.
 #[derive(Debug)]

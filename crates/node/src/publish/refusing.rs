@@ -8,12 +8,12 @@ use futures_util::future::join_all;
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_queue::admission::limits::Capacity;
+use posthouse_vhosts::queue::capacity::Room;
+use posthouse_vhosts::queue::handle::QueueHandle;
 use serde::{Deserialize, Serialize};
 
 use crate::broker::Broker;
 use crate::cluster::requests::relay::{BRIEF_TIME, Command, Reply};
-use crate::queue::capacity::Room;
-use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 
 /// Returns the room in each queue; none if one is too full for the body, which counts as its refusal.

@@ -4,15 +4,16 @@ use std::hint::cold_path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use posthouse_vhosts::clock::{monotonic_us, now_ms};
+use posthouse_vhosts::connection::info::ConnectionState;
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::quotas::account::{Published, UsedUp};
+use posthouse_vhosts::vhost::activity::{Counted, Sizes};
+
 use crate::broker::condition::Minority;
-use crate::clock::{monotonic_us, now_ms};
 use crate::publish::publishing::{Publishing, Unroutable};
 use crate::publish::quotas::Quota;
-use crate::publish::quotas::account::{Published, UsedUp};
 use crate::session::client::Client;
-use crate::session::connections::ConnectionState;
-use crate::session::protocol::Protocol;
-use crate::vhost::activity::{Counted, Sizes};
 
 /// Interval at which a throttled publisher polls. It is notified earlier when there is capacity.
 const PRESSURE_WAIT: Duration = Duration::from_millis(100);
@@ -200,7 +201,7 @@ impl Publishing {
         }
     }
 
-    /// Notes for listings whether the client [waits for memory](crate::memory::Holding::may_read).
+    /// Notes for listings whether the client [waits for memory](posthouse_vhosts::memory::Holding::may_read).
     pub fn set_awaits_memory(&mut self, awaits_memory: bool) {
         self.throttle.awaits_memory = awaits_memory;
     }

@@ -11,13 +11,13 @@ use posthouse_auth::acls::{CLUSTER, Effect};
 use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
 use posthouse_queue::topology::super_streams::SUPER_STREAM;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::vhost::acls::topic_in_name;
 
 use crate::publish::firehose;
-use crate::queue::role::QueueRole;
 use crate::session::client::Client;
 use crate::session::permissions::{Operation, Operation as Op};
-use crate::session::protocol::Protocol;
-use crate::vhost::acls::topic_in_name;
 
 /// What an operation is about, as far as ACLs are concerned.
 #[derive(Clone, Copy)]

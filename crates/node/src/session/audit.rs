@@ -9,13 +9,13 @@ use posthouse_auth::authorities::{Identity, Refusal};
 use posthouse_model::errors::{BrokerError, ErrorKind};
 use posthouse_model::sync::Mutex;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
+use posthouse_vhosts::connection::info;
+use posthouse_vhosts::connection::reply::Reply;
 
 use crate::broker::Broker;
 use crate::cluster::queues::on_leader::Removed;
 use crate::session::client::Client;
-use crate::session::connections;
 use crate::session::permissions::Operation;
-use crate::session::reply::Reply;
 
 /// Returns the interface in records for a protocol's name in metrics, which may end in a version.
 fn interface(protocol: &str) -> &str {
@@ -291,7 +291,7 @@ impl Client {
     }
 
     fn event(&self, action: &str, object: &str) -> Event {
-        let [(host, _), _] = connections::addresses(&self.info.name);
+        let [(host, _), _] = info::addresses(&self.info.name);
         let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
         let address = address.map_or_else(|_| host.to_owned(), |address| address.to_canonical().to_string());
         let event = Event::new(interface(self.info.protocol.label()), &self.identity.user, &address, action);

@@ -1,11 +1,11 @@
 //! The steps around a batch of input that are the same for every protocol.
 
 use posthouse_model::errors::BrokerError;
+use posthouse_vhosts::connection::waker::Inbox;
 
 use crate::publish::lazy::LazyPublishing;
 use crate::session::client::Client;
 use crate::session::consuming::Consuming;
-use crate::session::waker::Inbox;
 
 /// Takes the broker's notifications into `inbox`, and schedules the consumers whose queues have messages. The protocol
 /// handles the others.

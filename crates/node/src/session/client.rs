@@ -14,26 +14,26 @@ use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_model::text::topic_keys;
+use posthouse_vhosts::connection::channel_counts::DeliveryCounts;
+use posthouse_vhosts::connection::info::ConnectionInfo;
+use posthouse_vhosts::connection::positions::{Awaited, Positions};
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::connection::sender::{Origin, Sender};
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::memory::Unpacking;
+use posthouse_vhosts::monitoring::events::{self, Fields, OPERATOR};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::mqtt_names;
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::activity::Counted;
 
 use crate::broker::Broker;
 use crate::broker::condition::Minority;
 use crate::log::Topics;
-use crate::monitoring::events::{self, Fields, OPERATOR};
-use crate::publish::Origin;
-use crate::publish::sender::Sender;
-use crate::queue::handle::QueueHandle;
-use crate::queue::mqtt_names;
-use crate::queue::role::QueueRole;
 use crate::session::acl_rules::Object;
-use crate::session::channel_counts::DeliveryCounts;
-use crate::session::connections::ConnectionInfo;
 use crate::session::logins::renewing;
 use crate::session::logins::token_expiry::ExpiryTimer;
-use crate::session::positions::{Awaited, Positions};
-use crate::session::protocol::Protocol;
-use crate::session::waker::SessionWaker;
-use crate::vhost::VirtualHost;
-use crate::vhost::activity::Counted;
 
 /// The tag of users who may publish with the `user-id` of others.
 pub(crate) const IMPERSONATOR: &str = "impersonator";
@@ -130,7 +130,7 @@ impl Client {
     }
 
     /// The publisher of an outbox: a user, or without one an operator. It is in no list of connections.
-    pub(crate) fn of_outbox(
+    pub fn of_outbox(
         broker: Arc<Broker>,
         vhost: Arc<VirtualHost>,
         user: Option<(Arc<Identity>, Access)>,
@@ -351,5 +351,10 @@ impl Client {
         if let Some(next) = self.awaited.next(needs, self.passed()) {
             self.broker.notify_when_passed(next, &self.info.waker);
         }
+    }
+
+    /// Admits a compressed batch of this client. Without a result, the session is woken to ask again.
+    pub fn begin_unpacking(&self, bytes: usize) -> Option<Unpacking> {
+        self.broker.memory().begin_unpacking(bytes, self.waker(), || self.broker.is_congested())
     }
 }

@@ -1,26 +1,26 @@
 //! Counts a channel's publishes by their outcomes.
 
 use posthouse_model::errors::BrokerError;
+use posthouse_vhosts::connection::channel_counts::PublishCounts;
 
 use crate::publish::publishing::{Outcome, Publishing};
-use crate::session::channel_counts::PublishCounts;
 
-impl PublishCounts {
+impl Publishing {
     /// Publishes one message, and counts it by its outcome.
     ///
     /// # Errors
     /// Those of `publish`. Nothing is counted then.
     #[inline(always)] // As `Publishing::publish`.
-    pub fn count(
+    pub fn counted(
         &mut self,
-        publishing: &mut Publishing,
+        counts: &mut PublishCounts,
         publish: impl FnOnce(&mut Publishing) -> Result<Outcome, BrokerError>,
     ) -> Result<Outcome, BrokerError> {
-        let dropped = publishing.dropped();
-        let outcome = publish(publishing)?;
-        self.publish += 1;
-        self.dropped += publishing.dropped() - dropped;
-        self.returned += u64::from(matches!(outcome, Outcome::Unroutable(_)));
+        let dropped = self.dropped();
+        let outcome = publish(self)?;
+        counts.publish += 1;
+        counts.dropped += self.dropped() - dropped;
+        counts.returned += u64::from(matches!(outcome, Outcome::Unroutable(_)));
         Ok(outcome)
     }
 }

@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord};
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::monitoring::events;
+use posthouse_vhosts::monitoring::events::declarations::{PURGED, purge_fields};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::mqtt_names;
 use tokio::sync::oneshot;
 
 use crate::actions::AdminError;
 use crate::broker::declare::{Declared, DeleteIf, QueueDeclaration};
 use crate::cluster::queues::on_leader::Removed;
 use crate::cluster::shared::claims::Claim;
-use crate::monitoring::events;
-use crate::monitoring::events::declarations::{PURGED, purge_fields};
 use crate::publish::lazy::LazyPublishing;
-use crate::queue::handle::QueueHandle;
-use crate::queue::mqtt_names;
 use crate::session::client::Client;
 use crate::session::permissions::{Operation, Readable, ReadableQueue};
-use crate::session::reply::Reply;
 
 impl Client {
     /// The queue of that name, to read its messages.
@@ -167,7 +167,7 @@ impl Client {
     /// Deletes an exchange; a missing one is no error.
     pub fn delete_exchange(&mut self, name: &str, if_unused: bool) -> Result<(), BrokerError> {
         self.check(Operation::DeleteExchange(name))?;
-        let partitions = crate::topics::check_exchange_deletion(&self.broker, &self.vhost, name)?;
+        let partitions = crate::log::leftovers::check_exchange_deletion(&self.broker, &self.vhost, name)?;
         // In the other cases it keeps its bindings.
         if !if_unused && !name.starts_with("amq.") {
             self.vhost.mark_topics_of(self.broker.store(), name);

@@ -5,17 +5,17 @@
 use posthouse_model::errors::BrokerError;
 use posthouse_model::queue_settings::presets::DEAD_LETTER_QUEUE;
 use posthouse_queue::topology::{BindingRecord, ExchangeRecord};
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::monitoring::events;
 
 use crate::broker::declare::{Declared, QueueDeclaration};
 use crate::cluster::shared::claims::Claim;
 use crate::cluster::shared::known::Definition;
-use crate::monitoring::events;
 use crate::publish::lazy::LazyPublishing;
 use crate::session::client::Client;
 use crate::session::exclusive::ExclusiveQueues;
 use crate::session::history_claims::HistoryClaim;
 use crate::session::permissions::Operation;
-use crate::session::reply::Reply;
 
 /// A definition that a client asks for.
 #[derive(Clone, Debug)]

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use posthouse_vhosts::queue::handle::QueueHandle;
+
 use crate::broker::declare::DeleteIf;
-use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 
 /// The exclusive queues of a connection.

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::errors::BrokerError;
 use posthouse_queue::topology::BindingRecord;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::vhost::claims::{CLAIM_TIME, Claim, Uses};
 
 use crate::publish::lazy::LazyPublishing;
 use crate::session::client::Client;
 use crate::session::permissions::Operation;
-use crate::session::positions::Positions;
-use crate::session::reply::Reply;
-use crate::vhost::claims::{CLAIM_TIME, Claim, Uses};
 
 /// How often the end of a binding is checked for. Notifications go to the session, which may have ended.
 const POLL_TIME: Duration = Duration::from_millis(2);

@@ -11,9 +11,9 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::presets::{DEAD_LETTER_QUEUE, Preset};
 use posthouse_model::text::destinations::{binding_key, virtual_topic};
 use posthouse_queue::topology::{BindingRecord, DestinationName};
+use posthouse_vhosts::queue::handle::QueueHandle;
 
 use crate::broker::declare::{QueueDeclaration, with_default_type};
-use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 
 const TOPIC_EXCHANGE: &str = "amq.topic";
@@ -25,13 +25,6 @@ pub fn topic_binding(queue: &str, topic: &str) -> BindingRecord {
         destination: DestinationName::Queue(Name::truncated(queue)),
         routing_key: Name::truncated(&binding_key(topic)),
         arguments: FieldTable::default(),
-    }
-}
-
-impl QueueHandle {
-    /// The defaults that it has in place of its type's.
-    pub fn preset(&self) -> Option<Preset> {
-        Preset::of(&self.lock().setup.arguments)
     }
 }
 

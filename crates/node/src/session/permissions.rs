@@ -15,13 +15,13 @@ use posthouse_model::name::strip_cr_lf;
 use posthouse_model::queue_settings::presets::{DEAD_LETTER_QUEUE, Preset};
 use posthouse_queue::topology::super_streams::is_super_stream;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::acls::topic_in_name;
+use posthouse_vhosts::vhost::partitions::partition_name;
+use posthouse_vhosts::vhost::subscription_topics::binding_in;
 
 use crate::broker::declare::{QueueDeclaration, generate_name};
-use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
-use crate::topics::super_streams::partition_name;
-use crate::vhost::acls::topic_in_name;
-use crate::vhost::subscription_topics::binding_in;
 
 /// Stands for the random end of a generated name.
 const SAMPLE: &str = "AAAAAAAAAAAAAAAAAAAAAA";

@@ -4,9 +4,9 @@ use posthouse_auth::acls::Right;
 use posthouse_model::errors::{BrokerError, Permission, Resource, ResourceKind};
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::name::strip_cr_lf;
+use posthouse_vhosts::queue::mqtt_names::LISTENING_PREFIX;
+use posthouse_vhosts::queue::role::QueueRole;
 
-use crate::queue::mqtt_names::LISTENING_PREFIX;
-use crate::queue::role::QueueRole;
 use crate::session::acl_rules::Object;
 use crate::session::client::Client;
 

@@ -13,12 +13,12 @@ use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
 use posthouse_model::text::temporary_topics::is_temporary;
 use posthouse_queue::topology::BindingRecord;
+use posthouse_vhosts::vhost::subscription_topics::Topic;
+use posthouse_vhosts::vhost::unknown_arguments::{EXCHANGE, KEY};
 
 use crate::session::acl_rules::Object;
 use crate::session::client::Client;
 use crate::session::permissions::Operation;
-use crate::vhost::subscription_topics::Topic;
-use crate::vhost::unknown_arguments::{EXCHANGE, KEY};
 
 /// Returns the arguments of a queue that is made for this binding.
 pub fn arguments_for(binding: &BindingRecord) -> FieldTable {

@@ -7,24 +7,25 @@ use std::sync::Arc;
 use posthouse_model::compatibility::Compatibility;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::message::props::HeaderView;
+use posthouse_vhosts::connection::channel_counts::PublishCounts;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::sender::Origin;
+use posthouse_vhosts::memory::Purpose;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::operations::{Ranges, settle_locked};
 
 use crate::cluster::remote::deliver;
 use crate::commit::coordinating::{Pending, is_known_to_all};
 use crate::commit::markers::{LOCAL, Marker};
-use crate::memory::Purpose;
+use crate::publish::Collected;
 use crate::publish::lazy::LazyPublishing;
 use crate::publish::publishing::{Destination, Message, Outcome, Publishing, RouteId, Source};
-use crate::publish::{Collected, Origin};
-use crate::queue::handle::QueueHandle;
-use crate::queue::operations::{Ranges, settle_locked};
-use crate::session::channel_counts::PublishCounts;
 use crate::session::client::Client;
 use crate::session::consuming::Consuming;
 use crate::session::consuming::deadlines::NEVER_MS;
 use crate::session::consuming::deliveries::Deliveries;
 use crate::session::consuming::settling::{Settling, Verdict};
 use crate::session::consuming::unacked::Outstanding;
-use crate::session::positions::Positions;
 
 /// The upper bound of [`bytes_max`]: a commit must fit into one record of the log.
 const BYTES_MAX: usize = 256 << 20;
@@ -353,7 +354,7 @@ impl<W> Committer<'_, W> {
         for publish in publishes {
             let Some(message) = publish.message() else { continue };
             let outcome = publish.route(self.client, publishing).and_then(|route| {
-                self.published.count(publishing, |it| it.publish(self.client, route, message, self.source))
+                publishing.counted(self.published, |it| it.publish(self.client, route, message, self.source))
             });
             are_routed &= match outcome {
                 Ok(Outcome::Unroutable(route)) => returned(&route, message),

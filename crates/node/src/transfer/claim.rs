@@ -6,14 +6,14 @@ use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::{FLAG_PERSISTENT, Record};
 use posthouse_queue::removal::moves::stalled::StallReason;
 use posthouse_queue::topology::Routed;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::claims::Uses;
+use posthouse_vhosts::vhost::recent_history::Publication;
+use posthouse_vhosts::vhost::routing::{Entry, Traces};
 use smallvec::SmallVec;
 
 use super::group::{Group, count};
 use super::{Mode, Transfer};
-use crate::vhost::VirtualHost;
-use crate::vhost::claims::Uses;
-use crate::vhost::recent_history::Publication;
-use crate::vhost::routing::{Entry, Traces};
 
 impl Transfer<'_> {
     /// Claims a group's messages in their queue, and takes those out of the group that are not ready any more.

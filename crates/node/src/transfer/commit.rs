@@ -10,11 +10,11 @@ use posthouse_queue::admission::limits::Capacity;
 use posthouse_queue::chunks::Persistence;
 use posthouse_queue::notes::Note;
 use posthouse_storage::wal::{Payload, Stage};
+use posthouse_vhosts::queue::handle::QueueGuard;
+use posthouse_vhosts::queue::paging;
+use posthouse_vhosts::replication::recorder::{Places, Recorder};
 
-use crate::cluster::replicated::recorder::{Places, Recorder};
 use crate::publish::SHARE_BYTES_MIN;
-use crate::queue::handle::QueueGuard;
-use crate::queue::paging;
 use crate::transfer::group::{Group, capacity_of};
 use crate::transfer::{Mode, Transfer};
 

@@ -8,16 +8,16 @@ use std::time::Duration;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::Chunk;
 use posthouse_queue::notes::Note;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::replication::recorder::{Places, Recorder};
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::claims::Claim;
+use posthouse_vhosts::vhost::deduplication::{AcceptedEntry, EntriesOfBatch, EntriesOfMessage, Fate};
 
 use super::Transfer;
 use super::commit::Logged;
 use super::group::Group;
-use crate::cluster::replicated::recorder::{Places, Recorder};
-use crate::session::positions::Positions;
-use crate::session::waker::SessionWaker;
-use crate::vhost::VirtualHost;
-use crate::vhost::claims::Claim;
-use crate::vhost::deduplication::{AcceptedEntry, EntriesOfBatch, EntriesOfMessage, Fate};
 
 /// How often a transfer that waits for its claim checks whether the broker is stopping.
 const INTERVAL: Duration = Duration::from_millis(100);

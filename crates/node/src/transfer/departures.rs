@@ -1,13 +1,15 @@
-//! Keeps the [bounds](crate::cluster::replicated::bounds) of a replicated source above the messages that are moved out
-//! of it: its next leader may move them again.
+//! Keeps the [bounds](posthouse_vhosts::replication::bounds) of a replicated source above the messages that are moved
+//! out of it: its next leader may move them again.
 
 use std::time::Instant;
 
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::replication::bounds::{Bounds, Departure};
+use posthouse_vhosts::replication::open_moves::OpenMove;
+
 use super::late::DATABASE_TIME;
 use super::{Mode, Mover, Moving, Transfer};
-use crate::cluster::replicated::bounds::{Bounds, Departure};
-use crate::cluster::replicated::leaving::{OpenMove, PAUSE};
-use crate::queue::handle::QueueHandle;
+use crate::cluster::replicated::leaving::PAUSE;
 
 impl<'a> Mover<'a> {
     fn bounds_of(self, queue: &QueueHandle) -> Option<&'a Bounds> {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use posthouse_model::ids::Seq;
 use posthouse_model::message::record::Record;
 use posthouse_queue::removal::moves::stalled::StallReason;
+use posthouse_vhosts::queue::capacity::Room;
+use posthouse_vhosts::queue::handle::QueueHandle;
 use smallvec::SmallVec;
 
 use super::group::Group;
 use super::{Mode, Transfer};
-use crate::queue::capacity::Room;
-use crate::queue::handle::QueueHandle;
 
 /// Messages that were taken out of a group, and why they cannot be moved.
 struct Unfit {

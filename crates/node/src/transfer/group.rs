@@ -10,11 +10,11 @@ use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, Record, with_flags}
 use posthouse_model::queue_settings::priorities::Priorities;
 use posthouse_queue::admission::limits::Capacity;
 use posthouse_queue::removal::removed::Reason;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::routing::Traces;
 use smallvec::SmallVec;
 
 use crate::publish::priority;
-use crate::queue::handle::QueueHandle;
-use crate::vhost::routing::Traces;
 
 /// A group is closed at this size.
 pub(super) const GROUP_BYTES_MAX: usize = 256 << 10;

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, HashSet};
 use bytes::Bytes;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_queue::removal::moves::stalled::StallReason;
+use posthouse_vhosts::commit::parts::{Batch, Part, Place};
+use posthouse_vhosts::queue::operations::is_unclaimed;
+use posthouse_vhosts::replication::recorder::Places;
 
 use super::Transfer;
 use super::group::{Group, count};
-use crate::cluster::replicated::recorder::Places;
 use crate::commit::courier::{Courier, Failure, Sender};
-use crate::commit::{Batch, Part, Place};
-use crate::queue::operations::is_unclaimed;
 
 /// The commit of a transfer.
 pub(super) struct Joint<'a> {

@@ -6,20 +6,19 @@ use std::time::Duration;
 
 use posthouse_model::ids::{Lsn, Seq};
 use posthouse_model::sync::Mutex;
-
-use crate::cluster::replicated::GroupId;
-use crate::cluster::replicated::groups::Leadership;
-use crate::queue::handle::QueueHandle;
-use crate::queue::services::Services;
-use crate::queue::update::update;
-use crate::session::waker::SessionWaker;
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::queue::update::update;
+use posthouse_vhosts::replication::groups::Leadership;
+use posthouse_vhosts::replication::ids::GroupId;
 
 /// How long the mover waits for a database.
 pub(super) const DATABASE_TIME: Duration = Duration::from_secs(1);
 
 /// The late moves into all databases.
 #[derive(Default)]
-pub(crate) struct LateMoves(Mutex<Vec<LateMove>>);
+pub struct LateMoves(Mutex<Vec<LateMove>>);
 
 /// The messages of one transfer.
 pub(super) struct LateMove {
@@ -46,7 +45,7 @@ impl LateMoves {
     }
 
     /// Removes the messages that are answered from their sources.
-    pub(crate) fn finish(&self, services: &Services) {
+    pub fn finish(&self, services: &Services) {
         let is_answered = |late: &mut LateMove| !late.session.has_open_batches();
         let answered: Vec<_> = self.0.lock().extract_if(.., is_answered).collect();
         for LateMove { source, leadership, ranges, until, .. } in answered {

@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
+use posthouse_vhosts::queue::handle::{DroppedLetters, QueueHandle};
 use tracing::warn;
-
-use crate::queue::handle::{DroppedLetters, QueueHandle};
 
 /// Time between two log lines of a queue.
 const LOG_EVERY: Duration = Duration::from_secs(60);
@@ -106,7 +105,8 @@ impl Unlogged {
 
 #[cfg(test)]
 mod tests {
-    use crate::queue::handle::testing::queue;
+    use posthouse_vhosts::queue::handle::testing::queue;
+
     use crate::transfer::losses::*;
 
     #[test]

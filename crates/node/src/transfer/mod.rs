@@ -21,28 +21,27 @@ use posthouse_queue::admission::limits::Capacity;
 use posthouse_queue::removal::moves::Run;
 use posthouse_queue::removal::moves::stalled::{Line, StallReason};
 use posthouse_queue::removal::removed::Reason;
+use posthouse_vhosts::commit::parts::Place;
+use posthouse_vhosts::database::Database;
+use posthouse_vhosts::queue::capacity::{AwaitsCapacity, Reservations, Room, await_capacity};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::queue::update::{Effects, update};
+use posthouse_vhosts::replication::batches::OpenBatch;
+use posthouse_vhosts::replication::bounds::Departure;
+use posthouse_vhosts::replication::groups::Leadership;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::of_cluster::OfCluster;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::all::VirtualHosts;
+use posthouse_vhosts::vhost::claims::Claims;
+use posthouse_vhosts::workers::Workers;
 use smallvec::SmallVec;
 
-use crate::cluster::batches::OpenBatch;
-use crate::cluster::moves::QueueMoves;
-use crate::cluster::of_cluster::OfCluster;
+use crate::cluster::moving::QueueMoves;
 use crate::cluster::remote::{Shard, Shards};
-use crate::cluster::replicated::GroupId;
-use crate::cluster::replicated::bounds::Departure;
-use crate::cluster::replicated::groups::Leadership;
 use crate::cluster::shared::Definitions;
-use crate::commit::Place;
 use crate::commit::courier::Courier;
-use crate::database::Database;
-use crate::queue::capacity::{AwaitsCapacity, Reservations, Room, await_capacity};
-use crate::queue::handle::QueueHandle;
-use crate::queue::services::Services;
-use crate::queue::update::{Effects, update};
-use crate::vhost::VirtualHost;
-use crate::vhost::all::VirtualHosts;
-use crate::vhost::claims::Claims;
-use crate::workers::Workers;
-
 pub use claim::extra_keys;
 use compared::Compared;
 use group::{GROUP_BYTES_MAX, Group, count};
@@ -65,7 +64,7 @@ mod unfinished;
 
 /// The parts of a broker that move messages between queues.
 #[derive(Clone, Copy)]
-pub(crate) struct Mover<'a> {
+pub struct Mover<'a> {
     pub(crate) services: &'a Services,
     pub(crate) vhosts: &'a VirtualHosts,
     /// The leaders of replicated targets, in a cluster.
@@ -75,7 +74,7 @@ pub(crate) struct Mover<'a> {
     /// Grants the use of deduplication windows and histories, in a cluster.
     pub(crate) exchange_claims: &'a OfCluster<Box<dyn Claims>>,
     /// Moves that a database has yet to answer.
-    pub(crate) late_moves: &'a late::LateMoves,
+    pub late_moves: &'a late::LateMoves,
     /// The queues that move to other groups, in a cluster.
     pub(crate) queue_moves: &'a OfCluster<QueueMoves>,
     /// A stop ends the wait for a leader.
@@ -116,7 +115,7 @@ impl<'a> Mover<'a> {
 
     /// How much of the outbox of the database with the group `own` may enter a queue now. Blocks briefly if another
     /// node knows that.
-    pub(crate) fn room_for_rows(self, queue: &Arc<QueueHandle>, own: GroupId) -> Room {
+    pub fn room_for_rows(self, queue: &Arc<QueueHandle>, own: GroupId) -> Room {
         match self.led(queue).filter(|_| queue.definition.group != Some(own)) {
             Some(_) if self.shards_needed_by(queue).iter().flatten().any(|shard| !shard.has_leader()) => {
                 Room::NONE

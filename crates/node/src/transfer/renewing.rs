@@ -8,10 +8,10 @@ use std::sync::atomic::Ordering;
 use posthouse_model::fail_points;
 use posthouse_model::ids::{Seq, backlog_of, join};
 use posthouse_model::message::chunk::ChunkBuilder;
+use posthouse_vhosts::replication::recorder::Recorder;
 
 use super::group::{GROUP_BYTES_MAX, Group, count};
 use super::{Done, Mode, Transfer};
-use crate::cluster::replicated::recorder::Recorder;
 
 /// A recurring message as it waits for its next time.
 #[derive(Debug)]

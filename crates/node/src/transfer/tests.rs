@@ -10,6 +10,8 @@ use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::name::Name;
 use posthouse_model::queue_settings::{Overflow, QueueSettings};
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, Routed};
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::queue::operations;
 
 use super::*;
 use crate::actions::messages::send::Sender;
@@ -18,9 +20,7 @@ use crate::broker::declare::QueueDeclaration;
 use crate::lifecycle::start::StorageMode;
 use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, in_small_files};
 use crate::publish::{Publisher, SHARE_BYTES_MIN};
-use crate::queue::operations;
 use crate::session::client::Client;
-use crate::session::waker::SessionWaker;
 
 fn declare(broker: &Arc<Broker>, name: &str) -> Arc<QueueHandle> {
     let declaration = QueueDeclaration { name: name.into(), durable: true, ..QueueDeclaration::default() };
@@ -163,7 +163,7 @@ fn enter_after(happens: impl FnOnce(&Arc<Broker>, &Arc<QueueHandle>, &Arc<QueueH
         (state.machine.capacity().messages, state.machine.ready())
     };
     assert_eq!(capacity + ready, 1, "nothing is reserved any more");
-    let publication = crate::vhost::recent_history::Publication {
+    let publication = posthouse_vhosts::vhost::recent_history::Publication {
         route: b"\x04once\0",
         is_persistent: false,
         header: &header,

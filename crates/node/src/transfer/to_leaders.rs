@@ -4,13 +4,13 @@
 use std::time::Instant;
 
 use posthouse_cluster::lanes::Source;
+use posthouse_vhosts::replication::ids::GroupId;
 
 use super::compared::Compared;
 use super::group::Group;
 use super::late::{DATABASE_TIME, LateMove};
 use super::{Mode, Transfer};
 use crate::cluster::remote::{Moves, Outgoing};
-use crate::cluster::replicated::GroupId;
 
 /// The messages that a transfer has sent.
 #[derive(Default)]

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use posthouse_model::ids::Lsn;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::services::Services;
 
-use crate::queue::handle::QueueHandle;
-use crate::queue::services::Services;
 use crate::transfer;
 
 /// Log bytes of moves that may wait for the disk; no more are begun above that.

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::slice::from_ref;
 
 use clap::{Parser, Subcommand};
-use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
+use posthouse_model::compatibility::COMPATIBLE_VERSION;
 use posthouse_model::text::pattern::Pattern;
 
 use super::CONFIG_DIRECTORY;

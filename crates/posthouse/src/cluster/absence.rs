@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::lasting;
 use posthouse_node::cluster::absence::Reachability;
-use posthouse_node::cluster::nodes::NodeNumber;
+use posthouse_vhosts::replication::nodes::NodeNumber;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 

@@ -10,7 +10,7 @@ use posthouse_cluster::peers::{Answer, Service};
 use posthouse_model::lasting;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::condition::Minority;
-use posthouse_node::clock;
+use posthouse_vhosts::clock;
 use tokio::time::sleep;
 use tracing::{info, warn};
 

@@ -12,12 +12,12 @@ use posthouse_cluster::membership::first_member::{self, FIRST, STANDALONE};
 use posthouse_cluster::membership::forming;
 use posthouse_cluster::membership::node_file::NodeFile;
 use posthouse_cluster::shared::{self, SharedError};
-use posthouse_node::cluster::nodes::NodeNumber;
 use posthouse_node::cluster::shared::members::{Member, MemberState};
 use posthouse_storage::datadir::DataDir;
 use posthouse_storage::keys::Keyring;
 use posthouse_storage::meta::MetaStore;
 use posthouse_tls::server::Tls;
+use posthouse_vhosts::replication::nodes::NodeNumber;
 use tokio::runtime::Builder;
 
 use super::{Prepared, expected, nodes, text};

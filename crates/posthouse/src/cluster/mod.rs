@@ -23,8 +23,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_admin::cluster::own_replicas;
 use posthouse_cluster::group::Timing;
-use posthouse_cluster::link::kind;
-use posthouse_cluster::link::{Frame, Identity, Refusal, Secret};
+use posthouse_cluster::link::{Frame, Identity, Refusal, Secret, kind};
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::membership::forming::{self, Expected};
 use posthouse_cluster::membership::node_file::{Cluster, NodeFile};
@@ -36,15 +35,18 @@ use posthouse_model::lasting;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
-use posthouse_node::cluster::nodes::{NodeNumber, Nodes};
 use posthouse_node::cluster::protocol_8::forwarded::Arrivals;
 use posthouse_node::cluster::shared::Definitions;
 use posthouse_node::cluster::shared::placement::NodeSettings;
-use posthouse_node::cluster::upgrade_warning::warn_of_changed_settings;
 use posthouse_node::lifecycle::start::{self, StartOptions};
+use posthouse_runtime::Parts;
+use posthouse_runtime::upgrade_warning::warn_of_changed_settings;
 use posthouse_storage::datadir::{GROUP_FORMAT, format_of};
 use posthouse_tls::nodes::NodeTls;
 use posthouse_tls::server::Tls;
+use posthouse_upkeep::replicas::upkeep;
+use posthouse_upkeep::{filling, moves, resizing};
+use posthouse_vhosts::replication::nodes::{NodeNumber, Nodes};
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -119,7 +121,7 @@ pub(crate) fn prepare(settings: &Settings) -> Result<Option<Prepared>, String> {
     let listener = listener.map_err(|error| format!("cannot listen on {address} (--cluster): {error}"))?;
     let own_name = settings.node_name();
     let nodes = cluster.as_ref().map(|cluster| nodes(cluster, &own_name)).transpose()?.unwrap_or_default();
-    posthouse_node::clock::detach();
+    posthouse_vhosts::clock::detach();
     Ok(Some(Prepared {
         listener,
         secret,
@@ -195,6 +197,7 @@ impl Prepared {
     pub(crate) fn join(
         self,
         broker: &Arc<Broker>,
+        parts: &Parts,
         options: &StartOptions,
         tls: Option<Arc<Tls>>,
     ) -> Result<Node, String> {
@@ -260,14 +263,14 @@ impl Prepared {
         }
         node.complete_definitions(&self.waiting);
         let members = node.members_of_groups(broker, founders, &self.settings);
-        broker.join_groups(&members, directory.clone(), is_survivor).map_err(text)?;
+        broker.join_groups(&members, directory.clone(), upkeep(&parts.repairs), is_survivor).map_err(text)?;
         if is_survivor {
             node.members.file.lock().set_forced(None).map_err(text)?;
         } else if is_new && cluster.is_as_made {
             wait_for_groups(broker);
         }
         node.serve_nodes(broker, relayed, &self.settings)?;
-        broker.start_moving_queues(members.catch_up_rate);
+        moves::start(broker, members.catch_up_rate);
         warn_of_changed_settings(broker, is_new).map_err(text)?;
         tracing::info!(node = own_name, nodes = directory.ids().len(), "joined the cluster");
         Ok(node)
@@ -471,8 +474,8 @@ impl Node {
         relayed: Relayed,
         config::Cluster { zone, replace_after, .. }: &config::Cluster,
     ) -> Result<(), String> {
-        broker.start_converting().map_err(text)?;
-        broker.start_resizing().map_err(text)?;
+        filling::start(broker).map_err(text)?;
+        resizing::start(broker).map_err(text)?;
         broker.share_exchanges(self.threads.general.handle());
         broker.finish_joining();
         relayed.serve(&self.peers);

@@ -12,10 +12,10 @@ use posthouse_cluster::features::Feature;
 use posthouse_cluster::size::is_single;
 use posthouse_cluster::{RecoveredGroup, RecoveryError, Replicas, shared};
 use posthouse_model::fail_points;
-use posthouse_node::cluster::nodes::{Removal, RemovalPlan};
 use posthouse_node::cluster::replicated::status::shared_replicas;
 use posthouse_node::cluster::shared::members::{Member, MemberState, removed_in};
 use posthouse_storage::meta::{MetaError, MetaStore};
+use posthouse_vhosts::replication::nodes::{Removal, RemovalPlan};
 
 use super::members::MembershipManager;
 use super::text;
@@ -72,7 +72,7 @@ impl MembershipManager {
         }
     }
 
-    /// See [`force_forget`](posthouse_node::cluster::nodes::Membership::force_forget).
+    /// See [`force_forget`](posthouse_vhosts::replication::nodes::Membership::force_forget).
     pub(super) fn recover_without(
         &self,
         names: &[String],
@@ -99,14 +99,14 @@ impl MembershipManager {
         Ok(recovered.into_iter().map(|group| (group, self.name_of(group.node))).collect())
     }
 
-    /// See [`recover_definitions`](posthouse_node::cluster::nodes::Membership::recover_definitions).
+    /// See [`recover_definitions`](posthouse_vhosts::replication::nodes::Membership::recover_definitions).
     pub(super) fn recover_definitions_without(&self, names: &[String]) -> Result<(), String> {
         let Sides { remaining, lost } = self.check_definitions(names)?;
         tracing::warn!(lost = ?names, "continuing without a majority of the cluster");
         self.runtime.block_on(self.group.recover(&remaining, &lost)).map_err(|error| self.explain(error))
     }
 
-    /// See [`plan_removal`](posthouse_node::cluster::nodes::Membership::plan_removal).
+    /// See [`plan_removal`](posthouse_vhosts::replication::nodes::Membership::plan_removal).
     pub(super) fn plan_without(&self, names: &[String], removal: Removal) -> Result<RemovalPlan, String> {
         let broker = self.broker.upgrade().ok_or("the node is stopping")?;
         let replicas = shared_replicas(broker.services());

@@ -5,14 +5,13 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use posthouse_cluster::features::Feature;
-use posthouse_cluster::link::kind;
-use posthouse_cluster::link::{Frame, Purpose};
+use posthouse_cluster::link::{Frame, Purpose, kind};
 use posthouse_cluster::membership::directory::Directory;
 use posthouse_cluster::peers::{Answer, Peers, Series, Service};
 use posthouse_model::name::Name;
 use posthouse_node::broker::Broker;
-use posthouse_node::cluster::nodes::NodeNumber;
 use posthouse_node::cluster::remote::{Responded, Wire};
+use posthouse_vhosts::replication::nodes::NodeNumber;
 use tokio::runtime::Handle;
 
 /// Lets clients use queues that other nodes lead from now on.

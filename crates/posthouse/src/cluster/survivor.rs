@@ -16,15 +16,15 @@ use posthouse_cluster::membership::node_file::{Cluster, NodeFile};
 use posthouse_cluster::membership::survivor::Forced;
 use posthouse_cluster::peers::Peers;
 use posthouse_cluster::shared::has_begun;
-use posthouse_node::cluster::nodes::{NodeNumber, RemovalPlan};
 use posthouse_node::cluster::shared::Definitions;
 use posthouse_node::cluster::shared::members::{self, Member, MemberState};
 use posthouse_node::cluster::shared::placement::placement_in;
-use posthouse_node::database::Databases;
 use posthouse_storage::datadir::DataDir;
 use posthouse_storage::keys::{KeySource, Keyring};
 use posthouse_storage::meta::{self, MetaStore};
 use posthouse_tls::server::Tls;
+use posthouse_vhosts::database::Databases;
+use posthouse_vhosts::replication::nodes::{NodeNumber, RemovalPlan};
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use posthouse_cluster::peers::is_address;
 use posthouse_cluster::size::Size;
-use posthouse_node::cluster::replicated::{FIRST_GROUPS, GROUPS_MAX};
+use posthouse_vhosts::replication::ids::{FIRST_GROUPS, GROUPS_MAX};
 
 use super::settings::Settings;
 use super::units::Given;

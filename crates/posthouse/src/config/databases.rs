@@ -2,7 +2,7 @@
 
 use posthouse_database::address::Address;
 use posthouse_database::schema::Dialect;
-use posthouse_node::database::{DEFAULT, DatabaseSettings};
+use posthouse_vhosts::database::{DEFAULT, DatabaseSettings};
 
 use super::named::{Key, Section, key, path, shown_path};
 use super::units::Given;

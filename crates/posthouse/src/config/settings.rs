@@ -13,12 +13,12 @@ use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_mqtt_server::BridgeSettings;
 use posthouse_node::broker::limits::Limits;
-use posthouse_node::database::DatabaseSettings;
 use posthouse_node::lifecycle::start::UndefinedQueues;
-use posthouse_node::repair::scrub::ScrubSettings;
-use posthouse_node::tiering::TieringSettings;
 use posthouse_sockets::Address;
+use posthouse_tiering::TieringSettings;
 use posthouse_tls::peer::AlternativeName;
+use posthouse_upkeep::repair::scrub::ScrubSettings;
+use posthouse_vhosts::database::DatabaseSettings;
 
 use super::audit::Audit;
 use super::cluster::Cluster;

@@ -7,7 +7,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 
 use posthouse_admin::definitions::users_without_portable_password;
 use posthouse_admin::losses::Loss;
-use posthouse_node::definitions::MAX_BYTES;
+use posthouse_vhosts::definitions::MAX_BYTES;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

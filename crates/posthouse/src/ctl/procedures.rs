@@ -1,7 +1,7 @@
 //! Commands that `ctl` answers by itself, or composes of other requests.
 
-use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
 use posthouse_auth::password::PasswordHash;
+use posthouse_model::compatibility::COMPATIBLE_VERSION;
 use serde_json::{Value, json};
 
 use super::client::{self, CtlError, Target};

@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Read};
 
 use posthouse_model::text::files::UTF_8_MARK;
 use posthouse_model::text::json::object_of;
-use posthouse_node::definitions::MAX_BYTES;
+use posthouse_vhosts::definitions::MAX_BYTES;
 use serde_json::{Map, Value, json};
 
 use super::client::{self, CtlError, Target};

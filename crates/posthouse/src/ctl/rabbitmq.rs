@@ -3,8 +3,8 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
 use posthouse_control::commands::Cause;
+use posthouse_model::compatibility::COMPATIBLE_VERSION;
 use posthouse_model::text::json::object_of;
 use serde_json::{Value, json};
 

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use posthouse_admin::losses::Loss;
 use posthouse_cluster::{LogOptions, Replay};
-use posthouse_node::database::DEFAULT_FILE;
 use posthouse_storage::check::{self, CheckReport};
 use posthouse_storage::meta::MetaTable;
 use posthouse_storage::reset;
+use posthouse_vhosts::database::DEFAULT_FILE;
 
 use super::client::CtlError;
 use super::command_line::Request;

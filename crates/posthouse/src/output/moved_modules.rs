@@ -2,6 +2,29 @@
 
 /// The path of a module in a release, and its path today.
 const MOVED: &[(&str, &str)] = &[
+    ("posthouse_node::actions::drain", "posthouse_upkeep::drain"),
+    ("posthouse_node::cluster::balancing", "posthouse_upkeep::balancing"),
+    ("posthouse_node::cluster::converting::filling", "posthouse_upkeep::filling"),
+    ("posthouse_node::cluster::moves", "posthouse_node::cluster::moving"),
+    ("posthouse_node::cluster::moves", "posthouse_upkeep::moves"),
+    ("posthouse_node::cluster::replicated::copying", "posthouse_upkeep::copying"),
+    ("posthouse_node::cluster::replicated::resizing", "posthouse_upkeep::resizing"),
+    ("posthouse_node::database", "posthouse_vhosts::database"),
+    ("posthouse_node::database::keeper", "posthouse_databases::keeper"),
+    ("posthouse_node::database::loading", "posthouse_databases::loading"),
+    ("posthouse_node::database::outbox", "posthouse_databases::outbox"),
+    ("posthouse_node::lifecycle::encryption", "posthouse_runtime::encryption"),
+    ("posthouse_node::lifecycle::start::restore", "posthouse_vhosts::queue::segments"),
+    ("posthouse_node::lifecycle::warnings", "posthouse_runtime::warnings"),
+    ("posthouse_node::links", "posthouse_link_plans"),
+    ("posthouse_node::log::uploading", "posthouse_tiering::uploading"),
+    ("posthouse_node::monitoring::events", "posthouse_vhosts::monitoring::events"),
+    ("posthouse_node::monitoring::statistics", "posthouse_statistics"),
+    ("posthouse_node::queue", "posthouse_vhosts::queue"),
+    ("posthouse_node::repair", "posthouse_upkeep::repair"),
+    ("posthouse_node::tiering", "posthouse_tiering"),
+    ("posthouse_node::tiering::settings", "posthouse_node::broker::untiered"),
+    ("posthouse_node::vhost", "posthouse_vhosts::vhost"),
     ("posthouse_server::amqp", "posthouse_amqp_server"),
     ("posthouse_server::amqp10", "posthouse_amqp10_server"),
     ("posthouse_server::kafka", "posthouse_kafka_server"),
@@ -39,6 +62,8 @@ mod tests {
     #[test]
     fn filters_of_earlier_releases_select_the_same_code() {
         for (filter, expected) in [
+            ("info,posthouse_node=debug", "posthouse_upkeep::repair=debug"),
+            ("posthouse_node::queue::paging=warn", "posthouse_vhosts::queue::paging=warn"),
             ("info, posthouse_server=debug", "posthouse_net=debug"),
             ("posthouse_server::mqtt::bridge", "posthouse_mqtt_server::bridge=trace"),
             ("posthouse_server::amqp=warn", "posthouse_amqp10_server=warn"),

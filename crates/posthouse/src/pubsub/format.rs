@@ -5,7 +5,7 @@ use std::fmt::Write;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use posthouse_admin::messages::lines;
-use posthouse_node::clock::now_ms;
+use posthouse_vhosts::clock::now_ms;
 use serde_json::{Map, Value, json};
 
 use crate::output::one_line::escaped;

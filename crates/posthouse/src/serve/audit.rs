@@ -7,7 +7,7 @@ use posthouse_audit::clock::Clock;
 use posthouse_audit::keys::{PublicKey, SigningKey};
 use posthouse_audit::log::{AuditLog, Options};
 use posthouse_node::broker::Broker;
-use posthouse_node::clock;
+use posthouse_vhosts::clock;
 
 use crate::cli::absolute;
 use crate::config::Settings;

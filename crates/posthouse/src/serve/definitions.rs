@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use posthouse_admin::definitions::{import_at_start, import_if_changed};
 use posthouse_model::support::sort::ColdSort;
 use posthouse_model::text::files::decode;
-use posthouse_node::definitions::MAX_BYTES;
 use posthouse_node::lifecycle::start::{DefinitionsFile, FirstDefinitions};
+use posthouse_vhosts::definitions::MAX_BYTES;
 use serde_json::Value;
 
 use crate::cli::absolute;

@@ -14,8 +14,8 @@ use posthouse_management::spans::Exporter;
 use posthouse_mqtt_server::Mqtt;
 use posthouse_net::listen::{ListenerSettings, Server};
 use posthouse_node::broker::Broker;
-use posthouse_node::lifecycle::encryption::Encryption;
-use posthouse_node::repair::scrub;
+use posthouse_runtime::Parts;
+use posthouse_runtime::encryption::Encryption;
 use posthouse_sockets::Address;
 use posthouse_tls::server::Tls;
 
@@ -81,12 +81,12 @@ impl Entrypoints {
 /// Starts the listeners and the control socket, after every step that can fail.
 pub(super) fn start_servers(
     broker: &Arc<Broker>,
+    parts: &Parts,
     loaded: &Loaded,
     (sockets, tls): (Sockets, Option<Arc<Tls>>),
     places: Places,
 ) -> Result<Entrypoints, String> {
     let settings = &loaded.settings;
-    broker.links().allowed_hosts.get_or_init(|| settings.links.allowed_hosts.clone());
     broker.follow_demotion();
     let amqp = &settings.amqp;
     let mut listeners = sockets.listen(loaded, tls.as_ref())?;
@@ -98,17 +98,8 @@ pub(super) fn start_servers(
     let of_kafka = listeners.take(Own::Kafka);
     let Listeners { http: http_listeners, titles, endpoints, .. } = listeners;
     let hints = super::greeting::hints(settings, &endpoints);
-    let backups = Backups::start(
-        broker,
-        settings.backup.clone(),
-        (settings.s3.clone(), settings.standby.log_keep),
-        env!("CARGO_PKG_VERSION"),
-    );
-    let backups = scrub::start(broker, settings.scrub)
-        .and_then(|()| posthouse_node::tiering::start(broker))
-        .and(backups)
-        .map_err(|problem| format!("cannot start a thread: {problem}"))?;
-    let control = start_control(broker, settings, &titles, &endpoints, tls.clone(), backups.clone())?;
+    let backups = start_background(broker, parts, settings)?;
+    let control = start_control(broker, parts, settings, &titles, &endpoints, tls.clone(), backups.clone())?;
     let amqp_settings = amqp_settings(settings);
     let mut server = Server::new(broker.clone(), places.sockets);
     let browsers = ListenerSettings {
@@ -116,7 +107,7 @@ pub(super) fn start_servers(
         proxy_protocol: false,
         handshake_timeout: amqp.handshake_timeout,
     };
-    let mqtt = (speaks_mqtt || !settings.bridges.is_empty()).then(|| mqtt::open(broker, settings));
+    let mqtt = (speaks_mqtt || !settings.bridges.is_empty()).then(|| mqtt::open(broker, parts, settings));
     let web_sockets = WebSockets {
         amqp: Some(posthouse_amqp_server::entrance(&server, browsers.clone(), amqp_settings.clone())),
         mqtt: mqtt
@@ -127,8 +118,15 @@ pub(super) fn start_servers(
         origins: settings.http.allowed_origins.clone(),
         mqtt_admits_any_page: settings.mqtt.web_any_origin,
     };
-    let http =
-        http::serve(broker, loaded, (http_listeners, tls), (&endpoints, web_sockets), places, backups)?;
+    let http = http::serve(
+        broker,
+        parts,
+        loaded,
+        (http_listeners, tls),
+        (&endpoints, web_sockets),
+        places,
+        backups,
+    )?;
     let client = super::identity::client("telemetry", settings.telemetry.cacertfile.as_deref())?;
     let collector = settings.telemetry.collector.clone().zip(Some(client));
     let spans = collector.map(|collector| Exporter::start(broker, collector, env!("CARGO_PKG_VERSION")));
@@ -145,13 +143,32 @@ pub(super) fn start_servers(
     greet(settings, titles, control.is_some(), &hints);
     Ok(Entrypoints {
         #[cfg(feature = "links")]
-        links: start_links(broker, posthouse_amqp_server::inside(&server, amqp_settings)),
+        links: start_links(broker, parts, posthouse_amqp_server::inside(&server, amqp_settings)),
         server,
         mqtt,
         http,
         control,
         spans,
     })
+}
+
+/// Starts backups and the remaining threads of the features.
+fn start_background(
+    broker: &Arc<Broker>,
+    parts: &Parts,
+    settings: &Settings,
+) -> Result<Arc<Backups>, String> {
+    let backups = Backups::start(
+        broker,
+        parts,
+        settings.backup.clone(),
+        (settings.s3.clone(), settings.standby.log_keep),
+        env!("CARGO_PKG_VERSION"),
+    );
+    parts
+        .start_before_serving(broker, settings.scrub)
+        .and(backups)
+        .map_err(|problem| format!("cannot start a thread: {problem}"))
 }
 
 fn amqp_settings(settings: &Settings) -> AmqpSettings {
@@ -173,10 +190,12 @@ fn amqp_settings(settings: &Settings) -> AmqpSettings {
 #[cfg(feature = "links")]
 fn start_links(
     broker: &Arc<Broker>,
+    parts: &Parts,
     inside: posthouse_amqp_server::AmqpInside,
 ) -> posthouse_links::RunningLinks {
     posthouse_links::RunningLinks::start(
         broker,
+        parts.links.clone(),
         Arc::new(move |name, standing| inside.connect(name, standing)),
     )
 }
@@ -203,6 +222,7 @@ fn greet(settings: &Settings, listeners: Vec<(&str, Address)>, has_control: bool
 
 fn start_control(
     broker: &Arc<Broker>,
+    parts: &Parts,
     settings: &Settings,
     listeners: &[(&str, Address)],
     endpoints: &[(&'static str, Address)],
@@ -212,8 +232,9 @@ fn start_control(
     let Some(path) = settings.server.control_path() else { return Ok(None) };
     let listeners = listeners.iter().map(|(name, address)| format!("{name} on {address}"));
     let facts = Facts {
+        parts: parts.clone(),
         backups,
-        encryption: Encryption::serve(broker, settings.encryption.source()?),
+        encryption: Encryption::serve(broker, parts.objects(), settings.encryption.source()?),
         version: env!("CARGO_PKG_VERSION"),
         listeners: listeners.collect(),
         endpoints: endpoints.to_vec(),

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use posthouse_admin::backup::Backups;
-use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
 use posthouse_management::http::restrictions::Restrictions;
 use posthouse_management::http::server::{HttpListener, HttpServer};
 use posthouse_management::http::site::Site;
 use posthouse_management::http::web_socket::WebSockets;
 use posthouse_management::shared::{Facts, ListenerFacts};
+use posthouse_model::compatibility::COMPATIBLE_VERSION;
 use posthouse_node::broker::Broker;
+use posthouse_runtime::Parts;
 use posthouse_sockets::Address;
 use posthouse_tls::server::Tls;
 
@@ -24,6 +25,7 @@ use crate::serve::identity;
 /// `web_sockets` accepts their clients over WebSocket.
 pub(crate) fn serve(
     broker: &Arc<Broker>,
+    parts: &Parts,
     loaded: &Loaded,
     (listeners, tls): (Vec<HttpListener>, Option<Arc<Tls>>),
     (endpoints, web_sockets): (&[(&'static str, Address)], WebSockets),
@@ -41,6 +43,7 @@ pub(crate) fn serve(
         );
     }
     let facts = Facts {
+        parts: parts.clone(),
         backups,
         version: env!("CARGO_PKG_VERSION"),
         rabbitmq_version: COMPATIBLE_VERSION,

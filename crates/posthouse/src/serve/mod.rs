@@ -27,20 +27,18 @@ use posthouse_management::shared::SCRAPES_MAX;
 use posthouse_model::lasting;
 use posthouse_node::broker::Broker;
 use posthouse_node::lifecycle::start::{self, StorageMode};
-use posthouse_node::lifecycle::warnings::{warn_of_enforced_keys, warn_of_stored_settings};
+use posthouse_runtime::warnings::{warn_of_enforced_keys, warn_of_stored_settings};
 use posthouse_storage::engine::StorageOptions;
 use posthouse_storage::reset;
 use sd_notify::NotifyState;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cli;
-use crate::cluster;
 use crate::config::{Loaded, Profile, Settings};
 use crate::output::logging;
 use crate::process::files::Places;
 use crate::process::signals::StopSignals;
-
+use crate::{cli, cluster};
 use entrypoints::start_servers;
 use listeners::Sockets;
 use options::start_options;
@@ -94,6 +92,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>, when_ready: &str)
     let settings = &loaded.settings;
     loaded.check_left_out()?;
     let mut options = start_options(settings)?;
+    let parts = options::parts(settings, &options.storage_mode)?;
     guarded_directory(settings, &options.storage_mode).map_or(Ok(()), refuse_if_reset)?;
     options.auth.providers = identity::providers(loaded, &options.auth, runtime.handle())?;
     let places = places(loaded, &options.storage_mode, files);
@@ -102,7 +101,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>, when_ready: &str)
     let audit = audit::prepare(settings)?;
     runtime.spawn(lasting::task("certificates", tls::follow(tls.clone(), hangup)));
     #[cfg(feature = "backups")]
-    let standby = standby::prepare(settings, &options)?;
+    let standby = standby::prepare(settings, &options, &parts)?;
     let mut cluster = cluster::prepare(settings)?;
     let sockets = Sockets::take(loaded)?;
     let control = cluster.as_ref().and_then(|cluster| cluster.answer_operators(runtime, settings));
@@ -114,13 +113,14 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>, when_ready: &str)
     }
     let first_user = options.default_user.clone();
     let additional = options.definitions.take_if(|first| definitions::are_additional(first, loaded));
-    let broker = start::start(options.clone()).map_err(|e| e.to_string())?;
+    let broker =
+        parts.start_broker(options.clone(), posthouse_admin::serve_commands).map_err(|e| e.to_string())?;
     let _audit =
         audit.map(|audit| audit.open(&broker)).transpose().inspect_err(|_| start::abandon(&broker))?;
     runtime.spawn(lasting::task("allocator", crate::process::memory::give_back()));
     // A new node has its data directory only now.
     let control = control.or_else(|| cluster.as_ref()?.answer_operators(runtime, settings));
-    let node = cluster.map(|cluster| cluster.join(&broker, &options, tls.clone()));
+    let node = cluster.map(|cluster| cluster.join(&broker, &parts, &options, tls.clone()));
     let node = node.transpose().inspect_err(|_| start::abandon(&broker))?;
     let imported = additional.map_or(Ok(()), |additional| (additional.import)(&broker, &additional.files));
     imported.map_err(|e| format!("server.load_definitions: {e}")).inspect_err(|_| start::abandon(&broker))?;
@@ -133,7 +133,8 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>, when_ready: &str)
         let stop = StopSignals::new().map_err(|e| format!("cannot watch for signals: {e}"));
         starting.abort();
         drop(control);
-        let ready = stop.and_then(|stop| Ok((stop, start_servers(&broker, loaded, (sockets, tls), places)?)));
+        let ready =
+            stop.and_then(|stop| Ok((stop, start_servers(&broker, &parts, loaded, (sockets, tls), places)?)));
         let (mut stop, doors) = ready.inspect_err(|_| start::abandon(&broker))?;
         report_users(&broker, settings, &first_user);
         cli::print(when_ready);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use posthouse_mqtt_server::{Mqtt, MqttSettings, SessionLimits};
 use posthouse_net::listen::Server;
 use posthouse_node::broker::Broker;
+use posthouse_runtime::Parts;
 
 use crate::config::Settings;
 
@@ -27,7 +28,7 @@ pub(crate) fn bridge(server: &mut Server, mqtt: &Arc<Mqtt>, settings: &Settings)
 }
 
 /// Creates the state shared by all MQTT clients.
-pub(crate) fn open(broker: &Arc<Broker>, settings: &Settings) -> Arc<Mqtt> {
+pub(crate) fn open(broker: &Arc<Broker>, parts: &Parts, settings: &Settings) -> Arc<Mqtt> {
     let mqtt = &settings.mqtt;
     let settings = MqttSettings {
         vhost: mqtt.vhost.clone(),
@@ -49,5 +50,5 @@ pub(crate) fn open(broker: &Arc<Broker>, settings: &Settings) -> Arc<Mqtt> {
             overflow: mqtt.session_overflow,
         },
     };
-    Mqtt::new(broker.clone(), settings)
+    Mqtt::new(broker.clone(), parts.statistics.clone(), settings)
 }

@@ -6,10 +6,11 @@ use posthouse_auth::authorities::AuthSettings;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::broker;
 use posthouse_node::broker::defaults::Defaults;
-use posthouse_node::cluster::replicated::{FIRST_GROUPS, GroupId};
 use posthouse_node::lifecycle::start::{StartOptions, StorageMode};
-use posthouse_node::tiering::Objects;
+use posthouse_runtime::Parts;
 use posthouse_storage::wal::WalOptions;
+use posthouse_tiering::Objects;
+use posthouse_vhosts::replication::ids::{FIRST_GROUPS, GroupId};
 
 use crate::cli::absolute;
 use crate::config::{Profile, Settings, Storage};
@@ -56,10 +57,8 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
         "" => new_password()?,
         given => given.to_owned(),
     };
-    let objects = Objects::open(&settings.tiering, &settings.s3, storage_mode.keys().cloned());
     let read_definitions = |path| super::definitions::read(path, settings.server.skip_unchanged_definitions);
     Ok(StartOptions {
-        objects: objects.map_err(|problem| format!("tiering.to: {problem}"))?,
         settings: broker::Settings {
             max_message_bytes: settings.amqp.max_message_size,
             max_header_bytes: posthouse_amqp::messages::content::max_payload(settings.amqp.frame_max),
@@ -90,9 +89,14 @@ pub(super) fn start_options(settings: &Settings) -> Result<StartOptions, String>
         event_vhost: settings.server.event_exchange.clone(),
         default_user: (default_user.clone(), default_pass),
         storage_mode,
-        serve_commands: posthouse_admin::serve_commands,
         on_fatal: die,
     })
+}
+
+/// Prepares the features of the broker. It connects to nothing.
+pub(super) fn parts(settings: &Settings, storage_mode: &StorageMode) -> Result<Parts, String> {
+    let objects = Objects::open(&settings.tiering, &settings.s3, storage_mode.keys().cloned());
+    Ok(Parts::new(objects.map_err(|problem| format!("tiering.to: {problem}"))?))
 }
 
 fn defaults(settings: &Settings) -> Defaults {
@@ -110,6 +114,7 @@ fn defaults(settings: &Settings) -> Defaults {
         user_permissions: settings.auth.default_permissions.clone(),
         vhost_rules: settings.new_vhosts.rules(),
         limits: settings.limits.clone(),
+        link_hosts: settings.links.allowed_hosts.clone(),
     }
 }
 

@@ -1,9 +1,9 @@
 //! Checks the settings of encryption, backups and tiering, before any file is changed.
 
 use posthouse_backup::target::Target;
-use posthouse_node::database::check_encryptable;
 use posthouse_storage::encryption::check_keys;
 use posthouse_storage::keys::{KeySource, Keyring};
+use posthouse_vhosts::database::check_encryptable;
 
 use crate::cli::absolute;
 use crate::config::{Settings, Storage};

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use posthouse_control::starting::{self, StartingControl, StartingNode};
 use posthouse_node::lifecycle::start::{StartOptions, StorageMode};
+use posthouse_runtime::Parts;
 use posthouse_standby::{Operator, Standby};
 use posthouse_storage::datadir::is_promoted;
 use posthouse_storage::engine::StorageOptions;
@@ -19,6 +20,7 @@ use crate::config::Settings;
 pub(super) fn prepare(
     settings: &Settings,
     options: &StartOptions,
+    parts: &Parts,
 ) -> Result<Option<posthouse_standby::Settings>, String> {
     let own = &settings.standby;
     let (path, wal, keys) = match &options.storage_mode {
@@ -50,7 +52,7 @@ pub(super) fn prepare(
         storage: StorageOptions { wal: wal.clone(), keys: keys.clone(), ..StorageOptions::default() },
         disk_free_bytes: settings.disk.free_limit,
         scrub: settings.scrub,
-        objects: options.objects.clone(),
+        objects: parts.objects().cloned(),
     }))
 }
 

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use posthouse_node::session::audit::Handshake;
-use posthouse_node::session::connections::TlsTerms;
 use posthouse_node::session::logins::pending::PendingLogin;
 use posthouse_node::session::logins::{self, Proof};
 use posthouse_sockets::{Source, Stream};
 use posthouse_tls::server::Tls;
+use posthouse_vhosts::connection::info::{Peer, TlsTerms};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{debug, info, warn};
 
@@ -94,7 +94,7 @@ async fn run_handshakes<O: Opening>(
     (mut opening, settings): (O, &ListenerSettings),
     shared: &Shared,
 ) -> io::Result<Option<Step<Agreed<O>>>> {
-    let from = logins::Peer { protocol: O::Session::METRICS_NAME, address: peer.ip(), is_unlisted_page };
+    let from = Peer { protocol: O::Session::METRICS_NAME, address: peer.ip(), is_unlisted_page };
     if let Some(tls) = settings.tls.as_ref().filter(|_| secured.is_none()) {
         *secured = Some(secure(io, tls, &mut opening, from, shared).await?);
     }
@@ -162,7 +162,7 @@ async fn secure(
     io: &mut Io,
     tls: &Tls,
     opening: &mut impl Opening,
-    from: logins::Peer,
+    from: Peer,
     shared: &Shared,
 ) -> io::Result<Box<TlsTerms>> {
     let (terms, names) = io.transport.secure(tls, &mut io.input).await?;

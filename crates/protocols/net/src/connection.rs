@@ -11,28 +11,26 @@ use std::time::Duration;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::StoredTable;
 use posthouse_node::broker::definitions_lease::LEASE_CHECK;
-use posthouse_node::clock::now_ms;
 use posthouse_node::publish::throttling::Pause;
 use posthouse_node::session::client::Client;
-use posthouse_node::session::connections::{ConnectionInfo, ConnectionState, disconnects};
+use posthouse_node::session::connections::disconnects;
 use posthouse_node::session::logins::admission::Admitted;
-use posthouse_node::session::waker::Inbox;
 use posthouse_sockets::Stream;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::info::{ConnectionInfo, ConnectionState};
+use posthouse_vhosts::connection::waker::Inbox;
 use rustix::io::ioctl_fionread;
 use tokio::io::Interest;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, warn};
 
 use super::accepted::Open;
-use super::doorbell;
-use super::events;
 use super::heartbeat::{Beat, Heartbeat, ReadState};
 use super::io::Io;
-use super::keepalive;
 use super::listen::Shared;
-use super::memory;
 use super::outbox::Outbox;
 use super::protocol::{FinalOutput, FindAnswer, Opened, Session};
+use super::{doorbell, events, keepalive, memory};
 
 /// How long a peer is waited for at the end of its connection.
 const CLOSE_WAIT: Duration = Duration::from_secs(3);

@@ -4,15 +4,15 @@ use std::sync::LazyLock;
 
 use posthouse_auth::authorities::{Identity, Refusal};
 use posthouse_node::broker::Broker;
-use posthouse_node::clock::now_ms;
-use posthouse_node::monitoring::events::Fields;
 use posthouse_node::monitoring::tally::LogRateLimiter;
 use posthouse_node::session::client::Client;
-use posthouse_node::session::connections::{self, ConnectionInfo};
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::info::{self, ConnectionInfo};
+use posthouse_vhosts::monitoring::events::Fields;
 
 /// The two addresses of a connection's name.
 fn addresses(fields: Fields, name: &str) -> Fields {
-    let [(peer_host, peer_port), (host, port)] = connections::addresses(name);
+    let [(peer_host, peer_port), (host, port)] = info::addresses(name);
     let fields = fields.text("peer_host", peer_host).number("peer_port", peer_port.into());
     fields.text("host", host).number("port", port.into())
 }

@@ -5,9 +5,9 @@ use std::io;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use posthouse_node::memory::Holding;
 use posthouse_sockets::Stream;
 use posthouse_tls::handed_over::HandedOver;
+use posthouse_vhosts::memory::Holding;
 use tokio::io::Interest;
 
 use super::outbox::Outbox;

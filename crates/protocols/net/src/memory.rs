@@ -1,7 +1,7 @@
-//! Reports the memory of a connection to [the broker's count](posthouse_node::memory), once per batch, and asks there
+//! Reports the memory of a connection to [the broker's count](posthouse_vhosts::memory), once per batch, and asks there
 //! before each read.
 
-use posthouse_node::memory::{Holding, Purpose, SMALL_BYTES, Sizes};
+use posthouse_vhosts::memory::{Holding, Purpose, SMALL_BYTES, Sizes};
 use rustix::io::ioctl_fionread;
 
 use super::io::Io;
@@ -27,7 +27,10 @@ pub(super) fn count(io: &mut Io, session: &mut impl Session) {
         io.holding = None;
         return;
     }
-    let holding = io.holding.get_or_insert_with(|| Box::new(Holding::new(session.client())));
+    let holding = io.holding.get_or_insert_with(|| {
+        let client = session.client();
+        Box::new(Holding::new(client.broker.memory().clone(), client.info.id, client.waker().clone()))
+    });
     holding.set(sizes);
     holding.set_bodies(session.out().bodies());
     if sizes.unfinished > SMALL_BYTES {
@@ -42,7 +45,9 @@ pub(super) fn may_read(io: &mut Io, session: &mut impl Session) -> bool {
     let was_waiting = holding.is_waiting();
     // The read reports what is wrong with the socket.
     let may_read =
-        holding.may_read(session.client(), &|| ioctl_fionread(&io.transport.socket).unwrap_or(0) as usize);
+        holding.may_read(&session.client().info.user, &|| session.client().broker.is_congested(), &|| {
+            ioctl_fionread(&io.transport.socket).unwrap_or(0) as usize
+        });
     if was_waiting == may_read {
         let (publishing, client) = session.publishing();
         publishing.get(client).set_awaits_memory(!may_read);

@@ -10,12 +10,13 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldTable;
 use posthouse_node::publish::lazy::LazyPublishing;
 use posthouse_node::session::client::Client;
-use posthouse_node::session::connections::{Place, Terms};
+use posthouse_node::session::connections::Place;
 use posthouse_node::session::logins::Proof;
 use posthouse_node::session::logins::admission::Admitted;
-use posthouse_node::session::protocol::Protocol;
-use posthouse_node::session::waker::Inbox;
 use posthouse_tls::peer::PeerNames;
+use posthouse_vhosts::connection::info::Terms;
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::connection::waker::Inbox;
 
 use super::outbox::Outbox;
 use super::sasl::Mechanisms;

@@ -6,15 +6,14 @@ use std::io::{self, BufRead, ErrorKind, IoSlice, Write};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use posthouse_node::memory::SMALL_BYTES;
-use posthouse_node::session::connections::TlsTerms;
 use posthouse_sockets::Stream;
-use posthouse_tls::ServerConnection;
 use posthouse_tls::cures::with_cure;
 use posthouse_tls::hello::Hello;
 use posthouse_tls::peer::{PeerCertificate, PeerNames};
-use posthouse_tls::pieces;
 use posthouse_tls::server::{Facts, Tls};
+use posthouse_tls::{ServerConnection, pieces};
+use posthouse_vhosts::connection::info::TlsTerms;
+use posthouse_vhosts::memory::SMALL_BYTES;
 use tokio::io::AsyncReadExt;
 
 use super::protocol::FrameBytes;

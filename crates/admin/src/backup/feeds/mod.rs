@@ -14,16 +14,15 @@ use std::time::Duration;
 use posthouse_backup::Error;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
-use posthouse_node::broker::demoted;
+use posthouse_node::broker::{Broker, demoted};
+use posthouse_node::cluster::requests::relay::{Attached, Command, Reply};
 #[cfg(doc)]
 use posthouse_storage::engine::Feed;
+use posthouse_vhosts::workers::Workers;
 use serde::{Deserialize, Serialize};
 
 use super::source::{failed, offer};
 use super::{identity, store_identity};
-use posthouse_node::broker::Broker;
-use posthouse_node::cluster::requests::relay::{Attached, Command, Reply};
-use posthouse_node::workers::Workers;
 use protocol::{Answer, Ask, Description, Fault, Moment, Outcome, Step};
 use session::Session;
 

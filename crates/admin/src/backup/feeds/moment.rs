@@ -7,8 +7,8 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use posthouse_node::clock::uptime_ms;
-use posthouse_node::random::Random;
+use posthouse_vhosts::clock::uptime_ms;
+use posthouse_vhosts::random::Random;
 use serde::{Deserialize, Serialize};
 
 /// Tells this process's clock from those of earlier runs and of other nodes.

@@ -13,9 +13,9 @@ use posthouse_backup::manifest::Kind;
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::{Broker, demoted};
-use posthouse_node::database::DEFAULT_FILE;
 use posthouse_storage::StorageError;
 use posthouse_storage::engine::{Feed, Part};
+use posthouse_vhosts::database::DEFAULT_FILE;
 
 use super::protocol::{Answer, Cut, Fault, Moment, Outcome, READ_BYTES, StandbyId};
 use super::{StandbyRow, describe};

@@ -12,12 +12,12 @@ use posthouse_backup::tiered::{Handle, Name, Tier};
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::queue_record::QueueRecord;
 use posthouse_model::support::sort::ColdSort;
-use posthouse_node::tiering::object_of_note;
 use posthouse_queue::durable::DurableQueue;
 use posthouse_queue::stream::tier::{Continuation, Misfit};
 use posthouse_storage::engine::Amendments;
 use posthouse_storage::keys::Keyring;
 use posthouse_storage::segment::Location;
+use posthouse_tiering::object_of_note;
 
 use super::commits::{Copied, noting};
 use super::plan::Target;

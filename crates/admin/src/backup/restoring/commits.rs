@@ -1,4 +1,4 @@
-//! Completes the commits that a copy [keeps](posthouse_node::commit::copies), and undoes the others.
+//! Completes the commits that a copy [keeps](crate::backup::commit_copies), and undoes the others.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,18 +11,19 @@ use posthouse_model::ids::{QueueId, Seq, first_of_backlog};
 use posthouse_model::message::chunk::{ChunkBuilder, Records};
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_record::{Payload, QueueRecord};
-use posthouse_node::clock::now_ms;
-use posthouse_node::cluster::replicated::{GroupId, lanes};
-use posthouse_node::commit::Part;
-use posthouse_node::commit::copies::{CopiedNode, Kept};
-use posthouse_node::database;
 use posthouse_queue::notes::Note;
 use posthouse_queue::schedule::wheel;
 use posthouse_storage::engine::trace::{Change, Trace};
 use posthouse_storage::engine::{Addition, Amendments, CopiedNotes, OWN_NOTES};
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::commit::parts::Part;
+use posthouse_vhosts::database;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::lanes;
 
 use super::plan::{Plan, Target, backlog_in};
 use super::{DEFAULT_FILE, Result};
+use crate::backup::commit_copies::{CopiedNode, Kept};
 
 /// A backup or a standby whose journals are applied.
 pub(super) struct Copied<'a> {

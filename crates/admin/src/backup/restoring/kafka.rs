@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use posthouse_kafka::copies::{CopiedTable, EndedRecords, Kept, TransactionId};
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::log::Turn;
-use posthouse_node::queue::role::QueueRole;
 use posthouse_queue::notes::Note;
 use posthouse_queue::stream::table::{of_protocol, protocol_key};
 use posthouse_storage::engine::Amendments;
 use posthouse_storage::engine::trace::{Change, Event};
+use posthouse_vhosts::queue::role::QueueRole;
 
 use super::Result;
 use super::commits::{Copied, noting};

@@ -13,25 +13,26 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::rc::Rc;
 
 use posthouse_backup::manifest::NodeImage;
+use posthouse_databases::expected::expected_by;
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::broker::demoted;
-use posthouse_node::cluster::nodes::NodeNumber;
 use posthouse_node::cluster::shared::conversions::{Conversion, Stored};
-use posthouse_node::database::{DEFAULT, expected_by, is_deletion};
-use posthouse_node::definitions::declarations::DeclarationId;
-use posthouse_node::definitions::records::{self, RecordError};
 use posthouse_node::publish::priority;
-use posthouse_node::queue::handle::QueueDefinition;
-use posthouse_node::queue::mqtt_names;
-use posthouse_node::queue::role::QueueRole;
-use posthouse_node::queue::setup::{PackedId, QueueSetup};
 use posthouse_queue::topology::{DestinationName, TopologyChange};
 use posthouse_storage::engine::{Appended, BacklogChoice};
 use posthouse_storage::meta::{DumpedEntry, MetaOp, MetaTable, SECTIONS_KEY};
+use posthouse_vhosts::database::{DEFAULT, is_deletion};
+use posthouse_vhosts::definitions::declarations::DeclarationId;
+use posthouse_vhosts::definitions::records::{self, RecordError};
+use posthouse_vhosts::queue::handle::QueueDefinition;
+use posthouse_vhosts::queue::mqtt_names;
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::queue::setup::{PackedId, QueueSetup};
+use posthouse_vhosts::replication::nodes::NodeNumber;
 
 /// What a restore writes.
 pub(super) struct Plan {

@@ -5,17 +5,17 @@ use std::collections::HashMap;
 use posthouse_backup::manifest::NodeImage;
 use posthouse_model::ids::QueueId;
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::actions::registry::skip_lost_ids;
 use posthouse_node::broker::restored;
-use posthouse_node::definitions::records;
-use posthouse_node::queue::role::QueueRole;
-use posthouse_node::store::put_identity;
 use posthouse_storage::engine::{Appended, Mirror, Promotion, Slot, SourceDefinitions};
 use posthouse_storage::meta::MetaTable;
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::store::put_identity;
 
 use super::commits::{Copied, NodeTrace, places_of, torn_by};
 use super::plan::Plan;
 use super::{Restored, Result, count_messages};
+use crate::actions::registry::skip_lost_ids;
 
 /// A source of a mirror, and what it has of the primary.
 #[derive(Clone, Copy, Debug)]

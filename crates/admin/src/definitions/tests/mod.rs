@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
-use posthouse_node::definitions::MAX_BYTES;
 use posthouse_node::lifecycle::start::testing::{PLENTY_BYTES, broker};
 use posthouse_node::lifecycle::start::{self, StorageMode};
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 use posthouse_storage::wal::WalOptions;
+use posthouse_vhosts::definitions::MAX_BYTES;
 use serde_json::{Value, json};
 
 use super::*;

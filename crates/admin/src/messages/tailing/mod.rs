@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use posthouse_node::actions::messages::filter::MessageFilter;
 use posthouse_node::actions::messages::properties::check_short;
 use posthouse_node::broker::Broker;
-use posthouse_node::cluster::of_cluster::OfCluster;
-use posthouse_node::monitoring::tail::Tail;
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::monitoring::tail::Tail;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::replication::of_cluster::OfCluster;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
 
 use crate::AdminError;

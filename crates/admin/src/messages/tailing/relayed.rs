@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
-use posthouse_node::clock::uptime_ms;
 use posthouse_node::cluster::requests::queue_command::{QueueCommand, on_leader};
-use posthouse_node::monitoring::tail::Watcher;
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::queue::role::QueueRole;
-use posthouse_node::vhost::VirtualHost;
-use posthouse_node::workers::Workers;
+use posthouse_vhosts::clock::uptime_ms;
+use posthouse_vhosts::monitoring::tail::Watcher;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::workers::Workers;
 use serde::{Deserialize, Serialize};
 
 use super::{BODY_BYTES_MAX, Passed, RATE_MAX, Request};

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use posthouse_admin::listings::{self, ChannelRow, ConsumerRow};
 use posthouse_model::support::sort::ColdSort;
-use posthouse_node::monitoring::statistics::history::History;
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::queue::role::QueueRole;
-use posthouse_node::session::channel_counts::ChannelCounts;
-use posthouse_node::session::connections::{ConnectionInfo, addresses};
+use posthouse_statistics::history::History;
+use posthouse_vhosts::connection::channel_counts::ChannelCounts;
+use posthouse_vhosts::connection::info::{ConnectionInfo, addresses};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::role::QueueRole;
 use serde_json::{Map, Value, json};
 
 use super::connections::{CLIENT, find, is_of_client, sees};
@@ -91,7 +91,7 @@ fn counts(row: &ChannelRow) -> ((u64, u16), ChannelCounts) {
 
 fn list_if(call: &Call<'_>, which: &dyn Fn(&ConnectionInfo) -> bool) -> Answer {
     let rows = listings::channels(call.broker().connections(), |info| sees(call, info) && which(info))?;
-    let histories = call.broker().statistics().of_channels(rows.iter().map(counts));
+    let histories = call.parts().statistics.of_channels(rows.iter().map(counts));
     let rows = rows.iter().zip(&histories).map(|(row, messages)| value(call, row, messages, None));
     listed(call.request, rows.collect())
 }
@@ -117,7 +117,7 @@ fn show(call: &Call<'_>) -> Answer {
         listings::channels(call.broker().connections(), |info| sees(call, info) && is_its_connection(info))?;
     rows.retain(|row| row.name == name);
     let row = rows.first().ok_or_else(Refusal::not_found)?;
-    let histories = call.broker().statistics().of_channels(once(counts(row)));
+    let histories = call.parts().statistics.of_channels(once(counts(row)));
     let messages = histories.first().ok_or_else(Refusal::not_found)?;
     let mut channel = value(call, row, messages, Wanted::of(call.request)?.messages);
     let queues = call.broker().vhost(&row.vhost).map(|vhost| vhost.queues()).unwrap_or_default();
@@ -177,7 +177,7 @@ fn consumer_value(call: &Call<'_>, mut row: ConsumerRow) -> Value {
 }
 
 fn list_consumers(call: &Call<'_>) -> Answer {
-    let sample = call.broker().statistics().with_all_queues(call.broker());
+    let sample = call.parts().statistics.with_all_queues(call.broker());
     let mut queues = Vec::new();
     let vhosts = call.vhosts()?;
     for vhost in &vhosts {

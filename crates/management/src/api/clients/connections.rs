@@ -8,10 +8,10 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_node::broker::alarms::Alarms;
 use posthouse_node::broker::{Broker, Settings};
-use posthouse_node::clock;
-use posthouse_node::monitoring::statistics::history::History;
-use posthouse_node::monitoring::statistics::{ConnectionStats, Sample};
-use posthouse_node::session::connections::ConnectionInfo;
+use posthouse_statistics::history::History;
+use posthouse_statistics::{ConnectionStats, Sample};
+use posthouse_vhosts::clock;
+use posthouse_vhosts::connection::info::ConnectionInfo;
 use serde_json::{Value, json};
 
 use crate::cluster::{REASON, Reach};
@@ -141,7 +141,7 @@ fn stats(sample: &Sample, info: Arc<ConnectionInfo>) -> ConnectionStats {
 }
 
 pub(super) fn list_if(call: &Call<'_>, which: impl Fn(&ConnectionInfo) -> bool) -> Answer {
-    let sample = call.broker().statistics().latest(call.broker());
+    let sample = call.parts().statistics.latest(call.broker());
     let wanted = call.broker().connections().list().into_iter();
     let rows = wanted
         .filter(|info| sees(call, info) && which(info))
@@ -202,7 +202,7 @@ fn show(call: &Call<'_>) -> Answer {
 }
 
 pub(super) fn show_one(call: &Call<'_>, info: Arc<ConnectionInfo>) -> Answer {
-    let sample = call.broker().statistics().latest(call.broker());
+    let sample = call.parts().statistics.latest(call.broker());
     let series = Wanted::of(call.request)?.data;
     shown(
         call.request,

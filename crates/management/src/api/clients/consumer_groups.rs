@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use posthouse_node::broker::consumer_groups::{GroupDelay, GroupRefusal, GroupRow};
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde_json::{Value, json};
 
 use crate::cluster::Reach;

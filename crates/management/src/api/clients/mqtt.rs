@@ -3,9 +3,9 @@
 use posthouse_admin::all_nodes::clients::mqtt_disconnects;
 use posthouse_admin::mqtt::sessions::{self, Session, Which};
 use posthouse_admin::mqtt::{bridges, subscriptions};
-use posthouse_node::queue::mqtt_names;
 use posthouse_node::session::connections::disconnects;
 use posthouse_node::session::permissions::Operation;
+use posthouse_vhosts::queue::mqtt_names;
 use serde_json::{Value, json};
 
 use crate::api::messages::contents;

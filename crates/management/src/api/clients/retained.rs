@@ -6,7 +6,7 @@ use posthouse_admin::messages::browse::BODY_BYTES;
 use posthouse_admin::mqtt::retained::{self, RetainedTopics, Which};
 use posthouse_model::text::topic_keys;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde_json::json;
 
 use crate::api::messages::contents::number;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use posthouse_admin::AdminError;
+use posthouse_admin::listings::survey;
 use posthouse_model::text::json::object_of;
-use posthouse_node::session::connections::{ConnectionInfo, addresses};
-use posthouse_node::session::protocol::Protocol;
-use posthouse_node::session::stream_reports::StreamReport;
-use posthouse_node::session::survey;
 use posthouse_queue::delivery::single_active::Activity;
+use posthouse_vhosts::connection::info::{ConnectionInfo, addresses};
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::connection::stream_reports::StreamReport;
 use serde_json::{Value, json};
 
 use super::connections::{self, list_if, sees};

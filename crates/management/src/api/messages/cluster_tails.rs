@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use posthouse_admin::messages::tailing::{Passed, Request, Tailing};
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
-use posthouse_node::clock::now_ms;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::Command;
+use posthouse_vhosts::clock::now_ms;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::polling::Polling;

@@ -11,7 +11,7 @@ use posthouse_node::actions::messages::filter::MessageFilter;
 use posthouse_node::actions::messages::relocate::{self, Action, Progress, Report, Request};
 use posthouse_node::session::client::Client;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde_json::{Map, Value, json};
 
 use crate::api::{flag, text};
@@ -301,7 +301,7 @@ fn begin(body: &mut Map<String, Value>) -> Result<Option<Progress>, Refusal> {
 fn list_dead_letters(call: &Call<'_>) -> Answer {
     let mut rows = Vec::new();
     // The sample has the queues sorted already.
-    let sample = call.broker().statistics().with_all_queues(call.broker());
+    let sample = call.parts().statistics.with_all_queues(call.broker());
     for vhost in call.vhosts()? {
         let mut client = call.client(&vhost);
         let queues = sample.vhost(vhost.name()).into_iter().flat_map(|stats| stats.queues.iter());

@@ -8,9 +8,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use posthouse_admin::all_nodes::bindings::BindingFilter;
 use posthouse_admin::topology;
 use posthouse_model::field::FieldTable;
-use posthouse_node::definitions::arguments::table_value;
-use posthouse_node::vhost::{REPLY_QUEUE_PREFIX, VirtualHost};
 use posthouse_queue::topology::{BindingRecord, DestinationName, sorted_arguments};
+use posthouse_vhosts::definitions::arguments::table_value;
+use posthouse_vhosts::vhost::{REPLY_QUEUE_PREFIX, VirtualHost};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 

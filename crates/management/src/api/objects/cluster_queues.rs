@@ -13,7 +13,8 @@ use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::Command;
-use posthouse_node::queue::role::QueueRole;
+use posthouse_statistics::Statistics;
+use posthouse_vhosts::queue::role::QueueRole;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -58,8 +59,8 @@ pub(crate) struct QueueIndex {
 }
 
 impl IndexQueues {
-    pub(crate) fn run(&self, broker: &Arc<Broker>) -> QueueIndex {
-        let queues = Queues::select(broker, &self.vhosts, None, Detail::Full);
+    pub(crate) fn run(&self, broker: &Arc<Broker>, statistics: &Statistics) -> QueueIndex {
+        let queues = Queues::select(broker, statistics, &self.vhosts, None, Detail::Full);
         // The other node has checked the filter.
         let only = queues::only(self.only.as_deref()).ok().flatten();
         let sort = self.sort.as_deref().unwrap_or("name");
@@ -112,7 +113,7 @@ pub(super) fn list(call: &Call<'_>, vhosts: Vec<String>, only: Option<Selection>
     let given = |name| call.request.query(name).filter(|text| !text.is_empty()).map(str::to_owned);
     let command = IndexQueues { vhosts, only: given("only"), sort: given("sort") };
     let inquiry = Inquiry::of_others(call.broker(), &command);
-    let own = Queues::select(call.broker(), &command.vhosts, None, detail);
+    let own = Queues::select(call.broker(), &call.parts().statistics, &command.vhosts, None, detail);
     let (mut keys, mut buffered, mut unshared) = (HashMap::new(), HashMap::<_, u64>::new(), Vec::new());
     for (node, index) in inquiry.answers() {
         for (name, key) in index.led {

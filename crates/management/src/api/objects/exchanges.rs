@@ -5,11 +5,11 @@ use std::iter::once;
 use posthouse_admin::listings::{self, ExchangeRow};
 use posthouse_admin::topology;
 use posthouse_model::exchange::ExchangeKind;
-use posthouse_node::clock;
-use posthouse_node::monitoring::statistics::VhostStats;
-use posthouse_node::monitoring::statistics::history::History;
-use posthouse_node::vhost::activity::ExchangeCounts;
 use posthouse_queue::topology::ExchangeRecord;
+use posthouse_statistics::VhostStats;
+use posthouse_statistics::history::History;
+use posthouse_vhosts::clock;
+use posthouse_vhosts::vhost::activity::ExchangeCounts;
 use serde_json::{Map, Value, json};
 
 use crate::api::{flag, name, table, text};
@@ -73,7 +73,7 @@ fn value(row: &ExchangeRow, stats: Option<&VhostStats>, series: Option<Series>) 
 }
 
 fn list(call: &Call<'_>) -> Answer {
-    let sample = call.broker().statistics().latest(call.broker());
+    let sample = call.parts().statistics.latest(call.broker());
     let mut rows = Vec::new();
     for vhost in call.vhosts()? {
         let stats = sample.vhost(vhost.name());
@@ -92,7 +92,7 @@ fn list(call: &Call<'_>) -> Answer {
 }
 
 fn show(call: &Call<'_>) -> Answer {
-    let (vhost, sample) = (call.vhost()?, call.broker().statistics().latest(call.broker()));
+    let (vhost, sample) = (call.vhost()?, call.parts().statistics.latest(call.broker()));
     let rows = listings::exchanges(call.broker().vhosts(), vhost.name())?;
     let row = rows.iter().find(|row| row.name == call.exchange(1)).ok_or_else(Refusal::not_found)?;
     let mut value = value(row, sample.vhost(vhost.name()), Wanted::of(call.request)?.messages);

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use posthouse_admin::definitions::export;
 use posthouse_admin::{self as admin, links};
+use posthouse_link_plans::check;
+use posthouse_link_plans::endpoint::Endpoint;
+use posthouse_link_plans::plan::{Feed, LinkQueue, Plan, Stamp, Target};
+use posthouse_link_plans::status::{LinkRow, LinkState};
 use posthouse_model::queue_settings::presets::Preset;
-use posthouse_node::clock::now_ms;
-use posthouse_node::links::endpoint::Endpoint;
-use posthouse_node::links::plan::{Feed, LinkQueue, Plan, Stamp, Target};
-use posthouse_node::links::status::{LinkRow, LinkState};
-use posthouse_node::links::{COMPONENTS, SHOVEL, check};
-use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::permissions::Operation;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::vhost::link_parameters::{COMPONENTS, SHOVEL};
 use serde_json::{Value, json};
 
 use super::policies::own_vhost;
@@ -71,7 +72,7 @@ fn rows(call: &Call<'_>) -> Result<Vec<LinkRow>, Refusal> {
     if !may_see(call) {
         return Err(Refusal::not_allowed("expected the tag monitoring or policymaker"));
     }
-    let (vhosts, mut rows) = (call.vhosts()?, links::list(call.broker()));
+    let (vhosts, mut rows) = (call.vhosts()?, links::list(call.broker(), &call.parts().links));
     rows.retain(|row| vhosts.iter().any(|vhost| vhost.name().as_str() == row.link.vhost));
     Ok(rows)
 }
@@ -148,7 +149,9 @@ fn list_federation(call: &Call<'_>, only_down: bool) -> Answer {
 
 fn restart_if(call: &Call<'_>, is_meant: impl Fn(&LinkRow) -> bool) -> Answer {
     own_vhost(call, call.part(0))?;
-    links::restart(call.broker(), |row| row.link.vhost == call.part(0) && is_meant(row))?;
+    links::restart(call.broker(), &call.parts().links, |row| {
+        row.link.vhost == call.part(0) && is_meant(row)
+    })?;
     Ok(Reply::Done)
 }
 
@@ -275,7 +278,7 @@ pub(crate) fn problems(call: &Call<'_>) -> Vec<Value> {
             && call.sees(&row.link.vhost)
     };
     let mut broken = BTreeMap::<_, Vec<LinkRow>>::new();
-    for row in call.broker().links().list().into_iter().filter(is_shown) {
+    for row in call.parts().links.list().into_iter().filter(is_shown) {
         broken
             .entry((row.link.vhost.clone(), row.link.component.clone(), row.link.name.clone()))
             .or_default()

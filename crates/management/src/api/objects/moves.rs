@@ -1,8 +1,8 @@
 //! Moves of replicas between nodes, and of queues between replication groups.
 
 use posthouse_admin::decommission;
-use posthouse_node::cluster::balancing::{listing, operations};
-use posthouse_node::cluster::moves;
+use posthouse_upkeep::balancing::{listing, operations};
+use posthouse_upkeep::moves;
 use serde_json::{Value, json};
 
 use crate::http::access::Needs::{Administrator, Monitoring};

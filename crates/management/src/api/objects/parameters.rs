@@ -2,9 +2,9 @@
 
 use posthouse_admin as admin;
 use posthouse_admin::definitions::export;
-use posthouse_node::links::{MIGRATION, SHOVEL};
-use posthouse_node::vhost::acls::ACL;
-use posthouse_node::vhost::validation::REGISTRY;
+use posthouse_vhosts::vhost::acls::ACL;
+use posthouse_vhosts::vhost::link_parameters::{MIGRATION, SHOVEL};
+use posthouse_vhosts::vhost::validation::REGISTRY;
 use serde_json::{Value, json};
 
 use super::policies::{check_undenied, own_vhost};

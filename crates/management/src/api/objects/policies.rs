@@ -6,7 +6,7 @@ use posthouse_admin as admin;
 use posthouse_admin::definitions::export;
 use posthouse_model::policy::{InvalidPolicy, Policy, PolicyKind};
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde_json::{Map, Value};
 
 use crate::http::access::Needs::{Administrator, Management, Policymaker};

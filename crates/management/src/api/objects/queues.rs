@@ -4,25 +4,25 @@ use std::iter::once;
 use std::sync::Arc;
 
 use posthouse_admin::AdminError;
+use posthouse_admin::actions::pause;
 use posthouse_admin::listings::{self, QueueRow};
 use posthouse_admin::queues::effective;
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_node::actions::pause;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
-use posthouse_node::clock;
 use posthouse_node::cluster::all_nodes::probing::probe_home;
 use posthouse_node::cluster::replicated::status::{QueueReplicas, replicas_of};
-use posthouse_node::monitoring::statistics::counts::Counts;
-use posthouse_node::monitoring::statistics::history::History;
-use posthouse_node::monitoring::statistics::{QueueStats, Sample};
-use posthouse_node::queue::handle::{QueueDefinition, QueueHandle};
-use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::client::Client;
-use posthouse_node::session::connections::ConnectionInfo;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::vhost::all::VirtualHosts;
+use posthouse_statistics::history::History;
+use posthouse_statistics::{QueueStats, Sample, Statistics};
+use posthouse_vhosts::clock;
+use posthouse_vhosts::connection::info::ConnectionInfo;
+use posthouse_vhosts::monitoring::counts::Counts;
+use posthouse_vhosts::queue::handle::{QueueDefinition, QueueHandle};
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::vhost::all::VirtualHosts;
 use serde_json::{Map, Value, json};
 use time::OffsetDateTime;
 
@@ -125,11 +125,12 @@ impl Queues {
     /// Lists the queues of these virtual hosts, by virtual host and name.
     pub(super) fn select(
         broker: &Arc<Broker>,
+        statistics: &Statistics,
         vhosts: &[String],
         only: Option<Selection>,
         detail: Detail,
     ) -> Self {
-        let (sample, mut places) = (broker.statistics().with_all_queues(broker), Vec::new());
+        let (sample, mut places) = (statistics.with_all_queues(broker), Vec::new());
         for (vhost, stats) in sample.vhosts.iter().enumerate() {
             if vhosts.iter().any(|wanted| wanted == stats.vhost.name().as_str()) {
                 let queues = (0..).zip(stats.queues.iter());
@@ -215,8 +216,13 @@ pub(super) fn home_of(vhosts: &VirtualHosts, queue: &QueueHandle) -> Option<Name
 }
 
 /// Describes local queues for another node; null for queues that no longer exist.
-pub(crate) fn described(broker: &Broker, queues: &[(String, String)], defined_only: bool) -> Vec<Value> {
-    let (sample, connections) = (broker.statistics().latest(broker), broker.connections().list());
+pub(crate) fn described(
+    broker: &Broker,
+    statistics: &Statistics,
+    queues: &[(String, String)],
+    defined_only: bool,
+) -> Vec<Value> {
+    let (sample, connections) = (statistics.latest(broker), broker.connections().list());
     let detail = if defined_only { Detail::Definition } else { Detail::Full };
     let row = |(vhost, name): &(String, String)| {
         let queue = broker.vhost(vhost).ok()?.find_queue(name)?;
@@ -375,14 +381,17 @@ fn list(call: &Call<'_>) -> Answer {
     let only = only(call.request.query("only"))?;
     match call.broker().has_lanes() {
         true => cluster_queues::list(call, vhosts, only, detail),
-        false => listed_objects(call.request, Queues::select(call.broker(), &vhosts, only, detail)),
+        false => listed_objects(
+            call.request,
+            Queues::select(call.broker(), &call.parts().statistics, &vhosts, only, detail),
+        ),
     }
 }
 
 fn show(call: &Call<'_>) -> Answer {
     let vhost = call.vhost()?;
     let queue = vhost.find_queue(call.part(1)).ok_or_else(Refusal::not_found)?;
-    let sample = call.broker().statistics().latest(call.broker());
+    let sample = call.parts().statistics.latest(call.broker());
     let seen = sample.vhost(vhost.name()).and_then(|stats| stats.queue(call.part(1)));
     let seen = seen.filter(|stats| Arc::ptr_eq(&stats.queue, &queue));
     let stats = seen.cloned().unwrap_or_else(|| QueueStats::new(queue.clone()));

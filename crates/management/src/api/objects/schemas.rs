@@ -3,8 +3,8 @@
 use posthouse_admin as admin;
 use posthouse_admin::schemas::{self, RuleRow};
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::vhost::validation::{SCHEMA, VALIDATION};
 use posthouse_schema::catalog::SUBJECT;
+use posthouse_vhosts::vhost::validation::{SCHEMA, VALIDATION};
 use serde_json::{Value, json};
 
 use super::policies::{check_undenied, own_vhost};

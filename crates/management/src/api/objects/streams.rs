@@ -1,9 +1,9 @@
 //! Streams: their range of messages, and the positions of named consumers and publishers.
 
 use posthouse_admin::queues::tracking::{self, Tracked};
+use posthouse_node::log::leftovers::Reuse;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::topics::leftovers::Reuse;
-use posthouse_node::topics::super_streams::{self, SuperStream};
+use posthouse_topics::super_streams::{self, SuperStream};
 use serde_json::{Value, json};
 
 use crate::api::{table, text};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use posthouse_admin::topics::{self, TopicRow};
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::topics::super_streams;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_topics::super_streams;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde_json::{Value, json};
 
 use crate::http::access::Needs::Management;

@@ -6,7 +6,7 @@ use posthouse_admin as admin;
 use posthouse_model::limits::VhostLimits;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::cluster::all_nodes::silent_nodes;
-use posthouse_node::monitoring::statistics::Sample;
+use posthouse_statistics::Sample;
 use serde_json::{Map, Value, json};
 
 use crate::api::status::overview::{lengths, message_stats};
@@ -90,7 +90,7 @@ fn value(call: &Call<'_>, sample: &Sample, name: &str, series: Wanted) -> Result
 }
 
 fn list(call: &Call<'_>) -> Answer {
-    let sample = call.broker().statistics().latest(call.broker());
+    let sample = call.parts().statistics.latest(call.broker());
     let vhosts = call.vhosts()?;
     // Skip a virtual host that was deleted meanwhile.
     listed(
@@ -103,7 +103,7 @@ fn list(call: &Call<'_>) -> Answer {
 }
 
 fn show(call: &Call<'_>) -> Answer {
-    let sample = call.broker().statistics().latest(call.broker());
+    let sample = call.parts().statistics.latest(call.broker());
     shown(call.request, value(call, &sample, call.part(0), Wanted::of(call.request)?)?)
 }
 

@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
+use posthouse_admin::actions::registry;
 use posthouse_admin::{self as admin, AdminError};
-use posthouse_node::actions::registry;
 use posthouse_node::cluster::features::Feature;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::permissions::Operation;

@@ -1,6 +1,6 @@
 //! The calls that send a schema, and deletions.
 
-use posthouse_node::actions::registry::first_id;
+use posthouse_admin::actions::registry::first_id;
 use posthouse_node::session::permissions::Operation;
 use posthouse_schema::registry::records::{Content, Reference};
 use posthouse_schema::registry::refused::Code;

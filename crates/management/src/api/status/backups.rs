@@ -1,7 +1,7 @@
 //! `backups` and `encryption`. A caller never names a target: that would let it write anywhere on the broker's host.
 
 use posthouse_admin::backup::Order;
-use posthouse_node::lifecycle::encryption;
+use posthouse_runtime::encryption;
 use serde_json::{Value, json};
 
 use super::nodes::check_name;
@@ -54,7 +54,10 @@ fn cancel(call: &Call<'_>) -> Answer {
 }
 
 fn list_keys(call: &Call<'_>) -> Answer {
-    listed(call.request, encryption::status(call.broker()).iter().map(|row| json!(row)).collect())
+    listed(
+        call.request,
+        encryption::status(call.broker(), call.parts().objects()).iter().map(|row| json!(row)).collect(),
+    )
 }
 
 /// Reports failing or overdue backups to those who see everything.

@@ -8,7 +8,7 @@ use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::Command;
-use posthouse_node::monitoring::events::latest::Watcher;
+use posthouse_vhosts::monitoring::events::latest::Watcher;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

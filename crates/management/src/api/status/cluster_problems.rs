@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use posthouse_model::support::sort::ColdSort;
 use posthouse_node::cluster::all_nodes::{SilentNode, minority_without, silent_nodes};
-use posthouse_node::monitoring::statistics::Sample;
+use posthouse_statistics::Sample;
 use serde_json::{Value, json};
 
 use super::problems::NAMED;
@@ -163,7 +163,7 @@ fn queues_down(call: &Call<'_>, silent: &[SilentNode], buffered: &mut Buffered) 
     }
     let is_down =
         |home: &str| home.is_empty() || silent.iter().any(|node| node.is_down && *node.name == *home);
-    let sample = broker.statistics().with_all_queues(broker);
+    let sample = call.parts().statistics.with_all_queues(broker);
     for vhost in sample.vhosts.iter().filter(|stats| call.sees(stats.vhost.name())) {
         for queue in vhost.queues.iter().map(|stats| &stats.queue) {
             let home = vhost.vhost.home_elsewhere(queue.id);

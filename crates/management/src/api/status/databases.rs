@@ -1,7 +1,7 @@
 //! `databases`: their state and lag, and their problems.
 
 use posthouse_admin::databases::{self, DatabaseRow};
-use posthouse_node::clock::now_ms;
+use posthouse_vhosts::clock::now_ms;
 use serde_json::{Value, json};
 
 use crate::http::access::Needs::Monitoring;

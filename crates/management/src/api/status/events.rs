@@ -1,7 +1,7 @@
 //! The stream of the broker's events.
 
-use posthouse_node::definitions::arguments::table_value;
-use posthouse_node::monitoring::events::latest::{Event, Watcher};
+use posthouse_vhosts::definitions::arguments::table_value;
+use posthouse_vhosts::monitoring::events::latest::{Event, Watcher};
 use serde_json::{Value, json};
 
 use super::cluster_events::{ClusterEvents, ReadEvents};

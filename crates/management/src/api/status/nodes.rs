@@ -8,8 +8,8 @@ use posthouse_auth::mechanism;
 use posthouse_model::support::sort::ColdSort;
 use posthouse_model::text::json::object_of;
 use posthouse_node::cluster::all_nodes::Inquiry;
-use posthouse_node::monitoring::statistics::Sample;
-use posthouse_node::monitoring::statistics::counts::RATE_MS;
+use posthouse_statistics::Sample;
+use posthouse_vhosts::monitoring::counts::RATE_MS;
 use serde_json::{Value, json};
 
 use super::cluster_events::ReadEvents;
@@ -89,7 +89,7 @@ pub(crate) const MEMORY_KINDS: [&str; 26] = [
 ];
 
 fn list(call: &Call<'_>) -> Answer {
-    let own = node(call.shared, &call.broker().statistics().latest(call.broker()), None);
+    let own = node(call.shared, &call.parts().statistics.latest(call.broker()), None);
     let others = other_nodes(call.broker()).into_iter().map(|(name, said)| other_node(&name, said));
     let mut all: Vec<Value> = once(own).chain(others).collect();
     all.cold_sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
@@ -106,15 +106,21 @@ fn other_node(name: &str, said: Option<Value>) -> Value {
 /// Answers other nodes' requests for data to display.
 pub(crate) fn serve_commands(shared: &Arc<Shared>) {
     cluster::serve_commands(shared);
-    shared.broker.serve_command(|broker, command: IndexQueues| Ok(command.run(broker)));
+    let statistics = &shared.facts.parts.statistics;
+    shared.broker.serve_command_with(statistics, |broker, statistics, command: IndexQueues| {
+        Ok(command.run(broker, statistics))
+    });
     shared.broker.serve_command(|broker, command: ReadEvents| Ok(command.run(broker)));
     let own = shared.clone();
-    shared
-        .broker
-        .serve_command(move |broker, DescribeNode| Ok(node(&own, &broker.statistics().latest(broker), None)));
-    shared.broker.serve_command(|broker, DescribeQueues { queues, defined_only }| {
-        Ok(queues::described(broker, &queues, defined_only))
+    shared.broker.serve_command(move |broker, DescribeNode| {
+        Ok(node(&own, &own.facts.parts.statistics.latest(broker), None))
     });
+    shared.broker.serve_command_with(
+        statistics,
+        |broker, statistics, DescribeQueues { queues, defined_only }| {
+            Ok(queues::described(broker, statistics, &queues, defined_only))
+        },
+    );
 }
 
 fn show(call: &Call<'_>) -> Answer {
@@ -125,7 +131,7 @@ fn show(call: &Call<'_>) -> Answer {
         return shown(call.request, other_node(call.part(0), inquiry.answers().pop().map(|(_, said)| said)));
     }
     check_name(call)?;
-    let sample = call.broker().statistics().latest(call.broker());
+    let sample = call.parts().statistics.latest(call.broker());
     let mut node = node(call.shared, &sample, Wanted::of(call.request)?.node);
     if call.request.is_set("memory") {
         node["memory"] = memory(&sample);
@@ -135,12 +141,12 @@ fn show(call: &Call<'_>) -> Answer {
 
 fn show_memory(call: &Call<'_>) -> Answer {
     check_name(call)?;
-    Ok(Reply::Json(json!({"memory": memory(&call.broker().statistics().latest(call.broker()))})))
+    Ok(Reply::Json(json!({"memory": memory(&call.parts().statistics.latest(call.broker()))})))
 }
 
 fn show_relative_memory(call: &Call<'_>) -> Answer {
     check_name(call)?;
-    let sample = call.broker().statistics().latest(call.broker());
+    let sample = call.parts().statistics.latest(call.broker());
     let (bytes, total) = (memory(&sample), sample.process.counts.memory_bytes.max(1));
     // Rounded up: only a category without any memory shows 0.
     let percent = |kind: &str| (bytes[kind].as_u64().unwrap_or(0) * 100).div_ceil(total);

@@ -7,11 +7,11 @@ use posthouse_admin as admin;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::silent_nodes;
-use posthouse_node::monitoring::statistics::VhostStats;
-use posthouse_node::monitoring::statistics::counts::Counts;
-use posthouse_node::monitoring::statistics::delay::Delay;
-use posthouse_node::monitoring::statistics::history::History;
-use posthouse_node::vhost::activity::ActivityCounts;
+use posthouse_statistics::VhostStats;
+use posthouse_statistics::delay::Delay;
+use posthouse_statistics::history::History;
+use posthouse_vhosts::monitoring::counts::Counts;
+use posthouse_vhosts::vhost::activity::ActivityCounts;
 use serde_json::{Map, Value, json};
 
 use crate::api::text;
@@ -50,7 +50,7 @@ pub(crate) const ROUTES: &[Route] = &[
 fn overview(call: &Call<'_>) -> Answer {
     let (broker, facts) = (call.broker(), &call.shared.facts);
     let node = &broker.settings().node_name;
-    let sample = call.broker().statistics().latest(call.broker());
+    let sample = call.parts().statistics.latest(call.broker());
     let series = Wanted::of(call.request)?;
     let seen: Vec<&VhostStats> = sample.vhosts.iter().filter(|stats| call.sees(stats.vhost.name())).collect();
     // The broker-wide histories go back a day.

@@ -8,14 +8,14 @@ use posthouse_admin::mqtt::bridges::{self, BridgeRow};
 use posthouse_admin::{health, listings};
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::support::sort::ColdSort;
-use posthouse_node::clock::now_ms;
-use posthouse_node::monitoring::statistics::counts::Counts;
-use posthouse_node::monitoring::statistics::{QueueStats, Sample, VhostStats};
-use posthouse_node::repair::comparing;
-use posthouse_node::session::connections::ConnectionState;
-use posthouse_node::vhost::activity::Counted;
-use posthouse_node::vhost::skipped_policies::Skipped;
 use posthouse_schema::rule::OnFailure;
+use posthouse_statistics::{QueueStats, Sample, VhostStats};
+use posthouse_upkeep::repair::comparing;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::info::ConnectionState;
+use posthouse_vhosts::monitoring::counts::Counts;
+use posthouse_vhosts::vhost::activity::Counted;
+use posthouse_vhosts::vhost::skipped_policies::Skipped;
 use serde_json::{Value, json};
 
 use super::{cluster_problems, databases};
@@ -46,11 +46,13 @@ const LINK_MS: u64 = 5_000;
 const CERTIFICATE_DAYS: i64 = 30;
 
 fn list(call: &Call<'_>) -> Answer {
-    let sample = call.broker().statistics().latest(call.broker());
+    let sample = call.parts().statistics.latest(call.broker());
     let mut problems = alarms(call);
-    let defects = health::defects(call.broker());
+    let defects = health::defects(call.broker(), &call.parts().repairs);
     problems.extend(defects.iter().map(|defect| json!({"problem": "defect", "reason": defect.reason})));
-    let differences = comparing::own_differences(call.broker()).into_iter().filter(|it| call.sees(&it.vhost));
+    let differences = comparing::own_differences(call.broker(), &call.parts().repairs)
+        .into_iter()
+        .filter(|it| call.sees(&it.vhost));
     problems.extend(differences.take(NAMED).map(|it| json!({"problem": "defect", "reason": it.to_string()})));
     problems.extend(super::audit::problem(call));
     problems.extend(super::standbys::problems(call));

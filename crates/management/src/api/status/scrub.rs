@@ -1,6 +1,6 @@
 //! `scrub`: the verification of stored data, and its repairs.
 
-use posthouse_node::repair::scrub;
+use posthouse_upkeep::repair::scrub;
 use serde_json::json;
 
 use crate::http::access::Needs::Monitoring;
@@ -10,7 +10,10 @@ use crate::http::route::Verb::Get;
 use crate::listing::listed;
 
 pub(crate) const ROUTES: &[Route] = &[Route::new(Get, "scrub", Monitoring, |call| {
-    listed(call.request, scrub::status(call.broker()).iter().map(|row| json!(row)).collect())
+    listed(
+        call.request,
+        scrub::status(call.broker(), &call.parts().repairs).iter().map(|row| json!(row)).collect(),
+    )
 })
 .about("Lists each node's last pass over its stored data, its repairs and its damaged blocks")
 .gives(List)];

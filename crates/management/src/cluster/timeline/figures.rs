@@ -2,12 +2,12 @@
 
 use std::ops::Range;
 
-use posthouse_node::monitoring::statistics::counts::Counts;
-use posthouse_node::monitoring::statistics::delay::Delay;
-use posthouse_node::monitoring::statistics::history::History;
-use posthouse_node::monitoring::statistics::{Sample, VhostStats};
 use posthouse_node::session::connections::Churn;
-use posthouse_node::vhost::activity::ActivityCounts;
+use posthouse_statistics::delay::Delay;
+use posthouse_statistics::history::History;
+use posthouse_statistics::{Sample, VhostStats};
+use posthouse_vhosts::monitoring::counts::Counts;
+use posthouse_vhosts::vhost::activity::ActivityCounts;
 use serde::{Deserialize, Serialize};
 
 use crate::measures::{CHURN, EVENTS, LENGTHS, Measure, PUBLISHING, QUEUE_CHURN};

@@ -10,7 +10,7 @@ mod recording;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use posthouse_node::monitoring::statistics::history::History;
+use posthouse_statistics::history::History;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

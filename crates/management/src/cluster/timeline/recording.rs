@@ -9,9 +9,10 @@ use std::time::Duration;
 use posthouse_admin::descriptions::DescribeNode;
 use posthouse_model::name::Name;
 use posthouse_node::broker::Broker;
-use posthouse_node::clock;
 use posthouse_node::cluster::requests::relay::{CallError, Command};
-use posthouse_node::monitoring::statistics::history::History;
+use posthouse_statistics::Statistics;
+use posthouse_statistics::history::History;
+use posthouse_vhosts::clock;
 use serde::{Deserialize, Serialize};
 
 use super::figures::Figures;
@@ -65,10 +66,13 @@ impl Command for CopyTimeline {
 /// Answers the rounds of all nodes. It must precede the handler of `DescribeNode`.
 pub(crate) fn serve_commands(shared: &Arc<Shared>) {
     let past = shared.past.clone();
-    shared.broker.serve_command(move |broker, ReportFigures(period)| {
-        let rank = past.lock().timeline().map(|timeline| timeline.rank);
-        Ok(clock::is_trusted().then(|| report(broker, period, rank)))
-    });
+    shared.broker.serve_command_with(
+        &shared.facts.parts.statistics,
+        move |broker, statistics, ReportFigures(period)| {
+            let rank = past.lock().timeline().map(|timeline| timeline.rank);
+            Ok(clock::is_trusted().then(|| report(broker, statistics, period, rank)))
+        },
+    );
     let past = shared.past.clone();
     shared.broker.serve_command(move |_, CopyTimeline {}| {
         let timeline = past.lock().timeline().cloned();
@@ -79,8 +83,8 @@ pub(crate) fn serve_commands(shared: &Arc<Shared>) {
     });
 }
 
-fn report(broker: &Broker, period: Range<u64>, rank: Option<Rank>) -> Report {
-    let sample = broker.statistics().latest(broker);
+fn report(broker: &Broker, statistics: &Statistics, period: Range<u64>, rank: Option<Rank>) -> Report {
+    let sample = statistics.latest(broker);
     let started_ms = (clock::now_ns() / 1_000).saturating_sub(clock::monotonic_us()) / 1_000;
     let period = period.start.saturating_sub(started_ms)..period.end.saturating_sub(started_ms);
     let vhosts = sample.vhosts.iter().map(|it| (it.vhost.name().to_string(), Figures::of_vhost(it, &period)));

@@ -12,13 +12,13 @@ use posthouse_auth::grant::Grant;
 use posthouse_auth::permissions::Access;
 use posthouse_auth::providers::Backend;
 use posthouse_model::text::json::{self, JsonError};
-use posthouse_model::text::nearest;
-use posthouse_model::text::percent;
+use posthouse_model::text::{nearest, percent};
 use posthouse_node::broker::Broker;
 use posthouse_node::session::client::Client;
-use posthouse_node::session::connections::ConnectionInfo;
-use posthouse_node::session::protocol::Protocol;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_runtime::Parts;
+use posthouse_vhosts::connection::info::ConnectionInfo;
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde_json::{Map, Value};
 
 use crate::cluster::reach::Form;
@@ -142,6 +142,10 @@ impl<'a> Call<'a> {
     /// Returns the broker.
     pub(crate) fn broker(&self) -> &'a Arc<Broker> {
         &self.shared.broker
+    }
+
+    pub(crate) fn parts(&self) -> &'a Parts {
+        &self.shared.facts.parts
     }
 
     /// Returns the name of the user.

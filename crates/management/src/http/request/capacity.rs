@@ -9,8 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
-use posthouse_node::definitions::MAX_BYTES;
-use posthouse_node::memory::{Charge, MemoryUse, Purpose};
+use posthouse_vhosts::definitions::MAX_BYTES;
+use posthouse_vhosts::memory::{Charge, MemoryUse, Purpose};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 

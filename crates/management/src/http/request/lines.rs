@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use posthouse_admin::messages::import_lines::Imported;
-use posthouse_node::definitions::MAX_BYTES;
+use posthouse_vhosts::definitions::MAX_BYTES;
 use tokio::time::timeout;
 
 use crate::http::dispatch::Admitted;

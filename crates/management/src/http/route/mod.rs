@@ -1,7 +1,7 @@
 //! Routes: a method, a path, their handler, and their documentation.
 
 use hyper::Method;
-use posthouse_node::definitions::MAX_BYTES;
+use posthouse_vhosts::definitions::MAX_BYTES;
 
 use crate::cluster::reach::Reach;
 use crate::http::access::Needs;

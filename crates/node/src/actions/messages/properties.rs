@@ -1,9 +1,8 @@
 //! Properties of messages as operators write them.
 
 use posthouse_model::message::props::{Properties, Property};
+use posthouse_vhosts::definitions::arguments;
 use serde_json::{Map, Value};
-
-use crate::definitions::arguments;
 
 /// Limit of a name, routing key or text of a property in bytes.
 const SHORT_MAX: usize = 255;

@@ -18,21 +18,21 @@ use posthouse_model::message::record::{
 };
 use posthouse_queue::queue::browse::Which;
 use posthouse_storage::segment::is_gone;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::operations;
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::queue::walk::{TRIES_MAX, walk};
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
 
 use crate::actions::messages::filter::MessageFilter;
 use crate::actions::{AdminError, find_vhost};
 use crate::broker::Broker;
-use crate::clock::now_ms;
 use crate::cluster::replicated::leader_work::{LeaderWork, WorkEnd};
 use crate::cluster::requests::queue_command::{QueueCommand, on_leader};
-use crate::queue::handle::QueueHandle;
-use crate::queue::operations;
-use crate::queue::role::QueueRole;
-use crate::queue::services::Services;
-use crate::queue::walk::{TRIES_MAX, walk};
 use crate::transfer::{self, Mode, Moving, Target, Targets, Transfer};
-use crate::vhost::VirtualHost;
 
 /// An action on messages.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -5,19 +5,19 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::message::props::{HeaderView, Properties};
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::waker::Inbox;
+use posthouse_vhosts::replication::placement::REMOVING;
+use posthouse_vhosts::vhost::activity::Counted;
 use serde::Serialize;
 
 use crate::actions::AdminError;
 use crate::actions::messages::properties::check_short;
 use crate::broker::condition::{MAJORITY_CHECK, Minority};
 use crate::broker::demoted::DEMOTED;
-use crate::clock::now_ms;
-use crate::cluster::balancing::departure::REMOVING;
 use crate::publish::publishing::{Answers, Destination, Message, Outcome, Publishing, Source};
 use crate::publish::throttling::{Alarm, Pause};
 use crate::session::client::Client;
-use crate::session::waker::Inbox;
-use crate::vhost::activity::Counted;
 
 /// Messages are enqueued and confirmed when they have so many bytes together.
 pub const BATCH_BYTES: usize = 1 << 20;
@@ -115,22 +115,25 @@ pub fn publish<'a>(
 }
 
 /// A client that publishes and waits for its confirms.
-pub(crate) struct Sender {
-    pub(crate) client: Client,
-    pub(crate) publishing: Publishing,
+pub struct Sender {
+    /// The client in whose name the messages are published.
+    pub client: Client,
+    /// The routes and the gathered messages of that client.
+    pub publishing: Publishing,
     /// Messages since the last [`Self::confirm`].
-    pub(crate) sent: u64,
+    pub sent: u64,
     /// Whether confirms may take any time.
     pub(crate) is_patient: bool,
 }
 
 impl Sender {
-    pub(crate) fn new(client: Client) -> Self {
+    /// Prepares to publish as this client.
+    pub fn new(client: Client) -> Self {
         Self { publishing: Publishing::new(&client), client, sent: 0, is_patient: false }
     }
 
     /// Returns why publishers are blocked, if they are.
-    pub(crate) fn alarm(&mut self) -> Option<String> {
+    pub fn alarm(&mut self) -> Option<String> {
         match self.publishing.note_publish(&self.client) {
             Some(Alarm::Raised(reason)) => Some(format!("publishers are blocked: the broker is {reason}")),
             _ => self.why_retired().map(str::to_owned),
@@ -189,7 +192,7 @@ impl Sender {
 
     /// Enqueues the messages sent so far, and waits until they are confirmed. Returns how many precede the first
     /// refusal, and sets `refused` when a queue is full, or does not answer in time: it may have no leader.
-    pub(crate) fn confirm(&mut self, refused: &mut Option<Refused>) -> u64 {
+    pub fn confirm(&mut self, refused: &mut Option<Refused>) -> u64 {
         self.publishing.flush();
         self.publishing.end_batch();
         let (mut inbox, mut refusals, mut needs) = (Inbox::default(), Vec::new(), None);
@@ -247,7 +250,7 @@ impl Sender {
     }
 
     /// Waits while queues, the disk or a quota throttle publishers. Returns the reason if that takes too long.
-    pub(crate) fn wait_while_throttled(&mut self) -> Option<Refused> {
+    pub fn wait_while_throttled(&mut self) -> Option<Refused> {
         let mut waited = Duration::ZERO;
         let mut pause = self.publishing.throttle(&self.client);
         while let Some(Pause { reason, wait }) = pause {

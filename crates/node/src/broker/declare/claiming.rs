@@ -9,6 +9,14 @@ use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::name::Name;
 use posthouse_queue::topology::{DestinationName, ExchangeRecord, TopologyChange};
 use posthouse_storage::meta::MetaOp;
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::definitions::declarations::DeclarationId;
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::queue::handle::{QueueDefinition, QueueHandle};
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::queue::setup::QueueSetup;
+use posthouse_vhosts::vhost::Inner;
+use posthouse_vhosts::vhost::activity::Counted;
 
 use super::{
     Declared, NAME_PREFIX, QueueDeclaration, is_reserved, new_machine, redeclare, with_default_type,
@@ -18,15 +26,7 @@ use crate::cluster::replicated::choosing::Candidate;
 use crate::cluster::shared::Definitions;
 use crate::cluster::shared::claims::Claim;
 use crate::cluster::shared::occupancy::Occupancy;
-use crate::definitions::declarations::DeclarationId;
-use crate::definitions::records;
-use crate::queue::handle::{QueueDefinition, QueueHandle};
-use crate::queue::role::QueueRole;
-use crate::queue::setup::QueueSetup;
 use crate::session::client::Client;
-use crate::session::protocol::Protocol;
-use crate::vhost::Inner;
-use crate::vhost::activity::Counted;
 
 /// How long a declaration waits for the deletion of an unreachable node's queue. Other nodes may still reach it.
 const OBSTRUCTION_TIMEOUT: Duration = Duration::from_secs(15);

@@ -5,17 +5,16 @@ use std::sync::Arc;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_queue::topology::Topology;
 use posthouse_storage::meta::MetaTable;
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::definitions::{conditions, records};
+use posthouse_vhosts::queue::handle::{QueueHandle, QueueState};
+use posthouse_vhosts::queue::paging;
+use posthouse_vhosts::queue::update::Effects;
+use posthouse_vhosts::vhost::activity::Counted;
+use posthouse_vhosts::vhost::{VirtualHost, is_hidden};
 
 use crate::broker::Broker;
 use crate::broker::declare::{DeleteIf, mqtt_groups};
-use crate::cluster::shared::conditions;
-use crate::definitions::records;
-use crate::queue::handle::{QueueHandle, QueueState};
-use crate::queue::paging;
-use crate::queue::update::Effects;
-use crate::session::protocol::Protocol;
-use crate::vhost::activity::Counted;
-use crate::vhost::{VirtualHost, is_hidden};
 
 impl Broker {
     /// Deletes a queue by name. Returns the number of its ready and delayed messages. A missing queue is no error.
@@ -69,7 +68,7 @@ impl Broker {
     }
 
     /// The same, where `super_stream` is deleted next and need not remember its partition.
-    pub(crate) fn remove_queue_with(
+    pub fn remove_queue_with(
         &self,
         vhost: &VirtualHost,
         queue: &Arc<QueueHandle>,
@@ -104,7 +103,8 @@ impl Broker {
             inner.queues.remove(&queue.id);
             let is_led_here = inner.elsewhere.remove(&queue.id).is_none();
             inner.shared_schedule.take_if(|schedule| Arc::ptr_eq(schedule.queue(), queue));
-            let behind_reply_to = queue.definition.name.starts_with(crate::vhost::REPLY_QUEUE_PREFIX);
+            let behind_reply_to =
+                queue.definition.name.starts_with(posthouse_vhosts::vhost::REPLY_QUEUE_PREFIX);
             inner.reply_queues -= usize::from(behind_reply_to);
             vhost.activity().count(
                 Protocol::default(),
@@ -130,12 +130,7 @@ impl Broker {
     }
 
     /// Marks a locked queue as deleted, and drops its messages and consumers.
-    pub(crate) fn discard_queue(
-        &self,
-        queue: &Arc<QueueHandle>,
-        state: &mut QueueState,
-        effects: &mut Effects<'_>,
-    ) {
+    pub fn discard_queue(&self, queue: &Arc<QueueHandle>, state: &mut QueueState, effects: &mut Effects<'_>) {
         state.deleted = true;
         self.services().databases().inspect(|databases| databases.note_deleted(self.store(), queue));
         if let Some(deleted) = self.deleted_queues.get() {

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::{VirtualHost, apply_policies};
 
 use crate::broker::Broker;
-use crate::definitions::records;
-use crate::queue::handle::QueueHandle;
-use crate::vhost::{VirtualHost, apply_policies};
 
 const EXPIRES: &str = "x-expires";
 

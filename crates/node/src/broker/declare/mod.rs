@@ -19,24 +19,24 @@ use posthouse_queue::stream::Stream;
 use posthouse_queue::topology::ExchangeRecord;
 use posthouse_queue::topology::super_streams::SUPER_STREAM;
 use posthouse_storage::meta::MetaOp;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::database;
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::queue::expiry;
+use posthouse_vhosts::queue::handle::{Machine, QueueDefinition, QueueHandle};
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::queue::setup::QueueSetup;
+use posthouse_vhosts::queue::update::Effects;
+use posthouse_vhosts::vhost::activity::Counted;
+use posthouse_vhosts::vhost::policies::effective_settings;
+use posthouse_vhosts::vhost::{Inner, VirtualHost};
 
 use crate::broker::Broker;
-use crate::clock::now_ms;
 use crate::cluster::replicated::choosing::Choice;
 use crate::cluster::replicated::sizing::Sizing;
 use crate::cluster::shared::occupancy::Occupancy;
 use crate::cluster::shared::replies;
-use crate::database;
-use crate::definitions::records;
-use crate::queue::expiry;
-use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
-use crate::queue::role::QueueRole;
-use crate::queue::setup::QueueSetup;
-use crate::queue::update::Effects;
-use crate::session::protocol::Protocol;
-use crate::vhost::activity::Counted;
-use crate::vhost::policies::effective_settings;
-use crate::vhost::{Inner, VirtualHost};
 
 mod claiming;
 mod deleting;
@@ -298,7 +298,7 @@ impl Broker {
     }
 
     /// The group of a new queue, if it belongs into a database or a replication group. See [`Self::choose_group`].
-    pub(crate) fn group_for(
+    pub fn group_for(
         &self,
         inner: &mut Inner,
         definition: &QueueDefinition,
@@ -325,7 +325,7 @@ impl Broker {
 
     /// Adds a queue, to a replication group if it is replicated and there are any. `machine` has the settings of the
     /// arguments. Returns the records to store; then the queue must know [`QueueHandle::defined_at`].
-    pub(crate) fn insert_queue(
+    pub fn insert_queue(
         &self,
         inner: &mut Inner,
         mut definition: QueueDefinition,
@@ -403,10 +403,7 @@ pub fn new_machine(declaration: &QueueDeclaration, resource: Resource<'_>) -> Re
 }
 
 /// Creates a new stream, if its declaration is valid.
-pub(crate) fn new_stream(
-    declaration: &QueueDeclaration,
-    resource: Resource<'_>,
-) -> Result<Machine, BrokerError> {
+pub fn new_stream(declaration: &QueueDeclaration, resource: Resource<'_>) -> Result<Machine, BrokerError> {
     if declaration.name.is_empty() {
         return Err(BrokerError::ServerNamedStream);
     }

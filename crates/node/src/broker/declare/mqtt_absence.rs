@@ -6,15 +6,15 @@
 use std::sync::Arc;
 
 use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_vhosts::clock::uptime_ms;
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::queue::expiry;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::mqtt_names::session_in;
+use posthouse_vhosts::queue::update::update;
+use posthouse_vhosts::vhost::VirtualHost;
 
 use crate::broker::Broker;
-use crate::clock::uptime_ms;
-use crate::definitions::records;
-use crate::queue::expiry;
-use crate::queue::handle::QueueHandle;
-use crate::queue::mqtt_names::session_in;
-use crate::queue::update::update;
-use crate::vhost::VirtualHost;
 
 /// The argument with the milliseconds of absence before the stop. Downtime does not count: no client can return then.
 const ABSENT_FOR: &str = "x-mqtt-absent-for";

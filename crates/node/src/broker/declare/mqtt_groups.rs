@@ -5,11 +5,11 @@
 
 use posthouse_model::text::topic_keys;
 use posthouse_queue::topology::{DestinationName, Topology};
+use posthouse_vhosts::queue::handle::{QueueDefinition, QueueHandle};
+use posthouse_vhosts::queue::mqtt_names::{OF_CLUSTER, QUEUE_PREFIX, SHARED, session_in};
+use posthouse_vhosts::vhost::VirtualHost;
 
 use crate::broker::Broker;
-use crate::queue::handle::{QueueDefinition, QueueHandle};
-use crate::queue::mqtt_names::{OF_CLUSTER, QUEUE_PREFIX, SHARED, session_in};
-use crate::vhost::VirtualHost;
 
 impl Broker {
     /// Deletes the queue of the shared subscription `filter`, unless it has a member or a consumer. In a cluster

@@ -10,15 +10,15 @@ use posthouse_queue::stream::ReaderOptions;
 use posthouse_queue::stream::filter::Filter;
 use posthouse_queue::stream::offsets::{NAMES_MAX, TooManyNames};
 use posthouse_queue::stream::progress::Progress;
+use posthouse_vhosts::connection::waker::ConsumerWaker;
+use posthouse_vhosts::queue::expiry;
+use posthouse_vhosts::queue::handle::{QueueHandle, QueueState};
+use posthouse_vhosts::queue::update::{Effects, update, update_in_log_order};
+use posthouse_vhosts::vhost::VirtualHost;
 use tracing::warn;
 
 use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
-use crate::queue::expiry;
-use crate::queue::handle::{QueueHandle, QueueState};
-use crate::queue::update::{Effects, update, update_in_log_order};
-use crate::session::waker::ConsumerWaker;
-use crate::vhost::VirtualHost;
 
 impl Broker {
     /// Adds a consumer to a stream. Its offset is stored under `name`, if that is given.

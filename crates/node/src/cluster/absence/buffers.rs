@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use posthouse_cluster::features::Feature;
 use posthouse_model::ids::QueueId;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::replication::nodes::{NodeNumber, Nodes};
 use tracing::warn;
 
 use super::{Absences, Reachability};
 use crate::broker::Broker;
-use crate::cluster::nodes::{NodeNumber, Nodes};
 use crate::cluster::remote::buffering::HasBuffered;
 use crate::cluster::requests::relay::SURVEY_TIME;
-use crate::queue::handle::QueueHandle;
 
 /// After so long without a check, this node may have been paused, and may have lost its links unnoticed.
 const PAUSED_AFTER: Duration = Duration::from_secs(4);

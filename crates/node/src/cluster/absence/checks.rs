@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use posthouse_model::ids::QueueId;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::replication::nodes::{NodeNumber, Nodes};
 use tracing::warn;
 
 use super::{Absences, LostConsumers, Reachability};
 use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
-use crate::cluster::nodes::{NodeNumber, Nodes};
-use crate::queue::handle::QueueHandle;
 
 /// How long a node that is back may take to connect all links, and to attach its consumers again.
 const RETURN_TIME: Duration = Duration::from_secs(10);
@@ -86,7 +86,7 @@ impl Broker {
     }
 
     /// Deletes a queue here, on the broker's own behalf.
-    pub(crate) fn end_queue(&self, queue: &Arc<QueueHandle>, when: DeleteIf) {
+    pub fn end_queue(&self, queue: &Arc<QueueHandle>, when: DeleteIf) {
         if let Ok(vhost) = self.vhost(&queue.definition.vhost) {
             // A queue that is in use stays.
             let _ = self.remove_queue(&vhost, queue, when);

@@ -8,12 +8,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use posthouse_cluster::features::Feature;
 use posthouse_model::ids::QueueId;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
 
 use crate::broker::Broker;
 use crate::cluster::requests::relay::{BRIEF_TIME, CallError, Command, Reply};
-use crate::queue::handle::QueueHandle;
-use crate::vhost::VirtualHost;
 
 /// Asks whether a node has the queue with this id. Only a node that has finished its start answers.
 #[derive(Serialize, Deserialize)]

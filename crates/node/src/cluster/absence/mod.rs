@@ -19,12 +19,11 @@ use std::time::Duration;
 
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
-
-use crate::clock::uptime_ms;
-use crate::cluster::nodes::NodeNumber;
-use crate::queue::handle::{QueueHandle, QueueState};
-use crate::session::waker::SessionWaker;
-use crate::vhost::VirtualHost;
+use posthouse_vhosts::clock::uptime_ms;
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::queue::handle::{QueueHandle, QueueState};
+use posthouse_vhosts::replication::nodes::NodeNumber;
+use posthouse_vhosts::vhost::VirtualHost;
 
 /// Counted from the loss of the links, which takes five seconds of silence unless they are closed.
 const ABSENT_AFTER: Duration = Duration::from_secs(6);
@@ -44,7 +43,7 @@ pub struct Reachability {
 
 /// What depends on nodes that are out of reach. All locks are leaves.
 #[derive(Default)]
-pub(crate) struct Absences {
+pub struct Absences {
     /// For how long nodes have been out of the majority's reach.
     unreached: Mutex<BTreeMap<NodeNumber, Duration>>,
     lost: Mutex<HashMap<QueueId, LostConsumers>>,
@@ -72,7 +71,7 @@ impl Absences {
     }
 
     /// For how long a node has been out of the majority's reach, if it is.
-    pub(crate) fn time_of(&self, node: NodeNumber) -> Option<Duration> {
+    pub fn time_of(&self, node: NodeNumber) -> Option<Duration> {
         self.unreached.lock().get(&node).copied()
     }
 

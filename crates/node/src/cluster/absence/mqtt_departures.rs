@@ -4,9 +4,8 @@ use std::collections::HashMap;
 use std::sync::OnceLock;
 
 use posthouse_model::sync::Mutex;
-
-use crate::cluster::nodes::ClientName;
-use crate::cluster::replicated::GroupId;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::nodes::ClientName;
 
 #[derive(Default)]
 pub(crate) struct SessionAges {
@@ -15,7 +14,7 @@ pub(crate) struct SessionAges {
     pub(super) taken_as: Mutex<Vec<(GroupId, u64)>>,
 }
 
-/// Times are by [`crate::clock::uptime_ms`], and negative before the start.
+/// Times are by [`posthouse_vhosts::clock::uptime_ms`], and negative before the start.
 pub(super) struct Departures {
     pub(super) nodes: Vec<u16>,
     pub(super) known_since: i64,

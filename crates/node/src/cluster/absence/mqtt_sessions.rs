@@ -15,19 +15,19 @@ use std::sync::Arc;
 
 use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_storage::meta::{MetaOp, MetaTable};
+use posthouse_vhosts::clock::uptime_ms;
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::queue::expiry;
+use posthouse_vhosts::queue::mqtt_names::{client_id_in, of_cluster, queue_name};
+use posthouse_vhosts::queue::update::update;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::nodes::ClientName;
 use serde::{Deserialize, Serialize};
 
 use crate::broker::Broker;
-use crate::clock::uptime_ms;
 use crate::cluster::absence::mqtt_departures::Departures;
 use crate::cluster::all_nodes::Inquiry;
-use crate::cluster::nodes::ClientName;
-use crate::cluster::replicated::GroupId;
 use crate::cluster::requests::relay::Command;
-use crate::definitions::records;
-use crate::queue::expiry;
-use crate::queue::mqtt_names::{client_id_in, of_cluster, queue_name};
-use crate::queue::update::update;
 
 /// The key of the record, with its version.
 const KEY: [&str; 2] = ["mqtt_absence", "1"];

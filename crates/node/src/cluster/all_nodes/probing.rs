@@ -3,12 +3,13 @@
 //! The links of a paused node last for seconds. Giving up on the command itself would not recall it: a purge that was
 //! reported as failed would still happen when the node resumes.
 
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::VirtualHost;
+
 use super::{SignOfLife, note_silence};
 use crate::actions::Result;
 use crate::broker::Broker;
 use crate::cluster::requests::relay::{CallError, CallResult, Reply, out_of_reach};
-use crate::queue::handle::QueueHandle;
-use crate::vhost::VirtualHost;
 
 /// Fails within a second if a node is silent.
 #[inline]
@@ -38,7 +39,7 @@ pub fn probe_home(broker: &Broker, vhost: &VirtualHost, queue: &QueueHandle) -> 
 /// Fails for a replicated queue that lacks its majority or its database. Calls that waited for its election would
 /// occupy the handlers of the API just when operators need them.
 #[inline]
-pub(crate) fn check_majority(broker: &Broker, queue: &QueueHandle) -> Result<()> {
+pub fn check_majority(broker: &Broker, queue: &QueueHandle) -> Result<()> {
     match broker.minority_of(queue).is_some()
         || broker.lacks_database_of(queue) && broker.lacks_replica(queue)
     {

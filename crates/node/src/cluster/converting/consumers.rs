@@ -9,24 +9,24 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::support::sort::ColdSort;
 use posthouse_queue::delivery::single_active::Activity;
+use posthouse_vhosts::connection::waker::ConsumerWaker;
+use posthouse_vhosts::queue::handle::{QueueHandle, QueueState};
+use posthouse_vhosts::queue::update::update;
 
 use crate::broker::Broker;
-use crate::queue::handle::{QueueHandle, QueueState};
-use crate::queue::update::update;
-use crate::session::waker::ConsumerWaker;
 
 /// How long the next consumer waits for the one before, whose client may have left.
 const ARRIVAL_TIME: Duration = Duration::from_secs(5);
 
 /// Whether a queue promises that certain messages are never with two consumers at once.
-pub(crate) fn keeps_consumers_apart(state: &mut QueueState) -> bool {
+pub fn keeps_consumers_apart(state: &mut QueueState) -> bool {
     state.machine.consumers().is_single_active()
         || state.machine.queue().is_some_and(|queue| queue.has_groups())
 }
 
 /// The consumers that a remainder has removed, and whose sessions do not know that yet.
 #[derive(Default)]
-pub(super) struct Line {
+pub struct Line {
     waiting: VecDeque<ConsumerWaker>,
     /// How many consumers the successor had when the last one was sent, and when that was.
     sent: Option<(usize, Instant)>,
@@ -34,7 +34,7 @@ pub(super) struct Line {
 
 impl Line {
     /// Removes the consumers of a remainder. If their order does not matter, they are sent at once.
-    pub(super) fn take_from(&mut self, broker: &Broker, former: &Arc<QueueHandle>) {
+    pub fn take_from(&mut self, broker: &Broker, former: &Arc<QueueHandle>) {
         if former.lock().machine.consumers().iter().next().is_none() {
             return;
         }
@@ -59,7 +59,7 @@ impl Line {
     }
 
     /// Sends the next consumer if its turn has come. Returns whether all have been sent.
-    pub(super) fn advance(&mut self, broker: &Broker, successor: &Arc<QueueHandle>) -> bool {
+    pub fn advance(&mut self, broker: &Broker, successor: &Arc<QueueHandle>) -> bool {
         if self.waiting.is_empty() {
             return true;
         }
@@ -72,7 +72,7 @@ impl Line {
     }
 
     /// Tells all sessions at once, because the successor was deleted.
-    pub(super) fn dismiss(&mut self) {
+    pub fn dismiss(&mut self) {
         self.waiting.drain(..).for_each(|waker| waker.cancelled());
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! One change of the definitions gives name and bindings to the *successor* (`shared/conversions.rs`). Each node keeps
 //! what it had under that name, the queue or its proxy, as a hidden *remainder*, and moves its messages to the
-//! successor (`filling.rs`). Until a remainder is empty, the node's publishers go on using it, so that they overtake no
-//! earlier message.
+//! successor (`features/upkeep/src/filling.rs`). Until a remainder is empty, the node's publishers go on using it, so
+//! that they overtake no earlier message.
 //!
 //! A queue of a removed node is replaced in the same way (`shared/inheriting.rs`), and so is an imported one that has
 //! lost a concurrent declaration.
@@ -11,8 +11,7 @@
 //! An emptied remainder stays until the node stops, or the successor is deleted: clients may still hold deliveries from
 //! it, and a dead letter may be on its way there.
 
-mod consumers;
-mod filling;
+pub mod consumers;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -20,37 +19,41 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::queue::handle::{Intake, QueueHandle};
+use posthouse_vhosts::vhost::Inner;
 
 use crate::broker::Broker;
-use crate::queue::handle::{Intake, QueueHandle};
-use crate::session::waker::SessionWaker;
-use crate::vhost::Inner;
-pub(crate) use consumers::keeps_consumers_apart;
+pub use consumers::keeps_consumers_apart;
 
 /// The remainders of this node.
 #[derive(Default)]
-pub(crate) struct Remainders {
+pub struct Remainders {
     /// Each under its own id, and that of its successor.
-    by_id: Mutex<HashMap<QueueId, Remainder>>,
+    pub by_id: Mutex<HashMap<QueueId, Remainder>>,
     /// Those that the thread does not know yet.
-    new: Mutex<Vec<Remainder>>,
+    pub new: Mutex<Vec<Remainder>>,
     replacements: AtomicU64,
     /// Wakes the thread.
-    pub(crate) waker: Arc<SessionWaker>,
+    pub waker: Arc<SessionWaker>,
 }
 
 /// A queue that is about to be replaced.
 #[derive(Clone)]
-pub(crate) struct Former {
-    pub(crate) queue: Arc<QueueHandle>,
+pub struct Former {
+    /// The queue that has the messages.
+    pub queue: Arc<QueueHandle>,
     /// Whether an earlier start of this node may have begun to move its messages.
-    pub(crate) is_resumed: bool,
+    pub is_resumed: bool,
 }
 
+/// A replaced queue whose messages have yet to reach its successor.
 #[derive(Clone)]
-struct Remainder {
-    former: Former,
-    successor: Arc<QueueHandle>,
+pub struct Remainder {
+    /// The replaced queue.
+    pub former: Former,
+    /// The queue that now has its name.
+    pub successor: Arc<QueueHandle>,
     /// The replacements before this one.
     number: u64,
 }
@@ -87,7 +90,7 @@ impl Broker {
 
     /// Returns the queue that has replaced this one, if any.
     #[inline]
-    pub(crate) fn successor_of(&self, queue: &QueueHandle) -> Option<Arc<QueueHandle>> {
+    pub fn successor_of(&self, queue: &QueueHandle) -> Option<Arc<QueueHandle>> {
         let by_id = self.remainders.get()?.by_id.lock();
         by_id.get(&queue.id).map(|remainder| remainder.successor.clone()).filter(|next| next.id != queue.id)
     }
@@ -95,7 +98,7 @@ impl Broker {
     /// Whether a queue was replaced by a replicated one, which gets copies of the deliveries that are not settled in
     /// time. The queue must not be locked.
     #[inline]
-    pub(crate) fn copies_deliveries_of(&self, queue: &QueueHandle) -> bool {
+    pub fn copies_deliveries_of(&self, queue: &QueueHandle) -> bool {
         let is_replaced = queue.lock().is_replaced();
         is_replaced && self.successor_of(queue).is_none_or(|successor| successor.definition.group.is_some())
     }

@@ -4,9 +4,8 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
+use posthouse_vhosts::vhost::claims::CLAIM_TIME;
 use serde::{Deserialize, Serialize};
-
-use crate::vhost::claims::CLAIM_TIME;
 
 /// Identifies a claim in the cluster.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

@@ -5,13 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use posthouse_model::message::props::HeaderView;
 use posthouse_queue::admission::deduplication_window::shared::SafeValue;
+use posthouse_vhosts::definitions::declarations::DeclarationId;
+use posthouse_vhosts::vhost::recent_history::{Publication, Rank, Recorded};
 use serde::{Deserialize, Serialize};
 
 use super::arbiter::{ClaimId, Keys};
 use crate::cluster::requests::relay::{Attached, Command};
-use crate::definitions::declarations::DeclarationId;
 use crate::publish::route_bytes;
-use crate::vhost::recent_history::{Publication, Rank, Recorded};
 
 /// Longer than a link takes to notice a silent node, so that only a node that is gone is passed over.
 const TIMEOUT: Duration = Duration::from_secs(8);

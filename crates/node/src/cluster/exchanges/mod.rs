@@ -24,17 +24,17 @@ use posthouse_model::lasting;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_queue::admission::deduplication_window::shared::Through;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::random::Random;
+use posthouse_vhosts::vhost::claims::{Claim, Claims, Uses};
+use posthouse_vhosts::vhost::deduplication::AcceptedEntry;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
 use crate::broker::Broker;
-use crate::clock::now_ms;
 use crate::cluster::requests::BACKOFF;
-use crate::random::Random;
-use crate::session::positions::Positions;
-use crate::session::reply::Reply;
-use crate::vhost::claims::{Claim, Claims, Uses};
-use crate::vhost::deduplication::AcceptedEntry;
 use arbiter::{Arbiter, ClaimId, Keys};
 use commands::{Acquire, Fetch, Release};
 use spreading::Spreading;
@@ -69,7 +69,7 @@ impl Broker {
             spreading: Spreading::default(),
         };
         // A node joins its cluster once.
-        let _ = self.exchange_claims.set(Box::new(Arc::new(exchanges)));
+        let _ = self.exchange_claims.set(Box::new(SharedClaims(Arc::new(exchanges))));
     }
 }
 
@@ -94,16 +94,18 @@ struct SharedExchanges {
     spreading: Spreading,
 }
 
-impl Claims for Arc<SharedExchanges> {
+struct SharedClaims(Arc<SharedExchanges>);
+
+impl Claims for SharedClaims {
     fn claim(&self, vhost: &Name, uses: Uses) -> Reply<Box<dyn Claim>> {
         let mut claim = Box::new(ClusterClaim {
-            shared: self.clone(),
-            id: ClaimId { node: self.own.clone(), number: self.numbers.lock().next_number() },
+            shared: self.0.clone(),
+            id: ClaimId { node: self.0.own.clone(), number: self.0.numbers.lock().next_number() },
             vhost: vhost.clone(),
             exchanges: uses.values.keys().chain(&uses.histories).cloned().collect(),
             arbiters: BTreeSet::new(),
         });
-        let broker = self.broker.upgrade();
+        let broker = self.0.broker.upgrade();
         let requests = broker.as_ref().and_then(|broker| broker.requests.get().cloned());
         let Some((broker, requests)) = broker.zip(requests) else {
             return Reply::ready(claim as Box<dyn Claim>);
@@ -121,7 +123,7 @@ impl Claims for Arc<SharedExchanges> {
     }
 
     fn runtime(&self) -> &Handle {
-        &self.runtime
+        &self.0.runtime
     }
 }
 

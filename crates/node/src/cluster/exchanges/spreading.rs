@@ -12,13 +12,13 @@ use posthouse_model::lasting;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_queue::admission::deduplication_window::shared::Through;
+use posthouse_vhosts::connection::waker::SessionWaker;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 
 use super::commands::{Contents, Remember};
 use super::state::ExchangeState;
 use crate::broker::Broker;
-use crate::session::waker::SessionWaker;
 
 /// How often a node that has missed something is tried again.
 const RETRY_TIME: Duration = Duration::from_millis(200);
@@ -143,10 +143,10 @@ mod tests {
     use posthouse_queue::admission::deduplication_window::shared::SafeValue;
     use posthouse_queue::topology::ExchangeRecord;
     use posthouse_storage::meta::MetaPos;
+    use posthouse_vhosts::definitions::declarations::DeclarationId;
 
     use super::*;
     use crate::cluster::shared::Definitions;
-    use crate::definitions::declarations::DeclarationId;
     use crate::lifecycle::start::testing;
 
     #[test]

@@ -5,14 +5,14 @@ use std::sync::{Arc, Weak};
 use posthouse_model::ids::Lsn;
 use posthouse_model::name::Name;
 use posthouse_queue::admission::deduplication_window::shared::{SafeValue, Through};
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::definitions::declarations::DeclarationId;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::recent_history::Recorded;
 
 use super::commands::{Contents, VALUES_MAX};
 use crate::broker::Broker;
-use crate::clock::now_ms;
-use crate::definitions::declarations::DeclarationId;
-use crate::queue::services::Services;
-use crate::vhost::VirtualHost;
-use crate::vhost::recent_history::Recorded;
 
 /// An exchange that compares or records messages. Nothing is added through it to a later exchange of its name.
 #[derive(Clone)]
@@ -144,9 +144,9 @@ mod tests {
     use posthouse_model::exchange::ExchangeKind;
     use posthouse_model::field::FieldTable;
     use posthouse_queue::topology::ExchangeRecord;
+    use posthouse_vhosts::vhost::recent_history::{Publication, Rank};
 
     use super::*;
-    use crate::vhost::recent_history::{Publication, Rank};
 
     #[test]
     fn late_answer_does_not_enter_a_later_exchange_of_the_name() {

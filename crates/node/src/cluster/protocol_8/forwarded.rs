@@ -7,16 +7,16 @@ use bytes::{BufMut, Bytes, BytesMut};
 use posthouse_model::errors::BrokerError;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::sync::{Mutex, RwLock};
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::queue::handle::QueueHandle;
 use tracing::warn;
 
 use crate::actions::messages::send::Sender;
 use crate::actions::operator;
 use crate::broker::Broker;
-use crate::clock::now_ms;
 use crate::cluster::protocol_8::forwarding::{self, Arrived, ArrivedMessage};
 use crate::cluster::shared::listeners;
 use crate::publish::publishing::{Destination, Message, Publishing};
-use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 
 /// A batch's number and the response to it.

@@ -23,13 +23,13 @@ use posthouse_model::message::chunk::Records;
 use posthouse_model::message::record::{
     FLAG_DEATHS, FLAG_MAYBE_DELIVERED, FLAG_ONE_KEY, FLAG_REDELIVERED, with_flags,
 };
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::queue::services::Services;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::cluster::remote::Responded;
 use crate::cluster::remote::buffering::Copies;
-use crate::queue::services::Services;
-use crate::session::waker::SessionWaker;
 
 /// The pause before a queue that is full is tried again.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -9,6 +9,11 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_storage::StorageError;
+use posthouse_vhosts::monitoring::events;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::operations;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::queue::update::update_in_log_order;
 use serde::{Deserialize, Serialize};
 
 use crate::broker::Broker;
@@ -16,11 +21,6 @@ use crate::broker::declare::{Declared, DeleteIf};
 use crate::cluster::requests::relay::{BRIEF_TIME, CallError, Command, ELECTION_TIME};
 use crate::cluster::requests::serving::register;
 use crate::cluster::shared::conversions::Stored;
-use crate::monitoring::events;
-use crate::queue::handle::QueueHandle;
-use crate::queue::operations;
-use crate::queue::services::Services;
-use crate::queue::update::update_in_log_order;
 
 /// The result of a change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::replies::node_of;
 use serde::{Deserialize, Serialize};
 
 use crate::broker::Broker;
 use crate::cluster::requests::relay::{BRIEF_TIME, CallError, Command, Reply};
-use crate::cluster::shared::replies::node_of;
-use crate::vhost::VirtualHost;
 
 /// Returns whether a node has the queue of a caller, or another one that only it would know.
 #[derive(Serialize, Deserialize)]

@@ -8,6 +8,11 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::name::Name;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::monitoring::events;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::operations;
+use posthouse_vhosts::vhost::VirtualHost;
 use tokio::time::{sleep, timeout_at};
 
 use crate::actions::AdminError;
@@ -19,12 +24,7 @@ use crate::cluster::queues::as_leader::{
 use crate::cluster::requests::BACKOFF;
 use crate::cluster::requests::format::{Output, Request, decode};
 use crate::cluster::requests::relay::{CallResult, Command, LeaderCall, Reply, out_of_reach, request};
-use crate::monitoring::events;
-use crate::queue::handle::QueueHandle;
-use crate::queue::operations;
 use crate::session::client::Client;
-use crate::session::positions::Positions;
-use crate::vhost::VirtualHost;
 
 /// How long a client waits for a leader to count, since counts are only informative.
 const COUNT_TIME: Duration = Duration::from_secs(3);

@@ -2,6 +2,8 @@
 
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::name::Name;
+use posthouse_vhosts::monitoring::events;
+use posthouse_vhosts::queue::role::QueueRole;
 
 use crate::actions::Result;
 use crate::broker::Broker;
@@ -10,8 +12,6 @@ use crate::cluster::all_nodes::Inquiry;
 use crate::cluster::queues::as_leader::{Delete, Outcome, Purge, Target};
 use crate::cluster::queues::callers::HasCaller;
 use crate::cluster::requests::relay::Command;
-use crate::monitoring::events;
-use crate::queue::role::QueueRole;
 
 /// Returns the other node that has a queue which this one does not know. Blocks.
 #[inline]

@@ -9,6 +9,8 @@ use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::ids::QueueId;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::stream::offsets::NAMES_MAX;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::queue::handle::QueueHandle;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -16,8 +18,6 @@ use super::Shard;
 use super::selecting::MALFORMED;
 use crate::broker::Broker;
 use crate::cluster::requests::relay::out_of_reach;
-use crate::queue::handle::QueueHandle;
-use crate::session::reply::Reply;
 
 /// How long a client waits for a leader that is connected, or can be elected.
 const ANSWER_TIME: Duration = Duration::from_secs(15);

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use posthouse_cluster::lanes::{Batch, LaneError, LaneFrame, Turn};
 use posthouse_model::fail_points;
 use posthouse_model::ids::QueueId;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::paging;
+use posthouse_vhosts::replication::nodes::NodeNumber;
 
 use super::entering::{Entrance, Receipt};
 use super::{PeerMessage, Shard};
 use crate::broker::Broker;
-use crate::clock::now_ms;
-use crate::cluster::nodes::NodeNumber;
-use crate::queue::handle::QueueHandle;
-use crate::queue::paging;
 
 /// The batches of one leadership.
 pub(super) struct Batches {

@@ -7,6 +7,9 @@ use std::time::{Duration, Instant};
 
 use posthouse_cluster::features::Feature;
 use posthouse_model::ids::QueueId;
+use posthouse_vhosts::queue::capacity::{AwaitsCapacity, Room, await_capacity};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -16,9 +19,6 @@ use crate::cluster::requests::format::decode;
 use crate::cluster::requests::relay::{CallError, Command, SURVEY_TIME, request};
 use crate::cluster::requests::serving::register;
 use crate::cluster::requests::{BACKOFF, Requests};
-use crate::queue::capacity::{AwaitsCapacity, Room, await_capacity};
-use crate::queue::handle::QueueHandle;
-use crate::vhost::VirtualHost;
 
 /// How long a leader holds back its answer while a queue is full.
 const WATCH_TIME: Duration = Duration::from_millis(500);
@@ -110,7 +110,11 @@ impl LedQueue {
             if since.elapsed() > SILENCE_TIME || self.is_replaced() {
                 return None;
             }
-            let moved = self.queue.passage.get().map(|it| (it.shard.clone(), it.successor.clone()));
+            let moved = self
+                .queue
+                .passage
+                .get()
+                .map(|it| (super::passages::shard_of(it).clone(), it.successor.clone()));
             match moved {
                 Some(moved) => (self.shard, self.queue) = moved,
                 None => sleep(backoff.next_pause()).await,
@@ -186,7 +190,7 @@ impl Shards {
         room
     }
 
-    /// Like [`crate::queue::capacity::await_capacity`], for a queue that is reached through a lane.
+    /// Like [`posthouse_vhosts::queue::capacity::await_capacity`], for a queue that is reached through a lane.
     pub(crate) fn await_room(
         &self,
         vhost: Arc<VirtualHost>,

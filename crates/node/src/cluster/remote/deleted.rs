@@ -6,17 +6,16 @@ use std::collections::{HashMap, VecDeque};
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
-
-use crate::queue::handle::QueueDefinition;
-use crate::queue::role::QueueRole;
-use crate::vhost::all::VirtualHosts;
+use posthouse_vhosts::queue::handle::QueueDefinition;
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::vhost::all::VirtualHosts;
 
 /// How many queues are remembered.
 const QUEUES_MAX: usize = 16 << 10;
 
 /// The latest deleted queues.
 #[derive(Default)]
-pub(crate) struct DeletedQueues(Mutex<Names>);
+pub struct DeletedQueues(Mutex<Names>);
 
 #[derive(Default)]
 struct Names {

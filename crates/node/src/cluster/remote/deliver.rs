@@ -1,4 +1,4 @@
-//! As [`crate::queue::operations`], for queues of any node.
+//! As [`posthouse_vhosts::queue::operations`], for queues of any node.
 
 use std::sync::Arc;
 use std::task::Poll;
@@ -12,6 +12,13 @@ use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::outlook::Outlook;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use posthouse_queue::removal::removed::Reason;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::waker::{ConsumerWaker, SessionWaker};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::operations::{self, Ranges, Taken};
+use posthouse_vhosts::queue::selecting;
+use posthouse_vhosts::replication::of_cluster::OfCluster;
+use posthouse_vhosts::vhost::VirtualHost;
 
 use super::acceptance::{Acceptance, NewConsumer};
 use super::passages::Locked;
@@ -20,14 +27,7 @@ use super::selecting::SelectingConsumer;
 use super::shard_client::ShardClient;
 use super::{Shard, Shards};
 use crate::broker::Broker;
-use crate::cluster::of_cluster::OfCluster;
-use crate::queue::handle::QueueHandle;
-use crate::queue::operations::{self, Ranges, Taken};
-use crate::queue::selecting;
 use crate::session::consuming::others::Others;
-use crate::session::positions::Positions;
-use crate::session::waker::{ConsumerWaker, SessionWaker};
-use crate::vhost::VirtualHost;
 
 /// Returns the shard through which a queue must be accessed, if any.
 #[inline]

@@ -9,20 +9,20 @@ use posthouse_model::ids::QueueId;
 use posthouse_model::message::chunk::Records;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, Record, with_flags};
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::positions::{Awaited, Positions};
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::nodes::NodeNumber;
+use posthouse_vhosts::replication::seals::Seals;
+use posthouse_vhosts::vhost::VirtualHost;
 use smallvec::SmallVec;
 
 use super::Shard;
 use crate::broker::Broker;
-use crate::clock::now_ms;
-use crate::cluster::moves::seals::Seals;
-use crate::cluster::nodes::NodeNumber;
-use crate::cluster::replicated::GroupId;
 use crate::cluster::shared::listeners;
 use crate::publish::{Collected, Publisher};
-use crate::queue::handle::QueueHandle;
-use crate::session::positions::{Awaited, Positions};
-use crate::session::waker::SessionWaker;
-use crate::vhost::VirtualHost;
 
 /// Limit of remembered queue ids; beyond it all are forgotten.
 const ADDRESSES_MAX: usize = 64 << 10;

@@ -41,33 +41,31 @@ use posthouse_cluster::Malformed;
 use posthouse_cluster::consuming::ConsumingFrame;
 use posthouse_cluster::features::Feature;
 use posthouse_cluster::lanes::{LaneFrame, Receiver};
-use posthouse_cluster::link::Frame;
-use posthouse_cluster::link::kind;
+use posthouse_cluster::link::{Frame, kind};
 use posthouse_cluster::peers::Series;
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, MutexGuard, RwLock};
 use posthouse_queue::delivery::consumers::ConsumerId;
+use posthouse_vhosts::connection::waker::{ConsumerWaker, SessionWaker};
+use posthouse_vhosts::database::{NOWHERE, is_database};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::replication::groups::Groups;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::nodes::NodeNumber;
 use tokio::sync::oneshot;
 use tracing::warn;
 
 use crate::broker::Broker;
 use crate::cluster::absence::mqtt_departures::SessionAges;
-use crate::cluster::nodes::NodeNumber;
 use crate::cluster::protocol_8;
-use crate::cluster::replicated::GroupId;
-use crate::cluster::replicated::groups::Groups;
 use crate::cluster::requests::Requests;
-use crate::database::{NOWHERE, is_database};
-use crate::queue::handle::QueueHandle;
-use crate::session::waker::{ConsumerWaker, SessionWaker};
 use barriers::Barrier;
 use buffering::Buffers;
 pub use deliver::give_up_get;
-pub(crate) use moving::Moves;
+pub use moving::Moves;
 use mqtt_clients::MqttClients;
-pub(crate) use passages::Passage;
-pub(crate) use shard_client::Outgoing;
+pub use shard_client::Outgoing;
 use shard_client::ShardClient;
 
 /// Deliveries to a node pause once this many bytes are in flight to it.
@@ -126,7 +124,7 @@ pub struct Shards {
 }
 
 /// The queues that one node leads.
-pub(crate) struct Shard {
+pub struct Shard {
     /// The replication group; 0 for a node.
     group: u16,
     own: NodeNumber,
@@ -272,7 +270,7 @@ impl Shards {
     }
 
     /// The shard of a replication group or a database.
-    pub(crate) fn group(&self, group: u16) -> Option<&Arc<Shard>> {
+    pub fn group(&self, group: u16) -> Option<&Arc<Shard>> {
         let unknown =
             || self.groups.get(&NOWHERE.get()).filter(|_| GroupId::new(group).is_some_and(is_database));
         self.groups.get(&group).or_else(unknown)?.get()
@@ -329,7 +327,7 @@ impl Shards {
 impl Broker {
     /// The shard of a replicated queue, if its clients must ask the leader.
     #[inline]
-    pub(crate) fn replicated_shard_of(&self, queue: &QueueHandle) -> Option<&Arc<Shard>> {
+    pub fn replicated_shard_of(&self, queue: &QueueHandle) -> Option<&Arc<Shard>> {
         queue.definition.group.and_then(|group| self.shards.get()?.group(group.get()))
     }
 
@@ -389,12 +387,12 @@ impl Shard {
     }
 
     /// Whether the shard has a known leader now.
-    pub(crate) fn has_leader(&self) -> bool {
+    pub fn has_leader(&self) -> bool {
         self.lock().leader.is_some()
     }
 
     /// The highest term in which a leader has welcomed this node.
-    pub(crate) fn latest_term(&self) -> u32 {
+    pub fn latest_term(&self) -> u32 {
         self.lock().latest_term
     }
 
@@ -435,7 +433,7 @@ impl Shard {
     }
 
     /// Keeps the thread from taking batches and requests as the leader.
-    pub(crate) fn between_turns(&self) -> MutexGuard<'_, ()> {
+    pub fn between_turns(&self) -> MutexGuard<'_, ()> {
         self.leading.lock()
     }
 

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use posthouse_model::message::chunk::ChunkBuilder;
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::queue::handle::QueueHandle;
 
 use super::{Outgoing, Shard};
-use crate::queue::handle::QueueHandle;
-use crate::session::waker::SessionWaker;
 
 /// How often a thread that waits for a leader checks whether it should give up.
 const INTERVAL: Duration = Duration::from_millis(50);
 
 impl Outgoing {
     /// Messages that enter a queue even if it is full.
-    pub(crate) fn moved_to(queue: Arc<QueueHandle>, records: &ChunkBuilder) -> Self {
+    pub fn moved_to(queue: Arc<QueueHandle>, records: &ChunkBuilder) -> Self {
         Self {
             queues: vec![queue],
             is_numbered: false,
@@ -33,21 +33,21 @@ impl Outgoing {
 
 /// The moves that one thread waits for.
 #[derive(Default)]
-pub(crate) struct Moves {
+pub struct Moves {
     /// Gets the answers.
-    pub(crate) session: Arc<SessionWaker>,
+    pub session: Arc<SessionWaker>,
 }
 
 impl Moves {
     /// Sends messages, and returns the number of their answer.
-    pub(crate) fn send(&self, shard: &Shard, messages: Outgoing) -> u64 {
+    pub fn send(&self, shard: &Shard, messages: Outgoing) -> u64 {
         let number = shard.publish(messages, &self.session);
         shard.waker().resume();
         number
     }
 
     /// Blocks until all are answered. Returns false if the caller `gives_up` before.
-    pub(crate) fn wait(&self, gives_up: impl Fn() -> bool) -> bool {
+    pub fn wait(&self, gives_up: impl Fn() -> bool) -> bool {
         while self.session.has_open_batches() {
             if !self.session.wait_at_most(INTERVAL) && gives_up() {
                 return false;

@@ -10,15 +10,15 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldValue;
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::mqtt_names;
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::replication::nodes::ClientName;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
 
 use crate::broker::Broker;
-use crate::cluster::nodes::ClientName;
 use crate::cluster::requests::relay::{BRIEF_TIME, Command};
-use crate::queue::handle::QueueHandle;
-use crate::queue::mqtt_names;
-use crate::queue::role::QueueRole;
-use crate::vhost::VirtualHost;
 
 /// The argument of a session's queue of marks: the entry of the definitions at which its last connection began.
 const FENCE: &str = "x-mqtt-fence";

@@ -1,4 +1,4 @@
-//! Takes this node's clients from a queue to its successor, when it [moves](crate::cluster::moves) to another group.
+//! Takes this node's clients from a queue to its successor, when it moves to another group.
 //!
 //! Sessions notice nothing. They keep the former handle, whose [`Passage`] leads each request to the new shard. It is
 //! set while both shards are locked, together with the transfer of consumers, holds and settlements.
@@ -15,6 +15,9 @@ use posthouse_cluster::lanes::{Messages, Refused};
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::MutexGuard;
 use posthouse_queue::delivery::consumers::ConsumerId;
+use posthouse_vhosts::connection::waker::{ConsumerWaker, SessionWaker};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::passage::Passage;
 use tokio::sync::oneshot;
 
 use super::acceptance::{Answer, NewConsumer};
@@ -22,18 +25,9 @@ use super::sending::PendingPublish;
 use super::shard_client::{Outgoing, ShardClient, Ticket};
 use super::{Shard, Shards, State};
 use crate::broker::Broker;
-use crate::queue::handle::QueueHandle;
-use crate::session::waker::{ConsumerWaker, SessionWaker};
 
 /// The publishers of a queue are throttled once so many bytes wait for its successor.
 const WAITING_BYTES: usize = 1 << 20;
-
-/// Where a queue has moved.
-#[derive(Clone, Debug)]
-pub(crate) struct Passage {
-    pub(crate) successor: Arc<QueueHandle>,
-    pub(super) shard: Arc<Shard>,
-}
 
 /// What waits in a shard because queues move out of it or into it.
 #[derive(Default)]
@@ -180,7 +174,7 @@ impl Shards {
     /// Takes the clients of a queue to its successor. Only the thread that adopts definitions locks two shards.
     pub(crate) fn open_passage(&self, former: &QueueHandle, successor: &Arc<QueueHandle>) {
         let Some((from, to)) = self.of(former).zip(self.of(successor)) else { return };
-        let passage = Passage { successor: successor.clone(), shard: to.clone() };
+        let passage = Passage { successor: successor.clone(), shard: Arc::new(to.clone()) };
         {
             // A node that was behind may learn only that the queue is back in the same group.
             let (mut source, mut target) = (from.lock(), (from.group != to.group).then(|| to.lock()));
@@ -213,7 +207,7 @@ impl Shard {
         let mut shard = self;
         loop {
             while let Some(passage) = queue.passage.get() {
-                (shard, queue) = (&passage.shard, &passage.successor);
+                (shard, queue) = (shard_of(passage), &passage.successor);
             }
             let state = shard.lock();
             if queue.passage.get().is_none() {
@@ -244,7 +238,9 @@ impl Shard {
         let mut elsewhere = Vec::new();
         for queue in &moved {
             match queue.passage.get() {
-                Some(passage) => elsewhere.push((&passage.shard, pending.split(passage.successor.clone()))),
+                Some(passage) => {
+                    elsewhere.push((shard_of(passage), pending.split(passage.successor.clone())))
+                }
                 None => arrivals.entry(queue.id).or_default().push(pending.split(queue.clone())),
             }
         }
@@ -282,7 +278,9 @@ impl Shard {
             wants.resume_sessions();
             drop(state);
             settling.into_iter().for_each(|ticket| ticket.answer(&Refused::default()));
-            let Some(Passage { successor, shard }) = passage else {
+            let Some((shard, successor)) =
+                passage.map(|passage| (shard_of(&passage).clone(), passage.successor))
+            else {
                 // It was deleted, and another queue may have its name.
                 returned
                     .messages
@@ -307,17 +305,17 @@ impl Shard {
     }
 
     /// Whether that roll call goes on.
-    pub(crate) fn awaits_clients(&self, queue: QueueId) -> bool {
+    pub fn awaits_clients(&self, queue: QueueId) -> bool {
         self.lock().arriving.contains_key(&queue)
     }
 
     /// Gives the nodes their full time for that roll call again, unless it has ended.
-    pub(crate) fn prolong_roll_call(&self, queue: QueueId) {
+    pub fn prolong_roll_call(&self, queue: QueueId) {
         self.lock().arriving.entry(queue).and_modify(|since| *since = Instant::now());
     }
 
     /// Whether clients of this node have deliveries or settlements to bring to the successor of a queue.
-    pub(crate) fn has_claims_on(&self, queue: QueueId) -> bool {
+    pub fn has_claims_on(&self, queue: QueueId) -> bool {
         self.lock().wants.consumers.has_claims_on(queue)
     }
 
@@ -335,4 +333,9 @@ impl Shard {
             next += 1;
         }
     }
+}
+
+/// The shard that serves the successor of a queue that has moved.
+pub(super) fn shard_of(passage: &Passage) -> &Arc<Shard> {
+    passage.shard.downcast_ref().expect("`open_passage` has stored a shard")
 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use posthouse_model::name::Name;
+use posthouse_vhosts::commit::parts::Place;
+use posthouse_vhosts::replication::nodes::NodeNumber;
 
 use super::{Shard, Shards};
 use crate::broker::Broker;
-use crate::cluster::nodes::NodeNumber;
-use crate::commit::Place;
 
 impl Shards {
     /// The place of this node's log.
@@ -44,7 +44,7 @@ impl Shard {
     }
 
     /// Whether this node leads it, and knows which messages clients hold.
-    pub(crate) fn is_served_here(&self, broker: &Broker) -> bool {
+    pub fn is_served_here(&self, broker: &Broker) -> bool {
         if self.group == 0 {
             return self.home.is_none_or(|home| home == self.own)
                 && (broker.has_joined() || !broker.is_in_cluster());

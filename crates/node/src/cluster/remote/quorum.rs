@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use posthouse_cluster::size::is_single;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::replication::groups::Groups;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::placement::ReplicaNodes;
 
 use crate::broker::Broker;
 use crate::broker::condition::Minority;
-use crate::cluster::replicated::GroupId;
-use crate::cluster::replicated::groups::Groups;
-use crate::cluster::replicated::placement::ReplicaNodes;
-use crate::queue::handle::QueueHandle;
 
 impl Broker {
     /// Whether all queue replication groups have the voters that they should have in a cluster of these nodes, by id.

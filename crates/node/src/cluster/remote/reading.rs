@@ -20,15 +20,15 @@ use posthouse_model::field::FieldTable;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::stream::progress::Progress;
+use posthouse_vhosts::connection::waker::ConsumerWaker;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::streams::{self, Outcome};
+use posthouse_vhosts::queue::update::Ranges;
 
 use super::acceptance::Acceptance;
 use super::deliver::remote;
 use super::selecting::{NO_TEXT, SELECTS};
 use crate::broker::Broker;
-use crate::queue::handle::QueueHandle;
-use crate::queue::streams::{self, Outcome};
-use crate::queue::update::Ranges;
-use crate::session::waker::ConsumerWaker;
 
 /// The flag of readers.
 const READS: u8 = 4;
@@ -90,7 +90,10 @@ impl Reader {
     ) -> Result<Option<u64>, BrokerError> {
         let stream = Resource::queue(&queue.definition.vhost, &queue.definition.name);
         let mut arguments = StreamConsumerArguments::parse(&self.arguments, stream, self.since_ms)?;
-        arguments.selector.iter_mut().for_each(|selector| selector.set_clock(crate::clock::now_ms));
+        arguments
+            .selector
+            .iter_mut()
+            .for_each(|selector| selector.set_clock(posthouse_vhosts::clock::now_ms));
         broker.resume_reader(queue, consumer, waker, &arguments, (self.name.as_deref(), progress))
     }
 }

@@ -13,21 +13,19 @@ use posthouse_model::queue_record::attempts::AttemptRange;
 use posthouse_model::queue_settings::presets::Preset;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::stream::progress::Progress;
+use posthouse_vhosts::connection::waker::{ConsumerWaker, SessionWaker};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::streams::{self, Outcome};
+use posthouse_vhosts::queue::update::update_in_log_order;
+use posthouse_vhosts::queue::{operations, remote_deliveries, selecting};
+use posthouse_vhosts::replication::nodes::NodeNumber;
+use posthouse_vhosts::vhost::VirtualHost;
 
 use super::reading::Reader;
 use super::selecting::{MALFORMED, SelectingConsumer};
 use super::{Origins, Shard};
 use crate::broker::Broker;
-use crate::cluster::nodes::NodeNumber;
-use crate::queue::handle::QueueHandle;
-use crate::queue::operations;
-use crate::queue::remote_deliveries;
-use crate::queue::selecting;
-use crate::queue::streams::{self, Outcome};
-use crate::queue::update::update_in_log_order;
 use crate::session::consuming::others::Others;
-use crate::session::waker::{ConsumerWaker, SessionWaker};
-use crate::vhost::VirtualHost;
 
 pub(super) struct RemoteConsumers {
     group: u16,

@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 
 use posthouse_cluster::lanes::Messages;
 use posthouse_model::ids::QueueId;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::replies;
 use serde::{Deserialize, Serialize};
 
 use super::shard_client::{Outgoing, ShardClient, Ticket};
 use super::{Shard, Shards};
 use crate::broker::Broker;
 use crate::cluster::requests::relay::{Command, SURVEY_TIME};
-use crate::cluster::shared::replies;
-use crate::queue::handle::QueueHandle;
 
 /// How long a node that stops waits for the answers to its messages, and for the disk before its own last answers.
 const CLOSE_TIME: Duration = Duration::from_secs(2);
@@ -175,7 +175,7 @@ impl ShardClient {
 impl Shards {
     /// The shard whose lane takes the messages for a queue. That is this node's own if it has inherited the queue, or
     /// does not know its home node yet.
-    pub(crate) fn lane_to(&self, queue: &QueueHandle) -> Arc<Shard> {
+    pub fn lane_to(&self, queue: &QueueHandle) -> Arc<Shard> {
         let shard = replies::way_to(queue).map_or_else(|| self.of(queue), |node| self.node(node));
         shard.unwrap_or_else(|| self.here.clone())
     }

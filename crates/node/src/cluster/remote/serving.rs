@@ -11,6 +11,13 @@ use posthouse_cluster::lanes::LaneFrame;
 use posthouse_model::queue_record::attempts::{Attempts, Return};
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use posthouse_storage::meta::MetaPos;
+use posthouse_vhosts::connection::waker::Inbox;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::queue::{operations, remote_deliveries, unpacking};
+use posthouse_vhosts::replication::bounds::Departure;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::nodes::NodeNumber;
 
 use super::batches::Batches;
 use super::buffering::Buffering;
@@ -18,15 +25,6 @@ use super::remote_consumers::{Changing, RemoteConsumer, RemoteConsumers};
 use super::withheld::Withheld;
 use super::{Arrived, Done, PeerMessage, Shard, answer};
 use crate::broker::Broker;
-use crate::cluster::nodes::NodeNumber;
-use crate::cluster::replicated::GroupId;
-use crate::cluster::replicated::bounds::Departure;
-use crate::queue::handle::QueueHandle;
-use crate::queue::operations;
-use crate::queue::remote_deliveries;
-use crate::queue::services::Services;
-use crate::queue::unpacking;
-use crate::session::waker::Inbox;
 
 /// Messages held by a node's clients are requeued once the node has been unreachable for this long.
 const PATIENCE: Duration = Duration::from_secs(5);

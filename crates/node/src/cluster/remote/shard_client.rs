@@ -11,6 +11,12 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::ids::QueueId;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
+use posthouse_vhosts::connection::sender::{self, Origin};
+use posthouse_vhosts::connection::waker::{ConsumerWaker, SessionWaker};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::operations::Taken;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::store::Store;
 use tokio::sync::oneshot;
 use tracing::debug;
 
@@ -20,14 +26,7 @@ use super::remote_consumers::Arguments;
 use super::sending::{PendingPublish, Sent};
 use super::{PeerMessage, Shard};
 use crate::broker::Broker;
-use crate::cluster::replicated::GroupId;
-use crate::publish::Origin;
-use crate::publish::sender;
-use crate::queue::handle::QueueHandle;
-use crate::queue::operations::Taken;
 use crate::session::consuming::others::Others;
-use crate::session::waker::{ConsumerWaker, SessionWaker};
-use crate::store::Store;
 
 /// Publishers are throttled once this many bytes wait for the lane.
 const PENDING_BYTES: usize = 16 << 20;
@@ -69,7 +68,7 @@ pub(super) struct ShardClient {
 
 /// Messages of one session for queues of the shard.
 #[derive(Clone)]
-pub(crate) struct Outgoing {
+pub struct Outgoing {
     /// The queues.
     pub(crate) queues: Vec<Arc<QueueHandle>>,
     /// See [`posthouse_cluster::lanes::Messages`].
@@ -424,7 +423,7 @@ impl Shard {
     }
 
     /// Whether publishers of a queue must be throttled.
-    pub(crate) fn is_throttling(&self, queue: QueueId) -> bool {
+    pub fn is_throttling(&self, queue: QueueId) -> bool {
         let wants = &self.lock().wants;
         wants.is_full()
             || wants.is_open && wants.lane.is_throttling(queue)

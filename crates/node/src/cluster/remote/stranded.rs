@@ -6,7 +6,7 @@ use crate::broker::Broker;
 
 impl Broker {
     /// Cancels this node's consumers and `basic.get`s that wait for an unreachable leader of a deleted queue.
-    pub(crate) fn cancel_stranded_consumers(&self) {
+    pub fn cancel_stranded_consumers(&self) {
         let shards = self.shards.get().into_iter().flat_map(Shards::all);
         for shard in shards.filter(|shard| !shard.reaches_leader()) {
             let consumers: Vec<_> = shard.lock().wants.consumers.queues().collect();

@@ -13,17 +13,17 @@ use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, RwLock};
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_storage::meta::MetaPos;
+use posthouse_vhosts::database::Databases;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::unpacking;
+use posthouse_vhosts::replication::groups::Groups;
+use posthouse_vhosts::replication::nodes::{NodeNumber, Nodes};
 
 use super::buffering::{Buffering, Buffers};
 use super::serving::Serving;
 use super::{Neighbour, PeerMessage, Shard, ShardClient, Shards, State, Wire};
 use crate::broker::Broker;
 use crate::cluster::absence::mqtt_departures::SessionAges;
-use crate::cluster::nodes::{NodeNumber, Nodes};
-use crate::cluster::replicated::groups::Groups;
-use crate::database::Databases;
-use crate::queue::handle::QueueHandle;
-use crate::queue::unpacking;
 
 /// The delay before an unreachable node is called again, and between checks for what wakes no thread.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -348,6 +348,7 @@ mod tests {
 
     use posthouse_cluster::link::Frame;
     use posthouse_cluster::peers::Series;
+    use posthouse_vhosts::connection::waker::ConsumerWaker;
 
     use super::*;
     use crate::broker::declare::QueueDeclaration;
@@ -355,7 +356,6 @@ mod tests {
     use crate::cluster::remote::remote_consumers::Arguments;
     use crate::lifecycle::start::{StorageMode, testing};
     use crate::session::consuming::others::Others;
-    use crate::session::waker::ConsumerWaker;
 
     /// Passes on whom each frame is for, and waits until the test has taken that.
     struct Watched(SyncSender<Name>);

@@ -1,4 +1,4 @@
-//! Holds back deliveries until their [bounds](crate::cluster::replicated::bounds) are committed, and the frames that
+//! Holds back deliveries until their [bounds](posthouse_vhosts::replication::bounds) are committed, and the frames that
 //! must not overtake them. The consumers' credit limits their size.
 
 use std::collections::BTreeMap;
@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use posthouse_cluster::consuming::{ConsumingFrame, Deliveries, Notices};
 use posthouse_model::ids::QueueId;
+use posthouse_vhosts::replication::nodes::NodeNumber;
 
 use super::Shard;
-use crate::cluster::nodes::NodeNumber;
 
 #[derive(Default)]
 pub(super) struct Withheld {

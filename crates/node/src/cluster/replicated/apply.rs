@@ -22,25 +22,27 @@ use posthouse_storage::StorageError;
 use posthouse_storage::checkpoint::QueueState;
 use posthouse_storage::segment::SegmentStore;
 use posthouse_storage::wal::{Enqueue, Group, LogRecord, Originals};
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::waker::ConsumerWaker;
+use posthouse_vhosts::queue::handle::{QueueGuard, QueueHandle};
+use posthouse_vhosts::queue::paging;
+use posthouse_vhosts::queue::paging::pager::Pager;
+use posthouse_vhosts::queue::segments::SegmentsOfQueue;
+use posthouse_vhosts::queue::update::Effects;
+use posthouse_vhosts::replication::groups::Groups;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::lanes;
+use posthouse_vhosts::replication::nodes::NodeNumber;
+use posthouse_vhosts::schedule;
 
+use super::upkeep::{NoSnapshot, ReplicaUpkeep, has_no_members};
 use crate::broker::Broker;
-use crate::clock::now_ms;
-use crate::cluster::nodes::NodeNumber;
-use crate::cluster::replicated::copying::{IncomingSnapshot, OutgoingSnapshot, Promised};
-use crate::cluster::replicated::groups::Groups;
-use crate::cluster::replicated::{GroupId, lanes};
-use crate::lifecycle::start::SegmentsOfQueue;
 use crate::publish::SHARE_BYTES_MIN;
-use crate::queue::handle::{QueueGuard, QueueHandle};
-use crate::queue::paging;
-use crate::queue::paging::pager::Pager;
-use crate::queue::update::Effects;
-use crate::repair::{comparing, parting};
-use crate::session::waker::ConsumerWaker;
-use crate::transfer::schedule;
 
-pub(crate) struct Applier {
-    pub(super) broker: Weak<Broker>,
+/// Applies the committed entries of replication groups or of a database to their queues.
+pub struct Applier {
+    /// The broker that has the queues.
+    pub broker: Weak<Broker>,
     own: Weak<Self>,
     /// The cluster's nodes; `None` on a standalone node.
     nodes: Option<Directory>,
@@ -48,7 +50,8 @@ pub(crate) struct Applier {
     queues: Mutex<HashMap<QueueId, Option<Arc<QueueHandle>>, foldhash::fast::RandomState>>,
     /// The cache size above which deleted queues are evicted.
     scan_at: AtomicUsize,
-    promised: Promised,
+    /// Absent if the groups have no other members.
+    upkeep: Option<Arc<dyn ReplicaUpkeep>>,
 }
 
 /// Deleted queues that are remembered.
@@ -59,16 +62,19 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// The changes of an entry, by queue and in order.
 #[derive(Default)]
-pub(crate) struct Changes<'a> {
-    pub(crate) by_queue: BTreeMap<QueueId, Vec<QueueRecord<'a>>>,
+pub struct Changes<'a> {
+    /// The records of each queue.
+    pub by_queue: BTreeMap<QueueId, Vec<QueueRecord<'a>>>,
     deleted: Vec<QueueId>,
 }
 
 impl Applier {
-    pub(crate) fn new(broker: &Arc<Broker>, nodes: Option<Directory>) -> Arc<Self> {
+    /// Creates an applier. Groups with members on other nodes need the directory of nodes and the upkeep of replicas.
+    pub fn new(broker: &Arc<Broker>, cluster: Option<(Directory, Arc<dyn ReplicaUpkeep>)>) -> Arc<Self> {
         let (broker, queues) = (Arc::downgrade(broker), Mutex::default());
-        let (scan_at, promised) = (DELETED_MAX.into(), Promised::default());
-        Arc::new_cyclic(|own| Self { broker, own: own.clone(), nodes, queues, scan_at, promised })
+        let (nodes, upkeep) = cluster.unzip();
+        let scan_at = DELETED_MAX.into();
+        Arc::new_cyclic(|own| Self { broker, own: own.clone(), nodes, queues, scan_at, upkeep })
     }
 
     /// The number of the node with this identity.
@@ -103,7 +109,7 @@ impl Applier {
 
 /// The queue for a state in a snapshot of the group. Unlike an entry, a snapshot may name an empty queue that is still
 /// being declared, so an unknown one must not be remembered as deleted.
-pub(super) fn queue_in_snapshot(broker: &Broker, group: u16, id: QueueId) -> Option<Arc<QueueHandle>> {
+pub fn queue_in_snapshot(broker: &Broker, group: u16, id: QueueId) -> Option<Arc<QueueHandle>> {
     match lanes::group_of(id) {
         Some(_) => None,
         None => look_up(broker, group, id.without_backlog()).filter(|queue| belongs_to(queue, group)),
@@ -146,7 +152,7 @@ impl Apply for Applier {
             if lanes::group_of(id).is_some() {
                 groups.lanes().apply(group, &records);
                 // No queue has a higher id.
-                broker.repairs.comparisons.markers.apply(&broker, group, &records);
+                self.upkeep.as_ref().inspect(|upkeep| upkeep.notes_applied(&broker, group, &records));
                 continue;
             }
             let Some(queue) = self.queue(&broker, group, id) else { continue };
@@ -222,22 +228,32 @@ impl Apply for Applier {
     }
 
     fn copy(&self, group: u16) -> Box<dyn Outgoing> {
-        Box::new(OutgoingSnapshot::new(self.broker.clone(), group))
+        match &self.upkeep {
+            Some(upkeep) => upkeep.send_snapshot(self.broker.clone(), group),
+            None => Box::new(NoSnapshot),
+        }
     }
 
     fn receive(&self, group: u16) -> io::Result<Box<dyn Incoming>> {
         let broker = self.broker.upgrade();
         let segments = broker.as_ref().and_then(|broker| broker.segments());
         let segments = segments.ok_or_else(ended)?;
-        Ok(Box::new(IncomingSnapshot::new(self.own.clone(), segments.clone(), group, self.promised.clone())))
+        let upkeep = self.upkeep.as_ref().ok_or_else(has_no_members)?;
+        Ok(upkeep.receive_snapshot(self.own.clone(), segments.clone(), group))
     }
 
     fn must_keep(&self, group: u16, node: u64) -> bool {
-        self.broker.upgrade().is_some_and(|broker| comparing::must_keep(&broker, group, node))
+        self.broker
+            .upgrade()
+            .zip(self.upkeep.as_ref())
+            .is_some_and(|(broker, upkeep)| upkeep.must_keep(&broker, group, node))
     }
 
     fn may_discard(&self, group: u16) -> bool {
-        self.broker.upgrade().is_some_and(|broker| parting::may_discard(&broker, group))
+        self.broker
+            .upgrade()
+            .zip(self.upkeep.as_ref())
+            .is_some_and(|(broker, upkeep)| upkeep.may_discard(&broker, group))
     }
 
     fn begin_anew(&self, group: u16, from: Lsn, fence: Option<EntryId>) -> io::Result<()> {
@@ -253,7 +269,7 @@ impl Apply for Applier {
 impl Applier {
     /// Replaces this node's state of a group's queues with a snapshot that includes all entries up to `last`. Returns
     /// once that is durable.
-    pub(super) fn install(&self, group: u16, last: EntryId, states: Vec<QueueState>) -> io::Result<()> {
+    pub fn install(&self, group: u16, last: EntryId, states: Vec<QueueState>) -> io::Result<()> {
         let broker = self.broker.upgrade().ok_or_else(ended)?;
         let groups = broker.services().groups().ok_or_else(ended)?;
         if GroupId::new(group).is_some_and(|group| groups.leads(group)) {
@@ -285,7 +301,7 @@ impl Applier {
                 }
             }
             groups.lanes().note_copy(group, last);
-            broker.repairs.comparisons.markers.cancel(group);
+            self.upkeep.as_ref().inspect(|upkeep| upkeep.snapshot_installed(group));
             fail_points::reach("snapshot.replaced");
         })
     }
@@ -359,7 +375,8 @@ fn ended() -> io::Error {
 }
 
 impl<'a> Changes<'a> {
-    pub(crate) fn of(records: &Group<'a>, originals: &Originals) -> Self {
+    /// Sorts the records of an entry by queue. The leader's original chunks are shared instead of copied.
+    pub fn of(records: &Group<'a>, originals: &Originals) -> Self {
         let mut changes = Self::default();
         for record in records.records() {
             match record {
@@ -406,9 +423,9 @@ impl<'a> Changes<'a> {
 #[cfg(test)]
 mod tests {
     use posthouse_model::message::chunk::ChunkBuilder;
+    use posthouse_vhosts::queue::handle::testing::queue;
 
     use super::*;
-    use crate::queue::handle::testing::queue;
 
     #[test]
     fn follower_counts_neither_reversed_nor_repeated_ranges() {

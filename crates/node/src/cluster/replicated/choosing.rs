@@ -8,16 +8,17 @@ use std::collections::BTreeSet;
 use posthouse_cluster::size::{Size, is_single};
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::QueueSettings;
+use posthouse_vhosts::queue::handle::QueueDefinition;
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::replication::by_name::{hash, is_placed_by_name};
+use posthouse_vhosts::replication::groups::Groups;
+use posthouse_vhosts::replication::ids::{GROUPS_MAX, GroupId};
 use tracing::warn;
 
-use super::groups::Groups;
 use super::sizing::{Sizing, asked_by};
-use super::{GROUPS_MAX, GroupId};
 use crate::broker::Broker;
 use crate::cluster::shared::Definitions;
 use crate::cluster::shared::occupancy::Occupancy;
-use crate::queue::handle::{QueueDefinition, SHARED_SCHEDULE};
-use crate::queue::role::QueueRole;
 
 /// The virtual hosts divide their MQTT queues among so many groups.
 const MQTT_GROUPS: u32 = 3;
@@ -42,8 +43,8 @@ impl Candidate {
 
 /// The group of a new queue, if it has one.
 #[derive(Default)]
-pub(crate) struct Choice {
-    pub(crate) group: Option<GroupId>,
+pub struct Choice {
+    pub group: Option<GroupId>,
     /// All that would do, if the weight decides. A claim [chooses again](crate::cluster::shared::occupancy).
     pub(crate) candidates: Vec<Candidate>,
 }
@@ -54,16 +55,10 @@ impl From<GroupId> for Choice {
     }
 }
 
-/// Whether a queue has the group of its name, whatever it asks for.
-pub(crate) fn is_placed_by_name(name: &str) -> bool {
-    let role = QueueRole::of(name);
-    role.is_cluster_wide() || role.is_internal() || name == SHARED_SCHEDULE
-}
-
 impl Broker {
     /// Chooses the group of a quorum queue or stream, and adds it to the cluster if need be. `siblings` are the other
     /// partitions of its super stream, whose groups it avoids.
-    pub(crate) fn choose_group(
+    pub fn choose_group(
         &self,
         queue: &QueueDefinition,
         (kind, settings): (QueueKind, &QueueSettings),
@@ -74,7 +69,7 @@ impl Broker {
         let Some(definitions) = self.shared_definitions() else { return named.into() };
         if QueueRole::of(&queue.name).is_cluster_wide() && definitions.has_begun_with_sizes() {
             let group = of_mqtt(&queue.vhost);
-            groups.begin(&definitions, group.get());
+            super::growing::begin(groups, &definitions, group.get());
             return group.into();
         }
         if is_placed_by_name(&queue.name) {
@@ -130,7 +125,7 @@ impl Broker {
         if working.iter().all(|group| occupancy.of(*group) > 0)
             && let Some(group) = size.and_then(|size| next_group(size, &all, sizing.nodes))
         {
-            groups.begin(definitions, group);
+            super::growing::begin(groups, definitions, group);
             working.insert(working.partition_point(|other| *other < group), group);
         }
         if working.is_empty() { found } else { working }
@@ -166,37 +161,10 @@ pub(crate) fn of_mqtt(vhost: &str) -> GroupId {
         .saturating_add(Size::Everywhere.groups().start() - 1 + (hash(vhost, "") % MQTT_GROUPS) as u16)
 }
 
-impl Groups {
-    /// The usual group that release 0.3 gives a queue. Partitions, whose names end in `-` and a number, take the groups
-    /// in turn.
-    pub(crate) fn of_queue_name(&self, queue: &QueueDefinition, kind: QueueKind) -> GroupId {
-        let QueueDefinition { vhost, name, .. } = queue;
-        let last_added = self.added.borrow().range(..=GROUPS_MAX).next_back().map(|(group, _)| *group);
-        let last = last_added.and_then(GroupId::new).unwrap_or(self.last_of_first);
-        let partition = name.rsplit_once('-').and_then(|(topic, number)| Some((topic, number.parse().ok()?)));
-        match partition.filter(|_| kind == QueueKind::Stream) {
-            Some((topic, number)) => in_turn(hash(vhost, topic), number, last),
-            None if QueueRole::of(name).is_cluster_wide() => self.of_name(vhost, ""),
-            None => in_turn(hash(vhost, name), 0, last),
-        }
-    }
-
-    /// A group for a name that stays the same when the cluster adds groups.
-    pub(crate) fn of_name(&self, vhost: &str, name: &str) -> GroupId {
-        in_turn(hash(vhost, name), 0, self.last_of_first)
-    }
-}
-
-fn in_turn(hash: u32, number: u16, last: GroupId) -> GroupId {
-    GroupId::MIN.saturating_add(((u64::from(hash) + u64::from(number)) % u64::from(last.get())) as u16)
-}
-
-fn hash(vhost: &str, name: &str) -> u32 {
-    vhost.bytes().chain(name.bytes()).fold(0, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()))
-}
-
 #[cfg(test)]
 mod tests {
+    use posthouse_vhosts::replication::by_name::in_turn;
+
     use super::*;
 
     #[test]

@@ -7,14 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use super::GroupId;
-use super::groups::{Groups, Leadership};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::replication::groups::{Groups, Leadership};
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::vhost::VirtualHost;
+
 use super::leaving::PAUSE;
 use crate::actions::AdminError;
 use crate::broker::Broker;
 use crate::cluster::requests::relay::{ELECTION_TIME, out_of_reach};
-use crate::queue::handle::QueueHandle;
-use crate::vhost::VirtualHost;
 
 /// The changes that one command makes to a queue during one leadership.
 pub struct LeaderWork<'a> {

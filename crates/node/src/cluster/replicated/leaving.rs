@@ -5,66 +5,20 @@
 //! the others first. Deliveries stop too, because their counts may rest on requeues that are never committed.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use posthouse_model::ids::Lsn;
+use posthouse_vhosts::replication::gates::Moves;
+use posthouse_vhosts::replication::ids::GroupId;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::GroupId;
-use super::gates::Moves;
-use super::groups::Groups;
 use crate::broker::Broker;
-use crate::queue::handle::QueueHandle;
-use crate::queue::services::Services;
 use crate::transfer;
 
 /// How often a transfer and the moves check for each other's end.
-pub(crate) const PAUSE: Duration = Duration::from_millis(2);
-
-/// Holds up a planned transfer until it is dropped.
-#[derive(Default)]
-pub(crate) struct OpenMove {
-    /// Whether a transfer is under way, so that no more messages may leave.
-    pub(crate) is_late: bool,
-    until: Option<Arc<AtomicU64>>,
-}
-
-impl OpenMove {
-    /// Ends a move that its source settles once the log is durable up to a position.
-    pub(crate) fn end(self, position: Lsn) {
-        self.until.inspect(|until| _ = until.fetch_max(position, Ordering::SeqCst));
-    }
-}
-
-impl Services {
-    /// Registers a move out of a queue, or its settling.
-    pub(crate) fn open_move(&self, source: &QueueHandle) -> OpenMove {
-        let open = |moves: &mut Moves| OpenMove {
-            is_late: moves.are_stopped || moves.await_seal,
-            until: Some(moves.until.clone()),
-        };
-        source
-            .definition
-            .group
-            .and_then(|group| self.groups()?.with_moves(group.get(), open))
-            .unwrap_or_default()
-    }
-}
-
-impl Groups {
-    /// Whether this node is about to hand a group over.
-    pub(crate) fn is_leaving(&self, group: GroupId) -> bool {
-        self.with_moves(group.get(), |moves| moves.are_stopped) == Some(true)
-    }
-
-    pub(super) fn with_moves<T>(&self, group: u16, use_them: impl FnOnce(&mut Moves) -> T) -> Option<T> {
-        let mut gates = self.gates.lock();
-        gates.by_group.get_mut(&group).filter(|gate| !gate.follows).map(|gate| use_them(&mut gate.moves))
-    }
-}
+pub const PAUSE: Duration = Duration::from_millis(2);
 
 impl Broker {
     /// Keeps moves out of a group from beginning in this leadership, or allows them again.
@@ -96,7 +50,7 @@ impl Broker {
 
     /// Commits a group's open moves and proposals, and calls `seal` before another move begins. Returns none if the
     /// time or the leadership ends first.
-    pub(crate) fn between_moves<T>(
+    pub fn between_moves<T>(
         &self,
         group: u16,
         deadline: Instant,

@@ -10,21 +10,22 @@ use posthouse_model::ids::Lsn;
 use posthouse_model::name::Name;
 use posthouse_storage::StorageError;
 use posthouse_storage::engine::{MessageStore, QueueOwner};
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::segments::SegmentsOfQueue;
+use posthouse_vhosts::queue::seized::Seized;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::queue::update::{Effects, update};
+use posthouse_vhosts::queue::{expiry, paging};
+use posthouse_vhosts::replication::groups::Groups;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::nodes::{NodeNumber, Nodes};
+use posthouse_vhosts::replication::seals::Seals;
 use tracing::info;
 
-use super::GroupId;
 use super::apply::Applier;
-use super::groups::Groups;
+use super::upkeep::ReplicaUpkeep;
 use crate::broker::Broker;
-use crate::clock::now_ms;
-use crate::cluster::moves::seals::Seals;
-use crate::cluster::nodes::{NodeNumber, Nodes};
-use crate::lifecycle::start::SegmentsOfQueue;
-use crate::queue::handle::QueueHandle;
-use crate::queue::seized::Seized;
-use crate::queue::services::Services;
-use crate::queue::update::{Effects, update};
-use crate::queue::{expiry, paging};
 
 impl Broker {
     /// Starts the replication groups shared with the other nodes. All definitions of their queues must be loaded. A
@@ -36,6 +37,7 @@ impl Broker {
         self: &Arc<Self>,
         members: &Members,
         nodes: Directory,
+        upkeep: Arc<dyn ReplicaUpkeep>,
         is_survivor: bool,
     ) -> Result<(), ReplicasError> {
         let Some(groups) = self.services().groups() else { return Ok(()) };
@@ -53,7 +55,7 @@ impl Broker {
         }
         // The groups are started once.
         let _ = groups.placing.nodes.set(nodes.clone());
-        let apply: Arc<dyn Apply> = Applier::new(self, Some(nodes));
+        let apply: Arc<dyn Apply> = Applier::new(self, Some((nodes, upkeep)));
         groups.start(Replicas::join(logs, &groups.all(), &apply, members)?);
         if is_survivor {
             for group in groups.all().into_iter().filter_map(GroupId::new) {
@@ -77,7 +79,8 @@ impl Broker {
         }
     }
 
-    pub(crate) fn queues_of(&self, group: u16) -> impl Iterator<Item = Arc<QueueHandle>> {
+    /// The queues of a replication group or database, in all virtual hosts.
+    pub fn queues_of(&self, group: u16) -> impl Iterator<Item = Arc<QueueHandle>> {
         let is_of_group =
             move |queue: &Arc<QueueHandle>| queue.definition.group.map(GroupId::get) == Some(group);
         self.vhosts().all_queues().filter(is_of_group)
@@ -127,7 +130,7 @@ impl Applier {
 
 impl Broker {
     /// Makes this node the leader of a group.
-    pub(crate) fn lead_group(&self, groups: &Groups, group: u16, term: u32) {
+    pub fn lead_group(&self, groups: &Groups, group: u16, term: u32) {
         if GroupId::new(group).is_some_and(|group| groups.leads(group)) {
             // It led in an earlier term, whose proposals may be lost.
             self.follow_group(groups, group, None);
@@ -158,7 +161,7 @@ impl Broker {
     }
 
     /// Makes this node a follower of `leader`, if there is one.
-    pub(crate) fn follow_group(&self, groups: &Groups, group: u16, leader: Option<NodeNumber>) {
+    pub fn follow_group(&self, groups: &Groups, group: u16, leader: Option<NodeNumber>) {
         let Nodes { own, names, .. } = self.nodes();
         let leader = leader.filter(|leader| *leader != own);
         let name = names.into_iter().find(|(node, _)| Some(*node) == leader).map(|(_, name)| name);
@@ -271,12 +274,12 @@ pub(crate) fn lead(services: &Services, queue: &Arc<QueueHandle>) {
 }
 
 /// Makes a queue a follower, which only applies its leader's changes.
-pub(crate) fn follow(services: &Services, queue: &Arc<QueueHandle>) {
+pub fn follow(services: &Services, queue: &Arc<QueueHandle>) {
     begin_to_follow(queue).carry_out(services);
 }
 
 /// Like [`follow`], for a caller that holds the log's staging lock.
-pub(crate) fn begin_to_follow(queue: &QueueHandle) -> Effects<'static> {
+pub fn begin_to_follow(queue: &QueueHandle) -> Effects<'static> {
     let mut effects = Effects::default();
     {
         let mut state = queue.lock();

@@ -11,45 +11,47 @@ use crate::broker::Broker;
 pub const DEFAULT_REPLICAS: usize = 3;
 
 /// The argument with the replication factor of a topic. It is no setting, so a redeclaration may omit it.
-pub(crate) const FACTOR: &str = "x-kafka-config-replication-factor";
+pub const FACTOR: &str = "x-kafka-config-replication-factor";
 
-/// The [note](crate::topics::config) of a topic's `min.insync.replicas`.
+/// The note of a topic's `min.insync.replicas`.
 const IN_SYNC: &str = "x-kafka-config-min.insync.replicas";
 
 /// The `min.insync.replicas` of a partition, if its topic sets that.
-pub(crate) fn in_sync_of(arguments: &FieldTable) -> Option<usize> {
+pub fn in_sync_of(arguments: &FieldTable) -> Option<usize> {
     arguments.get(IN_SYNC)?.as_str()?.parse().ok()
 }
 
 /// Whether `min.insync.replicas` asks for more replicas than confirm a record. Kafka, too, asks for no more than a
 /// partition has.
-pub(crate) fn exceeds_majority(in_sync: usize, replicas: usize) -> bool {
+pub fn exceeds_majority(in_sync: usize, replicas: usize) -> bool {
     replicas.min(in_sync) > replicas / 2 + 1
 }
 
 /// Whether a group with one replica less would confirm with fewer than now, and than `min.insync.replicas`.
-pub(crate) fn needs_every_replica(in_sync: usize, replicas: usize) -> bool {
+pub fn needs_every_replica(in_sync: usize, replicas: usize) -> bool {
     in_sync.min(replicas / 2 + 1) > replicas.saturating_sub(1) / 2 + 1
 }
 
 /// The replicas that a queue asks for. As in RabbitMQ, the larger of the initial size and the target counts. Many tools
 /// send an initial size of 1 unless told otherwise, so that asks for nothing.
-pub(crate) fn asked_by(settings: &QueueSettings) -> Option<usize> {
+pub fn asked_by(settings: &QueueSettings) -> Option<usize> {
     settings.initial_replicas.filter(|replicas| *replicas > 1).max(settings.target_replicas).map(usize::from)
 }
 
 /// The replicas that a cluster has to offer.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sizing {
-    pub(crate) nodes: usize,
+pub struct Sizing {
+    /// The number of nodes.
+    pub nodes: usize,
     /// The replicas of the usual groups; `None` for one on every node.
-    pub(crate) usual: Option<usize>,
+    pub usual: Option<usize>,
     /// Whether groups of other sizes can be added, which release 0.3 does not know.
-    pub(crate) has_sizes: bool,
+    pub has_sizes: bool,
 }
 
 impl Sizing {
-    pub(crate) fn of(broker: &Broker) -> Self {
+    /// Reads the present size and settings of a broker's cluster.
+    pub fn of(broker: &Broker) -> Self {
         match broker.membership() {
             Some(membership) => Self {
                 nodes: broker.nodes().names.len().max(1),
@@ -62,21 +64,21 @@ impl Sizing {
 
     /// The size for a queue with these settings; `None` for the usual one. The usual groups shrink with
     /// `cluster.replicas`, so they take no queue that asks for more than the default.
-    pub(crate) fn size_for(self, settings: &QueueSettings) -> Option<Size> {
+    pub fn size_for(self, settings: &QueueSettings) -> Option<Size> {
         let asked = asked_by(settings).filter(|_| self.has_sizes)?;
         let size = Size::at_least(asked);
         (asked > DEFAULT_REPLICAS || !self.serves(None, size)).then_some(size)
     }
 
     /// Adds the replicas that a partition with these arguments asks for in Kafka's terms.
-    pub(crate) fn with_topic(self, mut settings: QueueSettings, arguments: &FieldTable) -> QueueSettings {
+    pub fn with_topic(self, mut settings: QueueSettings, arguments: &FieldTable) -> QueueSettings {
         let factor = || u16::try_from(arguments.get(FACTOR)?.as_int()?).ok();
         settings.initial_replicas = settings.initial_replicas.or_else(factor);
         self.with_in_sync(settings, in_sync_of(arguments))
     }
 
     /// Asks for more replicas, if only their majority honours this `min.insync.replicas`.
-    pub(crate) fn with_in_sync(self, mut settings: QueueSettings, in_sync: Option<usize>) -> QueueSettings {
+    pub fn with_in_sync(self, mut settings: QueueSettings, in_sync: Option<usize>) -> QueueSettings {
         if self.lacks_in_sync(self.size_for(&settings), in_sync) {
             settings.initial_replicas =
                 in_sync.map(|it| (it.saturating_mul(2) - 1).try_into().unwrap_or(u16::MAX));
@@ -90,17 +92,17 @@ impl Sizing {
     }
 
     /// Whether a group of this size has the wanted replicas now, and no fewer when nodes are added.
-    pub(crate) fn serves(self, size: Option<Size>, wanted: Size) -> bool {
+    pub fn serves(self, size: Option<Size>, wanted: Size) -> bool {
         !self.is_below(size, wanted) && self.replicas(size) == self.replicas(Some(wanted))
     }
 
     /// Whether a group of this size has fewer replicas than wanted, given enough nodes.
-    pub(crate) fn is_below(self, size: Option<Size>, wanted: Size) -> bool {
+    pub fn is_below(self, size: Option<Size>, wanted: Size) -> bool {
         self.limit(size) < self.limit(Some(wanted))
     }
 
     /// Whether a queue with this target must not be in a group of this size. A group of one has to be asked for.
-    pub(crate) fn is_too_small(self, size: Option<Size>, target: Option<usize>) -> bool {
+    pub fn is_too_small(self, size: Option<Size>, target: Option<usize>) -> bool {
         match target {
             Some(target) => self.is_below(size, Size::at_least(target)),
             None => size == Some(Size::One) && self.usual != Some(1),
@@ -108,7 +110,7 @@ impl Sizing {
     }
 
     /// The replicas that a group of this size has with the present nodes.
-    pub(crate) fn replicas(self, size: Option<Size>) -> usize {
+    pub fn replicas(self, size: Option<Size>) -> usize {
         self.limit(size).min(self.nodes)
     }
 

@@ -2,13 +2,13 @@
 
 use posthouse_cluster::shared::GROUP as DEFINITIONS;
 use posthouse_cluster::{ReplicaStatus, Replicas};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::nodes::Membership;
+use posthouse_vhosts::replication::placement::ReplicaNodes;
 
 use crate::broker::Broker;
-use crate::cluster::nodes::Membership;
-use crate::cluster::replicated::GroupId;
-use crate::cluster::replicated::placement::ReplicaNodes;
-use crate::queue::handle::QueueHandle;
-use crate::queue::services::Services;
 
 /// This node's replicas, if it shares its groups with other nodes.
 pub fn shared_replicas(services: &Services) -> Option<&Replicas> {

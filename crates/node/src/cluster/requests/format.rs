@@ -10,10 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use posthouse_cluster::link::{Frame, kind};
 use posthouse_cluster::peers::AskError;
+use posthouse_vhosts::commit::attached::{self, Encoded};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-
-use super::attached::{self, Encoded};
 
 /// Why another node has given no result.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -67,8 +66,9 @@ impl From<serde_json::Error> for CallError {
     }
 }
 
+/// A command for another node, with its encoded arguments.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Request {
+pub struct Request {
     pub(crate) name: String,
     /// The virtual host and the queue of a command for a leader.
     pub(crate) queue: Option<(String, String)>,
@@ -116,7 +116,7 @@ impl Request {
 pub(crate) type Output = Encoded;
 
 /// Gives an output its type.
-pub(crate) fn decode<T: DeserializeOwned>(output: Result<Output, CallError>) -> Result<T, CallError> {
+pub fn decode<T: DeserializeOwned>(output: Result<Output, CallError>) -> Result<T, CallError> {
     Ok(output?.decode()?)
 }
 

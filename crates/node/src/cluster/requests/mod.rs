@@ -4,8 +4,7 @@
 //! on threads that no client needs, and tells further callers to come back. If it kept their requests, they would fill
 //! the link, and hold up the heartbeats behind them.
 
-pub(crate) mod attached;
-pub(crate) mod format;
+pub mod format;
 pub mod queue_command;
 pub mod relay;
 pub mod serving;
@@ -24,12 +23,12 @@ use posthouse_cluster::link::{Frame, Purpose, kind};
 use posthouse_model::backoff::Backoff;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, RwLock};
+use posthouse_vhosts::connection::reply::Reply;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::protocol_8;
-use crate::session::reply::Reply;
 use format::{CallError, Output, Request};
 
 /// Handlers that run at once: fewer than the runtime's 512 blocking threads, and than the open requests of a link.
@@ -103,10 +102,7 @@ impl Requests {
     }
 
     /// Runs a future up to its first wait. It may use timers, whichever thread goes on with it.
-    pub(crate) fn begin<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> Reply<T> {
+    pub fn begin<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Reply<T> {
         let (runtime, mut work) = (self.runtime.clone(), Box::pin(work));
         let mut reply = Reply::new(poll_fn(move |context| {
             let _timers = runtime.enter();
@@ -195,7 +191,7 @@ impl Requests {
 }
 
 /// The commands that a node answers before it has joined, because its start may wait for the repair of another node.
-pub(crate) const WHILE_JOINING: [&str; 2] = ["read_excerpt", "verify_replica"];
+pub const WHILE_JOINING: [&str; 2] = ["read_excerpt", "verify_replica"];
 
 /// Growing pauses between attempts, so that thousands of waiting clients cost little.
 pub(crate) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(4)..=Duration::from_millis(250));

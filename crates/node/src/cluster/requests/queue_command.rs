@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -15,8 +17,6 @@ use crate::actions::{Result, find_vhost};
 use crate::broker::Broker;
 use crate::cluster::all_nodes::probing::{check_majority, probe_home};
 use crate::cluster::queues::unshared::node_of_unshared;
-use crate::queue::handle::QueueHandle;
-use crate::vhost::VirtualHost;
 
 /// An operator's command for the leader of a queue.
 pub trait QueueCommand: Serialize + DeserializeOwned + 'static {

@@ -11,6 +11,10 @@ use futures_util::future::join_all;
 use posthouse_cluster::features::Feature;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::name::Name;
+pub use posthouse_vhosts::commit::attached::Attached;
+pub use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
@@ -18,13 +22,9 @@ use tokio::time::sleep;
 use crate::actions::AdminError;
 use crate::broker::Broker;
 use crate::cluster::all_nodes::SignOfLife;
-pub use crate::cluster::requests::attached::Attached;
 pub use crate::cluster::requests::format::CallError;
 use crate::cluster::requests::format::{Output, Request, decode};
 use crate::cluster::requests::{BACKOFF, Requests};
-use crate::queue::handle::QueueHandle;
-pub use crate::session::reply::Reply;
-use crate::vhost::VirtualHost;
 
 /// How long a silent node delays a question to all nodes.
 pub const SURVEY_TIME: Duration = Duration::from_millis(800);
@@ -69,7 +69,8 @@ impl CallError {
     }
 }
 
-pub(crate) fn request<C: Command>(command: &C) -> CallResult<Request> {
+/// Encodes a command for another node.
+pub fn request<C: Command>(command: &C) -> CallResult<Request> {
     Ok(Request { is_bulky: C::IS_BULKY, ..Request::new(C::NAME, command)? })
 }
 
@@ -146,20 +147,24 @@ fn begin_calls(
 }
 
 /// A request that follows the leader of a queue through an election.
-pub(crate) struct LeaderCall {
-    pub(crate) requests: Arc<Requests>,
-    pub(crate) vhost: Arc<VirtualHost>,
-    pub(crate) queue: Arc<QueueHandle>,
+pub struct LeaderCall {
+    /// Sends the request to other nodes.
+    pub requests: Arc<Requests>,
+    /// The virtual host of the queue.
+    pub vhost: Arc<VirtualHost>,
+    /// The queue whose leader is asked.
+    pub queue: Arc<QueueHandle>,
     /// Whether it may be sent again when its answer was lost.
-    pub(crate) is_repeatable: bool,
+    pub is_repeatable: bool,
     /// Whether it removes messages, and must not wait for a paused node beyond its caller's patience.
-    pub(crate) is_destructive: bool,
+    pub is_destructive: bool,
     /// It is not sent again after this.
-    pub(crate) deadline: Instant,
+    pub deadline: Instant,
 }
 
 impl LeaderCall {
-    pub(crate) fn new(requests: &Arc<Requests>, vhost: &Arc<VirtualHost>, queue: &Arc<QueueHandle>) -> Self {
+    /// Prepares a request to the leader of this queue.
+    pub fn new(requests: &Arc<Requests>, vhost: &Arc<VirtualHost>, queue: &Arc<QueueHandle>) -> Self {
         let (requests, vhost, queue) = (requests.clone(), vhost.clone(), queue.clone());
         Self {
             requests,
@@ -172,11 +177,7 @@ impl LeaderCall {
     }
 
     /// Returns the node that was asked last, and its answer. Each attempt may take `patience`.
-    pub(crate) async fn send(
-        self,
-        request: CallResult<Request>,
-        patience: Duration,
-    ) -> (Name, CallResult<Output>) {
+    pub async fn send(self, request: CallResult<Request>, patience: Duration) -> (Name, CallResult<Output>) {
         let group = self.queue.definition.group;
         let request = match request {
             Ok(request) => Request { group: group.map_or(0, |group| group.get()), ..request },

@@ -3,28 +3,23 @@
 use std::sync::Arc;
 
 use posthouse_model::name::Name;
+use posthouse_vhosts::commit::attached::Encoded;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
 
 use crate::actions::{self, AdminError, Result};
 use crate::broker::{self, Broker};
-use crate::cluster::requests::attached::Encoded;
 use crate::cluster::requests::format::{Output, Request};
 use crate::cluster::requests::relay::{CallError, CallResult, Command};
 use crate::cluster::requests::{Requests, Transport};
-use crate::{cluster, commit, log, mqtt, publish, repair, session};
+use crate::{cluster, commit, log, mqtt, publish, session};
 
 /// Has each feature of this crate register its handlers.
 fn serve_commands(broker: &Arc<Broker>) {
-    actions::convert::serve_commands(broker);
-    actions::drain::serve_commands(broker);
     actions::messages::relocate::serve_commands(broker);
-    actions::pause::serve_commands(broker);
-    actions::replicate::serve_commands(broker);
     broker::advertised::serve_commands(broker);
     broker::low_disks::serve_commands(broker);
-    crate::database::epochs::serve_commands(broker);
     cluster::absence::doomed::serve_commands(broker);
     cluster::absence::mqtt_sessions::serve_commands(broker);
     cluster::all_nodes::inquiry::serve_commands(broker);
@@ -32,18 +27,13 @@ fn serve_commands(broker: &Arc<Broker>) {
     cluster::queues::callers::serve_commands(broker);
     cluster::remote::buffering::buffers::serve_commands(broker);
     cluster::remote::capacity::serve_commands(broker);
-    cluster::balancing::serve_commands(broker);
-    cluster::replicated::assignments::serve_commands(broker);
     cluster::remote::mqtt_clients::serve_commands(broker);
     cluster::remote::sending::serve_commands(broker);
-    cluster::moves::serve_commands(broker);
     commit::coordinating::serve_commands(broker);
     log::relaying::serve_commands(broker);
     mqtt::groups::serve_commands(broker);
     publish::quotas::sharing::serve_commands(broker);
     publish::refusing::serve_commands(broker);
-    repair::excerpts::serve_commands(broker);
-    repair::parting::serve_commands(broker);
     session::connections::claims::serve_commands(broker);
     session::logins::sharing::serve_commands(broker);
 }
@@ -57,6 +47,17 @@ impl Broker {
     ) {
         register(self, C::NAME, move |broker, command, _| run(broker, command).map_err(for_caller));
     }
+
+    /// Serves a command like [`Self::serve_command`], with the state of the feature that it belongs to.
+    #[inline]
+    pub fn serve_command_with<S: Clone + Send + Sync + 'static, C: Command>(
+        self: &Arc<Self>,
+        state: &S,
+        run: impl Fn(&Arc<Self>, &S, C) -> Result<C::Output> + Send + Sync + 'static,
+    ) {
+        let state = state.clone();
+        self.serve_command(move |broker, command| run(broker, &state, command));
+    }
 }
 
 /// Lets the broker call other nodes. Their requests must be given to the result, which runs the handlers on the
@@ -66,13 +67,13 @@ pub fn start_requests(broker: &Arc<Broker>, transport: Box<dyn Transport>, runti
     // A node joins its cluster once.
     let _ = broker.requests.set(requests.clone());
     serve_commands(broker);
-    broker.serve_commands.get().inspect(|serve| serve(broker));
+    broker.extension.get().inspect(|extension| extension.serve_commands(broker));
     requests
 }
 
 /// Sets a handler that sees the request, and chooses the error for its caller.
 #[inline]
-pub(crate) fn register<C: DeserializeOwned, T: Serialize>(
+pub fn register<C: DeserializeOwned, T: Serialize>(
     broker: &Arc<Broker>,
     name: &'static str,
     run: impl Fn(&Arc<Broker>, C, &Request) -> CallResult<T> + Send + Sync + 'static,

@@ -17,12 +17,12 @@ use std::ops::RangeInclusive;
 use posthouse_cluster::AddedGroups;
 use posthouse_cluster::features::Feature;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable};
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::replication::ids::{FIRST_GROUPS, GROUPS_MAX, possible_groups};
 use serde::{Deserialize, Serialize};
 
 use super::Definitions;
 use super::tables::names;
-use crate::cluster::replicated::{FIRST_GROUPS, GROUPS_MAX, possible_groups};
-use crate::definitions::records;
 
 /// Prefix of the keys.
 const GROUP: &str = "group";

@@ -10,6 +10,11 @@ use posthouse_model::limits::VhostLimits;
 use posthouse_model::policy::{Policy, PolicyKind};
 use posthouse_queue::topology::{DestinationName, TopologyChange};
 use posthouse_storage::meta::MetaTable;
+use posthouse_vhosts::definitions::declarations::DeclarationId;
+use posthouse_vhosts::definitions::records::{self, LIMITS, RecordError, VHOST_LIMITS};
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::vhost::all::VirtualHosts;
+use posthouse_vhosts::vhost::apply_policies;
 use tracing::warn;
 
 use super::adopting_queues::{known_queue, put_queue};
@@ -19,12 +24,7 @@ use super::tables::names;
 use crate::actions::close_for_deleted_user;
 use crate::actions::vhosts::put_limits;
 use crate::broker::Broker;
-use crate::definitions::declarations::DeclarationId;
-use crate::definitions::records::{self, LIMITS, RecordError, VHOST_LIMITS};
 use crate::lifecycle::start::StartError;
-use crate::queue::services::Services;
-use crate::vhost::all::VirtualHosts;
-use crate::vhost::apply_policies;
 
 /// Why a definition cannot be adopted.
 #[derive(Debug, thiserror::Error)]

@@ -6,6 +6,15 @@ use std::sync::Arc;
 use posthouse_model::ids::QueueId;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, TopologyChange};
 use posthouse_storage::meta::MetaTable;
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::definitions::declarations::DeclarationId;
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::queue::handle::{QueueDefinition, QueueHandle};
+use posthouse_vhosts::queue::setup::QueueSetup;
+use posthouse_vhosts::queue::update::Effects;
+use posthouse_vhosts::replication::nodes::NodeNumber;
+use posthouse_vhosts::vhost::activity::Counted;
+use posthouse_vhosts::vhost::{VirtualHost, apply_policies};
 use tracing::warn;
 
 use super::adopting::Problem;
@@ -15,18 +24,9 @@ use super::tables::{names, was_own};
 use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
 use crate::cluster::converting::Former;
-use crate::cluster::moves::successors;
-use crate::cluster::nodes::NodeNumber;
-use crate::cluster::replicated::resizing;
-use crate::definitions::declarations::DeclarationId;
-use crate::definitions::records;
+use crate::cluster::moving::successors;
+use crate::cluster::replicated::in_sync;
 use crate::lifecycle::start::restore_empty;
-use crate::queue::handle::{QueueDefinition, QueueHandle};
-use crate::queue::setup::QueueSetup;
-use crate::queue::update::Effects;
-use crate::session::protocol::Protocol;
-use crate::vhost::activity::Counted;
-use crate::vhost::{VirtualHost, apply_policies};
 
 /// Returns the broker's queue for a key of the table `queues`.
 pub(super) fn known_queue(broker: &Broker, key: &[u8]) -> Option<(Arc<VirtualHost>, Arc<QueueHandle>)> {
@@ -130,7 +130,7 @@ fn put_setup(broker: &Broker, queue: &Arc<QueueHandle>, setup: QueueSetup) {
     if queue.definition.group.is_some() {
         queue.set_setup(&mut queue.lock(), setup);
         apply_policies::apply_settings(broker.services(), queue);
-        resizing::note_arguments(broker, queue);
+        in_sync::note_arguments(broker, queue);
     } else if queue.is_proxy {
         // A queue of one node is changed only there, and its proxies are not paused.
         queue.set_setup(&mut queue.lock(), QueueSetup { paused: false, ..setup });

@@ -9,6 +9,7 @@ use posthouse_cluster::shared::{Applied, Origin, Revise, State};
 use posthouse_model::support::sort::ColdSort;
 use posthouse_queue::topology::TopologyChange;
 use posthouse_storage::meta::{MetaOp, MetaPos, MetaTable};
+use posthouse_vhosts::definitions::records;
 use tracing::error;
 
 use super::conditions::Failed;
@@ -17,7 +18,6 @@ use super::ops::{self, Key};
 use super::progress::Stage;
 use super::tables::{self, Tables};
 use super::{Definitions, Storing, key_of};
-use crate::definitions::records;
 
 impl Definitions {
     /// Applies a committed change. Returns its effects, the position it decides, and the definitions to adopt.

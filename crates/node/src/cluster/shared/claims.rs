@@ -14,6 +14,10 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
 use posthouse_model::sync::Mutex;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaPos, MetaTable};
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::connection::waker::{Inbox, SessionWaker};
+use posthouse_vhosts::monitoring::events;
+use posthouse_vhosts::queue::handle::QueueHandle;
 
 use super::occupancy::{is_as_proposed, put_candidates};
 use super::ops::{self, Key};
@@ -22,11 +26,7 @@ use super::tables::names;
 use super::{Definitions, PATIENCE};
 use crate::actions::AdminError;
 use crate::cluster::replicated::choosing::Candidate;
-use crate::monitoring::events;
-use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
-use crate::session::reply::Reply;
-use crate::session::waker::{Inbox, SessionWaker};
 
 /// A client proposes again if the winner is gone already. The limit is for a winner that this node cannot adopt.
 const PROPOSALS_MAX: u8 = 100;

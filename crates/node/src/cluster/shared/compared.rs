@@ -1,4 +1,4 @@
-//! What the last [comparison](crate::repair::comparing) of a group's replicas has found, stored like other definitions.
+//! What the last comparison of a group's replicas has found, stored like other definitions.
 //!
 //! ```text
 //! system   ["compared", "7"]   empty if they were equal, and otherwise "differ"
@@ -7,11 +7,11 @@
 //! A group without a record is in doubt if release 0.3 may have run it.
 
 use posthouse_storage::meta::{MetaOp, MetaTable};
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::replication::ids::GROUPS_MAX;
 
 use super::Definitions;
 use super::tables::names;
-use crate::cluster::replicated::GROUPS_MAX;
-use crate::definitions::records;
 
 /// Prefix of the keys.
 const COMPARED: &str = "compared";
@@ -34,7 +34,7 @@ impl Definitions {
     }
 
     /// Proposes to record whether it has one. No node of release 0.3 may be left.
-    pub(crate) fn propose_compared(&self, group: u16, differ: bool) {
+    pub fn propose_compared(&self, group: u16, differ: bool) {
         if self.doubts(group) != differ {
             self.commit_to_common_protocol();
             let value = if differ { b"differ".to_vec() } else { Vec::new() };

@@ -16,15 +16,15 @@ use std::sync::{Arc, Weak};
 
 use posthouse_model::ids::QueueId;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable};
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::queue::handle::QueueDefinition;
+use posthouse_vhosts::queue::setup::QueueSetup;
+use posthouse_vhosts::replication::nodes::{NodeNumber, Nodes};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Definitions;
 use crate::broker::Broker;
-use crate::cluster::nodes::{NodeNumber, Nodes};
-use crate::definitions::records;
-use crate::queue::handle::QueueDefinition;
-use crate::queue::setup::QueueSetup;
 
 /// The keys are those of the queues, with one more name in front.
 pub(super) const PREFIX: &[u8] = br#"["converted","#;
@@ -59,7 +59,7 @@ pub(super) fn key_for(queue: &[u8]) -> Vec<u8> {
 
 impl Conversion {
     /// Describes the replacement of one queue by another.
-    pub(crate) fn new(from: &Stored, to: &Stored) -> Self {
+    pub fn new(from: &Stored, to: &Stored) -> Self {
         let value = |(id, definition, setup): &Stored| match records::put_queue(*id, definition, setup) {
             MetaOp::Put { value, .. } => serde_json::from_slice(&value).unwrap_or_default(),
             MetaOp::Delete { .. } => Value::Null,
@@ -69,7 +69,7 @@ impl Conversion {
     }
 
     /// Keeps track of the queues of the conversion that has made the former queue, if there was one.
-    pub(crate) fn after(self, before: Option<Self>) -> Self {
+    pub fn after(self, before: Option<Self>) -> Self {
         let earlier = before.into_iter().flat_map(|before| before.earlier.into_iter().chain([before.from]));
         Self { earlier: earlier.collect(), ..self }
     }
@@ -81,7 +81,7 @@ impl Conversion {
     }
 
     /// Whether this queue is among the [predecessors](Self::predecessors).
-    pub(crate) fn has_replaced(&self, queue: QueueId) -> bool {
+    pub fn has_replaced(&self, queue: QueueId) -> bool {
         self.predecessors().any(|(id, ..)| id == queue)
     }
 
@@ -104,14 +104,14 @@ impl Conversion {
     }
 
     /// Returns the operation that stores it.
-    pub(crate) fn put(&self) -> MetaOp {
+    pub fn put(&self) -> MetaOp {
         // Cannot fail: every field is representable in JSON.
         let value = serde_json::to_vec(self).unwrap_or_default();
         MetaOp::Put { table: MetaTable::System, key: key_for(&self.queue), value }
     }
 
     /// Returns the record that follows once the former queue's home node has moved its messages.
-    pub(crate) fn filled(self) -> Self {
+    pub fn filled(self) -> Self {
         Self { filling: false, ..self }
     }
 
@@ -137,7 +137,7 @@ impl Conversion {
     }
 
     /// The node that has messages of the former queue still to move. One that was removed has none.
-    pub(crate) fn filler(&self, nodes: &Nodes) -> Option<NodeNumber> {
+    pub fn filler(&self, nodes: &Nodes) -> Option<NodeNumber> {
         let home = nodes.heir_of(NodeNumber::of(QueueId(self.from["id"].as_u64()?)));
         (self.filling && nodes.names.iter().any(|(node, _)| *node == home)).then_some(home)
     }
@@ -160,13 +160,13 @@ impl Definitions {
     }
 
     /// Returns a queue as the nodes have agreed on it.
-    pub(crate) fn queue(&self, vhost: &str, name: &str) -> Option<Stored> {
+    pub fn queue(&self, vhost: &str, name: &str) -> Option<Stored> {
         let key = (MetaTable::Queues, records::key(&[vhost, name]));
         records::read_queue(&key.1, self.tables.lock().get(&key)?).ok()
     }
 
     /// Waits until the other nodes have adopted everything that this one has, unless they take too long.
-    pub(crate) fn wait_until_spread(&self) {
+    pub fn wait_until_spread(&self) {
         let Some(group) = self.group.get() else { return };
         let (notify, notified) = sync_channel(1);
         group.when_spread(self.entry.load(Ordering::Acquire), Box::new(move || _ = notify.send(())));
@@ -183,7 +183,7 @@ impl Broker {
     }
 
     /// The committed conversion that has made this queue, if any.
-    pub(crate) fn conversion_to(&self, id: QueueId, definition: &QueueDefinition) -> Option<Conversion> {
+    pub fn conversion_to(&self, id: QueueId, definition: &QueueDefinition) -> Option<Conversion> {
         let key = (MetaTable::System, key_for(&records::key(&[&definition.vhost, &definition.name])));
         let conversion = Conversion::read(&key.1, self.shared_definitions()?.tables.lock().get(&key)?);
         let has_moved = || {

@@ -24,14 +24,14 @@ impl Broker {
 
     /// Whether another node may have acknowledged a definition that this one lacks.
     #[inline]
-    pub(crate) fn may_lack_definitions(&self) -> bool {
+    pub fn may_lack_definitions(&self) -> bool {
         crate::cluster::IS_BUILT
             && self.shared.get().is_some()
             && self.caught_up_at().is_none_or(|at| at.elapsed() > LEASE)
     }
 
     /// Catches up with the definitions, if necessary. Returns false if this node has no majority.
-    pub(crate) async fn until_current(&self) -> bool {
+    pub async fn until_current(&self) -> bool {
         let is_hopeless = || self.minority() == Some(Minority::InCluster) || self.workers().are_stopping();
         if !self.may_lack_definitions() {
             return true;

@@ -4,12 +4,12 @@ use std::hint::black_box;
 
 use posthouse_model::fuzzing::{rewritten, round_trip};
 use posthouse_storage::meta::MetaOp;
+use posthouse_vhosts::replication::nodes::NodeNumber;
 
 use super::conversions::Conversion;
 use super::members::{self, Member};
 use super::tables::Tables;
 use super::{added_groups, conditions, occupancy, ops, placement};
-use crate::cluster::nodes::NodeNumber;
 
 /// Reads the operations of a change, and a copy of all tables.
 pub fn operations(input: &[u8]) {

@@ -8,27 +8,27 @@ use std::collections::BTreeSet;
 use posthouse_model::field::FieldTable;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_storage::meta::{MetaError, MetaTable};
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::queue::setup::QueueSetup;
+use posthouse_vhosts::replication::nodes::NodeNumber;
 use serde::{Deserialize, Serialize};
 
 use super::Definitions;
 use super::conversions::{Conversion, Stored};
 use crate::broker::Broker;
-use crate::cluster::nodes::NodeNumber;
-use crate::definitions::records;
-use crate::queue::setup::QueueSetup;
 
 /// Chooses queues of a node by their ids. Release 0.4 knows only `end`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Batch {
+pub struct Batch {
     /// The durable queues with lower ids move.
-    pub(crate) end: u64,
+    pub end: u64,
     /// These durable queues stay nevertheless.
-    pub(crate) except: BTreeSet<u64>,
+    pub except: BTreeSet<u64>,
     /// These transient queues move too.
-    pub(crate) transient: BTreeSet<u64>,
+    pub transient: BTreeSet<u64>,
     /// These transient queues are paused, which the definitions record only for durable ones.
-    pub(crate) paused: BTreeSet<u64>,
+    pub paused: BTreeSet<u64>,
 }
 
 impl Batch {
@@ -39,7 +39,7 @@ impl Batch {
 
 impl Definitions {
     /// Returns the queues that only `node` has.
-    pub(crate) fn queues_of(&self, broker: &Broker, node: NodeNumber) -> Vec<Stored> {
+    pub fn queues_of(&self, broker: &Broker, node: NodeNumber) -> Vec<Stored> {
         let (nodes, tables) = (broker.nodes(), self.tables.lock());
         let all =
             tables.entries(MetaTable::Queues).filter_map(|(key, value)| records::read_queue(key, value).ok());
@@ -64,12 +64,7 @@ impl Definitions {
     }
 
     /// Like [`Self::inherit_queues`], but moves the queues of a batch, and leaves all others alone.
-    pub(crate) fn inherit_batch(
-        &self,
-        broker: &Broker,
-        node: NodeNumber,
-        batch: &Batch,
-    ) -> Result<(), MetaError> {
+    pub fn inherit_batch(&self, broker: &Broker, node: NodeNumber, batch: &Batch) -> Result<(), MetaError> {
         let mut inherited = Vec::new();
         let replace = |former: Stored| {
             let (id, definition, QueueSetup { arguments, paused, .. }) = &former;

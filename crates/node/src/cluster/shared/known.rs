@@ -5,10 +5,10 @@ use std::sync::Weak;
 
 use posthouse_queue::topology::BindingRecord;
 use posthouse_storage::meta::MetaTable;
+use posthouse_vhosts::definitions::records;
 
 use super::tables::is_predeclared;
 use crate::broker::Broker;
-use crate::definitions::records;
 
 /// What a client has declared.
 #[derive(Clone, Copy, Debug)]

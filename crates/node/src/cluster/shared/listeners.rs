@@ -14,27 +14,17 @@ use posthouse_model::message::props::HeaderView;
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_queue::topology::{BindingRecord, DestinationName, TopologyChange};
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::queue::mqtt_names::LISTENING_PREFIX;
+use posthouse_vhosts::vhost::VirtualHost;
 use smallvec::SmallVec;
 
 use crate::broker::Broker;
 use crate::broker::declare::{DeleteIf, QueueDeclaration};
 use crate::cluster::requests::relay::SURVEY_TIME;
-use crate::definitions::records;
-use crate::queue::mqtt_names::LISTENING_PREFIX;
-use crate::vhost::VirtualHost;
 
 /// The binding key for all topics.
 const ALL: &str = "#";
-
-impl VirtualHost {
-    /// Whether it has persistent MQTT sessions or shared subscriptions that only this node knows.
-    pub fn has_own_sessions(&self) -> bool {
-        let queues = self.all_queues();
-        queues
-            .iter()
-            .any(|queue| queue.definition.durable && queue.role.is_local() && !queue.role.is_common())
-    }
-}
 
 impl Broker {
     fn listening_queue(&self) -> String {

@@ -16,13 +16,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable, SECTIONS_KEY};
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::replication::nodes::NodeNumber;
 use serde::{Deserialize, Serialize};
 
 use super::tables::names;
 use super::{Definitions, Work};
 use crate::broker::Broker;
-use crate::cluster::nodes::NodeNumber;
-use crate::definitions::records;
 
 /// Prefix of the keys.
 const MEMBER: &str = "member";

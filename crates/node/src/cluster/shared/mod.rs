@@ -17,12 +17,12 @@ pub mod conversions;
 pub(crate) mod currency;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
-pub(crate) mod inheriting;
+pub mod inheriting;
 pub mod known;
 pub(crate) mod listeners;
 pub mod members;
-pub(crate) mod moves;
-pub(crate) mod occupancy;
+pub mod moves;
+pub mod occupancy;
 mod ops;
 mod outcomes;
 pub mod placement;
@@ -46,13 +46,13 @@ use posthouse_cluster::features::Feature;
 use posthouse_cluster::shared::{Shared, State};
 use posthouse_model::sync::{Condvar, Mutex};
 use posthouse_storage::meta::{Consensus, MetaError, MetaOp, MetaPos, MetaStore, MetaTable, MetaWaiter};
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::monitoring::events;
+use posthouse_vhosts::queue::handle::{QueueDefinition, QueueHandle};
+use posthouse_vhosts::workers::Workers;
 
 use crate::broker::Broker;
 use crate::cluster::absence::Absences;
-use crate::definitions::records;
-use crate::monitoring::events;
-use crate::queue::handle::{QueueDefinition, QueueHandle};
-use crate::workers::Workers;
 use claims::Claims;
 use ops::Key;
 use progress::{Progress, Reached, Stage};
@@ -177,7 +177,7 @@ impl Definitions {
     }
 
     /// Whether the broker may have some but not all of the bindings that one change has given an exchange.
-    pub(crate) fn is_rebinding(&self, vhost: &str, exchange: &str) -> bool {
+    pub fn is_rebinding(&self, vhost: &str, exchange: &str) -> bool {
         self.is_adopting() && self.rebinding.lock().contains(&[vhost.to_owned(), exchange.to_owned()])
     }
 

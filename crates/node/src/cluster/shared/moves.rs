@@ -1,4 +1,4 @@
-//! The record of a queue's [move](crate::cluster::moves) to another replication group.
+//! The record of a queue's move to another replication group.
 //!
 //! ```text
 //! system   ["moving", "/", "orders"]   {"v":1, "from":7, "to":9, "group":2, "source":{"node":"a", "term":3},
@@ -15,6 +15,10 @@ use bytes::Bytes;
 use posthouse_model::ids::QueueId;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaTable};
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::queue::handle::QueueDefinition;
+use posthouse_vhosts::queue::setup::{Lineage, PackedId};
+use posthouse_vhosts::replication::ids::GroupId;
 use serde::{Deserialize, Serialize};
 
 use super::conversions::Stored;
@@ -22,11 +26,7 @@ use super::progress::Stage;
 use super::tables::{Tables, names};
 use super::{Definitions, ops};
 use crate::broker::Broker;
-use crate::cluster::moves::successors;
-use crate::cluster::replicated::GroupId;
-use crate::definitions::records;
-use crate::queue::handle::QueueDefinition;
-use crate::queue::setup::{Lineage, PackedId};
+use crate::cluster::moving::successors;
 
 /// The keys are those of the queues, with one more name in front.
 const PREFIX: &[u8] = br#"["moving","#;
@@ -35,30 +35,36 @@ const VERSION: u32 = 1;
 
 /// A move that has not ended.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Move {
+pub struct Move {
     v: u32,
-    pub(crate) from: u64,
-    pub(crate) to: u64,
+    /// The id of the queue in the group that it leaves.
+    pub from: u64,
+    /// The id of its successor.
+    pub to: u64,
     /// The group of the successor.
-    pub(crate) group: GroupId,
+    pub group: GroupId,
     /// Who led the queue when the copy began.
-    pub(crate) source: Source,
-    pub(crate) step: Step,
+    pub source: Source,
+    /// How far the move is.
+    pub step: Step,
     /// The virtual host and the name of the queue.
     #[serde(skip)]
-    pub(crate) names: [String; 2],
+    pub names: [String; 2],
 }
 
 /// A leader of a moving queue.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Source {
-    pub(crate) node: String,
-    pub(crate) term: u32,
+pub struct Source {
+    /// The name of the leader's node.
+    pub node: String,
+    /// The term in which that node leads.
+    pub term: u32,
 }
 
+/// How far a move is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Step {
+pub enum Step {
     /// The successor is being filled.
     Copy,
     /// The queue may be sealed, which cannot be undone.
@@ -85,12 +91,8 @@ fn queue_in(key: &[u8]) -> Option<Vec<u8>> {
 }
 
 impl Move {
-    pub(crate) fn new(
-        names: [&str; 2],
-        (from, to): (QueueId, QueueId),
-        group: GroupId,
-        source: Source,
-    ) -> Self {
+    /// Creates the record of a move that begins.
+    pub fn new(names: [&str; 2], (from, to): (QueueId, QueueId), group: GroupId, source: Source) -> Self {
         Self {
             v: VERSION,
             from: from.0,
@@ -166,7 +168,7 @@ pub(super) fn adopt(broker: &Arc<Broker>, table: MetaTable, key: &[u8]) {
 
 impl Definitions {
     /// Proposes a step, and waits until this node has adopted the outcome.
-    pub(crate) fn take_step(&self, of: &Move, step: Step) -> Result<(), MetaError> {
+    pub fn take_step(&self, of: &Move, step: Step) -> Result<(), MetaError> {
         let change = Bytes::from(ops::encode([&Move { step, ..of.clone() }.put()]));
         if let Some(group) = self.group.get() {
             let mut progress = self.progress.lock();

@@ -13,10 +13,11 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use posthouse_storage::meta::{MetaOp, MetaTable};
+use posthouse_vhosts::replication::by_name::is_placed_by_name;
 
 use super::Definitions;
 use super::tables::names;
-use crate::cluster::replicated::choosing::{Candidate, is_placed_by_name};
+use crate::cluster::replicated::choosing::Candidate;
 
 const CANDIDATES: u8 = b'g';
 
@@ -25,7 +26,7 @@ const UNDECIDED_TIME: Duration = Duration::from_secs(30);
 
 /// Counts queues by group.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Occupancy(BTreeMap<u16, u64>);
+pub struct Occupancy(BTreeMap<u16, u64>);
 
 impl Occupancy {
     pub(crate) fn of(&self, group: u16) -> u64 {
@@ -36,7 +37,8 @@ impl Occupancy {
         self.0.values().sum()
     }
 
-    pub(crate) fn add(&mut self, group: u16, queues: i64) {
+    /// Changes the number of queues in a group.
+    pub fn add(&mut self, group: u16, queues: i64) {
         match self.of(group).saturating_add_signed(queues) {
             0 => self.0.remove(&group),
             sum => self.0.insert(group, sum),

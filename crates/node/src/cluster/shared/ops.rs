@@ -4,7 +4,8 @@
 //! (length u8 | table | length u32 | key | present u8 | length u32 | value) x changes |
 //! ```
 //!
-//! Tables are named as on disk, keys and values are those of `records/mod.rs`. A value that is absent was deleted.
+//! Tables are named as on disk, keys and values are those of `vhosts/src/definitions/records/mod.rs`. A value that is
+//! absent was deleted.
 
 use posthouse_storage::meta::{MetaOp, MetaTable};
 

@@ -3,13 +3,13 @@
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_queue::topology::BindingRecord;
 use posthouse_storage::meta::{MetaPos, MetaTable};
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::definitions::records;
 
 use super::progress::Stage;
 use super::tables::is_predeclared;
 use crate::broker::Broker;
-use crate::definitions::records;
 use crate::session::client::Client;
-use crate::session::reply::Reply;
 
 impl Broker {
     /// Waits until this node's changes so far are decided, and it has undone those that have lost.

@@ -18,11 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use posthouse_cluster::features::Feature;
 use posthouse_cluster::placement::{Goal, Layout, Move, Placement, Work};
 use posthouse_storage::meta::{MetaEntries, MetaError, MetaOp, MetaTable};
+use posthouse_vhosts::definitions::records;
 use serde::{Deserialize, Serialize};
 
 use super::Definitions;
 use super::tables::names;
-use crate::definitions::records;
 
 /// Prefixes of the keys.
 const SETTINGS: &str = "node_settings";

@@ -3,61 +3,22 @@
 
 use std::sync::Arc;
 
-use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::ids::QueueId;
-use posthouse_model::name::Name;
-use posthouse_model::policy::Object;
 use posthouse_model::queue_kind::QueueKind;
-use posthouse_model::queue_settings::QueueSettings;
 use posthouse_storage::meta::MetaTable;
+use posthouse_vhosts::definitions::{conditions, records};
+use posthouse_vhosts::queue::handle::{Machine, QueueDefinition, QueueHandle};
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::queue::setup::QueueSetup;
+use posthouse_vhosts::replication::nodes::Nodes;
+use posthouse_vhosts::vhost::REPLY_QUEUE_PREFIX;
 
-use super::conditions;
 use crate::broker::Broker;
 use crate::broker::declare::DeleteIf;
-use crate::cluster::nodes::Nodes;
-use crate::definitions::records;
-use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
-use crate::queue::role::QueueRole;
-use crate::queue::setup::QueueSetup;
-use crate::vhost::policies::effective_settings;
-use crate::vhost::{REPLY_QUEUE_PREFIX, VirtualHost};
-
-impl VirtualHost {
-    /// Returns the node that owns a queue, unless it is this node.
-    pub fn home_elsewhere(&self, id: QueueId) -> Option<Name> {
-        self.look(|inner| inner.elsewhere.get(&id).cloned())
-    }
-
-    /// The settings that a queue has on its leader. A proxy or a follower has others.
-    pub fn settings_at_leader(&self, queue: &QueueHandle) -> QueueSettings {
-        if !queue.is_proxy {
-            let state = queue.lock();
-            return effective_settings(&state.setup, state.policy.as_deref());
-        }
-        let object = Object::Queue(queue.kind());
-        let applied = self.look(|inner| inner.policies.applied_now(object, &queue.definition.name));
-        effective_settings(&queue.lock().setup, applied.as_ref())
-    }
-
-    /// Refuses operations that require the queue's own node.
-    ///
-    /// # Errors
-    /// The queue is on another node.
-    pub fn check_is_here(&self, queue: &QueueHandle) -> Result<(), BrokerError> {
-        let Some(node) = self.home_elsewhere(queue.id) else { return Ok(()) };
-        let is_in_database = queue.definition.is_in_database();
-        let queue = Resource::queue(self.name(), &queue.definition.name).into();
-        Err(match &*node {
-            "" if is_in_database => BrokerError::QueueAwaitsDatabase(queue),
-            "" => BrokerError::QueueLeaderless(queue),
-            node => BrokerError::QueueElsewhere { queue, node: node.to_owned() },
-        })
-    }
-}
 
 impl Broker {
     /// Whether a queue's definition is stored: it is durable, or the other nodes of the cluster must know it.
-    pub(crate) fn stores(&self, definition: &QueueDefinition) -> bool {
+    pub fn stores(&self, definition: &QueueDefinition) -> bool {
         let is_own = |name: &str| QueueRole::of(name).is_local() || name.starts_with(REPLY_QUEUE_PREFIX);
         definition.durable || self.is_in_cluster() && !is_own(&definition.name)
     }

@@ -3,48 +3,21 @@
 //! first reply.
 
 use posthouse_model::field::FieldTable;
-use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
+use posthouse_vhosts::queue::handle::{Machine, QueueDefinition};
+use posthouse_vhosts::queue::setup::QueueSetup;
+use posthouse_vhosts::replication::nodes::{NodeNumber, Nodes};
+use posthouse_vhosts::vhost::replies::AFTER_NODE;
+use posthouse_vhosts::vhost::{REPLY_QUEUE_PREFIX, VirtualHost};
 
 use crate::broker::Broker;
 use crate::broker::declare::unique_name;
-use crate::cluster::nodes::{NodeNumber, Nodes};
-use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
-use crate::queue::setup::QueueSetup;
-use crate::vhost::{Inner, REPLY_QUEUE_PREFIX, VirtualHost};
-
-/// Ends the node's number in a name. The rest of the name has none.
-const AFTER_NODE: char = '.';
 
 /// The name of the queue behind the `amq.rabbitmq.reply-to` of one channel.
 pub(crate) fn new_name(nodes: &Nodes) -> String {
     match nodes.own {
         NodeNumber(0) => unique_name(REPLY_QUEUE_PREFIX),
         NodeNumber(own) => unique_name(&format!("{REPLY_QUEUE_PREFIX}{own}{AFTER_NODE}")),
-    }
-}
-
-/// The node of the caller whose reply queue has this name.
-pub(crate) fn node_of(queue: &str) -> Option<NodeNumber> {
-    let (node, _) = queue.strip_prefix(REPLY_QUEUE_PREFIX)?.split_once(AFTER_NODE)?;
-    node.parse().ok().map(NodeNumber)
-}
-
-/// The node to whose callers a queue takes replies, if it is such a queue.
-pub(crate) fn way_to(queue: &QueueHandle) -> Option<NodeNumber> {
-    queue.definition.name.strip_prefix(REPLY_QUEUE_PREFIX)?.parse().ok().map(NodeNumber)
-}
-
-/// The virtual host of such a queue, by which the other node finds the callers.
-pub(crate) fn vhost_of_way(queue: &QueueHandle) -> Option<Name> {
-    way_to(queue).map(|_| queue.definition.vhost.clone())
-}
-
-impl Inner {
-    /// The queue for replies to callers of another node.
-    pub(crate) fn way_of_reply(&self, key: &str) -> Option<QueueId> {
-        let node = node_of(key)?;
-        self.replies.iter().find(|(other, _)| *other == node).map(|(_, queue)| *queue)
     }
 }
 
@@ -79,6 +52,8 @@ impl Broker {
 
 #[cfg(test)]
 mod tests {
+    use posthouse_vhosts::vhost::replies::node_of;
+
     use super::*;
 
     #[test]

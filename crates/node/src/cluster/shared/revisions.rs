@@ -6,25 +6,25 @@
 
 use bytes::Bytes;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaTable};
+use posthouse_vhosts::definitions::declarations::DeclarationId;
+use posthouse_vhosts::definitions::{conditions, records};
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::validation::REVISION;
 use serde_json::{Map, Value};
 
 use super::progress::Stage;
-use super::{Definitions, conditions, ops};
-use crate::definitions::declarations::DeclarationId;
-use crate::definitions::records;
-use crate::vhost::VirtualHost;
-use crate::vhost::validation::REVISION;
+use super::{Definitions, ops};
 
 /// A state of a component in a virtual host.
 #[derive(Default, PartialEq)]
-pub(crate) struct Revision {
+pub struct Revision {
     id: DeclarationId,
     by_node: Map<String, Value>,
 }
 
 impl Definitions {
     /// The last revision that this node knows to be decided. The broker has it after a [catch-up](Self::catch_up).
-    pub(crate) fn revision(&self, vhost: &str, component: &str) -> Revision {
+    pub fn revision(&self, vhost: &str, component: &str) -> Revision {
         let key = (MetaTable::Parameters, records::key(&[vhost, REVISION, component]));
         let Some(value) = self.tables.lock().get(&key).cloned() else { return Revision::default() };
         let by_node =
@@ -34,7 +34,7 @@ impl Definitions {
 
     /// Commits changes unless the revision is no longer `seen`. Returns whether it did; the nodes have then adopted
     /// them. A node makes one such call at a time.
-    pub(crate) fn revise(
+    pub fn revise(
         &self,
         (vhost, component): (&VirtualHost, &str),
         mut seen: Revision,

@@ -9,12 +9,12 @@
 use std::collections::{HashMap, HashSet};
 
 use posthouse_storage::meta::{MetaOp, MetaTable};
+use posthouse_vhosts::definitions::declarations::DeclarationId;
+use posthouse_vhosts::definitions::records;
 
 use super::ops::Key;
 use super::tables::{PROTOCOL_KEY, Tables, names};
 use crate::broker::Broker;
-use crate::definitions::declarations::DeclarationId;
-use crate::definitions::records;
 
 /// Stands for an entry that is not known yet, and is later than all others.
 const LATER: u64 = u64::MAX;

@@ -4,12 +4,12 @@ use std::thread::JoinHandle;
 
 use posthouse_auth::authorities::{AuthError, AuthSettings};
 use posthouse_auth::password::{PasswordError, PasswordHash};
+use posthouse_vhosts::definitions::declarations::DeclarationId;
+use posthouse_vhosts::vhost::metadata::VhostMetadata;
 
 use crate::actions::AdminError;
 use crate::broker::Broker;
-use crate::definitions::declarations::DeclarationId;
 use crate::lifecycle::start::{StartError, StartOptions, StorageMode};
-use crate::vhost::metadata::VhostMetadata;
 
 /// Definitions that a broker is started with.
 #[derive(Clone, Debug)]
@@ -115,9 +115,9 @@ mod tests {
 
     use posthouse_model::sync::Mutex;
     use posthouse_storage::meta::{Consensus, MetaError, MetaOp, MetaPos, MetaTable, MetaWaiter};
+    use posthouse_vhosts::replication::nodes::Nodes;
 
     use super::*;
-    use crate::cluster::nodes::Nodes;
     use crate::lifecycle::start::{start, testing};
 
     /// Records the tables of each change.

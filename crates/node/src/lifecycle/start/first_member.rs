@@ -7,17 +7,17 @@ use posthouse_cluster::shared::has_begun;
 use posthouse_cluster::size::Size;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_storage::meta::{MetaStore, MetaTable};
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::replication::groups::Groups;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::nodes::Nodes;
 use tracing::info;
 
-use crate::cluster::nodes::Nodes;
-use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::choosing::of_mqtt;
-use crate::cluster::replicated::groups::Groups;
 use crate::cluster::replicated::sizing::{DEFAULT_REPLICAS, Sizing, asked_by};
 use crate::cluster::shared::added_groups;
-use crate::definitions::records;
 use crate::lifecycle::start::StartError;
-use crate::queue::role::QueueRole;
 
 /// The queues that ask for one size are divided among so many groups.
 const SIZED_GROUPS: u16 = 3;

@@ -3,11 +3,12 @@
 mod first_definitions;
 mod first_member;
 mod log_events;
+pub mod marks;
 mod orphans;
 mod reclaiming;
 mod remainders;
 mod restore;
-mod stop;
+pub mod stop;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
@@ -27,28 +28,27 @@ use posthouse_storage::engine::{OpenError, Recovered, Storage, StorageOptions};
 use posthouse_storage::keys::Keyring;
 use posthouse_storage::meta::{MetaError, MetaStore, MetaTable};
 use posthouse_storage::wal::WalOptions;
+use posthouse_vhosts::database::{DatabaseSettings, Databases};
+use posthouse_vhosts::definitions::records::{self, RecordError};
+use posthouse_vhosts::queue::dead_letter_requests::{DeadLetterRequests, Request};
+use posthouse_vhosts::queue::paging::pager::{self, Pager};
+use posthouse_vhosts::replication::groups::Groups;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::nodes::{NodeNumber, Nodes};
+use posthouse_vhosts::store::Store;
 use tracing::error;
 
 use crate::actions::AdminError;
 use crate::broker::{Broker, Settings};
-use crate::cluster::nodes::{NodeNumber, Nodes};
-use crate::cluster::replicated::GroupId;
 use crate::cluster::replicated::apply::Applier;
-use crate::cluster::replicated::groups::Groups;
 use crate::cluster::shared::added_groups;
-use crate::database::{DatabaseSettings, Databases};
-use crate::definitions::records::{self, RecordError};
-use crate::lifecycle::{due_queues, encryption, paging_threads, transfer_threads, warnings};
-use crate::monitoring::events::publisher;
-use crate::monitoring::statistics;
-use crate::queue::dead_letter_requests::{DeadLetterRequests, Request};
-use crate::queue::paging::pager::{self, Pager};
-use crate::store::Store;
-use crate::tiering::Objects;
+use crate::lifecycle::extension::Extension;
+use crate::lifecycle::{due_queues, paging_threads, transfer_threads};
+use crate::monitoring::publisher;
 pub use first_definitions::{DefinitionsFile, FirstDefinitions, define_first};
 use first_definitions::{Hashing, define, hash_ahead};
 use log_events::LogEvents;
-pub(crate) use restore::{SegmentsOfQueue, restore_empty};
+pub(crate) use restore::restore_empty;
 pub use stop::{abandon, stop};
 
 /// Bytes of the newest entries of each replication group in memory. Without followers, they are needed until they are
@@ -107,14 +107,9 @@ pub struct StartOptions {
     pub storage_mode: StorageMode,
     /// The databases that have settings. They need a data directory.
     pub databases: Vec<DatabaseSettings>,
-    /// The store of tiered streams. It needs a data directory, and [`crate::tiering::start`].
-    pub objects: Option<Arc<Objects>>,
     /// The nodes of the broker's cluster, without names if the cluster is still to be formed: [`define_first`] then
     /// creates its first definitions. `None` for a standalone broker.
     pub nodes: Option<Nodes>,
-    /// Registers the commands of `posthouse_admin`. It is called when the broker joins its cluster or opens its first
-    /// database: a standalone broker then sends commands to itself.
-    pub serve_commands: fn(&Arc<Broker>),
     /// Called once when the disk has failed: durability can no longer be guaranteed, and the process must end.
     pub on_fatal: fn(&str),
 }
@@ -165,20 +160,29 @@ pub enum StartError {
     Thread(#[from] std::io::Error),
 }
 
+/// Starts a broker without the features of the crates above.
+///
+/// # Errors
+/// Those of [`start_with`].
+pub fn start(options: StartOptions) -> Result<Arc<Broker>, StartError> {
+    start_with(options, Arc::new(()))
+}
+
 /// Starts a broker. If that fails, a data directory that was made for it is removed.
 ///
 /// # Errors
 /// When the data directory cannot be used; one line says why.
-pub fn start(options: StartOptions) -> Result<Arc<Broker>, StartError> {
+pub fn start_with(options: StartOptions, extension: Arc<dyn Extension>) -> Result<Arc<Broker>, StartError> {
     let events = Arc::new(LogEvents::new(options.on_fatal));
     let hashing = hash_ahead(&options)?;
     let (store, recovered, logs) = open(&options, &events)?;
-    run(options, (store, logs), recovered, hashing, &events)
+    run(options, extension, (store, logs), recovered, hashing, &events)
 }
 
 /// Starts a broker on an open store, with the logs of its replication groups if it has any.
 fn run(
     options: StartOptions,
+    extension: Arc<dyn Extension>,
     (store, logs): (Store, Option<Logs>),
     recovered: Recovered,
     hashing: Option<Hashing>,
@@ -215,11 +219,11 @@ fn run(
     let store = (store, groups, databases);
     let broker = Broker::new(settings, store, pager, dead_letters, authorities, event_vhost);
     broker.set_on_fatal(options.on_fatal);
-    if let Some(objects) = &options.objects {
-        broker.services().objects.get_or_init(|| objects.clone());
+    if let Some(objects) = extension.object_store() {
+        broker.services().objects.get_or_init(|| objects);
     }
     // It is set once.
-    let _ = broker.serve_commands.set(options.serve_commands);
+    let _ = broker.extension.set(extension);
     if let Some(nodes) = options.nodes.as_ref().filter(|nodes| !nodes.names.is_empty()) {
         broker.join(nodes.clone());
     }
@@ -261,10 +265,12 @@ fn begin(
             groups.start(Replicas::start(logs, &groups.all(), &apply)?);
         }
     }
-    warnings::mark_if_new(broker);
+    crate::lifecycle::start::marks::mark_if_new(broker);
     broker.commits.get().inspect(|commits| broker.resume_commits(0, &commits.book));
     restore::begin(broker.services(), &queues);
-    broker.start_databases(options.nodes.is_none())?;
+    if let Some(extension) = broker.extension.get() {
+        extension.queues_restored(broker, options.nodes.is_none())?;
+    }
     if options.nodes.is_none() {
         define(broker, options, hashing)?;
     }
@@ -277,7 +283,6 @@ fn begin(
         paging_threads::start(work, broker, segments.clone())?;
         upkeep::start_checkpoints(broker, events.take_work(), Arc::clone(&has_freed), options.on_fatal)?;
         upkeep::start_rewriting(broker)?;
-        encryption::start_rotating(broker)?;
     }
     broker.open_databases();
     transfer_threads::start_dead_letters(broker, requests)?;
@@ -287,7 +292,6 @@ fn begin(
     broker.events().open();
     due_queues::start(broker)?;
     transfer_threads::start_schedules(broker)?;
-    statistics::start(broker)?;
     if let Some(wal) = broker.wal() {
         wal.start_preallocating();
     }

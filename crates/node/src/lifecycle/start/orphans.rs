@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use posthouse_storage::engine::{RecoveredQueue, Storage};
+use posthouse_vhosts::replication::groups::Groups;
 use tracing::warn;
 
-use crate::cluster::replicated::groups::Groups;
 use crate::lifecycle::start::{StartError, UndefinedQueues};
 
 /// Limit of queues that are logged one by one; the total covers the rest.

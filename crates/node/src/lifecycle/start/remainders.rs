@@ -4,13 +4,13 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use posthouse_model::ids::QueueId;
+use posthouse_vhosts::vhost::VirtualHost;
 
 use crate::broker::Broker;
 use crate::cluster::converting::Former;
 use crate::cluster::shared::conversions::Conversion;
 use crate::lifecycle::start::StartError;
 use crate::lifecycle::start::restore::{Found, restore_queue};
-use crate::vhost::VirtualHost;
 
 /// Restores the queue that a conversion has replaced, unless this node is done with it.
 pub(super) fn restore(

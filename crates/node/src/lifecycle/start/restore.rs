@@ -10,45 +10,45 @@ use posthouse_database::NOT_BUILT;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::ids::{QueueId, Seq, first_of_backlog};
 use posthouse_model::limits::VhostLimits;
-use posthouse_model::message::chunk::Chunk;
 use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
 use posthouse_model::policy::{Policy, PolicyKind};
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_record::QueueRecord;
 use posthouse_model::queue_settings::QueueSettings;
-use posthouse_queue::durable::{self, DurableQueue, Segments};
+use posthouse_queue::durable::{self, DurableQueue};
 use posthouse_queue::topology::{DestinationName, TopologyChange};
 use posthouse_storage::engine::{OWN_NOTES, Recovered, RecoveredQueue};
 use posthouse_storage::meta::MetaTable;
-use posthouse_storage::segment::{Location, SegmentStore};
+use posthouse_vhosts::clock;
+use posthouse_vhosts::definitions::declarations::DeclarationId;
+use posthouse_vhosts::definitions::records::{self, RecordError};
+use posthouse_vhosts::queue::handle::{Machine, QueueDefinition, QueueHandle};
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::queue::segments::SegmentsOfQueue;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::queue::setup::QueueSetup;
+use posthouse_vhosts::queue::update::{Effects, update_current};
+use posthouse_vhosts::queue::{expiry, paging, streams};
+use posthouse_vhosts::random::Random;
+use posthouse_vhosts::replication::groups::Groups;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::lanes;
+use posthouse_vhosts::replication::nodes::NodeNumber;
+use posthouse_vhosts::schedule::QUEUE_NAME;
+use posthouse_vhosts::store::Store;
+use posthouse_vhosts::vhost::all::VirtualHosts;
+use posthouse_vhosts::vhost::policies::effective_settings;
+use posthouse_vhosts::vhost::{Inner, VirtualHost};
 use tracing::{error, info, warn};
 
 use crate::broker::Broker;
 use crate::broker::global_parameters::GlobalParameters;
-use crate::clock;
 use crate::cluster::converting::{Former, Remainders};
-use crate::cluster::moves::successors;
-use crate::cluster::nodes::NodeNumber;
-use crate::cluster::replicated::groups::Groups;
+use crate::cluster::moving::successors;
 use crate::cluster::replicated::roles;
-use crate::cluster::replicated::{GroupId, lanes};
 use crate::cluster::shared::conversions::Conversion;
-use crate::definitions::declarations::DeclarationId;
-use crate::definitions::records::{self, RecordError};
 use crate::lifecycle::start::{StartError, UndefinedQueues, first_member, orphans, remainders};
-use crate::queue::handle::{Machine, QueueDefinition, QueueHandle};
-use crate::queue::role::QueueRole;
-use crate::queue::services::Services;
-use crate::queue::setup::QueueSetup;
-use crate::queue::update::{Effects, update_current};
-use crate::queue::{expiry, paging, streams};
-use crate::random::Random;
-use crate::store::Store;
-use crate::transfer::schedule;
-use crate::vhost::all::VirtualHosts;
-use crate::vhost::policies::effective_settings;
-use crate::vhost::{Inner, VirtualHost};
 
 /// Restores definitions, and queues with their messages. Nothing in the directory is changed before everything was read
 /// and found to belong together. Messages that the queues' settings remove are logged by [`begin`].
@@ -354,35 +354,6 @@ impl Restoring<'_> {
     }
 }
 
-/// Reads the segments for one queue.
-pub(crate) struct SegmentsOfQueue<'a> {
-    pub(crate) segments: Option<&'a SegmentStore>,
-    pub(crate) id: QueueId,
-    pub(crate) name: &'a str,
-}
-
-impl<'a> SegmentsOfQueue<'a> {
-    pub(crate) fn new(queue: &'a QueueHandle, segments: Option<&'a SegmentStore>) -> Self {
-        Self { segments, id: queue.id, name: &queue.definition.name }
-    }
-}
-
-impl Segments<Location> for SegmentsOfQueue<'_> {
-    fn bytes(&self, at: Location) -> u32 {
-        at.len
-    }
-
-    fn read(&mut self, first_seq: Seq, at: Location) -> Option<Arc<Chunk>> {
-        match self.segments?.read(&at, self.id, first_seq) {
-            Ok(chunk) => Some(Arc::new(chunk)),
-            Err(problem) => {
-                error!(queue = self.name, %problem, "duplicates may be accepted: cannot read messages");
-                None
-            }
-        }
-    }
-}
-
 /// Starts a queue's sequence numbers above those it had on the node that this one replaced, so that late
 /// acknowledgements of the old messages remove no new ones.
 fn after_former_node(
@@ -469,7 +440,7 @@ fn restore_schedules(
             id,
             group: None,
             vhost: vhost.name(),
-            name: schedule::QUEUE_NAME,
+            name: QUEUE_NAME,
             kind: QueueKind::Classic,
             settings: QueueSettings::default(),
         };

@@ -54,7 +54,7 @@ pub fn stop(broker: &Broker) -> Result<(), OpenError> {
 
 impl Broker {
     /// Whether there are replication groups that have not started. Then no checkpoint may be written.
-    pub(in crate::lifecycle) fn has_waiting_groups(&self) -> bool {
+    pub fn has_waiting_groups(&self) -> bool {
         self.services().groups().is_some_and(|groups| !groups.have_started())
     }
 }

@@ -9,19 +9,19 @@ use std::time::{Duration, Instant};
 use posthouse_storage::StorageError;
 use posthouse_storage::engine::{MessageStore, TransientSurvey};
 use posthouse_storage::segment::Class;
+use posthouse_vhosts::memory::Purpose;
+use posthouse_vhosts::queue::{compaction, paging, replayed, streams};
+use posthouse_vhosts::replication::groups::Groups;
+use posthouse_vhosts::workers::Workers;
 use tracing::error;
 
 use crate::broker::Broker;
-use crate::cluster::replicated::groups::Groups;
 use crate::commit::sweeping;
 use crate::lifecycle::start::StartError;
 use crate::lifecycle::start::reclaiming::{PERIOD_TIERED, Reclaiming, Signs};
 use crate::log::forwarding;
-use crate::memory::Purpose;
 use crate::publish::quotas::StoredBytes;
 use crate::publish::quotas::sharing::QuotaReport;
-use crate::queue::{compaction, paging, replayed, streams};
-use crate::workers::Workers;
 
 /// How often to look for transient segments to compact. Those that consumers read are left alone at least that long.
 const REWRITE_PERIOD: Duration = Duration::from_secs(5);
@@ -193,13 +193,13 @@ pub(super) fn start_watch(broker: &Arc<Broker>) -> Result<(), StartError> {
 mod tests {
     use posthouse_model::queue_record::attempts::Return;
     use posthouse_storage::segment::SegmentUsage;
+    use posthouse_vhosts::queue::handle::QueueHandle;
+    use posthouse_vhosts::queue::operations;
 
     use crate::broker::declare::QueueDeclaration;
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, in_small_files};
     use crate::lifecycle::start::upkeep::*;
     use crate::publish::Publisher;
-    use crate::queue::handle::QueueHandle;
-    use crate::queue::operations;
 
     const MESSAGES: usize = 6_000;
 

@@ -9,13 +9,13 @@ use posthouse_model::queue_settings::QueueSettings;
 use posthouse_model::queue_settings::durability::Durability;
 use posthouse_model::queue_settings::priorities::Priorities;
 use posthouse_storage::wal::{Payload, Stage};
+use posthouse_vhosts::connection::waker::ConsumerWaker;
+use posthouse_vhosts::queue::handle::{Machine, QueueHandle};
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::recorder::Places;
 
-use crate::cluster::replicated::GroupId;
-use crate::cluster::replicated::recorder::Places;
 use crate::publish::gathering::SHARE_BYTES_MIN;
 use crate::publish::gathering::enqueue::{Arrival, enqueue, finish};
-use crate::queue::handle::{Machine, QueueHandle};
-use crate::session::waker::ConsumerWaker;
 
 /// A batch split by priority, for queues with the same highest priority.
 #[derive(Debug)]

@@ -10,21 +10,22 @@ use posthouse_queue::admission::{Admission, Batch};
 use posthouse_queue::chunks::Persistence;
 use posthouse_queue::notes::Note;
 use posthouse_storage::wal::{Payload, Stage};
+use posthouse_vhosts::connection::sender::Origin;
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::queue::expiry;
+use posthouse_vhosts::queue::handle::{Intake, Machine, QueueHandle, QueueState};
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::queue::update::Effects;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::recorder::{Places, Recorder};
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::deduplication::{EntriesOfBatch, Fate};
 use smallvec::SmallVec;
 
 use crate::broker::Broker;
-use crate::cluster::replicated::GroupId;
-use crate::cluster::replicated::recorder::{Places, Recorder};
 use crate::publish::gathering::by_priority::{self, ByPriority};
 use crate::publish::gathering::leaders::Ends;
-use crate::publish::gathering::{BATCH_BYTES_MAX, Origin, SHARE_BYTES_MIN, Slot, Target};
-use crate::queue::expiry;
-use crate::queue::handle::{Intake, Machine, QueueHandle, QueueState};
-use crate::queue::services::Services;
-use crate::queue::update::Effects;
-use crate::session::waker::SessionWaker;
-use crate::vhost::VirtualHost;
-use crate::vhost::deduplication::{EntriesOfBatch, Fate};
+use crate::publish::gathering::{BATCH_BYTES_MAX, SHARE_BYTES_MIN, Slot, Target};
 
 /// Results of enqueuing one batch, and reused buffers.
 #[derive(Debug)]

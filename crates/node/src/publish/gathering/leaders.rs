@@ -9,18 +9,18 @@ use posthouse_model::ids::{QueueId, Seq, backlog_of, first_of_backlog};
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder, Records};
 use posthouse_model::queue_record::attempts::{AttemptRange, Attempts};
 use posthouse_model::queue_settings::durability::Durability;
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::memory::Purpose;
+use posthouse_vhosts::queue::handle::{Machine, QueueHandle};
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::schedule::QUEUE_NAME;
+use posthouse_vhosts::vhost::VirtualHost;
 use smallvec::SmallVec;
 
 use super::enqueue::Enqueuer;
 use super::{BATCH_BYTES_MAX, Publisher, Slot, SlotId};
 use crate::broker::Broker;
 use crate::cluster::remote::{Outgoing, Shard};
-use crate::cluster::replicated::GroupId;
-use crate::memory::Purpose;
-use crate::queue::handle::{Machine, QueueHandle};
-use crate::session::waker::SessionWaker;
-use crate::transfer::schedule::QUEUE_NAME;
-use crate::vhost::VirtualHost;
 
 /// For whom a publisher works.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder, Records};
 use posthouse_model::message::record::{FLAG_DELIVERY_TIME, stamp};
+use posthouse_vhosts::queue::handle::{Machine, QueueHandle};
 
 use crate::publish::gathering::Slot;
 use crate::publish::gathering::enqueue::{Arrival, Enqueuer};
-use crate::queue::handle::{Machine, QueueHandle};
 
 impl Enqueuer {
     /// Appends messages that are scheduled or have a delivery time to a queue of marks. Returns their number, or none

@@ -15,20 +15,20 @@ use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::message::props::has_expiration;
 use posthouse_model::message::record::{self, FLAG_EXPIRES, FLAG_PERSISTENT, stamp};
 use posthouse_model::queue_settings::durability::Durability;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::sender::Origin;
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::paging;
+use posthouse_vhosts::quotas::account::Published;
+use posthouse_vhosts::schedule::Schedule;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::deduplication::EntriesOfMessage;
 use smallvec::SmallVec;
 
 use crate::broker::Broker;
 use crate::log::Appended;
 use crate::publish::gathering::by_priority::ByPriority;
-use crate::publish::quotas::account::Published;
-use crate::queue::handle::QueueHandle;
-use crate::queue::paging;
-use crate::session::positions::Positions;
-use crate::session::waker::SessionWaker;
-use crate::transfer::schedule::Schedule;
-use crate::vhost::VirtualHost;
-use crate::vhost::deduplication::EntriesOfMessage;
-
 use enqueue::Enqueuer;
 use leaders::Role;
 use slot::{Slot, Target};
@@ -59,10 +59,6 @@ const TARGETS_MAX: usize = 64 << 10;
 
 /// Limit of buffer memory that empty target sets retain together: as much as a few busy ones need.
 const SPARE_BYTES_MAX: usize = 16 * BUFFER_BYTES;
-
-/// Identifies a publish to its session, which chooses the numbers: the channel, 0 where a protocol has none, and a
-/// number there, such as a delivery tag or a packet identifier.
-pub type Origin = (u16, u64);
 
 /// Index of a target set, valid until [`Publisher::forget_routes`].
 pub type SlotId = u32;

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::queue_settings::durability::Durability;
+use posthouse_vhosts::connection::sender::Origin;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::replication::nodes::NodeNumber;
+use posthouse_vhosts::vhost::deduplication::EntriesOfBatch;
 use smallvec::SmallVec;
 
-use crate::cluster::nodes::NodeNumber;
-use crate::publish::gathering::Origin;
 use crate::publish::gathering::by_priority::ByPriority;
 use crate::publish::gathering::enqueue::finish;
 use crate::publish::gathering::waiting::Waits;
-use crate::queue::handle::QueueHandle;
-use crate::vhost::deduplication::EntriesOfBatch;
 
 /// A queue of a target set.
 #[derive(Clone, Debug)]

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use posthouse_model::ids::QueueId;
 use posthouse_model::message::chunk::Records;
 use posthouse_queue::admission::limits::Capacity;
+use posthouse_vhosts::queue::capacity::Reservations;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::queue::update::{Effects, update_current};
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::replication::recorder::Recorder;
+use posthouse_vhosts::vhost::deduplication::{Fate, WindowEntry};
 
 use super::leaders::Role;
 use super::waiting::Waits;
 use super::{Publisher, Slot, SlotId};
-use crate::cluster::replicated::GroupId;
-use crate::cluster::replicated::recorder::Recorder;
 use crate::commit::markers::Marker;
-use crate::queue::capacity::Reservations;
-use crate::queue::handle::QueueHandle;
-use crate::queue::services::Services;
-use crate::queue::update::{Effects, update_current};
-use crate::vhost::deduplication::{Fate, WindowEntry};
 
 /// Messages that are routed and not enqueued, in their order for each queue.
 #[derive(Debug, Default)]

@@ -8,13 +8,13 @@ use posthouse_model::message::chunk::Records;
 use posthouse_model::message::record::{self, FLAG_PERSISTENT};
 use posthouse_queue::chunks::times::NEVER_MS;
 use posthouse_queue::schedule::wheel::{self, Place};
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::quotas::account::Account;
+use posthouse_vhosts::schedule::Schedule;
+use posthouse_vhosts::vhost::VirtualHost;
 
 use super::{BATCH_BYTES_MAX, Publisher, Slot, SlotId};
-use crate::publish::quotas::account::Account;
-use crate::queue::handle::QueueHandle;
-use crate::transfer::schedule::Schedule;
 use crate::transfer::schedule::route::{Series, id_of, route_of, route_with_id};
-use crate::vhost::VirtualHost;
 
 /// The schedule's part of a slot.
 #[derive(Clone, Debug)]

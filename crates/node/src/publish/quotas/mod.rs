@@ -12,16 +12,14 @@ use std::time::Duration;
 
 use posthouse_auth::authorities::Authorities;
 use posthouse_model::limits::PublishLimits;
+use posthouse_vhosts::quotas::account::{Account, Holder, Limited, Published, UsedUp};
+use posthouse_vhosts::vhost::VirtualHost;
 use smallvec::SmallVec;
 
 use crate::broker::accounts::Accounts;
-use crate::publish::quotas::account::{Account, Holder, Limited, Published, UsedUp};
-use crate::vhost::VirtualHost;
 
-pub mod account;
-mod shares;
 pub(crate) mod sharing;
-pub(crate) mod stored;
+pub mod stored;
 
 pub(crate) use stored::StoredBytes;
 pub use stored::stored_bytes;
@@ -90,9 +88,9 @@ impl Quota {
 
 #[cfg(test)]
 mod tests {
+    use posthouse_vhosts::quotas::account::Meter;
     use serde_json::json;
 
-    use crate::publish::quotas::account::Meter;
     use crate::publish::quotas::*;
 
     fn limits(messages: i64, bytes: i64) -> PublishLimits {

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use posthouse_model::limits::PublishLimits;
+use posthouse_vhosts::clock::monotonic_us;
+use posthouse_vhosts::quotas::account::{Account, Published};
+use posthouse_vhosts::schedule::Schedule;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
 
 use crate::broker::Broker;
-use crate::clock::monotonic_us;
 use crate::cluster::requests::relay::Command;
-use crate::publish::quotas::account::{Account, Published};
-use crate::transfer::schedule::Schedule;
-use crate::vhost::VirtualHost;
 
 /// A node's use of quotas.
 #[derive(Serialize, Deserialize)]

@@ -9,11 +9,12 @@ use std::time::Duration;
 use posthouse_auth::authorities::Identity;
 use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_storage::segment::Location;
+use posthouse_vhosts::connection::info::ConnectionInfo;
+use posthouse_vhosts::queue::handle::{Machine, QueueHandle};
+use posthouse_vhosts::quotas::account::Account;
 
 use crate::broker::Broker;
-use crate::publish::quotas::account::Account;
-use crate::queue::handle::{Machine, QueueHandle};
-use crate::session::connections::{ConnectionInfo, Connections};
+use crate::session::connections::Connections;
 
 /// With more chunks than this in all queues, bytes are added up less often.
 const CHUNKS_MANY: usize = 100_000;
@@ -183,7 +184,7 @@ pub fn stored_bytes(machine: &Machine) -> u64 {
 }
 
 /// Like [`stored_bytes`], and adds the number of examined chunks to `chunks`.
-pub(crate) fn stored(machine: &Machine, chunks: &mut usize) -> u64 {
+pub fn stored(machine: &Machine, chunks: &mut usize) -> u64 {
     match machine {
         Machine::Queue(queue) => {
             let held = queue.backlogs().flat_map(|backlog| backlog.held()).inspect(|_| *chunks += 1);

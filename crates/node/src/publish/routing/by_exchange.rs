@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::vhost::activity::{ExchangeActivity, ExchangeCounts};
+use posthouse_vhosts::vhost::activity::{ExchangeActivity, ExchangeCounts};
 
 #[derive(Debug, Default)]
 pub(in crate::publish) struct ByExchange {

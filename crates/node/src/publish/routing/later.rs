@@ -3,6 +3,7 @@
 use posthouse_model::errors::BrokerError;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_queue::topology::Routed;
+use posthouse_vhosts::vhost::VirtualHost;
 
 use crate::publish::Later;
 use crate::publish::publishing::{Message, Outcome, Publishing, Source};
@@ -10,7 +11,6 @@ use crate::publish::routing::routes::Route;
 use crate::publish::routing::special::Special;
 use crate::session::client::Client;
 use crate::transfer::schedule::route::Series;
-use crate::vhost::VirtualHost;
 
 fn is_delayed_exchange(vhost: &VirtualHost, name: &str) -> bool {
     let kind = vhost.with_topology(|topology| topology.exchange(name).map(|e| e.kind));

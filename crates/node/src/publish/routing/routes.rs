@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use posthouse_model::ids::QueueId;
+use posthouse_vhosts::monitoring::tail::Tails;
+use posthouse_vhosts::vhost::validation::rules::Check;
 
-use crate::monitoring::tail::Tails;
 use crate::publish::SlotId;
-use crate::vhost::validation::rules::Check;
 
 /// A cached route, valid until another one is added.
 pub type RouteId = usize;

@@ -6,21 +6,20 @@ use std::borrow::Cow;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::message::headers::group;
 use posthouse_model::message::props::HeaderView;
-use posthouse_model::message::record::stamp;
-use posthouse_model::message::record::{FLAG_DELIVERY_TIME, FLAG_PERSISTENT};
+use posthouse_model::message::record::{FLAG_DELIVERY_TIME, FLAG_PERSISTENT, stamp};
 use posthouse_queue::topology::Routed;
+use posthouse_vhosts::monitoring::tail::{Passing, Tails};
+use posthouse_vhosts::vhost::claims::Uses;
+use posthouse_vhosts::vhost::deduplication::{AcceptedEntry, EntriesOfMessage};
+use posthouse_vhosts::vhost::recent_history::Publication;
 
 use crate::monitoring::spans::{Span, SpanSink};
-use crate::monitoring::tail::{Passing, Tails};
 use crate::publish::SlotId;
 use crate::publish::held::HeldMessage;
 use crate::publish::publishing::{Message, Publishing, Source, with_queue};
 use crate::publish::routing::routes::{Outcome, Route};
 use crate::publish::routing::special::{Special, check_numbered};
 use crate::session::client::Client;
-use crate::vhost::claims::Uses;
-use crate::vhost::deduplication::{AcceptedEntry, EntriesOfMessage};
-use crate::vhost::recent_history::Publication;
 
 /// The target of one message.
 struct Target {

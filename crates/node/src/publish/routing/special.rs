@@ -13,13 +13,13 @@ use posthouse_model::message::headers::recurrence::{Dialect, Recurrence, Request
 use posthouse_model::message::headers::{delay, delivery_time, group};
 use posthouse_model::message::props::{HeaderView, Property};
 use posthouse_queue::publisher_names::{REFERENCE, REFERENCE_BYTES_MAX, publishing_of};
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::vhost::REPLY_QUEUE;
 use tracing::warn;
 
 use crate::monitoring::spans::PARENT_HEADER;
 use crate::monitoring::tally::LogRateLimiter;
 use crate::session::client::{Client, IMPERSONATOR};
-use crate::session::protocol::Protocol;
-use crate::vhost::REPLY_QUEUE;
 
 /// Flags of the properties above.
 const SPECIAL: u16 = 1 << Property::Headers as u16

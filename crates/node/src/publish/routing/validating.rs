@@ -10,14 +10,14 @@ use posthouse_model::message::section;
 use posthouse_model::text::long_keys;
 use posthouse_schema::rule::OnFailure;
 use posthouse_schema::violation::Violation;
+use posthouse_vhosts::connection::sender::Origin;
+use posthouse_vhosts::vhost::validation::rules::{Check, Failure};
 use tracing::warn;
 
-use crate::publish::Origin;
 use crate::publish::publishing::{Message, Publishing, with_queue};
 use crate::publish::routing::routes::{Route, route_bytes};
 use crate::publish::routing::special::Special;
 use crate::session::client::Client;
-use crate::vhost::validation::rules::{Check, Failure};
 
 /// The header of a diverted message that says what is wrong with it.
 const ERROR_HEADER: &str = "x-validation-error";
@@ -107,7 +107,7 @@ impl Publishing {
 
     /// Applies the rules of the default exchange to a message that a client puts into a queue directly. A rule that
     /// diverts refuses it too.
-    pub(crate) fn validate_for_queue(
+    pub fn validate_for_queue(
         &self,
         client: &Client,
         queue: &str,

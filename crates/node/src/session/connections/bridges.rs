@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use posthouse_model::sync::Mutex;
-
-use crate::clock::now_ms;
+use posthouse_vhosts::clock::now_ms;
 
 /// A bridge.
 #[derive(Debug)]

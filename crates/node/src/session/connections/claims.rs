@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use posthouse_model::limits;
 use posthouse_model::name::Name;
+use posthouse_vhosts::random::Random;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use crate::broker::Broker;
 use crate::cluster::requests::relay::{BRIEF_TIME, Command, Reply};
-use crate::random::Random;
 use crate::session::connections::limited_counts::{Claim, Limited, SoleName, Usage};
 
 /// The longest pause before another attempt.

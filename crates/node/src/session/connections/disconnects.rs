@@ -6,9 +6,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use posthouse_auth::providers::Backend;
 use posthouse_model::sync::Mutex;
+use posthouse_vhosts::connection::info::{self, ConnectionInfo};
 use serde::{Deserialize, Serialize};
-
-use crate::session::connections::{self, ConnectionInfo};
 
 /// The reason for a client that sent DISCONNECT, which needs no attention.
 pub const CLEAN_DISCONNECT: &str = "the client disconnected";
@@ -97,7 +96,7 @@ impl Disconnects {
     /// Notes why a connection ended, if its client has an identifier.
     pub fn note(&self, info: &ConnectionInfo, reason: &str, now_ms: u64) {
         let Some(client_id) = info.client_id() else { return };
-        let [(peer_host, peer_port), _] = connections::addresses(&info.name);
+        let [(peer_host, peer_port), _] = info::addresses(&info.name);
         let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
         let departure = LastDisconnect {
             client_id: client_id.to_owned(),
@@ -158,8 +157,9 @@ impl Inner {
 
 #[cfg(test)]
 mod tests {
+    use posthouse_vhosts::connection::protocol::Protocol;
+
     use super::*;
-    use crate::session::protocol::Protocol;
 
     fn client(id: &str) -> ConnectionInfo {
         let info =

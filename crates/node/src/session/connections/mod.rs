@@ -3,7 +3,6 @@
 pub mod bridges;
 pub(crate) mod claims;
 pub mod disconnects;
-mod info;
 mod limited_counts;
 
 use std::collections::BTreeMap;
@@ -13,16 +12,14 @@ use std::sync::{Arc, Weak};
 use hashbrown::HashMap;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::sync::Mutex;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::info::{ConnectionInfo, TrafficCounts};
+use posthouse_vhosts::connection::reports::LeaseHolder;
+use posthouse_vhosts::connection::stream_reports::StreamErrors;
 use tokio::sync::watch;
 
-use crate::clock::now_ms;
 use crate::session::connections::bridges::Bridges;
 use crate::session::connections::disconnects::Disconnects;
-use crate::session::survey::LeaseHolder;
-
-pub use info::{
-    ConnectionInfo, ConnectionState, StateCell, Terms, TlsTerms, Traffic, TrafficCounts, addresses,
-};
 use limited_counts::Counts;
 pub(crate) use limited_counts::Limited;
 pub use limited_counts::{Claim, Place, SoleName};
@@ -51,13 +48,13 @@ pub struct Connections {
     /// Holders of unacknowledged messages that have no connection, such as HTTP leases.
     lenders: Mutex<Vec<Weak<dyn LeaseHolder>>>,
     /// The errors that clients of the stream protocol have got.
-    pub stream_errors: super::stream_reports::StreamErrors,
+    pub stream_errors: StreamErrors,
     pub(super) drafts: super::audit::Drafts,
 }
 
 /// A reason for which a node serves no clients.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Absence {
+pub enum Absence {
     /// An operator has drained it.
     Maintenance,
     /// A standby takes its place.
@@ -97,7 +94,7 @@ impl Connections {
     }
 
     /// Sets whether the node is drained for a reason. Returns whether that is a change.
-    pub(crate) fn set_absent(&self, reason: Absence, is_absent: bool) -> bool {
+    pub fn set_absent(&self, reason: Absence, is_absent: bool) -> bool {
         let mut absences = self.absences.lock();
         let has_changed = std::mem::replace(&mut absences[reason as usize], is_absent) != is_absent;
         if has_changed {
@@ -187,7 +184,7 @@ impl Connections {
     }
 
     /// Returns the traffic for each virtual host, also for deleted ones.
-    pub(crate) fn traffic_by_vhost(&self) -> BTreeMap<String, TrafficCounts> {
+    pub fn traffic_by_vhost(&self) -> BTreeMap<String, TrafficCounts> {
         let open = self.open.lock();
         let mut by_vhost = self.closed.lock().clone();
         open.values().for_each(|info| add_traffic(&mut by_vhost, info));

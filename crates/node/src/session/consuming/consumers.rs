@@ -6,17 +6,17 @@ use std::sync::Arc;
 use posthouse_model::field::FieldTable;
 use posthouse_model::support::rare::Rare;
 use posthouse_queue::delivery::consumers::ConsumerId;
+use posthouse_vhosts::connection::reports::ConsumerReport;
+use posthouse_vhosts::connection::waker::ConsumerWaker;
+use posthouse_vhosts::monitoring::events::Fields;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::subscription_topics::Topic;
 
 use crate::broker::Broker;
 use crate::cluster::remote::deliver;
-use crate::monitoring::events::Fields;
-use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
 use crate::session::consuming::deliveries::Deliveries;
 use crate::session::consuming::granting::End;
-use crate::session::survey::ConsumerReport;
-use crate::session::waker::ConsumerWaker;
-use crate::vhost::subscription_topics::Topic;
 
 /// A consumer of a session. `W` is the protocol's state for writing its deliveries.
 #[derive(Debug)]

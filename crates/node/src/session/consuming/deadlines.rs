@@ -7,9 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use posthouse_model::sync::Mutex;
-
-use crate::clock::uptime_ms;
-use crate::session::waker::SessionWaker;
+use posthouse_vhosts::clock::uptime_ms;
+use posthouse_vhosts::connection::waker::SessionWaker;
 
 /// A time that never comes.
 pub const NEVER_MS: u64 = u64::MAX;
@@ -62,8 +61,9 @@ pub fn due_ms(now_ms: u64, timeout_ms: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use posthouse_vhosts::connection::waker::Inbox;
+
     use crate::session::consuming::deadlines::*;
-    use crate::session::waker::Inbox;
 
     fn is_overdue(session: &SessionWaker) -> bool {
         let mut inbox = Inbox::default();

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use posthouse_queue::dense_map::DenseMap;
+use posthouse_vhosts::connection::channel_counts::DeliveryCounts;
+use posthouse_vhosts::connection::reports::{HeldRun, Wanted};
+use posthouse_vhosts::queue::handle::QueueHandle;
 use smallvec::SmallVec;
 
-use crate::queue::handle::QueueHandle;
-use crate::session::channel_counts::DeliveryCounts;
 use crate::session::client::Client;
 use crate::session::consuming::unacked::{Outstanding, Unacked};
-use crate::session::survey::{HeldRun, Wanted};
 
 /// The deliveries of one channel that are not settled.
 #[derive(Debug, Default)]

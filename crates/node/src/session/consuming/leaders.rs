@@ -5,14 +5,14 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::queue::handle::QueueHandle;
 use tokio::time::timeout;
 
 use super::Consuming;
 use crate::cluster::remote::Shard;
 use crate::cluster::remote::deliver::remote;
-use crate::queue::handle::QueueHandle;
 use crate::session::client::Client;
-use crate::session::reply::Reply;
 
 /// How long a reply waits. A leader that takes longer still gets everything.
 const HANDLING_TIME: Duration = Duration::from_secs(3);

@@ -24,14 +24,14 @@ use posthouse_model::queue_record::attempts::Return;
 use posthouse_model::support::rare::Rare;
 use posthouse_queue::delivery::run::{Limits, Run, TakeEnd};
 use posthouse_queue::dense_map::DenseMap;
+use posthouse_vhosts::clock::uptime_ms;
+use posthouse_vhosts::connection::channel_counts::DeliveryCounts;
+use posthouse_vhosts::queue::operations::Taken;
+use posthouse_vhosts::queue::streams::Outcome;
 
-use crate::clock::uptime_ms;
 use crate::cluster::remote::{Shard, deliver, reading};
 use crate::monitoring::spans::OpenSpans;
 use crate::publish::lazy::LazyPublishing;
-use crate::queue::operations::Taken;
-use crate::queue::streams::Outcome;
-use crate::session::channel_counts::DeliveryCounts;
 use crate::session::client::Client;
 use crate::session::consuming::consumers::{Consumer, Consumers};
 use crate::session::consuming::deadlines::{NEVER_MS, due_ms};
@@ -39,7 +39,6 @@ use crate::session::consuming::deliveries::Deliveries;
 use crate::session::consuming::settling::{How, Settling, Verdict};
 use crate::session::consuming::unacked::{DeliveryMark, Outstanding};
 use crate::session::permissions::{Readable, ReadableQueue};
-
 pub use others::Others;
 
 /// Taken from one queue per turn, so that the consumers of a session take turns.

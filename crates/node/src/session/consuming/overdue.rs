@@ -2,9 +2,9 @@
 
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::chunks::ranges::SeqRanges;
+use posthouse_vhosts::clock::uptime_ms;
 use tracing::warn;
 
-use crate::clock::uptime_ms;
 use crate::cluster::remote::deliver;
 use crate::session::client::Client;
 use crate::session::consuming::Consuming;

@@ -8,11 +8,11 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_queue::delivery::consumers::ConsumerId;
 use posthouse_queue::removal::removed::Reason;
+use posthouse_vhosts::connection::channel_counts::DeliveryCounts;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::streams::Outcome;
 
 use crate::cluster::remote::{deliver, reading};
-use crate::queue::handle::QueueHandle;
-use crate::queue::streams::Outcome;
-use crate::session::channel_counts::DeliveryCounts;
 use crate::session::client::Client;
 use crate::session::consuming::unacked::Outstanding;
 

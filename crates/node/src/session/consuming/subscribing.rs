@@ -8,18 +8,18 @@ use posthouse_model::args::selection::{EXCLUSIVE_RANK_MIN, Selection};
 use posthouse_model::args::streams::StreamConsumerArguments;
 use posthouse_model::errors::{BrokerError, Resource};
 use posthouse_model::field::FieldTable;
+use posthouse_vhosts::clock;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::connection::waker::ConsumerWaker;
 
 use super::consumers::Consumer;
 use super::deliveries::Deliveries;
 use super::granting::End;
 use super::{Consuming, Others, Subscription};
-use crate::clock;
 use crate::cluster::remote::acceptance::Acceptance;
 use crate::cluster::remote::deliver::{self, ConsumerTerms};
 use crate::cluster::remote::reading::{self, Reader};
 use crate::session::client::Client;
-use crate::session::reply::Reply;
-use crate::session::waker::ConsumerWaker;
 
 /// Whether a queue of another node accepts a consumer; none if the queue has accepted it already.
 pub(super) type Decision = Option<Reply<Result<(), BrokerError>>>;

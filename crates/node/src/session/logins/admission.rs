@@ -7,12 +7,12 @@ use posthouse_auth::authorities::Identity;
 use posthouse_auth::permissions::Access;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::limits;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::all::VirtualHosts;
 
 use crate::broker::Broker;
 use crate::session::client;
 use crate::session::connections::{Connections, Limited, Place};
-use crate::vhost::VirtualHost;
-use crate::vhost::all::VirtualHosts;
 
 /// A user who may connect to a virtual host.
 #[derive(Debug)]

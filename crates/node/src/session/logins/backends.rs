@@ -12,10 +12,10 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use posthouse_auth::authorities::{Authorities, Identity, Refusal};
 use posthouse_auth::providers::{Accepted, Attempt, Backend, Denial, Provider, Source};
+use posthouse_vhosts::clock::now_ms;
 use tokio::time::timeout;
 
 use super::passwords;
-use crate::clock::now_ms;
 
 /// How long a server has the login to itself.
 const PATIENCE: Duration = Duration::from_millis(500);

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use posthouse_auth::authorities::{Authorities, Identity};
 use posthouse_auth::providers::{Attempt, Backend, Origin, Password};
 use posthouse_auth::tokens::is_token;
+use posthouse_vhosts::clock::now_ms;
 
 use super::{Proof, backends, verifying};
 use crate::broker::Broker;
-use crate::clock::now_ms;
 
 const LOCAL: Origin = Origin { address: Some(IpAddr::V4(Ipv4Addr::LOCALHOST)), device: None };
 

@@ -24,6 +24,7 @@ use posthouse_auth::tokens::TOKEN_METHOD;
 use posthouse_model::name::Name;
 use posthouse_model::support::sort::ColdSort;
 use posthouse_model::sync::Mutex;
+use posthouse_vhosts::connection::info::Peer;
 use serde::{Deserialize, Serialize};
 
 /// Failures in a row that are answered at once.
@@ -40,17 +41,6 @@ const FORGOTTEN_AFTER_US: u64 = 60_000_000;
 
 /// Limit of remembered pairs of address and user.
 const SOURCES_MAX: usize = 10_000;
-
-/// The origin of a login.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Peer {
-    /// The protocol, as metrics name it: `amqp091`, `http`.
-    pub protocol: &'static str,
-    /// The client's address.
-    pub address: IpAddr,
-    /// Whether it may be any web page in a browser, which must not pass as a client of this machine.
-    pub is_unlisted_page: bool,
-}
 
 /// Numbers of logins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

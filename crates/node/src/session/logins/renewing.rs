@@ -7,11 +7,10 @@ use std::time::Duration;
 use posthouse_auth::authorities::Authorities;
 use posthouse_auth::grant::Grant;
 use posthouse_auth::providers::{Attempt, Denial, Provider, Renewal};
+use posthouse_vhosts::clock::now_ms;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tracing::{debug, info};
-
-use crate::clock::now_ms;
 
 /// Why a login that its backend has withdrawn ends.
 pub(super) const WITHDRAWN: &str = "the user's account or groups have changed";

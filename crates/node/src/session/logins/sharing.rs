@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_vhosts::clock::monotonic_us;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use super::{Origin, note_attempt};
 use crate::broker::Broker;
-use crate::clock::monotonic_us;
 use crate::cluster::requests::relay::Command;
 
 /// Reports that are under way. Anybody can cause one, so more are dropped: in such a flood each node delays by itself.

@@ -7,12 +7,12 @@ use posthouse_auth::authorities::Authorities;
 use posthouse_auth::grant::Grant;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::lasting;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::info::ConnectionInfo;
+use posthouse_vhosts::connection::protocol::Protocol;
 use tokio::task::JoinHandle;
 
 use super::renewing;
-use crate::clock::now_ms;
-use crate::session::connections::ConnectionInfo;
-use crate::session::protocol::Protocol;
 
 /// The longest sleep: the expiry is a time of the system's clock, which may be set meanwhile.
 const SLEEP_MAX_MS: u64 = 60_000;

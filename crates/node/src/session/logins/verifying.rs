@@ -6,11 +6,12 @@ use std::time::Duration;
 use posthouse_auth::authorities::{Authorities, Identity, Refusal};
 use posthouse_auth::providers::{self, Attempt, Device, Password};
 use posthouse_model::name::Name;
+use posthouse_vhosts::clock::monotonic_us;
+use posthouse_vhosts::connection::info::Peer;
 
 use super::sharing::LoginReport;
-use super::{Origin, Peer, Proof, backends, passwords};
+use super::{Origin, Proof, backends, passwords};
 use crate::broker::Broker;
-use crate::clock::monotonic_us;
 
 /// How long the offer of mechanisms waits for servers.
 const OFFER_PATIENCE: Duration = Duration::from_secs(1);

@@ -10,10 +10,9 @@ use std::sync::Arc;
 use posthouse_model::ids::QueueId;
 use posthouse_queue::admission::limits::Capacity;
 use posthouse_queue::removal::moves::stalled::Line;
-
-use crate::queue::capacity::Reservations;
-use crate::queue::handle::QueueHandle;
-use crate::vhost::VirtualHost;
+use posthouse_vhosts::queue::capacity::Reservations;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::VirtualHost;
 
 /// More capacity than any queue has: reserving it makes the queue full for publishers and other moves.
 const EVERYTHING: Capacity = Capacity { messages: 1 << 40, bytes: 1 << 56 };

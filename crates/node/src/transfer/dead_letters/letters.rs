@@ -16,18 +16,18 @@ use posthouse_queue::removal::moves::{DeadLetterTarget, MoveBatch, Run};
 use posthouse_queue::removal::removed::Reason;
 use posthouse_queue::topology::Routed;
 use posthouse_storage::segment::Location;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::monitoring::tail::{Passing, Tails};
+use posthouse_vhosts::queue::handle::{DroppedLetters, QueueHandle};
+use posthouse_vhosts::queue::paging;
+use posthouse_vhosts::queue::update::resume_publishers;
+use posthouse_vhosts::random::Random;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::routing::Traces;
 use smallvec::SmallVec;
 
-use crate::clock::now_ms;
-use crate::monitoring::tail::{Passing, Tails};
-use crate::queue::handle::{DroppedLetters, QueueHandle};
-use crate::queue::paging;
-use crate::queue::update::resume_publishers;
-use crate::random::Random;
 use crate::transfer::dead_letters::chunks::Reading;
 use crate::transfer::{Done, Mode, Mover, Moving, Outcome, Target, Targets, Transfer, extra_keys};
-use crate::vhost::VirtualHost;
-use crate::vhost::routing::Traces;
 
 /// Result of moving dead letters of a line.
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! Dead-lettering: publishes messages removed from a queue to its dead-letter exchange.
 //!
-//! One thread does it for all queues, in turns. A queue has at most one request at a time, which `queue/update.rs`
-//! sends after a change that left dead letters.
+//! One thread does it for all queues, in turns. A queue has at most one request at a time, which
+//! `vhosts/src/queue/update.rs` sends after a change that left dead letters.
 
 mod chunks;
 mod cycles;
@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::ids::QueueId;
 use posthouse_queue::removal::moves::stalled::Line;
+use posthouse_vhosts::queue::dead_letter_requests::Request;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::random::Random;
 
-use crate::queue::dead_letter_requests::Request;
-use crate::queue::handle::QueueHandle;
-use crate::random::Random;
 use crate::transfer::losses::{Destination, Losses};
 use crate::transfer::unfinished::Unfinished;
 use crate::transfer::{self, Mover};

@@ -3,7 +3,7 @@
 //! All such dead letters of a queue are retried together, from time to time and when routes have changed. A pass is as
 //! much work as there are messages, so the pauses are as long as the passes, and longer while no route has changed.
 //! Dead letters that wait for a full queue are not among them: they are notified when it has capacity
-//! ([`crate::queue::capacity`]).
+//! ([`posthouse_vhosts::queue::capacity`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::ids::QueueId;
 use posthouse_queue::removal::moves::stalled::Line;
+use posthouse_vhosts::queue::handle::QueueHandle;
 
-use crate::queue::handle::QueueHandle;
 use crate::transfer::Done;
 
 /// The pause after a retry that moved messages, and the longest pause.
@@ -112,7 +112,8 @@ impl Pass {
 
 #[cfg(test)]
 mod tests {
-    use crate::queue::handle::testing::queue;
+    use posthouse_vhosts::queue::handle::testing::queue;
+
     use crate::transfer::dead_letters::retries::*;
 
     const MS: Duration = Duration::from_millis(1);

@@ -14,12 +14,12 @@ use posthouse_queue::queue::browse::MessageRun;
 use posthouse_queue::schedule::wheel::Place;
 use posthouse_queue::schedule::{Fate, Waiting};
 use posthouse_storage::segment::Location;
+use posthouse_vhosts::memory::MemoryUse;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::paging::{self, READ_AGAIN_AFTER, Unread};
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::schedule::Schedule;
 
-use crate::memory::MemoryUse;
-use crate::queue::handle::QueueHandle;
-use crate::queue::paging::{self, READ_AGAIN_AFTER, Unread};
-use crate::queue::services::Services;
-use crate::transfer::schedule::Schedule;
 use crate::transfer::schedule::route::id_of;
 use crate::transfer::{Mode, Mover, Moving, Outcome, Target, Targets, Transfer};
 

@@ -17,22 +17,22 @@ use posthouse_queue::removal::moves::stalled::{Line, StallReason};
 use posthouse_queue::schedule::Waiting;
 use posthouse_queue::schedule::wheel::{Place, place};
 use posthouse_queue::topology::Routed;
+use posthouse_vhosts::queue::handle::DroppedLetters;
+use posthouse_vhosts::queue::operations;
+use posthouse_vhosts::queue::paging::{READ_AGAIN_AFTER, Unread};
+use posthouse_vhosts::random::Random;
+use posthouse_vhosts::schedule::{Schedule, WaitingMessages};
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::routing::Traces;
 use smallvec::SmallVec;
 
 use crate::cluster::shared::Definitions;
 use crate::commit::courier::Courier;
-use crate::queue::handle::DroppedLetters;
-use crate::queue::operations;
-use crate::queue::paging::{READ_AGAIN_AFTER, Unread};
-use crate::random::Random;
 use crate::transfer::losses::{Destination, Losses};
 use crate::transfer::schedule::due::{Cache, KEPT_FLAGS, add_move, commit, read_chunk};
 use crate::transfer::schedule::recurring::{self, Admission, Owners};
 use crate::transfer::schedule::route::{Series, hidden_keys, route_of};
-use crate::transfer::schedule::{Schedule, WaitingMessages};
 use crate::transfer::{self, Mode, Mover, Moving, Outcome, Target, Targets, Transfer, extra_keys};
-use crate::vhost::VirtualHost;
-use crate::vhost::routing::Traces;
 
 /// Bytes of records moved in one step.
 const STEP_BYTES: usize = 1 << 20;
@@ -164,8 +164,10 @@ impl<'a> Handover<'a> {
         let mut until = done.until;
         let has_failed =
             self.last_recurring.is_some() && stayed.iter().any(|(_, it)| matches!(it, StallReason::NoLeader));
-        let keeps_order =
-            schedule.outages.lock().note(now_ms..crate::clock::now_ms(), has_failed.then_some(&absent));
+        let keeps_order = schedule
+            .outages
+            .lock()
+            .note(now_ms..posthouse_vhosts::clock::now_ms(), has_failed.then_some(&absent));
         if schedule.agenda.lock().noted() > CROWDED {
             let without_capacity: Vec<Waiting> = stayed.into_iter().map(|(waiting, _)| waiting).collect();
             until = until.max(postpone(mover, schedule, &without_capacity, now_ms, lent.cache));
@@ -446,7 +448,7 @@ mod tests {
         let seq = state.machine.push_copied(3, bytes, 1, Persistence::Transient, 0, &mut wakes);
         drop(state);
         // Far from the clock's time, so that the schedules' thread does not take it.
-        let now_ms = crate::clock::now_ms() + 86_400_000;
+        let now_ms = posthouse_vhosts::clock::now_ms() + 86_400_000;
         let (mut cache, mut random, mut losses) =
             (Cache::new(broker.services()), Random::seeded(), Losses::new(""));
         let waiting = Waiting { due_ms: 1_000, id: 1, seq };

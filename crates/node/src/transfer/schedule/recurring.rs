@@ -4,10 +4,10 @@ use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::{FLAG_MOVED, FLAG_PERSISTENT, Record, stamp};
 use posthouse_queue::schedule::wheel::{Place, place};
+use posthouse_vhosts::vhost::VirtualHost;
 
 use super::route::{Owner, Series, id_of, route_of, route_with_id};
 use crate::transfer::renewing::Renewal;
-use crate::vhost::VirtualHost;
 
 /// What becomes of a copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

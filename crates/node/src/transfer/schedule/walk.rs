@@ -7,10 +7,10 @@ use posthouse_model::message::record::Record;
 use posthouse_queue::queue::browse::ChunkView;
 use posthouse_queue::schedule::Waiting;
 use posthouse_storage::segment::Location;
+use posthouse_vhosts::queue::paging::{READ_AGAIN_AFTER, Unread};
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::schedule::Schedule;
 
-use crate::queue::paging::{READ_AGAIN_AFTER, Unread};
-use crate::queue::services::Services;
-use crate::transfer::schedule::Schedule;
 use crate::transfer::schedule::due::{Cache, read_chunk, ready_records};
 
 /// Bytes of records looked at under one lock.

@@ -7,17 +7,17 @@ use posthouse_queue::admission::limits::Capacity;
 use posthouse_queue::chunks::times::NEVER_MS;
 use posthouse_queue::removal::moves::stalled::Line;
 use posthouse_queue::schedule::Step;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::random::Random;
+use posthouse_vhosts::schedule::{Schedule, ScheduleWaker};
 
-use crate::clock::now_ms;
 use crate::commit::courier::Courier;
-use crate::queue::services::Services;
-use crate::random::Random;
 use crate::transfer::Mover;
 use crate::transfer::losses::Losses;
 use crate::transfer::schedule::due::{self, Cache};
 use crate::transfer::schedule::handover::{Handover, StepContext};
 use crate::transfer::schedule::recurring::Owners;
-use crate::transfer::schedule::{Schedule, ScheduleWaker};
 use crate::transfer::unfinished::Unfinished;
 
 /// Messages moved in one step.

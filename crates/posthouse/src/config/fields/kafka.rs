@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use posthouse_node::topics::super_streams::PARTITIONS_MAX;
+use posthouse_vhosts::vhost::partitions::PARTITIONS_MAX;
 
 use super::{Field, Secrecy};
 use crate::config::values::{

@@ -80,7 +80,8 @@ pub(super) const COMMANDS: &[Command] = &[
         about: "remove a permanently stopped node from the cluster",
         details: "Its durable classic queues move to a running node, with their bindings and the messages that other \
                   nodes have buffered for them. The messages that only the removed node had are lost, and its \
-                  transient queues are deleted. Queues in its SQLite files are down until the file is back or given up.",
+                  transient queues are deleted. Queues in its SQLite files are down until the file \
+                  is back or given up.",
         dry_run: DryRun::ByBroker,
         ..DONE
     },

@@ -58,7 +58,7 @@ fn schema(request: &Request, broker: &Target) -> Result<Value, CtlError> {
     };
     let dialect = match Dialect::named(name) {
         Some(dialect) => Some(dialect),
-        None if name == posthouse_node::database::DEFAULT => Some(Dialect::Sqlite),
+        None if name == posthouse_vhosts::database::DEFAULT => Some(Dialect::Sqlite),
         None => {
             let rows = client::ask(broker, "list_databases", json!({}), &[])?;
             let row = rows.as_array().into_iter().flatten().find(|row| row["name"] == name);

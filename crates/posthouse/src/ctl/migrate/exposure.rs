@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use posthouse_node::links::status::LinkRow;
-use posthouse_node::links::{HALTED, MIGRATION_NOTES};
+use posthouse_link_plans::status::LinkRow;
+use posthouse_vhosts::vhost::link_parameters::{HALTED, MIGRATION_NOTES};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

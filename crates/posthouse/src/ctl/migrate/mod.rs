@@ -9,9 +9,10 @@ mod survey;
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use posthouse_node::links::status::{LinkRow, LinkState};
-use posthouse_node::links::{MIGRATION, MIGRATION_NOTES, Phase, refused};
-use posthouse_node::monitoring::events::OPERATOR;
+use posthouse_link_plans::status::{LinkRow, LinkState};
+use posthouse_link_plans::{Phase, refused};
+use posthouse_vhosts::monitoring::events::OPERATOR;
+use posthouse_vhosts::vhost::link_parameters::{MIGRATION, MIGRATION_NOTES};
 use serde_json::{Value, json};
 
 use super::client::{self, CtlError, Target};

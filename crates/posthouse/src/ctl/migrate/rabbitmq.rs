@@ -6,10 +6,10 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use posthouse_model::uri;
-use posthouse_node::definitions::MAX_BYTES;
 use posthouse_outbound::http::header::AUTHORIZATION;
 use posthouse_outbound::http::{Bytes, HttpClient, Limits, Request as HttpRequest, Uri};
 use posthouse_tls::outgoing::{OutgoingTls, read_password};
+use posthouse_vhosts::definitions::MAX_BYTES;
 use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use posthouse_amqp::handshake::client::PRODUCT;
-use posthouse_node::links::MIGRATION;
+use posthouse_vhosts::vhost::link_parameters::MIGRATION;
 use serde_json::Value;
 
 use super::rabbitmq::RabbitMq;
@@ -84,7 +84,9 @@ impl Survey {
         let of = |section: &str, is_meant: &dyn Fn(&Value) -> bool| {
             named(rows(&definitions[section]).iter().filter(|row| is_meant(row)))
         };
-        let is_link = |row: &Value| posthouse_node::links::COMPONENTS.contains(&text(&row["component"]));
+        let is_link = |row: &Value| {
+            posthouse_vhosts::vhost::link_parameters::COMPONENTS.contains(&text(&row["component"]))
+        };
         let is_spoken =
             |client: &&Value| ["0-9-1", "MQTT"].iter().any(|known| text(&client["protocol"]).contains(known));
         let found = [

@@ -4,15 +4,15 @@ use posthouse_amqp::messages::assembler::Assembler;
 use posthouse_amqp::reply::ReplyError;
 use posthouse_model::ids::QueueId;
 use posthouse_model::support::rare::Rare;
+use posthouse_node::publish::confirms::Confirms;
+use posthouse_node::publish::publishing::Source;
+use posthouse_node::session::consuming::deliveries::Deliveries;
+use posthouse_vhosts::connection::channel_counts::PublishCounts;
+use posthouse_vhosts::connection::sender::Origin;
 
 use super::deliver::unreadable::FailedConsumer;
 use super::methods::tx::Transactions;
 use super::session::Failure;
-use posthouse_node::publish::Origin;
-use posthouse_node::publish::confirms::Confirms;
-use posthouse_node::publish::publishing::Source;
-use posthouse_node::session::channel_counts::PublishCounts;
-use posthouse_node::session::consuming::deliveries::Deliveries;
 
 /// A partly received message.
 #[derive(Debug)]

@@ -4,12 +4,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use posthouse_amqp::messages::publish::write_confirm;
 use posthouse_amqp::method::Method;
-use posthouse_node::publish::Origin;
 use posthouse_node::publish::confirms::Answer;
 use posthouse_node::publish::publishing::Answers;
-use posthouse_node::publish::sender::Sender;
-use posthouse_node::session::positions::Positions;
-use posthouse_node::vhost::activity::Counted;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::sender::{Origin, Sender};
+use posthouse_vhosts::vhost::activity::Counted;
 
 use super::channel;
 use super::session::Session;

@@ -16,10 +16,10 @@ use std::io;
 use std::sync::Arc;
 
 use posthouse_amqp::handshake::tune::Tune;
+use posthouse_link_plans::endpoint::Standing;
 use posthouse_net::listen::{Inside, Listener, ListenerSettings, Server, Successor};
 use posthouse_net::sasl::Mechanisms;
 use posthouse_node::broker::Broker;
-use posthouse_node::links::endpoint::Standing;
 use posthouse_tls::handed_over::Entrance;
 use tokio::net::UnixStream;
 

@@ -223,7 +223,7 @@ impl Session {
     ) -> Result<(), ReplyError> {
         let Some(channel) = channel::find(&mut self.channels, number) else { return Ok(()) };
         let mut published = channel.published;
-        let outcome = published.count(self.publishing.get(&self.client), |publishing| {
+        let outcome = self.publishing.get(&self.client).counted(&mut published, |publishing| {
             // A series skips this, but a link sends a refused message again by itself.
             let never_fits = self.peer.is_link && publishing.never_fits(&self.client, route, body.len());
             match publishing.publish(&self.client, route, Message { header, body }, channel.source()) {

@@ -154,10 +154,8 @@ fn measure(case: Case) -> u64 {
         definitions: None,
         event_vhost: None,
         databases: Vec::new(),
-        objects: None,
         nodes: None,
         storage_mode,
-        serve_commands: |_| {},
         on_fatal: |problem| panic!("{problem}"),
     })
     .unwrap();

@@ -7,13 +7,12 @@ use posthouse_amqp10::composites::performatives::Disposition;
 use posthouse_amqp10::composites::states::{Accepted, Rejected, State};
 use posthouse_amqp10::fault::Fault;
 use posthouse_amqp10::frame::{self, Kind};
-use posthouse_node::publish::Origin;
 use posthouse_node::publish::confirms::Confirms;
 use posthouse_node::publish::publishing;
-use posthouse_node::publish::sender::{COMMITS, Sender};
 use posthouse_node::session::client::Client;
-use posthouse_node::session::positions::Positions;
-use posthouse_node::vhost::activity::Counted;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::sender::{COMMITS, Origin, Sender};
+use posthouse_vhosts::vhost::activity::Counted;
 
 use super::connection::Connection;
 use super::links::{At, Inbound, Link, Target};

@@ -23,10 +23,10 @@ mod waiting;
 use std::sync::Arc;
 
 use posthouse_amqp::handshake::tune::Tune;
+use posthouse_link_plans::endpoint::Standing;
 use posthouse_net::listen::Successor;
 use posthouse_net::sasl::Mechanisms;
 use posthouse_node::broker::Broker;
-use posthouse_node::links::endpoint::Standing;
 
 /// Takes a connection from the handshake of AMQP 0-9-1. The protocol header is still in the connection's input.
 pub fn take_over(

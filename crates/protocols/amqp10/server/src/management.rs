@@ -19,8 +19,8 @@ use posthouse_node::cluster::replicated::status::replicas_of;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::defining;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, sorted_arguments};
+use posthouse_vhosts::vhost::REPLY_QUEUE_PREFIX;
 
 use super::answers::disposition;
 use super::connection::Connection;

@@ -14,7 +14,6 @@
 
 use std::sync::Arc;
 
-use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
 use posthouse_amqp::handshake::tune::Tune;
 use posthouse_amqp10::client::LINK_CAPABILITY;
 use posthouse_amqp10::composites::performatives::{Close, Open};
@@ -23,15 +22,16 @@ use posthouse_amqp10::fault::{Fault, condition};
 use posthouse_amqp10::frame::{self, AMQP_HEADER, Kind, MIN_MAX_BYTES, SASL_HEADER};
 use posthouse_amqp10::tables;
 use posthouse_auth::authorities::{Identity, Refusal};
+use posthouse_model::compatibility::COMPATIBLE_VERSION;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_net::protocol::{self, Opened, Opening};
 use posthouse_net::sasl::Mechanisms;
 use posthouse_node::broker::Broker;
-use posthouse_node::session::connections::Terms;
 use posthouse_node::session::logins::admission::{Admitted, admit_itself};
-use posthouse_node::session::protocol::Protocol;
 use posthouse_tls::peer::PeerNames;
+use posthouse_vhosts::connection::info::Terms;
+use posthouse_vhosts::connection::protocol::Protocol;
 
 use super::connection::Connection;
 use super::session::CHANNEL_MAX;

@@ -13,7 +13,7 @@ use posthouse_node::publish::lazy::LazyPublishing;
 use posthouse_node::publish::publishing::{Message, Outcome, Publishing, RouteId, Source};
 use posthouse_node::session::client::Client;
 use posthouse_node::session::transaction::bytes_max;
-use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
+use posthouse_vhosts::vhost::REPLY_QUEUE_PREFIX;
 
 use super::answers::disposition;
 use super::connection::Connection;
@@ -201,7 +201,7 @@ impl Connection {
         let origin = link.sender(at).origin(if is_answered { link.credit.next_number() } else { 0 });
         let source = Source { origin, is_answered, reply_queue: None };
         let outcome =
-            published.count(publishing, |publishing| publishing.publish(client, route, message, source));
+            publishing.counted(published, |publishing| publishing.publish(client, route, message, source));
         if let Outcome::Unroutable(_) = outcome.map_err(|error| refusal(client, error))? {
             let name = &link.route.key;
             let is_deleted = !is_relay && link.route.node == Node::Queue && !has_queue(client, name);

@@ -8,10 +8,10 @@ use posthouse_amqp10::composites::performatives::{Begin, End, Flow};
 use posthouse_amqp10::fault::{Fault, condition};
 use posthouse_model::limits;
 use posthouse_net::events;
-use posthouse_node::publish::sender::COMMITS;
-use posthouse_node::session::channel_counts::{ChannelCounts, PublishCounts};
 use posthouse_node::session::consuming::deliveries::Deliveries;
-use posthouse_node::session::survey::{ChannelReport, SessionReport, Wanted};
+use posthouse_vhosts::connection::channel_counts::{ChannelCounts, PublishCounts};
+use posthouse_vhosts::connection::reports::{ChannelReport, SessionReport, Wanted};
+use posthouse_vhosts::connection::sender::COMMITS;
 
 use super::answers::Answers;
 use super::connection::Connection;

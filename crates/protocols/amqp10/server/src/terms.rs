@@ -1,10 +1,10 @@
 //! The result of opening a connection: its terms, or a refusal.
 
-use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
 use posthouse_amqp10::composites::performatives::{Close, Open};
 use posthouse_amqp10::composites::states::Error;
 use posthouse_amqp10::composites::{OwnedMap, Text};
 use posthouse_amqp10::frame::{self, Kind};
+use posthouse_model::compatibility::COMPATIBLE_VERSION;
 use posthouse_node::broker::Broker;
 
 /// The terms that were agreed on.

@@ -10,10 +10,10 @@ use std::ops::RangeInclusive;
 use posthouse_amqp10::composites::performatives::Disposition;
 use posthouse_amqp10::composites::states::{Released, State};
 use posthouse_amqp10::fault::{Fault, condition};
-use posthouse_node::clock::uptime_ms;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::consuming::Consuming;
 use posthouse_node::session::consuming::overdue::TooSlow;
+use posthouse_vhosts::clock::uptime_ms;
 
 use super::connection::Connection;
 

@@ -13,7 +13,6 @@ use posthouse_amqp10::composites::{Binary, Field};
 use posthouse_amqp10::fault::{Fault, condition};
 use posthouse_amqp10::message::Sections;
 use posthouse_model::queue_record::attempts::Return;
-use posthouse_node::publish::Origin;
 use posthouse_node::publish::publishing::Source;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::consuming::deliveries::Deliveries;
@@ -21,6 +20,7 @@ use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_node::session::consuming::unacked::Outstanding;
 use posthouse_node::session::transaction::{CommitError, Committed, Committer, Transaction};
 use posthouse_queue::chunks::ranges::SeqRanges;
+use posthouse_vhosts::connection::sender::Origin;
 
 use super::answers::disposition;
 use super::connection::Connection;

@@ -2,10 +2,10 @@
 //! reads no more frames meanwhile, and is woken by the answer.
 
 use posthouse_model::errors::BrokerError;
-use posthouse_node::monitoring::events;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::defining::{Defined, Defining, Request};
-use posthouse_node::session::reply::Reply;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::monitoring::events;
 
 use super::connection::{Connection, Waiting};
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::advertised::{Arrival, NodeAddress};
 use posthouse_node::log::{Leader, Log};
-use posthouse_node::session::reply::Reply;
+use posthouse_vhosts::connection::reply::Reply;
 use tokio::time::sleep;
 
 /// How long Metadata lists a node after its last answer.

@@ -12,7 +12,7 @@ use posthouse_model::errors::BrokerError;
 use posthouse_node::log::Denial;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::session::reply::Reply;
+use posthouse_vhosts::connection::reply::Reply;
 
 use super::Kafka;
 use super::brokers::Brokers;

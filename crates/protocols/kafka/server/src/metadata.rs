@@ -13,9 +13,9 @@ use posthouse_node::broker::Broker;
 use posthouse_node::log::Log;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::session::reply::Reply;
-use posthouse_node::topics::{self, TopicError};
-use posthouse_node::vhost::VirtualHost;
+use posthouse_topics::TopicError;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::vhost::VirtualHost;
 use tokio::time::{Instant, timeout_at};
 
 use super::context::{Answer, Context, Halt, NO_OPERATIONS};
@@ -65,7 +65,7 @@ impl Topic {
 
     fn find_in(broker: &Arc<Broker>, vhost: &Arc<VirtualHost>, name: &str) -> Self {
         let (epoch, mut found) = (vhost.epoch(), Log::partitions(broker, vhost, name));
-        if topics::is_arriving(broker, vhost, name) {
+        if posthouse_topics::is_arriving(broker, vhost, name) {
             return Self::new(name, Err(ErrorCode::LeaderNotAvailable));
         }
         if vhost.epoch() != epoch {
@@ -78,7 +78,7 @@ impl Topic {
     /// Looks again for a topic that was arriving.
     async fn complete(&mut self, broker: &Arc<Broker>, vhost: &Arc<VirtualHost>, deadline: Instant) {
         if let (Some(name), Err(ErrorCode::LeaderNotAvailable)) = (&self.name, &self.partitions)
-            && timeout_at(deadline, topics::until_arrived(broker, vhost, name)).await.is_ok()
+            && timeout_at(deadline, posthouse_topics::until_arrived(broker, vhost, name)).await.is_ok()
         {
             *self = Self::find_in(broker, vhost, name);
         }
@@ -91,7 +91,8 @@ impl Topic {
 
 /// Tells a topic that may yet be created from one that cannot.
 pub(super) fn code_of_missing(name: &str) -> ErrorCode {
-    topics::check_name(name).map_or(ErrorCode::InvalidTopicException, |()| ErrorCode::UnknownTopicOrPartition)
+    posthouse_topics::check_name(name)
+        .map_or(ErrorCode::InvalidTopicException, |()| ErrorCode::UnknownTopicOrPartition)
 }
 
 pub(super) fn metadata(context: &mut Context<'_>, request: &mut Reader<'_>) -> Answer {
@@ -159,7 +160,7 @@ fn read_topic<'a>(topic: &mut Reader<'a>) -> Result<Named<'a>, WireError> {
 
 /// Returns the topics that the user may know of.
 fn all_topics(context: &mut Context<'_>) -> Result<Vec<Topic>, Halt> {
-    let names = topics::names(&context.client.vhost);
+    let names = posthouse_topics::names(&context.client.vhost);
     let names: Vec<&str> = names.iter().map(|name| name.as_str()).collect();
     let described = names
         .iter()
@@ -203,8 +204,9 @@ fn named_topics(context: &mut Context<'_>, mut named: Vec<Named<'_>>) -> Result<
 /// a topic can still wait for it.
 fn create_missing(context: &mut Context<'_>, mut found: Vec<Topic>) -> Result<Reply<Vec<Topic>>, Halt> {
     // A producer would wait for an internal topic in vain.
-    for topic in
-        found.iter_mut().filter(|it| it.is_missing() && it.name.as_deref().is_some_and(topics::is_internal))
+    for topic in found
+        .iter_mut()
+        .filter(|it| it.is_missing() && it.name.as_deref().is_some_and(posthouse_topics::is_internal))
     {
         topic.partitions = Err(ErrorCode::InvalidTopicException);
     }
@@ -218,7 +220,8 @@ fn create_missing(context: &mut Context<'_>, mut found: Vec<Topic>) -> Result<Re
     let (broker, vhost) = (context.client.broker.clone(), context.client.vhost.clone());
     let allowed = places.into_iter().zip(names).zip(are_allowed).filter(|(_, is_allowed)| *is_allowed);
     let begin = |((place, name), _): ((usize, String), bool)| {
-        let created = topics::create(&broker, &vhost, &name, context.kafka.settings.partitions, &[]);
+        let created =
+            posthouse_topics::create(&broker, &vhost, &name, context.kafka.settings.partitions, &[]);
         (place, context.client.audit_outcome("create_topic", &name, created), name)
     };
     let creations: Vec<_> = allowed.take(MAX_CREATIONS).map(begin).collect();

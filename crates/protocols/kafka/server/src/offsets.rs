@@ -8,7 +8,7 @@ use posthouse_kafka::convert::time_of;
 use posthouse_kafka::{ErrorCode, Reader};
 use posthouse_node::log::{LogError, Searchable};
 use posthouse_node::session::client::Client;
-use posthouse_node::session::reply::Reply;
+use posthouse_vhosts::connection::reply::Reply;
 
 use super::context::{Answer, Context};
 use super::partitions::{code_of, ends_of, read_by_topic};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use posthouse_kafka::ErrorCode;
-use posthouse_node::cluster::replicated::assignments::{Assignment, InSync, assignment_of, survey_in_sync};
 use posthouse_node::log::Log;
+use posthouse_topics::assignments::{Assignment, InSync, assignment_of, survey_in_sync};
 
 use super::Kafka;
 use super::brokers::{Brokers, Node};

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use posthouse_node::session::connections::TrafficCounts;
+use posthouse_vhosts::connection::info::TrafficCounts;
 
 /// Packets of all clients since the broker started.
 #[derive(Debug, Default)]

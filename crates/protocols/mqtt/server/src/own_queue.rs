@@ -10,12 +10,12 @@ use posthouse_model::message::record::Record;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::QueueDeclaration;
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::queue::mqtt_names::of_cluster;
-use posthouse_node::queue::walk::walk;
 use posthouse_node::session::client::Client;
 use posthouse_queue::queue::browse::Which;
 use posthouse_storage::StorageError;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::mqtt_names::of_cluster;
+use posthouse_vhosts::queue::walk::walk;
 
 /// Maximum retries of a read whose message was moved on disk meanwhile.
 pub(super) const TRIES_MAX: u32 = 10;

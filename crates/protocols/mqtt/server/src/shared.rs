@@ -10,6 +10,7 @@ use posthouse_node::broker::Broker;
 use posthouse_node::broker::retained_topics::RetainedTopics;
 use posthouse_node::cluster::remote::mqtt_clients::MqttClients;
 use posthouse_node::cluster::requests::relay::Command;
+use posthouse_statistics::Statistics;
 
 use crate::clients::Clients;
 use crate::clients::listeners::Listeners;
@@ -96,6 +97,7 @@ impl MqttSettings {
 /// State shared by all MQTT clients of a broker.
 pub struct Mqtt {
     pub(super) broker: Arc<Broker>,
+    pub(super) statistics: Arc<Statistics>,
     pub(super) settings: MqttSettings,
     /// The rules for clients.
     pub(super) rules: Arc<Rules>,
@@ -130,7 +132,7 @@ impl Mqtt {
 
     /// Loads the retained messages, and the wills left by a crash. Takes time in proportion to their size. Must be
     /// called within a runtime.
-    pub fn new(broker: Arc<Broker>, settings: MqttSettings) -> Arc<Self> {
+    pub fn new(broker: Arc<Broker>, statistics: Arc<Statistics>, settings: MqttSettings) -> Arc<Self> {
         let limits = Limits { topics: settings.max_retained_messages, bytes: settings.max_retained_bytes };
         let retained = Retained::load(&broker, limits);
         let (clients, newcomers, listeners, wills, packets, connects, sys_topics) = Default::default();
@@ -138,6 +140,7 @@ impl Mqtt {
         let (cluster_wills, ending) = Default::default();
         let mqtt = Arc::new(Self {
             broker,
+            statistics,
             settings,
             rules,
             clients,

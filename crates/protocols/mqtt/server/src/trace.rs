@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use posthouse_mqtt::packet::{Connect, Disconnect, Kind, Packet, PublishHead};
 use posthouse_mqtt::reason::Reason;
-use posthouse_node::session::connections::ConnectionInfo;
+use posthouse_vhosts::connection::info::ConnectionInfo;
 use tracing::info;
 
 /// Logs a packet of a connection that is traced.

@@ -4,21 +4,20 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use posthouse_auth::authorities::{Identity, Refusal};
-use posthouse_net::protocol::{self, FrameBytes, Opened};
-
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_net::protocol::{self, FrameBytes, Opened};
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::unique_name;
-use posthouse_node::session::connections::Terms;
 use posthouse_node::session::logins::Proof;
 use posthouse_node::session::logins::admission::Admitted;
-use posthouse_node::session::protocol::Protocol;
 use posthouse_stomp::Version;
 use posthouse_stomp::connect::{Beats, Connect, write_connected};
 use posthouse_stomp::error::{StompError, single_quoted};
 use posthouse_stomp::frame::{Decoder, Next};
 use posthouse_tls::peer::PeerNames;
+use posthouse_vhosts::connection::info::Terms;
+use posthouse_vhosts::connection::protocol::Protocol;
 
 use super::StompSettings;
 use super::failure::Failure;

@@ -3,24 +3,23 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use posthouse_amqp::handshake::peer_properties::COMPATIBLE_VERSION;
 use posthouse_auth::authorities::{self, Identity};
+use posthouse_model::compatibility::COMPATIBLE_VERSION;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_net::protocol::{self, Opened};
 use posthouse_net::sasl::Mechanisms;
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::advertised::Arrival;
-use posthouse_node::session::connections::Terms;
 use posthouse_node::session::logins::admission::Admitted;
-use posthouse_node::session::protocol::Protocol;
 use posthouse_stream::arguments::NAME_BYTES_MAX;
-use posthouse_stream::credit;
 use posthouse_stream::request::{Call, Command, Request};
 use posthouse_stream::response::{self, Response};
 use posthouse_stream::wire::{Frame, Writer};
-use posthouse_stream::{Code, key};
+use posthouse_stream::{Code, credit, key};
 use posthouse_tls::peer::PeerNames;
+use posthouse_vhosts::connection::info::Terms;
+use posthouse_vhosts::connection::protocol::Protocol;
 
 use super::Shared;
 use super::refusal::Refusal;

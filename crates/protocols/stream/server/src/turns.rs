@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use posthouse_model::ids::QueueId;
 use posthouse_model::sync::Mutex;
-use posthouse_node::session::waker::ConsumerWaker;
 use posthouse_stream::group::{Group, Turn};
+use posthouse_vhosts::connection::waker::ConsumerWaker;
 
 /// A stream, and the name of a group.
 type Key = (QueueId, Box<str>);

@@ -94,7 +94,8 @@ fn failed(reason: &str, mut more: Value) -> Answer {
 }
 
 fn in_service(call: &Call<'_>) -> Answer {
-    let grave = health::defects(call.broker()).into_iter().filter(|defect| defect.is_unready);
+    let grave =
+        health::defects(call.broker(), &call.parts().repairs).into_iter().filter(|defect| defect.is_unready);
     if let Some(reason) = health::summary(grave) {
         return failed(&reason, json!({"groups": failed_groups(call.broker())}));
     }
@@ -108,7 +109,7 @@ fn in_service(call: &Call<'_>) -> Answer {
 }
 
 fn defects(call: &Call<'_>) -> Answer {
-    match health::diagnosis(call.broker()) {
+    match health::diagnosis(call.broker(), &call.parts().repairs) {
         Some(reason) => failed(&reason, json!({})),
         None => healthy(call),
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use posthouse_admin::quorum_critical;
 use posthouse_model::text::pattern::Pattern;
 use posthouse_node::cluster::remote::quorum::queues_without_leader;
-use posthouse_node::queue::handle::{QueueDefinition, QueueHandle};
+use posthouse_vhosts::queue::handle::{QueueDefinition, QueueHandle};
 use serde_json::{Value, json};
 
 use super::{failed, healthy};

@@ -7,19 +7,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::queue_settings::{Overflow, QueueSettings};
 use posthouse_model::sync::Mutex;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::paging;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::queue::update::update;
+use posthouse_vhosts::replication::nodes::NodeNumber;
+use posthouse_vhosts::vhost::all::VirtualHosts;
+use posthouse_vhosts::vhost::{VirtualHost, replies};
 use serde::{Deserialize, Serialize};
 
 use crate::broker::Broker;
-use crate::cluster::nodes::NodeNumber;
 use crate::cluster::remote::{Shard, Shards};
 use crate::cluster::requests::relay::Command;
-use crate::cluster::shared::replies;
-use crate::queue::handle::QueueHandle;
-use crate::queue::paging;
-use crate::queue::services::Services;
-use crate::queue::update::update;
-use crate::vhost::VirtualHost;
-use crate::vhost::all::VirtualHosts;
 
 /// A buffer has at most one message for so many bytes of its limit, or empty messages would have no limit.
 const MESSAGE_BYTES_MIN: u64 = 128;
@@ -195,7 +194,7 @@ impl Shards {
     }
 
     /// Sends what this node has buffered to one of `heirs`, if the home nodes are down.
-    pub(crate) fn hand_on_buffers(&self, heirs: Vec<NodeNumber>) {
+    pub fn hand_on_buffers(&self, heirs: Vec<NodeNumber>) {
         *self.buffers.heirs.lock() = heirs;
         for Buffer { proxy, destination, .. } in self.buffers.all() {
             if destination == Destination::Home && replies::way_to(&proxy).is_none() {
@@ -206,7 +205,7 @@ impl Shards {
     }
 
     /// Counts the messages that this node has buffered for the queues of others.
-    pub(crate) fn count_buffered(&self, vhosts: &VirtualHosts) -> u64 {
+    pub fn count_buffered(&self, vhosts: &VirtualHosts) -> u64 {
         let queues = self.buffers.all().into_iter().filter_map(|buffer| vhosts.queue_by_id(buffer.proxy.id));
         queues
             .filter(|queue| queue.is_proxy && replies::way_to(queue).is_none())
@@ -216,7 +215,7 @@ impl Shards {
 
     /// Leaves the messages of a converted queue's proxy to the conversion. Returns false while earlier messages are
     /// still on their way to its former home node.
-    pub(crate) fn give_up_buffer(&self, proxy: &QueueHandle) -> bool {
+    pub fn give_up_buffer(&self, proxy: &QueueHandle) -> bool {
         let (shard, is_buffered) = (self.lane_to(proxy), self.buffers.get(proxy.id).is_some());
         let wants = &mut shard.lock().wants;
         if is_buffered && shard.home.is_some() && wants.is_open || wants.has_messages_for(proxy.id) {

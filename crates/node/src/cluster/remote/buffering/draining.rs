@@ -8,13 +8,13 @@ use posthouse_model::ids::{Seq, join};
 use posthouse_model::message::chunk::ChunkBuilder;
 use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, stamp};
 use posthouse_queue::queue::browse::Which;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::queue::walk::walk;
+use posthouse_vhosts::queue::{operations, paging};
+use posthouse_vhosts::vhost::replies;
 
 use super::buffers::Buffer;
-use crate::cluster::shared::replies;
-use crate::queue::handle::QueueHandle;
-use crate::queue::services::Services;
-use crate::queue::walk::walk;
-use crate::queue::{operations, paging};
 
 /// Messages in a proxy queue that are on their way to another node, too.
 pub(crate) struct Copies {

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use posthouse_model::sync::Mutex;
+use posthouse_vhosts::connection::waker::SessionWaker;
 
 use crate::broker::Broker;
 use crate::broker::condition::Minority;
 use crate::cluster::shared::currency::LEASE;
-use crate::session::waker::SessionWaker;
 
 #[derive(Default)]
 pub(super) struct Majority(Arc<Mutex<Rounds>>);

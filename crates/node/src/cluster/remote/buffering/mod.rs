@@ -22,6 +22,7 @@ use posthouse_cluster::peers::Series;
 use posthouse_model::fail_points;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::record::{FLAG_MAYBE_DELIVERED, with_flags};
+use posthouse_vhosts::replication::nodes::NodeNumber;
 use tracing::{info, warn};
 
 use super::entering::{Entrance, Receipt};
@@ -30,7 +31,6 @@ use super::shard_client::Ticket;
 use super::{Shard, Shards};
 use crate::broker::Broker;
 use crate::broker::condition::Minority;
-use crate::cluster::nodes::NodeNumber;
 use crate::cluster::protocol_8::forwarding::Forwarder;
 pub(crate) use buffers::{Buffers, HasBuffered};
 use buffers::{Destination, next_seq};

@@ -16,19 +16,18 @@ use std::ops::Bound;
 
 use posthouse_model::ids::QueueId;
 use posthouse_storage::meta::{MetaError, MetaOp, MetaStore, MetaTable, SECTIONS_KEY};
+use posthouse_vhosts::definitions::declarations::DeclarationId;
+use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::queue::handle::QueueDefinition;
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::replication::nodes::NodeNumber;
 
-use super::added_groups::SIZES_KEY;
+use super::added_groups::{self, SIZES_KEY};
 use super::conversions::{self, Conversion};
 use super::members::{self, Member, MemberState, Members};
-use super::moves;
 use super::occupancy::Occupancy;
 use super::ops::{self, Key};
-use super::{added_groups, compared, placement};
-use crate::cluster::nodes::NodeNumber;
-use crate::definitions::declarations::DeclarationId;
-use crate::definitions::records;
-use crate::queue::handle::QueueDefinition;
-use crate::queue::role::QueueRole;
+use super::{compared, moves, placement};
 
 /// The tables that all nodes share, the last one in part. The rest is each node's own.
 const SHARED: [MetaTable; 10] = [

@@ -4,11 +4,11 @@ use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, TopologyChange};
+use posthouse_vhosts::queue::setup::QueueSetup;
+use posthouse_vhosts::replication::ids::GroupId;
+use posthouse_vhosts::vhost::metadata::VhostMetadata;
 
 use super::*;
-use crate::cluster::replicated::GroupId;
-use crate::queue::setup::QueueSetup;
-use crate::vhost::metadata::VhostMetadata;
 
 fn vhost() -> MetaOp {
     records::put_vhost("/", &VhostMetadata::default())

@@ -2,19 +2,20 @@
 
 use futures_util::FutureExt;
 use posthouse_model::args::streams::StreamOffset;
+use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::name::Name;
 use posthouse_queue::delivery::run::{Limits, Run};
-use posthouse_queue::topology::{BindingRecord, DestinationName};
+use posthouse_queue::topology::super_streams::{PARTITION_ORDER, SUPER_STREAM};
+use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord};
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::reply::Reply;
 
-use crate::clock::now_ms;
 use crate::lifecycle::start::tests::*;
 use crate::log::{Batch, Log, LogError, LogResult, Producer, ReadOptions, Turn, Writer};
 use crate::publish::publishing::{Message, Publishing};
 use crate::session::client::Client;
 use crate::session::permissions::Readable;
-use crate::session::reply::Reply;
-use crate::topics::super_streams::{SuperStream, add_super_stream};
 
 /// A client of the only partition of the topic `t`.
 struct User {
@@ -22,6 +23,36 @@ struct User {
     publishing: Publishing,
     log: Readable<Log>,
     node: Node,
+}
+
+/// Makes a super stream with one partition.
+fn add_topic(broker: &Broker, name: &str) {
+    let vhost = broker.vhost("/").unwrap();
+    let argument = |key: &str, value| FieldTable(vec![(key.to_owned(), value)]);
+    let exchange = ExchangeRecord {
+        name: Name::truncated(name),
+        kind: ExchangeKind::Direct,
+        durable: true,
+        auto_delete: false,
+        internal: false,
+        arguments: argument(SUPER_STREAM, FieldValue::Bool(true)),
+    };
+    let stream = QueueDeclaration {
+        name: format!("{name}-0"),
+        durable: true,
+        arguments: argument("x-queue-type", FieldValue::string("stream")),
+        ..QueueDeclaration::default()
+    };
+    let binding = BindingRecord {
+        source: exchange.name.clone(),
+        destination: DestinationName::Queue(Name::truncated(&stream.name)),
+        routing_key: Name::truncated("0"),
+        arguments: argument(PARTITION_ORDER, FieldValue::I64(0)),
+    };
+    broker.declare_exchange(&vhost, exchange).unwrap();
+    broker.declare_queue(&vhost, stream, 1).unwrap();
+    vhost.bind(broker.store(), binding).unwrap();
+    broker.store().meta().flush().unwrap();
 }
 
 impl User {
@@ -32,8 +63,7 @@ impl User {
         };
         let vhost = node.broker.vhost("/").unwrap();
         if definitions.is_empty() {
-            let topic = SuperStream::with_keys("t", vec!["0".into()], FieldTable::default());
-            add_super_stream(&node.broker, "/", &topic).unwrap();
+            add_topic(&node.broker, "t");
         }
         let log = Log::partitions(&node.broker, &vhost, "t").unwrap().remove(0).unwrap();
         let mut client = Client::operator(node.broker.clone(), vhost);
@@ -303,7 +333,6 @@ fn client_scans_a_topic_once_until_its_virtual_host_changes() {
     let first = user.client.partitions("t").unwrap();
     let is_same = || std::sync::Arc::ptr_eq(&first, &user.client.partitions("t").unwrap());
     assert!(user.client.partition("u", 0).is_none() && is_same());
-    let topic = SuperStream::with_keys("u", vec!["0".into()], FieldTable::default());
-    add_super_stream(&user.node.broker, "/", &topic).unwrap();
+    add_topic(&user.node.broker, "u");
     assert!(user.client.partition("u", 0).is_some() && !is_same());
 }

@@ -3,6 +3,8 @@
 
 mod durable_state;
 mod logs;
+#[cfg(test)]
+mod paging;
 mod replicated;
 mod stopping;
 mod streams;
@@ -20,13 +22,13 @@ use posthouse_storage::disk::sim::{Fault, Op, SimDisk};
 use posthouse_storage::engine::MessageStore;
 use posthouse_storage::meta::MetaOp;
 use posthouse_storage::wal::{Shortage, WalEvents};
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::operations;
 
 use crate::broker::declare::QueueDeclaration;
 use crate::lifecycle::start::*;
 use crate::publish::{Later, Publisher};
-use crate::queue::handle::QueueHandle;
-use crate::queue::operations;
-use crate::session::waker::SessionWaker;
 
 const QUEUES: [&str; 2] = ["a", "b"];
 const ROUNDS: u64 = 40;
@@ -68,10 +70,8 @@ fn options() -> StartOptions {
         definitions: None,
         event_vhost: None,
         databases: Vec::new(),
-        objects: None,
         nodes: None,
         storage_mode: StorageMode::InMemory,
-        serve_commands: |_| {},
         // The log has stopped by itself; the test notices by what it confirms.
         on_fatal: |_| {},
     }
@@ -172,8 +172,14 @@ impl Node {
             undefined_queues: UndefinedQueues::default(),
             groups,
         };
-        let broker =
-            run(StartOptions { storage_mode, ..options() }, (store, logs), recovered, None, &events)?;
+        let broker = run(
+            StartOptions { storage_mode, ..options() },
+            Arc::new(()),
+            (store, logs),
+            recovered,
+            None,
+            &events,
+        )?;
         Ok(Self { broker, waker: Arc::default(), _dir: dir })
     }
 
@@ -195,7 +201,7 @@ impl Node {
         let slot = publisher.slot(&[queue.id], |_| Some(queue.clone())).unwrap();
         let mut header = Vec::new();
         Properties { delivery_mode: Some(2), ..Properties::default() }.encode(BODY_BYTES as u64, &mut header);
-        publisher.received_ms = crate::clock::now_ms();
+        publisher.received_ms = posthouse_vhosts::clock::now_ms();
         numbers.for_each(|number| publisher.append(slot, true, b"\0\0", &header, &body(number)));
         publisher.flush();
         assert!(self.sync());
@@ -204,7 +210,7 @@ impl Node {
     /// Publishes persistent messages that are due in an hour, and syncs them.
     fn publish_later(&self, numbers: std::ops::Range<u64>) {
         let mut publisher = Publisher::new(self.broker.clone(), self.waker.clone());
-        publisher.received_ms = crate::clock::now_ms();
+        publisher.received_ms = posthouse_vhosts::clock::now_ms();
         let due_ms = publisher.received_ms + 3_600_000;
         let vhost = self.broker.vhost("/").unwrap();
         for number in numbers {

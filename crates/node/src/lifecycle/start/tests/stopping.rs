@@ -4,9 +4,9 @@ use std::sync::mpsc;
 
 use posthouse_model::policy::{Policy, PolicyKind};
 use posthouse_queue::topology::{BindingRecord, DestinationName};
+use posthouse_vhosts::clock::now_ms;
 
 use crate::actions::set_policy::set_policy;
-use crate::clock::now_ms;
 use crate::lifecycle::start::tests::*;
 
 /// Waits until the clock that expiry uses has passed this time.
@@ -109,7 +109,7 @@ fn events_before_a_stop_are_persisted() {
     let declaration = QueueDeclaration { name: "log".into(), durable: true, ..QueueDeclaration::default() };
     broker.declare_queue(&vhost, declaration, 0).unwrap();
     let binding = BindingRecord {
-        source: Name::truncated(crate::monitoring::events::EXCHANGE),
+        source: Name::truncated(posthouse_vhosts::monitoring::events::EXCHANGE),
         destination: DestinationName::Queue(Name::truncated("log")),
         routing_key: Name::truncated("the.end"),
         arguments: FieldTable::default(),

@@ -4,10 +4,10 @@
 use posthouse_model::args::streams::{StreamConsumerArguments, StreamOffset};
 use posthouse_model::message::props::HeaderView;
 use posthouse_queue::delivery::run::{Limits, TakeEnd};
+use posthouse_vhosts::connection::waker::ConsumerWaker;
+use posthouse_vhosts::queue::setup::QueueSetup;
 
 use crate::lifecycle::start::tests::*;
-use crate::queue::setup::QueueSetup;
-use crate::session::waker::ConsumerWaker;
 
 const STREAM: &str = "s";
 const READER: u64 = 1 << 40;
@@ -105,12 +105,12 @@ fn settle(node: &Node, queue: &Arc<QueueHandle>, messages: u32) -> u64 {
         std::thread::yield_now();
     }
     let ranges: Vec<_> = runs.iter().map(|run| (run.first_seq, run.last_seq())).collect();
-    crate::queue::streams::settle(
+    posthouse_vhosts::queue::streams::settle(
         node.broker.services(),
         queue,
         NAMED,
         &ranges,
-        crate::queue::streams::Outcome::Settled,
+        posthouse_vhosts::queue::streams::Outcome::Settled,
     );
     offset(queue).unwrap()
 }
@@ -178,7 +178,7 @@ fn messages_that_retention_has_removed_stay_removed_after_a_power_failure() {
     assert!(floor(&queue) > 0);
     let (again, recovered) = open(&disk.crash(), &node.definitions());
     assert_eq!(floor(&recovered), floor(&queue));
-    crate::queue::streams::retain_all(again.broker.services(), [recovered.clone()]);
+    posthouse_vhosts::queue::streams::retain_all(again.broker.services(), [recovered.clone()]);
     assert!(floor(&recovered) <= 400 - 170, "the limit less a segment stays: {}", floor(&recovered));
 }
 

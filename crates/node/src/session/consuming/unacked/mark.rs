@@ -12,7 +12,7 @@ const COPY: u32 = 1 << 30;
 pub struct DeliveryMark(u32);
 
 impl DeliveryMark {
-    /// Marks deliveries made at `now_ms`, by [`crate::clock::uptime_ms`].
+    /// Marks deliveries made at `now_ms`, by [`posthouse_vhosts::clock::uptime_ms`].
     pub fn new(now_ms: u64, redelivered: bool) -> Self {
         Self((now_ms / 1000) as u32 & !(REDELIVERED | COPY) | if redelivered { REDELIVERED } else { 0 })
     }

@@ -9,12 +9,12 @@ mod runs;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::queue::handle::QueueHandle;
-use crate::session::consuming::deadlines::NEVER_MS;
 use posthouse_model::ids::Seq;
 use posthouse_queue::chunks::ranges::SeqRanges;
+use posthouse_vhosts::queue::handle::QueueHandle;
 use smallvec::SmallVec;
 
+use crate::session::consuming::deadlines::NEVER_MS;
 pub use mark::DeliveryMark;
 use runs::Runs;
 
@@ -217,7 +217,7 @@ impl Unacked {
 
 #[cfg(test)]
 mod tests {
-    use crate::queue::handle::testing::queue;
+    use posthouse_vhosts::queue::handle::testing::queue;
 
     use super::*;
 

@@ -145,12 +145,12 @@ impl IntoIterator for Runs {
 mod tests {
     use std::collections::BTreeMap;
 
-    use crate::queue::handle::testing::queue;
-    use crate::session::consuming::deadlines::NEVER_MS;
+    use posthouse_vhosts::queue::handle::testing::queue;
     use proptest::prelude::*;
 
     use super::super::{DeliveryMark, Unacked};
     use super::*;
+    use crate::session::consuming::deadlines::NEVER_MS;
 
     #[derive(Clone, Debug)]
     enum Command {

@@ -13,9 +13,8 @@ use posthouse_model::message::headers::entries;
 use posthouse_model::message::record::Record;
 use posthouse_model::message::section;
 use posthouse_model::queue_record::attempts::Attempts;
-use posthouse_node::monitoring::events;
-
 use posthouse_node::publish::firehose;
+use posthouse_vhosts::monitoring::events;
 
 /// The headers that dead-lettering adds, in the order in which they are left out. The first six repeat what is in
 /// `x-death`, whose oldest deaths go first.

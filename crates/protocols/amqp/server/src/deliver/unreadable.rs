@@ -5,7 +5,7 @@
 //! on that, which keeps it out of the path of acknowledgements.
 
 use posthouse_amqp::errors;
-use posthouse_node::clock::uptime_ms;
+use posthouse_vhosts::clock::uptime_ms;
 
 use crate::channel;
 use crate::session::{Failure, Session};

@@ -12,13 +12,13 @@ use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_model::support::rare::Rare;
 use posthouse_node::broker::declare::unique_name;
-use posthouse_node::publish::sender::Sender;
 use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_node::session::consuming::unacked::Outstanding;
 use posthouse_node::session::consuming::{Others, Subscription};
 use posthouse_node::session::permissions::ReadableQueue;
-use posthouse_node::vhost::REPLY_QUEUE;
 use posthouse_queue::removal::removed::Reason;
+use posthouse_vhosts::connection::sender::Sender;
+use posthouse_vhosts::vhost::REPLY_QUEUE;
 
 use crate::channel::{self, Channel};
 use crate::deliver::Consumer;

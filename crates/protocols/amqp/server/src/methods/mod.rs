@@ -14,9 +14,9 @@ use posthouse_amqp::method::Method;
 use posthouse_amqp::reply::ReplyError;
 use posthouse_model::limits;
 use posthouse_model::name::strip_cr_lf;
-use posthouse_node::monitoring::events;
 use posthouse_node::session::batch;
 use posthouse_queue::removal::removed::Reason;
+use posthouse_vhosts::monitoring::events;
 
 use super::channel::Channel;
 use super::session::Session;

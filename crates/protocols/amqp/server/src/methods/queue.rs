@@ -9,9 +9,9 @@ use posthouse_model::name::{Name, strip_cr_lf};
 use posthouse_node::broker::declare::{Declared, DeleteIf, QueueDeclaration};
 use posthouse_node::cluster::shared::known::Definition;
 use posthouse_node::session::defining::Request;
-use posthouse_node::session::reply::Reply;
-use posthouse_node::vhost::{REPLY_QUEUE, REPLY_QUEUE_PREFIX};
 use posthouse_queue::topology::{BindingRecord, DestinationName, sorted_arguments};
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::vhost::{REPLY_QUEUE, REPLY_QUEUE_PREFIX};
 
 use crate::session::Session;
 

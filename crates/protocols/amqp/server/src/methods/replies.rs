@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use posthouse_amqp::reply::ReplyError;
 use posthouse_node::session::client::Client;
-use posthouse_node::session::reply::Reply;
-use posthouse_node::session::waker::SessionWaker;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::connection::waker::SessionWaker;
 
 use crate::session::{Deferred, Failure, Session};
 

@@ -2,7 +2,7 @@
 
 use posthouse_amqp::method::Method;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
+use posthouse_vhosts::vhost::REPLY_QUEUE_PREFIX;
 use tracing::warn;
 
 use crate::session::{Failure, Session};

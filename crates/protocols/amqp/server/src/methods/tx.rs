@@ -7,9 +7,9 @@ use posthouse_amqp::messages::deliver::Return;
 use posthouse_amqp::method::Method;
 use posthouse_amqp::reply::ReplyError;
 use posthouse_node::publish::publishing::Source;
-use posthouse_node::publish::sender::Sender;
-use posthouse_node::session::positions::Positions;
 use posthouse_node::session::transaction::{CommitError, Committed, Committer, Transaction, bytes_max};
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::sender::Sender;
 
 use crate::channel::{self, Channel};
 use crate::session::{Failure, Session};

@@ -27,8 +27,8 @@ use posthouse_node::session::connections::Place;
 use posthouse_node::session::consuming::Consuming;
 use posthouse_node::session::consuming::unacked::Outstanding;
 use posthouse_node::session::exclusive::ExclusiveQueues;
-use posthouse_node::session::positions::Positions;
-use posthouse_node::session::waker::Inbox;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::waker::Inbox;
 
 use super::channel::{self, Channel};
 use super::handshake::{Agreed, write_close};

@@ -8,7 +8,7 @@ use posthouse_amqp::method::Method;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::name::strip_cr_lf;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::vhost::{REPLY_QUEUE, REPLY_QUEUE_PREFIX};
+use posthouse_vhosts::vhost::{REPLY_QUEUE, REPLY_QUEUE_PREFIX};
 
 use super::{Failure, Session};
 use crate::channel;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use posthouse_node::session::channel_counts::ChannelCounts;
-use posthouse_node::session::survey::{ChannelReport, SessionReport, Wanted};
+use posthouse_vhosts::connection::channel_counts::ChannelCounts;
+use posthouse_vhosts::connection::reports::{ChannelReport, SessionReport, Wanted};
 
 use super::Session;
 use crate::channel::Channel;

@@ -1,11 +1,8 @@
 //! The server's properties, and those of clients that change its behaviour, in `connection.start` and
 //! `connection.start-ok`.
 
+use posthouse_model::compatibility::COMPATIBLE_VERSION;
 use posthouse_model::field::{FieldTable, FieldValue};
-
-/// The RabbitMQ version whose behaviour is followed. It is sent as `version`, because clients compare it to decide what
-/// a server can do. The broker's own version is sent as `posthouse_version`.
-pub const COMPATIBLE_VERSION: &str = "4.4.0";
 
 /// A property that both sides give as `true`: the client that it is a shovel or a federation link, the server that it
 /// knows of those. The end of a link's channel is then no failed delivery, and the link is told which of its messages

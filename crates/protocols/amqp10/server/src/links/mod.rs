@@ -17,7 +17,7 @@ use posthouse_model::name::Name;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_net::events;
 use posthouse_node::broker::declare::DeleteIf;
-use posthouse_node::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::handle::QueueHandle;
 
 use self::returns::Returns;
 use super::connection::Connection;

@@ -4,7 +4,7 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
+use posthouse_vhosts::vhost::REPLY_QUEUE_PREFIX;
 
 use super::Link;
 use crate::connection::Connection;

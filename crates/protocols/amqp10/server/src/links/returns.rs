@@ -2,7 +2,7 @@
 
 use posthouse_amqp10::composites::states::{Modified, Outcome};
 use posthouse_model::queue_record::attempts::Return;
-use posthouse_node::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::handle::QueueHandle;
 
 /// How the unsettled deliveries of a link go back when its client ends it in order.
 #[derive(Clone, Copy)]

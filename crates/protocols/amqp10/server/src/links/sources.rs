@@ -17,14 +17,14 @@ use posthouse_model::queue_record::attempts::Return;
 use posthouse_model::text::destinations::Composite;
 use posthouse_node::cluster::features::Feature;
 use posthouse_node::log::TOPIC_MESSAGE_BYTES_MAX;
-use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::consuming::{Others, Subscription};
 use posthouse_node::session::defining::Request;
 use posthouse_node::session::made_by_use::topic_binding;
 use posthouse_node::session::permissions::{Operation, ReadableQueue};
-use posthouse_node::session::reply::Reply;
 use posthouse_queue::topology::BindingRecord;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::queue::role::QueueRole;
 
 use super::returns::Returns;
 use super::subscriptions::{

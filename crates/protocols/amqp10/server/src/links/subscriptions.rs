@@ -8,8 +8,8 @@ use posthouse_node::session::defining::Request;
 use posthouse_node::session::made_by_use::topic_binding;
 use posthouse_node::session::permissions::Operation;
 use posthouse_node::session::subscriptions::arguments_for;
-use posthouse_node::vhost::subscription_topics::Topic;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
+use posthouse_vhosts::vhost::subscription_topics::Topic;
 
 use crate::connection::Connection;
 use crate::route::TOPIC_EXCHANGE;

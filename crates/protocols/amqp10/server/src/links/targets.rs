@@ -8,7 +8,7 @@ use posthouse_amqp10::fault::Fault;
 use posthouse_model::errors::BrokerError;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::defining::Defined;
-use posthouse_node::session::positions::Positions;
+use posthouse_vhosts::connection::positions::Positions;
 
 use super::subscriptions::{private_queue, temporary_topic};
 use super::{Attaching, Inbound, Lifetime, Link, Target};

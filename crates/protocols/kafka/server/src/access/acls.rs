@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use posthouse_auth::acls::{Acl, AclFilter, Effect};
 use posthouse_kafka::{Reader, WireError, Writer};
-use posthouse_node::actions::access::change_acls;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::session::reply::Reply;
+use posthouse_topics::access::change_acls;
+use posthouse_vhosts::connection::reply::Reply;
 
 use super::{MAX_CHANGES, authorize, carry_out, check_count, invalid};
 use crate::admin::{Failure, Outcome, write_outcome};

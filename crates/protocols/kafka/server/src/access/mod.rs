@@ -6,11 +6,12 @@ pub(super) mod users;
 use std::time::Duration;
 
 use posthouse_kafka::ErrorCode;
-use posthouse_node::actions::{self, AdminError, access};
+use posthouse_node::actions::{self, AdminError};
 use posthouse_node::broker::Broker;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::session::reply::Reply;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_topics::access;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::vhost::VirtualHost;
 use tokio::sync::oneshot;
 
 use super::admin::{Failure, Outcome};

@@ -6,9 +6,9 @@ use posthouse_auth::scram_keys::{ScramKey, ScramMechanism};
 use posthouse_auth::users::User;
 use posthouse_kafka::{ErrorCode, Reader};
 use posthouse_model::name::Name;
-use posthouse_node::actions::access::{clear_scram_key, set_scram_key};
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::session::reply::Reply;
+use posthouse_topics::access::{clear_scram_key, set_scram_key};
+use posthouse_vhosts::connection::reply::Reply;
 
 use super::{MAX_CHANGES, authorize, carry_out, check_count};
 use crate::admin::{Failure, Outcome, write_outcome};

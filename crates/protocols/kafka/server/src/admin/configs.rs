@@ -10,9 +10,9 @@ use posthouse_node::session::permissions::Operation::{
     ConfigureGroup, ConfigureTopic, DescribeCluster, DescribeClusterConfigs, DescribeGroupConfigs,
     DescribeTopic, DescribeTopicConfigs,
 };
-use posthouse_node::session::reply::Reply;
-use posthouse_node::topics::config::{self, Change, Entry, Kind, Operation, Origin};
-use posthouse_node::topics::{self, Checked};
+use posthouse_topics::Checked;
+use posthouse_topics::config::{self, Change, Entry, Kind, Operation, Origin};
+use posthouse_vhosts::connection::reply::Reply;
 
 use super::{Failure, Manner, Outcome, change, groups, outcomes, permits, write_outcome};
 use crate::access::authorize;
@@ -164,8 +164,8 @@ fn unsupported(kind: i8) -> Failure {
 
 fn of_topic(context: &Context<'_>, name: &str) -> Outcome<Vec<Described>> {
     let (broker, vhost) = (&context.client.broker, &context.client.vhost);
-    let partitions =
-        topics::partitions(vhost, name).map_err(|it| Failure::new(code_of_missing(name), it.to_string()))?;
+    let partitions = posthouse_topics::partitions(vhost, name)
+        .map_err(|it| Failure::new(code_of_missing(name), it.to_string()))?;
     let entries = config::of_partitions(broker, vhost, partitions.iter().map(|it| &**it));
     let entries = entries.into_iter().zip(config::defaults(broker));
     Ok(entries.map(|(entry, default)| Described::of_topic(entry, default)).collect())
@@ -332,7 +332,7 @@ pub(crate) fn list_resources(context: &mut Context<'_>, request: &mut Reader<'_>
         false => ErrorCode::ClusterAuthorizationFailed,
     };
     let wants = move |kind| code == ErrorCode::None && (kinds.is_empty() || kinds.contains(&kind));
-    let names = if wants(TOPIC) { topics::names(&context.client.vhost) } else { Vec::new() };
+    let names = if wants(TOPIC) { posthouse_topics::names(&context.client.vhost) } else { Vec::new() };
     let names: Vec<_> = names.iter().map(ToString::to_string).collect();
     let (are_allowed, mut writer) = (context.may_list(DescribeTopic, &names)?, context.writer());
     // The names of groups come too late to be checked one by one, so they are for those who may describe the cluster.

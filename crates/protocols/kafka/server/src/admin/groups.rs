@@ -3,8 +3,8 @@
 use posthouse_kafka::ErrorCode;
 use posthouse_kafka::groups::{SETTINGS, Settings};
 use posthouse_node::cluster::features::Feature;
-use posthouse_node::session::reply::Reply;
-use posthouse_node::topics::config::{Change, Operation};
+use posthouse_topics::config::{Change, Operation};
+use posthouse_vhosts::connection::reply::Reply;
 
 use super::{Failure, Outcome};
 use crate::context::Context;

@@ -15,10 +15,10 @@ use std::time::Duration;
 use posthouse_kafka::{ErrorCode, Writer};
 use posthouse_node::broker::Broker;
 use posthouse_node::log::TopicPermit;
-use posthouse_node::monitoring::events;
-use posthouse_node::session::reply::Reply;
-use posthouse_node::topics::{Checked, TopicError, until_arrived};
-use posthouse_node::vhost::VirtualHost;
+use posthouse_topics::{Checked, TopicError, until_arrived};
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::monitoring::events;
+use posthouse_vhosts::vhost::VirtualHost;
 use tokio::time::{Instant, timeout_at};
 
 use super::context::{Context, Halt, OperationOn};

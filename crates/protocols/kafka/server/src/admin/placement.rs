@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use posthouse_kafka::{ErrorCode, Reader};
-use posthouse_node::cluster::replicated::assignments::{ask_to_lead, assignment_of};
 use posthouse_node::log::{Leader, Log};
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::session::reply::Reply;
-use posthouse_node::topics;
+use posthouse_topics::assignments::{ask_to_lead, assignment_of};
+use posthouse_vhosts::connection::reply::Reply;
 use tokio::time::{Instant, sleep};
 
 use super::{Failure, Outcome, write_outcome};
@@ -43,7 +42,9 @@ impl Selection {
         }
         if is_all {
             wanted.extend(
-                topics::names(&context.client.vhost).iter().map(|it| (it.to_string(), BTreeSet::new())),
+                posthouse_topics::names(&context.client.vhost)
+                    .iter()
+                    .map(|it| (it.to_string(), BTreeSet::new())),
             );
         }
         let names: Vec<_> = wanted.keys().collect();

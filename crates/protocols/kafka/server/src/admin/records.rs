@@ -6,7 +6,7 @@ use posthouse_model::queue_settings::topic::Cleanup;
 use posthouse_node::log::Trimmable;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::session::reply::Reply;
+use posthouse_vhosts::connection::reply::Reply;
 
 use super::{Failure, Outcome, outcomes, permits};
 use crate::context::{Answer, Context};

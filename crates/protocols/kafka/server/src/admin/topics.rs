@@ -6,13 +6,13 @@ use posthouse_kafka::{ErrorCode, Reader, Uuid, WireError, Writer};
 use posthouse_model::compatibility::Compatibility;
 use posthouse_node::broker::Broker;
 use posthouse_node::log::Log;
+use posthouse_node::log::leftovers::Reuse;
 use posthouse_node::session::permissions::Operation::{CreateTopic, DeleteTopic, DescribeTopic, GrowTopic};
-use posthouse_node::session::reply::Reply;
-use posthouse_node::topics::config::{self, Change, Entry, Operation};
-use posthouse_node::topics::leftovers::Reuse;
-use posthouse_node::topics::super_streams::{PARTITIONS_MAX, partition_name};
-use posthouse_node::topics::{self, Checked, TopicError};
-use posthouse_node::vhost::VirtualHost;
+use posthouse_topics::config::{self, Change, Entry, Operation};
+use posthouse_topics::{Checked, TopicError};
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::vhost::partitions::{PARTITIONS_MAX, partition_name};
 
 use super::configs::source_of;
 use super::{Failure, Manner, Outcome, TopicPermit, change, once_each, outcomes, permits, write_outcome};
@@ -198,7 +198,7 @@ pub(crate) fn create_partitions(context: &mut Context<'_>, request: &mut Reader<
     let (manner, permits) =
         (Manner { action: "add_partitions", only_validates }, permits(context, GrowTopic, &names)?);
     let added = permits.iter().zip(&wanted).filter_map(|(permit, wanted)| {
-        let existing = topics::partitions(&context.client.vhost, permit.as_ref().ok()?.topic());
+        let existing = posthouse_topics::partitions(&context.client.vhost, permit.as_ref().ok()?.topic());
         // A number that no topic can have gets its own error.
         let count = usize::try_from(wanted.as_ref().ok()?.0).ok().filter(|count| *count <= PARTITIONS_MAX)?;
         count.checked_sub(existing.map_or(0, |all| all.len()))

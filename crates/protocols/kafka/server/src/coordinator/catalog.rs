@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use posthouse_kafka::groups::modern::{Catalog, TopicShape};
 use posthouse_model::text::pattern::Pattern;
 use posthouse_node::log::Log;
-use posthouse_node::topics;
 
 use super::Coordinator;
 use crate::partitions::topic_id;
@@ -51,7 +50,7 @@ impl Coordinator {
     }
 
     fn read_topics(&self) -> BTreeMap<String, TopicShape> {
-        let shapes = topics::names(&self.vhost).into_iter().filter_map(|name| {
+        let shapes = posthouse_topics::names(&self.vhost).into_iter().filter_map(|name| {
             let logs = Log::partitions(&self.broker, &self.vhost, &name)?;
             let shape = TopicShape { id: topic_id(&name, &logs), partitions: logs.len() as i32 };
             // Without a stream it has no id of its own.

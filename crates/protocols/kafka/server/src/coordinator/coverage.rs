@@ -12,11 +12,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use posthouse_model::ids::QueueId;
 use posthouse_node::broker::coordinators::{coordinator_stream_of, coordinator_streams};
-use posthouse_node::clock::uptime_ms;
 use posthouse_node::cluster::requests::relay::{BRIEF_TIME, CallError, Command};
 use posthouse_node::log::{Leader, Log};
-use posthouse_node::session::reply::Reply;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::clock::uptime_ms;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 

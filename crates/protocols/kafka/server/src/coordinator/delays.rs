@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use posthouse_model::ids::QueueId;
 use posthouse_node::broker::consumer_groups::{ConsumerGroups, GroupDelay, GroupRow, PartitionRow};
-use posthouse_node::clock::uptime_ms;
+use posthouse_vhosts::clock::uptime_ms;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 

@@ -11,8 +11,8 @@ use posthouse_node::broker::consumer_groups::{
     ConsumerGroups, GroupDelay, GroupRefusal, GroupRow, MemberRow, PartitionRow,
 };
 use posthouse_node::log::{Extent, Log};
-use posthouse_node::session::reply::Reply;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::vhost::VirtualHost;
 
 use super::{Coordinators, Streams};
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use posthouse_kafka::transactions::Participant;
 use posthouse_node::broker::coordinators::coordinator_streams;
 use posthouse_node::log::Log;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::vhost::VirtualHost;
 use tracing::warn;
 
 use super::Coordinators;

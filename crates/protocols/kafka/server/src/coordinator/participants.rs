@@ -10,7 +10,7 @@ use posthouse_model::fail_points;
 use posthouse_node::broker::coordinators::coordinator_stream_of;
 use posthouse_node::cluster::requests::relay::Command;
 use posthouse_node::log::{Leader, Log, LogError, Turn};
-use posthouse_node::session::reply::Reply;
+use posthouse_vhosts::connection::reply::Reply;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};

@@ -9,8 +9,8 @@ use posthouse_kafka::groups::Settings;
 use posthouse_node::broker::coordinators::coordinator_stream_of;
 use posthouse_node::cluster::requests::relay::Command;
 use posthouse_node::log::Leader;
-use posthouse_node::session::reply::Reply;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 

@@ -13,9 +13,9 @@ use posthouse_node::broker::coordinators::{coordinator_stream_of, coordinator_st
 use posthouse_node::cluster::features::Feature;
 use posthouse_node::cluster::requests::relay::{CallError, Command};
 use posthouse_node::log::{Leader, Turn};
-use posthouse_node::random::Random;
-use posthouse_node::session::reply::Reply;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::random::Random;
+use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 

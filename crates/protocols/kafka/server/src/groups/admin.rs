@@ -7,7 +7,7 @@ use posthouse_kafka::groups::{Membership, State};
 use posthouse_kafka::{ErrorCode, Reader, WireError, Writer};
 use posthouse_model::compatibility::Compatibility;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::session::reply::Reply;
+use posthouse_vhosts::connection::reply::Reply;
 
 use super::Tentative;
 use crate::context::{Answer, Context};

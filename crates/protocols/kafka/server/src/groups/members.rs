@@ -3,8 +3,8 @@
 use posthouse_kafka::groups::{Grant, Join, Protocol, SyncRequest, consumer};
 use posthouse_kafka::{ErrorCode, Reader, WireError, Writer};
 use posthouse_node::broker::declare::unique_name;
-use posthouse_node::session::connections::addresses;
-use posthouse_node::session::reply::Reply;
+use posthouse_vhosts::connection::info::addresses;
+use posthouse_vhosts::connection::reply::Reply;
 use tracing::debug;
 
 use super::{Tentative, read_caller};

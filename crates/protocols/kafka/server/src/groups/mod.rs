@@ -14,7 +14,7 @@ use posthouse_auth::acls::ResourceType;
 use posthouse_kafka::groups::{Caller, Partition};
 use posthouse_kafka::{ErrorCode, Reader, WireError, Writer};
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::session::reply::Reply;
+use posthouse_vhosts::connection::reply::Reply;
 
 use super::context::{Answer, Context, Halt, OperationOn};
 use super::coordinator::{Coordinator, Machines};

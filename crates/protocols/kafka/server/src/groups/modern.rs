@@ -10,10 +10,10 @@ use posthouse_kafka::groups::modern::{
 use posthouse_kafka::groups::{MAX_MEMBER_BYTES, MAX_MEMBERS};
 use posthouse_kafka::{ErrorCode, Reader, WireError, Writer};
 use posthouse_node::broker::declare::unique_name;
-use posthouse_node::clock::uptime_ms;
 use posthouse_node::cluster::features::Feature;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::session::reply::Reply;
+use posthouse_vhosts::clock::uptime_ms;
+use posthouse_vhosts::connection::reply::Reply;
 use tracing::debug;
 
 use super::admin::{explain, read_names};

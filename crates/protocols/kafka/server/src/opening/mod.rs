@@ -17,11 +17,11 @@ use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
 use posthouse_net::protocol::{self, Opened};
 use posthouse_node::broker::advertised::Arrival;
-use posthouse_node::session::connections::Terms;
 use posthouse_node::session::logins::Proof;
 use posthouse_node::session::logins::admission::Admitted;
-use posthouse_node::session::protocol::Protocol;
 use posthouse_tls::peer::PeerNames;
+use posthouse_vhosts::connection::info::Terms;
+use posthouse_vhosts::connection::protocol::Protocol;
 
 use super::Kafka;
 use super::requests::{Handler, Request};

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use posthouse_auth::authorities::Identity;
 use posthouse_kafka::{ErrorCode, Reader, WireError, Writer};
-use posthouse_node::clock::now_ms;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::logins::verifying::log_in;
-use posthouse_node::session::reply::Reply;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::reply::Reply;
 
 use super::sasl::{self, Next, Sasl};
 use super::{MAX_BYTES, REFUSED, authenticated, handshaken, out_of_turn};

@@ -5,8 +5,8 @@ use posthouse_auth::mechanism::Credentials;
 use posthouse_auth::scram::Exchange;
 use posthouse_auth::scram_keys::ScramMechanism;
 use posthouse_node::broker::Broker;
-use posthouse_node::clock::now_ms;
 use posthouse_node::session::logins::Proof;
+use posthouse_vhosts::clock::now_ms;
 
 const PLAIN: &str = "PLAIN";
 const OAUTHBEARER: &str = "OAUTHBEARER";

@@ -9,7 +9,7 @@ use posthouse_kafka::ErrorCode;
 use posthouse_kafka::transactions::{Participant, Producer};
 use posthouse_model::ids::QueueId;
 use posthouse_node::log::{Log, Turn};
-use posthouse_node::session::reply::Reply;
+use posthouse_vhosts::connection::reply::Reply;
 
 use crate::context::{Context, Halt};
 use crate::coordinator::{Claim, Verdict};

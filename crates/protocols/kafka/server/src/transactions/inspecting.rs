@@ -10,8 +10,7 @@ use posthouse_kafka::{ErrorCode, Reader, Writer};
 use posthouse_model::text::pattern::Pattern;
 use posthouse_node::log::Log;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::session::reply::Reply;
-use posthouse_node::topics;
+use posthouse_vhosts::connection::reply::Reply;
 use tokio::task::spawn_blocking;
 
 use super::write_producer;
@@ -131,7 +130,7 @@ fn partitions_among(
     participants: &BTreeSet<Participant>,
 ) -> Result<BTreeMap<Participant, Vec<Partition>>, Halt> {
     let (broker, vhost, mut found) = (&context.client.broker, &context.client.vhost, Vec::new());
-    for topic in if participants.is_empty() { Vec::new() } else { topics::names(vhost) } {
+    for topic in if participants.is_empty() { Vec::new() } else { posthouse_topics::names(vhost) } {
         for (index, log) in (0..).zip(Log::partitions(broker, vhost, &topic).unwrap_or_default()) {
             let stream = log.map(|log| Participant::Stream(log.name().to_owned()));
             found.extend(

@@ -8,7 +8,7 @@ use posthouse_kafka::transactions::Producer;
 use posthouse_kafka::{ErrorCode, Reader};
 use posthouse_node::log::{Log, Turn};
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::vhost::VirtualHost;
 
 use super::{read_partitions, read_producer};
 use crate::context::{Answer, Context};

@@ -1,7 +1,7 @@
 //! Other nodes forward messages to this node as long as it has clients or sessions with node-local queues.
 
 use posthouse_model::errors::BrokerError;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::vhost::VirtualHost;
 use tracing::warn;
 
 use crate::session::Session;

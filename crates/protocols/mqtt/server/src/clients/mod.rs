@@ -16,8 +16,8 @@ use std::time::Duration;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Condvar, Mutex, MutexGuard};
-use posthouse_node::clock::now_ms;
-use posthouse_node::session::connections::ConnectionInfo;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::info::ConnectionInfo;
 use tracing::warn;
 
 /// Takeovers within [`TAKEOVERS_WITHIN_MS`] that indicate a duplicate client identifier.
@@ -230,8 +230,8 @@ impl Contest {
 
 #[cfg(test)]
 mod tests {
-    use posthouse_node::session::protocol::Protocol;
-    use posthouse_node::session::waker::Inbox;
+    use posthouse_vhosts::connection::protocol::Protocol;
+    use posthouse_vhosts::connection::waker::Inbox;
 
     use super::*;
 

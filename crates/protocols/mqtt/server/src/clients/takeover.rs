@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use posthouse_model::name::Name;
-use posthouse_node::cluster::nodes::ClientName;
 use posthouse_node::cluster::remote::mqtt_clients::{MqttClients, TakeMqttClients, TakeoverReport};
-use posthouse_node::session::positions::Positions;
-use posthouse_node::session::waker::{Pending, SessionWaker};
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::waker::{Pending, SessionWaker};
+use posthouse_vhosts::replication::nodes::ClientName;
+use posthouse_vhosts::vhost::VirtualHost;
 
 use crate::clients::{ClientKey, Takeovers};
 use crate::shared::Mqtt;

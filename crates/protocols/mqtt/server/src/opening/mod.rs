@@ -22,12 +22,12 @@ use posthouse_mqtt::reason::Reason;
 use posthouse_net::protocol::{self, Opened, Opening};
 use posthouse_node::broker::declare::unique_name;
 use posthouse_node::mqtt::sessions;
-use posthouse_node::queue::mqtt_names::{SHARED, of_cluster, queue_name};
-use posthouse_node::session::connections::Terms;
 use posthouse_node::session::logins::Proof;
 use posthouse_node::session::logins::admission::{self, Admitted};
-use posthouse_node::session::protocol::Protocol;
 use posthouse_tls::peer::PeerNames;
+use posthouse_vhosts::connection::info::Terms;
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::queue::mqtt_names::{SHARED, of_cluster, queue_name};
 
 use crate::failure::Failure;
 use crate::opening::connect_bytes::{CONNECT_BYTES_MAX, ConnectBytes};

@@ -13,12 +13,12 @@ use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::ids::Seq;
 use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_model::text::long_keys;
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::queue::mqtt_names::{RETAINED, of_cluster};
 use posthouse_node::session::client::Client;
-use posthouse_node::session::positions::Positions;
-use posthouse_node::session::waker::SessionWaker;
 use posthouse_queue::admission::limits::Capacity;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::waker::SessionWaker;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::mqtt_names::{RETAINED, of_cluster};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 

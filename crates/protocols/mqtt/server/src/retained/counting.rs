@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use posthouse_model::sync::Mutex;
 use posthouse_node::session::client::Client;
-use posthouse_node::session::reply::Reply;
 use posthouse_queue::admission::limits::Capacity;
+use posthouse_vhosts::connection::reply::Reply;
 
 use crate::own_queue;
 use crate::retained::{Limits, READING, Retained, Topics, size};

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use posthouse_model::ids::Seq;
 use posthouse_mqtt::packet::Qos;
-use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::client::Client;
-use posthouse_node::session::positions::Positions;
 use posthouse_queue::admission::limits::Capacity;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::queue::handle::QueueHandle;
 
 use crate::retained::portion::Wanted;
 use crate::retained::{READING, RetainedBacklog};

@@ -22,11 +22,11 @@ use posthouse_model::sync::{Mutex, MutexGuard};
 use posthouse_model::text::topic_keys;
 use posthouse_mqtt::reason::Reason;
 use posthouse_node::broker::Broker;
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::queue::mqtt_names::RETAINED as QUEUE;
-use posthouse_node::queue::operations;
 use posthouse_node::session::client::Client;
 use posthouse_queue::admission::limits::Capacity;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::mqtt_names::RETAINED as QUEUE;
+use posthouse_vhosts::queue::operations;
 use tokio::sync::Semaphore;
 use tracing::warn;
 

@@ -11,14 +11,14 @@ use posthouse_model::sync::Mutex;
 use posthouse_model::text::{temporary_topics, topic_keys};
 use posthouse_mqtt::topic;
 use posthouse_node::broker::Broker;
-use posthouse_node::clock::now_ms;
 use posthouse_node::publish::publishing::{Destination, Message, Publishing};
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::queue::walk::walk;
 use posthouse_node::session::client::Client;
-use posthouse_node::session::positions::Positions;
 use posthouse_queue::admission::limits::Capacity;
 use posthouse_queue::queue::browse::Which;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::walk::walk;
 use tracing::warn;
 
 use crate::own_queue::TRIES_MAX;

@@ -12,13 +12,13 @@ use posthouse_model::sync::Mutex;
 use posthouse_model::text::{long_keys, topic_keys};
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::DeleteIf;
-use posthouse_node::clock::now_ms;
 use posthouse_node::publish::publishing::{Destination, Message, Publishing};
-use posthouse_node::queue::mqtt_names::{RETAINED, of_cluster};
-use posthouse_node::queue::operations;
 use posthouse_node::session::client::Client;
-use posthouse_node::session::positions::Positions;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::queue::mqtt_names::{RETAINED, of_cluster};
+use posthouse_vhosts::queue::operations;
+use posthouse_vhosts::vhost::VirtualHost;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::warn;
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 use posthouse_model::ids::Seq;
 use posthouse_mqtt::topic;
 use posthouse_node::broker::retained_topics::{COUNTED_MAX, RetainedTopics, TopicRow, Which};
-use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::client::Client;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::VirtualHost;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 

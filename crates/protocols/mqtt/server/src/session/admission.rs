@@ -8,10 +8,10 @@ use std::sync::Arc;
 use posthouse_model::ids::QueueId;
 use posthouse_mqtt::packet::{Packet, Publish, Qos};
 use posthouse_mqtt::property::Property;
-use posthouse_node::queue::mqtt_names::SHARED;
-use posthouse_node::session::positions::Positions;
-use posthouse_node::session::reply::Reply;
 use posthouse_queue::admission::limits::Capacity;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::queue::mqtt_names::SHARED;
 
 use crate::headers::Headers;
 use crate::retained::Retained;

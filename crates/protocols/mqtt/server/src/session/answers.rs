@@ -7,10 +7,11 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::support::rare::Rare;
 use posthouse_mqtt::packet::{Kind, Version, write_ack};
 use posthouse_mqtt::reason::Reason;
-use posthouse_node::clock::now_ms;
-use posthouse_node::publish::{Origin, publishing};
-use posthouse_node::session::positions::Positions;
-use posthouse_node::vhost::activity::Counted;
+use posthouse_node::publish::publishing;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::sender::Origin;
+use posthouse_vhosts::vhost::activity::Counted;
 use tracing::warn;
 
 use crate::session::Session;

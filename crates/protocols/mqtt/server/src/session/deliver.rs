@@ -16,19 +16,17 @@ use posthouse_mqtt::session::in_flight::InFlight;
 use posthouse_mqtt::session::subscriptions::Subscriptions;
 use posthouse_mqtt::topic;
 use posthouse_net::outbox::{BY_REFERENCE_BYTES, Outbox};
-use posthouse_node::clock::now_ms;
-use posthouse_node::queue::mqtt_names::QOS_2_SENT;
-use posthouse_node::session::connections::ConnectionInfo;
 use posthouse_queue::delivery::run::Run;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::info::ConnectionInfo;
+use posthouse_vhosts::queue::mqtt_names::QOS_2_SENT;
 
 use crate::counts::Counts;
 use crate::failure::Failure;
 use crate::headers::Retain;
 use crate::headers::received::Reader;
 use crate::session::consumers::{Consumer, Feed, Source};
-use crate::session::exactly_once;
-use crate::session::named_queues;
-use crate::session::{Session, Stage};
+use crate::session::{Session, Stage, exactly_once, named_queues};
 use crate::trace::{self, ShownPublish};
 
 /// Most bytes that a topic alias adds to a packet, which may need longer lengths then.

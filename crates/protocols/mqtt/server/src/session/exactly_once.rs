@@ -18,14 +18,14 @@ use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::message::record::Record;
 use posthouse_mqtt::packet::Kind;
 use posthouse_mqtt::reason::Reason;
-use posthouse_node::publish::Origin;
 use posthouse_node::publish::publishing::{Destination, Message};
-use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::consuming::Got;
 use posthouse_node::session::consuming::deliveries::Deliveries;
 use posthouse_node::session::consuming::settling::Verdict;
-use posthouse_node::session::positions::Positions;
 use posthouse_queue::delivery::run::Run;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::sender::Origin;
+use posthouse_vhosts::queue::handle::QueueHandle;
 
 use crate::failure::Failure;
 use crate::headers::PACKET_ID;

@@ -13,9 +13,9 @@ use posthouse_mqtt::packet::SubscribeOptions;
 use posthouse_mqtt::session::subscriptions::{Subscription, Terms};
 use posthouse_mqtt::topic::Shared;
 use posthouse_node::broker::declare::QueueDeclaration;
-use posthouse_node::queue::mqtt_names::{self, QUEUE_PREFIX};
 use posthouse_node::session::permissions::ReadableQueue;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
+use posthouse_vhosts::queue::mqtt_names::{self, QUEUE_PREFIX};
 
 use crate::failure::Failure;
 use crate::session::Session;

@@ -10,8 +10,8 @@ use posthouse_mqtt::packet::{Qos, SubscribeOptions};
 use posthouse_mqtt::property::PropertyWriter;
 use posthouse_mqtt::reason::Reason;
 use posthouse_mqtt::session::subscriptions::{Subscription as Wanted, Terms};
-use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::consuming::{Others, Subscription};
+use posthouse_vhosts::queue::role::QueueRole;
 
 use crate::failure::Failure;
 use crate::headers::TO_QUEUE as QUEUE;

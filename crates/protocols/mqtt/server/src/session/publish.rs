@@ -15,21 +15,19 @@ use posthouse_mqtt::packet::{Kind, Publish, PublishHead, Qos, Version};
 use posthouse_mqtt::property::{Property, Value};
 use posthouse_mqtt::reason::Reason;
 use posthouse_mqtt::session::aliases::ReceivedAliases;
-use posthouse_node::clock::now_ms;
 use posthouse_node::publish::publishing::{Destination, Message, Outcome, Publishing, RouteId, Source};
-use posthouse_node::queue::role::QueueRole;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::vhost::REPLY_QUEUE_PREFIX;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::queue::role::QueueRole;
+use posthouse_vhosts::vhost::REPLY_QUEUE_PREFIX;
 use tracing::{debug, warn};
 
 use crate::failure::Failure;
 use crate::headers::{About, Headers, Retain};
 use crate::retained::Retained;
-use crate::session::Session;
 use crate::session::answers::Logged;
-use crate::session::audit;
-use crate::session::named_queues;
+use crate::session::{Session, audit, named_queues};
 use crate::shared::Mqtt;
 
 /// Topics that are the broker's own.

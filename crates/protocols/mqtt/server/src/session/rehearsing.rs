@@ -5,9 +5,9 @@ use std::ops::ControlFlow;
 use posthouse_model::text::{long_keys, topic_keys};
 use posthouse_mqtt::packet::{Kind, Packet, Publish, Qos};
 use posthouse_mqtt::property::Property;
-use posthouse_node::queue::mqtt_names::{self, QUEUE_PREFIX, SHARED};
 use posthouse_node::session::permissions::Operation;
 use posthouse_queue::topology::DestinationName;
+use posthouse_vhosts::queue::mqtt_names::{self, QUEUE_PREFIX, SHARED};
 
 use crate::failure::Failure;
 use crate::session::Session;

@@ -16,11 +16,11 @@ use posthouse_mqtt::property::Property;
 use posthouse_mqtt::reason::Reason;
 use posthouse_mqtt::session::aliases::SentAliases;
 use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::queue::mqtt_names;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::session::positions::Positions;
 use posthouse_queue::topology::DestinationName;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::mqtt_names;
 use tracing::info;
 
 use crate::failure::Failure;

@@ -4,7 +4,7 @@
 use posthouse_model::errors::BrokerError;
 use posthouse_mqtt::packet::{Kind, write_sub_ack};
 use posthouse_mqtt::reason::Reason;
-use posthouse_node::session::reply::Reply;
+use posthouse_vhosts::connection::reply::Reply;
 
 use crate::failure::Failure;
 use crate::session::Session;

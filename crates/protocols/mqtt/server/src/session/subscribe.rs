@@ -13,11 +13,11 @@ use posthouse_mqtt::reason::Reason;
 use posthouse_mqtt::session::subscriptions::Subscription;
 use posthouse_mqtt::topic::{self, Shared};
 use posthouse_node::mqtt::subscriptions::OPTIONS;
-use posthouse_node::queue::handle::QueueHandle;
-use posthouse_node::queue::mqtt_names::{QUEUE_PREFIX, SHARED, is_for_qos_0};
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::session::waker::Pending;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
+use posthouse_vhosts::connection::waker::Pending;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::mqtt_names::{QUEUE_PREFIX, SHARED, is_for_qos_0};
 use tracing::info;
 
 use crate::failure::Failure;

@@ -18,12 +18,12 @@ use posthouse_model::text::topic_keys;
 use posthouse_mqtt::packet::Qos;
 use posthouse_mqtt::property::Properties;
 use posthouse_mqtt::topic;
-use posthouse_node::clock::now_ms;
 use posthouse_node::publish::publishing::{Destination, Message, Publishing};
-use posthouse_node::queue::handle::QueueHandle;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::connections::bridges::BridgeInfo;
-use posthouse_node::vhost::VirtualHost;
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::vhost::VirtualHost;
 
 use crate::clients::rounds::Rounds;
 use crate::headers::{About, Headers, Retain};

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use posthouse_node::cluster::requests::relay::Command;
-use posthouse_node::session::positions::Positions;
-use posthouse_node::session::waker::{Pending, SessionWaker};
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::waker::{Pending, SessionWaker};
 use serde::{Deserialize, Serialize};
 
 use crate::shared::Mqtt;

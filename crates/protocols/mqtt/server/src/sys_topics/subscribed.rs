@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use posthouse_mqtt::packet::Qos;
-use posthouse_node::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::handle::QueueHandle;
 
 use crate::headers::Retain;
 use crate::session::Session;

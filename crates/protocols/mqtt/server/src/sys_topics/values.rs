@@ -2,11 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
-use posthouse_node::monitoring::statistics::{QueueStats, Sample};
-use posthouse_node::mqtt::sessions::stored;
-use posthouse_node::queue::mqtt_names::{QUEUE_PREFIX, SHARED, is_session};
-use posthouse_node::session::protocol::Protocol;
-use posthouse_node::vhost::activity::Counted;
+use posthouse_statistics::mqtt::stored;
+use posthouse_statistics::{QueueStats, Sample};
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::queue::mqtt_names::{QUEUE_PREFIX, SHARED, is_session};
+use posthouse_vhosts::vhost::activity::Counted;
 
 use crate::shared::Mqtt;
 
@@ -62,7 +62,7 @@ pub(crate) struct History {
 impl History {
     /// Reads all values, `seconds` after the last time.
     pub(crate) fn read(&mut self, mqtt: &Mqtt, uptime_s: u64, seconds: f64) -> Vec<Value> {
-        let sample = mqtt.broker.statistics().latest(&mqtt.broker);
+        let sample = mqtt.statistics.latest(&mqtt.broker);
         let mut counts = clients(mqtt, &sample);
         counts.extend(messages(mqtt, &sample));
         let find = |counts: &[(&str, u64)], name: &str| {

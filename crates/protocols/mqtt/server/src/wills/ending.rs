@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use posthouse_node::session::client::Client;
-use posthouse_node::session::positions::Positions;
+use posthouse_vhosts::connection::positions::Positions;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::warn;

@@ -2,10 +2,10 @@
 
 use posthouse_model::ids::Seq;
 use posthouse_node::cluster::remote::mqtt_clients::TakeoverReport;
-use posthouse_node::queue::mqtt_names::{WILLS, of_cluster};
-use posthouse_node::queue::walk::walk;
-use posthouse_node::vhost::VirtualHost;
 use posthouse_queue::queue::browse::Which;
+use posthouse_vhosts::queue::mqtt_names::{WILLS, of_cluster};
+use posthouse_vhosts::queue::walk::walk;
+use posthouse_vhosts::vhost::VirtualHost;
 use tracing::warn;
 
 use crate::clients::ClientKey;

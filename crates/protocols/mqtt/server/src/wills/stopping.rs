@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use posthouse_node::cluster::requests::relay::Command;
-use posthouse_node::queue::mqtt_names::{WILLS, of_cluster};
+use posthouse_vhosts::queue::mqtt_names::{WILLS, of_cluster};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};

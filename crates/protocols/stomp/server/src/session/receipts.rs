@@ -4,13 +4,13 @@
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 
-use posthouse_node::publish::Origin;
 use posthouse_node::publish::confirms::Confirms;
 use posthouse_node::publish::publishing::Answers;
-use posthouse_node::session::positions::Positions;
-use posthouse_node::vhost::activity::Counted;
 use posthouse_stomp::error::StompError;
 use posthouse_stomp::write;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::sender::Origin;
+use posthouse_vhosts::vhost::activity::Counted;
 
 use super::Session;
 use crate::failure::Failure;

@@ -96,9 +96,8 @@ impl Session {
         let source =
             Source { origin: (CHANNEL, self.receipts.next_number()), is_answered: true, reply_queue: None };
         // It is not mandatory, so it is never returned.
-        let _ = self
-            .published
-            .count(publishing, |it| it.publish(client, route, message, source))
+        let _ = publishing
+            .counted(&mut self.published, |it| it.publish(client, route, message, source))
             .inspect_err(deny)?;
         for other in others {
             let destination = Destination::read(other)?;

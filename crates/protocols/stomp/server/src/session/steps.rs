@@ -8,11 +8,11 @@ use posthouse_model::field::FieldTable;
 use posthouse_node::broker::declare::DeleteIf;
 use posthouse_node::session::defining::{Defined, Defining, Request};
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::session::positions::Positions;
-use posthouse_node::session::reply::Reply;
-use posthouse_node::vhost::subscription_topics::Topic;
 use posthouse_queue::topology::BindingRecord;
 use posthouse_stomp::frame::Frame;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::vhost::subscription_topics::Topic;
 
 use super::receipts::Of;
 use super::subscribing::{NewConsumer, Temporary};

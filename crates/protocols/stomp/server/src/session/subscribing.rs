@@ -8,7 +8,6 @@ use posthouse_node::session::consuming::{Others, Subscription};
 use posthouse_node::session::defining::{Defining, Request};
 use posthouse_node::session::exclusive::FreeingNames;
 use posthouse_node::session::made_by_use::topic_binding;
-use posthouse_node::session::reply::Reply;
 use posthouse_node::session::subscriptions::arguments_for;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 use posthouse_stomp::destination::Destination;
@@ -16,6 +15,7 @@ use posthouse_stomp::error::{StompError, quoted, single_quoted};
 use posthouse_stomp::frame::Frame;
 use posthouse_stomp::message::MessageWriter;
 use posthouse_stomp::subscribe::{AckMode, Identity, Origin, QueueTerms, Subscribe, Subscriber, Unsubscribe};
+use posthouse_vhosts::connection::reply::Reply;
 
 use super::steps::{Pending, Step};
 use super::{Handled, Session};

@@ -6,10 +6,10 @@ use posthouse_model::name::Name;
 use posthouse_node::publish::publishing::{Destination, Message, Source};
 use posthouse_node::session::consuming::deliveries::Deliveries;
 use posthouse_node::session::consuming::unacked::Outstanding;
-use posthouse_node::session::positions::Positions;
 use posthouse_node::session::transaction::{CommitError, Committed, Committer, Transaction};
 use posthouse_stomp::error::{StompError, quoted};
 use posthouse_stomp::frame::Frame;
+use posthouse_vhosts::connection::positions::Positions;
 
 use super::receipts::Of;
 use super::{CHANNEL, Session};

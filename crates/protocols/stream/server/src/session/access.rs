@@ -10,11 +10,11 @@ use posthouse_node::session::client::Client;
 use posthouse_node::session::logins::Proof;
 use posthouse_node::session::logins::verifying::log_in;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::session::reply::Reply;
-use posthouse_node::topics::super_streams;
 use posthouse_stream::Code;
 use posthouse_stream::request::{Command, CreateSuperStream, Request, Subscribe};
 use posthouse_stream::response::Response;
+use posthouse_topics::super_streams;
+use posthouse_vhosts::connection::reply::Reply;
 
 use super::Session;
 use super::requests::{Outcome, Work};

@@ -3,13 +3,13 @@
 use posthouse_model::args::QUEUE_TYPE;
 use posthouse_model::field::FieldValue;
 use posthouse_node::broker::declare::{DeleteIf, QueueDeclaration};
-use posthouse_node::monitoring::events;
+use posthouse_node::log::leftovers::Reuse;
 use posthouse_node::session::defining::{Defining, Request};
-use posthouse_node::topics::leftovers::Reuse;
-use posthouse_node::topics::super_streams::{self, Partition, SuperStream};
 use posthouse_stream::request::CreateSuperStream;
 use posthouse_stream::response::Response;
 use posthouse_stream::{Code, arguments};
+use posthouse_topics::super_streams::{self, Partition, SuperStream};
+use posthouse_vhosts::monitoring::events;
 
 use super::Session;
 use super::requests::Work;

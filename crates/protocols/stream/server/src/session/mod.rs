@@ -17,21 +17,21 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use posthouse_net::outbox::{Outbox, STOP_READING_BYTES};
 use posthouse_net::protocol::{self, FinalOutput};
-use posthouse_node::clock::now_ms;
 use posthouse_node::log::{Log, LogError, LogResult};
 use posthouse_node::monitoring::tally::LogRateLimiter;
 use posthouse_node::publish::lazy::LazyPublishing;
-use posthouse_node::session::channel_counts::ChannelCounts;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::connections::Place;
 use posthouse_node::session::permissions::Readable;
-use posthouse_node::session::positions::Positions;
-use posthouse_node::session::reply::Reply;
-use posthouse_node::session::waker::Inbox;
 use posthouse_stream::entry::Converter;
 use posthouse_stream::request::{Call, Command};
 use posthouse_stream::wire::Frame;
 use posthouse_stream::{Code, response};
+use posthouse_vhosts::clock::now_ms;
+use posthouse_vhosts::connection::channel_counts::ChannelCounts;
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::connection::waker::Inbox;
 use tracing::warn;
 
 use super::opening::Agreed;

@@ -7,11 +7,11 @@ use posthouse_model::compatibility::Compatibility;
 use posthouse_node::broker::advertised::NodeAddress;
 use posthouse_node::log::{Ends, Leader, Log};
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::session::reply::Reply;
-use posthouse_node::topics::until_arrived;
 use posthouse_stream::Code;
 use posthouse_stream::arguments::check_name;
 use posthouse_stream::response::{Node, Response};
+use posthouse_topics::until_arrived;
+use posthouse_vhosts::connection::reply::Reply;
 use tokio::time::{Instant, sleep};
 
 use super::Session;

@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use posthouse_model::field::{FieldTable, FieldValue};
-use posthouse_node::session::stream_reports::{PublisherReport, StreamReport, SubscriptionReport};
-use posthouse_node::session::survey::{ChannelReport, ConsumerReport, SessionReport};
 use posthouse_queue::delivery::single_active::Activity;
+use posthouse_vhosts::connection::reports::{ChannelReport, ConsumerReport, SessionReport};
+use posthouse_vhosts::connection::stream_reports::{PublisherReport, StreamReport, SubscriptionReport};
 
 use super::Session;
 use super::subscriptions::{State, Subscription};

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use posthouse_auth::authorities::Identity;
 use posthouse_node::session::defining::{self, Defining};
 use posthouse_node::session::exclusive::ExclusiveQueues;
-use posthouse_node::session::positions::Positions;
-use posthouse_node::session::reply::Reply;
 use posthouse_stream::request::{Call, Request};
 use posthouse_stream::response::Response;
 use posthouse_stream::{Code, key};
+use posthouse_vhosts::connection::positions::Positions;
+use posthouse_vhosts::connection::reply::Reply;
 
 use super::Session;
 use crate::refusal::Refusal;

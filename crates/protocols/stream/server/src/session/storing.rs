@@ -4,10 +4,10 @@ use posthouse_model::message::pack::Pack;
 use posthouse_model::message::props::HeaderView;
 use posthouse_node::log::{Batch, Log};
 use posthouse_node::publish::publishing::Message;
-use posthouse_node::queue::packing::{codec_of, may_pack};
 use posthouse_node::session::client::Client;
 use posthouse_stream::packer::{Packer, Sink};
 use posthouse_stream::publish::Entry;
+use posthouse_vhosts::queue::packing::{codec_of, may_pack};
 
 use crate::refusal::Refusal;
 

@@ -6,8 +6,6 @@ use std::sync::atomic::Ordering;
 use posthouse_model::args::streams::StreamOffset;
 use posthouse_model::compatibility::Compatibility;
 use posthouse_node::log::{ReadOptions, Reader, Watch};
-use posthouse_node::session::reply::Reply;
-use posthouse_node::session::waker::ConsumerWaker;
 use posthouse_queue::delivery::run::Run;
 use posthouse_queue::stream::PackTerms;
 use posthouse_queue::stream::filter::Filter;
@@ -18,6 +16,8 @@ use posthouse_stream::credit::Credit;
 use posthouse_stream::group::Turn;
 use posthouse_stream::request::Subscribe;
 use posthouse_stream::response::{self, Response};
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::connection::waker::ConsumerWaker;
 
 use super::requests::Work;
 use super::{Session, WATCH_SLOT};

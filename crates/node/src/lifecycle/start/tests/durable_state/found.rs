@@ -79,7 +79,7 @@ impl Found {
                 found.notes = notes.map(|(name, value)| (name.into(), value.to_le_bytes().into())).collect();
             }
         }
-        for state in machine.states(id, Lsn::MAX, crate::clock::now_ms()) {
+        for state in machine.states(id, Lsn::MAX, posthouse_vhosts::clock::now_ms()) {
             found.next.insert(state.id, state.next_seq);
             for (seq, message) in &mut found.messages {
                 let covers = |first: Seq, last: Seq| (first..=last).contains(seq);

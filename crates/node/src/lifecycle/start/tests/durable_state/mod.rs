@@ -17,14 +17,14 @@ use posthouse_queue::delivery::run::{Limits, TakeEnd};
 use posthouse_queue::durable::{self, DurableQueue};
 use posthouse_queue::removal::removed::Reason;
 use posthouse_storage::wal::{Enqueue, LogRecord, Payload, Stage, verify};
+use posthouse_vhosts::connection::waker::ConsumerWaker;
+use posthouse_vhosts::queue::handle::Machine;
+use posthouse_vhosts::queue::segments::SegmentsOfQueue;
+use posthouse_vhosts::queue::streams::{self, Outcome};
 use proptest::prelude::*;
 
 use crate::actions::messages::relocate::{self, Action, Request};
-use crate::lifecycle::start::restore::SegmentsOfQueue;
 use crate::lifecycle::start::tests::*;
-use crate::queue::handle::Machine;
-use crate::queue::streams::{self, Outcome};
-use crate::session::waker::ConsumerWaker;
 use found::Found;
 
 /// The log has everything from the beginning, unless a checkpoint is asked for.
@@ -241,7 +241,7 @@ impl World {
         let mut publisher = Publisher::new(self.node.broker.clone(), self.node.waker.clone());
         let find = |id| queues.iter().find(|queue| queue.id == id).cloned();
         let slot = publisher.slot(&ids, find).unwrap();
-        publisher.received_ms = crate::clock::now_ms();
+        publisher.received_ms = posthouse_vhosts::clock::now_ms();
         let persistent =
             kind.is_multiple_of(2) || queues.iter().any(|queue| &*queue.definition.name != MIXED);
         for kind in (0..count).map(|nth| kind.rotate_right(5 * nth as u32)) {
@@ -290,7 +290,7 @@ impl World {
 
     fn publish_later(&mut self, count: u64, is_due: bool) {
         let mut publisher = Publisher::new(self.node.broker.clone(), self.node.waker.clone());
-        publisher.received_ms = crate::clock::now_ms();
+        publisher.received_ms = posthouse_vhosts::clock::now_ms();
         let due_ms = publisher.received_ms + if is_due { 1 } else { HOUR_MS };
         let vhost = self.node.broker.vhost("/").unwrap();
         for _ in 0..count {
@@ -392,10 +392,10 @@ impl World {
             if let Some(machine) = state.machine.queue() {
                 machine.finish_moves(durable);
             }
-            let is_schedule = &*queue.definition.name == crate::transfer::schedule::QUEUE_NAME;
+            let is_schedule = &*queue.definition.name == posthouse_vhosts::schedule::QUEUE_NAME;
             state.machine.moving() > 0
                 || is_schedule && {
-                    let soon_ms = crate::clock::now_ms() + HOUR_MS / 2;
+                    let soon_ms = posthouse_vhosts::clock::now_ms() + HOUR_MS / 2;
                     let found = Found::of(queue.id, &mut state.machine, self.node.broker.segments().unwrap());
                     found.messages.values().any(|message| message.received_ms < soon_ms)
                 }
@@ -429,11 +429,12 @@ impl World {
             let found = states.remove(&queue.id).unwrap_or_default();
             if let Some(mut follower) = followers.remove(&queue.id) {
                 follower.set_settings(settings.clone());
-                follower.lead(&mut segments, crate::clock::now_ms());
+                follower.lead(&mut segments, posthouse_vhosts::clock::now_ms());
                 let found = Found::of(queue.id, &mut follower, store.segments());
                 assert_eq!(found, live, "{name}: a follower, and the live queue");
             }
-            let restored = durable::restore(kind, settings, found, &mut segments, crate::clock::now_ms());
+            let restored =
+                durable::restore(kind, settings, found, &mut segments, posthouse_vhosts::clock::now_ms());
             assert_eq!((restored.unknown_notes, restored.corrections.len()), (0, 0), "{name}");
             let mut machine: Machine = restored.machine;
             let mut found = Found::of(queue.id, &mut machine, store.segments());

@@ -36,7 +36,7 @@ fn toured() -> World {
 fn log_replay_reproduces_every_kind_of_durable_state() {
     let all = toured().compare();
     let has = |name: &str, wanted: fn(&Message) -> bool| all[name].messages.values().any(wanted);
-    for name in queues().into_iter().map(|(name, _)| name).chain([crate::transfer::schedule::QUEUE_NAME]) {
+    for name in queues().into_iter().map(|(name, _)| name).chain([posthouse_vhosts::schedule::QUEUE_NAME]) {
         assert!(!all[name].messages.is_empty(), "{name}");
     }
     assert!(has("quorum", |message| message.attempts.failed > 0));

@@ -14,14 +14,14 @@ use posthouse_net::listen::task_bytes;
 use posthouse_net::protocol::Session as _;
 use posthouse_node::broker::Broker;
 use posthouse_node::session::client::Client;
-use posthouse_node::session::connections::ConnectionInfo;
-use posthouse_node::session::protocol::Protocol;
-use posthouse_node::session::waker::Inbox;
+use posthouse_node::test_broker::broker;
+use posthouse_vhosts::connection::info::ConnectionInfo;
+use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::connection::waker::Inbox;
 
 use super::{Deferred, DeferredGet, Failure, Peer, Session};
 use crate::channel::Channel;
 use crate::handshake::Handshake;
-use posthouse_node::test_broker::broker;
 
 const FRAME_MAX: u32 = 131_072;
 

@@ -12,9 +12,9 @@ use posthouse_kafka::ErrorCode;
 use posthouse_model::field::FieldTable;
 use posthouse_node::log::Log;
 use posthouse_node::session::permissions::Readable;
-use posthouse_node::session::reply::Reply;
-use posthouse_node::session::survey::ConsumerReport;
-use posthouse_node::session::waker::SessionWaker;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::connection::reports::ConsumerReport;
+use posthouse_vhosts::connection::waker::SessionWaker;
 use slab::Slab;
 
 use super::FetchSession;

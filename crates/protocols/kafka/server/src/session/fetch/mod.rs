@@ -16,9 +16,9 @@ use posthouse_kafka::convert::Outgoing;
 use posthouse_kafka::header::SIZE_BYTES;
 use posthouse_kafka::{ErrorCode, Reader, Writer};
 use posthouse_net::outbox::Outbox;
-use posthouse_node::memory::Purpose;
 use posthouse_node::session::client::Client;
-use posthouse_node::session::reply::Reply;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::memory::Purpose;
 
 use crate::context::{Context, Halt};
 use batches::Body;

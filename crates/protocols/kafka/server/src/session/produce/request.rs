@@ -5,7 +5,7 @@ use posthouse_kafka::transactions::Producer;
 use posthouse_kafka::{ErrorCode, Reader, Uuid};
 use posthouse_node::log::Appendable;
 use posthouse_node::session::permissions::Operation;
-use posthouse_node::topics::is_internal;
+use posthouse_topics::is_internal;
 
 use crate::context::{Context, Halt};
 use crate::coordinator::Claim;

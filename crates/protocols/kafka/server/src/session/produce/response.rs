@@ -7,10 +7,10 @@ use posthouse_kafka::batch::Refusal;
 use posthouse_kafka::{ErrorCode, Writer};
 use posthouse_model::ids::Seq;
 use posthouse_model::sync::Mutex;
-use posthouse_node::clock::uptime_ms;
 use posthouse_node::log::LogResult;
-use posthouse_node::memory::Charge;
-use posthouse_node::session::reply::Reply;
+use posthouse_vhosts::clock::uptime_ms;
+use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::memory::Charge;
 
 use super::gaps::Gaps;
 use super::request::Topic;

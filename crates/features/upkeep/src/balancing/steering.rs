@@ -1,0 +1,136 @@
+//! What the leader of the definitions does about the placement. Only its timers are its own, so the next leader
+//! continues where it has stopped.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use posthouse_cluster::features::Feature;
+use posthouse_cluster::placement::{Goal, Layout, Move, Placement, Usage};
+use posthouse_model::compatibility::Compatibility;
+use posthouse_model::fail_points;
+use posthouse_node::broker::Broker;
+use posthouse_vhosts::replication::nodes::NodeNumber;
+use tracing::{info, warn};
+
+use super::Parts;
+
+/// Nodes are often added one after the other. Data that moved to the first at once would move again to the next.
+pub(super) const JOIN_PAUSE: Duration = Duration::from_secs(300);
+
+/// How often moves that cannot begin are looked at again.
+const RETRY_PAUSE: Duration = Duration::from_secs(3);
+
+/// How long a new layout waits for the report of a node that is connected.
+const REPORT_TIME: Duration = Duration::from_secs(3);
+
+/// The state of one node's steering.
+#[derive(Clone, Copy)]
+pub struct Steering {
+    /// `cluster.replace_after`; zero for never.
+    replace_after: Duration,
+    /// When this node saw the last join or return; `None` without [`Goal::Join`].
+    joined_at: Option<Instant>,
+    surveyed_at: Option<Instant>,
+    /// Since when a new layout has waited for reports.
+    waits_since: Option<Instant>,
+}
+
+impl Steering {
+    /// Takes `cluster.replace_after`.
+    pub fn new(replace_after: Duration) -> Self {
+        Self { replace_after, joined_at: None, surveyed_at: None, waits_since: None }
+    }
+
+    /// Whether [`Self::turn`] has something to do although the layout is the same. Does not block.
+    pub fn is_due(&mut self, broker: &Arc<Broker>, placement: &Placement) -> bool {
+        let has_joins = placement.work.goals.contains(&Goal::Join);
+        self.joined_at = has_joins.then(|| self.joined_at.unwrap_or_else(Instant::now));
+        Parts::of(broker).filter(|parts| parts.definitions.is_committed_to(Feature::Balancing)).is_some_and(
+            |parts| {
+                !self.overdue(&parts, placement).is_empty()
+                    || !returned(&parts, placement).is_empty()
+                    || !placement.work.moves.is_empty() && !parts.finish(&mut placement.clone()).is_empty()
+                    || self.surveyed_at.is_none_or(|at| at.elapsed() > RETRY_PAUSE) && placement.may_advance()
+            },
+        )
+    }
+
+    /// Brings the placement up to date with a layout and with the progress of its moves. Blocks. A change that finds no
+    /// majority, or that another one precedes, is left to the next turn.
+    pub fn turn(&mut self, broker: &Arc<Broker>, layout: Layout) {
+        let Some(parts) = Parts::of(broker) else { return };
+        // Nodes of release 0.3 report no sizes and know no goals.
+        let is_upgraded = parts.definitions.is_committed_to(Feature::Balancing);
+        let usage = if is_upgraded { parts.survey().usage } else { Usage::default() };
+        self.surveyed_at = Some(Instant::now());
+        let present = parts.definitions.placement().unwrap_or_default();
+        let mut next = present.clone();
+        let done = parts.finish(&mut next);
+        if layout != present.layout {
+            let since = self.waits_since.get_or_insert_with(Instant::now);
+            if since.elapsed() < REPORT_TIME && usage.silent.iter().any(|node| parts.is_online(*node)) {
+                return;
+            }
+            let (nodes, replicas) = (layout.zones.len(), layout.replicas);
+            info!(nodes, replicas = replicas.unwrap_or(nodes), "placing replicas");
+            next = next.adapt(layout, &usage);
+        }
+        self.waits_since = None;
+        if is_upgraded {
+            self.follow_nodes(&parts, &present, &mut next, &usage);
+            let moves_at_once = broker.compatibility() == Compatibility::V0_3;
+            next.advance(
+                &usage,
+                moves_at_once || self.joined_at.is_some_and(|at| at.elapsed() >= JOIN_PAUSE),
+            );
+        }
+        if !done.is_empty() {
+            fail_points::reach("placement.copied");
+        }
+        if next != present && parts.definitions.put_placement(next.clone()).unwrap_or(false) {
+            for &Move { group, from, to, .. } in &done {
+                info!(group, from = parts.name(from), to = parts.name(to), "replica moved");
+            }
+            if next.work.moves.iter().any(|it| it.begun_with.is_some() && !present.work.moves.contains(it)) {
+                fail_points::reach("placement.begun");
+            }
+        }
+    }
+
+    /// Sets the goals for nodes that have joined, have been absent for too long, or are back.
+    fn follow_nodes(&mut self, parts: &Parts<'_>, present: &Placement, next: &mut Placement, usage: &Usage) {
+        for node in self.overdue(parts, next) {
+            warn!(
+                node = parts.name(node),
+                "node is absent for cluster.replace_after: others take what replicas they can"
+            );
+            fail_points::reach("placement.replacing");
+            next.pursue(Goal::Replace(node), usage);
+        }
+        let (known, returned) = (&present.layout.zones, returned(parts, next));
+        returned.iter().for_each(|goal| next.cancel(*goal, usage));
+        let has_grown = !known.is_empty() && next.layout.zones.keys().any(|node| !known.contains_key(node));
+        if has_grown || !returned.is_empty() {
+            self.joined_at = Some(Instant::now());
+            next.pursue(Goal::Join, usage);
+        }
+    }
+
+    /// The nodes whose replacement is to begin.
+    fn overdue(&self, parts: &Parts<'_>, placement: &Placement) -> Vec<u64> {
+        let absence = |node| parts.broker.absences.get()?.time_of(NodeNumber(parts.nodes.number_of(node)?));
+        let is_overdue = |&node: &u64| {
+            absence(node).is_some_and(|time| !self.replace_after.is_zero() && time >= self.replace_after)
+                && !parts.is_online(node)
+                && ![Goal::Replace(node), Goal::Keep(node)].iter().any(|it| placement.work.goals.contains(it))
+        };
+        placement.layout.zones.keys().copied().filter(is_overdue).collect()
+    }
+}
+
+/// The goals that end because their absent nodes are back.
+fn returned(parts: &Parts<'_>, placement: &Placement) -> Vec<Goal> {
+    let is_back =
+        |goal: &Goal| matches!(*goal, Goal::Replace(node) | Goal::Keep(node) if parts.is_online(node));
+    placement.work.goals.iter().copied().filter(is_back).collect()
+}

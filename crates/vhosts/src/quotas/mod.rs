@@ -1,0 +1,4 @@
+//! The accounts that publishers are charged to.
+
+pub mod account;
+mod shares;

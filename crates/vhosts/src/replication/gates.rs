@@ -1,0 +1,247 @@
+//! The changes of each replication group that are not applied yet, gathered into entries.
+//!
+//! An entry with only settlements would make the next message of a publisher that waits for each confirm wait for two
+//! commits. So after an entry with messages, the next one *lingers* for a moment unless it has messages too.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use posthouse_model::ids::Lsn;
+use posthouse_storage::wal::{EntryBuffer, Originals, Stage};
+
+use crate::connection::waker::SessionWaker;
+use crate::replication::ids::GroupId;
+
+/// How long an entry lingers: enough for a publisher in the same network to answer its confirm.
+const LINGER_TIME: Duration = Duration::from_millis(1);
+
+/// A proposal takes no more entries once it has this many bytes.
+const PROPOSAL_BYTES: u64 = 4 << 20;
+
+/// The changes that are not applied yet, and the sessions that wait for them.
+#[derive(Default)]
+pub(super) struct Gates {
+    /// Whether others lead the groups that have no gate. A node may learn of a queue before it learns of its group.
+    pub(super) follows_unknown: bool,
+    /// How often this node has begun to lead a group.
+    pub(super) leaderships: u64,
+    pub(super) by_group: BTreeMap<u16, Gate>,
+    /// By position and address, so that a repeated request takes no room.
+    pub(super) sessions: BTreeMap<(Lsn, usize), Arc<SessionWaker>>,
+    /// The threads that wait. A notification is a system call even without any.
+    pub(super) blocked: usize,
+}
+
+/// Changes of one group that are not applied yet, the oldest first: proposed entries, closed ones, and the open one.
+#[derive(Default)]
+pub(super) struct Gate {
+    /// Another node decides on the group's changes: none are recorded here.
+    pub(super) follows: bool,
+    /// The term in which this node leads a group that several nodes have.
+    pub(super) term: u32,
+    /// See [`Leadership`](super::groups::Leadership).
+    pub(super) leadership: u64,
+    /// The messages that are moved out of the group in this leadership.
+    pub(super) moves: Moves,
+    /// Keeps the entry open, because a batch must be in a single entry.
+    pub(super) is_held: bool,
+    /// The same for a commit, which may be recorded while a batch is.
+    pub(super) is_whole: bool,
+    /// Entries begun, and entries applied.
+    pub(super) begun: u64,
+    pub(super) applied: u64,
+    pub(super) proposed: VecDeque<Proposed>,
+    pub(super) closed: VecDeque<(Proposed, Bytes)>,
+    open: EntryBuffer,
+    pub(super) open_bytes: u64,
+    /// Where the log was when the open entry got its first change.
+    open_since: Option<Lsn>,
+    /// Whether the open entry has a batch of messages.
+    has_batch: bool,
+    /// Until when the open entry waits for a batch. The thread of the group's shard ends that.
+    pub(super) lingers_until: Option<Instant>,
+}
+
+/// The moves out of a group's queues.
+#[derive(Default)]
+pub struct Moves {
+    /// Set while the leadership is about to be transferred.
+    pub are_stopped: bool,
+    /// Whether everything from before the stop is committed. Commands read this after the leadership has ended.
+    pub are_committed: Arc<AtomicBool>,
+    /// They wait until one of the queues is sealed.
+    pub await_seal: bool,
+    /// The position up to which the log must be durable before they are settled. Each open move has a reference.
+    pub until: Arc<AtomicU64>,
+}
+
+pub(super) struct Proposed {
+    /// Where the log was when the entry got its first change.
+    since: Lsn,
+    pub(super) bytes: u64,
+    has_batch: bool,
+    pub(super) originals: Originals,
+}
+
+impl Gates {
+    /// Adds those of the groups that are new, as led by other nodes.
+    pub(super) fn add_followers(&mut self, groups: impl Iterator<Item = u16>) {
+        for group in groups {
+            self.by_group.entry(group).or_insert_with(|| Gate::following(0));
+        }
+    }
+
+    /// Records changes for the next entry of a group; `position` is that of the log.
+    pub(super) fn record(&mut self, group: GroupId, position: Lsn, record: impl FnOnce(&mut Stage<'_>)) {
+        let follows = self.follows_unknown;
+        let gate = self.by_group.entry(group.get()).or_insert_with(|| Gate { follows, ..Gate::default() });
+        if gate.follows {
+            return;
+        }
+        let mut stage = gate.open.stage();
+        let before = stage.position();
+        record(&mut stage);
+        let bytes = stage.position() - before;
+        drop(stage);
+        if bytes > 0 {
+            gate.open_bytes += bytes;
+            gate.begun += u64::from(gate.open_since.is_none());
+            gate.open_since.get_or_insert(position);
+        }
+    }
+
+    /// Lets a group's open entry be closed, now that its batch is complete.
+    pub(super) fn end_batch(&mut self, group: GroupId) {
+        if let Some(gate) = self.by_group.get_mut(&group.get()) {
+            (gate.is_held, gate.has_batch, gate.lingers_until) = (false, true, None);
+        }
+    }
+}
+
+impl Gate {
+    /// The gate of a group that another node leads.
+    pub(super) fn following(begun: u64) -> Self {
+        Self { follows: true, begun, ..Self::default() }
+    }
+
+    /// The gate of a new leadership.
+    pub(super) fn leading(term: u32, leadership: u64, begun: u64) -> Self {
+        Self { term, leadership, begun, applied: begun, ..Self::default() }
+    }
+
+    /// Takes the entries to propose together, and adds the size of one that it closes to `closed_bytes`.
+    ///
+    /// There are none until the last proposal is applied. The group could refuse one proposal and accept the next, and
+    /// lanes would then count the refused batches as taken.
+    pub(super) fn next_proposal(&mut self, closed_bytes: &mut u64) -> Vec<Bytes> {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        if !self.proposed.is_empty() {
+            return entries;
+        }
+        while bytes < PROPOSAL_BYTES {
+            if self.closed.is_empty() && self.lingers_until.is_none() {
+                *closed_bytes += self.close();
+            }
+            let Some((entry, changes)) = self.closed.pop_front() else { break };
+            bytes += entry.bytes;
+            entries.push(changes);
+            self.proposed.push_back(entry);
+        }
+        entries
+    }
+
+    /// Records that the oldest proposed entry is applied. Returns its size.
+    pub(super) fn note_applied(&mut self, may_linger: bool) -> u64 {
+        let Some(entry) = self.proposed.pop_front() else { return 0 };
+        self.applied += 1;
+        let lingers = may_linger && entry.has_batch && !self.has_batch;
+        self.lingers_until = lingers.then(|| Instant::now() + LINGER_TIME);
+        entry.bytes
+    }
+
+    /// The position of the oldest proposal that is not applied.
+    pub(super) fn oldest(&self) -> Option<Lsn> {
+        let closed = || self.closed.front().map(|(entry, _)| entry.since);
+        self.proposed.front().map(|entry| entry.since).or_else(closed).or(self.open_since)
+    }
+
+    /// Closes the open entry if it has any changes. Returns its size.
+    pub(super) fn close(&mut self) -> u64 {
+        if self.is_held || self.is_whole || self.open_since.is_none() {
+            return 0;
+        }
+        let (Some((changes, originals)), Some(since)) = (self.open.take(), self.open_since.take()) else {
+            return 0;
+        };
+        let (bytes, has_batch) = (std::mem::take(&mut self.open_bytes), std::mem::take(&mut self.has_batch));
+        // Only the next proposal may be in memory twice.
+        let waiting: u64 = self.closed.iter().map(|(entry, _)| entry.bytes).sum();
+        let originals = if waiting + bytes <= PROPOSAL_BYTES { originals } else { Originals::default() };
+        self.closed.push_back((Proposed { since, bytes, has_batch, originals }, changes));
+        bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use posthouse_model::ids::QueueId;
+
+    use super::*;
+    use crate::replication::groups::Groups;
+
+    /// Records a change, with or without a batch, and returns whether its entry lingers.
+    fn record(gates: &mut Gates, has_batch: bool) -> bool {
+        gates.record(GroupId::MIN, 1, |stage| _ = stage.note(QueueId(1), b"key", b"value"));
+        if has_batch {
+            gates.end_batch(GroupId::MIN);
+        }
+        gates.by_group[&1].lingers_until.is_some()
+    }
+
+    fn commit(gates: &mut Gates) {
+        let gate = gates.by_group.get_mut(&1).unwrap();
+        let bytes = gate.close();
+        gate.proposed.push_back(gate.closed.pop_front().unwrap().0);
+        assert_eq!(gate.note_applied(true), bytes);
+    }
+
+    #[test]
+    fn only_a_standalone_broker_leads_a_group_that_it_has_not_heard_of() {
+        for are_shared in [false, true] {
+            let (groups, added) = (Groups::new(GroupId::MIN, [1], are_shared), GroupId::new(7).unwrap());
+            assert_eq!(groups.leads(added), !are_shared);
+            groups.gates.lock().record(added, 1, |stage| _ = stage.queue_deleted(QueueId(1)));
+            assert_eq!(groups.leads(added), !are_shared);
+        }
+    }
+
+    #[test]
+    fn full_entries_are_proposed_together_once_all_earlier_ones_are_applied() {
+        let (mut gates, half) = (Gates::default(), vec![1; PROPOSAL_BYTES as usize / 2]);
+        for _ in 0..3 {
+            gates.record(GroupId::MIN, 1, |stage| _ = stage.note(QueueId(1), b"key", &half));
+            gates.by_group.get_mut(&1).unwrap().close();
+        }
+        record(&mut gates, true);
+        let gate = gates.by_group.get_mut(&1).unwrap();
+        for expected in [2, 0, 2, 0, 0] {
+            assert_eq!(gate.next_proposal(&mut 0).len(), expected);
+            gate.note_applied(true);
+        }
+    }
+
+    #[test]
+    fn entry_lingers_only_after_a_batch_and_until_the_next() {
+        let mut gates = Gates::default();
+        assert!(!record(&mut gates, true));
+        commit(&mut gates);
+        assert_eq!([record(&mut gates, false), record(&mut gates, true)], [true, false]);
+        commit(&mut gates);
+        assert!(record(&mut gates, false));
+        commit(&mut gates);
+        assert!(!record(&mut gates, false));
+    }
+}

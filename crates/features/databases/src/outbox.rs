@@ -229,6 +229,7 @@ impl Outbox {
     }
 
     fn publish(&mut self, session: &mut Session, rows: &[OutboxRow], handled: &mut Handled) {
+        assert!(self.batch.is_none(), "one batch of rows at a time waits for its confirms");
         let (mut batch, mut exchange) = (Batch::default(), None);
         session.publishing.begin_rows(&session.client, now_ms());
         for row in rows {
@@ -258,6 +259,10 @@ impl Outbox {
 
     /// Has the rows of the batch deleted if they are confirmed. A refused one is tried again.
     fn finish_batch(&mut self, handled: &mut Handled) {
+        debug_assert!(
+            self.batch.is_none() || self.session.is_some(),
+            "a session lasts until its batch of rows is confirmed"
+        );
         let Some((batch, session)) = self.batch.as_mut().zip(self.session.as_deref_mut()) else { return };
         let Session { client, publishing, .. } = session;
         publishing.flush();

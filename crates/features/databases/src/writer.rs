@@ -94,6 +94,13 @@ impl Writer {
             self.commit(broker, tables, &changes, stopping)?;
             expect_file(&self.database, broker, self.rows.len() > 0)?;
         }
+        debug_assert!(
+            self.database
+                .groups
+                .progress(self.database.group)
+                .is_none_or(|(begun, applied)| applied + entries.len() as u64 <= begun),
+            "no entry counts as applied before its transaction is committed"
+        );
         self.outbox.count(&changes.outbox);
         self.database.forget_deleted(broker.store(), &deleted);
         for entry in &entries {

@@ -138,6 +138,10 @@ impl Turns {
                 continue;
             }
             if let Some(plan) = plan(broker, &queue, newest.as_ref().map_or(0, |(end, _)| *end)) {
+                debug_assert!(
+                    newest.as_ref().is_none_or(|(end, _)| *end <= plan.numbers.start),
+                    "the uploads of a stream do not overlap"
+                );
                 let outcome = Outcome::default();
                 let before = newest.replace((plan.numbers.end, outcome.clone())).map(|(_, before)| before);
                 return Some(Turn { queue, plan, before, outcome });
@@ -227,6 +231,10 @@ fn upload(
         return Err(Ended::Unready(doubt.to_owned()));
     }
     let uploaded = store(&log, objects, turn, stopping)?;
+    assert!(
+        turn.before.as_ref().is_none_or(|before| before.get() == Some(&true)),
+        "an object is noted only after the object before it"
+    );
     fail_points::reach("tiering.verified");
     let mut noted = log.change(|stream, wakes| Ok(stream.note_object(&uploaded, clock::now_ms(), wakes)));
     fail_points::reach("tiering.proposed");
@@ -254,6 +262,10 @@ fn store(log: &Log, objects: &Arc<Objects>, turn: &Turn, stopping: &Stopping) ->
     let mut memory = log.broker().memory().charge(Purpose::Tiering, 0);
     let (mut blocks, mut bytes, mut next) = (Vec::new(), 0, plan.numbers.start);
     while let Some((numbers, chunk)) = block_from(log, &plan, next)? {
+        debug_assert!(
+            next < numbers.end && numbers.end <= plan.numbers.end,
+            "the blocks of an object advance within its plan"
+        );
         (next, bytes) = (numbers.end, bytes + chunk.bytes().len());
         memory.set(bytes);
         let (place, summary) = (upload.push(chunk.bytes()), packing::summarize(&chunk, summary_bytes));

@@ -146,6 +146,7 @@ impl Gate {
                 *closed_bytes += self.close();
             }
             let Some((entry, changes)) = self.closed.pop_front() else { break };
+            assert!(!self.follows, "only the leader of a group proposes entries");
             bytes += entry.bytes;
             entries.push(changes);
             self.proposed.push_back(entry);
@@ -157,6 +158,12 @@ impl Gate {
     pub(super) fn note_applied(&mut self, may_linger: bool) -> u64 {
         let Some(entry) = self.proposed.pop_front() else { return 0 };
         self.applied += 1;
+        assert!(self.applied <= self.begun, "no entry is applied before it has begun");
+        debug_assert_eq!(
+            self.begun - self.applied,
+            (self.proposed.len() + self.closed.len()) as u64 + u64::from(self.open_since.is_some()),
+            "a leader keeps every entry until the entry is applied"
+        );
         let lingers = may_linger && entry.has_batch && !self.has_batch;
         self.lingers_until = lingers.then(|| Instant::now() + LINGER_TIME);
         entry.bytes

@@ -251,7 +251,7 @@ impl Groups {
         let closed = gate.closed.iter().map(|(entry, _)| entry.bytes);
         let bytes: u64 = gate.proposed.iter().map(|entry| entry.bytes).chain(closed).sum();
         *gate = Gate::following(gate.begun);
-        self.waiting_bytes.fetch_sub(bytes, Ordering::SeqCst);
+        self.release_waiting(bytes);
         self.note_applied(&gates);
         Some(self.take_passed(&mut gates))
     }
@@ -321,6 +321,7 @@ impl Groups {
             self.waiting_bytes.fetch_add(gate.close(), Ordering::SeqCst);
         }
         let (entry, changes) = gate.closed.pop_front()?;
+        assert!(!gate.follows, "only the owner of a database commits entries");
         gate.proposed.push_back(entry);
         Some(changes)
     }
@@ -367,7 +368,7 @@ impl Groups {
         let mut gates = self.gates.lock();
         if let Some(gate) = gates.by_group.get_mut(&group) {
             // The thread of a database takes entries when it is ready.
-            self.waiting_bytes.fetch_sub(gate.note_applied(self.writer.is_none()), Ordering::SeqCst);
+            self.release_waiting(gate.note_applied(self.writer.is_none()));
         }
         self.propose(&mut gates);
         self.take_passed(&mut gates)
@@ -396,6 +397,12 @@ impl Groups {
         if gates.by_group.values_mut().filter_map(|gate| gate.lingers_until.take()).count() > 0 {
             self.propose(gates);
         }
+    }
+
+    /// Stops counting the bytes of entries that are applied or forgotten.
+    fn release_waiting(&self, bytes: u64) {
+        let waiting = self.waiting_bytes.fetch_sub(bytes, Ordering::SeqCst);
+        debug_assert!(bytes <= waiting, "a closed entry counts as waiting until it is released once");
     }
 
     /// Takes the sessions whose positions are passed.

@@ -86,7 +86,8 @@ impl Seals {
 
     /// Names the queue that is about to be sealed, or none. See [`Self::is_closed`].
     pub fn close(&self, queue: Option<QueueId>) {
-        self.state.lock().closed = queue;
+        let before = std::mem::replace(&mut self.state.lock().closed, queue);
+        debug_assert!(before.is_none() || queue.is_none(), "a group closes one queue at a time");
     }
 
     /// Whether a successor has everything. It may be in use then, so nothing more is copied to it.
@@ -101,6 +102,10 @@ impl Seals {
 
     /// Returns the note that seals a queue, which counts as sealed from now on.
     pub fn propose(&self, queue: QueueId) -> Note {
+        debug_assert!(
+            self.state.lock().closed == Some(queue),
+            "a queue is closed to transactions before it is sealed"
+        );
         self.state.lock().proposed.push(queue);
         self.next_note(queue, SEALED)
     }

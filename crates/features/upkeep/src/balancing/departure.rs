@@ -125,6 +125,10 @@ impl Parts<'_> {
         let _turn = broker.lock_changes();
         name_all("these queues are new", own_queues(broker).filter(|queue| !queue.lock().is_replaced()))?;
         fail_points::reach("decommission.removing");
+        debug_assert!(
+            state.is_removing.load(Ordering::SeqCst),
+            "a node stops confirming before it removes itself"
+        );
         remove()?;
         Err(REMOVING.to_owned())
     }

@@ -59,7 +59,9 @@ impl Claim {
     /// Gives up what is claimed beyond so many bytes.
     pub(super) fn shrink_to(&mut self, bytes: u64) {
         let surplus = self.bytes.saturating_sub(bytes);
-        *self.all.lock() -= surplus;
+        let mut all = self.all.lock();
+        debug_assert!(self.bytes <= *all, "the promised space includes the claim of every snapshot");
+        *all -= surplus;
         self.bytes -= surplus;
     }
 }

@@ -97,7 +97,8 @@ pub(crate) fn may_discard(broker: &Arc<Broker>, repairs: &Arc<Repairs>, group: u
             let repairs = repairs.clone();
             let started = broker.workers().spawn("parting", move |stopping| {
                 let may = wait_for_leader(&own, group, stopping);
-                repairs.parting.lock().insert(group, may);
+                let before = repairs.parting.lock().insert(group, may);
+                debug_assert_eq!(before, Some(false), "one thread at a time decides to discard a replica");
             });
             // Otherwise the next call tries again.
             if started.is_ok() {

@@ -181,6 +181,10 @@ impl<'a> Rebuilder<'a> {
 
     /// Writes the messages, and puts them in a block's place. Returns how many the queue has lost by that.
     fn replace(&self, block: &Block, salvage: Salvage) -> Option<u64> {
+        assert!(
+            salvage.messages.lacking().is_empty() || !salvage.is_tentative,
+            "no message is given up while a node may still have it"
+        );
         let (queue, first_seq, segments) = (&block.queue, block.first_seq, self.messages.segments());
         let topic = queue.lock().machine.settings().topic;
         let chunk = Arc::new(shrink(salvage.messages.finish(first_seq, unpack), &topic));
@@ -194,6 +198,11 @@ impl<'a> Rebuilder<'a> {
         });
         // The disk has its own alarm, and the next round tries again.
         let location = segments.write(Class::Durable, new.as_slice()).ok()?.pop();
+        debug_assert_eq!(
+            location.is_some(),
+            new.is_some(),
+            "salvaged messages are written before their block is dropped"
+        );
         fail_points::reach("repair.written");
         let replaced = self.messages.while_blocks_rest(|| {
             update(self.broker.services(), queue, |state, effects| {

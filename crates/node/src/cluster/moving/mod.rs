@@ -113,6 +113,7 @@ impl QueueMoves {
     /// Whether the thread of a group has work. If not, it must end.
     pub fn keeps_thread(&self, group: GroupId) -> bool {
         let mut threads = self.threads.lock();
+        debug_assert!(threads.contains(&group), "only the registered thread moves queues into a group");
         let has_work = self.all.lock().values().any(|moving| moving.record.group == group);
         if !has_work {
             threads.remove(&group);

@@ -353,6 +353,7 @@ fn replace(broker: &Broker, change: impl FnOnce(&SegmentStore)) -> io::Result<()
         }
         std::thread::sleep(RETRY);
     }
+    debug_assert!(change.is_none(), "states are replaced before they are reported as durable");
     Ok(())
 }
 

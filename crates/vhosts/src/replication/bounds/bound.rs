@@ -30,6 +30,7 @@ impl Bound {
     /// Records that the entries up to this one are applied.
     pub(super) fn note_applied(&mut self, applied: u64) {
         while let Some((_, below)) = self.proposed.pop_front_if(|(entry, _)| *entry <= applied) {
+            debug_assert!(below >= self.committed, "applying an entry never lowers the committed bound");
             self.committed = below;
         }
     }
@@ -48,12 +49,21 @@ impl Bound {
     }
 
     pub(super) fn note_proposed(&mut self, below: u64, entry: u64) {
+        assert!(below >= self.used, "a proposed bound covers every message that has left");
+        debug_assert!(
+            self.proposed.back().is_none_or(|&(_, last)| last < below),
+            "proposed bounds only advance"
+        );
         self.proposed.push_back((entry, below));
     }
 
     /// The entry that must be applied before messages below `end` leave; 0 for none.
     pub(super) fn entry_for(&self, end: u64) -> u64 {
         let first = self.proposed.iter().find(|&&(_, below)| end > self.committed && end <= below);
+        debug_assert!(
+            end <= self.committed || first.is_some(),
+            "messages leave only below a committed or proposed bound"
+        );
         first.map_or(0, |&(entry, _)| entry)
     }
 

@@ -260,6 +260,7 @@ fn heal(broker: &Broker, repairs: &Repairs, group: u16, found: &Comparison<'_>) 
         );
     } else if is_steady() {
         warn!(group, leader = found.leader, "incomplete replica is rebuilt: the leader has all its messages");
+        assert!(found.absent.is_empty(), "a replica is given up only after all voters were compared");
         replicas.replace(group);
         repairs.comparisons.request(group);
     }

@@ -90,12 +90,7 @@ fn resize(broker: &Arc<Broker>, queue: &QueueHandle, moving_to: Option<u16>) -> 
     let (QueueDefinition { vhost, name, .. }, sizing) = (&queue.definition, Sizing::of(broker));
     let settings = settings_of(sizing, queue);
     let size = Size::of(moving_to.unwrap_or(queue.definition.replication_group()?.get()));
-    let wanted = asked_by(&settings).or(sizing.usual).map_or(Size::Everywhere, Size::at_least);
-    let fits = match settings.target_replicas {
-        Some(_) => sizing.serves(size, wanted),
-        None => !sizing.is_below(size, wanted),
-    };
-    if fits {
+    if fits(sizing, size, &settings) {
         return None;
     }
     if broker.membership()?.leader_of_definitions() != Some(broker.nodes().own) {
@@ -119,4 +114,36 @@ fn resize(broker: &Arc<Broker>, queue: &QueueHandle, moving_to: Option<u16>) -> 
     let problem = moves::begin(broker, vhost, name, group.get(), false).err()?;
     warn!(%vhost, queue = %name, %problem, "cannot give a queue the replicas that it asks for yet");
     Some(RETRY)
+}
+
+/// Whether a queue can stay in a group of this size.
+fn fits(sizing: Sizing, size: Option<Size>, settings: &QueueSettings) -> bool {
+    let wanted = asked_by(settings).or(sizing.usual).map_or(Size::Everywhere, Size::at_least);
+    match settings.target_replicas {
+        Some(_) => sizing.serves(size, wanted),
+        None => !sizing.is_below(size, wanted),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queue_grows_to_what_it_asks_for_and_shrinks_only_to_a_target() {
+        let sizes = [Some(Size::One), None, Some(Size::Five), Some(Size::Everywhere)];
+        for row @ (nodes, initial_replicas, target_replicas, expected) in [
+            (7, None, None, [false, true, true, true]),
+            (7, Some(5), None, [false, false, true, true]),
+            (7, None, Some(1), [true, false, false, false]),
+            (7, None, Some(3), [false, true, false, false]),
+            (7, Some(5), Some(3), [false, false, true, false]),
+            (3, None, Some(3), [false, true, true, true]),
+            (3, None, Some(4), [false, false, true, true]),
+        ] {
+            let sizing = Sizing { nodes, usual: Some(3), has_sizes: true };
+            let settings = QueueSettings { initial_replicas, target_replicas, ..QueueSettings::default() };
+            assert_eq!(sizes.map(|size| fits(sizing, size, &settings)), expected, "{row:?}");
+        }
+    }
 }

@@ -54,9 +54,7 @@ impl Parts<'_> {
     /// Whether a replica must be copied before its node leaves. A group that is on all nodes only gets smaller, if that
     /// is its size or it has no queues.
     pub(super) fn must_move(&self, placement: &Placement, group: u16) -> bool {
-        let is_on_all = placement.nodes_of(group).is_some_and(|nodes| placement.is_for(&nodes));
-        placement.layout.size_of(group).is_some()
-            && (!is_on_all || self.broker.queues_of(group).next().is_some())
+        needs_copy(placement, group, || self.broker.queues_of(group).next().is_some())
     }
 
     /// Checks that the cluster can do with one node less.
@@ -70,14 +68,11 @@ impl Parts<'_> {
     /// Checks that no queue asks for the replica that a group on all nodes loses with a node.
     pub(super) fn check_asked_replicas(&self, placement: &Placement) -> Result<(), String> {
         let (layout, sizing) = (&placement.layout, Sizing::of(self.broker));
-        let needs_all =
-            |asked: usize| asked >= layout.zones.len() && Size::at_least(asked) != Size::Everywhere;
         let is_short = |queue: &Arc<QueueHandle>| {
             let in_sync = in_sync_of(&queue.lock().setup.arguments);
             queue.definition.replication_group().is_some_and(|group| layout.size_of(group.get()).is_none())
                 && !is_placed_by_name(&queue.definition.name)
-                && (asked_by(&settings_of(sizing, queue)).is_some_and(needs_all)
-                    || in_sync.is_some_and(|it| needs_every_replica(it, layout.zones.len())))
+                && needs_all_nodes(layout.zones.len(), asked_by(&settings_of(sizing, queue)), in_sync)
         };
         let what = "add a node first, or these queues would have fewer replicas than they ask for";
         name_all(what, self.broker.vhosts().all_queues().filter(is_short))
@@ -173,6 +168,54 @@ impl Parts<'_> {
                     .to_owned())
             }
             false => Ok(()),
+        }
+    }
+}
+
+/// Decides [`Parts::must_move`].
+fn needs_copy(placement: &Placement, group: u16, has_queues: impl FnOnce() -> bool) -> bool {
+    let is_on_all = placement.nodes_of(group).is_some_and(|nodes| placement.is_for(&nodes));
+    placement.layout.size_of(group).is_some() && (!is_on_all || has_queues())
+}
+
+/// Whether a queue on all nodes would fall short of its `asked` replicas or its `min.insync.replicas` with one less.
+fn needs_all_nodes(nodes: usize, asked: Option<usize>, in_sync: Option<usize>) -> bool {
+    asked.is_some_and(|asked| asked >= nodes && Size::at_least(asked) != Size::Everywhere)
+        || in_sync.is_some_and(|in_sync| needs_every_replica(in_sync, nodes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replica_is_copied_unless_its_group_may_shrink() {
+        let mut placement = Placement::default();
+        placement.layout.zones.extend((1..=5).map(|node| (node, None)));
+        for (group, replicas, expected) in
+            [(301, 3, [true, true]), (501, 5, [false, true]), (901, 5, [false, false])]
+        {
+            placement.groups.insert(group, (1..=replicas).collect());
+            assert_eq!(
+                [false, true].map(|has_queues| needs_copy(&placement, group, || has_queues)),
+                expected,
+                "group {group}"
+            );
+        }
+    }
+
+    #[test]
+    fn node_stays_for_a_queue_that_asks_for_its_replica() {
+        for row @ (nodes, asked, in_sync, expected) in [
+            (5, None, None, false),
+            (5, Some(4), None, false),
+            (5, Some(5), None, true),
+            (5, Some(99), None, false),
+            (4, None, Some(2), false),
+            (4, None, Some(3), true),
+            (5, None, Some(3), false),
+        ] {
+            assert_eq!(needs_all_nodes(nodes, asked, in_sync), expected, "{row:?}");
         }
     }
 }

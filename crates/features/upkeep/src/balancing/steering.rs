@@ -48,7 +48,7 @@ impl Steering {
         Parts::of(broker).filter(|parts| parts.definitions.is_committed_to(Feature::Balancing)).is_some_and(
             |parts| {
                 !self.overdue(&parts, placement).is_empty()
-                    || !returned(&parts, placement).is_empty()
+                    || !returned(placement, |node| parts.is_online(node)).is_empty()
                     || !placement.work.moves.is_empty() && !parts.finish(&mut placement.clone()).is_empty()
                     || self.surveyed_at.is_none_or(|at| at.elapsed() > RETRY_PAUSE) && placement.may_advance()
             },
@@ -107,10 +107,9 @@ impl Steering {
             fail_points::reach("placement.replacing");
             next.pursue(Goal::Replace(node), usage);
         }
-        let (known, returned) = (&present.layout.zones, returned(parts, next));
+        let returned = returned(next, |node| parts.is_online(node));
         returned.iter().for_each(|goal| next.cancel(*goal, usage));
-        let has_grown = !known.is_empty() && next.layout.zones.keys().any(|node| !known.contains_key(node));
-        if has_grown || !returned.is_empty() {
+        if has_grown(&present.layout, &next.layout) || !returned.is_empty() {
             self.joined_at = Some(Instant::now());
             next.pursue(Goal::Join, usage);
         }
@@ -119,9 +118,13 @@ impl Steering {
     /// The nodes whose replacement is to begin.
     fn overdue(&self, parts: &Parts<'_>, placement: &Placement) -> Vec<u64> {
         let absence = |node| parts.broker.absences.get()?.time_of(NodeNumber(parts.nodes.number_of(node)?));
+        self.overdue_by(placement, |node| absence(node).filter(|_| !parts.is_online(node)))
+    }
+
+    /// The nodes whose replacement is to begin, given how long each has been offline.
+    fn overdue_by(&self, placement: &Placement, absence: impl Fn(u64) -> Option<Duration>) -> Vec<u64> {
         let is_overdue = |&node: &u64| {
             absence(node).is_some_and(|time| !self.replace_after.is_zero() && time >= self.replace_after)
-                && !parts.is_online(node)
                 && ![Goal::Replace(node), Goal::Keep(node)].iter().any(|it| placement.work.goals.contains(it))
         };
         placement.layout.zones.keys().copied().filter(is_overdue).collect()
@@ -129,8 +132,52 @@ impl Steering {
 }
 
 /// The goals that end because their absent nodes are back.
-fn returned(parts: &Parts<'_>, placement: &Placement) -> Vec<Goal> {
-    let is_back =
-        |goal: &Goal| matches!(*goal, Goal::Replace(node) | Goal::Keep(node) if parts.is_online(node));
+fn returned(placement: &Placement, is_online: impl Fn(u64) -> bool) -> Vec<Goal> {
+    let is_back = |goal: &Goal| matches!(*goal, Goal::Replace(node) | Goal::Keep(node) if is_online(node));
     placement.work.goals.iter().copied().filter(is_back).collect()
+}
+
+/// Whether a node has joined. The nodes of the first layout do not count.
+fn has_grown(present: &Layout, next: &Layout) -> bool {
+    !present.zones.is_empty() && next.zones.keys().any(|node| !present.zones.contains_key(node))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn layout(nodes: &[u64]) -> Layout {
+        Layout { zones: nodes.iter().map(|&node| (node, None)).collect(), ..Layout::default() }
+    }
+
+    fn placement() -> Placement {
+        let mut placement = Placement { layout: layout(&[1, 2, 3, 4, 5]), ..Placement::default() };
+        placement.work.goals.extend([Goal::Decommission(3), Goal::Replace(4), Goal::Keep(5)]);
+        placement
+    }
+
+    #[test]
+    fn absent_node_is_replaced_once_after_its_time_unless_an_operator_keeps_it() {
+        let absence = |node| (node > 1).then(|| Duration::from_secs(node));
+        for (seconds, expected) in [(0, vec![]), (1, vec![2, 3]), (3, vec![3]), (4, vec![])] {
+            let steering = Steering::new(Duration::from_secs(seconds));
+            assert_eq!(steering.overdue_by(&placement(), absence), expected, "{seconds} s");
+        }
+    }
+
+    #[test]
+    fn return_of_a_node_ends_only_the_goals_of_its_absence() {
+        for (online, expected) in [(3, vec![]), (4, vec![Goal::Replace(4)]), (5, vec![Goal::Keep(5)])] {
+            assert_eq!(returned(&placement(), |node| node == online), expected);
+        }
+    }
+
+    #[test]
+    fn only_a_new_node_of_a_placed_cluster_is_a_join() {
+        for (before, expected) in
+            [(vec![], false), (vec![1], true), (vec![1, 3], true), (vec![1, 2, 3], false)]
+        {
+            assert_eq!(has_grown(&layout(&before), &layout(&[1, 2])), expected, "{before:?}");
+        }
+    }
 }

@@ -120,11 +120,8 @@ fn request(
     if let Some(doubt) = doubt.filter(|_| !is_forced) {
         return Err(refused(&doubt));
     }
-    let nodes = groups.nodes_of(group).voters;
-    let shares_nodes =
-        |other: &QueueMove| groups.nodes_of(other.to).voters.iter().any(|node| nodes.contains(node));
-    let promised: u64 =
-        list(broker).into_iter().filter(shares_nodes).map(|it| it.bytes - it.bytes_done).sum();
+    let promised =
+        promised_bytes(&groups.nodes_of(group).voters, &list(broker), |other| groups.nodes_of(other).voters);
     check_room(broker, target, bytes + promised).map_err(|why| refused(&why))?;
     if is_dry_run {
         return Ok(outlook);
@@ -139,6 +136,12 @@ fn request(
         true => Ok(outlook),
         false => Err(refused("it was changed at the same time; try again")),
     }
+}
+
+/// The bytes that unfinished moves have yet to copy to any of these nodes.
+fn promised_bytes<N: PartialEq>(nodes: &[N], moves: &[QueueMove], voters_of: impl Fn(u16) -> Vec<N>) -> u64 {
+    let shares_nodes = |other: &&QueueMove| voters_of(other.to).iter().any(|node| nodes.contains(node));
+    moves.iter().filter(shares_nodes).map(|it| it.bytes - it.bytes_done).sum()
 }
 
 fn obstacle(broker: &Broker, queue: &QueueHandle, target: GroupId) -> Option<&'static str> {
@@ -220,11 +223,7 @@ pub fn list(broker: &Arc<Broker>) -> Vec<QueueMove> {
         let (source, target) = (reports.get(&record.from), reports.get(&record.to));
         let copied = target.map_or(0, |target| target.bytes);
         let bytes = source.map_or_else(|| bytes_of(&former).max(copied), |source| source.bytes);
-        let state = match target {
-            _ if record.step == Step::Seal => "switching",
-            Some(target) if target.is_copying => "copying",
-            _ => "waiting",
-        };
+        let state = state_of(record.step, target.is_some_and(|target| target.is_copying));
         let is_leaderless = broker.replicated_shard_of(&successor).is_none_or(|shard| !shard.has_leader());
         let problem = target
             .map(|it| it.problem.clone())
@@ -243,6 +242,15 @@ pub fn list(broker: &Arc<Broker>) -> Vec<QueueMove> {
         }
     };
     all(broker).into_iter().map(row).collect()
+}
+
+/// See [`QueueMove::state`].
+fn state_of(step: Step, is_copying: bool) -> &'static str {
+    match step {
+        Step::Seal => "switching",
+        _ if is_copying => "copying",
+        _ => "waiting",
+    }
 }
 
 /// Keeps this node from sealing queues for a time. A backup must not have a successor's name without its contents.
@@ -325,4 +333,27 @@ pub(crate) fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, ListProgress| Ok(own_progress(broker)));
     broker.serve_command(|broker, question: IsComing| Ok(question.run(broker)));
     register(broker, Fetch::NAME, |broker, fetch: Fetch, _| fetch.run(broker));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_rest_of_moves_to_shared_nodes_is_promised() {
+        let moves = [(1, 100, 30), (2, 8, 0)].map(|(to, bytes, bytes_done)| {
+            let (vhost, queue, state, problem) = Default::default();
+            QueueMove { vhost, queue, from: 9, to, state, bytes, bytes_done, problem }
+        });
+        for (nodes, expected) in [([0, 1], 70), ([1, 2], 78), ([3, 4], 8), ([4, 5], 0)] {
+            assert_eq!(promised_bytes(&nodes, &moves, |group| vec![group, group + 1]), expected, "{nodes:?}");
+        }
+    }
+
+    #[test]
+    fn move_that_may_be_sealed_is_switching_whatever_its_leader_reports() {
+        for (step, expected) in [(Step::Copy, ["waiting", "copying"]), (Step::Seal, ["switching"; 2])] {
+            assert_eq!([false, true].map(|is_copying| state_of(step, is_copying)), expected);
+        }
+    }
 }

@@ -159,10 +159,7 @@ impl Taking<'_> {
         is_slow: bool,
     ) -> Result<Portion, String> {
         let Moving { record, vhost, former, .. } = &self.moving;
-        let bytes = self.moves.rate().filter(|_| !seals).map_or(PORTION_BYTES, |rate| rate / 4);
-        let bytes = bytes.clamp(PORTION_BYTES_MIN, PORTION_BYTES) as usize;
-        // An operator who limits the rate wants clients to go first.
-        let brakes = is_slow && (seals || self.moves.rate().is_none());
+        let (bytes, brakes) = pace(self.moves.rate(), seals, is_slow);
         let fetch = Fetch { queue: record.from, successor: record.to, next, stamp, bytes, seals, brakes };
         let requests = self.broker.requests.get().ok_or("this node has no links")?;
         let call =
@@ -179,7 +176,7 @@ impl Taking<'_> {
     fn continues(&self, now: &Source) -> bool {
         let Move { source, step, .. } = &self.moving.record;
         let compacts = self.moving.former.lock().machine.settings().topic.cleanup.compacts();
-        !is_new_era(source.term, now.term) && (source.node == now.node || !compacts || *step == Step::Seal)
+        can_continue(source, now, *step, compacts)
     }
 
     /// Proposes a portion as one entry. Returns none if the leadership has ended.
@@ -215,8 +212,7 @@ impl Taking<'_> {
             return Ok(());
         }
         let base = former.lock().setup.moved.as_ref().map_or(0, |lineage| lineage.epoch_base);
-        let epoch = base.saturating_add(source.term).saturating_add(EPOCH_MARGIN);
-        self.take_step(record, Step::Switch(epoch.saturating_sub(self.led.leadership.term)))?;
+        self.take_step(record, Step::Switch(next_epoch_base(base, source.term, self.led.leadership.term)))?;
         if former.passage.get().is_some() {
             info!(vhost = record.names[0], queue = record.names[1], group = record.group, "queue has moved");
             latecomers::wait(self.broker, &self.moving, self.stopping);
@@ -227,5 +223,69 @@ impl Taking<'_> {
     fn take_step(&self, record: &Move, step: Step) -> Result<(), String> {
         let definitions = self.broker.shared_definitions().ok_or("this node is stopping")?;
         definitions.take_step(record, step).map_err(|error| error.to_string())
+    }
+}
+
+/// Returns the bytes of the next portion, and whether the queue's publishers are to be slowed.
+fn pace(rate: Option<u64>, seals: bool, is_slow: bool) -> (usize, bool) {
+    let bytes = rate.filter(|_| !seals).map_or(PORTION_BYTES, |rate| rate / 4);
+    // An operator who limits the rate wants clients to go first.
+    let brakes = is_slow && (seals || rate.is_none());
+    (bytes.clamp(PORTION_BYTES_MIN, PORTION_BYTES) as usize, brakes)
+}
+
+/// Whether a copy that began with the `first` leader can go on with the present one.
+fn can_continue(first: &Source, now: &Source, step: Step, compacts: bool) -> bool {
+    !is_new_era(first.term, now.term) && (first.node == now.node || !compacts || step == Step::Seal)
+}
+
+/// What a successor adds to the terms of its group, so that its epochs exceed those of the former queue.
+fn next_epoch_base(base: u32, source_term: u32, target_term: u32) -> u32 {
+    base.saturating_add(source_term).saturating_add(EPOCH_MARGIN).saturating_sub(target_term)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rate_limits_portions_and_spares_publishers_until_the_seal() {
+        for (rate, seals, bytes, brakes) in [
+            (None, false, PORTION_BYTES, true),
+            (Some(400_000), false, 100_000, false),
+            (Some(1), false, PORTION_BYTES_MIN, false),
+            (Some(u64::MAX), false, PORTION_BYTES, false),
+            (Some(1), true, PORTION_BYTES, true),
+        ] {
+            assert_eq!(pace(rate, seals, true), (bytes as usize, brakes), "{rate:?}");
+            assert_eq!(pace(rate, seals, false), (bytes as usize, false), "{rate:?}");
+        }
+    }
+
+    #[test]
+    fn copy_begins_again_after_a_recovery_or_with_another_compacted_replica() {
+        let first = Source { node: "a".to_owned(), term: 5 };
+        let recovered = posthouse_cluster::group::next_era(first.term);
+        for (node, term, step, compacts, expected) in [
+            ("a", 6, Step::Copy, true, true),
+            ("b", 6, Step::Copy, false, true),
+            ("b", 6, Step::Copy, true, false),
+            ("b", 6, Step::Seal, true, true),
+            ("a", recovered, Step::Copy, false, false),
+            ("a", recovered, Step::Seal, false, false),
+        ] {
+            let now = Source { node: node.to_owned(), term };
+            assert_eq!(can_continue(&first, &now, step, compacts), expected, "{now:?} {step:?}");
+        }
+    }
+
+    #[test]
+    fn epochs_advance_with_every_move() {
+        let mut base = 0;
+        for terms in [1, 1, 900, 2, 1_000_000, 3].windows(2) {
+            let before = base + terms[0];
+            base = next_epoch_base(base, terms[0], terms[1]);
+            assert!(base + terms[1] >= before + EPOCH_MARGIN, "{terms:?}");
+        }
     }
 }

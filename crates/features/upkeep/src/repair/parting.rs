@@ -132,13 +132,29 @@ fn verify_on(broker: &Broker, node: &str, group: u16, stopping: &Stopping) -> Op
     let mut ask = VerifyReplica { group, files: None };
     loop {
         let patience = if ask.files.is_some() { VerifyReplica::PATIENCE } else { BRIEF_TIME };
-        match comparing::ask(broker, node, &ask, patience)?? {
-            Verified::Lacking(asks) if asks.iter().all(|ask| ask.run(broker).records.0.is_empty()) => {
-                return Some(());
-            }
-            Verified::Before(left) if ask.files.as_ref() != Some(&left) => ask.files = Some(left),
-            _ => stopping.pause(PAUSE).then_some(())?,
+        let answer = comparing::ask(broker, node, &ask, patience)??;
+        match next_step(ask.files.as_ref(), answer, |lacking| !lacking.run(broker).records.0.is_empty()) {
+            Next::Discard => return Some(()),
+            Next::Verify(left) => ask.files = Some(left),
+            Next::Wait => stopping.pause(PAUSE).then_some(())?,
         }
+    }
+}
+
+/// What a removed replica does after an answer of the leader.
+#[derive(PartialEq, Debug)]
+enum Next {
+    Discard,
+    Verify(Range<u64>),
+    Wait,
+}
+
+/// `has_any` tells whether this replica can read any of some messages.
+fn next_step(asked: Option<&Range<u64>>, answer: Verified, has_any: impl Fn(&ReadExcerpt) -> bool) -> Next {
+    match answer {
+        Verified::Lacking(lacking) if !lacking.iter().any(has_any) => Next::Discard,
+        Verified::Before(left) if asked != Some(&left) => Next::Verify(left),
+        _ => Next::Wait,
     }
 }
 
@@ -147,4 +163,27 @@ pub(crate) fn serve_commands(broker: &Arc<Broker>, repairs: &Arc<Repairs>) {
     broker.serve_command_with(repairs, |broker, repairs, command: VerifyReplica| {
         Ok(command.run(broker, repairs))
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replica_stays_until_the_leader_has_read_everything_and_needs_nothing_from_it() {
+        let lacking = |queues: &[u64]| {
+            Verified::Lacking(queues.iter().map(|&queue| ReadExcerpt { queue, numbers: 0..1 }).collect())
+        };
+        for (asked, answer, expected) in [
+            (None, Verified::Before(0..9), Next::Verify(0..9)),
+            (Some(0..9), Verified::Before(0..9), Next::Wait),
+            (Some(0..9), Verified::Before(9..9), Next::Verify(9..9)),
+            (Some(9..9), Verified::Before(9..9), Next::Wait),
+            (Some(9..9), lacking(&[2, 1]), Next::Wait),
+            (Some(9..9), lacking(&[2]), Next::Discard),
+            (Some(9..9), lacking(&[]), Next::Discard),
+        ] {
+            assert_eq!(next_step(asked.as_ref(), answer, |read| read.queue == 1), expected, "{asked:?}");
+        }
+    }
 }

@@ -81,6 +81,22 @@ impl Salvage {
     }
 }
 
+/// Whether the nodes that have answered will give no more of a block. `known` keeps the positions of lagging replicas
+/// from round to round, with the time of their last progress.
+fn is_search_over(
+    known: &mut Option<(Vec<Seq>, Instant)>,
+    lags: &[Seq],
+    is_tentative: bool,
+    now: Instant,
+) -> bool {
+    let before = known.take().filter(|(earlier, _)| earlier == lags);
+    if is_tentative {
+        return false;
+    }
+    let (_, since) = known.insert(before.unwrap_or_else(|| (lags.to_vec(), now)));
+    lags.is_empty() || now.duration_since(*since) >= LAG_TIME
+}
+
 /// The range from the first to the last of some numbers.
 pub(super) fn around(numbers: &SeqRanges) -> Range<Seq> {
     numbers.first().zip(numbers.last()).map_or(0..0, |((first, _), last)| first..last + 1)
@@ -122,14 +138,10 @@ impl<'a> Rebuilder<'a> {
         if salvage.messages.lacking().is_empty() {
             return self.replace(block, salvage).map(|_| 0);
         }
-        let before = lag.take().filter(|(lags, _)| *lags == salvage.lags);
-        let (groups, group) = group.filter(|_| !salvage.is_tentative)?;
-        let is_silent = nodes.iter().any(|node| self.silent.contains(node));
-        let (lags, since) = lag.insert(before.unwrap_or_else(|| (salvage.lags.clone(), Instant::now())));
-        if is_silent
-            || !lags.is_empty() && since.elapsed() < LAG_TIME
-            || self.leaderless.contains(&group.get())
-        {
+        let is_final =
+            is_search_over(lag, &salvage.lags, salvage.is_tentative || group.is_none(), Instant::now());
+        let (groups, group) = group.filter(|_| is_final)?;
+        if nodes.iter().any(|node| self.silent.contains(node)) || self.leaderless.contains(&group.get()) {
             return None;
         }
         // The others may lack messages because entries have removed them, which is no loss.
@@ -215,5 +227,35 @@ impl<'a> Rebuilder<'a> {
         debug_assert!(lost.is_none() || block.needed().is_none(), "the queue still has the former block");
         location.filter(|_| lost.is_none()).inspect(|location| segments.release(location));
         lost
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn block_is_given_up_only_after_firm_answers_and_once_lagging_replicas_stand_still() {
+        let start = Instant::now();
+        let mut known = None;
+        for (seconds, lag, is_tentative, expected) in [
+            (0, None, true, false),
+            (1, None, false, true),
+            (10, Some(5), false, false),
+            (39, Some(5), false, false),
+            (40, Some(5), false, true),
+            // Progress restarts the wait, and so does a tentative answer.
+            (41, Some(6), false, false),
+            (80, Some(6), true, false),
+            (81, Some(6), false, false),
+            (111, Some(6), false, true),
+        ] {
+            let now = start + Duration::from_secs(seconds);
+            assert_eq!(
+                is_search_over(&mut known, lag.as_slice(), is_tentative, now),
+                expected,
+                "{seconds} s"
+            );
+        }
     }
 }

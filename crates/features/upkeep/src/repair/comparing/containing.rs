@@ -49,8 +49,7 @@ impl Replica<'_> {
     pub(super) fn contains(self, other: Self, depth: Depth) -> Option<bool> {
         let (own, theirs) = (self.backlog, other.backlog);
         let is_compacted = own.is_compacted || theirs.is_compacted;
-        let is_unlisted = !is_compacted && theirs.runs.len() == RUNS_MAX && own.runs != theirs.runs;
-        if own.next_seq < theirs.next_seq || is_unlisted {
+        if !may_contain(own, theirs, is_compacted) {
             return Some(false);
         }
         let has_numbers = !other.needs(without(&theirs.runs, &own.runs), is_compacted)?;
@@ -117,6 +116,12 @@ impl Replica<'_> {
     {
         Reader::new(self.broker, (self.node, self.queue), runs, hasher)
     }
+}
+
+/// Whether the inventories leave it possible to show that one backlog contains another.
+fn may_contain(own: &Backlog, theirs: &Backlog, is_compacted: bool) -> bool {
+    let is_unlisted = !is_compacted && theirs.runs.len() == RUNS_MAX && own.runs != theirs.runs;
+    own.next_seq >= theirs.next_seq && !is_unlisted
 }
 
 /// What is left of some runs without the numbers of others.
@@ -250,4 +255,41 @@ impl HasCurrent {
 
 pub(super) fn serve_commands(broker: &Arc<Broker>) {
     broker.serve_command(|broker, command: HasCurrent| Ok(command.run(broker)));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replica_contains_none_that_is_ahead_or_may_have_unlisted_messages() {
+        let backlog = |(lead, runs): (Seq, usize)| Backlog {
+            next_seq: 2 * RUNS_MAX as Seq + lead,
+            runs: (0..runs as Seq).map(|run| 2 * run..2 * run + 1).collect(),
+            ..Backlog::default()
+        };
+        for row @ (own, theirs, is_compacted, expected) in [
+            ((1, 2), (0, 1), false, true),
+            ((0, 2), (1, 1), false, false),
+            ((0, 1), (1, 1), true, false),
+            ((0, 1), (0, RUNS_MAX), false, false),
+            ((0, 1), (0, RUNS_MAX), true, true),
+            ((0, RUNS_MAX), (0, RUNS_MAX), false, true),
+        ] {
+            assert_eq!(may_contain(&backlog(own), &backlog(theirs), is_compacted), expected, "{row:?}");
+        }
+    }
+
+    #[test]
+    fn runs_subtract_like_sets() {
+        let runs = |bits: u64| -> Vec<_> {
+            gaps((0..6).filter(|seq| bits & (1 << seq) == 0).map(|seq: Seq| seq..seq + 1), 0..6).collect()
+        };
+        for own in 0..64 {
+            assert_eq!((0..7).map(|seq| u64::from(has(&runs(own), seq)) << seq).sum::<u64>(), own);
+            for theirs in 0..64 {
+                assert_eq!(without(&runs(own), &runs(theirs)), runs(own & !theirs), "{own:b} {theirs:b}");
+            }
+        }
+    }
 }

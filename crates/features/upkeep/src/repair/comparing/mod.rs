@@ -246,8 +246,9 @@ fn heal(broker: &Broker, repairs: &Repairs, group: u16, found: &Comparison<'_>) 
             && found.inventories.keys().all(|node| node == own || broker.is_online(node))
             && leader_of(broker, group).is_some_and(|leader| leader == found.leader)
     };
-    let first = found.inventories.keys().find(|node| !found.is_complete(node))?;
-    if first != own || !found.is_complete(&found.leader) || !is_steady() {
+    if next_to_rebuild(found.inventories.keys(), &found.leader, |node| found.is_complete(node)) != Some(own)
+        || !is_steady()
+    {
         return None;
     }
     let suspects = found.lacking_on_leader(own)?;
@@ -265,6 +266,15 @@ fn heal(broker: &Broker, repairs: &Repairs, group: u16, found: &Comparison<'_>) 
         repairs.comparisons.request(group);
     }
     Some(())
+}
+
+/// The first node with an incomplete replica, provided that the leader's replica is complete.
+fn next_to_rebuild<N: Copy>(
+    mut nodes: impl Iterator<Item = N>,
+    leader: N,
+    is_complete: impl Fn(N) -> bool,
+) -> Option<N> {
+    nodes.find(|&node| !is_complete(node)).filter(|_| is_complete(leader))
 }
 
 fn replicas(broker: &Broker) -> Option<&Replicas> {
@@ -309,4 +319,22 @@ pub(super) fn ask<C: Command>(
         }
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_incomplete_replica_is_rebuilt_and_only_from_a_complete_leader() {
+        for (complete, expected) in
+            [("abc", None), ("ab", Some('c')), ("b", Some('a')), ("ac", None), ("c", None), ("", None)]
+        {
+            assert_eq!(
+                next_to_rebuild("abc".chars(), 'b', |node| complete.contains(node)),
+                expected,
+                "{complete}"
+            );
+        }
+    }
 }

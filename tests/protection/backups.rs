@@ -295,6 +295,19 @@ fn default_database_is_in_the_backup_and_others_are_left_alone() {
 }
 
 #[test]
+fn backup_without_the_file_of_the_default_database_is_not_whole() {
+    let (vault, mut broker) = (Vault::new(), Broker::start(alone()));
+    let queue = Queue { arguments: table([("x-database", text("default"))]), ..Queue::durable("orders") };
+    broker.peer().declare(1, &queue);
+    send(&broker, "orders", ["confirmed"]);
+    broker.stop();
+    fs::remove_dir_all(broker.data_dir().join("databases")).unwrap();
+    broker.start_again();
+    let refusal = broker.ctl_refused(&["backup", &vault.target()]);
+    assert!(refusal.contains("the file of the database default; --partial skips it"), "{refusal}");
+}
+
+#[test]
 fn restore_counts_the_messages_of_every_store() {
     let (vault, original) = (Vault::new(), Broker::start(alone()));
     let in_database =

@@ -14,6 +14,7 @@ use std::time::Duration;
 use posthouse_backup::manifest::{File, Kind, Manifest, NodeImage};
 use posthouse_backup::target::Target;
 use posthouse_backup::{Digest, Error, PIECE_BYTES, Repository, Result, Upload, yield_to_clients};
+use posthouse_databases::expected::is_expected;
 use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::features::Feature;
@@ -22,6 +23,7 @@ use posthouse_storage::StorageError;
 use posthouse_storage::segment::SegmentId;
 use posthouse_vhosts::clock::now_ms;
 use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::database::DEFAULT;
 use tracing::warn;
 
 use super::source::{Answer, Ask, Offer, Replicas, SILENCE_MAX, Step, storage};
@@ -209,6 +211,7 @@ impl Job {
 
     /// Reserves the nodes, and divides the replication groups among them. This node comes first.
     fn gather(&self, manifest: &mut Manifest, avoided: &[String]) -> Result<Vec<Share>> {
+        let needs_database = is_expected(&self.broker, DEFAULT);
         let mut shares = Vec::new();
         // In the order of their names, so that one of two coordinators gets all.
         for node in self.nodes() {
@@ -223,6 +226,12 @@ impl Job {
                 }
                 Err(problem) => self.do_without(manifest, problem)?,
             }
+        }
+        if needs_database && shares.iter().all(|share| !share.offer.has_database) {
+            self.do_without(
+                manifest,
+                Error(format!("no running node has the file of the database {DEFAULT}")),
+            )?;
         }
         shares.cold_sort_by_key(|share| avoided.contains(&share.image.node));
         let all = self.broker.services().groups().map(|groups| groups.all()).unwrap_or_default();

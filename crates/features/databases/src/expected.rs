@@ -6,7 +6,7 @@
 use posthouse_database::address::Address;
 use posthouse_database::error::{Error, Result};
 use posthouse_node::broker::Broker;
-use posthouse_vhosts::database::Database;
+use posthouse_vhosts::database::{Database, group_of};
 
 /// The name of the mark is this and the name of the database.
 const PREFIX: &str = "expected_database.";
@@ -36,8 +36,7 @@ pub(super) fn expect_file(database: &Database, broker: &Broker, has_queues: bool
 pub(super) fn check_expected_file(database: &Database, broker: &Broker) -> Result<Option<String>> {
     let Address::Sqlite(file) = &database.login.address else { return Ok(None) };
     let mark = format!("{PREFIX}{}", database.name);
-    let has_queues = broker.queues_of(database.group.get()).next().is_some();
-    if !has_queues || broker.parameters().look(&mark, |_| ()).is_none() {
+    if !is_expected(broker, &database.name) {
         return Ok(None);
     }
     let refusal = format!(
@@ -50,4 +49,10 @@ pub(super) fn check_expected_file(database: &Database, broker: &Broker) -> Resul
         Ok(false) => Err(Error::unavailable(refusal)),
         _ => Ok(Some(refusal)),
     }
+}
+
+/// Whether the named database must have an SQLite file, because that file has stored queues which still exist.
+pub fn is_expected(broker: &Broker, database: &str) -> bool {
+    broker.parameters().look(&format!("{PREFIX}{database}"), |_| ()).is_some()
+        && broker.queues_of(group_of(database).get()).next().is_some()
 }

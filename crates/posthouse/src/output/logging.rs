@@ -10,15 +10,15 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::LevelFilter;
-use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::debug_fn;
+use tracing_subscriber::fmt::{FormatFields, MakeWriter};
 use tracing_subscriber::reload;
 
 use posthouse_management::recent_log::RecentLog;
 use posthouse_model::text::nearest;
 
 use crate::config::LogFormat;
-use crate::output::moved_modules;
+use crate::output::moved_modules::{self, Moved};
 use crate::output::one_line::OneLine;
 
 type Reload = Box<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Sync>;
@@ -30,13 +30,30 @@ static RELOAD: OnceLock<Reload> = OnceLock::new();
 static RECENT: LazyLock<Arc<RecentLog>> = LazyLock::new(Arc::default);
 
 /// Writes each line to standard error and to the buffer of recent lines.
-struct Lines;
+struct Lines {
+    /// The module that logs, if it has moved.
+    moved: Option<Moved>,
+}
+
+impl MakeWriter<'_> for Lines {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        Self { moved: None }
+    }
+
+    fn make_writer_for(&self, event: &tracing::Metadata<'_>) -> Self {
+        Self { moved: Moved::of(event.target()) }
+    }
+}
 
 impl io::Write for Lines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let renamed = self.moved.map(|moved| moved.rename_in(&String::from_utf8_lossy(line)));
+        let shown = renamed.as_ref().map_or(line, String::as_bytes);
         // The library would report an error to standard error too, and panic when that fails.
-        let _ = io::stderr().write_all(line);
-        RECENT.add(line);
+        let _ = io::stderr().write_all(shown);
+        RECENT.add(shown);
         Ok(line.len())
     }
 
@@ -58,7 +75,7 @@ pub(crate) fn start(filter: &str, format: LogFormat) {
         LogFormat::Text => {
             // Files and pipes get no colours.
             let colours = std::io::stderr().is_terminal();
-            let builder = builder.fmt_fields(fields()).with_ansi(colours).with_writer(|| Lines);
+            let builder = builder.fmt_fields(fields()).with_ansi(colours).with_writer(Lines { moved: None });
             let builder = builder.with_filter_reloading();
             let handle = builder.reload_handle();
             builder.init();
@@ -66,7 +83,7 @@ pub(crate) fn start(filter: &str, format: LogFormat) {
         }
         LogFormat::Json => {
             let builder = builder.json().flatten_event(true).with_current_span(false).with_span_list(false);
-            let builder = builder.with_writer(|| Lines).with_filter_reloading();
+            let builder = builder.with_writer(Lines { moved: None }).with_filter_reloading();
             let handle = builder.reload_handle();
             builder.init();
             Box::new(move |filter| handle.reload(filter))

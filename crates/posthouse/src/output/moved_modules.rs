@@ -1,4 +1,5 @@
-//! Log filters name modules. A filter that was written for an earlier release still selects code that has moved.
+//! Log filters and log lines name modules. Code that has moved keeps the name that it had in a release, because
+//! operators' filters and alerts match on that name.
 
 /// The path of a module in a release, and its path today.
 const MOVED: &[(&str, &str)] = &[
@@ -54,10 +55,49 @@ pub(super) fn follow(filter: &str) -> String {
     added.into_iter().map(|(_, directive)| directive).collect::<String>() + filter
 }
 
+/// A module that has moved.
+#[derive(Clone, Copy)]
+pub(super) struct Moved {
+    old: &'static str,
+    new: &'static str,
+}
+
+impl Moved {
+    /// Finds the innermost moved module that contains the target of an event.
+    pub(super) fn of(target: &str) -> Option<Self> {
+        let contains =
+            |new: &str| target.strip_prefix(new).is_some_and(|rest| rest.is_empty() || rest.starts_with(':'));
+        let &(old, new) = MOVED.iter().filter(|(_, new)| contains(new)).max_by_key(|(_, new)| new.len())?;
+        Some(Self { old, new })
+    }
+
+    /// Returns a line of this module with the old name. The target precedes the message in text, and follows it in
+    /// JSON.
+    pub(super) fn rename_in(self, line: &str) -> String {
+        let key = if line.starts_with('{') { r#""target":""# } else { "" };
+        line.replacen(&format!("{key}{}", self.new), &format!("{key}{}", self.old), 1)
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::follow;
+    use super::{Moved, follow};
     use crate::output::logging::parse;
+
+    #[test]
+    fn lines_name_the_module_of_earlier_releases_and_keep_their_message() {
+        let moved = Moved::of("posthouse_net::accepted").unwrap();
+        assert_eq!(
+            moved.rename_in("WARN posthouse_net::accepted: user=posthouse_net"),
+            "WARN posthouse_server::net::accepted: user=posthouse_net"
+        );
+        assert_eq!(
+            moved.rename_in(r#"{"user":"posthouse_net","target":"posthouse_net::accepted"}"#),
+            r#"{"user":"posthouse_net","target":"posthouse_server::net::accepted"}"#
+        );
+        assert_eq!(Moved::of("posthouse_tiering::uploading").unwrap().old, "posthouse_node::log::uploading");
+        assert!(Moved::of("posthouse_network").is_none());
+    }
 
     #[test]
     fn filters_of_earlier_releases_select_the_same_code() {

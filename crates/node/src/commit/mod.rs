@@ -34,7 +34,6 @@ pub(crate) mod own;
 mod serving;
 pub(crate) mod sweeping;
 
-use bytes::Bytes;
 use posthouse_vhosts::commit::parts::{CommitId, Part, Place};
 use serde::{Deserialize, Serialize};
 
@@ -105,6 +104,6 @@ pub(crate) fn fuzz(input: &[u8]) {
     }
     std::hint::black_box((
         posthouse_vhosts::commit::book::read_head(input),
-        posthouse_vhosts::commit::book::read_part(&Bytes::copy_from_slice(input)),
+        posthouse_vhosts::commit::book::read_part(&bytes::Bytes::copy_from_slice(input)),
     ));
 }

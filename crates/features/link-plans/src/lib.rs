@@ -1,7 +1,7 @@
 //! Shovels and federation, as far as they are definitions. `posthouse_links` runs them.
 //!
 //! A link is a [plan](plan::Plan) that follows from parameters and policies ([`wanted`]). A shovel, an upstream and a
-//! migration each have a hidden parameter with their [`Switch`].
+//! migration each have a hidden parameter with their `Switch`.
 
 pub mod endpoint;
 mod federation;

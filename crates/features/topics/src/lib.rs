@@ -135,7 +135,7 @@ pub fn check_name(name: &str) -> Result<()> {
     Err(TopicError::InvalidName(format!("expected {expected}, got '{name:.300}'")))
 }
 
-/// Checks and creates a topic for its first use. This reuses no [`leftovers`], because a program may be deleting or
+/// Checks and creates a topic for its first use. This reuses no `leftovers`, because a program may be deleting or
 /// declaring the parts of the topic one by one.
 pub fn create(
     broker: &Arc<Broker>,

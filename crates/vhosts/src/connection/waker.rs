@@ -121,18 +121,18 @@ impl SessionWaker {
         self.handed.get_or_init(Box::default)
     }
 
-    /// See [`InFlightBatches::check_stall`].
+    /// See `InFlightBatches::check_stall`.
     pub fn check_stall(&self) -> bool {
         self.handed.get().is_some_and(|handed| handed.check_stall())
     }
 
-    /// See [`InFlightBatches::is_stalled`].
+    /// See `InFlightBatches::is_stalled`.
     #[inline]
     pub fn is_stalled(&self) -> bool {
         self.handed.get().is_some_and(|handed| handed.is_stalled())
     }
 
-    /// See [`InFlightBatches::has_open`].
+    /// See `InFlightBatches::has_open`.
     #[inline]
     pub fn has_open_batches(&self) -> bool {
         self.handed.get().is_some_and(|handed| handed.has_open())
@@ -144,13 +144,13 @@ impl SessionWaker {
         self.handed.get().map_or(0, |handed| handed.answered())
     }
 
-    /// See [`InFlightBatches::answered_for`].
+    /// See `InFlightBatches::answered_for`.
     #[inline]
     pub fn answered_for(&self, sender: Sender) -> Option<u64> {
         self.handed.get()?.answered_for(sender)
     }
 
-    /// See [`InFlightBatches::forget`].
+    /// See `InFlightBatches::forget`.
     #[inline]
     pub fn forget_sender(&self, sender: Sender) {
         self.handed.get().inspect(|handed| handed.forget(sender));

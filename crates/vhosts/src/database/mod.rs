@@ -210,7 +210,7 @@ impl Databases {
         }
     }
 
-    /// Calls the [`Opener`] of a standalone broker. No virtual host may be locked.
+    /// Calls the `Opener` of a standalone broker. No virtual host may be locked.
     pub fn open_alone(&self) -> io::Result<()> {
         self.alone.get().map_or(Ok(()), |open| open(self))
     }

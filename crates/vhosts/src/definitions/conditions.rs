@@ -9,7 +9,7 @@ use posthouse_storage::meta::{MetaOp, MetaTable};
 
 use crate::definitions::records;
 
-/// The first byte of [`if_unused`].
+/// The first byte of `if_unused`.
 pub const UNUSED: u8 = b'u';
 
 /// The first byte of [`if_absent`].

@@ -1,4 +1,4 @@
-//! Reads and writes for the [compaction](posthouse_queue::stream::compaction) of streams.
+//! Reads and writes for the [compaction] of streams.
 
 use std::fmt::Display;
 use std::hash::RandomState;

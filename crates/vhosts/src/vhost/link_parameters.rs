@@ -39,7 +39,7 @@ pub enum Switch {
     On,
     /// An operator has paused them.
     Paused,
-    /// A [review] has paused them. The value is the user who may have set them.
+    /// A review has paused them. The value is the user who may have set them.
     Held,
     /// They have never run here: an earlier release or a migration has stored the parameter. What they name upstream
     /// may belong to another broker.

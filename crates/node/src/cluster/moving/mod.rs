@@ -31,7 +31,7 @@ pub struct QueueMoves {
     driver: OnceLock<Driver>,
     /// Until when that is used up.
     paid_until: Mutex<Option<Instant>>,
-    /// See [`hold_seals`].
+    /// Until then no queue is sealed, because a backup is being taken.
     pub held_until: Mutex<Option<Instant>>,
 }
 

@@ -1,7 +1,7 @@
 //! How many queues each replication group has, and the last step in choosing a group for a claimed queue.
 //!
 //! Nodes that declare queues at the same time would all take the same group for the lightest. A claim therefore names
-//! its candidates, and all nodes pick one when it is committed. Like a [condition](super::conditions), the list
+//! its candidates, and all nodes pick one when it is committed. Like a condition, the list
 //! precedes the queue's record as a deletion that hits nothing, with this key:
 //!
 //! ```text

@@ -99,6 +99,61 @@ fn restarted_broker_takes_no_empty_database_for_its_own() {
     assert_both_survive(&shop, broker);
 }
 
+/// Copies these files of the database to another directory.
+fn bring(from: &Shop, to: &Shop, ends: &[&str]) {
+    for name in ends.iter().map(|end| format!("shop.db{end}")) {
+        fs::copy(file(from, &name), file(to, &name)).unwrap();
+    }
+}
+
+#[test]
+fn file_that_moves_without_its_log_is_refused_until_the_log_follows() {
+    let (old, new) = (Shop::sqlite(), Shop::sqlite());
+    let mut broker = old.broker();
+    broker.peer().declare(1, &stored("orders", table([])));
+    old.sql().column("PRAGMA wal_checkpoint(TRUNCATE)");
+    publish_confirmed(&broker, "orders", &["before"]);
+    broker.kill();
+    bring(&old, &new, &[""]);
+    for _ in 0..2 {
+        broker.start_again_with(new.options(""));
+        await_problem(&broker, "has no -wal file");
+        broker.kill();
+    }
+    bring(&old, &new, &["-wal"]);
+    broker.start_again();
+    publish_confirmed(&broker, "orders", &["after"]);
+    assert_both_survive(&new, broker);
+}
+
+#[test]
+fn copy_from_before_the_stop_is_refused_elsewhere_and_the_closed_file_needs_no_log() {
+    let ((old, mut broker), early, late) = (with_a_message(), Shop::sqlite(), Shop::sqlite());
+    bring(&old, &early, &["", "-wal"]);
+    publish_confirmed(&broker, "orders", &["after"]);
+    broker.stop();
+    bring(&old, &late, &[""]);
+    broker.start_again_with(early.options(""));
+    await_problem(&broker, "is an older copy");
+    broker.stop();
+    broker.start_again_with(late.options(""));
+    await_state(&broker, "running");
+    assert_both_survive(&late, broker);
+}
+
+#[test]
+fn restore_in_place_is_accepted_with_a_warning() {
+    let (shop, mut broker) = with_a_message();
+    shop.sql().run(&format!("VACUUM INTO '{}'", file(&shop, "backup").display()));
+    publish_confirmed(&broker, "orders", &["not in the backup"]);
+    broker.stop();
+    rename(&shop, "backup", "shop.db");
+    broker.start_again();
+    publish_confirmed(&broker, "orders", &["after"]);
+    crate::management::eventually(|| broker.log().contains("is an older copy").then_some(()));
+    assert_both_survive(&shop, broker);
+}
+
 #[test]
 fn missing_file_is_given_up_with_its_last_queue() {
     let (_shop, broker) = without_its_file();

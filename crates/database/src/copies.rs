@@ -55,3 +55,26 @@ pub fn amend(path: &Path, changes: &Changes<'_>) -> Result<()> {
     changes.add_statements(&mut script);
     tables.transact(Access::Write, |connection| connection.execute(&script.statements))
 }
+
+/// How the last owner has left a file.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct LastUse {
+    /// The epoch of the last claim; 0 if there was none.
+    pub epoch: u32,
+    /// Whether the owner has [released](Tables::release) that claim, after which it commits nothing.
+    pub is_released: bool,
+    /// Whether a `-wal` file with content lies beside the file.
+    pub has_log: bool,
+}
+
+/// Reads how the last owner has left a file, and changes neither the file nor its log.
+///
+/// # Errors
+/// The file cannot be read.
+#[cfg_attr(not(feature = "drivers"), expect(unused_variables, reason = "only a driver reads"))]
+pub fn last_use(path: &Path) -> Result<LastUse> {
+    #[cfg(feature = "drivers")]
+    return crate::drivers::sqlite::last_use(path);
+    #[cfg(not(feature = "drivers"))]
+    Err(crate::error::Error::unavailable(crate::NOT_BUILT))
+}

@@ -271,15 +271,17 @@ impl Tables {
         Ok(())
     }
 
-    /// Ends the lease, so that another broker need not wait for that.
+    /// Ends the lease, so that another broker need not wait for that. Returns whether the claim still held.
     ///
     /// # Errors
     /// The database is unavailable.
-    pub fn release(&mut self) -> Result<()> {
-        let Some(Owned { epoch, .. }) = self.owned.take() else { return Ok(()) };
-        let release =
-            Statement::new("UPDATE posthouse_owner SET renewed_ms = 0 WHERE epoch = $1", [Value::Int(epoch)]);
-        self.transact(Access::Write, |connection| connection.execute(&[release]))
+    pub fn release(&mut self) -> Result<bool> {
+        let Some(Owned { epoch, commits, .. }) = self.owned.take() else { return Ok(false) };
+        let release = Statement::new(
+            "UPDATE posthouse_owner SET renewed_ms = 0 WHERE epoch = $1 AND commits = $2 RETURNING 1",
+            [Value::Int(epoch), Value::Int(commits)],
+        );
+        self.transact(Access::Write, |connection| Ok(!connection.collect(release, |_| ())?.is_empty()))
     }
 
     /// Closes the connection, and forgets the claim.

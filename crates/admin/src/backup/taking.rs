@@ -230,7 +230,9 @@ impl Job {
         if needs_database && shares.iter().all(|share| !share.offer.has_database) {
             self.do_without(
                 manifest,
-                Error(format!("no running node has the file of the database {DEFAULT}")),
+                Error(format!(
+                    "no running node has the file of the database {DEFAULT}: see posthouse ctl list_databases"
+                )),
             )?;
         }
         shares.cold_sort_by_key(|share| avoided.contains(&share.image.node));

@@ -118,7 +118,10 @@ pub fn clear_global_parameter(broker: &Broker, name: &str) -> Result<Vec<Loss>> 
     }
     let mut losses = vec![Loss::new(1, "parameters", format!("global parameter '{name}'"))];
     losses.extend(expected_by(name).map(|database| {
-        Loss::uncounted("all messages, if the file is missing", format!("database '{database}'"))
+        Loss::uncounted(
+            "all messages that are missing from the file, or with it",
+            format!("database '{database}'"),
+        )
     }));
     Ok(losses)
 }

@@ -10,6 +10,7 @@ use rusqlite::{ErrorCode, OpenFlags};
 
 use super::sqlite_files::{File, Files, Losses};
 use super::sqlite_seal::damaged;
+use crate::copies::LastUse;
 use crate::error::{Error, Kind, Result};
 use crate::sql::{Access, Connection, EachRow, Row, Statement, Value};
 
@@ -139,6 +140,22 @@ pub(crate) fn count_rows(path: &Path, tables: &[&str]) -> Result<u64> {
     let counts: Vec<_> = tables.iter().map(|table| format!("(SELECT count(*) FROM {table})")).collect();
     let count: i64 = connection.query_row(&format!("SELECT {}", counts.join(" + ")), (), |row| row.get(0))?;
     Ok(count.unsigned_abs())
+}
+
+/// See [`crate::copies::last_use`]. A reader may leave an empty log behind, which therefore counts as none.
+pub(crate) fn last_use(path: &Path) -> Result<LastUse> {
+    // SQLite keeps the log beside the target of a symbolic link.
+    let path = path.canonicalize().map_err(Error::unavailable)?;
+    let mut log = path.clone().into_os_string();
+    log.push("-wal");
+    let has_log = std::fs::metadata(log).is_ok_and(|log| log.len() > 0);
+    let connection = rusqlite::Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
+    if !connection.prepare("SELECT 1 FROM sqlite_master WHERE name = 'posthouse_owner'")?.exists(())? {
+        return Ok(LastUse::default());
+    }
+    Ok(connection.query_row("SELECT epoch, renewed_ms = 0 FROM posthouse_owner", (), |row| {
+        Ok(LastUse { epoch: row.get(0)?, is_released: row.get(1)?, has_log })
+    })?)
 }
 
 /// The length of a list.

@@ -1,12 +1,18 @@
-//! Remembers that an SQLite file has queues, so that an empty database does not silently take its place.
+//! Remembers that an SQLite file has queues, so that no empty or older database silently takes its place.
 //!
 //! The mark is a global parameter, which outlives the node with the file. The owner sets the mark after the file has
 //! its first queue and before any message is confirmed, so a crash during the first use leaves nothing to wait for.
 
+use std::path::PathBuf;
+
 use posthouse_database::address::Address;
+use posthouse_database::copies::{LastUse, last_use};
 use posthouse_database::error::{Error, Result};
 use posthouse_node::broker::Broker;
 use posthouse_vhosts::database::{Database, group_of};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tracing::warn;
 
 /// The name of the mark is this and the name of the database.
 const PREFIX: &str = "expected_database.";
@@ -16,43 +22,138 @@ pub fn expected_by(parameter: &str) -> Option<&str> {
     parameter.strip_prefix(PREFIX)
 }
 
-/// Stores or removes the mark of an SQLite file, unless the mark is right.
-pub(super) fn expect_file(database: &Database, broker: &Broker, has_queues: bool) -> Result<()> {
-    let Address::Sqlite(_) = database.login.address else { return Ok(()) };
-    let (parameters, mark) = (broker.parameters(), format!("{PREFIX}{}", database.name));
-    if !has_queues {
-        parameters.remove(broker.store(), broker.events(), &mark);
-    } else if parameters.look(&mark, |_| ()).is_none() {
-        parameters.put(broker.store(), broker.events(), &mark, true.into());
-        broker.store().meta().flush().map_err(Error::unavailable)?;
-    }
-    Ok(())
-}
-
-/// Returns why a database that no broker has used must be refused, if queues rely on an earlier file.
-///
-/// # Errors
-/// Queues rely on a file, and there is none. A new file would be in the way of the one that an operator brings.
-pub(super) fn check_expected_file(database: &Database, broker: &Broker) -> Result<Option<String>> {
-    let Address::Sqlite(file) = &database.login.address else { return Ok(None) };
-    let mark = format!("{PREFIX}{}", database.name);
-    if !is_expected(broker, &database.name) {
-        return Ok(None);
-    }
-    let refusal = format!(
-        "the file with the messages of its queues is not at {} on node {}: stop the node and put the file there \
-         with its -wal file, or give the messages up with posthouse ctl clear_global_parameter {mark}",
-        file.display(),
-        broker.settings().node_name
-    );
-    match file.try_exists() {
-        Ok(false) => Err(Error::unavailable(refusal)),
-        _ => Ok(Some(refusal)),
-    }
+fn parameter_of(database: &str) -> String {
+    format!("{PREFIX}{database}")
 }
 
 /// Whether the named database must have an SQLite file, because that file has stored queues which still exist.
 pub fn is_expected(broker: &Broker, database: &str) -> bool {
-    broker.parameters().look(&format!("{PREFIX}{database}"), |_| ()).is_some()
+    broker.parameters().look(&parameter_of(database), |_| ()).is_some()
         && broker.queues_of(group_of(database).get()).next().is_some()
+}
+
+/// The latest claim of a file.
+#[derive(Serialize, Deserialize)]
+struct Mark {
+    /// The identity of the broker or cluster. A restore or a promotion has another.
+    broker: String,
+    /// The path and the node, as operators read them.
+    place: String,
+    epoch: u32,
+    /// The owner has released the file, so a copy that lacks the release is older.
+    is_released: bool,
+}
+
+impl Mark {
+    /// Returns why a file may lack commits of this claim.
+    fn doubt(&self, file: LastUse) -> Option<&'static str> {
+        if (file.epoch, file.is_released) < (self.epoch, self.is_released) {
+            Some("is an older copy, or lacks its -wal file")
+        } else if !file.is_released && !file.has_log {
+            Some("was not closed by the broker, and has no -wal file")
+        } else {
+            None
+        }
+    }
+}
+
+/// The SQLite file that this node is about to own, or owns.
+pub(super) struct ExpectedFile {
+    database: String,
+    parameter: String,
+    path: PathBuf,
+    mark: Mark,
+    is_stored: bool,
+}
+
+impl ExpectedFile {
+    /// Returns none for PostgreSQL.
+    pub(super) fn of(database: &Database, broker: &Broker, identity: &str) -> Option<Self> {
+        let Address::Sqlite(path) = &database.login.address else { return None };
+        let place = format!("{} on node {}", path.display(), broker.settings().node_name);
+        Some(Self {
+            database: database.name.clone(),
+            parameter: parameter_of(&database.name),
+            path: path.clone(),
+            mark: Mark { broker: identity.to_owned(), place, epoch: 0, is_released: false },
+            is_stored: false,
+        })
+    }
+
+    fn refusal(&self, problem: &str) -> String {
+        format!(
+            "{problem}: stop the node and put the file there with its -wal file, or give the messages up with \
+             posthouse ctl clear_global_parameter {}",
+            self.parameter
+        )
+    }
+
+    /// Returns why a database that no broker has used must be refused, if queues rely on an earlier file.
+    ///
+    /// # Errors
+    /// Queues rely on a file, and there is none. A new file would be in the way of the one that an operator brings.
+    pub(super) fn check_present(&self, broker: &Broker) -> Result<Option<String>> {
+        if !is_expected(broker, &self.database) {
+            return Ok(None);
+        }
+        let refusal =
+            self.refusal(&format!("the file with the messages of its queues is not at {}", self.mark.place));
+        match self.path.try_exists() {
+            Ok(false) => Err(Error::unavailable(refusal)),
+            _ => Ok(Some(refusal)),
+        }
+    }
+
+    /// Compares the file with the stored mark, before anything is written that its `-wal` file would not fit.
+    ///
+    /// # Errors
+    /// The file has moved and may be incomplete. In its old place, an older copy is an operator's restore.
+    pub(super) fn check_complete(&self, broker: &Broker) -> Result<()> {
+        let stored = broker.parameters().look(&self.parameter, |value| Mark::deserialize(value).ok());
+        let Some(stored) = stored.flatten().filter(|_| is_expected(broker, &self.database)) else {
+            return Ok(());
+        };
+        let has_moved = stored.broker == self.mark.broker && stored.place != self.mark.place;
+        let doubt = match last_use(&self.path) {
+            Ok(file) => stored.doubt(file),
+            Err(error) if has_moved => return Err(error),
+            // The claim reports a file that cannot be read.
+            Err(_) => None,
+        };
+        let Some(doubt) = doubt else { return Ok(()) };
+        let problem = format!("the file {} {doubt}", self.mark.place);
+        if has_moved {
+            return Err(Error::unavailable(
+                self.refusal(&format!("{problem}; it was last at {}", stored.place)),
+            ));
+        }
+        warn!(database = self.database, "{problem}: confirmed messages may be missing");
+        Ok(())
+    }
+
+    pub(super) fn claimed(mut self, epoch: u32) -> Self {
+        self.mark.epoch = epoch;
+        self
+    }
+
+    /// Stores or removes the mark, unless the mark is right.
+    pub(super) fn update(&mut self, broker: &Broker, has_queues: bool) -> Result<()> {
+        let parameters = broker.parameters();
+        if !has_queues {
+            parameters.remove(broker.store(), broker.events(), &self.parameter);
+        } else if !self.is_stored || parameters.look(&self.parameter, |_| ()).is_none() {
+            parameters.put(broker.store(), broker.events(), &self.parameter, json!(self.mark));
+            broker.store().meta().flush().map_err(Error::unavailable)?;
+        }
+        self.is_stored = has_queues;
+        Ok(())
+    }
+
+    /// Records that the file has its last commit. A node that stops does not wait for the cluster to store that.
+    pub(super) fn note_release(mut self, broker: &Broker) {
+        self.mark.is_released = true;
+        if self.is_stored && broker.minority().is_none() {
+            broker.parameters().put(broker.store(), broker.events(), &self.parameter, json!(self.mark));
+        }
+    }
 }

@@ -21,7 +21,7 @@ use tracing::info;
 use super::loading;
 use super::writer::Writer;
 use crate::epochs::latest_epoch;
-use crate::expected::{check_expected_file, expect_file};
+use crate::expected::ExpectedFile;
 
 /// How often a node that does not own a database checks whether it should.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(50);
@@ -83,6 +83,8 @@ struct Keeper {
     epoch: u32,
     /// Whether this run has served the queues before.
     has_served: bool,
+    /// Whether this run has compared its SQLite file with the cluster's mark.
+    has_checked_file: bool,
     /// Whether the next claim must account for a [`Kind::Taken`] or a [`Kind::Rewound`].
     was_displaced: bool,
     was_rewound: bool,
@@ -100,6 +102,7 @@ impl Keeper {
             followed,
             epoch,
             has_served,
+            has_checked_file: false,
             was_displaced,
             was_rewound,
             backoff: BACKOFF,
@@ -172,7 +175,12 @@ impl Keeper {
         if self.followed.replace(leader) == Some(leader) {
             return;
         }
-        let has_led = self.writer.take().is_some();
+        let has_led = self.writer.is_some();
+        if let Some(file) = self.writer.take().and_then(|writer| writer.file)
+            && self.tables.release() == Ok(true)
+        {
+            file.note_release(broker);
+        }
         self.tables.close();
         broker.follow_group(groups, group.get(), leader);
         if has_led {
@@ -192,11 +200,13 @@ impl Keeper {
         if owner(&database, broker) != Owner::Own {
             return Ok(());
         }
-        let claim = self.claim(broker)?;
+        let (claim, mut file) = self.claim(broker)?;
         database.must_reload.store(false, Ordering::Release);
         let forgets_marks = !self.has_served && !broker.is_in_cluster();
         let (rows, messages) = loading::load(broker, &database, &mut self.tables, claim, forgets_marks)?;
-        expect_file(&database, broker, rows.len() > 0)?;
+        if let Some(file) = &mut file {
+            file.update(broker, rows.len() > 0)?;
+        }
         database.note_available();
         broker.lead_group(&database.groups, database.group.get(), claim.epoch);
         info!(
@@ -207,21 +217,27 @@ impl Keeper {
             "database opened"
         );
         (self.writer, self.followed, self.has_served) =
-            (Some(Writer::new(broker, database, rows)), None, true);
+            (Some(Writer::new(broker, database, rows, file)), None, true);
         Ok(())
     }
 
-    fn claim(&mut self, broker: &Broker) -> Result<Claim> {
+    fn claim(&mut self, broker: &Broker) -> Result<(Claim, Option<ExpectedFile>)> {
         let database = &*self.database;
-        let refusal_if_unused = check_expected_file(database, broker)?;
+        let identity =
+            broker.cluster_id().map_or_else(|| format!("{:016x}", broker.store().identity()), str::to_owned);
+        let file = ExpectedFile::of(database, broker, &identity);
+        let refusal_if_unused = file.as_ref().map_or(Ok(None), |file| file.check_present(broker))?;
+        // After its first claim, this run notices an older file by the count of commits.
+        if let Some(file) = file.as_ref().filter(|_| !self.has_checked_file) {
+            file.check_complete(broker)?;
+        }
+        self.has_checked_file = true;
         let is_embedded = database.name == DEFAULT;
         if let Address::Sqlite(file) = &database.login.address
             && let Some(directory) = file.parent().filter(|_| is_embedded)
         {
             posthouse_storage::datadir::make_sub_directory(directory).map_err(Error::unavailable)?;
         }
-        let identity =
-            broker.cluster_id().map_or_else(|| format!("{:016x}", broker.store().identity()), str::to_owned);
         if !broker.is_in_cluster() {
             // The next run must know the claim as its own.
             broker.store().meta().flush().map_err(Error::unavailable)?;
@@ -247,14 +263,18 @@ impl Keeper {
             info!(database = database.name, "created the tables of a new database");
         }
         (self.epoch, self.was_displaced, self.was_rewound) = (claim.epoch, false, false);
-        Ok(claim)
+        Ok((claim, file.map(|file| file.claimed(claim.epoch))))
     }
 
     /// Commits what is left, and lets another broker take over at once.
     fn close(mut self, broker: &Arc<Broker>, stopping: &Stopping) {
         let is_finished =
             self.writer.as_mut().is_some_and(|writer| writer.finish(broker, &mut self.tables, stopping));
-        if is_finished && !broker.is_in_cluster() {
+        // `follow` releases an SQLite file.
+        if is_finished
+            && !broker.is_in_cluster()
+            && matches!(self.database.login.address, Address::Postgres(_))
+        {
             // The lease ends by itself otherwise.
             let _ = self.tables.release();
         }

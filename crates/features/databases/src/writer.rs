@@ -21,7 +21,7 @@ use posthouse_vhosts::workers::Stopping;
 use super::keeper::BACKOFF;
 use super::outbox::Outbox;
 use super::rows::Rows;
-use crate::expected::expect_file;
+use crate::expected::ExpectedFile;
 use crate::keeper::must_give_up;
 
 /// A transaction takes no further entry beyond so many bytes.
@@ -37,6 +37,7 @@ pub(super) struct Writer {
     database: Arc<Database>,
     applier: Arc<Applier>,
     rows: Rows,
+    pub(super) file: Option<ExpectedFile>,
     outbox: Outbox,
     began_at: Instant,
     reviewed_at: Instant,
@@ -44,10 +45,15 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(broker: &Arc<Broker>, database: Arc<Database>, rows: Rows) -> Self {
+    pub(super) fn new(
+        broker: &Arc<Broker>,
+        database: Arc<Database>,
+        rows: Rows,
+        file: Option<ExpectedFile>,
+    ) -> Self {
         let (applier, outbox, now) =
             (Applier::new(broker, None), Outbox::new(database.clone()), Instant::now());
-        Self { database, applier, rows, outbox, began_at: now, reviewed_at: now, committed_at: now }
+        Self { database, applier, rows, file, outbox, began_at: now, reviewed_at: now, committed_at: now }
     }
 
     /// Whether it has lasted so long that its end is no repetition of the last one's.
@@ -92,7 +98,9 @@ impl Writer {
         let must_commit = !changes.is_empty() || is_due || self.outbox.take_failure();
         if must_commit {
             self.commit(broker, tables, &changes, stopping)?;
-            expect_file(&self.database, broker, self.rows.len() > 0)?;
+            if let Some(file) = &mut self.file {
+                file.update(broker, self.rows.len() > 0)?;
+            }
         }
         debug_assert!(
             self.database

@@ -38,16 +38,8 @@ fn background_features_rebuild_neither_node_nor_a_protocol() {
 #[test]
 fn protocol_rebuilds_neither_node_nor_another_protocol() {
     for protocol in PROTOCOLS {
-        let mut expected = vec![format!("{protocol}-server")];
+        let expected = [format!("{protocol}-server")];
         assert_eq!(core_and_servers_rebuilt_by(&expected[0]), [""; 0], "{protocol}");
-        let borrowers: &[&str] = match protocol {
-            // AMQP 1.0 shares the listener and its limits, and STOMP's errors have the texts of AMQP 0-9-1.
-            "amqp" => &["amqp10-server", "stomp-server"],
-            // The stream protocol carries messages in the encoding of AMQP 1.0.
-            "amqp10" => &["stream-server"],
-            _ => &[],
-        };
-        expected.extend(borrowers.iter().map(|name| (*name).to_owned()));
         assert_eq!(core_and_servers_rebuilt_by(protocol), expected);
     }
 }

@@ -1,9 +1,10 @@
 //! Errors with which the broker refuses a request or ends a connection, shared by all protocols and operator tools.
 //!
 //! Texts are RabbitMQ's where it has the situation, because programs match on them. A protocol adds its own code where
-//! it answers: AMQP's are in `posthouse_amqp::reply`. Errors about frames, methods and channels are AMQP's alone, and
+//! it answers: AMQP's are in [`reply`]. Errors about frames, methods and channels are AMQP's alone, and
 //! in `posthouse_amqp::errors`.
 
+pub mod reply;
 mod resource;
 
 pub(crate) use resource::ErlangBinary;

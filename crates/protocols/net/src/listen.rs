@@ -352,6 +352,17 @@ async fn serve<O: Opening>(accepted: Box<Accepted<O>>, count: OpenCount) {
     }
 }
 
+/// The limits of a listener, which also hold for a [`Successor`].
+#[derive(Clone, Copy, Debug)]
+pub struct ConnectionLimits {
+    /// How many channels or sessions may be open; 0 is no limit.
+    pub channel_max: u16,
+    /// The largest frame in bytes; 0 is no limit.
+    pub frame_max: u32,
+    /// The heartbeat interval in seconds; 0 is off.
+    pub heartbeat: u16,
+}
+
 /// Serves a connection by another protocol than its listener's first. It gets a task of its own, so that the tasks of
 /// the first protocol are no larger for it.
 pub struct Successor(Box<dyn FnOnce(Accepted<()>, OpenCount) + Send>);

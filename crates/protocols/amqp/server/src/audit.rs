@@ -1,7 +1,7 @@
 //! Notes the refusals of AMQP clients under the names of their methods, where a channel fails.
 
-use posthouse_amqp::reply::ReplyCode;
 use posthouse_audit::event::Outcome;
+use posthouse_model::errors::reply::ReplyCode;
 
 use crate::session::{Failure, Session};
 

@@ -1,7 +1,7 @@
 //! The state of one channel.
 
 use posthouse_amqp::messages::assembler::Assembler;
-use posthouse_amqp::reply::ReplyError;
+use posthouse_model::errors::reply::ReplyError;
 use posthouse_model::ids::QueueId;
 use posthouse_model::support::rare::Rare;
 use posthouse_node::publish::confirms::Confirms;

@@ -23,6 +23,7 @@ use posthouse_auth::authorities::{Identity, Refusal};
 use posthouse_link_plans::endpoint::Standing;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_net::listen::ConnectionLimits;
 use posthouse_net::protocol::{self, Opened, Opening};
 use posthouse_net::sasl::Mechanisms;
 use posthouse_node::broker::Broker;
@@ -173,7 +174,9 @@ impl Handshake {
             (ProtocolHeader::Amqp10 | ProtocolHeader::Amqp10Sasl, Some(take_over)) => {
                 let (broker, product) = (self.broker.clone(), std::mem::take(&mut self.product));
                 let mechanisms = std::mem::take(&mut self.mechanisms);
-                (0, Step::Switch(take_over(broker, self.proposal, product, mechanisms, self.standing)))
+                let Tune { channel_max, frame_max, heartbeat } = self.proposal;
+                let limits = ConnectionLimits { channel_max, frame_max, heartbeat };
+                (0, Step::Switch(take_over(broker, limits, product, mechanisms, self.standing)))
             }
             (header, _) => match header.refusal() {
                 None => {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use posthouse_amqp::handshake::tune::Tune;
 use posthouse_link_plans::endpoint::Standing;
-use posthouse_net::listen::{Inside, Listener, ListenerSettings, Server, Successor};
+use posthouse_net::listen::{ConnectionLimits, Inside, Listener, ListenerSettings, Server, Successor};
 use posthouse_net::sasl::Mechanisms;
 use posthouse_node::broker::Broker;
 use posthouse_tls::handed_over::Entrance;
@@ -35,7 +35,7 @@ pub struct AmqpSettings {
 }
 
 /// Creates the handshake of another protocol, with the limits and the product's name of [`AmqpSettings`].
-pub type TakeOver = fn(Arc<Broker>, Tune, String, Mechanisms, Standing) -> Successor;
+pub type TakeOver = fn(Arc<Broker>, ConnectionLimits, String, Mechanisms, Standing) -> Successor;
 
 /// Opens AMQP sessions for clients inside the broker, such as shovels.
 #[derive(Clone, Debug)]

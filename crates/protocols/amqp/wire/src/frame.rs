@@ -13,7 +13,7 @@
 use std::fmt;
 
 use crate::octets::Octets;
-use crate::reply::{ReplyCode, ReplyError};
+use posthouse_model::errors::reply::{ReplyCode, ReplyError};
 
 /// Bytes before a frame's payload.
 pub const HEAD_BYTES: usize = 7;

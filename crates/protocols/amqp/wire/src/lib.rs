@@ -8,5 +8,4 @@ pub mod handshake;
 pub mod messages;
 pub mod method;
 pub mod octets;
-pub mod reply;
 mod wire;

@@ -22,16 +22,15 @@ mod waiting;
 
 use std::sync::Arc;
 
-use posthouse_amqp::handshake::tune::Tune;
 use posthouse_link_plans::endpoint::Standing;
-use posthouse_net::listen::Successor;
+use posthouse_net::listen::{ConnectionLimits, Successor};
 use posthouse_net::sasl::Mechanisms;
 use posthouse_node::broker::Broker;
 
 /// Takes a connection from the handshake of AMQP 0-9-1. The protocol header is still in the connection's input.
 pub fn take_over(
     broker: Arc<Broker>,
-    limits: Tune,
+    limits: ConnectionLimits,
     product: String,
     mechanisms: Mechanisms,
     standing: Standing,

@@ -14,7 +14,6 @@
 
 use std::sync::Arc;
 
-use posthouse_amqp::handshake::tune::Tune;
 use posthouse_amqp10::client::LINK_CAPABILITY;
 use posthouse_amqp10::composites::performatives::{Close, Open};
 use posthouse_amqp10::composites::{Field, OwnedMap, Symbols, Text, sasl};
@@ -25,6 +24,7 @@ use posthouse_auth::authorities::{Identity, Refusal};
 use posthouse_model::compatibility::COMPATIBLE_VERSION;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_net::listen::ConnectionLimits;
 use posthouse_net::protocol::{self, Opened, Opening};
 use posthouse_net::sasl::Mechanisms;
 use posthouse_node::broker::Broker;
@@ -66,7 +66,7 @@ enum State {
 /// A connection that is being opened.
 pub(crate) struct Handshake {
     broker: Arc<Broker>,
-    limits: Tune,
+    limits: ConnectionLimits,
     product: String,
     state: State,
     mechanism: String,
@@ -139,7 +139,12 @@ impl Opening for Handshake {
 
 impl Handshake {
     /// Creates the handshake of a connection whose protocol header is still in its input.
-    pub(crate) fn new(broker: Arc<Broker>, limits: Tune, product: String, mechanisms: Mechanisms) -> Self {
+    pub(crate) fn new(
+        broker: Arc<Broker>,
+        limits: ConnectionLimits,
+        product: String,
+        mechanisms: Mechanisms,
+    ) -> Self {
         let (mechanism, identity, client_properties, agreed) = Default::default();
         let state = State::SaslHeader;
         Self {
@@ -204,7 +209,8 @@ impl Handshake {
             let why = format!("expected a max-frame-size of at least {MIN_MAX_BYTES}, got {frame_max}");
             return Err(Fault::new(condition::FRAME_SIZE_TOO_SMALL, why));
         }
-        let Tune { channel_max: sessions, frame_max: frame_max_in, heartbeat: idle_s } = self.limits;
+        let ConnectionLimits { channel_max: sessions, frame_max: frame_max_in, heartbeat: idle_s } =
+            self.limits;
         let heartbeat_s = match open.idle_time_out.unwrap_or(0) {
             0 => idle_s,
             ms @ ..IDLE_MS_MIN => {

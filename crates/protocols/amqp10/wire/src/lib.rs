@@ -9,6 +9,5 @@ pub mod fault;
 pub mod filters;
 pub mod frame;
 pub mod management;
-pub mod message;
-pub mod tables;
-pub mod types;
+
+pub use posthouse_message_format::{message, tables, types};

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use posthouse_amqp::reply::ReplyError;
 use posthouse_model::errors::BrokerError;
+use posthouse_model::errors::reply::ReplyError;
 use posthouse_stomp::Version;
 use posthouse_stomp::error::StompError;
 

@@ -1,7 +1,7 @@
 //! Turns the message of an entry into a record, and any record into such a message. What a client of this protocol has
 //! published returns byte for byte.
 //!
-//! An entry is usually a message of AMQP 1.0, which [`posthouse_amqp10::message`] converts. Two kinds need no more than
+//! An entry is usually a message of AMQP 1.0, which [`posthouse_message_format`] converts. Two kinds need no more than
 //! their body, and have a [section] of this protocol:
 //!
 //! ```text
@@ -9,7 +9,7 @@
 //! 16 raw       empty      the entry is the body itself, because it is no message of AMQP 1.0
 //! ```
 
-use posthouse_amqp10::message as amqp10;
+use posthouse_message_format::message as amqp10;
 use posthouse_model::message::props::{FIXED_BYTES, HeaderError, HeaderView, Property};
 use posthouse_model::message::record::Record;
 use posthouse_model::message::section::{self, FIRST_OF_PROTOCOL, push_field};

@@ -3,7 +3,7 @@
 use posthouse_amqp::messages::content;
 use posthouse_amqp::messages::deliver::GetOk;
 use posthouse_amqp::method::Method;
-use posthouse_amqp::reply::ReplyError;
+use posthouse_model::errors::reply::ReplyError;
 use posthouse_node::session::consuming::Got;
 use posthouse_queue::delivery::run::Run;
 

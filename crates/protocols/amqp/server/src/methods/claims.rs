@@ -1,7 +1,7 @@
 //! Declarations and bindings. In a cluster they may wait for other nodes, and later frames wait with them.
 
 use posthouse_amqp::method::Method;
-use posthouse_amqp::reply::ReplyError;
+use posthouse_model::errors::reply::ReplyError;
 use posthouse_node::session::defining::{Defined, Defining, Request};
 use posthouse_node::session::exclusive::FreeingNames;
 use posthouse_queue::topology::DestinationName;

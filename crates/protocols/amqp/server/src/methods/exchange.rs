@@ -2,7 +2,7 @@
 
 use posthouse_amqp::errors;
 use posthouse_amqp::method::Method;
-use posthouse_amqp::reply::ReplyError;
+use posthouse_model::errors::reply::ReplyError;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::{Name, strip_cr_lf};

@@ -11,7 +11,7 @@ pub(super) mod tx;
 
 use posthouse_amqp::errors;
 use posthouse_amqp::method::Method;
-use posthouse_amqp::reply::ReplyError;
+use posthouse_model::errors::reply::ReplyError;
 use posthouse_model::limits;
 use posthouse_model::name::strip_cr_lf;
 use posthouse_node::session::batch;

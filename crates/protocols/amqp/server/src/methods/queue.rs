@@ -2,8 +2,8 @@
 
 use posthouse_amqp::errors;
 use posthouse_amqp::method::Method;
-use posthouse_amqp::reply::ReplyError;
 use posthouse_model::errors::BrokerError;
+use posthouse_model::errors::reply::ReplyError;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::{Name, strip_cr_lf};
 use posthouse_node::broker::declare::{Declared, DeleteIf, QueueDeclaration};

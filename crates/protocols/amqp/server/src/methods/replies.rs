@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use posthouse_amqp::reply::ReplyError;
+use posthouse_model::errors::reply::ReplyError;
 use posthouse_node::session::client::Client;
 use posthouse_vhosts::connection::reply::Reply;
 use posthouse_vhosts::connection::waker::SessionWaker;

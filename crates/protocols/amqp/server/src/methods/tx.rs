@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use posthouse_amqp::errors;
 use posthouse_amqp::messages::deliver::Return;
 use posthouse_amqp::method::Method;
-use posthouse_amqp::reply::ReplyError;
+use posthouse_model::errors::reply::ReplyError;
 use posthouse_node::publish::publishing::Source;
 use posthouse_node::session::transaction::{CommitError, Committed, Committer, Transaction, bytes_max};
 use posthouse_vhosts::connection::positions::Positions;

@@ -17,7 +17,7 @@ use posthouse_amqp::messages::deliver::DeliverPrefix;
 use posthouse_amqp::messages::publish::is_publish;
 use posthouse_amqp::method::{Method, write_method};
 use posthouse_amqp::octets::Octets;
-use posthouse_amqp::reply::{ReplyCode, ReplyError, Scope};
+use posthouse_model::errors::reply::{ReplyCode, ReplyError, Scope};
 use posthouse_net::outbox::{Outbox, STOP_READING_BYTES};
 use posthouse_net::protocol::{self, FinalOutput, Session as _};
 use posthouse_node::publish::lazy::LazyPublishing;

@@ -6,11 +6,11 @@
 
 use posthouse_model::errors::Resource;
 
-use crate::reply::ReplyCode::{
+use posthouse_model::errors::reply::ReplyCode::{
     AccessRefused, ChannelError, CommandInvalid, InternalError, NotAllowed, NotFound, NotImplemented,
     PreconditionFailed, ResourceError,
 };
-use crate::reply::ReplyError;
+use posthouse_model::errors::reply::ReplyError;
 
 /// The credentials were wrong; sent only to clients with the `authentication_failure_close` capability.
 pub fn login_refused(mechanism: &str) -> ReplyError {

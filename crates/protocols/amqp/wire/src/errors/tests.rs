@@ -7,7 +7,7 @@ use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::queue_kind::QueueKind;
 
 use super::*;
-use crate::reply::Scope;
+use posthouse_model::errors::reply::Scope;
 
 fn check(scope: Scope, rows: Vec<(ReplyError, u16, &str)>) {
     for (error, code, text) in rows {

@@ -9,7 +9,7 @@ use posthouse_model::field::FieldError;
 use posthouse_model::message::props::{CLASS_BASIC, HeaderError, HeaderView};
 
 use crate::frame::{Frame, FrameKind};
-use crate::reply::{ReplyCode, ReplyError};
+use posthouse_model::errors::reply::{ReplyCode, ReplyError};
 
 /// The largest body that may be announced: 512 MiB, as RabbitMQ has it. Smaller limits are the session's.
 pub const MAX_BODY_BYTES: u64 = 536_870_912;

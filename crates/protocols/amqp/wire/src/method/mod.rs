@@ -14,8 +14,8 @@ use posthouse_model::field::FieldTable;
 
 use crate::frame::{self, FrameKind};
 use crate::octets::Octets;
-use crate::reply::{ReplyCode, ReplyError};
 use crate::wire::{Reader, Wire, WireError, Writer};
+use posthouse_model::errors::reply::{ReplyCode, ReplyError};
 
 /// Why a method frame's payload is not a method.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -34,7 +34,7 @@ mod sections;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use fields::urn_of;
+pub use fields::urn_of;
 pub use forwarding::Changes;
 pub use headers::amendment_of;
 pub use incoming::{Incoming, Reader};

@@ -159,7 +159,7 @@ pub(super) fn milliseconds(seconds: u64) -> i64 {
 }
 
 /// Returns `urn:uuid:` and the usual text of a UUID.
-pub(crate) fn urn_of(uuid: [u8; 16]) -> [u8; 45] {
+pub fn urn_of(uuid: [u8; 16]) -> [u8; 45] {
     let (mut text, mut at) = ([b'-'; 45], URN.len());
     text[..at].copy_from_slice(URN);
     for (index, byte) in uuid.into_iter().enumerate() {

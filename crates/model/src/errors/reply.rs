@@ -1,8 +1,10 @@
 //! How an error reaches a client: its reply code, what it ends, and its text.
+//!
+//! These are RabbitMQ's codes, which it uses in AMQP 0-9-1 and in STOMP.
 
 use std::fmt;
 
-use posthouse_model::errors::{BrokerError, ErrorKind};
+use super::{BrokerError, ErrorKind};
 
 /// The reply text is an AMQP short string.
 const REPLY_TEXT_MAX_BYTES: usize = 255;
@@ -106,7 +108,7 @@ impl ReplyError {
     }
 
     /// The same error, whose text is cut after the first third of a reply if it is too long for one.
-    pub(crate) fn keeping_end(mut self) -> Self {
+    pub fn keeping_end(mut self) -> Self {
         let room = REPLY_TEXT_MAX_BYTES - self.code.name().len() - " - ".len();
         if self.text.len() > room {
             let start = self.text.floor_char_boundary(room / 3);

@@ -37,8 +37,6 @@ use tracing::{error, info, warn};
 use feeds::Feeds;
 use source::Source;
 
-const LOG_TARGET: &str = "posthouse_node::backup";
-
 /// Backups that are remembered for [`Backups::list`].
 const REMEMBERED: usize = 10;
 
@@ -234,7 +232,6 @@ impl Backups {
             }
             Ok(Some(manifest)) if manifest.is_whole() => {
                 info!(
-                    target: LOG_TARGET,
                     id = row.id,
                     to = row.to,
                     bytes = row.bytes,
@@ -249,10 +246,10 @@ impl Backups {
             }
             Ok(Some(manifest)) => {
                 (row.state, row.problem) = ("partial", manifest.missing.join("; "));
-                warn!(target: LOG_TARGET, id = row.id, to = row.to, missing = row.problem, "backup is partial");
+                warn!(id = row.id, to = row.to, missing = row.problem, "backup is partial");
             }
             Err(Error(problem)) => {
-                error!(target: LOG_TARGET, id = row.id, to = row.to, problem, "backup failed");
+                error!(id = row.id, to = row.to, problem, "backup failed");
                 self.failures.fetch_add(1, Ordering::Relaxed);
                 // A target that is neither configured nor has ever worked may be mistyped.
                 let is_usual =

@@ -13,8 +13,6 @@ use tracing::debug;
 
 use super::{Backups, Order, identity};
 
-const LOG_TARGET: &str = "posthouse_node::backup::schedule";
-
 /// The pause after a failure, unless backups are more frequent.
 const RETRY: Duration = Duration::from_secs(300);
 
@@ -65,7 +63,7 @@ impl Backups {
         let Some(to) = &self.settings.to else { return };
         let seen =
             Repository::open(to, &self.s3, None).and_then(|repository| self.note_newest(broker, &repository));
-        _ = seen.inspect_err(|problem| debug!(target: LOG_TARGET, %problem, "cannot list the backups"));
+        _ = seen.inspect_err(|problem| debug!(%problem, "cannot list the backups"));
     }
 
     /// Notes the newest whole backup of this broker in a target.

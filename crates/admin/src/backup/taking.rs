@@ -29,8 +29,6 @@ use tracing::warn;
 use super::source::{Answer, Ask, Offer, Replicas, SILENCE_MAX, Step, storage};
 use super::{Backups, identity};
 
-const LOG_TARGET: &str = "posthouse_node::backup::taking";
-
 /// How often images are taken for one backup.
 const ATTEMPTS: u32 = 4;
 /// How many more may be spoiled by a node that catches up. It installs a snapshot for each replication group.
@@ -83,7 +81,7 @@ impl Job {
         let backups = self.backups.clone();
         repository.report_delays(move |reason| {
             if let Some(reason) = reason {
-                warn!(target: LOG_TARGET, reason, "backup is delayed");
+                warn!(reason, "backup is delayed");
             }
             backups.report(|row| row.problem = reason.unwrap_or_default().to_owned());
         });
@@ -117,12 +115,12 @@ impl Job {
                 Ok(pruned) => {
                     self.backups.report(|row| row.pruned = pruned.backups);
                     if let Some(problem) = pruned.warning {
-                        warn!(target: LOG_TARGET, %problem, "holds were not released");
+                        warn!(%problem, "holds were not released");
                         warning = problem;
                     }
                 }
                 Err(problem) => {
-                    warn!(target: LOG_TARGET, %problem, "old backups were not pruned");
+                    warn!(%problem, "old backups were not pruned");
                     warning = format!("old backups were not pruned: {problem}");
                 }
             }
@@ -329,7 +327,7 @@ impl Job {
             let copied = self.holding(|| self.copy(manifest, upload, &mut damage));
             match (copied, std::mem::take(&mut damage.is_spoiled)) {
                 (Err(problem), _) if problem.0.ends_with(StorageError::REPLACED) && snapshots_left > 0 => {
-                    warn!(target: LOG_TARGET, %problem, "backup has met a snapshot, and will take new images");
+                    warn!(%problem, "backup has met a snapshot, and will take new images");
                     snapshots_left -= 1;
                     damage.attempts_left += 1;
                 }
@@ -365,7 +363,7 @@ impl Job {
         if damage.attempts_left == 0 || !(is_mended || may_avoid) {
             return self.do_without(manifest, problem);
         }
-        warn!(target: LOG_TARGET, %problem, is_mended, "backup has met damage, and will take new images");
+        warn!(%problem, is_mended, "backup has met damage, and will take new images");
         damage.unrepaired.extend((!is_mended).then(|| node.clone()));
         damage.is_spoiled = true;
         Ok(())

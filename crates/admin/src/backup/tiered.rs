@@ -47,7 +47,7 @@ impl Job {
         if let Some((_, objects)) = manifest.tiered.take().zip(self.backups.parts.objects())
             && let Err(problem) = objects.tier().release_backup(manifest)
         {
-            tracing::warn!(target: super::LOG_TARGET, %problem, "a failed backup may have left its hold");
+            tracing::warn!(%problem, "a failed backup may have left its hold");
         }
     }
 }

@@ -4,6 +4,7 @@
 /// The path of a module in a release, and its path today.
 const MOVED: &[(&str, &str)] = &[
     ("posthouse_node::actions::drain", "posthouse_upkeep::drain"),
+    ("posthouse_node::backup", "posthouse_admin::backup"),
     ("posthouse_node::cluster::balancing", "posthouse_upkeep::balancing"),
     ("posthouse_node::cluster::converting::filling", "posthouse_upkeep::filling"),
     ("posthouse_node::cluster::moves", "posthouse_node::cluster::moving"),

@@ -26,8 +26,6 @@ use super::{identity, store_identity};
 use protocol::{Answer, Ask, Description, Fault, Moment, Outcome, Step};
 use session::Session;
 
-const LOG_TARGET: &str = "posthouse_node::backup::feeds";
-
 /// Standbys that a broker may have.
 const STANDBYS_MAX: usize = 4;
 
@@ -186,7 +184,6 @@ impl Feeds {
             while let Some((broker, session)) = broker.upgrade().zip(watched.upgrade()) {
                 if let Some(problem) = session.watch(&broker) {
                     return tracing::warn!(
-                        target: LOG_TARGET,
                         standby = session.standby.name,
                         problem,
                         "standby needs a new image"

@@ -23,8 +23,6 @@ use crate::backup::source::{
     self, backlogs_with, catch_up, failed, kind_of, part_of, storage, store_definitions,
 };
 
-const LOG_TARGET: &str = "posthouse_node::backup::feeds::session";
-
 /// After so long without a request, a standby counts as silent.
 const SILENCE: Duration = Duration::from_secs(10);
 
@@ -105,7 +103,7 @@ impl Session {
             .filter(|(part, _)| matches!(part, Part::States | Part::Segment(_)));
         let files = parts.map(|(part, length)| (kind_of(part), length));
         let files = files.chain([(Kind::Definitions, definitions.len() as u64)]).collect();
-        tracing::info!(target: LOG_TARGET, standby = standby.name, "standby copies this node");
+        tracing::info!(standby = standby.name, "standby copies this node");
         broker.audit().inspect(|log| log.note(Event::of_broker("standby").on("", &standby.name)));
         let (definitions, progress) = (Mutex::new(definitions), Mutex::new(progress));
         let margin = margin_now(broker).into();

@@ -35,8 +35,13 @@ fn get_does_not_overtake_a_message_that_waits_for_room_in_the_lane() {
         other.publish(1, "", "busy", "x");
         assert_eq!(other.get(1, "empty", true), None);
     }
+    // The request arrives while the message is about to enter the lane.
+    broker.fail_at("lane.filling", "pause");
     peer.publish(1, "", "orders", "a");
+    broker.await_fail_point("lane.filling");
     peer.send(1, &Method::BasicGet { queue: "orders", no_ack: true });
+    broker.ctl(&["status"]);
+    broker.fail_at("lane.filling", "off");
     (0..10).for_each(|_| assert_eq!(other.get(1, "empty", true), None));
     sql.run("ROLLBACK");
     let answer = peer.method(1);

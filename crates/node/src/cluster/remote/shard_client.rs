@@ -322,17 +322,17 @@ impl ShardClient {
             || self.detours.contains(new.queue)
     }
 
-    /// Takes out the messages whose queues are defined in the metadata store at `position`. Returns the position that
-    /// the next ones wait for, too.
-    fn take_defined(&mut self, position: u64) -> (Vec<PendingPublish>, Option<u64>) {
+    /// Returns the queues of the first coming messages, as far as the metadata store has them at `position`, and the
+    /// position that the next messages wait for.
+    fn defined_queues(&self, position: u64) -> (Vec<Arc<QueueHandle>>, Option<u64>) {
         let mut defined = Vec::new();
-        while let Some(PendingPublish { messages, .. }) = self.coming.front() {
+        for PendingPublish { messages, .. } in &self.coming {
             // Other nodes would take a queue that they do not know for a deleted one.
             let defined_at = messages.queues.iter().map(|queue| queue.defined_at()).max().unwrap_or(0);
             if defined_at > position {
                 return (defined, Some(defined_at));
             }
-            defined.extend(self.coming.pop_front());
+            defined.extend_from_slice(&messages.queues);
         }
         (defined, None)
     }
@@ -380,19 +380,28 @@ impl Shard {
     /// Moves into the lane the messages whose queues are defined in the metadata store at `position`. Returns the
     /// position that the next ones wait for. Only the shard's thread calls it, so that they stay in order.
     pub(super) fn fill_lane(&self, broker: &Broker, position: u64) -> Option<u64> {
-        let (defined, next) = self.lock().wants.take_defined(position);
-        if defined.is_empty() {
-            return next;
-        }
+        // The messages stay among the coming ones meanwhile, where a `basic.get`, a purge or a move looks for them.
+        let (defined, next) = {
+            let wants = &self.lock().wants;
+            if wants.coming.is_empty() {
+                return None;
+            }
+            wants.defined_queues(position)
+        };
+        posthouse_model::fail_points::reach("lane.filling");
         // Virtual hosts may be locked for long. Publishers wait for this shard's lock with the log's staging lock held.
-        let defined = defined.into_iter().map(|PendingPublish { messages, ticket, published_at }| {
-            (messages.for_lane(|queue| broker.defined_id(queue)), Sent::Published(ticket, published_at))
-        });
-        let defined: Vec<_> = defined.collect();
+        let ids: HashMap<_, _, foldhash::fast::RandomState> =
+            defined.iter().map(|queue| (Arc::as_ptr(queue), broker.defined_id(queue))).collect();
+        let is_defined = |pending: &mut PendingPublish| {
+            pending.messages.queues.iter().all(|queue| ids.contains_key(&Arc::as_ptr(queue)))
+        };
         let wants = &mut self.lock().wants;
-        for (messages, ticket) in defined {
+        while let Some(PendingPublish { messages, ticket, published_at }) =
+            wants.coming.pop_front_if(is_defined)
+        {
             wants.coming_bytes -= messages.records.len();
-            wants.lane.push(messages, ticket);
+            let messages = messages.for_lane(|queue| ids[&Arc::as_ptr(queue)]);
+            wants.lane.push(messages, Sent::Published(ticket, published_at));
         }
         next
     }

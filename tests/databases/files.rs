@@ -142,6 +142,21 @@ fn copy_from_before_the_stop_is_refused_elsewhere_and_the_closed_file_needs_no_l
 }
 
 #[test]
+fn copy_from_before_a_crash_is_refused_elsewhere() {
+    let ((old, mut broker), early) = (with_a_message(), Shop::sqlite());
+    bring(&old, &early, &["", "-wal"]);
+    let copied: i64 = old.sql().column("SELECT commits FROM posthouse_owner")[0].parse().unwrap();
+    publish_confirmed(&broker, "orders", &["after"]);
+    let mark = || broker.http().get("global-parameters/expected_database.shop");
+    crate::management::eventually(|| mark()["value"]["commits"].as_i64().filter(|&marked| marked > copied));
+    // Definitions are stored in order.
+    broker.ctl(&["add_vhost", "later"]);
+    broker.kill();
+    broker.start_again_with(early.options(""));
+    await_problem(&broker, "is an older copy");
+}
+
+#[test]
 fn restore_in_place_is_accepted_with_a_warning() {
     let (shop, mut broker) = with_a_message();
     shop.sql().run(&format!("VACUUM INTO '{}'", file(&shop, "backup").display()));

@@ -61,6 +61,8 @@ pub fn amend(path: &Path, changes: &Changes<'_>) -> Result<()> {
 pub struct LastUse {
     /// The epoch of the last claim; 0 if there was none.
     pub epoch: u32,
+    /// The commits since that claim.
+    pub commits: i64,
     /// Whether the owner has [released](Tables::release) that claim, after which it commits nothing.
     pub is_released: bool,
     /// Whether a `-wal` file with content lies beside the file.

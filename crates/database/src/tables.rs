@@ -284,6 +284,11 @@ impl Tables {
         self.transact(Access::Write, |connection| Ok(!connection.collect(release, |_| ())?.is_empty()))
     }
 
+    /// Returns the number of commits since the claim.
+    pub fn commits(&self) -> i64 {
+        self.owned.map_or(0, |owned| owned.commits)
+    }
+
     /// Closes the connection, and forgets the claim.
     pub fn close(&mut self) {
         (self.connection, self.owned) = (None, None);

@@ -153,8 +153,8 @@ pub(crate) fn last_use(path: &Path) -> Result<LastUse> {
     if !connection.prepare("SELECT 1 FROM sqlite_master WHERE name = 'posthouse_owner'")?.exists(())? {
         return Ok(LastUse::default());
     }
-    Ok(connection.query_row("SELECT epoch, renewed_ms = 0 FROM posthouse_owner", (), |row| {
-        Ok(LastUse { epoch: row.get(0)?, is_released: row.get(1)?, has_log })
+    Ok(connection.query_row("SELECT epoch, commits, renewed_ms = 0 FROM posthouse_owner", (), |row| {
+        Ok(LastUse { epoch: row.get(0)?, commits: row.get(1)?, is_released: row.get(2)?, has_log })
     })?)
 }
 

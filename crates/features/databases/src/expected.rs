@@ -4,6 +4,7 @@
 //! its first queue and before any message is confirmed, so a crash during the first use leaves nothing to wait for.
 
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use posthouse_database::address::Address;
 use posthouse_database::copies::{LastUse, last_use};
@@ -16,6 +17,9 @@ use tracing::warn;
 
 /// The name of the mark is this and the name of the database.
 const PREFIX: &str = "expected_database.";
+
+/// How long the mark may lag behind the file. Storing it with each commit would double the syncs of a confirm.
+const LAG_MAX: Duration = Duration::from_secs(2);
 
 /// Returns the name of the database if a global parameter is such a mark.
 pub fn expected_by(parameter: &str) -> Option<&str> {
@@ -40,6 +44,8 @@ struct Mark {
     /// The path and the node, as operators read them.
     place: String,
     epoch: u32,
+    /// The file has at least so many commits of this claim.
+    commits: i64,
     /// The owner has released the file, so a copy that lacks the release is older.
     is_released: bool,
 }
@@ -47,7 +53,7 @@ struct Mark {
 impl Mark {
     /// Returns why a file may lack commits of this claim.
     fn doubt(&self, file: LastUse) -> Option<&'static str> {
-        if (file.epoch, file.is_released) < (self.epoch, self.is_released) {
+        if (file.epoch, file.commits, file.is_released) < (self.epoch, self.commits, self.is_released) {
             Some("is an older copy, or lacks its -wal file")
         } else if !file.is_released && !file.has_log {
             Some("was not closed by the broker, and has no -wal file")
@@ -64,6 +70,8 @@ pub(super) struct ExpectedFile {
     path: PathBuf,
     mark: Mark,
     is_stored: bool,
+    /// Since when the stored mark has lacked a commit.
+    lags_since: Option<Instant>,
 }
 
 impl ExpectedFile {
@@ -75,15 +83,16 @@ impl ExpectedFile {
             database: database.name.clone(),
             parameter: parameter_of(&database.name),
             path: path.clone(),
-            mark: Mark { broker: identity.to_owned(), place, epoch: 0, is_released: false },
+            mark: Mark { broker: identity.to_owned(), place, epoch: 0, commits: 0, is_released: false },
             is_stored: false,
+            lags_since: None,
         })
     }
 
     fn refusal(&self, problem: &str) -> String {
         format!(
-            "{problem}: stop the node and put the file there with its -wal file, or give the messages up with \
-             posthouse ctl clear_global_parameter {}",
+            "{problem}: stop the node and put the file there with its own -wal file, if it has one, and no other; \
+             or give the messages up with posthouse ctl clear_global_parameter {}",
             self.parameter
         )
     }
@@ -152,8 +161,26 @@ impl ExpectedFile {
     /// Records that the file has its last commit. A node that stops does not wait for the cluster to store that.
     pub(super) fn note_release(mut self, broker: &Broker) {
         self.mark.is_released = true;
-        if self.is_stored && broker.minority().is_none() {
-            broker.parameters().put(broker.store(), broker.events(), &self.parameter, json!(self.mark));
+        self.refresh(broker);
+    }
+
+    /// Records the count of commits after one that has changed rows.
+    pub(super) fn note_commits(&mut self, commits: i64) {
+        self.mark.commits = commits;
+        self.lags_since.get_or_insert_with(Instant::now);
+    }
+
+    /// Stores the count of commits if it is due.
+    pub(super) fn catch_up(&mut self, broker: &Broker) {
+        if self.lags_since.is_some_and(|since| since.elapsed() >= LAG_MAX) {
+            self.refresh(broker);
+        }
+    }
+
+    fn refresh(&mut self, broker: &Broker) {
+        if broker.minority().is_none() {
+            broker.parameters().refresh(broker.store(), &self.parameter, json!(self.mark));
+            self.lags_since = None;
         }
     }
 }

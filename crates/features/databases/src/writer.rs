@@ -99,8 +99,14 @@ impl Writer {
         if must_commit {
             self.commit(broker, tables, &changes, stopping)?;
             if let Some(file) = &mut self.file {
+                if !changes.is_empty() {
+                    file.note_commits(tables.commits());
+                }
                 file.update(broker, self.rows.len() > 0)?;
             }
+        }
+        if let Some(file) = &mut self.file {
+            file.catch_up(broker);
         }
         debug_assert!(
             self.database

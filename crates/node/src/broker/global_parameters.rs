@@ -49,6 +49,14 @@ impl GlobalParameters {
         parameters.insert(name.to_owned(), value);
     }
 
+    /// Stores a new value of a parameter that the broker itself keeps up to date, without an event.
+    pub fn refresh(&self, store: &Store, name: &str, value: Value) {
+        if let Some(known) = self.by_name.lock().get_mut(name) {
+            store.persist(vec![records::put_global_parameter(name, &value)]);
+            *known = value;
+        }
+    }
+
     /// Removes a global parameter; false when there is none of that name.
     pub fn remove(&self, store: &Store, events: &Events, name: &str) -> bool {
         let mut parameters = self.by_name.lock();

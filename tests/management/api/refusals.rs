@@ -127,6 +127,9 @@ fn mistyped_values_are_refused_with_a_reason_and_remove_nothing() {
             json!({}),
             "this call removes all ready messages",
         ),
+        ("DELETE", "queues/%2F/work?dry_run=true", json!({}), "this call has no dry run"),
+        ("DELETE", "queues/%2F/work/contents?dry-run", json!({}), "this call has no dry run"),
+        ("DELETE", "vhosts/%2F", json!({"dryRun": true}), "this call has no dry run"),
         ("DELETE", "queues/%2F/work?if-empty=1", json!({}), "expected if-empty to be true or false"),
         ("DELETE", "scheduled/%2F?filter=exchange&queue=", json!({}), "expected queue to be a name"),
         (

@@ -111,6 +111,17 @@ impl Request {
         refuse_unknown(&self.query.iter().map(|(name, _)| (name.clone(), Value::Null)).collect(), &known)
     }
 
+    /// Whether the query, or the body of a `DELETE`, asks for a dry run in any spelling.
+    pub(crate) fn asks_for_dry_run(&self, payload: &[u8]) -> bool {
+        let is_flag = |name: &str| name.replace(['_', '-'], "").eq_ignore_ascii_case("dryrun");
+        let in_body = || {
+            matches!(json::parse(payload), Ok(Value::Object(body))
+                if body.iter().any(|(name, value)| is_flag(name) && *value != false))
+        };
+        self.query.iter().any(|(name, value)| is_flag(name) && !value.eq_ignore_ascii_case("false"))
+            || self.method == "DELETE" && in_body()
+    }
+
     /// Returns the first of these parameters that the query has, whether or not the route takes it.
     pub(crate) fn any_of(&self, names: &[&str]) -> Option<&str> {
         self.query.iter().map(|(name, _)| name.as_str()).find(|name| names.contains(name))

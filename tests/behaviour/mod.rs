@@ -2,12 +2,12 @@
 //!
 //! Tests share one broker while any of them runs, so every name is made by [`unique`].
 
-mod admin;
+pub(crate) mod admin;
 mod connections;
 pub(crate) mod consumers;
 mod exchanges;
 mod failures;
-mod publishers;
+pub(crate) mod publishers;
 mod queue_features;
 pub(crate) mod setup;
 pub(crate) mod stream_queues;

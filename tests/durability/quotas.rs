@@ -90,13 +90,11 @@ fn user_over_the_stored_bytes_limit_is_throttled_after_a_restart() {
     broker.ctl(&["set_user_limits", "guest", LIMIT]);
     broker.kill();
     broker.start_again();
-    await_stored(&broker, &[("guest", 1_000_000)]);
     let (mut peer, mut consumer) = (broker.peer(), broker.peer());
-    peer.publish(1, "", "q", "read before it is known who publishes");
-    consumer.await_counts(1, "q", (2, 0));
     peer.publish(1, "", "q", "when there is room");
-    consumer.expect_quiet(1);
-    assert_eq!(consumer.counts(1, "q"), (2, 0));
+    await_stored(&broker, &[("guest", 1_000_000)]);
+    crate::behaviour::admin::first_messages::await_states(&broker, "throttled", 1);
+    assert_eq!(consumer.counts(1, "q"), (1, 0));
     assert!(consumer.get(1, "q", true).is_some());
-    consumer.await_counts(1, "q", (2, 0));
+    consumer.await_counts(1, "q", (1, 0));
 }

@@ -86,9 +86,8 @@ fn publishers_are_blocked_by_the_memory_alarm() {
     publisher.publish_with(1, &Publish { body: &vec![1; 16 << 20], ..Publish::to("", &ballast) });
     expect_method!(publisher, 0, Method::ConnectionBlocked { reason: "low on memory" });
     publisher.publish(1, "", &queue, "not read");
-    // The first publish is still accepted: it is what makes the broker block the connection.
     untold.publish(1, "", &queue, "the first of another");
-    assert_eq!(consumer.message(1).text(), "the first of another");
+    crate::behaviour::admin::first_messages::await_states(&broker, "blocked", 2);
     // Connections that do not publish are not blocked.
     consumer.expect_quiet(1);
     assert_eq!(consumer.counts(1, &ballast), (1, 0));

@@ -3,6 +3,8 @@
 mod columns;
 mod events;
 mod firehose;
+pub(crate) mod first_messages;
+pub(crate) mod large_exports;
 mod limits;
 mod listings;
 mod moving_messages;

@@ -73,18 +73,14 @@ fn publishers_are_throttled_by_bytes_per_second_of_a_user() {
     other.await_counts(1, &queue, (1, 0));
     // A message is charged after it is enqueued.
     await_state(&broker, &first, "throttled");
-    second.publish(1, "", &queue, "read, and charged to the same user");
-    other.await_counts(1, &queue, (2, 0));
     // Another node learns of the debt a moment later, and checks it at the next publish that enters a queue.
     let sink = other.declare(1, &Queue::named("sink")).0;
     eventually(|| {
-        if broker.is_balanced() {
-            second.publish(1, "", &sink, "");
-        }
+        second.publish(1, "", &sink, "");
         (broker.ctl(&["list_connections", "-s", "state"]).matches("throttled").count() == 2).then_some(())
     });
     await_state(&broker, &second, "throttled");
-    for count in 3..=12 {
+    for count in 2..=11 {
         other.publish(1, "", &queue, "of another user");
         assert_eq!(other.counts(1, &queue), (count, 0));
     }
@@ -92,7 +88,7 @@ fn publishers_are_throttled_by_bytes_per_second_of_a_user() {
     for peer in [&mut first, &mut second] {
         peer.publish(1, "", &queue, "again");
     }
-    other.await_counts(1, &queue, (14, 0));
+    other.await_counts(1, &queue, (13, 0));
 }
 
 #[test]

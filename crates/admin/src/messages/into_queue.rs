@@ -42,7 +42,7 @@ impl QueueSender {
         body: &[u8],
     ) -> Result<(), String> {
         let Self { sender, queue } = self;
-        if let Some(reason) = sender.alarm() {
+        if let Some(reason) = sender.admit() {
             return Err(reason);
         }
         let Sender { client, publishing, sent, .. } = sender;

@@ -190,6 +190,7 @@ impl Outbox {
     ) -> Result<(), String> {
         self.release_held(broker);
         let is_paused = |Session { client, publishing, .. }: &mut Session| {
+            publishing.check_alarms(client);
             publishing.resume(client, false).or_else(|| publishing.throttle(client)).is_some()
         };
         if broker.alarms().any()
@@ -221,7 +222,8 @@ impl Outbox {
         };
         let is_behind = !rows.is_empty()
             && (broker.wait_for_lease().is_err() || broker.may_lack_definitions() && !catches_up());
-        if !rows.is_empty() && !is_behind {
+        let Session { client, publishing, .. } = &mut *session;
+        if !rows.is_empty() && !is_behind && (publishing.is_admitted() || publishing.admit(client)) {
             self.publish(&mut session, &rows, handled);
         }
         self.session = Some(session);

@@ -22,6 +22,11 @@ impl Accounts {
         self.0.lock().iter().map(|(user, account)| (user.clone(), account.clone())).collect()
     }
 
+    /// Removes the accounts of users who do not exist, such as those whom another node has deleted.
+    pub(crate) fn retain(&self, exists: impl Fn(&str) -> bool) {
+        self.0.lock().retain(|user, _| exists(user));
+    }
+
     /// Removes the account of a deleted user.
     pub(crate) fn forget(&self, user: &str) {
         self.0.lock().remove(user);

@@ -80,6 +80,24 @@ impl LazyPublishing {
         self.0.as_ref().map_or_else(Positions::default, |publishing| publishing.needs())
     }
 
+    /// See [`Publishing::is_admitted`].
+    #[inline]
+    pub fn is_admitted(&self) -> bool {
+        self.0.as_ref().is_some_and(|publishing| publishing.is_admitted())
+    }
+
+    /// Whether a message may be published: any after the first, and the first as [`Publishing::admit`] decides.
+    #[inline]
+    pub fn admit(&mut self, client: &Client) -> bool {
+        self.is_admitted() || self.get(client).admit(client)
+    }
+
+    /// See [`Publishing::is_stalled`].
+    #[inline]
+    pub fn is_stalled(&self) -> bool {
+        self.0.as_ref().is_some_and(|publishing| publishing.is_stalled())
+    }
+
     /// See [`Publishing::throttle`].
     pub fn throttle(&mut self, client: &Client) -> Option<Pause> {
         // Acknowledgements are logged, too.

@@ -54,8 +54,6 @@ impl Publishing {
     /// Like [`Self::begin_batch`].
     pub fn begin_rows(&mut self, client: &Client, now_ms: u64) {
         self.begin_batch(client, now_ms);
-        // Quotas of stored bytes apply only to clients that have published.
-        let _ = self.note_publish(client);
         self.outbox.iter_mut().for_each(|outbox| outbox.rooms.clear());
     }
 
@@ -95,7 +93,7 @@ impl Publishing {
 
     /// Returns the slot that a message for this one is to be gathered in, if any. That is the same unless it is a row.
     #[inline]
-    pub(super) fn admit(&mut self, client: &Client, slot: SlotId, body_bytes: usize) -> Option<SlotId> {
+    pub(super) fn admit_to(&mut self, client: &Client, slot: SlotId, body_bytes: usize) -> Option<SlotId> {
         match crate::cluster::IS_BUILT && self.outbox.is_some() {
             true => self.admit_row(client, slot, body_bytes as u64),
             false => Some(slot),

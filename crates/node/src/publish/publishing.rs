@@ -3,7 +3,8 @@
 //! For each batch of input, a session
 //!
 //! 1. begins it with the time ([`Publishing::begin_batch`])
-//! 2. for each message: checks for alarms ([`Publishing::note_publish`]), checks the size
+//! 2. has the client's first message [admitted](Publishing::admit), and
+//!    for each message: checks for alarms ([`Publishing::note_publish`]), checks the size
 //!    ([`Client::check_message_size`]), finds the route for the bytes that the client sent ([`Publishing::find_route`],
 //!    and [`Publishing::add_route`] the first time), and publishes by it ([`Publishing::publish`]). A header that came
 //!    from a client must be one that can be stored ([`Publishing::can_store`]) or be encoded anew. For a series of

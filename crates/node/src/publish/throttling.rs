@@ -1,8 +1,11 @@
 //! Throttles publishers by not reading from their connections: for slow queues or disks, used up quotas, and alarms.
+//!
+//! A client that only consumes is never throttled for a quota or an alarm. A session therefore leaves its client's
+//! first message in the input until [`Publishing::admit`] lets it pass. Later messages are charged after each read.
 
 use std::hint::cold_path;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use posthouse_vhosts::clock::{monotonic_us, now_ms};
 use posthouse_vhosts::connection::info::ConnectionState;
@@ -12,7 +15,7 @@ use posthouse_vhosts::vhost::activity::{Counted, Sizes};
 
 use crate::broker::condition::Minority;
 use crate::publish::publishing::{Publishing, Unroutable};
-use crate::publish::quotas::Quota;
+use crate::publish::quotas::{Quota, overdrawn_state};
 use crate::session::client::Client;
 
 /// Interval at which a throttled publisher polls. It is notified earlier when there is capacity.
@@ -20,6 +23,17 @@ const PRESSURE_WAIT: Duration = Duration::from_millis(100);
 
 /// Interval at which a client over its quota polls, because quotas may be changed meanwhile.
 const QUOTA_WAIT: Duration = Duration::from_millis(100);
+
+/// Interval at which a stalled client is checked for having left. Its messages have this long to be accepted.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How far a client's first message has come.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum FirstMessage {
+    Unseen,
+    Waiting,
+    Admitted,
+}
 
 /// A pause in reading from a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,45 +70,51 @@ pub(super) struct Throttle {
     is_blocked: bool,
     /// Whether it is not read because clients hold too much memory.
     awaits_memory: bool,
-}
-
-fn quota_of(client: &Client) -> Option<Quota> {
-    let broker = &client.broker;
-    Quota::of(broker.authorities(), broker.accounts(), &client.vhost, &client.identity.user)
+    first: FirstMessage,
+    /// When a stalled client is checked next; none if it is not stalled.
+    probe_at: Option<Instant>,
 }
 
 impl Throttle {
     pub(super) fn new(client: &Client) -> Self {
         Self {
-            quota: quota_of(client),
+            quota: client.quota(),
             used_up: UsedUp::default(),
             paused: None,
             shown: Default::default(),
             publishes: false,
             is_blocked: false,
             awaits_memory: false,
+            first: FirstMessage::Unseen,
+            probe_at: None,
         }
     }
 
     /// Loads the quotas that apply to the client.
     pub(super) fn load_quota(&mut self, client: &Client) {
-        self.quota = quota_of(client);
+        self.quota = client.quota();
     }
 
     /// Charges published messages. Returns the pause that quotas require. Cheap without quotas.
-    fn charge(&mut self, published: Published) -> Option<Duration> {
-        let was_used_up = std::mem::take(&mut self.used_up);
-        let quota = self.quota.as_ref()?;
-        let mut longest = Duration::ZERO;
-        if published != Published::default() || !was_used_up.is_none() {
-            (longest, self.used_up) = quota.charge(monotonic_us(), published);
+    fn charge(&mut self, client: &Client, (published, stored_bytes): (Published, u64)) -> Option<Duration> {
+        let (was_used_up, is_waiting) =
+            (std::mem::take(&mut self.used_up), self.first == FirstMessage::Waiting);
+        let (mut longest, mut full) = (Duration::ZERO, overdrawn_state(&client.vhost));
+        if let Some(quota) = &self.quota {
+            if published != Published::default() || !was_used_up.is_none() || is_waiting {
+                (longest, self.used_up) = quota.charge(monotonic_us(), published);
+            }
+            full = full.and(quota.charge_stored(stored_bytes));
         }
-        let full = if self.publishes { quota.full() } else { UsedUp::default() };
-        if !full.is_none() {
-            self.used_up = self.used_up.and(full);
-            longest = QUOTA_WAIT;
+        // AMQP 1.0 withholds credit in an alarm, and goes on reading.
+        let awaits_alarm = is_waiting && self.is_blocked && client.info.protocol != Protocol::Amqp10;
+        let is_stopped = awaits_alarm || !full.is_none() && self.first != FirstMessage::Unseen;
+        if is_stopped {
+            (longest, self.used_up) = (QUOTA_WAIT, self.used_up.and(full));
         }
-        (!self.used_up.is_none()).then(|| longest.min(QUOTA_WAIT))
+        self.probe_at = (is_stopped || is_waiting)
+            .then(|| self.probe_at.unwrap_or_else(|| Instant::now() + PROBE_INTERVAL));
+        (!longest.is_zero()).then(|| longest.min(QUOTA_WAIT))
     }
 
     fn pause(&mut self, reason: ConnectionState, wait: Duration) -> Option<Pause> {
@@ -119,10 +139,61 @@ impl Throttle {
     }
 }
 
+/// A connection can end within a batch, whose messages are enqueued all the same.
+impl Drop for Publishing {
+    fn drop(&mut self) {
+        if let Some(quota) = self.throttle.quota.as_ref().filter(|_| self.is_admitted()) {
+            let (published, stored_bytes) = self.publisher.take_published();
+            quota.charge(monotonic_us(), published);
+            quota.charge_stored(stored_bytes);
+        }
+    }
+}
+
 impl Publishing {
+    /// Whether the client's first message has passed the alarms and quotas.
+    #[inline]
+    pub fn is_admitted(&self) -> bool {
+        self.throttle.first == FirstMessage::Admitted
+    }
+
+    /// Returns whether the client's first message may be published now. If not, the session leaves the message in its
+    /// input, and [`Self::throttle`] begins a pause.
+    #[cold]
+    pub fn admit(&mut self, client: &Client) -> bool {
+        // A caller that reports alarms has noted the publish itself, and must see every later change.
+        if !self.throttle.publishes {
+            let _ = self.note_publish(client);
+        }
+        self.throttle.first = FirstMessage::Waiting;
+        if self.throttle.charge(client, Default::default()).is_none() {
+            self.admit_unchecked();
+        }
+        self.is_admitted()
+    }
+
+    /// Admits a message that cannot wait, such as a will. The message is still charged.
+    pub fn admit_unchecked(&mut self) {
+        (self.throttle.first, self.throttle.probe_at) = (FirstMessage::Admitted, None);
+    }
+
+    /// Whether the client's first message waits, or the client waits for stored bytes. Either may last for ever.
+    #[inline]
+    pub fn is_stalled(&self) -> bool {
+        self.throttle.probe_at.is_some()
+    }
+
+    /// Whether it is time to check that a stalled client is still connected.
+    pub fn is_probe_due(&mut self) -> bool {
+        let due = self.throttle.probe_at.as_mut().filter(|at| **at <= Instant::now());
+        due.map(|at| *at = Instant::now() + PROBE_INTERVAL).is_some()
+    }
+
     /// Returns the pause that begins after an enqueued batch, if any.
     pub fn throttle(&mut self, client: &Client) -> Option<Pause> {
-        let over_quota = self.charge(client);
+        // Only the end of a pause brings a waiting message up again.
+        let is_waiting = self.throttle.first == FirstMessage::Waiting;
+        let over_quota = self.charge(client).or(is_waiting.then_some(Duration::ZERO));
         let pause = match over_quota {
             _ if self.throttle.paused.is_some() => None,
             _ if self.publisher.is_throttling() || client.broker.is_congested() => {
@@ -138,7 +209,8 @@ impl Publishing {
     /// Counts published messages in the virtual host and charges them to the quotas. Returns the pause that quotas
     /// require.
     fn charge(&mut self, client: &Client) -> Option<Duration> {
-        let (published, unroutable) = (self.publisher.take_published(), std::mem::take(&mut self.unroutable));
+        let ((published, stored_bytes), unroutable) =
+            (self.publisher.take_published(), std::mem::take(&mut self.unroutable));
         let Unroutable { returned, dropped } = unroutable;
         let uncounted = self.uncounted.min(published.messages);
         self.uncounted -= uncounted;
@@ -156,7 +228,7 @@ impl Publishing {
                 client.count(Counted::Unsubscribed, dropped);
             }
         }
-        self.throttle.charge(published)
+        self.throttle.charge(client, (published, stored_bytes))
     }
 
     /// Ends a pause that is over, or earlier when `has_capacity` says that queues have capacity. Returns another pause
@@ -172,8 +244,11 @@ impl Publishing {
         }
         // Quotas may have changed.
         self.refresh(client);
-        let wait = self.charge(client)?;
-        self.throttle.pause(ConnectionState::Throttled, wait)
+        let wait = self.charge(client);
+        if wait.is_none() && self.throttle.first == FirstMessage::Waiting {
+            (self.throttle.first, self.throttle.probe_at) = (FirstMessage::Unseen, None);
+        }
+        self.throttle.pause(ConnectionState::Throttled, wait?)
     }
 
     /// Whether an alarm blocks the client: it must not publish more.

@@ -226,9 +226,8 @@ async fn drive<S: Session>(
             && !take_in(io, session, &mut heartbeat, &mut paused_until)?;
         session.end_batch();
         let (publishing, client) = session.publishing();
-        if let Some(pause) = publishing.throttle(client) {
-            paused_until = Some(begin(pause, io));
-        }
+        paused_until = publishing.throttle(client).map(|pause| begin(pause, io)).or(paused_until);
+        probe(io, session)?;
         session.client().flush_refusal();
         let written = flush(io, session, &mut heartbeat)?;
         let unsent_bytes = session.out().pending();
@@ -316,6 +315,24 @@ fn resume(io: &mut Io, session: &mut impl Session, has_capacity: bool) -> Option
     publishing.resume(client, has_capacity).map(|pause| begin(pause, io))
 }
 
+/// Ends a stalled connection whose client has left. The end of a stream cannot pass unread bytes, so a heartbeat is
+/// sent too, which a closed socket answers with a reset.
+fn probe(io: &Io, session: &mut impl Session) -> io::Result<()> {
+    let (publishing, client) = session.publishing();
+    if !publishing.is_stalled() || !publishing.get(client).is_probe_due() {
+        return Ok(());
+    }
+    if io.hung_up() {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    if session.out().is_empty() {
+        session.write_heartbeat();
+    }
+    // Some sessions have no heartbeats. A failure only delays the end of the connection.
+    let _ = keepalive::enable(io.socket());
+    Ok(())
+}
+
 /// Begins a pause. Returns when it ends.
 fn begin(pause: Pause, io: &mut Io) -> Instant {
     if pause.reason == ConnectionState::Throttled {
@@ -355,7 +372,11 @@ fn take_in<S: Session>(
 ) -> Result<bool, End<S::Failure>> {
     // Input that was held back comes first.
     *paused_until = step(io, session)?;
-    if paused_until.is_some() || !io.may_have_more || session.refuses_input() {
+    if paused_until.is_some()
+        || !io.may_have_more
+        || session.refuses_input()
+        || session.publishing().0.is_stalled()
+    {
         return Ok(true);
     }
     if !memory::may_read(io, session) {

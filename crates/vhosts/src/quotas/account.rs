@@ -10,6 +10,7 @@ use posthouse_model::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::quotas::shares::Shares;
+use crate::quotas::stored::Stored;
 
 /// Pause before rechecking a quota with a rate of zero.
 const CLOSED_WAIT: Duration = Duration::from_secs(1);
@@ -115,6 +116,8 @@ pub struct Account {
     pub meter: Meter,
     /// The bytes that count against the quota of stored bytes.
     pub stored: Stored,
+    /// A connection id from the time since which that quota is exceeded or an alarm is on; otherwise 0.
+    pub closed_at_id: AtomicU64,
     /// The shares of the nodes in the quota of stored bytes.
     pub stored_shares: Shares,
     /// The stored bytes outside of schedules.
@@ -162,6 +165,8 @@ pub enum Limited {
     Bytes,
     /// Bytes in queues.
     StoredBytes,
+    /// The memory of state that grows by publishing, such as deduplication windows.
+    StateMemory,
 }
 
 /// Quotas that are used up.
@@ -169,13 +174,14 @@ pub enum Limited {
 pub struct UsedUp(u8);
 
 impl UsedUp {
-    const ALL: [(Holder, Limited, &str); 6] = [
+    const ALL: [(Holder, Limited, &str); 7] = [
         (Holder::Vhost, Limited::Messages, "vhost max-publish-messages-per-second"),
         (Holder::Vhost, Limited::Bytes, "vhost max-publish-bytes-per-second"),
         (Holder::Vhost, Limited::StoredBytes, "vhost max-stored-bytes"),
         (Holder::User, Limited::Messages, "user max-publish-messages-per-second"),
         (Holder::User, Limited::Bytes, "user max-publish-bytes-per-second"),
         (Holder::User, Limited::StoredBytes, "user max-stored-bytes"),
+        (Holder::Vhost, Limited::StateMemory, "vhost state_memory"),
     ];
 
     /// Whether no quota is used up.
@@ -215,32 +221,5 @@ impl UsedUp {
     pub fn add(&mut self, holder: Holder, limited: Limited) {
         let index = Self::ALL.iter().position(|(of, what, _)| (*of, *what) == (holder, limited));
         self.0 |= index.map_or(0, |index| 1 << index);
-    }
-}
-
-/// Bytes stored in queues when they were last added up.
-#[derive(Debug, Default)]
-pub struct Stored {
-    bytes: AtomicU64,
-    /// Whether they exceed the quota.
-    is_full: AtomicBool,
-}
-
-impl Stored {
-    /// Whether publishers are throttled for it.
-    #[inline]
-    pub fn is_full(&self) -> bool {
-        self.is_full.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes.load(Ordering::Relaxed)
-    }
-
-    /// Sets the byte count and the flag. Returns whether the quota was exceeded before.
-    #[inline]
-    pub fn set(&self, bytes: u64, is_full: bool) -> bool {
-        self.bytes.store(bytes, Ordering::Relaxed);
-        self.is_full.swap(is_full, Ordering::Relaxed)
     }
 }

@@ -2,3 +2,4 @@
 
 pub mod account;
 mod shares;
+pub mod stored;

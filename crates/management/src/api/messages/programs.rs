@@ -63,9 +63,6 @@ const TAGS: Field = Field::list("tags", "The tags of some messages; all of the l
 /// Maximum number of messages in one call.
 const PUBLISHED_MAX: usize = 10_000;
 
-/// Maximum number of concurrent leases, for all users together.
-const LEASES_MAX: usize = 10_000;
-
 /// Default and maximum duration of a lease.
 const VISIBILITY_S: u64 = 30;
 const VISIBILITY_S_MAX: u64 = 12 * 3_600;
@@ -92,6 +89,10 @@ fn publish(call: &Call<'_>) -> Answer {
     if vhost.with_topology(|topology| topology.exchange(exchange).is_none()) {
         return Err(Refusal::missing("exchange_not_found"));
     }
+    let client = call.client(&vhost)?;
+    if let Some(answer) = single::await_room(call, &client, |why| Refusal::partial_publish(0, why.into())) {
+        return answer;
+    }
     let given = call.request.headers.get(CONTENT_TYPE).and_then(|given| given.to_str().ok());
     let given = given.unwrap_or_default();
     let is_json =
@@ -112,7 +113,7 @@ fn publish(call: &Call<'_>) -> Answer {
         header: header.into(),
         body,
     });
-    let published = send::publish(call.client(&vhost)?, exchange, outgoing)?;
+    let published = send::publish(client, exchange, outgoing)?;
     match published.refused {
         None => Ok(Reply::Json(json!({"published": published.messages, "refused": null}))),
         Some(refused) => Err(Refusal::partial_publish(published.messages, json!(refused))),
@@ -215,11 +216,9 @@ fn lease(call: &Call<'_>) -> Answer {
     if is_waiting && vhost.home_elsewhere(found.id).is_none() && found.lock().machine.ready() == 0 {
         return Ok(Reply::RetryLater);
     }
-    // Fail before taking messages, which would be marked as redelivered. Concurrent calls can exceed the limit by
-    // at most the number of handlers.
-    if call.shared.leases.lock().len() >= LEASES_MAX {
-        return Err(Refusal::too_many("leases", LEASES_MAX));
-    }
+    // Fail before taking messages, which would be marked as redelivered.
+    let place = call.shared.leases.reserve(vhost.ledger());
+    let place = place.ok_or_else(|| Refusal::too_many("leases", leases::LEASES_MAX))?;
     let id = leases::new_id(call.broker())
         .map_err(|problem| Refusal::fault(format!("cannot generate a lease number: {problem}")))?;
     let mut lease = Lease::new(client);
@@ -243,6 +242,7 @@ fn lease(call: &Call<'_>) -> Answer {
         login: call.request.login.clone(),
         lease: Some(lease),
         until: Instant::now() + visibility,
+        _place: place,
     };
     call.shared.leases.lock().insert(id, held);
     Ok(Reply::Json(json!({"lease": id.to_string(), "messages": messages})))

@@ -10,6 +10,7 @@ use posthouse_model::message::props::Properties;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_node::actions::messages::properties::read_properties;
 use posthouse_node::actions::messages::send::{self, Outgoing, Refused};
+use posthouse_node::session::client::Client;
 use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_queue::removal::removed::Reason;
 use serde_json::{Map, Value, json};
@@ -51,11 +52,15 @@ fn publish(call: &Call<'_>) -> Answer {
     if vhost.with_topology(|topology| topology.exchange(exchange).is_none()) {
         return Err(Refusal::missing("exchange_not_found"));
     }
+    let client = call.client(&vhost)?;
+    if let Some(answer) = await_room(call, &client, Refusal::bad_request) {
+        return answer;
+    }
     let mut body = call.body()?;
     let (properties, payload) = (properties(&mut body)?, payload(&body)?);
     let routing_key = text(&body, "routing_key")?;
     let message = Outgoing::new(routing_key, &properties, &payload);
-    let published = send::publish(call.client(&vhost)?, exchange, std::iter::once(message))?;
+    let published = send::publish(client, exchange, std::iter::once(message))?;
     match published.refused {
         None => Ok(Reply::Json(json!({"routed": true}))),
         Some(Refused::Unroutable(_)) => Ok(Reply::Json(json!({"routed": false}))),
@@ -63,6 +68,15 @@ fn publish(call: &Call<'_>) -> Answer {
             Err(Refusal::bad_request(reason))
         }
     }
+}
+
+/// Answers a publish while a quota of stored bytes is used up. The call waits without a slot, which others need.
+pub(crate) fn await_room(call: &Call<'_>, client: &Client, refuse: fn(String) -> Refusal) -> Option<Answer> {
+    let full = client.full_quotas();
+    (!full.is_none()).then(|| match call.since.elapsed() < send::PATIENCE {
+        true => Ok(Reply::RetryLater),
+        false => Err(refuse(format!("publishers are throttled: {}", full.names()))),
+    })
 }
 
 /// Takes the properties out of a message's description; none when they are missing.

@@ -227,7 +227,11 @@ impl Step {
         };
         let mode = if matches!(request.action, Action::Copy(_)) { Mode::Copied } else { Mode::Ready };
         // Only copies add to the stored messages. Moving and purging can be the way out of an alarm.
-        if let (Mode::Copied, false, Some(reason)) = (mode, request.dry_run, broker.alarms().reason()) {
+        let over_quota =
+            || vhost.account().stored.is_exceeded().then_some("over this vhost's max-stored-bytes");
+        if let (Mode::Copied, false, Some(reason)) =
+            (mode, request.dry_run, broker.alarms().reason().or_else(over_quota))
+        {
             return Err(AdminError::Blocked(reason.to_owned()));
         }
         let transfer = Transfer::new(broker.mover(), source, mode, now_ms());

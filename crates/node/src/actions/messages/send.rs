@@ -23,7 +23,7 @@ use crate::session::client::Client;
 pub const BATCH_BYTES: usize = 1 << 20;
 
 /// How long queues and quotas may throttle publishing, or leave it unanswered, before that is an error.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// How long a node without a majority waits for other nodes' confirms.
 const MINORITY_PATIENCE: Duration = Duration::from_secs(2);
@@ -89,6 +89,14 @@ pub fn publish<'a>(
     let (outgoing, mut messages, mut gathered, mut refused) = (messages, 0, 0, None);
     for Outgoing { routing_key, header, body } in outgoing {
         let to = Destination { exchange, routing_key, mandatory: true };
+        if gathered >= BATCH_BYTES {
+            (messages, gathered) = (messages + sender.confirm(&mut refused), 0);
+            refused = refused.or_else(|| sender.wait_while_throttled());
+        }
+        refused = refused.or_else(|| sender.admit().map(Refused::TakesNoMore));
+        if refused.is_some() {
+            break;
+        }
         if gathered == 0 {
             sender.publishing.begin_batch(&sender.client, now_ms());
         }
@@ -98,19 +106,14 @@ pub fn publish<'a>(
             sent => sent?,
         };
         gathered += body.len() + 1;
-        if refused.is_some() || gathered >= BATCH_BYTES {
-            (messages, gathered) = (messages + sender.confirm(&mut refused), 0);
-            // Always called: it also counts unroutable messages.
-            let throttled = sender.wait_while_throttled();
-            refused = refused.or(throttled);
-        }
         if refused.is_some() {
-            return Ok(Published { messages, refused });
+            break;
         }
     }
-    messages += sender.confirm(&mut refused);
-    // Throttles clients that publish again in another call. Not an error: all messages are published.
-    sender.wait_while_throttled();
+    if gathered > 0 {
+        messages += sender.confirm(&mut refused);
+    }
+    sender.finish();
     Ok(Published { messages, refused })
 }
 
@@ -132,8 +135,30 @@ impl Sender {
         Self { publishing: Publishing::new(&client), client, sent: 0, is_patient: false }
     }
 
+    /// Returns why the next message is refused, if it is. The first message waits for quotas.
+    pub fn admit(&mut self) -> Option<String> {
+        let mut refused = self.alarm();
+        while refused.is_none() && !self.publishing.is_admitted() && !self.publishing.admit(&self.client) {
+            refused = self.pause().or_else(|| self.alarm());
+        }
+        refused
+    }
+
+    /// Counts the last messages, and slows a client that publishes again in another call. A full quota of stored bytes
+    /// is left to that call.
+    fn finish(&mut self) {
+        let (begun, mut pause) = (Instant::now(), self.publishing.throttle(&self.client));
+        while let Some(Pause { wait, .. }) = pause
+            && !self.publishing.is_stalled()
+            && begun.elapsed() < PATIENCE
+        {
+            std::thread::sleep(wait);
+            pause = self.publishing.resume(&self.client, false);
+        }
+    }
+
     /// Returns why publishers are blocked, if they are.
-    pub fn alarm(&mut self) -> Option<String> {
+    pub(crate) fn alarm(&mut self) -> Option<String> {
         match self.publishing.note_publish(&self.client) {
             Some(Alarm::Raised(reason)) => Some(format!("publishers are blocked: the broker is {reason}")),
             _ => self.why_retired().map(str::to_owned),
@@ -156,9 +181,6 @@ impl Sender {
         check_short("routing key", to.routing_key).map_err(AdminError::Invalid)?;
         // The exchange is the same for all messages, so the key identifies the route.
         let sent_as = to.routing_key.as_bytes();
-        if let Some(reason) = self.alarm() {
-            return Ok(Some(Refused::TakesNoMore(reason)));
-        }
         let Self { client, publishing, sent, .. } = self;
         let bytes = body.len() as u64;
         client.check_message_size(bytes)?;
@@ -251,13 +273,17 @@ impl Sender {
 
     /// Waits while queues, the disk or a quota throttle publishers. Returns the reason if that takes too long.
     pub fn wait_while_throttled(&mut self) -> Option<Refused> {
+        self.pause().map(Refused::TakesNoMore)
+    }
+
+    fn pause(&mut self) -> Option<String> {
         let mut waited = Duration::ZERO;
         let mut pause = self.publishing.throttle(&self.client);
         while let Some(Pause { reason, wait }) = pause {
             if waited >= PATIENCE {
                 let quotas = self.client.info.throttled_by().names();
                 let why = if quotas.is_empty() { reason.name().to_owned() } else { quotas };
-                return Some(Refused::TakesNoMore(format!("publishers are throttled: {why}")));
+                return Some(format!("publishers are throttled: {why}"));
             }
             std::thread::sleep(wait);
             waited += wait;

@@ -6,9 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use posthouse_cluster::features::Feature;
 use posthouse_storage::StorageError;
 use posthouse_storage::engine::{MessageStore, TransientSurvey};
 use posthouse_storage::segment::Class;
+use posthouse_vhosts::limits::age;
 use posthouse_vhosts::memory::Purpose;
 use posthouse_vhosts::queue::{compaction, paging, replayed, streams};
 use posthouse_vhosts::replication::groups::Groups;
@@ -31,6 +33,9 @@ const COMPACTION_PERIOD: Duration = Duration::from_secs(1);
 
 /// Bytes that compaction frees before it asks for a checkpoint, which alone gives their space back.
 const FREED_BYTES_MAX: u64 = 16 << 20;
+
+/// How often the bookkeeping of deduplication is aged.
+const AGEING_PERIOD: Duration = Duration::from_secs(1);
 
 /// How often watermarks are checked.
 const WATCH_PERIOD: Duration = Duration::from_millis(100);
@@ -158,6 +163,7 @@ pub(super) fn start_watch(broker: &Arc<Broker>) -> Result<(), StartError> {
     let mut undecided = broker.memory().charge(Purpose::Undecided, 0);
     broker.workers().spawn("watch", move |stopping| {
         let mut retained = Instant::now();
+        let mut aged = Instant::now();
         let mut forwarded: Option<Instant> = None;
         let mut stored = StoredBytes::default();
         while let Some(broker) = weak.upgrade() {
@@ -176,12 +182,17 @@ pub(super) fn start_watch(broker: &Arc<Broker>) -> Result<(), StartError> {
                 forwarded = Some(Instant::now());
                 forwarding::resume(&broker);
             }
+            if aged.elapsed() >= AGEING_PERIOD {
+                aged = Instant::now();
+                let horizons = broker.features().all_have(Feature::PublisherHorizons);
+                broker.vhosts().list().iter().for_each(|vhost| age(broker.services(), vhost, horizons));
+            }
             if retained.elapsed() >= streams::RETENTION_PERIOD {
                 retained = Instant::now();
                 streams::retain_all(broker.services(), broker.vhosts().streams_here());
             }
             drop(broker);
-            if !stopping.pause(WATCH_PERIOD) {
+            if !stored.pause(&weak, stopping, WATCH_PERIOD) {
                 return;
             }
         }

@@ -88,6 +88,8 @@ pub struct Publisher {
     /// The metadata store position that covers the definitions of all queues published to.
     defined_at: u64,
     published: Published,
+    /// The bytes of `published`, once for each queue.
+    stored_bytes: u64,
     pressed: Option<Arc<QueueHandle>>,
     /// The schedule, after the first scheduled message.
     schedule: Option<Arc<Schedule>>,
@@ -139,6 +141,7 @@ impl Publisher {
             proposed_at: 0,
             defined_at: 0,
             published: Published::default(),
+            stored_bytes: 0,
             pressed: None,
             schedule: None,
             shared_schedule: None,
@@ -347,16 +350,17 @@ impl Publisher {
     pub(super) fn note_appended(&mut self, stream: &Arc<QueueHandle>, appended: &Appended) {
         self.published.messages += u64::from(appended.messages);
         self.published.bytes += appended.bytes as u64;
+        self.stored_bytes += appended.bytes as u64;
         self.broker.watch_memory();
         if appended.is_pressed {
             self.wait_until_resumed(stream.clone());
         }
     }
 
-    /// Returns the amount enqueued since the last call.
+    /// Returns the amount enqueued since the last call, and the bytes that it takes in all of its queues.
     #[inline]
-    pub fn take_published(&mut self) -> Published {
-        std::mem::take(&mut self.published)
+    pub fn take_published(&mut self) -> (Published, u64) {
+        (std::mem::take(&mut self.published), std::mem::take(&mut self.stored_bytes))
     }
 
     /// Returns the positions that confirms of all enqueued messages wait for.
@@ -473,6 +477,7 @@ impl Publisher {
             let mut recorder = recorder.as_mut().filter(|_| slot.is_logged());
             self.published.messages += u64::from(slot.builder.count());
             self.published.bytes += slot.builder.bytes().len() as u64;
+            self.stored_bytes += (slot.builder.bytes().len() * slot.targets.len()) as u64;
             let pressed =
                 enqueuer.enqueue(services, slot, compared_in, recorder.as_deref_mut(), self.received_ms);
             self.pressed = pressed.or(self.pressed.take());

@@ -129,6 +129,7 @@ impl Publisher {
             }
             self.published.messages += u64::from(slot.builder.count());
             self.published.bytes += slot.builder.bytes().len() as u64;
+            self.stored_bytes += (slot.builder.bytes().len() * slot.targets.len()) as u64;
             let (entries, waits) =
                 (std::mem::take(&mut slot.entries), slot.waits.as_mut().map(Waits::split_off));
             let copy = Slot { waits, ..slot.again(slot.targets.clone(), slot.builder.bytes(), entries) };

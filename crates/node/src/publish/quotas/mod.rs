@@ -17,6 +17,7 @@ use posthouse_vhosts::vhost::VirtualHost;
 use smallvec::SmallVec;
 
 use crate::broker::accounts::Accounts;
+use crate::session::client::Client;
 
 pub(crate) mod sharing;
 pub mod stored;
@@ -33,6 +34,7 @@ struct Part {
     holder: Holder,
     account: Arc<Account>,
     limits: PublishLimits,
+    max_stored: Option<u64>,
 }
 
 impl Quota {
@@ -47,11 +49,21 @@ impl Quota {
         let (limits, stored) = (vhost.publish_limits(), vhost.max_stored_bytes());
         let mut parts = SmallVec::new();
         if !limits.is_off() || stored.is_some() {
-            parts.push(Part { holder: Holder::Vhost, account: vhost.account().clone(), limits });
+            parts.push(Part {
+                holder: Holder::Vhost,
+                account: vhost.account().clone(),
+                limits,
+                max_stored: stored,
+            });
         }
         let limits = of_user.publish;
         if !limits.is_off() || of_user.stored_bytes().is_some() {
-            parts.push(Part { holder: Holder::User, account: accounts.of(user), limits });
+            parts.push(Part {
+                holder: Holder::User,
+                account: accounts.of(user),
+                limits,
+                max_stored: of_user.stored_bytes(),
+            });
         }
         (!parts.is_empty()).then_some(Self(parts))
     }
@@ -59,7 +71,7 @@ impl Quota {
     /// Charges published messages. Returns how long publishing must pause, and the quotas that require it.
     pub fn charge(&self, now_us: u64, published: Published) -> (Duration, UsedUp) {
         let (mut longest, mut used_up) = (Duration::ZERO, UsedUp::default());
-        for Part { holder, account, limits } in &self.0 {
+        for Part { holder, account, limits, .. } in &self.0 {
             let [for_messages, for_bytes] = account.meter.charge(now_us, *limits, published);
             for (wait, limited) in [(for_messages, Limited::Messages), (for_bytes, Limited::Bytes)] {
                 if !wait.is_zero() {
@@ -76,14 +88,44 @@ impl Quota {
         self.0.iter().any(|part| part.account.has_full_queues.load(Ordering::Relaxed))
     }
 
-    /// Returns the stored-bytes quotas that are exceeded.
-    pub fn full(&self) -> UsedUp {
+    /// Charges bytes that have entered queues. Returns the stored-bytes quotas that are used up.
+    pub(super) fn charge_stored(&self, bytes: u64) -> UsedUp {
         let mut used_up = UsedUp::default();
-        for part in self.0.iter().filter(|part| part.account.stored.is_full()) {
+        let is_full =
+            |part: &&Part| part.max_stored.is_some_and(|max| part.account.stored.charge(bytes, max));
+        for part in self.0.iter().filter(is_full) {
             used_up.add(part.holder, Limited::StoredBytes);
         }
         used_up
     }
+}
+
+impl Client {
+    pub(super) fn quota(&self) -> Option<Quota> {
+        Quota::of(self.broker.authorities(), self.broker.accounts(), &self.vhost, &self.identity.user)
+    }
+
+    /// Returns the limits on stored bytes and state that keep the client from publishing now.
+    pub fn full_quotas(&self) -> UsedUp {
+        self.quota().map(|quota| quota.charge_stored(0)).unwrap_or_default().and(overdrawn_state(&self.vhost))
+    }
+
+    /// Whether an alarm or an exceeded quota of stored bytes has lasted since before the client connected.
+    pub fn could_never_publish(&self) -> bool {
+        let is_closed =
+            |account: &Account| (1..self.info.id).contains(&account.closed_at_id.load(Ordering::Relaxed));
+        is_closed(self.vhost.account())
+            || self.quota().is_some_and(|quota| quota.0.iter().any(|part| is_closed(&part.account)))
+    }
+}
+
+/// Returns the limit of a virtual host's state, if publishers must wait for that.
+pub(super) fn overdrawn_state(vhost: &VirtualHost) -> UsedUp {
+    let mut used_up = UsedUp::default();
+    if vhost.ledger().is_overdrawn() {
+        used_up.add(Holder::Vhost, Limited::StateMemory);
+    }
+    used_up
 }
 
 #[cfg(test)]
@@ -147,16 +189,29 @@ mod tests {
             holder,
             account: account.clone(),
             limits,
+            max_stored: (holder == Holder::User).then_some(10),
         };
         let quota = Quota(parts.map(part).into());
         let (wait, used_up) = quota.charge(0, published(5, 50));
-        assert!(wait.is_zero() && used_up.is_none() && quota.full().is_none());
+        assert!(wait.is_zero() && used_up.is_none());
         let (wait, used_up) = quota.charge(0, published(1, 100));
         assert_eq!(wait, Duration::from_secs(2));
         let expected = "vhost max-publish-bytes-per-second, user max-publish-bytes-per-second";
         assert_eq!(used_up.names(), expected);
         assert_eq!(UsedUp::from_bits(used_up.bits()), used_up);
-        user.stored.set(8, true);
-        assert_eq!((quota.full().names().as_str(), user.stored_bytes()), ("user max-stored-bytes", 8));
+        assert_eq!(quota.charge_stored(0).names(), "user max-stored-bytes");
+    }
+
+    #[test]
+    fn accepted_bytes_count_until_a_sum_covers_them() {
+        let (stored, start) = (Account::default().stored, std::time::Instant::now());
+        let is_full_after_sum = |at_ms, bytes| {
+            stored.begin_sum(start + Duration::from_millis(at_ms), true);
+            stored.end_sum(bytes, Some(10), Duration::from_millis(300));
+            stored.charge(0, 10)
+        };
+        assert_eq!([0, 300].map(|at_ms| is_full_after_sum(at_ms, 4)), [true, false]);
+        assert_eq!([6, 1].map(|bytes| stored.charge(bytes, 10)), [false, true]);
+        assert_eq!([400, 600, 700].map(|at_ms| is_full_after_sum(at_ms, 4)), [true, true, false]);
     }
 }

@@ -1,10 +1,11 @@
 //! Stored-bytes quotas: the bytes in queues by virtual host and by publishing user, added up by the chunk ten times a
 //! second where there is such a quota. Every record has its publisher and every chunk its publishers' shares, so
-//! nothing is read from disk, and the sums are right after a restart.
+//! nothing is read from disk, and the sums are right after a restart. Between two sums, publishers add what they
+//! enqueue (`vhosts/src/quotas/stored.rs`).
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use posthouse_auth::authorities::Identity;
 use posthouse_model::message::chunk::shares::UserNumber;
@@ -12,14 +13,23 @@ use posthouse_storage::segment::Location;
 use posthouse_vhosts::connection::info::ConnectionInfo;
 use posthouse_vhosts::queue::handle::{Machine, QueueHandle};
 use posthouse_vhosts::quotas::account::Account;
+use posthouse_vhosts::workers::Stopping;
 
 use crate::broker::Broker;
-use crate::session::connections::Connections;
 
 /// With more chunks than this in all queues, bytes are added up less often.
 const CHUNKS_MANY: usize = 100_000;
 /// Interval in that case.
 const LOOK_SELDOM: Duration = Duration::from_secs(1);
+
+/// The shortest interval while publishers use up a quota between two sums, although consumers keep up.
+const LOOK_OFTEN: Duration = Duration::from_millis(2);
+
+/// The time in which a message reaches its leader, and the leader's next report reaches this node.
+const REPORT_LAG: Duration = Duration::from_millis(300);
+
+/// The time after a node's start in which the other nodes repeat their reports.
+const FIRST_REPORTS: Duration = Duration::from_millis(1500);
 
 /// Why publishers are throttled, for log lines.
 const EXCEEDED: &str = "stored-bytes quota exceeded";
@@ -29,6 +39,8 @@ const EXCEEDED: &str = "stored-bytes quota exceeded";
 enum Quota {
     Exceeded,
     Met,
+    /// Publishers have waited for bytes that consumers had already taken.
+    Overestimated,
 }
 
 /// Adds up the bytes in queues.
@@ -40,6 +52,12 @@ pub(crate) struct StoredBytes {
     generation: Option<u64>,
     /// Users with a limit.
     users: Vec<LimitedUser>,
+    /// When this node's replication groups had started.
+    joined_at: Option<Instant>,
+    /// How long the last sum took.
+    took: Duration,
+    /// Whether a sum has resumed publishers that no sum had stopped.
+    is_hurried: bool,
 }
 
 #[derive(Debug)]
@@ -81,10 +99,20 @@ impl StoredBytes {
             return;
         }
         self.find_users(broker);
+        let (begun, is_reliable) = (Instant::now(), self.has_reports(broker));
+        for user in &mut self.users {
+            // A user who is deleted and created again gets another account.
+            user.account = broker.accounts().of(&user.identity.user);
+            user.account.stored.begin_sum(begun, is_reliable);
+        }
         let mut chunks = 0;
         for vhost in broker.vhosts().list() {
             let max = vhost.max_stored_bytes();
             let mut bytes = Sum::default();
+            if max.is_some() {
+                vhost.account().stored.begin_sum(begun, is_reliable);
+            }
+            bytes.add(vhost.ledger().stored_bytes(), false);
             if max.is_some() || !self.users.is_empty() {
                 // The leader reports a replicated queue.
                 let counts = |queue: &Arc<QueueHandle>| {
@@ -106,27 +134,53 @@ impl StoredBytes {
             let account = vhost.account();
             let bytes = bytes.share(account, max);
             let vhost = vhost.name();
-            match set(broker.connections(), account, bytes, max, whose) {
+            match set(broker, account, bytes, max, whose) {
                 Some(Quota::Exceeded) => {
                     tracing::info!(%vhost, bytes, max, "publishers throttled: {EXCEEDED}")
                 }
                 Some(Quota::Met) => tracing::info!(%vhost, bytes, max, "publishers resumed"),
+                Some(Quota::Overestimated) => self.is_hurried |= !broker.is_in_cluster(),
                 None => {}
             }
         }
         for LimitedUser { identity, account, max, bytes } in &mut self.users {
             let (user, bytes) = (&identity.user, std::mem::take(bytes).share(account, Some(*max)));
-            match set(broker.connections(), account, bytes, Some(*max), |info| info.user == **user) {
+            match set(broker, account, bytes, Some(*max), |info| info.user == **user) {
                 Some(Quota::Exceeded) => {
                     tracing::info!(%user, bytes, max, "publishers throttled: {EXCEEDED}")
                 }
                 Some(Quota::Met) => tracing::info!(%user, bytes, max, "publishers resumed"),
+                Some(Quota::Overestimated) => self.is_hurried |= !broker.is_in_cluster(),
                 None => {}
             }
         }
         if chunks > CHUNKS_MANY {
             self.skip = u32::try_from(LOOK_SELDOM.as_millis() / period.as_millis().max(1)).unwrap_or(1);
         }
+        self.took = begun.elapsed();
+    }
+
+    /// Pauses for `period`, with further sums if publishers wait for those. The sums take at most a tenth of the time.
+    /// Returns false when the broker stops.
+    pub(crate) fn pause(&mut self, broker: &Weak<Broker>, stopping: &Stopping, period: Duration) -> bool {
+        let (end, is_hurried) = (Instant::now() + period, std::mem::take(&mut self.is_hurried));
+        loop {
+            let (rest, step) =
+                (end.saturating_duration_since(Instant::now()), LOOK_OFTEN.max(self.took * 10));
+            if !is_hurried || self.skip > 0 || rest <= step {
+                return stopping.pause(rest);
+            }
+            let Some(broker) = stopping.pause(step).then(|| broker.upgrade()).flatten() else { return false };
+            self.look(&broker, period);
+        }
+    }
+
+    /// Whether the other nodes, if any, have had the time to report their shares.
+    fn has_reports(&mut self, broker: &Broker) -> bool {
+        if broker.requests.get().is_some() && !broker.has_waiting_groups() {
+            self.joined_at.get_or_insert_with(Instant::now);
+        }
+        !broker.is_in_cluster() || self.joined_at.is_some_and(|at| at.elapsed() >= FIRST_REPORTS)
     }
 
     /// Finds the users with a quota, if users have changed.
@@ -136,6 +190,7 @@ impl StoredBytes {
             return;
         }
         self.generation = Some(generation);
+        broker.accounts().retain(|user| broker.authorities().user_limits(user).is_some());
         let limited = broker.authorities().stored_limits();
         let before = std::mem::take(&mut self.users);
         self.users = limited
@@ -149,7 +204,8 @@ impl StoredBytes {
         for LimitedUser { identity, account, .. } in before {
             if self.find(identity.number).is_none() {
                 Sum::default().share(&account, None);
-                set(broker.connections(), &account, 0, None, |info| info.user == *identity.user);
+                set(broker, &account, 0, None, |info| info.user == *identity.user);
+                account.closed_at_id.store(0, Ordering::Relaxed);
             }
         }
     }
@@ -200,22 +256,33 @@ pub fn stored(machine: &Machine, chunks: &mut usize) -> u64 {
 /// Updates an account, and notifies the connections concerned when its quota begins or ceases to be exceeded. Returns
 /// that change.
 fn set(
-    connections: &Connections,
+    broker: &Broker,
     account: &Account,
     bytes: u64,
     max: Option<u64>,
     concerns: impl Fn(&ConnectionInfo) -> bool,
 ) -> Option<Quota> {
-    let is_full = max.is_some_and(|max| max < bytes);
-    if account.stored.set(bytes, is_full) == is_full {
-        return None;
+    let Account { stored, closed_at_id, .. } = account;
+    let is_full = || max.is_some_and(|max| stored.charge(0, max));
+    let (was_exceeded, was_full) = (stored.is_exceeded(), is_full());
+    stored.end_sum(bytes, max, if broker.is_in_cluster() { REPORT_LAG } else { Duration::ZERO });
+    if !stored.is_exceeded() && !broker.alarms().any() {
+        closed_at_id.store(0, Ordering::Relaxed);
+    } else if closed_at_id.load(Ordering::Relaxed) == 0 {
+        closed_at_id.store(broker.connections().next_id(), Ordering::Relaxed);
     }
-    for connection in connections.list() {
-        if concerns(&connection) {
+    let change = match (was_exceeded, stored.is_exceeded()) {
+        (false, true) => Quota::Exceeded,
+        (true, false) => Quota::Met,
+        _ if was_full && !is_full() => Quota::Overestimated,
+        _ => return None,
+    };
+    for connection in broker.connections().list() {
+        if connection.publishes.load(Ordering::Relaxed) && concerns(&connection) {
             connection.waker.resume();
         }
     }
-    Some(if is_full { Quota::Exceeded } else { Quota::Met })
+    Some(change)
 }
 
 #[cfg(test)]

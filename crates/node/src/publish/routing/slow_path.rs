@@ -113,7 +113,7 @@ impl Publishing {
             }
             return Ok(route.no_queue(is_mandatory));
         };
-        let Some(slot) = self.admit(client, slot, body.len()) else {
+        let Some(slot) = self.admit_to(client, slot, body.len()) else {
             client.vhost.forget_entries(&entries);
             return Ok(Outcome::Accepted);
         };

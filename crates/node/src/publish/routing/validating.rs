@@ -80,7 +80,7 @@ impl Publishing {
         let slot =
             if queues.is_empty() { None } else { self.slot_for(client, &with_queue(queues, route.also)) };
         let slot = slot.ok_or_else(|| refusal(&verdict))?;
-        let Some(slot) = self.admit(client, slot, message.body.len()) else { return Ok(true) };
+        let Some(slot) = self.admit_to(client, slot, message.body.len()) else { return Ok(true) };
         let flags = if message.header.is_persistent() { FLAG_PERSISTENT } else { 0 };
         self.append_own(slot, flags, &route_bytes(exchange, route.key()), &header, message.body, origin);
         Ok(true)

@@ -128,6 +128,7 @@ impl Connection {
     fn on_frame(&mut self, Frame { channel, body, .. }: Frame<'_>) -> Result<bool, Fault> {
         let (performative, payload) = Performative::parse(body)?;
         match &performative {
+            Performative::Transfer(transfer) if !self.admits(channel, transfer) => return Ok(false),
             Performative::Transfer(transfer) => self.on_transfer(channel, transfer, payload),
             Performative::Disposition(disposition) => self.on_disposition(channel, disposition),
             Performative::Flow(flow) => self.on_flow(channel, flow),
@@ -252,6 +253,9 @@ impl protocol::Session for Connection {
         while !self.is_stopped() && !self.is_closed {
             let Some(frame) = frame::next(&input[at..], Kind::Amqp, self.terms.frame_max_in)? else { break };
             if let Some((transfer, payload)) = Transfer::parse_usual(frame.body) {
+                if !self.admits(frame.channel, &transfer) {
+                    break;
+                }
                 self.on_transfer(frame.channel, &transfer, payload);
             } else if !frame.body.is_empty() && !self.on_frame(frame)? {
                 break;

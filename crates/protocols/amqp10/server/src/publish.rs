@@ -107,6 +107,15 @@ impl Connection {
         self.on_message(at, envelope, payload);
     }
 
+    /// Whether a transfer may be handled now. Those that control transactions always may, because consumers need them.
+    #[inline]
+    pub(super) fn admits(&mut self, channel: u16, transfer: &Transfer<'_>) -> bool {
+        let at = At { channel, handle: transfer.handle };
+        self.publishing.is_admitted()
+            || !matches!(self.sessions.link(at), Some(Link::Inbound(link)) if link.publishes())
+            || self.publishing.admit(&self.client)
+    }
+
     #[inline(never)]
     fn on_part(&mut self, at: At, transfer: &Transfer<'_>, payload: &[u8]) {
         let Some(Link::Inbound(link)) = self.sessions.link(at) else { return };

@@ -15,6 +15,15 @@ impl Session {
         self.check_majority();
     }
 
+    /// Returns whether the client's first message may be published now.
+    #[cold]
+    pub(super) fn admit(&mut self) -> bool {
+        if let Some(alarm) = self.publishing.get(&self.client).note_publish(&self.client) {
+            self.notify_alarm(alarm);
+        }
+        self.publishing.admit(&self.client)
+    }
+
     /// Tells the client that an alarm begins or ceases to block its publishes.
     pub(crate) fn notify_alarm(&mut self, alarm: Alarm) {
         if !self.awaits_majority {

@@ -366,6 +366,11 @@ impl protocol::Session for Session {
                 FrameKind::Method if self.publishing.is_holding() && sees_publishes(frame.payload) => {
                     return Ok(at - bytes);
                 }
+                FrameKind::Method
+                    if !self.publishing.is_admitted() && is_publish(frame.payload) && !self.admit() =>
+                {
+                    return Ok(at - bytes);
+                }
                 FrameKind::Method => self.on_method(frame, &input[at..])?,
                 FrameKind::Header | FrameKind::Body => self.on_content(&frame)?,
                 FrameKind::Heartbeat if frame.channel == 0 => 0,

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use posthouse_kafka::convert::Outgoing;
 use posthouse_kafka::header::{self, Header, SIZE_BYTES};
+use posthouse_kafka::transactions::Hold;
 use posthouse_kafka::{ApiKey, Writer};
 use posthouse_net::outbox::{Outbox, STOP_READING_BYTES};
 use posthouse_net::protocol::{self, FinalOutput};
@@ -52,6 +53,7 @@ pub(crate) struct Session {
     publishing: LazyPublishing,
     producing: Producing,
     enlisting: Enlisting,
+    held_id: Option<Hold>,
     cursors: Cursors,
     outgoing: Outgoing,
     unanswered: VecDeque<Unanswered>,
@@ -97,6 +99,9 @@ impl Session {
             let Some(bytes) = input[*at + SIZE_BYTES..].get(..size) else { break };
             let header = Header::read(bytes).map_err(|error| format!("malformed request: {error}"))?;
             let request = Request::of(&header)?;
+            if request.key == ApiKey::Produce && !self.publishing.admit(&self.client) {
+                break;
+            }
             self.is_waiting = !self.is_ready_for(request)?;
             if self.is_waiting {
                 break;
@@ -151,12 +156,21 @@ impl Session {
         if request.key == ApiKey::SaslAuthenticate {
             self.cursors.forget_permissions();
         }
-        let Self { client, kafka, brokers, enlisting, .. } = self;
+        let Self { client, kafka, brokers, enlisting, held_id, .. } = self;
         let (is_flexible, action) = (request.is_flexible(header.version), request.action);
         let fields = header.fields(is_flexible);
         let publishing = (request.key == ApiKey::Produce).then(|| self.publishing.get(client));
-        let mut context =
-            Context { client, kafka, brokers, header, is_flexible, action, denials: Vec::new(), enlisting };
+        let mut context = Context {
+            client,
+            kafka,
+            brokers,
+            header,
+            is_flexible,
+            action,
+            denials: Vec::new(),
+            enlisting,
+            held_id,
+        };
         let handled = match (request.handler, publishing) {
             (Handler::Plain(handler), _) => handler(&mut context, &mut fields?).map(Response::Plain),
             (_, Some(publishing)) => {
@@ -255,6 +269,7 @@ impl protocol::Session for Session {
             publishing: LazyPublishing::default(),
             producing: Producing::default(),
             enlisting: Enlisting::default(),
+            held_id: None,
             cursors: Cursors::default(),
             outgoing: Outgoing::default(),
             unanswered: VecDeque::new(),

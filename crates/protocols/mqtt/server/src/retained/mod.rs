@@ -10,6 +10,7 @@ mod feeding;
 mod index;
 mod portion;
 mod replicated;
+mod reviewing;
 mod tree;
 
 use std::collections::HashMap;
@@ -24,6 +25,7 @@ use posthouse_mqtt::reason::Reason;
 use posthouse_node::broker::Broker;
 use posthouse_node::session::client::Client;
 use posthouse_queue::admission::limits::Capacity;
+use posthouse_vhosts::limits::{Kind, Ledger, Share};
 use posthouse_vhosts::queue::handle::QueueHandle;
 use posthouse_vhosts::queue::mqtt_names::RETAINED as QUEUE;
 use posthouse_vhosts::queue::operations;
@@ -74,6 +76,10 @@ pub(crate) struct Topics {
     pub(crate) backlogs_stored_at: u64,
     /// Whether a bridge's message beyond the limits has been logged.
     pub(crate) has_logged_limit: bool,
+    /// In a cluster: replaced messages and tombstones that this node must remove if it comes to lead their queue.
+    outdated: Vec<(Seq, Seq)>,
+    /// What the virtual host's ledger knows of the topics.
+    share: Option<Share>,
 }
 
 /// The message of a topic.
@@ -111,6 +117,11 @@ impl Retained {
     /// The topics of a virtual host.
     pub(crate) fn of(&self, vhost: &Name) -> Arc<Mutex<Topics>> {
         self.vhosts.lock().entry(vhost.clone()).or_default().clone()
+    }
+
+    /// Whether a topic has a retained message.
+    pub(crate) fn has(&self, vhost: &Name, topic: &str) -> bool {
+        Self::lock(&self.of(vhost)).kept.contains_key(topic)
     }
 
     /// Locks the topics of a virtual host. The caller must hold no lock of a queue or a log.
@@ -166,7 +177,7 @@ impl Topics {
         {
             return Ok(queue.clone());
         }
-        (self.bytes, self.next) = (0, None);
+        (self.bytes, self.next, self.outdated, self.share) = Default::default();
         self.kept = Index::default();
         Ok(self.queue.insert(own_queue::open(client, QUEUE)?).clone())
     }
@@ -180,16 +191,21 @@ impl Topics {
         last.map_or(0, |last| last + 1)
     }
 
-    /// Refuses a message that would exceed the topic or byte limit.
+    /// Refuses a message that would exceed the topic or byte limit, or for whose new topic there is no memory.
     pub(crate) fn check_capacity(
         &mut self,
         name: &str,
         payload_bytes: usize,
         limits: Limits,
+        ledger: &Ledger,
     ) -> Result<(), Failure> {
+        if !self.kept.contains_key(name) {
+            ledger.admit(Kind::RetainedTopics, index::TOPIC_BYTES + name.len())?;
+        }
         self.check_limits(name, payload_bytes, limits).or_else(|_| {
             self.forget_removed(0);
             self.check_limits(name, payload_bytes, limits)
+                .inspect_err(|_| ledger.note_refused(Kind::RetainedTopics))
         })
     }
 

@@ -44,6 +44,9 @@ impl Session {
     #[inline]
     pub(super) fn admits(&mut self, packet: &Packet<'_>) -> bool {
         match packet {
+            Packet::Publish(publish) if !self.publishing.is_admitted() && !self.admits_first(publish) => {
+                false
+            }
             Packet::Publish(publish) if publish.head.retain || self.resends_refused(publish.head.qos) => {
                 !self.client.broker.has_lanes() || self.admits_publish(publish)
             }
@@ -52,6 +55,14 @@ impl Session {
             }
             _ => true,
         }
+    }
+
+    /// Whether alarms and quotas let the client begin to publish. Clearing a retained message makes room.
+    #[cold]
+    fn admits_first(&mut self, publish: &Publish<'_>) -> bool {
+        let is_retained = || self.mqtt.retained.has(self.client.vhost.name(), publish.head.topic);
+        publish.head.retain && publish.payload.is_empty() && is_retained()
+            || self.publishing.admit(&self.client)
     }
 
     /// Whether a packet is held back.

@@ -467,7 +467,7 @@ impl protocol::Session for Session {
 
     fn write_heartbeat(&mut self) {
         // Only clients send pings. Those of a blocked client are not read, and without an answer it would disconnect.
-        if self.publishing.is_blocked() {
+        if self.publishing.is_blocked() || self.publishing.is_stalled() {
             write_pong(&mut self.out.bytes);
             self.note_sent("PINGRESP");
         }

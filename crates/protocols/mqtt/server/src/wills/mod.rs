@@ -14,6 +14,7 @@ pub(super) mod stored;
 use std::sync::Arc;
 use std::time::Duration;
 
+use posthouse_model::errors::BrokerError;
 use posthouse_model::text::topic_keys;
 use posthouse_mqtt::packet::{Connect, Publish, PublishHead, Will};
 use posthouse_mqtt::property::Property;
@@ -23,6 +24,7 @@ use posthouse_vhosts::clock::now_ms;
 use posthouse_vhosts::connection::info::ConnectionInfo;
 use posthouse_vhosts::connection::positions::Positions;
 use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::limits::Kind;
 use posthouse_vhosts::vhost::VirtualHost;
 use tracing::warn;
 
@@ -35,8 +37,8 @@ use crate::shared::Mqtt;
 use crate::wills::delayed::DelayedWill;
 use crate::wills::stored::{FoundWill, StoredWill};
 
-/// Maximum delayed wills. Further wills are published at once.
-const WILLS_MAX: usize = 10_000;
+/// About what a delayed will and its timer take beside the CONNECT packet.
+const WAITING_BYTES: usize = 1000;
 
 /// Seconds that subscribers get to reconnect after a crash of the broker.
 const RETURN_S: u32 = 10;
@@ -65,18 +67,14 @@ impl DelayedWill {
     /// Schedules the will for publishing after `delay_s`, unless its client reconnects.
     fn wait(self, mqtt: &Arc<Mqtt>, delay_s: u32) {
         let (key, connection) = (self.key.clone(), self.connection);
-        {
-            let mut wills = mqtt.wills.lock();
-            if wills.len() >= WILLS_MAX {
-                drop(wills);
-                return self.publish(mqtt);
-            }
-            wills.insert(key.clone(), self);
-        }
+        let share = mqtt.broker.vhost(&key.0).ok().map(|vhost| vhost.ledger().share(Kind::DelayedWills));
+        let share = share.inspect(|share| share.set(1, WAITING_BYTES + self.connect.0.len()));
+        let taken = mqtt.wills.add(self, share);
         let mqtt = mqtt.clone();
         tokio::spawn(async move {
-            tokio::time::sleep(Duration::from_secs(delay_s.into())).await;
-            if let Some(will) = mqtt.wills.take_due(&key, connection) {
+            if tokio::time::timeout(Duration::from_secs(delay_s.into()), taken).await.is_err()
+                && let Some(will) = mqtt.wills.take_due(&key, connection)
+            {
                 if will.identity.grant.is_some() {
                     // Publishing it reports the error.
                     let _ = Box::pin(will.ask_ahead(&mqtt)).await;
@@ -97,6 +95,10 @@ impl DelayedWill {
     fn client(&self, mqtt: &Mqtt) -> Result<Client, Failure> {
         let broker = &mqtt.broker;
         let vhost = broker.vhost(&self.key.0)?;
+        let (user, number) = (&self.identity.user, self.identity.number);
+        if self.identity.backend().is_internal() && broker.authorities().is_deleted(user, number) {
+            return Err(BrokerError::UserDeleted(user.to_string()).into());
+        }
         let mut access = broker.authorities().access_of(&self.identity, vhost.name())?;
         access.set_client_id(self.key.1.clone(), topic_keys::translate);
         let (id, name) = (broker.connections().next_id(), format!("will of {}", self.key.1));
@@ -183,7 +185,19 @@ impl Session {
         if let Ok(connect) = bytes.read()
             && let Some(will) = &connect.will
         {
+            // Otherwise a client could store any amount by connecting and vanishing.
+            if self.client.could_never_publish() {
+                warn!(
+                    client_id = &*self.key.1,
+                    "will not published: its client came during an alarm or over a quota"
+                );
+                return false;
+            }
             delay_s = will.properties.number(Property::WillDelay).unwrap_or(0).min(self.expiry_s);
+            let ledger = self.client.vhost.ledger();
+            if delay_s > 0 && ledger.admit(Kind::DelayedWills, WAITING_BYTES + bytes.0.len()).is_err() {
+                delay_s = 0;
+            }
             // An ending session cannot wait for a server that decides on permissions.
             waits = delay_s > 0 || self.client.is_asked_about();
             if !waits {
@@ -214,6 +228,7 @@ impl Session {
 
 fn publish(will: &Will<'_>, mut publisher: Publisher<'_>) -> Result<(), Failure> {
     let &Will { topic: name, payload, qos, retain, properties } = will;
+    publisher.publishing.admit_unchecked();
     let head = PublishHead { topic: name, qos, id: 0, retain, dup: false };
     let published =
         read_delay(name).and_then(|to| publisher.publish(to, &Publish { head, properties, payload }, None));

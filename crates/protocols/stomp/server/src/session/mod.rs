@@ -165,6 +165,9 @@ impl Session {
             if self.client.identity.grant.is_some() && !self.is_prepared_for(&frame)? {
                 break;
             }
+            if frame.command == Command::Send && !self.publishing.admit(&self.client) {
+                break;
+            }
             match self.on_frame(&frame, now_ms) {
                 Ok(Handled::Done) => *at += bytes,
                 Ok(Handled::Again) if self.publishing.is_holding() => break,

@@ -84,6 +84,7 @@ impl Session {
             return Ok(0);
         }
         match command {
+            Command::Publish(_) if !self.publishing.admit(&self.client) => return Ok(0),
             Command::Publish(publish) => return Ok(self.on_publish(publish, (frame.bytes(), input), now_ms)),
             Command::Credit { subscription, chunks } => self.on_credit(subscription, chunks),
             Command::StoreOffset { reference, stream, offset } => {

@@ -14,7 +14,8 @@
 //!
 //! After the lines of `import_definitions`, `publish` and `import_messages` come as many bytes as their argument
 //! `bytes` says: the document, the bodies of messages, or messages as lines; at most
-//! [`posthouse_vhosts::definitions::MAX_BYTES`] bytes. One that claims more is answered, and ends the connection.
+//! [`posthouse_vhosts::definitions::MAX_BYTES`] bytes, or for a document
+//! [`posthouse_vhosts::definitions::document_bytes_max`]. One that claims more is answered, and ends the connection.
 //!
 //! `v` is 1. `args` may be left out when there are none; the names of commands and arguments are those of
 //! [`commands::Command`]. After a bad line the answer says why, and the connection goes on; after one that is too long
@@ -47,7 +48,6 @@ use posthouse_runtime::Parts;
 use posthouse_runtime::encryption::Encryption;
 use posthouse_sockets::{Address, unix};
 use posthouse_tls::server::Tls;
-use posthouse_vhosts::definitions::MAX_BYTES;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Notify, Semaphore};
@@ -200,7 +200,7 @@ async fn serve(socket: UnixStream, shared: &Arc<Shared>) -> io::Result<()> {
         let complete = line.last() == Some(&b'\n');
         let parsed = if complete { commands::parse(&line) } else { Err(not_a_line(read)) };
         let payload_bytes = parsed.as_ref().ok().and_then(Command::payload_bytes).unwrap_or(0);
-        let fits = payload_bytes <= MAX_BYTES;
+        let fits = parsed.as_ref().ok().is_none_or(|command| payload_bytes <= command.payload_bytes_max());
         let outcome = match parsed {
             Ok(command) if !fits => Err(command.refuse_payload(payload_bytes)),
             Ok(command) => {

@@ -164,9 +164,10 @@ async fn a_document_follows_its_request() {
     let answer = peer.answer().await.unwrap();
     assert_eq!((&answer["ok"]["imported"]["vhosts"], &answer["ok"]["left_out"]), (&json!(1), &json!([])));
     assert_eq!(peer.answer().await, Some(json!({"v": 1, "ok": null})));
-    peer.send(request(MAX_BYTES + 1).as_bytes()).await;
+    let most = posthouse_vhosts::definitions::document_bytes_max();
+    peer.send(request(most + 1).as_bytes()).await;
     let answer = peer.answer().await.unwrap();
-    assert_eq!(answer["error"], json!("expected at most 67108864 bytes of definitions, got 67108865"));
+    assert_eq!(answer["error"], format!("expected at most {most} bytes of definitions, got {}", most + 1));
     assert_eq!(peer.answer().await, None);
     let mut peer = Peer::connect(&path).await;
     peer.send(request(5).as_bytes()).await;

@@ -116,11 +116,38 @@ impl Target {
     }
 }
 
+/// The schemas that a change concerns. They can be compiled without a lock on their catalog.
+#[derive(Debug)]
+pub struct Outdated {
+    names: Vec<String>,
+    /// Why the changed value is no definition.
+    unreadable: Option<Mistake>,
+    definitions: Arc<BTreeMap<String, Arc<Definition>>>,
+}
+
+impl Outdated {
+    /// Returns the names with their new schemas; none for a schema that is removed.
+    pub fn compile(mut self) -> Vec<(String, Option<Schema>)> {
+        let failed =
+            |mistake| Schema { validator: Err(mistake), depends_on: BTreeSet::new(), is_legacy: false };
+        let compile = |name: String| {
+            let schema = match self.definitions.get(&name) {
+                Some(found) => Some(Schema::compile(&name, found, Origin::Stored(self.definitions.clone()))),
+                None => self.unreadable.take().map(failed),
+            };
+            (name, schema)
+        };
+        self.names.into_iter().map(compile).collect()
+    }
+}
+
 /// Schemas by name and by subject. A clone shares the compiled schemas, so a change can be tried on it.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     definitions: Arc<BTreeMap<String, Arc<Definition>>>,
     schemas: BTreeMap<String, Arc<Schema>>,
+    /// Each name with the schemas that depend on it.
+    dependents: BTreeSet<(String, String)>,
     registry: Arc<Registry>,
     /// Those that were looked for since the registry last changed. All routes share them.
     subjects: Arc<Mutex<BTreeMap<String, Arc<Subject>>>>,
@@ -170,26 +197,34 @@ impl Catalog {
 
     /// Sets or removes a schema, and compiles it and those that refer to it.
     pub fn change(&mut self, name: &str, value: Option<&Value>) {
-        let definitions = Arc::make_mut(&mut self.definitions);
+        let compiled = self.define(name, value).compile();
+        self.install(compiled);
+    }
+
+    /// The first step of [`Self::change`]. The former schemas stay in force until [`Self::install`].
+    pub fn define(&mut self, name: &str, value: Option<&Value>) -> Outdated {
+        let (definitions, mut unreadable) = (Arc::make_mut(&mut self.definitions), None);
         definitions.remove(name);
-        self.schemas.remove(name);
         match value.map(Definition::from_value) {
-            Some(Ok(definition)) => {
-                definitions.insert(name.to_owned(), Arc::new(definition));
-            }
-            Some(Err(mistake)) => {
-                let unreadable =
-                    Schema { validator: Err(mistake), depends_on: BTreeSet::new(), is_legacy: false };
-                self.schemas.insert(name.to_owned(), Arc::new(unreadable));
-            }
+            Some(Ok(definition)) => drop(definitions.insert(name.to_owned(), Arc::new(definition))),
+            Some(Err(mistake)) => unreadable = Some(mistake),
             None => {}
         }
-        let dependents = self.schemas.iter().filter(|(_, schema)| schema.depends_on.contains(name));
-        let outdated: Vec<String> =
-            dependents.map(|(name, _)| name.clone()).chain([name.to_owned()]).collect();
-        for name in outdated {
-            let Some(definition) = self.definitions.get(&name) else { continue };
-            let schema = Schema::compile(&name, definition, Origin::Stored(self.definitions.clone()));
+        let pairs =
+            self.dependents.range((name.to_owned(), String::new())..).take_while(|(on, _)| on == name);
+        let others = pairs.map(|(_, other)| other.clone()).filter(|other| other != name);
+        let names = others.chain([name.to_owned()]).collect();
+        Outdated { names, unreadable, definitions: self.definitions.clone() }
+    }
+
+    /// Puts the result of [`Outdated::compile`] into force.
+    pub fn install(&mut self, compiled: Vec<(String, Option<Schema>)>) {
+        for (name, schema) in compiled {
+            for on in self.schemas.remove(&name).iter().flat_map(|former| &former.depends_on) {
+                self.dependents.remove(&(on.clone(), name.clone()));
+            }
+            let Some(schema) = schema else { continue };
+            self.dependents.extend(schema.depends_on.iter().map(|on| (on.clone(), name.clone())));
             self.schemas.insert(name, Arc::new(schema));
         }
     }

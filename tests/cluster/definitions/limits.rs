@@ -7,6 +7,8 @@ use posthouse_storage::meta::{MetaOp, MetaStore, MetaTable};
 use posthouse_testkit::mqtt::{MqttPeer, connect};
 use posthouse_testkit::{Broker, Handshake, Method, Peer, Publish, Queue};
 
+use crate::behaviour::admin::first_messages::publish_and_leave;
+use crate::behaviour::admin::large_exports::{assert_has_registries, import, three_registries};
 use crate::cluster::membership::first_member::await_line;
 use crate::cluster::queues::schedules::{now_ms, schedule};
 use crate::cluster::replication::replicated::quorum;
@@ -147,4 +149,25 @@ fn upgraded_node_warns_once_of_settings_that_earlier_releases_applied_differentl
     for node in &mut nodes[1..] {
         assert_eq!(warnings_at_restart(node, false), [""; 0]);
     }
+}
+
+#[test]
+fn stored_bytes_hold_through_a_node_that_has_just_restarted() {
+    let mut cluster = Cluster::start();
+    let mut peer = cluster.nodes[0].peer();
+    peer.declare(1, &Queue::durable("q"));
+    peer.publish_with(1, &Publish { body: &[0; 2000], ..Publish::to("", "q") });
+    peer.close();
+    cluster.nodes[0].ctl(&["set_vhost_limits", r#"{"max-stored-bytes":1000}"#]);
+    cluster.nodes[2].restart();
+    assert_eq!(publish_and_leave(&cluster.nodes[2]), 1);
+}
+
+#[test]
+#[ignore = "long: it exports and imports 70 MB"]
+fn three_large_registries_are_imported_into_a_cluster() {
+    let document = three_registries();
+    let cluster = Cluster::start_nodes(3, |_, options| options.http());
+    import(&cluster.nodes[1], "definitions", &document);
+    cluster.nodes.iter().for_each(assert_has_registries);
 }

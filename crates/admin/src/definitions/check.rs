@@ -302,10 +302,17 @@ impl Check<'_> {
             }
         }
         let mut full: HashSet<Name> = HashSet::new();
+        let (given, mut listed) = (given_limits(all), HashMap::<&Name, usize>::new());
+        all.queues.iter().for_each(|(vhost, _)| *listed.entry(vhost).or_default() += 1);
         for (vhost, new) in new {
             let existing = self.vhosts.existing(&vhost);
             let queues = new.len() + existing.map_or(0, |vhost| vhost.queues().len());
-            let max = limits::bound(limits_to_be(existing, &vhost, all).max_queues);
+            let max = match given.get(&vhost) {
+                // The exporting broker had these queues under this limit, which was lowered after they were declared.
+                Some(_) if all.is_export && queues <= listed[&vhost] => None,
+                Some(given) => limits::bound(given.max_queues),
+                None => existing.and_then(|vhost| limits::bound(vhost.limits().max_queues)),
+            };
             if let Some(max) = max.filter(|max| queues > *max as usize) {
                 let problem = format!("max-queues is {max}, and the import would make it {queues}");
                 self.note(Refusal::Conflict(format!("vhost '{vhost}': {problem}")));
@@ -363,14 +370,13 @@ fn is_reserved(exchange: &str) -> bool {
     exchange.is_empty() || exchange.starts_with(RESERVED_PREFIX)
 }
 
-/// The limits that a virtual host will have.
-fn limits_to_be(vhost: Option<&Arc<VirtualHost>>, name: &Name, definitions: &Definitions) -> VhostLimits {
-    let mut parameters = definitions.parameters.iter().rev();
-    let as_parameter = parameters.find(|p| p.vhost == *name && p.component == VHOST_LIMITS);
-    let own = definitions.vhosts.iter().find(|vhost| vhost.name == *name).map(|vhost| vhost.limits.clone());
-    match (as_parameter, own.filter(|own| !own.is_empty())) {
-        (Some(parameter), _) => VhostLimits::from_value(&parameter.value).unwrap_or_default(),
-        (None, Some(own)) => own,
-        (None, None) => vhost.map(|vhost| vhost.limits()).unwrap_or_default(),
-    }
+/// The limits that a document gives to virtual hosts. Parameters take precedence.
+fn given_limits(definitions: &Definitions) -> HashMap<Name, VhostLimits> {
+    let own = definitions.vhosts.iter().filter(|vhost| !vhost.limits.is_empty());
+    let parameters = definitions.parameters.iter().filter(|it| it.component == VHOST_LIMITS);
+    own.map(|vhost| (vhost.name.clone(), vhost.limits.clone()))
+        .chain(
+            parameters.map(|it| (it.vhost.clone(), VhostLimits::from_value(&it.value).unwrap_or_default())),
+        )
+        .collect()
 }

@@ -6,15 +6,18 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use posthouse_model::text::{files, json};
-use posthouse_vhosts::definitions::{DefinitionsError, MAX_BYTES};
+use posthouse_vhosts::definitions::DefinitionsError;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 use serde_json::error::Category;
 use serde_json::value::RawValue;
 
 use super::Notes;
 
-/// Limit of a section's entries: more than [`MAX_BYTES`] can have that are valid.
+/// A section may have this many entries however short they are.
 const ENTRIES_MAX: usize = 5_000_000;
+
+/// A section with more entries has this many bytes for each, as every export has.
+const ENTRY_BYTES_MIN: usize = 24;
 
 /// The error of a document with too many sections or entries.
 const TOO_MANY: &str = "too many";
@@ -44,9 +47,6 @@ impl<'a> Section<'a> {
 }
 
 pub(super) fn decode(document: &[u8]) -> Result<Cow<'_, str>, DefinitionsError> {
-    if document.len() > MAX_BYTES {
-        return Err(DefinitionsError::TooLong(document.len()));
-    }
     Ok(files::decode(document)?)
 }
 
@@ -119,7 +119,11 @@ impl<'de> Deserialize<'de> for Sections<'de> {
                 let mut sections = Sections::default();
                 while let Some((name, value)) = map.next_entry::<String, &RawValue>()? {
                     if sections.all.len() + sections.twice.len() >= json::VALUES_MAX
-                        || json::check_entries(value.get().as_bytes(), ENTRIES_MAX).is_err()
+                        || json::check_entries(
+                            value.get().as_bytes(),
+                            ENTRIES_MAX.max(value.get().len() / ENTRY_BYTES_MIN),
+                        )
+                        .is_err()
                     {
                         return Err(A::Error::custom(TOO_MANY));
                     }

@@ -32,6 +32,7 @@ impl Definitions {
     fn add(&mut self, file: &str, mut later: Self) {
         self.user_names.extend(later.user_names);
         self.vhost_names.extend(later.vhost_names);
+        self.is_export |= later.is_export;
         later.vhosts.into_iter().for_each(|vhost| self.add_vhost(vhost));
         replace(&mut self.users, later.users, |it| it.name.clone());
         replace(&mut self.permissions, later.permissions, |it| (it.vhost.clone(), it.user.clone()));

@@ -93,6 +93,8 @@ struct Definitions {
     /// Names of users and virtual hosts in the document, with and without mistakes.
     user_names: Vec<Name>,
     vhost_names: Vec<Name>,
+    /// Whether Posthouse has exported it.
+    is_export: bool,
     users: Vec<UserDefinition>,
     vhosts: Vec<VhostDefinition>,
     permissions: Vec<PermissionDefinition>,

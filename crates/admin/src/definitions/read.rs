@@ -10,7 +10,7 @@ use posthouse_model::field::FieldValue;
 use posthouse_model::limits::{UserLimits, VhostLimits};
 use posthouse_model::name::Name;
 use posthouse_model::policy::{Policy, PolicyKind};
-use posthouse_model::text::json::{JsonError, object_of, parse};
+use posthouse_model::text::json::{JsonError, object_of, parse, parse_scaled};
 use posthouse_node::broker::declare::QueueDeclaration;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, sorted_arguments};
 use posthouse_schema::registry::records::NUMBER_MAX;
@@ -77,8 +77,16 @@ pub(super) fn read(
     let mut left_out = Notes::default();
     let text = json::decode(document)?;
     let Sections { all: root, twice } = json::parse(&text, &mut left_out)?;
-    let mut reader =
-        Reader { root, into: into.cloned(), left_out, former: Notes::default(), mistakes: Notes::default() };
+    let is_export =
+        matches!(root.get("product_name"), Some(Section::Other(name)) if name.get() == "\"Posthouse\"");
+    let mut reader = Reader {
+        root,
+        is_export,
+        into: into.cloned(),
+        left_out,
+        former: Notes::default(),
+        mistakes: Notes::default(),
+    };
     for section in twice {
         reader.mistakes.note(format!("{section}: expected one section of this name, got more"));
     }
@@ -90,6 +98,7 @@ pub(super) fn read(
     let mut all = Definitions {
         user_names,
         vhost_names,
+        is_export,
         users: reader.section("users", |entry| user(entry, hashed_with_md5)),
         vhosts: reader.section("vhosts", vhost),
         permissions: reader.section("permissions", permission),
@@ -122,6 +131,8 @@ pub(super) fn read(
 
 struct Reader<'a> {
     root: BTreeMap<String, Section<'a>>,
+    /// Whether Posthouse has exported the document.
+    is_export: bool,
     /// The virtual host to import everything into.
     into: Option<Name>,
     left_out: Notes,
@@ -149,7 +160,7 @@ impl<'a> Reader<'a> {
         };
         let (mut all, mut known) = (Vec::new(), HashMap::new());
         for (place, text) in entries.into_iter().enumerate() {
-            let value = tree(text).map_err(|problem| format!("{key}[{place}]: {problem}"));
+            let value = self.entry(text).map_err(|problem| format!("{key}[{place}]: {problem}"));
             let value = value.inspect(|value| self.check_name(key, (text, value), &mut known));
             let entry = value.and_then(|value| Entry::new(key, place, value, self.into.clone()));
             let read = entry.and_then(|mut entry| {
@@ -213,9 +224,14 @@ impl<'a> Reader<'a> {
         first.unwrap_or(0)
     }
 
+    /// Parses an entry. An export adds fields to values that were at the limits, and AMQP's tables can have more lists.
+    fn entry(&self, text: &RawValue) -> std::result::Result<Value, JsonError> {
+        parse_scaled(text.get().as_bytes(), if self.is_export { 2 } else { 1 })
+    }
+
     /// The entries of a section that can be parsed.
     fn entries(&self, section: &str) -> impl Iterator<Item = Value> {
-        self.root.get(section).into_iter().flat_map(Section::entries).filter_map(|text| tree(text).ok())
+        self.root.get(section).into_iter().flat_map(Section::entries).filter_map(|text| self.entry(text).ok())
     }
 
     /// Checks that it is clear which virtual hosts the objects are for.

@@ -32,7 +32,7 @@ use posthouse_auth::authorities::AuthError;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
 use posthouse_node::broker::Broker;
-use posthouse_vhosts::definitions::{DefinitionsError, MAX_BYTES};
+use posthouse_vhosts::definitions::{DefinitionsError, MAX_BYTES, document_bytes_max};
 use posthouse_vhosts::monitoring::events;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -134,6 +134,15 @@ impl Command {
             Subject::Schemas(command) => command.payload_bytes(),
             Subject::DryRun(command) => command.payload_bytes(),
             _ => None,
+        }
+    }
+
+    /// How many bytes may follow the request's line.
+    pub(crate) fn payload_bytes_max(&self) -> usize {
+        match &self.0 {
+            Subject::DryRun(command) => command.payload_bytes_max(),
+            Subject::Definitions(_) => document_bytes_max(),
+            _ => MAX_BYTES,
         }
     }
 

@@ -33,13 +33,21 @@ pub enum JsonError {
 /// # Errors
 /// It is invalid, or beyond one of this module's limits.
 pub fn parse(text: &[u8]) -> Result<Value, JsonError> {
+    parse_scaled(text, 1)
+}
+
+/// Like [`parse`], with `factor` times as many objects, lists and values.
+///
+/// # Errors
+/// As for [`parse`].
+pub fn parse_scaled(text: &[u8], factor: usize) -> Result<Value, JsonError> {
     let (mut containers, mut values) = (0, 0);
     for (depth, mark) in marks(text) {
         containers += usize::from(mark != b',');
         values += 1;
         within(depth, DEPTH_MAX, "levels")?;
-        within(containers, CONTAINERS_MAX, "objects and lists")?;
-        within(values, VALUES_MAX, "values")?;
+        within(containers, factor * CONTAINERS_MAX, "objects and lists")?;
+        within(values, factor * VALUES_MAX, "values")?;
     }
     Ok(serde_json::from_slice(text)?)
 }

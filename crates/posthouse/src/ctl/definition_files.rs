@@ -7,7 +7,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 
 use posthouse_admin::definitions::users_without_portable_password;
 use posthouse_admin::losses::Loss;
-use posthouse_vhosts::definitions::MAX_BYTES;
+use posthouse_vhosts::definitions::document_bytes_max;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -135,12 +135,12 @@ fn warn_of_guest(document: &[u8], broker: &Target) {
 
 /// Reads to the end, but at most one byte more than can be sent.
 fn read(input: impl Read, name: &str) -> Result<Vec<u8>, CtlError> {
-    let mut document = Vec::new();
-    let read = input.take(MAX_BYTES as u64 + 1).read_to_end(&mut document);
+    let (mut document, most) = (Vec::new(), document_bytes_max());
+    let read = input.take(most as u64 + 1).read_to_end(&mut document);
     read.map_err(|error| CtlError::Usage(format!("cannot read {name}: {error}")))?;
-    if document.len() > MAX_BYTES {
+    if document.len() > most {
         return Err(CtlError::Usage(format!(
-            "{name}: expected at most {MAX_BYTES} bytes of definitions, got more"
+            "{name}: expected at most {most} bytes of definitions, got more"
         )));
     }
     Ok(document)

@@ -9,14 +9,14 @@ use posthouse_admin::definitions::{import_at_start, import_if_changed};
 use posthouse_model::support::sort::ColdSort;
 use posthouse_model::text::files::decode;
 use posthouse_node::lifecycle::start::{DefinitionsFile, FirstDefinitions};
-use posthouse_vhosts::definitions::MAX_BYTES;
+use posthouse_vhosts::definitions::document_bytes_max;
 use serde_json::Value;
 
 use crate::cli::absolute;
 use crate::config::Loaded;
 use crate::config::rabbitmq::Image;
 
-/// Reads at most [`MAX_BYTES`] in all.
+/// Reads at most [`document_bytes_max`] in all.
 pub(super) fn read(path: &Path, skips_unchanged: bool) -> Result<FirstDefinitions, String> {
     let paths = match path.is_dir() {
         true => files_in(path).map_err(|error| refusal(path, error))?,
@@ -25,8 +25,9 @@ pub(super) fn read(path: &Path, skips_unchanged: bool) -> Result<FirstDefinition
     if paths.is_empty() {
         return Err(refusal(path, "expected .json files in this directory, got none"));
     }
-    let too_long = || refusal(path, format!("expected at most {MAX_BYTES} bytes, got more"));
-    let (mut files, mut room) = (Vec::new(), MAX_BYTES);
+    let most = document_bytes_max();
+    let too_long = || refusal(path, format!("expected at most {most} bytes, got more"));
+    let (mut files, mut room) = (Vec::new(), most);
     for path in paths {
         let mut document = Vec::new();
         let read = File::open(&path).and_then(|file| file.take(room as u64 + 1).read_to_end(&mut document));

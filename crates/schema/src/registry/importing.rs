@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::records::{Key, Registered, Settings, Version, Write};
-use super::{Registry, subject_in};
+use super::{BYTES_MAX, Registry, subject_in};
 
 impl Registry {
     /// Returns those of the records that add something.
@@ -31,6 +31,10 @@ impl Registry {
             if !is_whole {
                 return Err(format!("'{name}': a schema that it needs is missing"));
             }
+        }
+        // Changed settings can take a full registry beyond its limit, and its export must still be accepted.
+        if self.ids.is_empty() && after.bytes <= BYTES_MAX + BYTES_MAX / 4 {
+            return Ok(writes);
         }
         self.if_room(writes).map_err(|refused| refused.message)
     }

@@ -23,10 +23,10 @@ use refused::{Code, Refused, Result};
 /// Whether this build has registries.
 pub const IS_BUILT: bool = cfg!(feature = "formats");
 
-/// Bytes of a registry's records: half of what a document of definitions may have.
-const BYTES_MAX: usize = 32 << 20;
+/// Bytes of a registry's records.
+pub const BYTES_MAX: usize = 32 << 20;
 
-/// What a record takes in such a document, besides its name and value.
+/// What a record takes in a document of definitions, besides its name and value.
 const RECORD_BYTES: usize = 100;
 
 /// The subjects and schemas of one virtual host.
@@ -43,6 +43,9 @@ pub struct Registry {
     /// Ids with those that refer to them.
     referrers: BTreeSet<(u32, u32)>,
     bytes: usize,
+    /// The ids whose schemas are deleted permanently, and the bytes of their records.
+    tombstones: BTreeSet<u32>,
+    tombstone_bytes: usize,
 }
 
 /// A version of a subject.
@@ -191,9 +194,27 @@ impl Registry {
         }
     }
 
-    fn if_room(&self, writes: Vec<Write>) -> Result<Vec<Write>> {
+    /// The number of schemas, and the bytes that count against [`BYTES_MAX`].
+    pub fn usage(&self) -> (usize, usize) {
+        (self.ids.len() - self.tombstones.len(), self.bytes - self.tombstone_bytes)
+    }
+
+    /// Makes room for records by removing the oldest tombstones. The highest id stays, because new ids follow it.
+    fn if_room(&self, mut writes: Vec<Write>) -> Result<Vec<Write>> {
         let added: usize = writes.iter().map(|(name, value)| bytes_of(name, value.as_ref())).sum();
-        if added > 0 && self.bytes + added > BYTES_MAX {
+        let mut excess = if added > 0 { (self.bytes + added).saturating_sub(BYTES_MAX) } else { 0 };
+        let mut oldest = self.tombstones.range(..self.ids.last_key_value().map_or(0, |(id, _)| *id));
+        let written: BTreeSet<String> = writes.iter().map(|(name, _)| name.clone()).collect();
+        while excess > 0
+            && let Some(key) = oldest.next().map(|id| Key::Id(*id))
+        {
+            let name = key.to_string();
+            if !written.contains(&name) {
+                excess = excess.saturating_sub(bytes_of(&name, self.record(key).as_ref()));
+                writes.push(key.remove());
+            }
+        }
+        if excess > 0 {
             let why = format!("the registry would exceed {BYTES_MAX} bytes; delete versions permanently");
             return Err(Code::TooLarge.because(why));
         }
@@ -203,7 +224,7 @@ impl Registry {
     /// Takes note of a record that was written or removed. One that cannot be read counts as removed.
     pub(crate) fn apply(&mut self, name: &str, value: Option<&Value>) {
         let Some(key) = Key::read(name) else { return };
-        self.bytes -= bytes_of(name, self.record(key).as_ref());
+        let before = bytes_of(name, self.record(key).as_ref());
         match key {
             Key::Id(id) => self.set_id(id, value.and_then(|it| Registered::deserialize(it).ok())),
             Key::Version(subject, number) => {
@@ -215,7 +236,16 @@ impl Registry {
                 self.settings.extend(new.map(|new| (subject.to_owned(), new)));
             }
         }
-        self.bytes += bytes_of(name, self.record(key).as_ref());
+        let after = bytes_of(name, self.record(key).as_ref());
+        self.bytes = self.bytes - before + after;
+        let Key::Id(id) = key else { return };
+        if self.tombstones.remove(&id) {
+            self.tombstone_bytes -= before;
+        }
+        if self.ids.get(&id).is_some_and(|it| it.content.is_none()) {
+            self.tombstones.insert(id);
+            self.tombstone_bytes += after;
+        }
     }
 
     fn record(&self, key: Key<'_>) -> Option<Value> {

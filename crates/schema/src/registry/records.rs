@@ -6,7 +6,8 @@
 //! settings/SUBJECT         {"compatibility", "normalize", "mode"}; without a subject, those of the registry
 //! ```
 //!
-//! The record of an id outlives its content, so that the id never gets another meaning.
+//! The record of an id outlives its content, so that no import gives the id another meaning. A full registry removes
+//! the oldest of these tombstones.
 
 use std::fmt;
 use std::sync::OnceLock;

@@ -298,3 +298,14 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn registry_that_is_full_of_tombstones_forgets_the_oldest_and_repeats_no_id() {
+    let mut registry = Registry::default();
+    let tombstone = json!({"fingerprint": "f".repeat(1 << 20), "guid": "g", "content": null});
+    (1..=32).for_each(|id| registry.apply(&format!("id/{id}"), Some(&tombstone)));
+    assert_eq!(registry.usage(), (0, 0));
+    assert_eq!(register(&mut registry, Avro, &record("")).unwrap(), 33);
+    let other = json!({"fingerprint": "other", "guid": "0".repeat(36), "content": null});
+    assert_eq!(["id/1", "id/2"].map(|name| registry.import(&[(name, &other)]).is_ok()), [true, false]);
+}

@@ -10,14 +10,21 @@ use posthouse_model::name::Name;
 use posthouse_model::text::files::NotText;
 use posthouse_storage::meta::MetaError;
 
-/// Limit of an imported document in bytes.
+/// Limit of a request with messages in bytes, and the lowest value of [`document_bytes_max`].
 pub const MAX_BYTES: usize = 64 << 20;
+
+/// Limit of an imported document in bytes: a quarter of the machine's memory. An export needs more than four times its
+/// size in memory, so a machine imports whatever it can export. Only administrators send documents.
+pub fn document_bytes_max() -> usize {
+    let quarter = posthouse_platform::machine_memory_bytes().unwrap_or(0) / 4;
+    MAX_BYTES.max(quarter.min(isize::MAX as u64) as usize)
+}
 
 /// Why definitions are refused.
 #[derive(Debug, thiserror::Error)]
 pub enum DefinitionsError {
     /// The document is too long.
-    #[error("expected at most {MAX_BYTES} bytes of definitions, got {0}")]
+    #[error("expected at most {most} bytes of definitions, got {0}", most = document_bytes_max())]
     TooLong(usize),
     /// It is in another encoding.
     #[error("definitions: {0}")]

@@ -23,7 +23,7 @@ use crate::store::Store;
 pub const ACL: &str = "kafka-acl";
 
 /// The most ACLs of a virtual host.
-const MAX_ACLS: usize = 50_000;
+pub(crate) const MAX_ACLS: usize = 50_000;
 
 /// The ACLs. They change under the lock `changing_parameters` of their virtual host.
 #[derive(Debug, Default)]

@@ -8,7 +8,6 @@ use posthouse_node::lifecycle::start::testing::{PLENTY_BYTES, broker};
 use posthouse_node::lifecycle::start::{self, StorageMode};
 use posthouse_queue::topology::{BindingRecord, DestinationName};
 use posthouse_storage::wal::WalOptions;
-use posthouse_vhosts::definitions::MAX_BYTES;
 use serde_json::{Value, json};
 
 use super::*;
@@ -220,14 +219,6 @@ fn invalid_object_is_named_before_anything_is_changed() {
         assert_eq!(refused(&broker, &document), text);
         assert_eq!(export(&broker, "4", "1"), before, "{text}");
     }
-}
-
-#[test]
-fn document_that_is_too_long_is_refused() {
-    assert!(matches!(
-        import(&in_memory(), &vec![b' '; MAX_BYTES + 1], ImportOptions::default()),
-        Err(AdminError::Definitions(DefinitionsError::TooLong(_)))
-    ));
 }
 
 #[test]

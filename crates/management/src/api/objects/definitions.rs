@@ -19,21 +19,21 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::new(Post, "definitions", Administrator, import)
         .about("Imports definitions, as JSON or as the field file of a form; nothing is deleted")
         .free_body(DOCUMENT)
-        .large(),
+        .definitions(),
     Route::new(Get, "all-configuration", Administrator, export)
         .about("The same as GET definitions")
         .gives(Object),
     Route::new(Post, "all-configuration", Administrator, import)
         .about("The same as POST definitions")
         .free_body(DOCUMENT)
-        .large(),
+        .definitions(),
     Route::new(Get, "definitions/:vhost", Administrator, export_vhost)
         .about("Exports the definitions of a virtual host")
         .gives(Object),
     Route::new(Post, "definitions/:vhost", Administrator, import)
         .about("Imports definitions into a virtual host")
         .free_body(DOCUMENT)
-        .large(),
+        .definitions(),
 ];
 
 /// Fields of a document, each a list.

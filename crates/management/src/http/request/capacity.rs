@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::http::response::reply::Refusal;
 use crate::shared::PATIENCE;
 
-/// Capacity for all request bodies: at most twice [`MAX_BYTES`].
+/// Capacity for all request bodies: at most [`MAX_BYTES`], and one more body.
 #[derive(Debug)]
 pub(crate) struct Capacity {
     /// One permit per KiB.
@@ -39,7 +39,8 @@ impl Capacity {
         if body.size_hint().lower() > most as u64 {
             return Err(Refusal::too_large(most));
         }
-        let (mut bytes, mut share, deadline) = (Vec::new(), self.share(), Instant::now() + PATIENCE);
+        let (mut bytes, mut share, begun) = (Vec::new(), self.share(), Instant::now());
+        let mut deadline = begun + PATIENCE;
         while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(|_| Refusal::too_slow())? {
             let frame = frame.map_err(|problem| Refusal::bad_request(problem.to_string()))?;
             let data = frame.into_data().unwrap_or_default();
@@ -48,6 +49,7 @@ impl Capacity {
             }
             share.grow_to(bytes.len() + data.len(), deadline).await?;
             bytes.extend_from_slice(&data);
+            deadline = begun + PATIENCE * bytes.len().div_ceil(MAX_BYTES).max(1) as u32;
         }
         Ok((bytes.into(), share))
     }
@@ -68,7 +70,7 @@ pub(crate) struct Share<'a> {
 }
 
 impl Share<'_> {
-    /// Waits until the share covers `bytes`, which are at most [`MAX_BYTES`]. Less than 1 KiB never waits.
+    /// Waits until the share covers `bytes`. Less than 1 KiB never waits.
     pub(crate) async fn grow_to(&mut self, bytes: usize, deadline: Instant) -> Result<(), Refusal> {
         self.charge.set(bytes);
         let held = self.pooled.as_ref().map_or(0, SemaphorePermit::num_permits);

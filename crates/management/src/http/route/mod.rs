@@ -1,7 +1,7 @@
 //! Routes: a method, a path, their handler, and their documentation.
 
 use hyper::Method;
-use posthouse_vhosts::definitions::MAX_BYTES;
+use posthouse_vhosts::definitions::{MAX_BYTES, document_bytes_max};
 
 use crate::cluster::reach::Reach;
 use crate::http::access::Needs;
@@ -58,14 +58,14 @@ pub(crate) struct Body {
     pub(crate) is_free: bool,
     /// Whether RabbitMQ lacks the route, so that no program expects RabbitMQ's terse reasons.
     pub(crate) is_own: bool,
-    /// Whether it may be as large as definitions.
-    is_large: bool,
+    /// Returns its limit in bytes, if that is not the usual one.
+    limit: Option<fn() -> usize>,
 }
 
 impl Body {
     /// Returns its limit in bytes.
     pub(crate) fn bytes_max(self) -> usize {
-        if self.is_large { MAX_BYTES } else { USUAL_BYTES_MAX }
+        self.limit.map_or(USUAL_BYTES_MAX, |limit| limit())
     }
 }
 
@@ -129,7 +129,7 @@ impl Route {
             Verb::Get | Verb::Use | Verb::Import => Content::Document,
             Verb::Put | Verb::Post | Verb::Delete => Content::Nothing,
         };
-        let body = Body { fields: &[], is_exact: false, is_free: false, is_own: false, is_large: false };
+        let body = Body { fields: &[], is_exact: false, is_free: false, is_own: false, limit: None };
         Self { verb, path, needs, answer, about: "", query: &[], has_series: false, body, gives, reach: None }
     }
 
@@ -184,9 +184,16 @@ impl Route {
         self.body(fields)
     }
 
-    /// Takes a body with messages or definitions, which may be larger than others.
+    /// Takes a body with messages, which may be larger than others.
     pub(crate) const fn large(mut self) -> Self {
-        self.body.is_large = true;
+        self.body.limit = Some(|| MAX_BYTES);
+        self
+    }
+
+    /// Takes a document of definitions, whose limit follows the machine's memory.
+    pub(crate) const fn definitions(mut self) -> Self {
+        assert!(matches!(self.needs, Needs::Administrator), "only administrators may send so much");
+        self.body.limit = Some(document_bytes_max);
         self
     }
 

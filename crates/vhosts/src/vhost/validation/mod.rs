@@ -133,9 +133,9 @@ impl Validation {
 
     /// Sets or removes a schema. Publishers go on while it is compiled.
     pub(super) fn change_schema(&self, name: &str, value: Option<&Value>) {
-        let mut catalog = self.catalog();
-        catalog.change(name, value);
-        self.0.write().catalog = catalog;
+        let outdated = self.0.write().catalog.define(name, value);
+        let compiled = outdated.compile();
+        self.0.write().catalog.install(compiled);
     }
 
     /// Sets or removes a record of the registry.

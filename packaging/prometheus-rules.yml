@@ -84,6 +84,11 @@ groups:
         for: 5m
         annotations:
           summary: "On {{ $labels.instance }} a client has a wrong password, or somebody guesses"
+      - alert: PosthouseLimitNear
+        expr: posthouse_limit_used_ratio >= 0.8
+        for: 1m
+        annotations:
+          summary: "{{ $labels.instance }} is near the limit {{ $labels.kind }} {{ $labels.vhost }}"
       - alert: PosthouseFilesShort
         expr: rabbitmq_process_open_fds > 0.8 * rabbitmq_process_max_fds
         for: 5m

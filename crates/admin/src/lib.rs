@@ -60,6 +60,7 @@ use posthouse_topics::access::{check_known_to_all, clear_acls_of};
 use posthouse_vhosts::monitoring::events::Fields;
 use posthouse_vhosts::store::Store;
 use posthouse_vhosts::vhost::all::VirtualHosts;
+use posthouse_vhosts::vhost::user_numbers;
 
 pub use crate::actions::set_parameter::set_parameter;
 pub use all_nodes::actions::{ConnectionFilter, close_connections, set_tracing, trace_mqtt_client};
@@ -79,11 +80,13 @@ pub fn serve_commands(broker: &Arc<Broker>, parts: &Parts) {
     losses::serve_commands(broker);
     listings::cluster_queues::serve_commands(broker);
     listings::consumers::serve_commands(broker);
+    listings::limits::serve_commands(broker);
     listings::totals::serve_commands(broker);
     listings::vhost_rows::serve_commands(broker);
     messages::browse::serve_commands(broker);
     messages::export_lines::serve_commands(broker);
     messages::scheduled::serve_commands(broker);
+    messages::scheduled_owners::serve_commands(broker);
     messages::tailing::relayed::serve_commands(broker);
     messages::unacknowledged::serve_commands(broker);
     mqtt::sessions::serve_commands(broker);
@@ -138,7 +141,14 @@ pub fn put_user(
 
 /// Deletes a user with their permissions and ACLs, and closes their connections.
 pub fn delete_user(broker: &Broker, name: &str) -> Result<()> {
+    let (used, permissions) =
+        (broker.authorities().used_numbers(), broker.authorities().permissions_of(Some(name)));
     let changes = broker.authorities().delete_user(name)?;
+    // The user may have left something in a virtual host without having permissions there any more.
+    let permitted = permissions.iter().filter_map(|record| broker.vhost(&record.vhost).ok());
+    for vhost in permitted.chain(broker.vhosts().list().into_iter().take(1)) {
+        user_numbers::store_used(&vhost, broker.store(), used);
+    }
     // In this order a crash gives nothing to the user, or to a later one of that name.
     clear_acls_of(broker, name, Effect::Allow);
     broker.store().persist_auth(&changes);

@@ -23,7 +23,7 @@ const QUIET: &str = "\
     list_mqtt_bridges list_mqtt_connections list_mqtt_disconnects list_mqtt_sessions list_operator_policies \
     list_policies list_queues list_replicas list_schemas list_stomp_connections list_stream_tracking list_user_limits \
     list_vhost_limits list_vhosts listeners ping quorum_status status list_links shovel_status federation_status \
-    standby_status scrub_status tiering_status list_tiering_holds list_moves";
+    standby_status scrub_status tiering_status list_tiering_holds list_moves list_limits";
 
 /// Commands that are recorded within a second, and never refused: they read neither messages nor secrets. A signal
 /// could do what `stop` does.

@@ -23,6 +23,7 @@ pub mod durable;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod header_value;
+pub mod kept;
 pub mod machine;
 pub mod notes;
 pub mod publisher_names;

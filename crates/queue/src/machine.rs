@@ -18,6 +18,7 @@ use crate::delivery::consumers::{ConsumerId, Consumers, Standing};
 use crate::delivery::retries::Requeue;
 use crate::delivery::run::{Limits, Run, TakeEnd};
 use crate::delivery::single_active::Activity;
+use crate::kept::Kept;
 use crate::queue::Queue;
 use crate::queue::browse::{ChunkView, Which};
 use crate::removal::removed::{Reason, Removed, RemovedCounts};
@@ -182,6 +183,22 @@ impl<L: Copy, W: Clone> Machine<L, W> {
     }
 
     /// Returns the bytes of memory taken by metadata of messages on disk or in memory.
+    pub fn index_bytes(&self) -> usize {
+        match self {
+            Self::Queue(queue) => queue.index_bytes(),
+            Self::Stream(stream) => stream.index_bytes(),
+        }
+    }
+
+    /// Returns what the queue remembers of its clients.
+    pub fn kept(&self) -> Kept {
+        match self {
+            Self::Queue(queue) => queue.kept(),
+            Self::Stream(stream) => stream.kept(),
+        }
+    }
+
+    /// Returns the sum of [`Self::index_bytes`] and the bytes of [`Self::kept`].
     pub fn descriptor_bytes(&self) -> usize {
         match self {
             Self::Queue(queue) => queue.descriptor_bytes(),

@@ -8,6 +8,7 @@ pub mod commit;
 pub mod connection;
 pub mod database;
 pub mod definitions;
+pub mod limits;
 pub mod memory;
 pub mod monitoring;
 pub mod queue;

@@ -39,6 +39,7 @@ mod channels;
 pub(super) mod cluster_queues;
 pub(super) mod connection_columns;
 pub(super) mod consumers;
+pub mod limits;
 mod parameter_rows;
 mod queue_sizes;
 mod queues;

@@ -1,6 +1,7 @@
 //! Read-only commands.
 
 use posthouse_admin::all_nodes::clients::{ListClients, mqtt_disconnects};
+use posthouse_admin::messages::scheduled_owners::Publisher;
 use posthouse_admin::messages::{browse, scheduled, unacknowledged};
 use posthouse_admin::mqtt::sessions;
 use posthouse_admin::{self as admin, listings};
@@ -53,6 +54,7 @@ pub(super) enum Command {
         #[serde(default)]
         global: bool,
     },
+    ListLimits {},
     ListVhosts {},
     ListQueues {
         #[serde(default = "root")]
@@ -101,6 +103,10 @@ pub(super) enum Command {
         due_at: Option<u64>,
         #[serde(default)]
         filter: Option<String>,
+        #[serde(default)]
+        user: Option<String>,
+        #[serde(default)]
+        parked: bool,
     },
     ListPolicies {
         #[serde(default = "root")]
@@ -201,6 +207,7 @@ pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Re
         }
         Command::ListUserLimits { user, global } => user_limits(broker, user.filter(|_| !global))?,
         Command::ListVhostLimits { vhost, global } => vhost_limits(broker, vhost.filter(|_| !global))?,
+        Command::ListLimits {} => rows(listings::limits::of_cluster(broker)),
         Command::ListVhosts {} => rows(listings::vhosts(broker)),
         Command::ListQueues { vhost } => rows(listings::all_queues(broker, &facts.parts.statistics, &vhost)?),
         Command::ListExchanges { vhost } => rows(listings::exchanges(broker.vhosts(), &vhost)?),
@@ -233,9 +240,10 @@ pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Re
         Command::ListUnacknowledged(which) => {
             rows(unacknowledged::list(broker, &which.vhost, &which.name, &which.request()?)?)
         }
-        Command::ListScheduled { vhost, count, due_at, filter } => {
+        Command::ListScheduled { vhost, count, due_at, filter, user, parked } => {
             check_count(count, scheduled::COUNT_MAX)?;
-            let which = which(None, due_at, filter.as_deref())?;
+            let publisher = user.map(|user| Publisher::named(broker.authorities(), &user));
+            let which = scheduled::Which { publisher, parked, ..which(None, due_at, filter.as_deref())? };
             rows(scheduled::list(broker, &vhost, &which, count)?)
         }
         Command::ListPolicies { vhost } => {

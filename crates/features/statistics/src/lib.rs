@@ -23,6 +23,7 @@ use posthouse_vhosts::vhost::activity::ActivityCounts;
 pub mod delay;
 mod drops;
 pub mod history;
+mod limits;
 pub mod mqtt;
 pub mod process;
 mod queue_lists;
@@ -165,11 +166,18 @@ pub fn start(broker: &Arc<Broker>, statistics: Arc<Statistics>) -> std::io::Resu
     let sampled = Arc::downgrade(broker);
     broker.workers().spawn("statistics", move |stopping| {
         let (mut pause, mut drops) = (PERIOD, drops::Drops::default());
+        let mut reviews = limits::Reviews::default();
+        if let Some(broker) = sampled.upgrade() {
+            // Recovered state may be above a limit already.
+            reviews.run(&broker);
+        }
         while stopping.pause(pause) {
             let Some(broker) = sampled.upgrade() else { return };
             let began = clock::thread_time();
             drops.log(&statistics.sample(&broker), clock::uptime_ms());
             statistics.forget_channels();
+            broker.connections().forget_traffic(&|vhost| broker.vhost(vhost).is_err());
+            reviews.run(&broker);
             pause = (clock::thread_time().saturating_sub(began) * PAUSE_FACTOR).max(PERIOD);
         }
     })

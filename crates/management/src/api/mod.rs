@@ -28,7 +28,7 @@ use objects::{
     replicas, schemas, streams, topics, vhosts,
 };
 use status::{
-    audit, backups, databases, events, features, health, nodes, overview, problems, scrub, standbys,
+    audit, backups, databases, events, features, health, limits, nodes, overview, problems, scrub, standbys,
 };
 
 /// Routes of one subject, and its name.
@@ -38,6 +38,7 @@ pub(crate) type Subject = (&'static str, &'static [Route]);
 pub(crate) const SUBJECTS: &[Subject] = &[
     ("Overview", overview::ROUTES),
     ("Problems", problems::ROUTES),
+    ("Resource limits", limits::ROUTES),
     ("Nodes", nodes::ROUTES),
     ("Health", health::ROUTES),
     ("Queues", queues::ROUTES),

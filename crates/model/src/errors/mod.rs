@@ -110,6 +110,9 @@ pub enum BrokerError {
     /// The broker has as many objects of a kind as the section `[limits]` of its settings allows.
     #[error("the broker's limit of {objects} ({limit}) is reached")]
     BrokerLimit { objects: &'static str, limit: u32 },
+    /// A virtual host has no room for more state, such as consumer groups. The text names the state and the limit.
+    #[error("{0}")]
+    VhostStateLimit(String),
     /// The message's body is larger than the broker is configured for; sizes in bytes.
     #[error("message size {size} is larger than configured max size {max}")]
     MessageTooLarge { size: u64, max: u64 },
@@ -382,6 +385,7 @@ impl BrokerError {
             | Self::UserConnectionLimit { .. }
             | Self::QueueLimit { .. }
             | Self::BrokerLimit { .. }
+            | Self::VhostStateLimit(_)
             | Self::MessageTooLarge { .. }
             | Self::HeadersTooLarge { .. }
             | Self::TooManyStoredOffsets { .. } => ErrorKind::Limit,

@@ -29,7 +29,7 @@ impl Broker {
 
     /// Creates a virtual host without registering it.
     pub(crate) fn new_vhost(&self, name: &Name, id: DeclarationId, metadata: VhostMetadata) -> VirtualHost {
-        let vhost = VirtualHost::new(name.clone(), self.events.clone());
+        let vhost = VirtualHost::new(name.clone(), self.events.clone(), self.memory());
         publisher::add_exchange(self.events(), &vhost);
         vhost.change(|inner| {
             (inner.id, inner.metadata) = (id, metadata);
@@ -87,6 +87,7 @@ impl Broker {
         let mut vhosts = self.vhosts.by_name.write();
         let Some(vhost) = vhosts.remove(name) else { return false };
         self.vhosts.deletions_begun.fetch_add(1, Ordering::SeqCst);
+        self.connections.merge_traffic_of_deleted(|other| vhosts.contains_key(other));
         drop(vhosts);
         // From here on nothing can be declared in it, also by sessions that still have it.
         vhost.change(|inner| inner.deleted = true);

@@ -212,6 +212,20 @@ impl Producers {
         count as u64
     }
 
+    /// Forgets all but the `count` most recent publishers, and returns how many that were.
+    pub(crate) fn keep(&mut self, count: usize) -> u64 {
+        let before = self.by_name.len();
+        while self.by_name.len() > count
+            && let Some((name, producer)) = self.idle.remove_longest_idle(&mut self.by_name, Producer::stamp)
+        {
+            self.account_for_removal(&name, &producer);
+        }
+        self.idle = IdleNames::default();
+        self.by_name.shrink_to_fit();
+        self.pending.shrink_to_fit();
+        (before - self.by_name.len()) as u64
+    }
+
     /// Forgets a publisher that the leader has forgotten.
     pub(crate) fn forget(&mut self, name: &[u8]) {
         if let Some(producer) = self.by_name.remove(name) {
@@ -298,6 +312,10 @@ impl Producers {
             + self.names_bytes
             + self.gaps * size_of::<(u64, u64)>()
             + self.pending.capacity() * size_of::<Pending>()
+    }
+
+    pub(crate) fn name_count(&self) -> usize {
+        self.by_name.len()
     }
 }
 

@@ -30,6 +30,7 @@ use crate::backlog::{Backlog, Recovered};
 use crate::chunks::Persistence;
 use crate::delivery::consumers::Consumers;
 use crate::delivery::run::Round;
+use crate::kept::{self, Kept};
 use crate::replication::following::Following;
 
 /// Chunks of at most so many messages and bytes are copied together in a backlog that is on disk.
@@ -142,13 +143,30 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         self.first.memory_bytes() + self.others.as_ref().map_or(0, |others| others.memory_bytes())
     }
 
-    /// Returns the bytes of memory taken by metadata of current and removed messages.
+    /// Returns the bytes of memory taken by all but the messages themselves.
     pub fn descriptor_bytes(&self) -> usize {
+        self.index_bytes() + self.kept().bytes()
+    }
+
+    /// Returns the bytes of memory taken by metadata of current and removed messages.
+    pub(crate) fn index_bytes(&self) -> usize {
         let others = self.others.as_ref().map_or(0, |others| others.descriptor_bytes());
-        let producers = self.producers.as_ref().map_or(0, |producers| producers.memory_bytes());
-        let window = self.window.as_ref().map_or(0, |window| window.memory_bytes());
         let retries = self.following.as_ref().map_or(0, |following| following.retries.memory_bytes());
-        self.first.descriptor_bytes() + others + self.common.memory_bytes() + producers + window + retries
+        self.first.descriptor_bytes() + others + self.common.memory_bytes() + retries
+    }
+
+    pub(crate) fn kept(&self) -> Kept {
+        let publishers = self
+            .producers
+            .as_ref()
+            .map(|all| kept::Amount { count: all.name_count(), bytes: all.memory_bytes() });
+        let window =
+            self.window.as_ref().map(|all| kept::Amount { count: all.len(), bytes: all.memory_bytes() });
+        Kept {
+            publishers: publishers.unwrap_or_default(),
+            window: window.unwrap_or_default(),
+            ..Kept::default()
+        }
     }
 
     /// Adds a chunk whose deltas are `0..count`, by reference, to a backlog. Returns the first message's number.

@@ -44,6 +44,7 @@ use posthouse_model::queue_settings::QueueSettings;
 use posthouse_model::text::selector::Selector;
 
 use crate::delivery::consumers::{ConsumerId, Consumers, Standing};
+use crate::kept::{Amount, Kept};
 use crate::notes::{self, Note, Remembered};
 use cache::Cache;
 use compaction::Compaction;
@@ -257,10 +258,21 @@ impl<L: Copy, W: Clone> Stream<L, W> {
 
     /// Returns the bytes of memory taken by block descriptors and notes.
     pub fn descriptor_bytes(&self) -> usize {
+        self.index_bytes() + self.kept().bytes()
+    }
+
+    /// Returns the bytes of memory taken by block descriptors.
+    pub(crate) fn index_bytes(&self) -> usize {
+        self.blocks.descriptor_bytes()
+    }
+
+    pub(crate) fn kept(&self) -> Kept {
         /// About what a stored offset or a publisher takes.
         const NAME_BYTES: usize = 200;
-        let names = self.offsets.len() + self.publishers.len();
-        self.blocks.descriptor_bytes() + self.table.memory_bytes() + names * NAME_BYTES
+        let [offsets, publishers] = [self.offsets.len(), self.publishers.len()]
+            .map(|count| Amount { count, bytes: count * NAME_BYTES });
+        let table = Amount { count: self.table.entry_count(), bytes: self.table.memory_bytes() };
+        Kept { offsets, publishers, table, ..Kept::default() }
     }
 
     /// Returns the bytes of memory taken by the newest messages.
@@ -323,6 +335,10 @@ impl<L: Copy, W: Clone> Stream<L, W> {
 
     /// Restores a note after a restart. Returns false if its form is unknown.
     pub fn remember(&mut self, key: &[u8], value: &[u8]) -> bool {
+        if let Some(horizon) = notes::Horizon::read(key, value) {
+            self.publishers.set_horizon(horizon, self.next_seq());
+            return true;
+        }
         match notes::read(key, value) {
             Some(Remembered::Offset(name, next)) => self.offsets.restore(name, next, self.next_seq()),
             Some(Remembered::Publisher(name, id, seq)) => self.publishers.restore(name, id, seq),

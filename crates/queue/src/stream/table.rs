@@ -35,7 +35,7 @@ pub(super) const KIND_OBJECT: u8 = 14;
 const KINDS: RangeInclusive<u8> = KIND_OF_PROTOCOL..=15;
 
 /// Bytes of memory that an entry takes beside its key and value, roughly.
-const ENTRY_BYTES: usize = 64;
+const ENTRY_BYTES: usize = 80;
 
 /// A key and its value.
 pub type Entry = (Vec<u8>, Vec<u8>);
@@ -52,6 +52,8 @@ pub(super) struct Table {
     /// Changes that are not in the log yet.
     changed: Vec<Note>,
     memory_bytes: usize,
+    /// See [`Stream::count_table_elsewhere`].
+    is_counted_elsewhere: bool,
     /// How many of the applied entries are producers.
     pub(super) producers: usize,
     pub(super) tiered: Totals,
@@ -64,6 +66,17 @@ pub(crate) fn describes_messages(key: &[u8], value: &[u8]) -> bool {
         Some(&KIND_UNROUTED) => !value.is_empty(),
         _ => false,
     }
+}
+
+/// Whether each replica of a stream with this floor deletes a note by itself, so that no record says so.
+pub(crate) fn is_trimmed(key: &[u8], value: &[u8], floor: Seq, now_ms: u64) -> bool {
+    number_in(key).is_some_and(|number| match key[0] {
+        KIND_PRODUCER => super::producers::Known::read(value).is_some_and(|known| known.has_expired(now_ms)),
+        KIND_ABORTED => number < floor,
+        KIND_TIMES => numbers_in(value).is_some_and(|[end, _, _, _]| end <= floor),
+        KIND_OBJECT => number <= floor,
+        _ => false,
+    })
 }
 
 /// The key of a kind for a number.
@@ -95,12 +108,16 @@ impl Table {
         key.first().is_some_and(|kind| KINDS.contains(kind))
     }
 
+    pub(super) fn entry_count(&self) -> usize {
+        if self.is_counted_elsewhere { 0 } else { self.applied.len() }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.applied.is_empty()
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        self.memory_bytes
+        if self.is_counted_elsewhere { 0 } else { self.memory_bytes }
     }
 
     /// Changes a key, as the leader. An empty value deletes it.
@@ -153,6 +170,7 @@ impl Table {
 
     /// Forgets what is not applied.
     pub(super) fn follow(&mut self) {
+        self.is_counted_elsewhere = false;
         self.proposed.clear();
         self.changed.clear();
     }
@@ -250,6 +268,11 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// Keeps a value, or deletes its key if it is empty. [`Self::take_notes`] has the change.
     pub fn set_value(&mut self, key: &[u8], value: Vec<u8>) {
         self.table.set(&of_protocol(key), value);
+    }
+
+    /// Leaves the table out of the stream's memory for as long as this replica leads. The caller counts it instead.
+    pub fn count_table_elsewhere(&mut self) {
+        self.table.is_counted_elsewhere = true;
     }
 
     /// Forgets idle producers, and what is known of removed messages. Each replica does so by itself.

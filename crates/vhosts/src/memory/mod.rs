@@ -62,11 +62,13 @@ pub enum Purpose {
     Compaction,
     /// Objects that are being uploaded, and what was fetched of others.
     Tiering,
+    /// State that outlives connections, such as consumer groups. [`crate::limits`] counts and limits it.
+    State,
 }
 
 impl Purpose {
     /// Each with its name in metrics.
-    pub const ALL: [(Self, &str); 13] = [
+    pub const ALL: [(Self, &str); 14] = [
         (Self::Unfinished, "unfinished"),
         (Self::Unpacked, "unpacked"),
         (Self::Transit, "transit"),
@@ -80,6 +82,7 @@ impl Purpose {
         (Self::Links, "links"),
         (Self::Compaction, "compaction"),
         (Self::Tiering, "tiering"),
+        (Self::State, "state"),
     ];
 }
 
@@ -139,7 +142,13 @@ impl MemoryUse {
     /// Bytes that all clients together may hold for one purpose before they wait: a quarter of the watermark.
     #[inline]
     pub fn pool_bytes(&self) -> usize {
-        self.watermark_bytes.load(Ordering::Relaxed).max(WATERMARK_BYTES_MIN) / 4
+        self.watermark_bytes() / 4
+    }
+
+    /// The watermark from which limits are derived.
+    #[inline]
+    pub(crate) fn watermark_bytes(&self) -> usize {
+        self.watermark_bytes.load(Ordering::Relaxed).max(WATERMARK_BYTES_MIN)
     }
 
     /// Bytes of its pool that a purpose has left.

@@ -195,8 +195,6 @@ pub struct DroppedLetters {
     pub cycle: u64,
     /// Their targets were full, and their queue holds no more dead letters.
     pub full: u64,
-    /// They were copies of a recurring message whose publisher has lost the permission.
-    pub forbidden: u64,
 }
 
 impl Unchanged for QueueCounters {
@@ -210,20 +208,14 @@ impl Unchanged for QueueCounters {
         got_nothing: 0,
         acknowledged: 0,
         followed: 0,
-        dead_letters_dropped: DroppedLetters {
-            no_exchange: 0,
-            unroutable: 0,
-            cycle: 0,
-            full: 0,
-            forbidden: 0,
-        },
+        dead_letters_dropped: DroppedLetters { no_exchange: 0, unroutable: 0, cycle: 0, full: 0 },
     };
 }
 
 impl DroppedLetters {
     /// Their number for all reasons.
     pub fn total(self) -> u64 {
-        self.no_exchange + self.unroutable + self.cycle + self.full + self.forbidden
+        self.no_exchange + self.unroutable + self.cycle + self.full
     }
 }
 
@@ -233,7 +225,6 @@ impl std::ops::AddAssign for DroppedLetters {
         self.unroutable += other.unroutable;
         self.cycle += other.cycle;
         self.full += other.full;
-        self.forbidden += other.forbidden;
     }
 }
 
@@ -512,7 +503,7 @@ impl Drop for QueueGuard<'_> {
         if !self.state.capacity_waiters.is_empty() {
             capacity::notify_of_capacity(&mut self.state);
         }
-        let bytes = self.state.machine.memory_bytes() + self.state.machine.descriptor_bytes();
+        let bytes = self.state.machine.memory_bytes() + self.state.machine.index_bytes();
         self.state.count_memory(self.memory, bytes, self.was_paging_out);
         let cached = Cached::of(&self.state.machine);
         if cached != self.cached {

@@ -13,6 +13,7 @@ use posthouse_storage::segment::SegmentStore;
 use posthouse_storage::wal::Wal;
 
 use crate::database::{Databases, is_database};
+use crate::limits::Ledger;
 use crate::memory::MemoryUse;
 use crate::queue::dead_letter_requests::DeadLetterRequests;
 use crate::queue::paging::pager::Pager;
@@ -38,6 +39,7 @@ pub struct Services {
     dead_letters: DeadLetterRequests,
     timers: Timers,
     memory: Arc<MemoryUse>,
+    ledger: Arc<Ledger>,
     memory_budget_bytes: AtomicUsize,
     stream_cache_bytes: usize,
     /// The release whose programs the broker expects.
@@ -67,6 +69,7 @@ impl Services {
         stream_cache_bytes: usize,
         compatibility: Arc<CurrentCompatibility>,
     ) -> Self {
+        let memory = Arc::default();
         Self {
             awaits_batches: groups.is_some() && messages.is_some(),
             wal: messages.map(|messages| messages.wal().clone()),
@@ -77,7 +80,8 @@ impl Services {
             pager,
             dead_letters,
             timers: Timers::default(),
-            memory: Arc::default(),
+            ledger: Ledger::new(None, &memory),
+            memory,
             memory_budget_bytes: memory_budget_bytes.into(),
             stream_cache_bytes,
             compatibility,
@@ -215,6 +219,11 @@ impl Services {
     #[inline]
     pub fn memory(&self) -> &Arc<MemoryUse> {
         &self.memory
+    }
+
+    /// Counts what belongs to no virtual host.
+    pub fn ledger(&self) -> &Arc<Ledger> {
+        &self.ledger
     }
 
     /// Memory of all messages above which queues are paged out almost entirely.

@@ -23,6 +23,7 @@ pub mod skipped_policies;
 pub mod subscription_topics;
 mod tails;
 pub mod unknown_arguments;
+pub mod user_numbers;
 pub mod validation;
 
 use std::collections::BTreeMap;
@@ -40,6 +41,8 @@ use serde_json::Value;
 
 use crate::connection::waker::SessionWaker;
 use crate::definitions::declarations::DeclarationId;
+use crate::limits::Ledger;
+use crate::memory::MemoryUse;
 use crate::monitoring::events::{self, Events};
 use crate::monitoring::totals::Unsampled;
 use crate::queue::handle::{QueueHandle, SHARED_SCHEDULE};
@@ -72,6 +75,7 @@ pub struct VirtualHost {
     revision: AtomicU64,
     is_traced: AtomicBool,
     account: Arc<Account>,
+    ledger: Arc<Ledger>,
     activity: Activity,
     unsampled: Unsampled,
     events: Arc<Events>,
@@ -175,7 +179,7 @@ impl Inner {
 
 impl VirtualHost {
     /// Creates a virtual host with the predeclared exchanges only.
-    pub fn new(name: Name, events: Arc<Events>) -> Self {
+    pub fn new(name: Name, events: Arc<Events>, memory: &Arc<MemoryUse>) -> Self {
         let inner = Inner {
             id: DeclarationId::default(),
             topology: Topology::new(name.clone())
@@ -197,6 +201,7 @@ impl VirtualHost {
             deleted: false,
         };
         Self {
+            ledger: Ledger::new(Some(name.clone()), memory),
             name,
             epoch: AtomicU64::new(0),
             revision: AtomicU64::new(0),
@@ -219,6 +224,12 @@ impl VirtualHost {
     /// Its name.
     pub fn name(&self) -> &Name {
         &self.name
+    }
+
+    /// Counts and limits what its clients leave behind.
+    #[inline]
+    pub fn ledger(&self) -> &Arc<Ledger> {
+        &self.ledger
     }
 
     /// Rises with every change; a route found under an older epoch may be wrong.
@@ -410,6 +421,7 @@ impl VirtualHost {
         if inner.topology.exchange_count() < exchanges {
             self.retain_exchange_states(|exchange| inner.topology.exchange(exchange).is_some());
         }
+        self.ledger.set_quota(inner.limits.max_stored_bytes.and_then(|max| u64::try_from(max).ok()));
         self.epoch.store(inner.topology.epoch(), Ordering::Release);
         self.revision.fetch_add(1, Ordering::Release);
     }

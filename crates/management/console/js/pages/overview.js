@@ -10,6 +10,7 @@ import { rich, t, word } from '../text.js';
 import { shortageOf } from '../ui/alarms.js';
 import { Chart } from '../ui/charts/chart.js';
 import { FirstSteps } from '../ui/first_steps.js';
+import { whyParked } from '../ui/messages/parked.js';
 import { OUTAGES } from '../ui/outages.js';
 import { ExchangeLink, QueueLink, exchangeAddress } from '../ui/widgets/links.js';
 import { Figures, Head, Pending } from '../ui/widgets/parts.js';
@@ -192,6 +193,15 @@ const LINES = {
     to: link(['streams']),
     action: t('See the streams'),
   }),
+  limit: ({ vhost, kind, object, used, limit, percent, largest, advice }) => ({
+    tone: percent < 100 ? 'warn' : 'bad',
+    text: html`
+      <strong>${[vhost, object].filter(Boolean).map((name) => `${name}: `).join('')}${rich('The limit {kind} is {percent}% used ({used} of {limit}).', {
+        kind: html`<code>${kind}</code>`, percent, used: count(used), limit: count(limit) })}</strong>
+      ${' '}${largest && rich('The largest kind is {kind}.', { kind: html`<code>${largest}</code>` })} ${advice}`,
+    to: link(['events', 'log'], { filter: 'limit' }),
+    action: t('See the log'),
+  }),
   demoted: () => ({
     tone: 'bad',
     text: html`<strong>${t('This broker was demoted, and refuses clients.')}</strong> ${t('Its standby has taken its place.')}`,
@@ -207,6 +217,18 @@ const LINES = {
     tone: 'warn',
     text: rich('Rows of the outbox of {name} were moved to posthouse_rejected in the last minute.', { name: html`<strong>${name}</strong>` }),
     ...toDatabases(),
+  }),
+  parked: ({ vhost, reason, count: n }) => ({
+    tone: 'warn',
+    text: html`${t('A recurring message in {vhost} is parked.|{n} recurring messages in {vhost} are parked.', { n, vhost })} ${whyParked(reason)}`,
+    to: link(['scheduled'], { vhost, parked: 'true' }),
+    action: t('See which'),
+  }),
+  orphaned_link: ({ vhost, name, user }) => ({
+    tone: 'warn',
+    text: rich('The link {name} was set by the deleted user {user}.', { name: html`<strong>${name}</strong>`, user }),
+    to: link(['links'], { vhost, name }),
+    action: t('See the links'),
   }),
   invalid_messages: ({ vhost, rule }) => ({
     tone: 'warn',

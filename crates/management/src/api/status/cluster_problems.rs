@@ -14,7 +14,7 @@ use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Reply};
 
 /// The problems that nodes report, in the order of importance.
-const ORDER: [&str; 22] = [
+const ORDER: [&str; 25] = [
     "demoted",
     "alarm",
     "defect",
@@ -22,6 +22,7 @@ const ORDER: [&str; 22] = [
     "tiering",
     "blocked",
     "throttled",
+    "limit",
     "database",
     "bridge",
     "link",
@@ -29,6 +30,8 @@ const ORDER: [&str; 22] = [
     "outbox_lag",
     "outbox_rejected",
     "backup",
+    "parked",
+    "orphaned_link",
     "groups_behind",
     "growing",
     "no_consumer",
@@ -39,11 +42,12 @@ const ORDER: [&str; 22] = [
     "certificate",
 ];
 /// Those among them that stay the problem of one node. The others are added up.
-const OF_NODES: [&str; 13] = [
+const OF_NODES: [&str; 16] = [
     "alarm",
     "defect",
     "audit",
     "tiering",
+    "limit",
     "database",
     "bridge",
     "link",
@@ -51,6 +55,8 @@ const OF_NODES: [&str; 13] = [
     "outbox_lag",
     "outbox_rejected",
     "backup",
+    "parked",
+    "orphaned_link",
     "invalid_messages",
     "certificate",
 ];
@@ -99,6 +105,7 @@ pub(super) fn merge(call: &Call<'_>, own: Value, others: Vec<Value>) -> Answer {
         let identity = ["problem", "name", "reason"].map(|field| row[field].to_string());
         !matches!(row["problem"].as_str(), Some("database" | "standby" | "tiering")) || seen.insert(identity)
     });
+    super::limits::keep_fullest(&mut reported);
     reported.iter_mut().for_each(keep_worst);
     reported.cold_sort_by_key(|row| ORDER.iter().position(|kind| row["problem"] == *kind));
     let silent = silent_nodes();

@@ -8,6 +8,8 @@ pub(super) mod databases;
 pub(super) mod events;
 pub(super) mod features;
 pub(super) mod health;
+mod leftovers;
+pub(super) mod limits;
 pub(super) mod nodes;
 pub(super) mod overview;
 pub(super) mod problems;

@@ -58,10 +58,13 @@ fn list(call: &Call<'_>) -> Answer {
     problems.extend(super::standbys::problems(call));
     problems.extend(super::tiering::problem(call, &sample));
     problems.extend(publishers(call));
+    problems.extend(super::limits::problems(call));
     problems.extend(databases::problems(call));
     problems.extend(bridges(call));
     problems.extend(crate::api::objects::links::problems(call));
     problems.extend(super::backups::problem(call));
+    problems.extend(super::leftovers::parked(call));
+    problems.extend(super::leftovers::orphaned_links(call));
     problems.extend(groups_behind(call));
     problems.extend(queues(call, &sample));
     problems.extend(skipped_policies(call, &sample));

@@ -75,6 +75,49 @@ impl Broker {
     }
 }
 
+/// How much of a limit all nodes use together.
+#[derive(Debug)]
+pub struct LimitedUse {
+    /// What is limited.
+    pub of: Limited,
+    /// How many there are.
+    pub open: u32,
+    /// How many there may be.
+    pub max: u32,
+}
+
+/// Counts the limited connections and channels of all virtual hosts, and of the users who are connected to this node.
+pub fn count_limited(broker: &Arc<Broker>) -> Reply<Vec<LimitedUse>> {
+    let mut all: Vec<Limit> = Vec::new();
+    for vhost in broker.vhosts().list() {
+        all.extend(
+            vhost.max_connections().map(|max| (Limited::VhostConnections(vhost.name().to_string()), max)),
+        );
+    }
+    for user in broker.connections().users() {
+        let Some(own) = broker.authorities().user_limits(&user) else { continue };
+        all.extend(
+            limits::bound(own.max_connections).map(|max| (Limited::UserConnections(user.to_string()), max)),
+        );
+        all.extend(limits::bound(own.max_channels).map(|max| (Limited::UserChannels(user.to_string()), max)));
+    }
+    let question = CountUsage(all.iter().map(|(limited, _)| limited.clone()).collect());
+    let own = all.into_iter().zip(broker.connections().usage(&question.0));
+    let mut totals: Vec<_> = own.map(|((of, max), usage)| LimitedUse { of, open: usage.open, max }).collect();
+    let Some(requests) = broker.requests.get().filter(|_| !totals.is_empty()) else {
+        return Reply::ready(totals);
+    };
+    let (broker, (done, counted)) = (broker.clone(), tokio::sync::oneshot::channel());
+    // A task of its own, so that the caller may look for the reply seldom.
+    requests.spawn(async move {
+        for usages in broker.call_others_within(&question, BRIEF_TIME).await {
+            totals.iter_mut().zip(usages).for_each(|(total, usage)| total.open += usage.open);
+        }
+        let _ = done.send(totals);
+    });
+    Reply::new(async move { counted.await.unwrap_or_default() })
+}
+
 /// Returns `None` if the outcome depends on other claims.
 async fn attempt(broker: &Broker, limits: &[Limit]) -> Result<Option<Claim>, Limit> {
     let question = CountUsage(limits.iter().map(|(limited, _)| limited.clone()).collect());

@@ -32,9 +32,12 @@ struct UserCount {
 /// Something of a virtual host or a user, by name, whose number may be limited.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Limited {
+pub enum Limited {
+    /// The connections of a virtual host.
     VhostConnections(String),
+    /// The connections of a user.
     UserConnections(String),
+    /// The channels of a user.
     UserChannels(String),
     /// The connections of a virtual host that have a name for themselves alone.
     SoleName(String, String),
@@ -163,6 +166,17 @@ impl Drop for Place {
 }
 
 impl Connections {
+    /// The connections of a protocol; 0 unless the protocol has a limit.
+    pub fn limited_count_of(&self, protocol: &str) -> usize {
+        let counts = self.counts.lock();
+        counts.protocols.iter().find(|(name, _)| *name == protocol).map_or(0, |(_, count)| *count as usize)
+    }
+
+    /// The users that have connections to this node.
+    pub(super) fn users(&self) -> Vec<Name> {
+        self.counts.lock().users.keys().cloned().collect()
+    }
+
     /// This node's usage of each.
     pub(crate) fn usage(&self, all: &[Limited]) -> Vec<Usage> {
         let counts = self.counts.lock();

@@ -20,9 +20,9 @@ use tokio::sync::watch;
 
 use crate::session::connections::bridges::Bridges;
 use crate::session::connections::disconnects::Disconnects;
+pub use claims::{LimitedUse, count_limited};
 use limited_counts::Counts;
-pub(crate) use limited_counts::Limited;
-pub use limited_counts::{Claim, Place, SoleName};
+pub use limited_counts::{Claim, Limited, Place, SoleName};
 
 /// All open connections.
 #[derive(Debug, Default)]
@@ -183,7 +183,24 @@ impl Connections {
         all
     }
 
-    /// Returns the traffic for each virtual host, also for deleted ones.
+    /// Adds up the traffic of deleted virtual hosts under the empty name, so that their names take no memory.
+    pub(crate) fn merge_traffic_of_deleted(&self, exists: impl Fn(&str) -> bool) {
+        let (mut closed, mut sum) = (self.closed.lock(), TrafficCounts::default());
+        closed.extract_if(.., |vhost, _| !exists(vhost)).for_each(|(_, counts)| sum.add(counts));
+        closed.entry(String::new()).or_default().add(sum);
+    }
+
+    /// Moves the traffic of deleted virtual hosts to the empty name, where it still counts in the total.
+    pub fn forget_traffic(&self, is_deleted: &dyn Fn(&str) -> bool) {
+        let names: Vec<_> = self.closed.lock().keys().cloned().collect();
+        for name in names.iter().filter(|name| is_deleted(name)) {
+            let mut closed = self.closed.lock();
+            let counts = closed.remove(name).unwrap_or_default();
+            closed.entry(String::new()).or_default().add(counts);
+        }
+    }
+
+    /// Returns the traffic for each virtual host.
     pub fn traffic_by_vhost(&self) -> BTreeMap<String, TrafficCounts> {
         let open = self.open.lock();
         let mut by_vhost = self.closed.lock().clone();

@@ -102,6 +102,29 @@ pub(super) const COMMANDS: &[Command] = &[
         about: "limits of one virtual host, or of all that have any",
         ..DONE
     },
+    Command {
+        name: "list_limits",
+        rest: Rest::Columns,
+        answer: Answer::Rows {
+            title: "Listing the usage of limits ...",
+            shown: &["node", "vhost", "kind", "count", "bytes", "object", "percent"],
+            columns: &[
+                "node",
+                "vhost",
+                "kind",
+                "count",
+                "bytes",
+                "object",
+                "used",
+                "limit",
+                "percent",
+                "refused",
+                "forgotten",
+            ],
+        },
+        about: "what each node keeps for each virtual host, and how full its limits are",
+        ..DONE
+    },
 ];
 
 const VHOST_OPTIONS: &[CtlOption] = &[
@@ -119,6 +142,7 @@ const VHOST_COLUMNS: &[&str] = &[
     "tracing",
     "messages_scheduled",
     "messages_scheduled_dropped",
+    "messages_parked",
     "metadata",
     "cluster_state",
 ];

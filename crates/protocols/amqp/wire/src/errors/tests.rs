@@ -168,6 +168,7 @@ fn broker_errors_about_permissions_and_what_exists() {
             "cannot declare queue 'newq': queue limit in vhost '/' (1) is reached"),
         (BrokerError::BrokerLimit { objects: "queues", limit: 1 }, Limit, 406,
             "the broker's limit of queues (1) is reached"),
+        (BrokerError::VhostStateLimit(own("no room")), Limit, 406, "no room"),
         (BrokerError::OlderNode("that"), Invalid, 406,
             "a node has an older version, or has not been connected: upgrade and start all nodes for that"),
         (BrokerError::MessageTooLarge { size: 17825792, max: 16777216 }, Limit, 406,

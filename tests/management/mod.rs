@@ -4,7 +4,7 @@ mod api;
 mod console;
 mod limits;
 mod messages;
-mod monitoring;
+pub(crate) mod monitoring;
 mod mqtt;
 mod users;
 

@@ -4,6 +4,7 @@ mod any_node;
 mod audit;
 mod dry_runs;
 mod health;
+mod limits;
 mod maintenance;
 mod operators;
 mod overview;

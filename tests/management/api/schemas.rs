@@ -14,7 +14,7 @@ use crate::management::eventually;
 use crate::protection::standbys::Site;
 
 /// Beginnings of the names of fields that need TLS, a cluster, an alarm or a lasting problem.
-const NOT_PROVOKED: &str = "Problem.component Problem.lag_seconds \
+const NOT_PROVOKED: &str = "Problem.component Problem.user Problem.lag_seconds \
     Alarm. Connection.ssl_ Connection.peer_cert_ Health.alarms Health.expired Health.queues \
     Problem.reason Problem.connections Problem.name Problem.address Problem.messages Problem.expires_in_seconds \
     Problem.file QuorumStatus.Last QuorumStatus.Commit QuorumStatus.Snapshot Move. Replica. Problem.node \
@@ -180,6 +180,8 @@ impl Comparison<'_> {
         }
         let scheduled =
             format!("scheduled/%2F/{}", self.http.get("scheduled/%2F")[0]["id"].as_str().unwrap());
+        let resume = format!("{scheduled}/resume");
+        self.call("POST", "scheduled/{vhost}/{id}/resume", &resume, &json!({"to": "guest"}), 200);
         for (method, template, path, status) in [
             ("DELETE", "scheduled/{vhost}/{id}", &*scheduled, 200),
             ("DELETE", "scheduled/{vhost}", "scheduled/%2F?filter=routing_key%3Dwork", 200),
@@ -340,6 +342,7 @@ fn answers_have_exactly_the_documented_fields_and_types() {
             .streams()
             .listen("--kafka", "127.0.0.1:0")
             .set("POSTHOUSE__BACKUP__TO", config.display())
+            .set("POSTHOUSE__LIMITS__STREAM_CONNECTIONS", 1)
             .set("POSTHOUSE__KAFKA__MAX_GROUP_DELAY", "1s")
             .flag("--config", config.display()),
     );
@@ -362,6 +365,7 @@ fn answers_have_exactly_the_documented_fields_and_types() {
         (&format!("overview?{SERIES}"), "timestamp"),
         ("problems", "dead_letters"),
         ("problems", "groups_behind"),
+        ("problems", "percent"),
         ("links", "one"),
         ("standby", "following"),
     ] {

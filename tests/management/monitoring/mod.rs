@@ -1,5 +1,6 @@
 //! Counts, metrics and spans.
 
 mod counts;
+pub(crate) mod limits;
 mod metrics;
 mod spans;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use posthouse_model::ids::QueueId;
 use posthouse_node::broker::Broker;
+use posthouse_node::broker::consumer_groups::Depth;
 use posthouse_node::cluster::all_nodes::Inquiry;
 use posthouse_node::cluster::requests::relay::Command;
 use posthouse_vhosts::queue::handle::QueueHandle;
@@ -179,8 +180,10 @@ impl LeaderCounts {
 
 /// Counts the committed offsets of the consumer groups that this node coordinates, by the id of their stream.
 fn group_offsets(broker: &Broker, vhost: &Arc<VirtualHost>) -> BTreeMap<u64, u64> {
-    let groups = broker.consumer_groups().map(|all| all.list(std::slice::from_ref(vhost), &mut |_, _| true));
-    let partitions = groups.iter().flatten().flat_map(|group| &group.partitions);
+    let groups = broker
+        .consumer_groups()
+        .map(|all| all.list(std::slice::from_ref(vhost), Depth::Partitions, &mut |_, _| true));
+    let partitions = groups.into_iter().flatten().flat_map(|group| group.partitions);
     let mut counts = BTreeMap::new();
     for partition in partitions.filter(|partition| partition.offset.is_some()) {
         if let Some(stream) = vhost.present_queue(QueueId(partition.stream)) {

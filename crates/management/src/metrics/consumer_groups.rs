@@ -1,9 +1,11 @@
 //! Metrics of the consumer groups that this node coordinates.
 
-use posthouse_node::broker::consumer_groups::{GroupRow, PartitionRow};
+use posthouse_node::broker::consumer_groups::{Depth, GroupRow, PartitionRow};
 
 use super::View;
+use super::parts::of_family;
 use super::text::{Family, Kind, Text};
+use crate::http::response::body::Parts;
 
 /// A metric, and its value for a group.
 type OfGroup = (Family, fn(&GroupRow) -> u64);
@@ -44,48 +46,59 @@ pub(super) enum Detail {
     Partitions,
 }
 
-/// Writes them, if there are any.
-pub(super) fn write(text: &mut Text, view: &View, detail: Detail) {
-    let broker = &view.shared.broker;
-    let groups =
-        broker.consumer_groups().map(|groups| groups.list(&broker.vhosts().list(), &mut |_, _| true));
-    let Some(groups) = groups.filter(|groups| !groups.is_empty()) else { return };
-    let prefix = text.set_prefix("posthouse_");
+/// Writes the metrics, if there are groups.
+pub(super) fn parts(view: &View, detail: Detail) -> Parts {
+    let mut all = Vec::new();
     for (family, read) in OF_GROUPS {
-        text.family(family);
-        for group in &groups {
+        let write = move |text: &mut Text, group: &GroupRow| {
             text.value(family.name, &[("vhost", &group.vhost), ("group", &group.name)], read(group));
-        }
+        };
+        all.push(of_groups(view, family, Depth::Groups, write));
     }
-    text.family(LAG);
-    for GroupRow { vhost, name, partitions, .. } in &groups {
-        for of_topic in partitions.chunk_by(|one, other| one.topic == other.topic) {
-            // A part of the sum would look like progress.
-            if let Some(lag) = of_topic.iter().map(|row| row.lag).sum::<Option<u64>>() {
-                text.value(
-                    LAG.name,
-                    &[("vhost", vhost), ("group", name), ("topic", &of_topic[0].topic)],
-                    lag,
-                );
-            }
-        }
+    all.push(of_groups(view, LAG, Depth::Partitions, write_lags));
+    for metric in OF_PARTITIONS.into_iter().filter(|_| detail == Detail::Partitions) {
+        all.push(of_groups(view, metric.0, Depth::Partitions, move |text, group| {
+            write_partitions(text, group, metric)
+        }));
     }
-    if detail == Detail::Partitions {
-        write_partitions(text, &groups);
-    }
-    text.set_prefix(prefix);
+    Box::new(all.into_iter().flatten())
 }
 
-fn write_partitions(text: &mut Text, groups: &[GroupRow]) {
-    for (family, read) in OF_PARTITIONS {
-        text.family(family);
-        for GroupRow { vhost, name, partitions, .. } in groups {
-            for (row, value) in partitions.iter().filter_map(|row| Some((row, read(row)?))) {
-                let index = row.partition.to_string();
-                let labels =
-                    [("vhost", &**vhost), ("group", name), ("topic", &row.topic), ("partition", &index)];
-                text.value(family.name, &labels, value);
-            }
+/// Lists the groups when the client has read up to this metric. The format wants all lines of a metric together.
+fn of_groups(
+    view: &View,
+    family: Family,
+    depth: Depth,
+    write: impl Fn(&mut Text, &GroupRow) + Send + 'static,
+) -> Parts {
+    let broker = view.shared.broker.clone();
+    let begin = move || {
+        let mut groups =
+            broker.consumer_groups()?.list(&broker.vhosts().list(), depth, &mut |_, _| true).peekable();
+        groups.peek()?;
+        Some(of_family(
+            "posthouse_",
+            family,
+            Box::new(move |text| groups.next().map(|group| write(text, &group))),
+        ))
+    };
+    Box::new(std::iter::once_with(begin).flatten().flatten())
+}
+
+fn write_lags(text: &mut Text, GroupRow { vhost, name, partitions, .. }: &GroupRow) {
+    for of_topic in partitions.chunk_by(|one, other| one.topic == other.topic) {
+        // A part of the sum would look like progress.
+        if let Some(lag) = of_topic.iter().map(|row| row.lag).sum::<Option<u64>>() {
+            text.value(LAG.name, &[("vhost", vhost), ("group", name), ("topic", &of_topic[0].topic)], lag);
         }
+    }
+}
+
+fn write_partitions(text: &mut Text, group: &GroupRow, (family, read): OfPartition) {
+    let GroupRow { vhost, name, partitions, .. } = group;
+    for (row, value) in partitions.iter().filter_map(|row| Some((row, read(row)?))) {
+        let index = row.partition.to_string();
+        let labels = [("vhost", &**vhost), ("group", name), ("topic", &row.topic), ("partition", &index)];
+        text.value(family.name, &labels, value);
     }
 }

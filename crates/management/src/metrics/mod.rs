@@ -3,7 +3,7 @@
 //!
 //! A scrape reads the latest sample of the [statistics](posthouse_statistics) and locks no queue,
 //! except for the sizes of the group `queue_metrics` and the ends of the streams that consumer groups read. Metrics of
-//! each queue are written as the client reads them.
+//! each queue, connection, channel and consumer group are written as the client reads them.
 
 use std::iter::once;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use posthouse_statistics::Sample;
 use crate::api::{Subject, sync_seconds};
 use crate::http::access::Needs::Monitoring;
 use crate::http::request::call::Call;
+use crate::http::response::body::Parts;
 use crate::http::response::reply::{Answer, Reply};
 use crate::http::route::Verb::Get;
 use crate::http::route::field::Field;
@@ -26,9 +27,11 @@ mod cluster;
 mod consumer_groups;
 mod databases;
 mod global;
+mod limits;
 mod links;
 mod node;
 mod objects;
+mod parts;
 mod protection;
 mod queue_details;
 mod queue_lines;
@@ -102,8 +105,14 @@ fn aggregated(call: &Call<'_>) -> Answer {
     protection::write(&mut text, &view);
     tiering::write(&mut text, &view);
     cluster::write(&mut text, &view);
-    consumer_groups::write(&mut text, &view, consumer_groups::Detail::Topics);
-    Ok(Reply::Metrics(Box::new(once(text.into()))))
+    Ok(reply(
+        text,
+        vec![limits::parts(&view), consumer_groups::parts(&view, consumer_groups::Detail::Topics)],
+    ))
+}
+
+fn reply(first: Text, rest: Vec<Parts>) -> Reply {
+    Reply::Metrics(Box::new(once(first.into()).chain(rest.into_iter().flatten())))
 }
 
 /// Writes the totals, and the metrics of each queue, connection and channel.
@@ -120,13 +129,14 @@ fn per_object(call: &Call<'_>) -> Answer {
     protection::write(&mut text, &view);
     tiering::write(&mut text, &view);
     cluster::write(&mut text, &view);
-    objects::write_connections(&mut text, &view);
+    let mut rest = objects::of_connections("rabbitmq_", &view);
     let channels = listings::channels(call.broker().connections(), |_| true)?;
-    objects::write_channels(&mut text, &channels, &|group| group == "channel_metrics");
-    objects::write_exchanges(&mut text, &view);
-    consumer_groups::write(&mut text, &view, consumer_groups::Detail::Partitions);
-    let queues = Lines::new(view, "rabbitmq_", None, Chosen::default());
-    Ok(Reply::Metrics(Box::new(once(text.into()).chain(queues))))
+    rest.extend(objects::of_channels("rabbitmq_", channels, &|group| group == "channel_metrics"));
+    rest.push(objects::of_exchanges("rabbitmq_", &view));
+    rest.push(limits::parts(&view));
+    rest.push(consumer_groups::parts(&view, consumer_groups::Detail::Partitions));
+    rest.push(Box::new(Lines::new(view, "rabbitmq_", None, Chosen::default())));
+    Ok(reply(text, rest))
 }
 
 /// Writes only the groups named in `family`, of the virtual hosts named in `vhost`.
@@ -136,26 +146,24 @@ fn detailed(call: &Call<'_>) -> Answer {
     let [vhosts, queues] =
         ["vhost", "queue"].map(|parameter| call.request.queries(parameter).map(str::to_owned).collect());
     let wants = |group: &str| groups.iter().any(|wanted| wanted == group);
-    let mut text = Text::new("rabbitmq_detailed_");
+    let prefix = "rabbitmq_detailed_";
+    let (mut text, mut rest) = (Text::new(prefix), Vec::new());
     node::write_identity(&mut text, &view, "detailed");
     if wants("connection_coarse_metrics") || wants("connection_metrics") {
-        objects::write_connections(&mut text, &view);
+        rest.extend(objects::of_connections(prefix, &view));
     }
     if objects::CHANNEL_GROUPS.into_iter().any(wants) {
-        objects::write_channels(
-            &mut text,
-            &listings::channels(call.broker().connections(), |_| true)?,
-            &wants,
-        );
+        let channels = listings::channels(call.broker().connections(), |_| true)?;
+        rest.extend(objects::of_channels(prefix, channels, &wants));
     }
     if wants("exchange_metrics") {
-        objects::write_exchanges(&mut text, &view);
+        rest.push(objects::of_exchanges(prefix, &view));
     }
     let of_node = node::GROUPS.iter().filter(|(group, _)| wants(group));
     of_node.for_each(|(_, write)| write(&mut text, &view));
     objects::write_definitions(&mut text, &view, &wants);
-    let queues = Lines::new(view, "rabbitmq_detailed_", Some(&groups), Chosen { vhosts, queues });
-    Ok(Reply::Metrics(Box::new(once(text.into()).chain(queues))))
+    rest.push(Box::new(Lines::new(view, prefix, Some(&groups), Chosen { vhosts, queues })));
+    Ok(reply(text, rest))
 }
 
 /// Writes the memory of the process by use.
@@ -164,5 +172,5 @@ fn memory(call: &Call<'_>) -> Answer {
     let mut text = Text::new("rabbitmq_");
     node::write_memory(&mut text, &view);
     node::write_identity(&mut text, &view, "memory-breakdown");
-    Ok(Reply::Metrics(Box::new(once(text.into()))))
+    Ok(reply(text, Vec::new()))
 }

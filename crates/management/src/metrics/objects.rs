@@ -1,6 +1,7 @@
 //! Metrics of connections, channels, exchanges and virtual hosts.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use posthouse_admin::listings::ChannelRow;
@@ -11,7 +12,9 @@ use posthouse_vhosts::connection::info::TrafficCounts;
 use posthouse_vhosts::vhost::activity::Counted;
 
 use super::View;
+use super::parts::of_each;
 use super::text::{Family, Kind, Text};
+use crate::http::response::body::Parts;
 
 type Read<T> = fn(&T) -> u64;
 
@@ -61,7 +64,7 @@ const CHANNEL_UNROUTABLE: &[(&str, &str, Read<PublishCounts>)] = &[
     ("channel_messages_unroutable_dropped_total", "Messages that no queue took, dropped", |p| p.dropped),
 ];
 
-/// The groups of `/metrics/detailed` that [`write_channels`] writes.
+/// The groups of `/metrics/detailed` that [`of_channels`] writes.
 pub(super) const CHANNEL_GROUPS: [&str; 3] =
     ["channel_metrics", "channel_exchange_metrics", "channel_queue_metrics"];
 
@@ -125,58 +128,61 @@ pub(super) fn write_totals(text: &mut Text, view: &View) {
 }
 
 /// Writes the number of messages published to each exchange.
-pub(super) fn write_exchanges(text: &mut Text, view: &View) {
-    text.family(EXCHANGE);
-    for vhost in &view.sample.vhosts {
-        for (exchange, history) in vhost.exchanges() {
-            let labels = [("vhost", vhost.vhost.name().as_str()), ("exchange", exchange)];
-            text.value(EXCHANGE.name, &labels, history.counts.published);
-        }
-    }
+pub(super) fn of_exchanges(prefix: &'static str, view: &View) -> Parts {
+    let exchanges = view.sample.vhosts.iter().flat_map(|stats| {
+        stats
+            .exchanges()
+            .map(|(name, history)| (stats.vhost.clone(), name.to_owned(), history.counts.published))
+    });
+    of_each(prefix, EXCHANGE, &Arc::new(Vec::from_iter(exchanges)), |text, (vhost, name, published)| {
+        text.value(EXCHANGE.name, &[("vhost", vhost.name().as_str()), ("exchange", name)], published);
+    })
 }
 
 /// Writes the traffic and channels of each connection. RabbitMQ calls the label of a connection `channel`.
-pub(super) fn write_connections(text: &mut Text, view: &View) {
-    let connections = view.shared.broker.connections().list();
-    for (name, help, read) in TRAFFIC {
-        text.family(Family { name, kind: Kind::Counter, help });
-        for info in &connections {
+pub(super) fn of_connections(prefix: &'static str, view: &View) -> Vec<Parts> {
+    let connections = Arc::new(view.shared.broker.connections().list());
+    let traffic = TRAFFIC.iter().map(|(name, help, read)| {
+        of_each(prefix, Family { name, kind: Kind::Counter, help }, &connections, move |text, info| {
             text.value(
                 name,
                 &[("channel", &info.name), ("connection", &info.name)],
                 read(&info.traffic.counts()),
             );
-        }
-    }
-    text.family(CHANNELS);
-    for info in &connections {
-        text.value(
-            CHANNELS.name,
-            &[("channel", &info.name), ("connection", &info.name)],
-            info.channels.load(Ordering::Relaxed),
-        );
-    }
+        })
+    });
+    let channels = of_each(prefix, CHANNELS, &connections, |text, info| {
+        let count = info.channels.load(Ordering::Relaxed);
+        text.value(CHANNELS.name, &[("channel", &info.name), ("connection", &info.name)], count);
+    });
+    traffic.chain([channels]).collect()
 }
 
 /// Writes the state and the messages of each channel, as far as their groups are requested.
-pub(super) fn write_channels(text: &mut Text, channels: &[ChannelRow], wants: &impl Fn(&str) -> bool) {
+pub(super) fn of_channels(
+    prefix: &'static str,
+    channels: Vec<ChannelRow>,
+    wants: &impl Fn(&str) -> bool,
+) -> Vec<Parts> {
     let [all, published, delivered] = CHANNEL_GROUPS.map(wants);
-    let mut write = |name, kind, help, read: &dyn Fn(&ChannelRow) -> u64| {
-        text.family(Family { name, kind, help });
-        for channel in channels {
-            text.value(name, &[("channel", &channel.name)], read(channel));
-        }
-    };
+    let (channels, mut parts) = (Arc::new(channels), Vec::new());
+    let mut add =
+        |name: &'static str, kind, help: &'static str, read: Box<dyn Fn(&ChannelRow) -> u64 + Send>| {
+            parts.push(of_each(prefix, Family { name, kind, help }, &channels, move |text, channel| {
+                text.value(name, &[("channel", &channel.name)], read(channel));
+            }));
+        };
     for (name, help, read) in CHANNEL.iter().filter(|_| all) {
-        write(name, Kind::Gauge, help, read);
+        add(name, Kind::Gauge, help, Box::new(read));
     }
     let unroutable = CHANNEL_UNROUTABLE.iter().filter(|_| published);
     for (name, help, read) in CHANNEL_PUBLISHED.iter().filter(|_| all || published).chain(unroutable) {
-        write(name, Kind::Counter, help, &|channel| read(&channel.counts.published));
+        add(name, Kind::Counter, help, Box::new(move |channel| read(&channel.counts.published)));
     }
     for (name, help, read) in CHANNEL_DELIVERED.iter().filter(|_| all || delivered) {
-        write(name, Kind::Counter, help, &|channel| read(&channel.counts.delivered));
+        add(name, Kind::Counter, help, Box::new(move |channel| read(&channel.counts.delivered)));
     }
+    parts
 }
 
 /// Writes the virtual hosts, exchanges and bindings of the requested groups.

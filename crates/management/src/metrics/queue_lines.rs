@@ -5,12 +5,10 @@ use std::sync::Arc;
 use posthouse_model::queue_kind::QueueKind;
 
 use super::View;
+use super::parts::PART_BYTES;
 use super::queue_details::{DETAILS, INFO, Line};
 use super::queues::{METRICS, Metric, Source};
 use super::text::{Family, Text};
-
-/// Bytes of lines written at a time. Small enough not to stall a thread that serves connections.
-const PART_BYTES: usize = 32 << 10;
 
 /// Selects the queues to write; an empty selection means all.
 #[derive(Debug, Default)]

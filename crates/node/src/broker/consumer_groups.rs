@@ -122,14 +122,27 @@ pub enum GroupRefusal {
     Unavailable,
 }
 
+/// How much a listing tells of each group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Depth {
+    /// The rows have no partitions.
+    Groups,
+    /// The rows are complete.
+    Partitions,
+}
+
+/// Rows that are made a few at a time. Taking one may block while the leaders of its partitions are asked.
+pub type GroupRows = Box<dyn Iterator<Item = GroupRow> + Send>;
+
 /// The consumer groups that this node coordinates.
 pub trait ConsumerGroups: Debug + Send + Sync {
-    /// Lists the wanted groups of these virtual hosts. Blocks while it asks the leaders of their partitions.
+    /// Lists the wanted groups of these virtual hosts, by virtual host and name.
     fn list(
         &self,
         vhosts: &[Arc<VirtualHost>],
+        depth: Depth,
         is_wanted: &mut dyn FnMut(&str, &str) -> bool,
-    ) -> Vec<GroupRow>;
+    ) -> GroupRows;
 
     /// Blocks for up to a second while groups of these virtual hosts have no coordinator, or only while the named
     /// group has none. Returns false if a coordinator is still missing.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use posthouse_node::broker::consumer_groups::{GroupDelay, GroupRefusal, GroupRow};
+use posthouse_node::broker::consumer_groups::{Depth, GroupDelay, GroupRefusal, GroupRow, GroupRows};
 use posthouse_node::session::permissions::Operation;
 use posthouse_vhosts::vhost::VirtualHost;
 use serde_json::{Value, json};
@@ -65,11 +65,11 @@ fn list(call: &Call<'_>) -> Answer {
             .for_each(|row| row.retain(|name, _| name != "members" && name != "partitions"));
         Summary(row)
     };
-    listed(call.request, find(call, &call.vhosts()?, None)?.into_iter().map(summarize).collect())
+    listed(call.request, find(call, &call.vhosts()?, None)?.map(summarize).collect())
 }
 
 fn show(call: &Call<'_>) -> Answer {
-    let group = find(call, &[call.vhost()?], Some(call.part(1)))?.pop().ok_or_else(Refusal::not_found)?;
+    let group = find(call, &[call.vhost()?], Some(call.part(1)))?.next().ok_or_else(Refusal::not_found)?;
     shown(call.request, describe(&group))
 }
 
@@ -90,13 +90,15 @@ fn delete(call: &Call<'_>) -> Answer {
     }
 }
 
-fn find(call: &Call<'_>, vhosts: &[Arc<VirtualHost>], name: Option<&str>) -> Result<Vec<GroupRow>, Refusal> {
-    let Some(groups) = call.broker().consumer_groups() else { return Ok(Vec::new()) };
+fn find(call: &Call<'_>, vhosts: &[Arc<VirtualHost>], name: Option<&str>) -> Result<GroupRows, Refusal> {
+    let Some(groups) = call.broker().consumer_groups() else { return Ok(Box::new(std::iter::empty())) };
     if !groups.await_coordinators(vhosts, name) {
         return Err(Refusal::unavailable(NO_COORDINATOR));
     }
     let mut sees = visibility(call, vhosts);
-    Ok(groups.list(vhosts, &mut |vhost, group| name.is_none_or(|name| name == group) && sees(vhost, group)))
+    Ok(groups.list(vhosts, Depth::Partitions, &mut |vhost, group| {
+        name.is_none_or(|name| name == group) && sees(vhost, group)
+    }))
 }
 
 /// The groups that are behind, among those that the caller may see.

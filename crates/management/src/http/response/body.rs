@@ -27,8 +27,6 @@ pub(crate) enum ResponseBody {
     Whole(Bytes),
     /// The remaining rows of a JSON list, and the character before the next one.
     List(Rows, u8),
-    /// Text that is generated as the client reads it.
-    Text(Parts),
     /// Text that is generated on a blocking thread.
     Steps(Box<Steps>),
     /// Events as they occur.
@@ -45,7 +43,6 @@ impl ResponseBody {
     fn next_part(&mut self) -> Bytes {
         let (rows, before) = match self {
             Self::Whole(bytes) => return std::mem::take(bytes),
-            Self::Text(parts) => return parts.next().unwrap_or_default().into(),
             // These bodies yield parts only asynchronously.
             Self::Steps(_) | Self::Live(_) => return Bytes::new(),
             Self::List(rows, before) => (rows, before),
@@ -90,7 +87,7 @@ impl Body for ResponseBody {
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Self::List(..) | Self::Text(_) | Self::Steps(_) | Self::Live(_) => SizeHint::default(),
+            Self::List(..) | Self::Steps(_) | Self::Live(_) => SizeHint::default(),
         }
     }
 }

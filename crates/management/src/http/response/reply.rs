@@ -264,7 +264,7 @@ pub(crate) fn response(answer: Answer) -> Response<ResponseBody> {
         Ok(Reply::List(rows)) => (StatusCode::OK, Some(ResponseBody::list(rows))),
         Ok(Reply::Metrics(parts)) => {
             kind = "text/plain; version=0.0.4; charset=utf-8";
-            (StatusCode::OK, Some(ResponseBody::Text(parts)))
+            (StatusCode::OK, Some(ResponseBody::Steps(Box::new(Steps::of_text(parts)))))
         }
         Ok(Reply::Text(text)) => {
             kind = "text/plain; charset=utf-8";

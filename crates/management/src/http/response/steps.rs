@@ -9,6 +9,8 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinHandle, spawn_blocking};
 
+use crate::http::response::body::Parts;
+
 /// Makes the next part; an empty one at the end.
 pub(crate) type Work = Box<dyn FnMut() -> io::Result<Vec<u8>> + Send>;
 
@@ -16,21 +18,26 @@ pub(crate) struct Steps {
     /// `None` while a part is being generated.
     work: Option<Work>,
     working: Option<JoinHandle<(Work, io::Result<Vec<u8>>)>>,
-    /// Closed when the server stops.
-    places: Arc<Semaphore>,
-    _place: OwnedSemaphorePermit,
+    /// Its semaphore is closed when the server stops.
+    place: Option<OwnedSemaphorePermit>,
 }
 
 impl Steps {
     /// Starts a body; `None` when the limit of streams is reached.
     pub(crate) fn new(places: &Arc<Semaphore>, work: Work) -> Option<Self> {
         let place = places.clone().try_acquire_owned().ok()?;
-        Some(Self { work: Some(work), working: None, places: places.clone(), _place: place })
+        Some(Self { work: Some(work), working: None, place: Some(place) })
+    }
+
+    /// Starts a text that does not count against the limit of streams.
+    pub(crate) fn of_text(mut parts: Parts) -> Self {
+        let work: Work = Box::new(move || Ok(parts.next().unwrap_or_default().into_bytes()));
+        Self { work: Some(work), working: None, place: None }
     }
 
     /// Polls for the next part; empty at the end. After an error the client sees a truncated body.
     pub(crate) fn poll_part(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
-        if self.places.is_closed() {
+        if self.place.as_ref().is_some_and(|place| place.semaphore().is_closed()) {
             return Poll::Ready(Err(io::Error::other("the broker is stopping")));
         }
         if let Some(mut work) = self.work.take() {

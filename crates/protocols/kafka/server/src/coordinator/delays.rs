@@ -9,7 +9,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use posthouse_model::ids::QueueId;
-use posthouse_node::broker::consumer_groups::{ConsumerGroups, GroupDelay, GroupRow, PartitionRow};
+use posthouse_node::broker::consumer_groups::{ConsumerGroups, Depth, GroupDelay, GroupRow, PartitionRow};
 use posthouse_vhosts::clock::uptime_ms;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -22,6 +22,8 @@ const PERIOD: Duration = Duration::from_secs(10);
 const PAUSE_PER_PARTITION: Duration = Duration::from_millis(1);
 /// Records that are remembered for a group in one partition.
 const NOTED_MAX: usize = 16;
+/// Once records are remembered for so many partitions, further groups without members keep only their slowest one.
+const PARTITIONS_MAX: usize = 10_000;
 
 /// Values by virtual host and consumer group.
 pub(super) type ByGroup<T> = BTreeMap<(String, String), T>;
@@ -57,23 +59,37 @@ pub(super) async fn measure(all: Weak<Coordinators>, max_delay: Duration) {
     let mut known = ByGroup::<HashMap<QueueId, Uncommitted>>::new();
     while let Some(all) = all.upgrade() {
         let round = spawn_blocking(move || {
-            let groups = all.list(&all.broker.vhosts().list(), &mut |_, _| true);
+            let groups = all.list(&all.broker.vhosts().list(), Depth::Partitions, &mut |_, _| true);
             let (mut kept, mut delays, now_ms) = (ByGroup::new(), ByGroup::new(), uptime_ms());
-            for group in &groups {
+            let (mut visited, mut remembered) = (0, 0);
+            for group in groups {
                 let key = (group.vhost.clone(), group.name.clone());
                 let mut partitions = known.remove(&key).unwrap_or_default();
-                let delay = update_group(&mut partitions, group, now_ms);
+                let delay = update_group(&mut partitions, &group, now_ms);
+                if remembered >= PARTITIONS_MAX && group.members.is_empty() {
+                    partitions = slowest(partitions, &group);
+                }
+                visited += group.partitions.len() as u32;
+                remembered += partitions.len();
                 kept.insert(key.clone(), partitions);
-                delays.insert(key, GroupDelay::of(group, delay, delay > max_delay));
+                delays.insert(key, GroupDelay::of(&group, delay, delay > max_delay));
             }
             *all.delays.lock() = delays;
-            (kept, groups.iter().map(|group| group.partitions.len() as u32).sum::<u32>())
+            (kept, visited)
         });
         // The panic hook has reported a panic, and the next round begins anew.
         let (kept, partitions) = round.await.unwrap_or_default();
         known = kept;
         sleep(PERIOD.min(max_delay / 5).max(PAUSE_PER_PARTITION * partitions)).await;
     }
+}
+
+/// Keeps the partition with the oldest record, and among equals the one with the largest lag.
+fn slowest(mut known: HashMap<QueueId, Uncommitted>, group: &GroupRow) -> HashMap<QueueId, Uncommitted> {
+    let ranks = group.partitions.iter().filter_map(|row| {
+        Some((known.get(&QueueId(row.stream))?.0.first()?.at_ms, std::cmp::Reverse(row.lag), row.stream))
+    });
+    ranks.min().and_then(|(.., stream)| known.remove_entry(&QueueId(stream))).into_iter().collect()
 }
 
 /// Returns the longest delay of a group's partitions.

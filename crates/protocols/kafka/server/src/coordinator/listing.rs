@@ -1,14 +1,15 @@
 //! The consumer groups of this node as operators see them.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use posthouse_kafka::ErrorCode;
 use posthouse_kafka::groups::{Group, Partition, consumer};
+use posthouse_model::ids::QueueId;
 use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::consumer_groups::{
-    ConsumerGroups, GroupDelay, GroupRefusal, GroupRow, MemberRow, PartitionRow,
+    ConsumerGroups, Depth, GroupDelay, GroupRefusal, GroupRow, GroupRows, MemberRow, PartitionRow,
 };
 use posthouse_node::log::{Extent, Log};
 use posthouse_vhosts::connection::reply::Reply;
@@ -16,50 +17,95 @@ use posthouse_vhosts::vhost::VirtualHost;
 
 use super::{Coordinators, Streams};
 
-impl ConsumerGroups for Coordinators {
-    fn list(
-        &self,
-        vhosts: &[Arc<VirtualHost>],
-        is_wanted: &mut dyn FnMut(&str, &str) -> bool,
-    ) -> Vec<GroupRow> {
-        // The stream of each partition of the rows, in their order.
-        let (mut rows, mut logs) = (Vec::new(), Vec::new());
-        for vhost in vhosts {
-            let mut streams = Streams::new(&self.broker, vhost);
-            for coordinator in self.all_of(vhost) {
-                let names: Vec<_> = coordinator.look(|machines| {
-                    let listed = machines.groups.iter().filter(|(_, group)| group.is_listed());
-                    listed.map(|(name, _)| name.to_owned()).collect()
-                });
-                // Outside the lock, because a server may be asked for the permission.
-                for name in names.into_iter().filter(|name| is_wanted(vhost.name(), name)) {
-                    rows.extend(coordinator.run(|machines, _| {
-                        let group = machines.groups.get(&name).ok_or(ErrorCode::GroupIdNotFound)?;
-                        let (partitions, of_group): (_, Vec<_>) =
-                            partitions_of(group, &mut streams).into_iter().unzip();
-                        logs.extend(of_group);
-                        Ok(GroupRow { partitions, ..self.row(vhost, &name, group) })
-                    }));
+/// A batch of rows ends with the group that brings it to so many groups, members and partitions.
+const BATCH_ITEMS: usize = 4_096;
+
+/// Makes the rows of groups in batches, because all rows together take several times the memory of the groups.
+struct Batches {
+    all: Arc<Coordinators>,
+    depth: Depth,
+    names: std::vec::IntoIter<(Arc<VirtualHost>, Box<str>)>,
+    /// Streams whose leaders have not answered. Later batches do not wait for them again.
+    silent: HashSet<QueueId>,
+}
+
+impl Iterator for Batches {
+    type Item = Vec<GroupRow>;
+
+    fn next(&mut self) -> Option<Vec<GroupRow>> {
+        let (mut rows, mut logs, mut items) = (Vec::new(), HashMap::new(), 0);
+        let mut by_vhost = HashMap::new();
+        while items < BATCH_ITEMS
+            && let Some((vhost, name)) = self.names.next()
+        {
+            // A group that has moved or was deleted since the listing began is left out.
+            let Ok(coordinator) = self.all.of(&vhost, &name) else { continue };
+            let streams = by_vhost
+                .entry(vhost.name().clone())
+                .or_insert_with(|| Streams::new(&self.all.broker, &vhost));
+            rows.extend(coordinator.run(|machines, _| {
+                let group = machines.groups.get(&name).ok_or(ErrorCode::GroupIdNotFound)?;
+                let mut row = self.all.row(&vhost, &name, group);
+                if self.depth == Depth::Partitions {
+                    for (partition, log) in partitions_of(group, streams) {
+                        row.partitions.push(partition);
+                        logs.entry(log.id()).or_insert(log);
+                    }
                 }
-            }
+                items += 1 + row.members.len() + row.partitions.len();
+                Ok(row)
+            }));
         }
-        let distinct: HashMap<_, _> = logs.iter().map(|log| (log.id(), log)).collect();
-        let extents = self.block_on(Log::fetch_extents(distinct.into_values().cloned().collect()));
-        for (row, log) in rows.iter_mut().flat_map(|group| &mut group.partitions).zip(&logs) {
-            let Some(Extent { ends, last_committed }) = extents.get(&log.id()) else { continue };
+        self.add_ends(&mut rows, &logs);
+        let delays = self.all.delays.lock();
+        for row in &mut rows {
+            let Some(delay) = delays.get(&(row.vhost.clone(), row.name.clone())) else { continue };
+            (row.delay_seconds, row.is_behind) = (delay.delay_seconds, delay.is_behind);
+        }
+        Some(rows).filter(|rows| !rows.is_empty())
+    }
+}
+
+impl Batches {
+    /// Asks for the ends after the offsets were read, so that no lag is too small.
+    fn add_ends(&mut self, rows: &mut [GroupRow], logs: &HashMap<QueueId, Log>) {
+        let asked = logs.values().filter(|log| !self.silent.contains(&log.id())).cloned().collect();
+        let extents = self.all.block_on(Log::fetch_extents(asked));
+        self.silent.extend(logs.keys().filter(|id| !extents.contains_key(*id)));
+        for row in rows.iter_mut().flat_map(|group| &mut group.partitions) {
+            let id = QueueId(row.stream);
+            let Some((log, Extent { ends, last_committed })) = logs.get(&id).zip(extents.get(&id)) else {
+                continue;
+            };
             let (first, end) = (log.base() + ends.first, log.base() + ends.end);
             row.last_committed = last_committed.map(|last| log.base() + last);
             let next = row.offset.and_then(|offset| u64::try_from(offset).ok()).unwrap_or(0).max(first);
             (row.end_offset, row.lag) = (Some(end), Some(end.saturating_sub(next)));
         }
-        let delays = self.delays.lock();
-        for row in &mut rows {
-            let Some(delay) = delays.get(&(row.vhost.clone(), row.name.clone())) else { continue };
-            (row.delay_seconds, row.is_behind) = (delay.delay_seconds, delay.is_behind);
+    }
+}
+
+impl ConsumerGroups for Coordinators {
+    fn list(
+        &self,
+        vhosts: &[Arc<VirtualHost>],
+        depth: Depth,
+        is_wanted: &mut dyn FnMut(&str, &str) -> bool,
+    ) -> GroupRows {
+        let Some(all) = self.itself.upgrade() else { return Box::new(std::iter::empty()) };
+        let mut names: Vec<(Arc<VirtualHost>, Box<str>)> = Vec::new();
+        for vhost in vhosts {
+            for coordinator in self.all_of(vhost) {
+                coordinator.look(|machines| {
+                    let listed = machines.groups.iter().filter(|(_, group)| group.is_listed());
+                    names.extend(listed.map(|(name, _)| (vhost.clone(), name.into())));
+                });
+            }
         }
-        drop(delays);
-        rows.cold_sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
-        rows
+        // Outside the locks, because a server may be asked for the permission.
+        names.retain(|(vhost, name)| is_wanted(vhost.name(), name));
+        names.cold_sort_by(|a, b| (a.0.name(), &a.1).cmp(&(b.0.name(), &b.1)));
+        Box::new(Batches { all, depth, names: names.into_iter(), silent: HashSet::new() }.flatten())
     }
 
     fn await_coordinators(&self, vhosts: &[Arc<VirtualHost>], group: Option<&str>) -> bool {
@@ -70,7 +116,14 @@ impl ConsumerGroups for Coordinators {
     }
 
     fn behind(&self) -> Vec<GroupDelay> {
-        self.delays.lock().values().filter(|group| group.is_behind).cloned().collect()
+        let mut groups: Vec<_> =
+            self.delays.lock().values().filter(|group| group.is_behind).cloned().collect();
+        // With many partitions, the next measurement comes minutes after a deletion.
+        groups.retain(|GroupDelay { vhost, name, .. }| {
+            let coordinator = self.broker.vhost(vhost).ok().and_then(|vhost| self.of(&vhost, name).ok());
+            coordinator.is_some_and(|found| found.look(|machines| machines.groups.get(name).is_some()))
+        });
+        groups
     }
 
     fn delete(&self, vhost: &Arc<VirtualHost>, name: &str) -> Result<(), GroupRefusal> {
@@ -128,7 +181,7 @@ impl Coordinators {
 fn partitions_of(group: &Group, streams: &mut Streams) -> Vec<(PartitionRow, Log)> {
     let mut rows: BTreeMap<Partition, PartitionRow> = BTreeMap::new();
     for (partition, offset) in group.offsets.committed().filter(|(of, offset)| streams.applies(of, offset)) {
-        let row = rows.entry(partition.clone()).or_default();
+        let row = rows.entry(partition).or_default();
         (row.offset, row.committed_at) = (Some(offset.next), Some(offset.committed_at));
     }
     let mut assign = |id: &str, topic: &str, indexes: Vec<i32>| {

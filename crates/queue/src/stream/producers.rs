@@ -31,6 +31,15 @@ pub const PRODUCER_IDLE_MS: u64 = 24 * 60 * 60 * 1000;
 /// transactions are open.
 pub const PRODUCERS_MAX: usize = 100_000;
 
+/// About the memory that a stream takes for a producer with a few batches, in bytes.
+pub const PRODUCER_BYTES: usize = 160;
+
+/// How long a producer is kept when memory is short. Clients repeat a batch for up to five minutes by default.
+const REPEATING_MS: u64 = 15 * 60 * 1000;
+
+/// The same after the end of a transaction, whose batches are refused anyway. A former coordinator may yet begin it.
+const ENDED_MS: u64 = 60 * 1000;
+
 /// How many producers are displaced at once, because finding them takes a pass over all.
 const DISPLACED_PRODUCERS: usize = 1000;
 
@@ -90,6 +99,10 @@ pub(super) struct Known {
 }
 
 impl Known {
+    pub(super) fn has_expired(&self, now_ms: u64) -> bool {
+        !self.is_open && now_ms.saturating_sub(self.used_ms) > PRODUCER_IDLE_MS
+    }
+
     pub(super) fn read(value: &[u8]) -> Option<Self> {
         let (epoch, rest) = value.split_first_chunk()?;
         let (&is_open, rest) = rest.split_first()?;
@@ -181,6 +194,9 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     }
 
     pub(super) fn set_producer(&mut self, id: u64, known: Known, now_ms: u64) {
+        if self.table.producers >= PRODUCERS_MAX && self.table.get(&key_of(KIND_PRODUCER, id)).is_none() {
+            self.publishers.forgotten += self.displace_producers(DISPLACED_PRODUCERS, &|_| true) as u64;
+        }
         self.table.set(&key_of(KIND_PRODUCER, id), Known { used_ms: now_ms, ..known }.write());
     }
 
@@ -191,7 +207,6 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// Nothing is noted then.
     pub fn admit_batch(&mut self, of: Producer, count: u32, now_ms: u64) -> Result<Option<Seq>, Refusal> {
         let mut known = self.producer(of.id);
-        let lacks_room = self.table.producers >= PRODUCERS_MAX && known == Known::default();
         if of.epoch < known.epoch {
             return Err(Refusal::Fenced);
         }
@@ -210,9 +225,6 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         if breaks_in || of.is_transactional && !is_open {
             return Err(Refusal::OutsideTransaction);
         }
-        if lacks_room {
-            self.displace_producers();
-        }
         let first = self.next_number();
         if known.batches.len() >= BATCHES || known.batches.first() == Some(&StoredBatch::default()) {
             known.batches.remove(0);
@@ -225,31 +237,39 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         Ok(None)
     }
 
+    /// Returns how many producers the stream remembers.
+    pub fn producer_count(&self) -> usize {
+        self.table.producers
+    }
+
+    /// Forgets the producers beyond `count` of which no request can be under way, as the leader. Returns their number.
+    pub fn keep_producers(&mut self, count: usize, now_ms: u64) -> usize {
+        self.displace_producers(self.table.producers.saturating_sub(count), &|known| {
+            now_ms.saturating_sub(known.used_ms) >= if known.serial > 0 { ENDED_MS } else { REPEATING_MS }
+        })
+    }
+
     /// Deletes the longest idle producers as the leader, so that the other replicas and recovery follow.
     #[cold]
-    fn displace_producers(&mut self) {
+    fn displace_producers(&mut self, count: usize, may_go: &dyn Fn(&Known) -> bool) -> usize {
         let all = self.table.applied_from(KIND_PRODUCER, 0);
         let known = all.filter_map(|(id, value)| Some((id, Known::read(value)?)));
-        let mut idle: Vec<_> =
-            known.filter(|(_, known)| !known.is_open).map(|(id, known)| (known.used_ms, id)).collect();
-        if idle.len() > DISPLACED_PRODUCERS {
-            idle.select_nth_unstable(DISPLACED_PRODUCERS);
+        let idle = known.filter(|(_, known)| !known.is_open && may_go(known));
+        let mut idle: Vec<_> = idle.map(|(id, known)| (known.used_ms, id)).collect();
+        if idle.len() > count {
+            idle.select_nth_unstable(count);
         }
-        for (_, id) in idle.into_iter().take(DISPLACED_PRODUCERS) {
-            let key = key_of(KIND_PRODUCER, id);
-            // With an uncommitted change, the producer is active or already being deleted.
-            if !self.table.is_changing(&key) {
-                self.table.set(&key, Vec::new());
-                self.publishers.forgotten += 1;
-            }
-        }
+        idle.truncate(count);
+        // With an uncommitted change, the producer is active or already being deleted.
+        idle.retain(|(_, id)| !self.table.is_changing(&key_of(KIND_PRODUCER, *id)));
+        idle.iter().for_each(|(_, id)| self.table.set(&key_of(KIND_PRODUCER, *id), Vec::new()));
+        idle.len()
     }
 
     pub(super) fn forget_producers(&mut self, now_ms: u64) {
         let all = self.table.applied_from(KIND_PRODUCER, 0);
         let known = all.filter_map(|(id, value)| Some((id, Known::read(value)?)));
-        let idle = known
-            .filter(|(_, known)| !known.is_open && now_ms.saturating_sub(known.used_ms) > PRODUCER_IDLE_MS);
+        let idle = known.filter(|(_, known)| known.has_expired(now_ms));
         for id in idle.map(|(id, _)| id).collect::<Vec<_>>() {
             self.table.apply(&key_of(KIND_PRODUCER, id), &[]);
         }

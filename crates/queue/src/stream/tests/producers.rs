@@ -66,6 +66,19 @@ fn producer_beyond_the_limit_displaces_the_longest_idle_ones() {
 }
 
 #[test]
+fn transactional_producers_are_limited_too_and_short_memory_spares_recent_ones() {
+    let mut stream = Rig::new(UNLIMITED).stream;
+    let turn = |producer| Turn { producer, epoch: 0, serial: 1 };
+    (2..PRODUCERS_MAX as u64 + 2).for_each(|id| stream.end_transaction(turn(id), true, 0, &mut Vec::new()));
+    stream.begin_transaction(turn(0), 0).unwrap();
+    assert_eq!(stream.producer_count(), PRODUCERS_MAX - 999);
+    stream.admit_batch(producer(1, 0, 0), 1, 0).unwrap();
+    let rounds = [(0, 59_999), (10, 60_000), (0, 60_000), (0, 900_000)];
+    assert_eq!(rounds.map(|(count, now_ms)| stream.keep_producers(count, now_ms)), [0, 98_992, 8, 1]);
+    assert!(stream.producer(0).is_open);
+}
+
+#[test]
 fn late_requests_leave_the_next_transaction_alone() {
     let mut rig = Rig::new(UNLIMITED);
     let turn = |serial| Turn { producer: 1, epoch: 0, serial };

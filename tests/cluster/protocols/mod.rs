@@ -2,8 +2,10 @@
 
 mod amqp10;
 mod bridges;
+mod kafka_limits;
 mod kafka_listings;
 mod kafka_transactions;
+mod leftovers;
 mod mqtt;
 mod mqtt_any_node;
 mod stomp;

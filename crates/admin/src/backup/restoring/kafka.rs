@@ -30,9 +30,9 @@ impl Copied<'_> {
         for (image, node) in self.nodes.iter().enumerate() {
             for (position, Event { queue, change }) in &node.trace {
                 let Some(target) = self.plan.targets.get(&(image, *queue)) else { continue };
+                let is_early = Some(*position) <= node.cutoff;
                 match (change, tables.get_mut(&target.id)) {
                     (Change::Set(Note { key, value }), Some(table)) => {
-                        let is_early = Some(*position) <= node.cutoff;
                         let changes =
                             if is_early { &mut table.before_cutoff } else { &mut table.after_cutoff };
                         changes.push((key.clone(), value.clone()));
@@ -44,6 +44,7 @@ impl Copied<'_> {
                             transaction,
                             stream: first_id.unwrap_or(*queue).0,
                             first: run.first,
+                            is_early,
                         });
                         undoable.extend(node.may_undo().then_some((transaction, target.id, run)));
                     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use posthouse_auth::acls::{CLUSTER, ResourceType};
 use posthouse_kafka::header::Header;
+use posthouse_kafka::transactions::Hold;
 use posthouse_kafka::{WireError, Writer};
 use posthouse_model::errors::BrokerError;
 use posthouse_node::log::Denial;
@@ -67,6 +68,8 @@ pub(super) struct Context<'a> {
     pub(super) denials: Vec<(&'static str, Denial)>,
     /// What earlier calls of the handler have asked the coordinator of a transaction.
     pub(super) enlisting: &'a mut Enlisting,
+    /// The transactional id that the connection has named last.
+    pub(super) held_id: &'a mut Option<Hold>,
 }
 
 impl Context<'_> {

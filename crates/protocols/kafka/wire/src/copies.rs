@@ -3,6 +3,9 @@
 //! Each stream has a *mark*, a *cutoff* and an end. All marks are before all cutoffs, and those before all ends. A
 //! transaction counts if it was decided before its coordinator's cutoff: all its records and offsets are then before
 //! the ends. Any other has ended nowhere before a mark, so it can be undone.
+//!
+//! A coordinator may have forgotten a complete transaction before its mark. The transaction has then ended before all
+//! cutoffs, whereas that of a producer which is too new for the table ends after them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,6 +42,8 @@ pub struct EndedRecords {
     pub stream: u64,
     /// The offset of the first.
     pub first: u64,
+    /// Whether the transaction has ended before the cutoff of the partition.
+    pub is_early: bool,
 }
 
 /// For each producer, the serial up to which its transactions keep their outcomes. The later ones are aborted.
@@ -56,15 +61,21 @@ impl Kept {
         ended.iter().for_each(|it| {
             _ = told.entry(it.transaction).or_default().insert(it.stream.to_le_bytes().to_vec())
         });
+        let mut ended_early = Vec::from_iter(ended.iter().filter(|it| it.is_early).map(|it| it.transaction));
+        let mut known = BTreeSet::new();
         for table in tables {
             let (mut history, early) = (History::default(), table.entries.len() + table.before_cutoff.len());
             for (place, entry) in table.entries.iter().chain(table.changes()).enumerate() {
                 match history.follow(entry)? {
                     Some((id, Action::Proposes(offset))) => offsets.push((id, offset)),
-                    Some((id, Action::Ends)) => _ = told.entry(id).or_default().insert(entry.0.clone()),
+                    Some((id, Action::Ends)) => {
+                        told.entry(id).or_default().insert(entry.0.clone());
+                        ended_early.extend((place < early).then_some(id));
+                    }
                     _ if entry.1.is_empty() => {}
                     _ => {
                         for decided in Transactions::load(std::slice::from_ref(entry))?.decided() {
+                            known.insert(decided.0.producer);
                             match decided {
                                 (id, _) if place < early => kept.add(id),
                                 (id, Some(participants)) => _ = untold.insert(id, participants),
@@ -75,6 +86,7 @@ impl Kept {
                 }
             }
         }
+        ended_early.into_iter().filter(|id| !known.contains(&id.producer)).for_each(|id| kept.add(id));
         untold
             .iter_mut()
             .for_each(|(id, count)| *count = count.saturating_sub(told.get(id).map_or(0, BTreeSet::len)));
@@ -157,9 +169,23 @@ mod tests {
     }
 
     #[test]
+    fn transaction_of_a_forgotten_id_is_kept() {
+        let transaction = TransactionId { producer: 1, serial: 1 };
+        let late = decided(1, &[Participant::Stream("a".to_owned())]).1;
+        for (after_cutoff, is_early, expected) in
+            [(vec![], true, true), (vec![], false, false), (late, true, false)]
+        {
+            let table = CopiedTable { after_cutoff, ..CopiedTable::default() };
+            let ended = EndedRecords { transaction, stream: 7, first: 0, is_early };
+            assert_eq!(Kept::of(&[table], &[ended]).unwrap().has(transaction), expected);
+        }
+    }
+
+    #[test]
     fn late_transaction_is_kept_if_a_kept_one_has_consumed_it_and_all_its_parts_are_there() {
         let late = TransactionId { producer: 1, serial: 1 };
-        let ended = [7, 8].map(|stream| EndedRecords { transaction: late, stream, first: 5 });
+        let ended =
+            [7, 8].map(|stream| EndedRecords { transaction: late, stream, first: 5, is_early: false });
         for (next, parts, expected) in [(6, 2, true), (5, 2, false), (6, 1, false)] {
             let (_, after_cutoff) = decided(1, &["a", "b"].map(|name| Participant::Stream(name.to_owned())));
             let (reader, mut before_cutoff) = decided(2, &[Participant::Group("g".to_owned())]);

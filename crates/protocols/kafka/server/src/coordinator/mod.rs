@@ -6,6 +6,7 @@
 mod catalog;
 mod coverage;
 mod delays;
+mod limits;
 mod listing;
 mod orphans;
 mod participants;
@@ -27,6 +28,7 @@ use posthouse_node::broker::consumer_groups::{ConsumerGroups, GroupDelay};
 use posthouse_node::broker::coordinators::{coordinator_stream_of, coordinator_streams};
 use posthouse_node::log::{Log, Partitions};
 use posthouse_node::session::client::Client;
+use posthouse_vhosts::clock::is_trusted;
 use posthouse_vhosts::vhost::VirtualHost;
 use posthouse_vhosts::vhost::departures::Departure;
 use posthouse_vhosts::vhost::partitions::partition_name;
@@ -44,6 +46,8 @@ const TICK: Duration = Duration::from_millis(250);
 /// How many ticks apart this node looks for streams that it has begun to lead. Their transactions may need an end
 /// before any client asks.
 const TICKS_PER_SEARCH: u64 = 4;
+/// How many ticks apart the producers in partitions are counted.
+const TICKS_PER_COUNT: u64 = 20;
 /// How long a request waits for other nodes or the disk. The client then gets an error on which it tries again.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -134,6 +138,9 @@ impl Coordinators {
     fn tick(&self, number: u64) {
         if number.is_multiple_of(TICKS_PER_SEARCH) {
             self.broker.vhosts().list().iter().for_each(|vhost| drop(self.all_of(vhost)));
+        }
+        if number.is_multiple_of(TICKS_PER_COUNT) && is_trusted() {
+            self.broker.vhosts().list().iter().for_each(|vhost| limits::limit_producers(&self.broker, vhost));
         }
         self.expire_promises();
         let mut running = Vec::new();

@@ -1,6 +1,7 @@
 //! The groups and transactional ids of one stream, for as long as this node leads it without a break.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use posthouse_kafka::ErrorCode;
@@ -11,7 +12,7 @@ use posthouse_model::lasting;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
 use posthouse_node::log::Log;
-use posthouse_vhosts::clock::{now_ms, uptime_ms};
+use posthouse_vhosts::clock::{is_trusted, now_ms, uptime_ms};
 use posthouse_vhosts::connection::reply::Reply;
 use posthouse_vhosts::vhost::VirtualHost;
 use tokio::runtime::Handle;
@@ -19,10 +20,13 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
 use super::catalog::KnownTopics;
+use super::limits::Charges;
 use super::{Coordinators, Streams, WAIT_TIMEOUT, participants};
 
 /// How often offsets are checked for their expiry, and for the deletion of their topics.
 const SWEEP_INTERVAL_MS: u64 = 60_000;
+/// A smaller difference from the time of day is not taken for a setting of the clock.
+const CLOCK_STEP_MS: u64 = 1_000;
 
 /// The state of a coordinator.
 pub(crate) struct Machines {
@@ -31,8 +35,9 @@ pub(crate) struct Machines {
     /// Joins and syncs that wait for other members.
     waiting: HashMap<Ticket, oneshot::Sender<Result<Grant, ErrorCode>>>,
     last_ticket: Ticket,
-    next_sweep: u64,
-    has_resigned: bool,
+    last_sweep: u64,
+    /// None once the coordinator has resigned.
+    charges: Option<Charges>,
 }
 
 /// The coordinator of the names that belong to one stream.
@@ -43,8 +48,10 @@ pub(crate) struct Coordinator {
     runtime: Handle,
     log: Log,
     reign: u64,
-    /// The time of day at an uptime of zero. Setting the clock must not end sessions.
-    clock_base_ms: u64,
+    /// The time of day at an uptime of zero. It changes under the lock of the machines.
+    clock_base_ms: AtomicU64,
+    /// The uptime at which the table was loaded.
+    loaded_ms: u64,
     /// Taken before the log's staging lock, so that changes are stored in the order in which they are made.
     machines: Mutex<Machines>,
     /// Never locked together with the machines.
@@ -61,13 +68,18 @@ impl Coordinator {
         entries: &[Entry],
     ) -> Result<Arc<Self>, TableError> {
         let now = now_ms();
+        let (groups, transactions) = (Groups::load(entries, now)?, Transactions::load(entries)?);
+        let mut charges = Charges::new(vhost, log.name());
+        charges.report(&groups, &transactions);
+        // It fails only when the reign has ended.
+        let _ = log.look(|stream| stream.count_table_elsewhere());
         let machines = Machines {
-            groups: Groups::load(entries, now)?,
-            transactions: Transactions::load(entries)?,
+            groups,
+            transactions,
             waiting: HashMap::new(),
             last_ticket: 0,
-            next_sweep: now + SWEEP_INTERVAL_MS,
-            has_resigned: false,
+            last_sweep: now,
+            charges: Some(charges),
         };
         Ok(Arc::new(Self {
             all: all.itself.clone(),
@@ -76,7 +88,8 @@ impl Coordinator {
             runtime: all.runtime.clone(),
             log,
             reign,
-            clock_base_ms: now.saturating_sub(uptime_ms()),
+            clock_base_ms: now_ms().saturating_sub(uptime_ms()).into(),
+            loaded_ms: uptime_ms(),
             machines: Mutex::new(machines),
             topics: Mutex::default(),
             completed: Notify::new(),
@@ -89,16 +102,30 @@ impl Coordinator {
         self: &Arc<Self>,
         call: impl FnOnce(&mut Machines, u64) -> Result<T, ErrorCode>,
     ) -> Result<T, ErrorCode> {
-        let mut machines = self.machines.lock();
-        if machines.has_resigned || !self.leads() {
-            return Err(ErrorCode::NotCoordinator);
-        }
-        let outcome = call(&mut machines, self.now_ms());
-        self.carry_out(&mut machines);
+        let machines = &mut *self.machines.lock();
+        let charges = machines.charges.as_mut().filter(|_| self.leads()).ok_or(ErrorCode::NotCoordinator)?;
+        charges.limit(&mut machines.groups, &mut machines.transactions);
+        self.follow_clock(machines);
+        let outcome = call(machines, self.now_ms());
+        self.carry_out(machines);
         outcome
     }
 
+    /// Ids and offsets age by the time of day, but setting the clock must not end sessions and transactions.
+    fn follow_clock(&self, machines: &mut Machines) {
+        let base_ms = now_ms().saturating_sub(uptime_ms());
+        let step_ms = base_ms as i64 - self.clock_base_ms.load(Ordering::Relaxed) as i64;
+        if step_ms.unsigned_abs() >= CLOCK_STEP_MS {
+            self.clock_base_ms.store(base_ms, Ordering::Relaxed);
+            machines.groups.shift_timeouts(step_ms);
+            machines.transactions.shift_timeouts(step_ms, self.now_ms());
+        }
+    }
+
     fn carry_out(self: &Arc<Self>, machines: &mut Machines) {
+        if let Some(charges) = &mut machines.charges {
+            charges.settle(&mut machines.groups, &mut machines.transactions);
+        }
         let Effects { mut changes, answers } = machines.groups.take_effects();
         changes.append(&mut machines.transactions.take_changes());
         if !changes.is_empty() {
@@ -126,7 +153,7 @@ impl Coordinator {
 
     /// The time by which the state machines run, in milliseconds.
     pub(crate) fn now_ms(&self) -> u64 {
-        self.clock_base_ms + uptime_ms()
+        self.clock_base_ms.load(Ordering::Relaxed) + uptime_ms()
     }
 
     /// Waits until all changes so far are safe from crashes and failovers.
@@ -165,12 +192,17 @@ impl Coordinator {
         // A coordinator that has resigned has nothing to do.
         let _ = self.run(|machines, now| {
             machines.groups.expire_members(now);
+            if !is_trusted() {
+                return Ok(());
+            }
             machines.transactions.expire(now);
-            if now >= machines.next_sweep {
-                machines.next_sweep = now + SWEEP_INTERVAL_MS;
+            if now.abs_diff(machines.last_sweep) >= SWEEP_INTERVAL_MS {
+                machines.last_sweep = now;
+                // A new coordinator may not have adopted a new topic yet.
+                let knows_topics = uptime_ms() >= self.loaded_ms + SWEEP_INTERVAL_MS / 2;
                 let mut streams = Streams::new(&self.broker, &self.vhost);
                 machines.groups.expire_offsets(now, retention_ms, |partition, offset| {
-                    !streams.applies(partition, offset)
+                    knows_topics && !streams.applies(partition, offset)
                 });
             }
             Ok(())
@@ -178,13 +210,13 @@ impl Coordinator {
     }
 
     pub(crate) fn is_current(&self) -> bool {
-        !self.machines.lock().has_resigned && self.leads()
+        self.machines.lock().charges.is_some() && self.leads()
     }
 
     /// Sends all who wait to look for the next coordinator.
     pub(super) fn resign(&self) {
         let mut machines = self.machines.lock();
-        machines.has_resigned = true;
+        machines.charges = None;
         machines.waiting.clear();
         self.completed.notify_waiters();
     }

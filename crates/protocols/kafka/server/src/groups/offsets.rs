@@ -219,11 +219,11 @@ fn fetch(
     let read = |Group { offsets, .. }: &Group| -> Vec<Fetched> {
         let of = |partition: &Partition| match needs_stable && offsets.is_unstable(partition) {
             true => (partition.clone(), Err(ErrorCode::UnstableOffsetCommit)),
-            false => (partition.clone(), Ok(offsets.get(partition).cloned())),
+            false => (partition.clone(), Ok(offsets.get(partition))),
         };
         match question {
             Some(partitions) => partitions.iter().map(of).collect(),
-            None => offsets.committed().map(|(partition, _)| of(partition)).collect(),
+            None => offsets.committed().map(|(partition, _)| of(&partition)).collect(),
         }
     };
     let fetched = found.clone().and_then(|coordinator| {

@@ -29,6 +29,13 @@ impl Context<'_> {
         Ok(self.may_transact(name)?.and_then(|()| self.kafka.coordinators.of(&self.client.vhost, name)))
     }
 
+    /// Keeps a transactional id from being forgotten until the connection ends or goes on with another id.
+    fn hold(&mut self, found: &Found, name: &str) {
+        if let Ok(coordinator) = found {
+            *self.held_id = coordinator.look(|machines| machines.transactions.hold(name));
+        }
+    }
+
     fn may_transact(&mut self, name: &str) -> Result<Result<(), ErrorCode>, Halt> {
         let is_allowed = self.may(Operation::Transact, name)?;
         Ok(is_allowed.then_some(()).ok_or(ErrorCode::TransactionalIdAuthorizationFailed))
@@ -66,6 +73,7 @@ pub(super) fn init_producer_id(context: &mut Context<'_>, request: &mut Reader<'
             i64::from(timeout_ms) > context.kafka.settings.max_transaction_timeout.as_millis() as i64;
         let found = if is_too_long { found.and(Err(ErrorCode::InvalidTransactionTimeout)) } else { found };
         let begun = init(&found, name, terms);
+        context.hold(&found, name);
         if matches!(begun, Ok(_) | Err(ErrorCode::ConcurrentTransactions)) {
             context.client.audit("init_transactions", name);
         }
@@ -204,6 +212,7 @@ pub(super) fn txn_offset_commit(context: &mut Context<'_>, request: &mut Reader<
 pub(super) fn end_txn(context: &mut Context<'_>, request: &mut Reader<'_>) -> Answer {
     let (name, producer, is_commit) = (request.string()?, read_producer(request)?, request.bool()?);
     let (found, name) = (context.transaction_coordinator(name)?, name.to_owned());
+    context.hold(&found, &name);
     let ends_epoch = request.version() >= 5;
     let ended = async move {
         let coordinator = found?;

@@ -8,6 +8,10 @@ use crate::ErrorCode;
 
 /// How long a group is listed that has neither members nor offsets.
 const ABANDONED_AFTER_MS: u64 = 600_000;
+/// The memory of a group without members and offsets, here and in the table, beside its name.
+const GROUP_BYTES: usize = 704;
+/// The memory of the first nodes of the maps that a group with members has.
+const MAPS_BYTES: usize = 2_048;
 
 /// A consumer group.
 #[derive(Debug, Default)]
@@ -22,12 +26,14 @@ pub struct Group {
     pub settings: Settings,
     /// Its share of the coordinator's bytes.
     pub(super) bytes: usize,
+    /// Its share of the coordinator's memory.
+    pub(super) memory_bytes: usize,
 }
 
 impl Group {
     /// Whether clients see it. Otherwise it only remembers settings, transactions, or ids of future members.
     pub fn is_listed(&self) -> bool {
-        !self.protocol_type().is_empty() || self.offsets.committed().next().is_some()
+        !self.protocol_type().is_empty() || !self.offsets.committed.is_empty()
     }
 
     /// Kafka's name for its protocol.
@@ -91,6 +97,28 @@ impl Group {
     pub(super) fn is_unused(&self) -> bool {
         let has_no_members = self.modern.is_none() && self.membership.is_unused();
         has_no_members && self.offsets.is_unused() && self.settings == Settings::default()
+    }
+
+    /// Updates its shares.
+    pub(super) fn measure(&mut self, name: &str) {
+        // A map that has lost its last entry still has a node.
+        let Membership { members, invited, .. } = &mut self.membership;
+        if members.is_empty() && invited.is_empty() {
+            (*members, *invited) = Default::default();
+        }
+        let maps = if self.modern.is_some() { 2 } else { usize::from(!members.is_empty()) };
+        self.bytes = self.weigh(name);
+        let twice = name.len() + self.bytes - OVERHEAD_BYTES - self.offsets.bytes(name);
+        self.memory_bytes = GROUP_BYTES + maps * MAPS_BYTES + 2 * twice + self.offsets.memory_bytes(name);
+    }
+
+    pub(super) fn shift_timeouts(&mut self, by_ms: i64) {
+        let Membership { members, invited, phase_deadline, .. } = &mut self.membership;
+        let classic = members.values_mut().map(|member| &mut member.deadline).chain(invited.values_mut());
+        let modern = self.modern.iter_mut().flat_map(|modern| modern.timers());
+        for time in classic.chain([phase_deadline]).chain(modern) {
+            *time = time.saturating_add_signed(by_ms);
+        }
     }
 
     pub(super) fn weigh(&self, name: &str) -> usize {

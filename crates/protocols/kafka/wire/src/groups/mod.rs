@@ -4,7 +4,7 @@
 //! rebalancing need no difference. In a [`modern`] group the coordinator computes them.
 //!
 //! After each call the caller takes the [`Effects`], stores their changes, and gives no answer before those are safe.
-//! Times are milliseconds since the Unix epoch, and must not go back.
+//! Times are milliseconds since the Unix epoch. When the clock is set, the caller [says so](Groups::shift_timeouts).
 
 pub mod consumer;
 mod group;
@@ -12,6 +12,7 @@ pub(crate) mod history;
 mod joining;
 mod membership;
 pub mod modern;
+mod offset_map;
 mod offsets;
 mod settings;
 #[cfg(test)]
@@ -41,9 +42,11 @@ pub const MAX_MEMBERS: usize = 1_000;
 pub const MAX_MEMBER_BYTES: usize = 500_000;
 /// The most bytes of an offset's metadata.
 pub const MAX_METADATA_BYTES: usize = 4_096;
-/// The most bytes of members and offsets in one coordinator.
+/// The bytes of members and offsets from which one coordinator refuses new groups, whatever memory there is.
 pub const MAX_BYTES: usize = 48 << 20;
 
+/// The most bytes by which existing groups may exceed [`MAX_BYTES`].
+const MAX_HEADROOM_BYTES: usize = 4 << 20;
 /// The bytes that a group, a member or an offset counts for beside its texts.
 const OVERHEAD_BYTES: usize = 128;
 
@@ -70,7 +73,7 @@ struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// Refuses growth beyond [`MAX_BYTES`].
+    /// Refuses growth beyond the [limit](Groups::limit).
     fn reserve(&mut self, bytes: usize) -> Result<(), ErrorCode> {
         self.room = self.room.checked_sub(bytes).ok_or(ErrorCode::PolicyViolation)?;
         Ok(())
@@ -82,6 +85,10 @@ impl Step<'_> {
 pub struct Groups {
     by_name: BTreeMap<String, Group>,
     bytes: usize,
+    memory_bytes: usize,
+    /// Up to how many `bytes` new groups may grow, and existing ones. By default that is [`MAX_BYTES`].
+    ceilings: Option<(usize, usize)>,
+    has_refused: bool,
     /// No timeout ends before this.
     next_deadline: u64,
     effects: Effects,
@@ -91,6 +98,44 @@ impl Groups {
     /// Takes what the calls so far leave to be done.
     pub fn take_effects(&mut self) -> Effects {
         std::mem::take(&mut self.effects)
+    }
+
+    /// Lets the groups take about `room` more bytes of memory. Existing groups may grow by `headroom` beyond that, so
+    /// that their members can still join and commit.
+    pub fn limit(&mut self, room: usize, headroom: usize) {
+        // Groups take up to twice the memory that they count for.
+        let room = (room / 2).min(MAX_BYTES.saturating_sub(self.bytes));
+        let of_existing = match self.ceilings {
+            Some((_, reached)) if room == 0 => reached,
+            _ => (self.bytes + room + headroom).min(MAX_BYTES + MAX_HEADROOM_BYTES),
+        };
+        self.ceilings = Some((self.bytes + room, of_existing));
+    }
+
+    /// Returns whether the limit has refused a request since the last call.
+    pub fn take_refusal(&mut self) -> bool {
+        std::mem::take(&mut self.has_refused)
+    }
+
+    /// How many groups there are, including those that are not listed.
+    pub fn count(&self) -> usize {
+        self.by_name.len()
+    }
+
+    /// What the groups count for in [`MAX_BYTES`].
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The bytes of memory that the groups take here and in the table.
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    /// Follows a clock that was set: sessions and rebalances keep the time that they had left.
+    pub fn shift_timeouts(&mut self, by_ms: i64) {
+        self.by_name.values_mut().for_each(|group| group.shift_timeouts(by_ms));
+        self.next_deadline = 0;
     }
 
     /// The group of that name.
@@ -341,17 +386,22 @@ impl Groups {
         }
         let (name, mut group) =
             self.by_name.remove_entry(name).unwrap_or_else(|| (name.to_owned(), Group::default()));
-        let (room, changes) = (MAX_BYTES.saturating_sub(self.bytes), self.effects.changes.len());
+        let (of_new, of_existing) = self.ceilings.unwrap_or((MAX_BYTES, MAX_BYTES));
+        let ceiling = if group.is_unused() { of_new } else { of_existing };
+        let (room, changes) = (ceiling.saturating_sub(self.bytes), self.effects.changes.len());
         let mut step = Step { group: &name, now, settings: group.settings, room, effects: &mut self.effects };
         let outcome = change(&mut group, &mut step);
         group.downgrade_if(ModernGroup::is_ready_to_downgrade, &mut step);
+        self.has_refused |= matches!(outcome, Err(ErrorCode::PolicyViolation));
         self.bytes -= group.bytes;
+        self.memory_bytes -= group.memory_bytes;
         if !group.is_unused() {
             // A modern group changes its weight only when it reserves or stores, which most heartbeats do not.
             if group.modern.is_none() || step.room != room || step.effects.changes.len() > changes {
-                group.bytes = group.weigh(&name);
+                group.measure(&name);
             }
             self.bytes += group.bytes;
+            self.memory_bytes += group.memory_bytes;
             self.next_deadline = self.next_deadline.min(group.next_deadline());
             self.by_name.insert(name, group);
         }

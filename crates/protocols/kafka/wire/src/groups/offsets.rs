@@ -2,12 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use super::offset_map::OffsetMap;
 use super::{OVERHEAD_BYTES, Step, stored};
 use crate::ErrorCode;
 use crate::transactions::{Producer, Transaction};
 
 /// How long an ended transaction is remembered, so that late requests of its coordinator are recognized.
 const ENDED_RETENTION_MS: u64 = 3_600_000;
+/// From so many producers on, a new one displaces the producer whose transaction has ended first.
+const MAX_PRODUCERS: usize = 2_000;
+/// The memory of a [`Participation`] here and in the table, beside the group's name.
+const PARTICIPATION_BYTES: usize = 224;
 
 /// A partition of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,31 +46,31 @@ pub(super) struct Participation {
     pub(super) transaction: Transaction,
     /// None while it is open.
     pub(super) ended_at: Option<u64>,
-    pub(super) offsets: BTreeMap<Partition, Offset>,
+    pub(super) offsets: OffsetMap,
 }
 
 /// The offsets of a group.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Offsets {
-    pub(super) committed: BTreeMap<Partition, Offset>,
+    pub(super) committed: OffsetMap,
     /// By producer id.
     pub(super) transactions: BTreeMap<u64, Participation>,
 }
 
 impl Offsets {
     /// The committed offset in a partition.
-    pub fn get(&self, partition: &Partition) -> Option<&Offset> {
+    pub fn get(&self, partition: &Partition) -> Option<Offset> {
         self.committed.get(partition)
     }
 
     /// All committed offsets, in the order of their partitions.
-    pub fn committed(&self) -> impl Iterator<Item = (&Partition, &Offset)> {
+    pub fn committed(&self) -> impl Iterator<Item = (Partition, Offset)> {
         self.committed.iter()
     }
 
     /// Whether an open transaction may still change the offset in a partition.
     pub fn is_unstable(&self, partition: &Partition) -> bool {
-        self.transactions.values().any(|open| open.offsets.contains_key(partition))
+        self.transactions.values().any(|open| open.offsets.get(partition).is_some())
     }
 
     pub(super) fn is_unused(&self) -> bool {
@@ -82,9 +87,14 @@ impl Offsets {
     }
 
     pub(super) fn bytes(&self, group: &str) -> usize {
-        let all = self.committed.iter().chain(self.transactions.values().flat_map(|open| &open.offsets));
-        let offsets: usize = all.map(|(partition, offset)| weigh(group, partition, offset)).sum();
-        offsets + self.transactions.len() * (OVERHEAD_BYTES + group.len())
+        let transactions =
+            self.transactions.values().map(|it| OVERHEAD_BYTES + group.len() + it.offsets.bytes(group));
+        self.committed.bytes(group) + transactions.sum::<usize>()
+    }
+
+    pub(super) fn memory_bytes(&self, group: &str) -> usize {
+        let of = |it: &Participation| PARTICIPATION_BYTES + group.len() + it.offsets.memory_bytes(group);
+        self.committed.memory_bytes(group) + self.transactions.values().map(of).sum::<usize>()
     }
 
     pub(super) fn commit(
@@ -107,7 +117,7 @@ impl Offsets {
             },
         };
         let growth = offsets.iter().map(|(partition, offset)| {
-            let before = target.get(partition).map_or(0, |known| weigh(step.group, partition, known));
+            let before = target.get(partition).map_or(0, |known| weigh(step.group, partition, &known));
             weigh(step.group, partition, offset).saturating_sub(before)
         });
         step.reserve(growth.sum())?;
@@ -139,7 +149,7 @@ impl Offsets {
                 return Err(ErrorCode::ProducerFenced);
             }
             Some(_) => {}
-            None => step.reserve(OVERHEAD_BYTES + step.group.len())?,
+            None => self.make_room_for_producer(step)?,
         }
         self.replace(transaction, None, step);
         Ok(())
@@ -148,48 +158,57 @@ impl Offsets {
     pub(super) fn end(&mut self, transaction: Transaction, is_commit: bool, step: &mut Step<'_>) {
         let known = self.transactions.get(&transaction.producer.id).map(|known| known.transaction.serial);
         // A transaction that a full coordinator has refused must not take room by its end.
-        let is_refused = known.is_none() && step.reserve(OVERHEAD_BYTES + step.group.len()).is_err();
+        let is_refused = known.is_none() && self.make_room_for_producer(step).is_err();
         if is_refused || known > Some(transaction.serial) {
             return;
         }
         let offsets = self.replace(transaction, Some(step.now), step);
-        for (partition, offset) in
-            offsets.into_iter().filter(|_| is_commit && known == Some(transaction.serial))
-        {
+        for (partition, offset) in offsets.iter().filter(|_| is_commit && known == Some(transaction.serial)) {
             // Even if it is replaced at once: a backup may have this transaction, and lack the later offset.
             stored::put_offset(step, None, &partition, Some(&offset));
             match self.committed.get(&partition).filter(|known| known.committed_at > offset.committed_at) {
-                Some(later) => stored::put_offset(step, None, &partition, Some(later)),
-                None => _ = self.committed.insert(partition, offset),
+                Some(later) => stored::put_offset(step, None, &partition, Some(&later)),
+                None => self.committed.insert(partition, offset),
             }
         }
     }
 
+    fn make_room_for_producer(&mut self, step: &mut Step<'_>) -> Result<(), ErrorCode> {
+        // Ended transactions must not take the room that members and offsets need.
+        let is_crowded = self.transactions.len() >= MAX_PRODUCERS.min(step.room / (8 * OVERHEAD_BYTES));
+        let ended = self.transactions.iter().filter_map(|(id, known)| Some((known.ended_at?, *id)));
+        let Some((_, id)) = ended.take_while(|_| is_crowded).min() else {
+            return step.reserve(OVERHEAD_BYTES + step.group.len());
+        };
+        self.transactions.remove(&id);
+        stored::put_participation(step, id, None);
+        Ok(())
+    }
+
     /// Makes a transaction the latest of its producer. Returns the offsets that were waiting.
-    fn replace(
-        &mut self,
-        transaction: Transaction,
-        ended_at: Option<u64>,
-        step: &mut Step<'_>,
-    ) -> BTreeMap<Partition, Offset> {
+    fn replace(&mut self, transaction: Transaction, ended_at: Option<u64>, step: &mut Step<'_>) -> OffsetMap {
         let (id, latest) =
-            (transaction.producer.id, Participation { transaction, ended_at, offsets: BTreeMap::new() });
+            (transaction.producer.id, Participation { transaction, ended_at, offsets: OffsetMap::default() });
         stored::put_participation(step, id, Some(&latest));
         let offsets = self.transactions.insert(id, latest).map(|former| former.offsets).unwrap_or_default();
-        offsets.keys().for_each(|partition| stored::put_offset(step, Some(id), partition, None));
+        offsets.iter().for_each(|(partition, _)| stored::put_offset(step, Some(id), &partition, None));
         offsets
     }
 
     pub(super) fn remove(&mut self, partition: &Partition, step: &mut Step<'_>) {
-        if self.committed.remove(partition).is_some() {
+        if self.committed.remove(partition) {
             stored::put_offset(step, None, partition, None);
         }
     }
 
     pub(super) fn retain(&mut self, step: &mut Step<'_>, mut stays: impl FnMut(&Partition, &Offset) -> bool) {
-        for (partition, _) in self.committed.extract_if(.., |partition, offset| !stays(partition, offset)) {
-            stored::put_offset(step, None, &partition, None);
-        }
+        self.committed.retain(|partition, offset| {
+            let stays = stays(partition, offset);
+            if !stays {
+                stored::put_offset(step, None, partition, None);
+            }
+            stays
+        });
     }
 
     pub(super) fn forget_ended_transactions(&mut self, step: &mut Step<'_>) {

@@ -15,9 +15,8 @@
 //! Members are stored when a rebalance ends. A new coordinator continues with the last generation that had assignments,
 //! and members that were in a later one join again. `modern/stored.rs` draws the entries of modern groups.
 
-use std::collections::BTreeMap;
-
 use super::membership::{Member, Membership, Protocol, State};
+use super::offset_map::OffsetMap;
 use super::offsets::{Offset, Participation, Partition};
 use super::{Group, Groups, Settings, Step};
 use crate::table::{self, Entry, Fields, TableError};
@@ -47,7 +46,8 @@ impl Groups {
         for (name, group) in &mut groups.by_name {
             group.membership.resume(now);
             group.modern.iter_mut().for_each(|modern| modern.resume(group.settings, now));
-            group.bytes = group.weigh(name);
+            group.measure(name);
+            groups.memory_bytes += group.memory_bytes;
             groups.bytes += group.bytes;
         }
         Ok(groups)
@@ -76,11 +76,11 @@ impl Group {
                 membership.stored_members.push(id.clone());
                 membership.members.insert(id, member);
             }
-            OFFSET => _ = offsets.committed.insert(read_partition(&mut key)?, read_offset(&mut value)?),
+            OFFSET => offsets.committed.insert(read_partition(&mut key)?, read_offset(&mut value)?),
             PARTICIPATION => {
                 let producer = Producer { id: key.i64()? as u64, epoch: value.i16()? as u16 };
                 let transaction = Transaction { producer, serial: value.i64()? as u64 };
-                let (ended_at, pending) = (read_time(&mut value)?, BTreeMap::new());
+                let (ended_at, pending) = (read_time(&mut value)?, OffsetMap::default());
                 offsets
                     .transactions
                     .insert(producer.id, Participation { transaction, ended_at, offsets: pending });

@@ -249,6 +249,34 @@ fn limits_refuse_growth_and_nothing_else() {
 }
 
 #[test]
+fn existing_group_goes_on_within_its_headroom_while_new_ones_are_refused() {
+    let mut scene = Scene::default();
+    scene.commit((Caller::OUTSIDER, None), "t", 0);
+    for id in 1..1_000 {
+        scene.groups.limit(0, 10_000);
+        let open = Transaction { producer: Producer { id, epoch: 0 }, serial: 1 };
+        assert_eq!(scene.groups.begin_transaction("new", open, id), Err(ErrorCode::PolicyViolation));
+        scene.groups.begin_transaction("g", open, id).unwrap();
+        assert_eq!(scene.commit((Caller::OUTSIDER, Some(open.producer)), "t", id as i64), ErrorCode::None);
+        scene.groups.end_transaction("g", open, true, id);
+    }
+    assert!(only(scene.join(newcomer("a"))).is_ok());
+    assert_eq!((scene.offset("t"), scene.groups.count()), (Some(999), 1));
+    let protocols = vec![Protocol { name: "range".to_owned(), metadata: vec![0; 9_500] }];
+    assert_eq!(only(scene.join(Join { protocols, ..newcomer("b") })), Err(ErrorCode::PolicyViolation));
+}
+
+#[test]
+fn sessions_keep_their_time_when_the_clock_is_set() {
+    let mut scene = Scene::of_two(|join| join);
+    scene.groups.shift_timeouts(1 << 40);
+    for (after_ms, members) in [(SESSION_MS - 1, 2), (SESSION_MS, 0)] {
+        scene.groups.expire_members((1 << 40) + after_ms);
+        assert_eq!(scene.groups.get("g").unwrap().membership.members().len(), members);
+    }
+}
+
+#[test]
 fn offsets_expire_unless_a_member_uses_them() {
     let mut scene = Scene::of_two(|join| join);
     for topic in ["t", "unused"] {

@@ -4,13 +4,16 @@
 //! transaction at a participant, or tell participants of a [`Decision`]. So whoever continues with the table knows all
 //! participants, and decides as its predecessor did. Times are milliseconds since the Unix epoch.
 
+mod forgetting;
 mod status;
 mod stored;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+pub use forgetting::Hold;
 pub use status::{STATES, Status};
 pub(crate) use stored::KIND;
 
@@ -22,13 +25,18 @@ use crate::table::{Entry, is_valid_name};
 pub const TIMEOUTS_MS: std::ops::RangeInclusive<i32> = 1..=86_400_000;
 /// The most partitions and groups of a transaction.
 pub const MAX_PARTICIPANTS: usize = 2_000;
-/// The most bytes of transactional ids and their participants in one coordinator.
-pub const MAX_BYTES: usize = 16 << 20;
+/// The most memory for the unfinished transactions of one coordinator, in bytes.
+pub const MAX_OPEN_BYTES: usize = 32 << 20;
 /// How long an unused transactional id is remembered.
 pub const RETENTION_MS: u64 = 7 * 24 * 3_600_000;
 
-/// The bytes that an id or a participant counts for beside its name.
-const OVERHEAD_BYTES: usize = 64;
+/// Unused ids expire together at multiples of this time, because finding them takes a pass over all.
+const EXPIRY_STEP_MS: u64 = 60_000;
+/// The memory of an id here and in the table, beside its name.
+const ID_BYTES: usize = 400;
+/// The same for a set of participants, and for each participant.
+const SET_BYTES: usize = 320;
+const PARTICIPANT_BYTES: usize = 64;
 /// No producer gets this epoch, so that there is always one to fence it with.
 const LAST_EPOCH: u16 = i16::MAX as u16;
 
@@ -62,7 +70,7 @@ pub enum Participant {
 impl Participant {
     fn bytes(&self) -> usize {
         let (Self::Stream(name) | Self::Group(name)) = self;
-        OVERHEAD_BYTES + name.len()
+        PARTICIPANT_BYTES + 2 * name.len()
     }
 }
 
@@ -108,18 +116,27 @@ struct Registration {
     /// When the latest transaction began, if that is known.
     began: Option<u64>,
     participants: BTreeSet<Participant>,
+    /// Whether the id has had more than one transaction.
+    is_reused: bool,
 }
 
 impl Registration {
     fn bytes(&self, name: &str) -> usize {
-        OVERHEAD_BYTES + name.len() + self.participants.iter().map(Participant::bytes).sum::<usize>()
+        let participants: usize = self.participants.iter().map(Participant::bytes).sum();
+        ID_BYTES + 2 * name.len() + if participants > 0 { SET_BYTES + participants } else { 0 }
+    }
+
+    fn is_open(&self) -> bool {
+        matches!(self.phase, Phase::Ongoing | Phase::Decided { .. })
     }
 
     fn deadline(&self) -> u64 {
         match self.phase {
             Phase::Ongoing => self.since + u64::from(self.timeout_ms),
             Phase::Decided { .. } => u64::MAX,
-            Phase::Empty | Phase::Complete { .. } => self.since + RETENTION_MS,
+            Phase::Empty | Phase::Complete { .. } => {
+                (self.since + RETENTION_MS).next_multiple_of(EXPIRY_STEP_MS)
+            }
         }
     }
 
@@ -132,6 +149,7 @@ impl Registration {
     /// Begins a transaction, unless one is ongoing.
     fn begun(mut self, now: u64) -> Self {
         if self.phase != Phase::Ongoing {
+            self.is_reused |= self.latest.serial > 0;
             // With the time, serials also rise when the table comes from an older backup than a partition.
             self.latest.serial = now.max(self.latest.serial + 1);
             (self.phase, self.since, self.began) = (Phase::Ongoing, now, Some(now));
@@ -170,8 +188,18 @@ impl Transaction {
 /// The transactional ids of one coordinator.
 #[derive(Debug, Default)]
 pub struct Transactions {
-    by_name: BTreeMap<String, Registration>,
+    /// Each further reference to a name is a [`Hold`].
+    by_name: BTreeMap<Arc<str>, Registration>,
     bytes: usize,
+    /// How many ids have an unfinished transaction, and their part of `bytes`.
+    open_count: usize,
+    open_bytes: usize,
+    max_open_bytes: Option<usize>,
+    /// The part of `bytes` that idle ids with a [`Hold`] had when ids were last displaced.
+    held_bytes: usize,
+    /// When the ids that were displaced would all have expired.
+    incomplete_until: u64,
+    has_refused: bool,
     /// Nothing expires before this.
     next_deadline: u64,
     changes: Vec<Entry>,
@@ -187,6 +215,16 @@ impl Transactions {
     /// Takes the decisions that were made or loaded since the last call.
     pub fn take_decisions(&mut self) -> Vec<Decision> {
         std::mem::take(&mut self.decisions)
+    }
+
+    /// Limits the memory of unfinished transactions. The last eighth is for producers that have had one before.
+    pub fn limit_open(&mut self, max_bytes: usize) {
+        self.max_open_bytes = Some(max_bytes);
+    }
+
+    /// Returns whether that limit has refused a request since the last call.
+    pub fn take_refusal(&mut self) -> bool {
+        std::mem::take(&mut self.has_refused)
     }
 
     /// Whether the participants of a decision are yet to be told. Requests get
@@ -242,7 +280,7 @@ impl Transactions {
         if !TIMEOUTS_MS.contains(&timeout_ms) {
             return Err(ErrorCode::InvalidTransactionTimeout);
         }
-        let (mut latest, mut former_id) = (Transaction::before_first(new_id), None);
+        let (mut latest, mut former_id, mut is_reused) = (Transaction::before_first(new_id), None, false);
         match self.by_name.get(name) {
             Some(known) => {
                 let is_repeated = current.is_some() && current == known.previous;
@@ -259,10 +297,14 @@ impl Transactions {
                     Phase::Decided { .. } => return Err(ErrorCode::ConcurrentTransactions),
                     Phase::Empty | Phase::Complete { .. } => {}
                 }
-                (latest, former_id) = (known.latest, known.former_id);
+                (latest, former_id, is_reused) = (known.latest, known.former_id, known.is_reused);
                 latest.producer.epoch += u16::from(!is_repeated);
             }
-            None => self.check_room(OVERHEAD_BYTES + name.len())?,
+            // Clients resume by themselves when their id is unknown, and a displaced id may have fenced this one.
+            None if current.is_some() && now < self.incomplete_until => {
+                return Err(ErrorCode::ProducerFenced);
+            }
+            None => {}
         }
         let known = Registration {
             latest,
@@ -273,6 +315,7 @@ impl Transactions {
             since: now,
             began: None,
             participants: BTreeSet::new(),
+            is_reused,
         }
         .renewed(new_id);
         let producer = known.latest.producer;
@@ -292,12 +335,17 @@ impl Transactions {
         if known.phase == Phase::Ongoing && participants.iter().all(|it| known.participants.contains(it)) {
             return Ok(known.latest);
         }
-        let (before, mut known) = (known.bytes(name), known.clone().begun(now));
+        let before = if known.is_open() { known.bytes(name) } else { 0 };
+        let mut known = known.clone().begun(now);
         known.participants.extend(participants.iter().cloned());
         if known.participants.len() > MAX_PARTICIPANTS {
             return Err(ErrorCode::PolicyViolation);
         }
-        self.check_room(known.bytes(name) - before)?;
+        let max = self.max_open_bytes.unwrap_or(MAX_OPEN_BYTES);
+        if self.open_bytes + known.bytes(name) - before > if known.is_reused { max } else { max - max / 8 } {
+            self.has_refused = true;
+            return Err(ErrorCode::PolicyViolation);
+        }
         let transaction = known.latest;
         self.put(name, known);
         Ok(transaction)
@@ -393,32 +441,15 @@ impl Transactions {
     /// Makes a change without an effect. Once that is safe, the caller knows that no successor had newer knowledge.
     pub fn probe(&mut self) {
         // No transactional id is empty.
-        self.changes.push(stored::entry("", None));
+        self.changes.push(stored::deletion(""));
     }
 
     /// Notes that all participants have stored a decision. `new_id` is an id that no producer has had.
     pub fn complete(&mut self, decision: &Decision, new_id: u64, now: u64) {
         let Decision { name, transaction, is_commit, .. } = decision;
-        if let Some(known) = self.by_name.get(name).filter(|known| known.latest == *transaction) {
+        if let Some(known) = self.by_name.get(name.as_str()).filter(|known| known.latest == *transaction) {
             let (phase, participants) = (Phase::Complete { is_commit: *is_commit }, BTreeSet::new());
             self.put(name, Registration { phase, since: now, participants, ..*known }.renewed(new_id));
-        }
-    }
-
-    /// Aborts the transactions whose time is over, and forgets unused ids. It costs nothing while there are none.
-    pub fn expire(&mut self, now: u64) {
-        if now < self.next_deadline {
-            return;
-        }
-        let due: Vec<_> = self.by_name.extract_if(.., |_, known| known.deadline() <= now).collect();
-        self.next_deadline = self.by_name.values().map(Registration::deadline).min().unwrap_or(u64::MAX);
-        for (name, known) in due {
-            self.bytes -= known.bytes(&name);
-            let producer = known.latest.producer;
-            match known.phase {
-                Phase::Ongoing => self.put(&name, known.raised(false, Some(producer), now)),
-                _ => self.changes.push(stored::entry(&name, None)),
-            }
         }
     }
 
@@ -441,20 +472,21 @@ impl Transactions {
         }
     }
 
-    fn check_room(&self, bytes: usize) -> Result<(), ErrorCode> {
-        if self.bytes + bytes <= MAX_BYTES { Ok(()) } else { Err(ErrorCode::PolicyViolation) }
-    }
-
     fn put(&mut self, name: &str, registration: Registration) {
-        self.changes.push(stored::entry(name, Some(&registration)));
+        self.changes.push(stored::entry(name, &registration, self.incomplete_until));
         self.insert(name, registration);
     }
 
     fn insert(&mut self, name: &str, registration: Registration) {
         self.decisions.extend(registration.decision(name));
         self.next_deadline = self.next_deadline.min(registration.deadline());
-        self.bytes += registration.bytes(name);
-        self.bytes -=
-            self.by_name.insert(name.to_owned(), registration).map_or(0, |former| former.bytes(name));
+        let size = |known: &Registration| (known.bytes(name), usize::from(known.is_open()));
+        let (bytes, open) = size(&registration);
+        // A map keeps the key that it has, and so the holds.
+        let (former_bytes, former_open) =
+            self.by_name.insert(name.into(), registration).as_ref().map_or((0, 0), size);
+        self.bytes = self.bytes + bytes - former_bytes;
+        self.open_count = self.open_count + open - former_open;
+        self.open_bytes = self.open_bytes + open * bytes - former_open * former_bytes;
     }
 }

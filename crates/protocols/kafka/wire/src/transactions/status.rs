@@ -28,9 +28,24 @@ pub struct Status {
 }
 
 impl Transactions {
+    /// How many transactional ids there are.
+    pub fn count(&self) -> usize {
+        self.by_name.len()
+    }
+
+    /// The bytes of memory that they take here and in the table.
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// How many transactions are not complete, and their part of that memory.
+    pub fn open(&self) -> (usize, usize) {
+        (self.open_count, self.open_bytes)
+    }
+
     /// All transactional ids, in order.
     pub fn list(&self) -> impl Iterator<Item = (&str, Status)> {
-        self.by_name.iter().map(|(name, known)| (name.as_str(), known.status()))
+        self.by_name.iter().map(|(name, known)| (&**name, known.status()))
     }
 
     /// A transactional id, with the participants of its transaction until that is complete.

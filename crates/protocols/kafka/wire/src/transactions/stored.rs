@@ -3,11 +3,13 @@
 //! ```text
 //! key          't' transactional id
 //! value        producer i64, epoch i16, serial i64, previous producer i64 or -1, its epoch i16, timeout i32,
-//!              phase i8, since i64, [is a group i8, name], began i64 or -1, former producer id i64 or -1
+//!              phase i8, since i64, [is a group i8, name], began i64 or -1, former producer id i64 or -1,
+//!              is reused i8, until when the table lacks displaced ids i64
 //! phase        0 empty, 1 ongoing, 2 aborting, 3 committing, 4 aborted, 5 committed
 //! ```
 //!
-//! Release 0.3 neither writes nor reads the last two fields.
+//! Release 0.3 neither writes nor reads the last four fields, and release 0.4 the last two. Those two are left out
+//! if both are 0. The last one is about the whole table, and the greatest value counts.
 
 use super::{Participant, Phase, Producer, Registration, Transaction, Transactions};
 use crate::table::{self, Entry, Fields, TableError};
@@ -25,19 +27,35 @@ impl Transactions {
         for entry in entries {
             if let Fields { kind: KIND, name, mut value, .. } = table::read(entry)? {
                 transactions.insert(name, read(&mut value)?);
+                if !value.rest().is_empty() {
+                    transactions.incomplete_until = transactions.incomplete_until.max(value.i64()? as u64);
+                }
             }
         }
         Ok(transactions)
     }
 }
 
-/// Stores or deletes a transactional id.
-pub(super) fn entry(name: &str, registration: Option<&Registration>) -> Entry {
-    (table::key(KIND, name).into_bytes(), registration.map(write).unwrap_or_default())
+pub(super) fn entry(name: &str, registration: &Registration, incomplete_until: u64) -> Entry {
+    (table::key(KIND, name).into_bytes(), write(registration, incomplete_until))
 }
 
-fn write(known: &Registration) -> Vec<u8> {
-    let Registration { latest, previous, former_id, timeout_ms, phase, since, began, participants } = known;
+pub(super) fn deletion(name: &str) -> Entry {
+    (table::key(KIND, name).into_bytes(), Vec::new())
+}
+
+fn write(known: &Registration, incomplete_until: u64) -> Vec<u8> {
+    let Registration {
+        latest,
+        previous,
+        former_id,
+        timeout_ms,
+        phase,
+        since,
+        began,
+        participants,
+        is_reused,
+    } = known;
     let phase = phase.number() as i8;
     let (previous_id, previous_epoch) = previous.map_or((-1, -1), |it| (it.id as i64, it.epoch as i16));
     table::value(|value| {
@@ -47,7 +65,11 @@ fn write(known: &Registration) -> Vec<u8> {
             Participant::Stream(name) => _ = value.bool(false).string(name),
             Participant::Group(name) => _ = value.bool(true).string(name),
         });
-        value.i64(began.map_or(-1, |it| it as i64)).i64(former_id.map_or(-1, |it| it as i64))
+        value.i64(began.map_or(-1, |it| it as i64)).i64(former_id.map_or(-1, |it| it as i64));
+        if *is_reused || incomplete_until > 0 {
+            value.bool(*is_reused).i64(incomplete_until as i64);
+        }
+        value
     })
 }
 
@@ -68,12 +90,14 @@ fn read(value: &mut Reader<'_>) -> Result<Registration, TableError> {
         participants: value.array(read_participant)?.into_iter().collect(),
         began: None,
         former_id: None,
+        is_reused: false,
     };
     if value.rest().is_empty() {
         known.began = (known.phase == Phase::Ongoing).then_some(known.since);
     } else {
         (known.began, known.former_id) = (value.i64()?.try_into().ok(), value.i64()?.try_into().ok());
     }
+    known.is_reused = !value.rest().is_empty() && value.bool()?;
     Ok(known)
 }
 

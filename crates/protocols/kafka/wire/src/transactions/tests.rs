@@ -147,9 +147,6 @@ fn limits_are_kept_and_unused_ids_expire() {
     assert_eq!(all.init("y", (86_400_001, None), 8, 0), Err(ErrorCode::InvalidTransactionTimeout));
     let many: Vec<_> = (0..MAX_PARTICIPANTS).map(|number| Participant::Stream(number.to_string())).collect();
     assert_eq!(all.add("x", producer(0), &many, 0), Err(ErrorCode::PolicyViolation));
-    all.bytes += MAX_BYTES;
-    assert_eq!(all.init("y", NEW, 8, 0), Err(ErrorCode::PolicyViolation));
-    all.bytes -= MAX_BYTES;
     all.end("x", producer(0), false, 0).unwrap();
     assert_eq!(complete(&mut all), (0, false));
     for (now, entries) in [(RETENTION_MS - 1, 1), (RETENTION_MS, 0)] {
@@ -174,6 +171,8 @@ fn stored_bytes_are_those_of_version_1() {
     assert_eq!(all.take_changes().last(), Some(&entry));
     assert_eq!(Transactions::load(&[entry]).unwrap().by_name, all.by_name);
     assert_eq!(Transactions::load(&[of_release_0_3]).unwrap().take_decisions(), all.take_decisions());
+    let reused = Registration { is_reused: true, ..all.by_name["x"].clone() };
+    assert_eq!(stored::entry("x", &reused, 5).1, [&value.concat()[..], b"\x01\0\0\0\0\0\0\0\x05"].concat());
 }
 
 const GROUPS: [&str; 2] = ["a", "b"];

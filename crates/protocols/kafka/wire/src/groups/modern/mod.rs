@@ -272,6 +272,13 @@ impl ModernGroup {
         self.members.values().map(ModernMember::deadline).min().unwrap_or(u64::MAX)
     }
 
+    /// The times by which sessions, rebalances and the pause between assignments end.
+    pub(super) fn timers(&mut self) -> impl Iterator<Item = &mut u64> {
+        let sessions = self.members.values_mut().map(|member| &mut member.session);
+        let deadlines = sessions.flat_map(|it| it.rebalance_deadline.iter_mut().chain([&mut it.deadline]));
+        deadlines.chain(self.invited.values_mut()).chain(&mut self.assigned_at)
+    }
+
     pub(super) fn expire(&mut self, step: &mut Step<'_>) {
         let overdue = self.members.iter().filter(|(_, member)| member.deadline() <= step.now);
         self.remove(&overdue.map(|(id, _)| id.clone()).collect::<Vec<_>>(), step);

@@ -88,10 +88,13 @@ features! {
     }
     V0_5 {
         OrphanHolds: "No tiered objects are deleted.",
+        CompactedNotes: "Compacted streams keep their lists of aborted transactions and of timestamps.",
         MinorityRecovery: "`force_forget_cluster_nodes --without-majority` is refused if a survivor is old.",
         SqlFilters: "The SQL filters of AMQP 1.0 follow the rules of JMS selectors.",
         DefinitionHashes: "Old nodes import their definitions at every start, even if the files are unchanged.",
         TransientHandover: "`decommission` moves no transient queues, and an old node that leaves repeats deliveries.",
+        PublisherHorizons: "Streams forget no names of publishers for their age or for lack of memory.",
+        ParkedMessages: "Old nodes park no messages, and scheduled messages cannot be resumed or selected by user.",
         RepeatedRequeues: "A requeue during a change of leader may not count towards the delivery limit.",
     }
 }

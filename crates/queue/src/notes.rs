@@ -12,6 +12,10 @@
 //!                (the first and the last id u64 of a gap, all of which have not entered) x n
 //!        kind 16, when a publisher of kind 4 was last active: its stamp u64. Release 0.4 skips it
 //!
+//! key:   kind u8
+//! value: kind 20, the horizon of a stream's publishers: the message before which they are forgotten u64 |
+//!                 a marked message u64 | the time of the mark u64, ms since the Unix epoch. Release 0.4 skips it
+//!
 //! key:   kind u8 | the first stamp u64
 //! value: kind 5, values that were seen: (stamp u64 | hash u128 | remembered until u64, ms since the Unix epoch) x n
 //!        kind 6, the same in a checkpoint, which has all values up to its last stamp that are still remembered
@@ -37,6 +41,7 @@ const KIND_NEW_VALUES: u8 = 5;
 const KIND_KEPT_VALUES: u8 = 6;
 const KIND_AMENDMENT: u8 = 7;
 const KIND_ACTIVITY: u8 = 16;
+const KIND_HORIZON: u8 = 20;
 
 /// Bytes of a value.
 pub(crate) const VALUE_BYTES: usize = 32;
@@ -63,6 +68,30 @@ pub(crate) struct KeptValue {
 
 /// Numbers that have not entered, below some that have: the first and the last of each run.
 pub(crate) type Gaps = Vec<(u64, u64)>;
+
+/// Which publishers a stream has forgotten, and which it forgets next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Horizon {
+    /// Messages below this number make no publisher known.
+    pub(crate) below: Seq,
+    /// Messages below this number had arrived by `marked_ms`.
+    pub(crate) mark: Seq,
+    pub(crate) marked_ms: u64,
+}
+
+impl Horizon {
+    pub(crate) fn note(self) -> Note {
+        let value = [self.below, self.mark, self.marked_ms].map(u64::to_le_bytes).concat();
+        Note { key: vec![KIND_HORIZON], value }
+    }
+
+    /// Reads [`Self::note`] back; `None` for any other note.
+    pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Self> {
+        let (&[KIND_HORIZON], (&[below, mark, ms], [])) = (key, value.as_chunks::<8>()) else { return None };
+        let [below, mark, marked_ms] = [below, mark, ms].map(u64::from_le_bytes);
+        Some(Self { below, mark, marked_ms })
+    }
+}
 
 /// The meaning of a note.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -159,6 +159,21 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         notes
     }
 
+    /// See [`DeduplicationWindow::expire`].
+    pub fn expire_window(&mut self, now_ms: u64) {
+        if let Some(window) = &mut self.window {
+            window.expire(now_ms);
+        }
+    }
+
+    /// Forgets all but the `count` most recent publishers, and returns how many that were. Nothing is logged: only the
+    /// leader looks for duplicates, and a later leader that still knows a publisher merely finds more of them.
+    pub fn keep_publishers(&mut self, count: usize) -> u64 {
+        let forgotten = self.producers.as_mut().map_or(0, |producers| producers.keep(count));
+        self.common.removed_counts.publishers += forgotten;
+        forgotten
+    }
+
     /// Marks the queue as recovered from an earlier run of the broker.
     pub fn was_restarted(&mut self) {
         self.producers.get_or_insert_default().was_restarted();

@@ -12,6 +12,9 @@
 //!
 //! A stream remembers the [`PUBLISHERS_MAX`] publishers whose last messages are the newest. That depends only on the
 //! messages, so all replicas and every recovery forget the same publishers, and nothing about it is logged.
+//!
+//! For age or memory, a leader forgets more by logging a *horizon*: all replicas then forget the publishers whose last
+//! messages are before it. They must agree, because a forgotten publisher may ask for its number and begin again at 1.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -23,8 +26,11 @@ use posthouse_model::message::record::{FLAG_MOVED, Record};
 
 use super::Stream;
 use crate::admission::{Admission, Batch};
-use crate::notes::Note;
+use crate::notes::{Horizon, Note};
 use crate::publisher_names::{IdleNames, PUBLISHERS_MAX, publishing_of_record};
+
+/// A publisher ages out after it has been idle for between this time and twice as long.
+const IDLE_MS: u64 = 30 * 86_400_000;
 
 /// The highest number of a publisher, and the message that had it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,6 +54,9 @@ pub(super) struct Publishers {
     /// Notes of batches whose messages do not name their publisher, until they are logged.
     pub(super) changed: Vec<Note>,
     idle: IdleNames,
+    horizon: Horizon,
+    /// The highest horizon that this replica has proposed.
+    proposed_below: Seq,
     /// Publishers that were displaced by messages which are not in segments yet, the earliest first.
     displaced: VecDeque<Displaced>,
     /// How many publishers and producers were forgotten for messages that this replica has admitted.
@@ -72,8 +81,25 @@ impl Publishers {
         self.insert(name, Highest { id, seq }, Seq::MAX);
     }
 
+    /// Applies a horizon, but not beyond `next_seq`: the numbers of lost messages are used again.
+    pub(super) fn set_horizon(&mut self, new: Horizon, next_seq: Seq) {
+        let horizon = self.horizon.below.max(new.below).min(next_seq);
+        self.horizon = Horizon { below: horizon, mark: new.mark.min(next_seq), ..new };
+        let stays = |recent: &mut VecDeque<Highest>| {
+            recent.retain(|highest| highest.seq >= horizon);
+            !recent.is_empty()
+        };
+        self.by_name.retain(|_, recent| stays(recent));
+        self.displaced.retain_mut(|displaced| stays(&mut displaced.recent));
+        self.idle = IdleNames::default();
+        self.by_name.shrink_to_fit();
+    }
+
     /// Adds a publisher, and forgets the longest idle one if there are too many then.
     fn insert(&mut self, name: &[u8], new: Highest, covered: Seq) {
+        if new.seq < self.horizon.below {
+            return;
+        }
         self.by_name.insert(name.into(), VecDeque::from([new]));
         self.idle.consider(name, new.seq);
         let last_seq = |recent: &VecDeque<Highest>| recent.back().map_or(0, |highest| highest.seq);
@@ -118,7 +144,7 @@ impl Publishers {
             return true;
         };
         match recent.back_mut() {
-            Some(last) if last.id >= new.id => return false,
+            Some(last) if last.id >= new.id || new.seq < self.horizon.below => return false,
             Some(last) if last.seq >= batch => {
                 *last = new;
                 return true;
@@ -162,10 +188,12 @@ impl Publishers {
     pub(super) fn notes(&self, covered: Seq) -> impl Iterator<Item = Note> + '_ {
         let displaced = self.displaced.iter().filter(move |displaced| displaced.by >= covered);
         let displaced = displaced.map(|displaced| (&displaced.name, &displaced.recent));
-        displaced.chain(&self.by_name).filter_map(move |(name, recent)| {
+        let horizon = (self.horizon != Horizon::default()).then(|| self.horizon.note());
+        let known = displaced.chain(&self.by_name).filter_map(move |(name, recent)| {
             let highest = recent.iter().rev().find(|highest| highest.seq < covered)?;
             Some(Note::publisher(name, highest.id, highest.seq))
-        })
+        });
+        horizon.into_iter().chain(known)
     }
 }
 
@@ -190,6 +218,50 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             }
             next += 1;
         }
+    }
+
+    /// Has all replicas forget all but the `count` most recent publishers, and returns how many that are.
+    /// [`Self::take_notes`] has the change. A follower does nothing.
+    pub fn keep_publishers(&mut self, count: usize) -> u64 {
+        // Proposed messages may still be lost.
+        self.move_horizon(count, Horizon { below: self.next_seq(), ..self.publishers.horizon })
+    }
+
+    /// Returns whether [`Self::age_publishers`] has work.
+    pub fn has_aged_publishers(&self, count: usize, now_ms: u64) -> bool {
+        !self.is_following()
+            && self.publishers.by_name.len() > count
+            && now_ms.saturating_sub(self.publishers.horizon.marked_ms) >= IDLE_MS
+    }
+
+    /// Like [`Self::keep_publishers`], but only once in 30 days, and for those that were idle since the last time.
+    pub fn age_publishers(&mut self, count: usize, now_ms: u64) {
+        if self.has_aged_publishers(count, now_ms) {
+            let below = self.publishers.horizon.mark;
+            self.move_horizon(count, Horizon { below, mark: self.next_seq(), marked_ms: now_ms });
+        }
+    }
+
+    /// Logs a horizon, lowered so that `count` publishers stay. Returns how many go.
+    fn move_horizon(&mut self, count: usize, mut new: Horizon) -> u64 {
+        if self.is_following() || self.publishers.by_name.len() <= count {
+            return 0;
+        }
+        let last = self.publishers.by_name.values().filter_map(VecDeque::back);
+        let mut last: Vec<Seq> = last.map(|highest| highest.seq).collect();
+        last.sort_unstable();
+        let first_kept = last.get(last.len() - count).map_or(Seq::MAX, |seq| *seq);
+        // Recovery sees only the last note, which must not be below one that is still proposed.
+        new.below =
+            new.below.min(first_kept).max(self.publishers.horizon.below).max(self.publishers.proposed_below);
+        self.publishers.proposed_below = new.below;
+        self.publishers.changed.push(new.note());
+        if !self.is_replicated() {
+            self.publishers.set_horizon(new, self.next_seq());
+        }
+        let forgotten = last.partition_point(|seq| *seq < new.below) as u64;
+        self.publishers.forgotten += forgotten;
+        forgotten
     }
 
     pub(crate) fn forgotten_publishers(&self) -> u64 {

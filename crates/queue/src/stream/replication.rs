@@ -267,6 +267,8 @@ impl<L: Copy, W: Clone> Holder for Replica<'_, L, W> {
         } else if let Some(Remembered::Publisher(name, id, seq)) = notes::read(key, value.unwrap_or_default())
         {
             stream.admit_publisher(name, id, seq);
+        } else if let Some(horizon) = notes::Horizon::read(key, value.unwrap_or_default()) {
+            stream.publishers.set_horizon(horizon, next_seq);
         }
         let (Some(replication), Some(name)) = (&mut stream.replication, notes::name_of_offset(key)) else {
             return;

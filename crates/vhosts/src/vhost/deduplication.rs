@@ -15,6 +15,7 @@ use posthouse_model::name::Name;
 use posthouse_model::sync::MutexGuard;
 use posthouse_queue::admission::deduplication_window::shared::{SafeValue, Through};
 use posthouse_queue::admission::deduplication_window::{DeduplicationWindow, Stamp};
+use posthouse_queue::kept::Amount;
 use posthouse_queue::notes::Note;
 use posthouse_queue::topology::ExchangeRecord;
 use posthouse_queue::topology::duplicate_marks::{DuplicateMark, Duplicates};
@@ -147,6 +148,17 @@ impl WindowsByExchange {
         if !self.waiting.iter().any(|waiting| Arc::ptr_eq(waiting, waker)) {
             self.waiting.push(waker.clone());
         }
+    }
+
+    /// The values and memory of each window.
+    pub(crate) fn amounts(&self) -> impl Iterator<Item = Amount> {
+        let windows = self.by_exchange.values().map(|known| &known.values);
+        windows.map(|window| Amount { count: window.len(), bytes: window.memory_bytes() })
+    }
+
+    /// See [`DeduplicationWindow::expire`].
+    pub(crate) fn expire(&mut self, now_ms: u64) {
+        self.by_exchange.values_mut().for_each(|known| known.values.expire(now_ms));
     }
 
     /// Removes the windows of deleted exchanges.

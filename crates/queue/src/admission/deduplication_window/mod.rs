@@ -229,6 +229,15 @@ impl DeduplicationWindow {
         self.forget_excess(size, 0);
     }
 
+    /// Evicts the oldest values as far as they have expired, and frees the memory of a window that is mostly empty.
+    pub fn expire(&mut self, now_ms: u64) {
+        self.forget_excess(usize::MAX, now_ms);
+        if self.order.len() <= self.order.capacity() / 8 {
+            self.by_value.shrink_to_fit();
+            self.order.shrink_to_fit();
+        }
+    }
+
     /// Returns how many values are remembered.
     pub fn len(&self) -> usize {
         self.by_value.len()

@@ -243,6 +243,27 @@ fn restart_restores_the_publishers_of_surviving_messages() {
 }
 
 #[test]
+fn idle_publishers_age_out_across_restarts_and_may_begin_again() {
+    const MONTH_MS: u64 = 30 * 86_400_000;
+    let (mut rig, names) = (Rig::new(UNLIMITED), ["active", "idle", "recent"]);
+    names.iter().for_each(|name| _ = publish(&mut rig, name, &[7]));
+    rig.stream.age_publishers(2, MONTH_MS);
+    let value = [0, 3, MONTH_MS].map(u64::to_le_bytes).concat();
+    assert_eq!(rig.stream.take_notes(), [Note { key: vec![20], value }]);
+    publish(&mut rig, "active", &[8]);
+    for (now_ms, idle) in [(2 * MONTH_MS - 1, Some(7)), (2 * MONTH_MS, None)] {
+        let notes = rig.stream.notes();
+        rig.stream = rig.restarted(notes, 0, &[]);
+        rig.stream.age_publishers(2, now_ms);
+        assert_eq!(names.map(|name| known(&rig, name)), [Some(8), idle, Some(7)]);
+    }
+    publish(&mut rig, "idle", &[1]);
+    let notes = rig.stream.notes();
+    rig.stream = rig.restarted(notes, 0, &[]);
+    assert_eq!(known(&rig, "idle"), Some(1));
+}
+
+#[test]
 fn displaced_publisher_returns_if_the_message_of_the_new_one_is_lost() {
     let mut stream = Rig::new(UNLIMITED).stream;
     let limit = crate::publisher_names::PUBLISHERS_MAX as u64;

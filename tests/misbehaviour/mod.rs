@@ -4,6 +4,7 @@ mod floods;
 mod frames;
 mod garbage;
 mod hoarding;
+pub(crate) mod leftovers;
 mod log_lines;
 pub(crate) mod memory;
 mod mqtt_floods;

@@ -3,7 +3,7 @@
 //! A lease stays on the node that has granted it. Its number says which that is, so any node can have it settled.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use posthouse_admin::AdminError;
@@ -17,12 +17,16 @@ use posthouse_node::cluster::requests::relay::Command;
 use posthouse_node::session::consuming::settling::Verdict;
 use posthouse_queue::removal::removed::Reason;
 use posthouse_vhosts::connection::reports::{LeaseHolder, Leased, Wanted};
+use posthouse_vhosts::limits::{Kind, Ledger, Share};
 use serde::{Deserialize, Serialize};
 
 use crate::http::login::Login;
 
 /// The random bits of a lease's number. Its node's number is above them.
 const RANDOM_BITS: u32 = 48;
+
+/// Maximum number of concurrent leases of one virtual host on a node.
+pub(crate) const LEASES_MAX: usize = 10_000;
 
 /// Returns the number for a new lease of this node.
 pub(crate) fn new_id(broker: &Broker) -> Result<u64, getrandom::Error> {
@@ -75,7 +79,40 @@ pub(crate) enum Settlement {
 
 /// All open leases.
 #[derive(Default)]
-pub(crate) struct Leases(Mutex<HashMap<u64, Held>>);
+pub(crate) struct Leases {
+    by_id: Mutex<HashMap<u64, Held>>,
+    /// By the address of the ledger, which tells a virtual host from a deleted one of its name.
+    counts: Mutex<HashMap<usize, Weak<Count>>>,
+}
+
+/// The number of leases in one virtual host.
+#[derive(Debug)]
+struct Count {
+    open: Mutex<usize>,
+    share: Share,
+}
+
+impl Count {
+    /// Changes the number, and returns true, unless it would exceed the limit.
+    fn change(&self, by: isize) -> bool {
+        let mut open = self.open.lock();
+        let Some(new) = open.checked_add_signed(by).filter(|new| *new <= LEASES_MAX) else { return false };
+        *open = new;
+        self.share.set(new, new * size_of::<Held>());
+        self.share.set_fill("", new as u64, LEASES_MAX as u64);
+        true
+    }
+}
+
+/// Counts a lease for its virtual host until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Place(Arc<Count>);
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.0.change(-1);
+    }
+}
 
 // Derived, it would compile the formatting of all that a virtual host contains.
 impl std::fmt::Debug for Leases {
@@ -94,9 +131,26 @@ pub(crate) struct Held {
     /// `None` while a call is settling some of the messages.
     pub(crate) lease: Option<Lease>,
     pub(crate) until: Instant,
+    pub(crate) _place: Place,
 }
 
 impl Leases {
+    /// Counts a new lease in the virtual host with this ledger; none at the limit.
+    pub(crate) fn reserve(&self, ledger: &Arc<Ledger>) -> Option<Place> {
+        let (mut counts, key) = (self.counts.lock(), Arc::as_ptr(ledger).addr());
+        let count = counts.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let count = Arc::new(Count { open: Mutex::default(), share: ledger.share(Kind::Leases) });
+            counts.retain(|_, other| other.strong_count() > 0);
+            counts.insert(key, Arc::downgrade(&count));
+            count
+        });
+        if !count.change(1) {
+            ledger.note_refused(Kind::Leases);
+            return None;
+        }
+        Some(Place(count))
+    }
+
     /// Settles leases for other nodes from now on.
     pub(crate) fn serve(self: &Arc<Self>, broker: &Arc<Broker>) {
         // The leases end with the server.
@@ -155,7 +209,7 @@ impl Leases {
 
     /// Locks the map of leases by id.
     pub(crate) fn lock(&self) -> MutexGuard<'_, HashMap<u64, Held>> {
-        self.0.lock()
+        self.by_id.lock()
     }
 }
 
@@ -170,5 +224,22 @@ impl LeaseHolder for Leases {
             })
         };
         self.lock().values().filter_map(lent).filter(|lent| !lent.runs.is_empty()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_virtual_host_has_its_own_limit_of_leases() {
+        let (leases, memory) = (Leases::default(), Arc::default());
+        let [full, other] = ["full", "other"].map(|name| Ledger::new(Some(Name::truncated(name)), &memory));
+        let mut places: Vec<_> = (0..=LEASES_MAX).filter_map(|_| leases.reserve(&full)).collect();
+        let usage = &full.usage()[&Kind::Leases];
+        assert_eq!((places.len(), usage.count, usage.refused), (LEASES_MAX, LEASES_MAX, 1));
+        assert!(leases.reserve(&other).is_some());
+        places.pop();
+        assert!(leases.reserve(&full).is_some());
     }
 }

@@ -17,7 +17,7 @@ fn send(peer: &mut Peer, channel: u16, publisher: u32, id: i64) {
 }
 
 /// Publishes the first message of each publisher, and waits for the confirms.
-fn publish(peer: &mut Peer, publishers: Range<u32>) {
+pub(crate) fn publish(peer: &mut Peer, publishers: Range<u32>) {
     peer.open_channel(2);
     peer.select_confirms(2);
     publishers.clone().for_each(|publisher| send(peer, 2, publisher, 1));

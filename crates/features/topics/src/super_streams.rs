@@ -161,7 +161,9 @@ fn add(
     check(wanted)?;
     broker.check_exchange_limit(vhost, &wanted.name)?;
     wanted.partitions.iter().try_for_each(|it| broker.check_queue_type(vhost, &it.name, "stream"))?;
-    broker.check_queue_limit(vhost, &Vec::from_iter(wanted.partitions.iter().map(|it| it.name.as_str())))?;
+    let names = Vec::from_iter(wanted.partitions.iter().map(|it| it.name.as_str()));
+    vhost.admit_queues(&names)?;
+    broker.check_queue_limit(vhost, &names)?;
     vhost.change(|inner| {
         let declarations = check_free(inner, vhost, wanted, existing)?;
         // While another node's new super stream arrives, its parts look like leftovers.

@@ -65,6 +65,9 @@ impl Broker {
             let kind = QueueKind::of(&typed.arguments, Resource::queue(vhost.name(), &queue.name))?;
             self.check_queue_type(vhost, &queue.name, kind.name())?;
         }
+        if !queue.exclusive {
+            vhost.admit_queues(&[&queue.name])?;
+        }
         self.check_queue_limit(vhost, &[&queue.name])
     }
 
@@ -90,6 +93,7 @@ impl Broker {
 
     /// Refuses a new exchange at the limit. The caller holds no virtual host's lock.
     pub fn check_exchange_limit(&self, vhost: &VirtualHost, name: &str) -> Result<(), BrokerError> {
+        vhost.admit_exchange(name)?;
         let Some(limit) = self.settings().defaults.limits.exchanges else { return Ok(()) };
         check("exchanges", limit, usize::from(!vhost.has_exchange(name)), || {
             self.vhosts().list().iter().map(|it| it.with_topology(|topology| topology.exchange_count())).sum()

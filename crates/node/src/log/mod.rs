@@ -75,8 +75,8 @@ pub enum LogError {
     /// A transactional batch has no open transaction, or another batch has one.
     #[error("a batch must be transactional exactly while its producer's transaction is open")]
     OutsideTransaction,
-    /// The stream stores offsets for as many names as it can.
-    #[error("the stream has reached its limit of stored offsets")]
+    /// The stream or its virtual host stores offsets for as many names as it can.
+    #[error("the stream has reached its limit of stored offsets, or its virtual host has no room for more")]
     TooManyNames,
     /// A stored batch cannot be unpacked, or an object is damaged. The text names the stream and the offsets.
     #[error("{0}")]

@@ -7,6 +7,7 @@ use posthouse_model::args::streams::StreamOffset;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_vhosts::clock::now_ms;
 use posthouse_vhosts::connection::reply::Reply;
+use posthouse_vhosts::limits::Kind;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
@@ -134,7 +135,14 @@ impl Log {
                 })
             }
             Operation::StoreOffset { name, next } => self.change(|stream, _| {
-                stream.store_offset(&name, next).map(|()| Answer::Done).map_err(|_| LogError::TooManyNames)
+                let ledger = self.vhost.ledger();
+                if stream.stored_offset(&name).is_none() {
+                    ledger.admit(Kind::StreamOffsets, name.len()).map_err(|_| LogError::TooManyNames)?;
+                }
+                let stored = stream
+                    .store_offset(&name, next)
+                    .inspect_err(|_| ledger.note_refused(Kind::StreamOffsets));
+                stored.map(|()| Answer::Done).map_err(|_| LogError::TooManyNames)
             }),
             Operation::StoredOffset { name } => {
                 self.change(|it, _| Ok(Answer::Number(it.stored_offset(&name))))

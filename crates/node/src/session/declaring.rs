@@ -195,6 +195,7 @@ impl Client {
         }
         self.vhost.check_order_is_free(&binding)?;
         self.vhost.check_numbers_stay(&binding)?;
+        self.vhost.admit_binding(&binding)?;
         // A restart removes such a binding.
         if self
             .vhost

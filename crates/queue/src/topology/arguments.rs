@@ -38,6 +38,11 @@ impl EncodedArguments {
         Self(self.0.map(|bytes| RECENT.share(bytes)))
     }
 
+    /// Returns their size.
+    pub(super) fn bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |bytes| bytes.len())
+    }
+
     /// Reads them.
     pub(super) fn read(&self) -> FieldTable {
         // Written by `FieldTable::encode`, so it can be read.

@@ -36,7 +36,8 @@ impl Topology {
             validate(exchange.arguments.routes_as, destination, &key, &arguments)?;
         }
         let sets = exchange.bindings.entry((destination, key.clone())).or_default();
-        if !sets.insert(EncodedArguments::new(&arguments).shared(), ()) {
+        let encoded = EncodedArguments::new(&arguments).shared();
+        if !sets.insert(encoded.clone(), ()) {
             return Ok(Vec::new());
         }
         if routes {
@@ -48,6 +49,7 @@ impl Topology {
                 sets.len() == 1,
             );
         }
+        self.count_binding(&encoded);
         self.incoming.entry(destination).or_default().insert((source, key.clone()), ());
         self.epoch += 1;
         let record = BindingRecord {
@@ -82,7 +84,8 @@ impl Topology {
         let Entry::Occupied(mut sets) = exchange.bindings.entry((destination, binding.routing_key)) else {
             return Ok(Vec::new());
         };
-        if sets.get_mut().remove(&EncodedArguments::new(&arguments)).is_none() {
+        let encoded = EncodedArguments::new(&arguments);
+        if sets.get_mut().remove(&encoded).is_none() {
             return Ok(Vec::new());
         }
         let left = sets.get().len();
@@ -92,6 +95,7 @@ impl Topology {
             exchange.router.remove(destination, &key, &arguments, left);
         }
         let is_unused = exchange.is_unused(source);
+        self.uncount_binding(&encoded);
         let end = (source, key);
         if last {
             self.forget_incoming(destination, &end);
@@ -233,6 +237,7 @@ impl Topology {
         sets: ArgumentSets,
         changes: &mut Vec<TopologyChange>,
     ) {
+        sets.keys().for_each(|set| self.uncount_binding(set));
         let Some(exchange) = self.at(source) else { return };
         let is_stored = self.is_stored(source, destination);
         if !is_stored && self.watched.is_none() {

@@ -9,6 +9,7 @@
 //! durable, or the other nodes of a cluster must know them. Predeclared exchanges are durable but never written: every
 //! start makes them anew.
 
+pub mod amount;
 mod arguments;
 mod bindings;
 pub mod change;
@@ -34,6 +35,7 @@ use posthouse_model::name::Name;
 use posthouse_model::support::sort::ColdSort;
 
 use crate::dense_map::DenseMap;
+use crate::kept::Amount;
 
 use arguments::EncodedArguments;
 pub use arguments::sorted_arguments;
@@ -104,6 +106,8 @@ pub struct Topology {
     queue_names: HashMap<Name, QueueId, quality::RandomState>,
     /// Sources and keys of the bindings to each destination that has any.
     incoming: HashMap<Destination, DenseMap<(ExchangeId, Name), ()>, fast::RandomState>,
+    /// All bindings, and the bytes of their arguments.
+    bound: Amount,
     /// Changes since they were last taken, while events want them.
     watched: Option<Vec<Watched>>,
     /// Exchanges that are not durable are stored, too.
@@ -126,6 +130,7 @@ impl Topology {
             queues: HashMap::default(),
             queue_names: HashMap::default(),
             incoming: HashMap::default(),
+            bound: Amount::default(),
             watched: None,
             stores_all: false,
             is_closed: |_| false,

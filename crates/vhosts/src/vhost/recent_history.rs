@@ -9,6 +9,7 @@ use hashbrown::HashMap;
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::message::record::FLAG_PERSISTENT;
 use posthouse_model::name::Name;
+use posthouse_queue::kept::Amount;
 use serde::{Deserialize, Serialize};
 
 use crate::clock::now_ns;
@@ -124,6 +125,11 @@ impl Histories {
         if let Some(history) = self.0.get_mut(exchange) {
             history.cursors.acknowledge(node);
         }
+    }
+
+    /// The messages and memory of each history.
+    pub(crate) fn amounts(&self) -> impl Iterator<Item = Amount> {
+        self.0.values().map(|history| Amount { count: history.messages.len(), bytes: history.bytes })
     }
 
     /// Removes the histories of deleted exchanges.

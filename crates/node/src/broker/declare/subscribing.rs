@@ -11,6 +11,7 @@ use posthouse_queue::stream::filter::Filter;
 use posthouse_queue::stream::offsets::{NAMES_MAX, TooManyNames};
 use posthouse_queue::stream::progress::Progress;
 use posthouse_vhosts::connection::waker::ConsumerWaker;
+use posthouse_vhosts::limits::Kind;
 use posthouse_vhosts::queue::expiry;
 use posthouse_vhosts::queue::handle::{QueueHandle, QueueState};
 use posthouse_vhosts::queue::update::{Effects, update, update_in_log_order};
@@ -24,7 +25,7 @@ impl Broker {
     /// Adds a consumer to a stream. Its offset is stored under `name`, if that is given.
     ///
     /// # Errors
-    /// When the stream was deleted, or stores the offsets of too many names.
+    /// When the stream was deleted, or when it or its virtual host stores the offsets of too many names.
     pub fn add_reader(
         &self,
         queue: &Arc<QueueHandle>,
@@ -50,12 +51,19 @@ impl Broker {
         (name, progress): (Option<&[u8]>, Progress),
     ) -> Result<Option<Seq>, BrokerError> {
         let definition = &queue.definition;
+        let vhost = self.vhost(&definition.vhost).ok();
+        if let Some((vhost, name)) = vhost.as_ref().zip(name)
+            && progress.next.is_none()
+            && queue.lock().machine.stream().is_some_and(|stream| stream.stored_offset(name).is_none())
+        {
+            vhost.ledger().admit(Kind::StreamOffsets, name.len())?;
+        }
         // The consumers of one group share the partitions of a super stream.
         let turn = match arguments.single_active {
             true => {
                 let order =
                     |vhost: Arc<VirtualHost>| vhost.look(|inner| inner.topology.partition_order(queue.id));
-                Some(self.vhost(&definition.vhost).ok().and_then(order).unwrap_or(0))
+                Some(vhost.clone().and_then(order).unwrap_or(0))
             }
             false => None,
         };
@@ -87,6 +95,7 @@ impl Broker {
                 Ok(offset.filter(|&offset| turn.is_none() && offset <= next_offset))
             }
             Some(Err(TooManyNames)) => {
+                vhost.inspect(|vhost| vhost.ledger().note_refused(Kind::StreamOffsets));
                 let resource = Resource::queue(&definition.vhost, &definition.name);
                 Err(BrokerError::TooManyStoredOffsets { stream: resource.into(), limit: NAMES_MAX })
             }

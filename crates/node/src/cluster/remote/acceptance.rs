@@ -98,6 +98,9 @@ fn refusal(queue: &QueueHandle, reason: &[u8]) -> BrokerError {
             format!("\"the node that leads the queue must be upgraded for {SELECTOR} and {BROWSE}\"");
         return BrokerError::invalid_argument(SELECTOR, Resource::queue(vhost, name), reason);
     }
+    if reason.starts_with(b"no room for more ") {
+        return BrokerError::VhostStateLimit(String::from_utf8_lossy(reason).into_owned());
+    }
     let resource = || Resource::queue(vhost, name).into();
     [
         BrokerError::SubscriptionInUse(resource()),

@@ -167,6 +167,7 @@ impl Mqtt {
         }
         mqtt.broker.restore_mqtt_queues();
         mqtt.restore_wills();
+        mqtt.review_retained();
         mqtt.publish_sys_topics();
         mqtt
     }

@@ -11,6 +11,12 @@ use crate::retained::Kept;
 /// The levels of a topic by which it is found. Later ones are only compared.
 const LEVELS_MAX: usize = 8;
 
+/// About what a topic takes beside its name.
+pub(super) const TOPIC_BYTES: usize = 64;
+
+/// About what each level of a topic takes, once topics are found by their levels.
+const LEVEL_BYTES: usize = 40;
+
 /// Messages by topic.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
@@ -19,6 +25,7 @@ pub(crate) struct Index {
     /// names a level behind a wildcard: most brokers never see one.
     by_level: OnceCell<BTreeSet<(u64, Arc<str>)>>,
     hasher: RandomState,
+    topic_bytes: usize,
 }
 
 impl Deref for Index {
@@ -33,6 +40,7 @@ impl Index {
     /// Returns the message that it replaces.
     pub(super) fn insert(&mut self, topic: &str, message: Kept) -> Option<Kept> {
         let former = self.by_topic.insert(topic.into(), message);
+        self.topic_bytes += if former.is_none() { topic.len() } else { 0 };
         if let (None, Some(by_level)) = (former, self.by_level.get_mut()) {
             by_level.extend(entries(&self.hasher, topic));
         }
@@ -43,7 +51,12 @@ impl Index {
         if let Some(by_level) = self.by_level.get_mut() {
             entries(&self.hasher, topic).for_each(|entry| _ = by_level.remove(&entry));
         }
-        self.by_topic.remove(topic)
+        self.by_topic.remove(topic).inspect(|_| self.topic_bytes -= topic.len())
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        let of_levels = self.by_level.get().map_or(0, |levels| levels.len() * LEVEL_BYTES + self.topic_bytes);
+        self.by_topic.len() * TOPIC_BYTES + self.topic_bytes + of_levels
     }
 
     pub(super) fn retain(&mut self, mut stays: impl FnMut(&Kept) -> bool) {

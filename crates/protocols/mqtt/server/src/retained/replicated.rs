@@ -48,15 +48,18 @@ impl Retained {
         if let Err(problem) = read {
             warn!(vhost = %vhost.name(), %problem, "cannot read some retained messages");
         }
+        let leads = vhost.home_elsewhere(queue.id).is_none();
         let mut outdated = {
             let mut topics = Self::lock(topics);
             if topics.queue.as_ref().is_none_or(|known| known.id != queue.id) {
                 // The queue was replaced.
                 return;
             }
-            topics.learn(found)
+            let outdated = topics.learn(found);
+            topics.outdated.extend(outdated);
+            if leads { std::mem::take(&mut topics.outdated) } else { Vec::new() }
         };
-        if !outdated.is_empty() && vhost.home_elsewhere(queue.id).is_none() {
+        if !outdated.is_empty() {
             // Remove in order, so that no topic reverts to an older message.
             outdated.sort_unstable();
             operations::remove(broker.services(), &queue, &outdated);
@@ -167,6 +170,7 @@ impl Mqtt {
                 let follow = move || {
                     mqtt.broker.take_over_mqtt_ages();
                     mqtt.listen_for_stored_sessions();
+                    mqtt.cluster_wills.lock().retain(|vhost, _| mqtt.broker.vhost(vhost).is_ok());
                     for vhost in mqtt.broker.vhosts().list() {
                         mqtt.share_retained(&vhost);
                         Retained::follow(&mqtt.broker, &vhost, &mqtt.retained.of(vhost.name()));

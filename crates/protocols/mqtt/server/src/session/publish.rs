@@ -258,8 +258,12 @@ impl Publisher<'_> {
         }
         // Fallible steps first: a message is either refused, or both published and retained.
         if !publish.payload.is_empty()
-            && let Err(failure) =
-                topics.check_capacity(name, publish.payload.len(), self.mqtt.retained.limits)
+            && let Err(failure) = topics.check_capacity(
+                name,
+                publish.payload.len(),
+                self.mqtt.retained.limits,
+                self.client.vhost.ledger(),
+            )
         {
             if !self.is_bridge {
                 return Err(failure);

@@ -232,6 +232,7 @@ impl Session {
         if let Some(topic) = topic {
             self.client.check(Operation::Subscribe { exchange: &binding.source, key: topic })?;
         }
+        self.client.vhost.admit_binding(&binding)?;
         Ok(self.client.vhost.bind(self.client.broker.store(), binding).map(drop)?)
     }
 

@@ -48,7 +48,7 @@ impl Mqtt {
                 .collect()
         };
         // Skip wills that are already scheduled.
-        lost.retain(|key| !self.wills.lock().contains_key(key));
+        lost.retain(|key| !self.wills.has(key));
         lost.iter().filter_map(|key| self.lost_will(key)).collect()
     }
 
@@ -92,14 +92,14 @@ impl Mqtt {
         is_lost.then(|| (*number, connection.clone()))
     }
 
-    /// The will of a client whose node is gone.
+    /// The will of a client whose node is gone. A will whose user is gone too is removed instead.
     pub(crate) fn lost_will(&self, key: &ClientKey) -> Option<FoundWill> {
         let queue = self.broker.vhost(&key.0).ok()?.find_queue(&of_cluster(WILLS.to_owned()))?;
         let (number, connection) = self.place_of_lost(key)?;
         let mut found = None;
         let read = walk(self.broker.services(), &queue, Which::Ready, number, &mut |first, _, record| {
-            let identity = user_of(&self.broker, record.header());
-            found = identity.filter(|_| first == number).zip(Some(ConnectBytes(record.body().into())));
+            let identity = user_of(&self.broker, record.header(), record.publisher());
+            found = (first == number).then(|| (identity, ConnectBytes(record.body().into())));
             false
         });
         if let Err(problem) = read {
@@ -107,6 +107,10 @@ impl Mqtt {
         }
         let (identity, connect) = found?;
         let stored = StoredWill::of_all(queue, key.1.clone(), connection.into());
+        let Some(identity) = identity else {
+            self.end_will(Some(stored), None);
+            return None;
+        };
         Some(FoundWill { key: key.clone(), identity, connect, stored })
     }
 }

@@ -124,6 +124,17 @@ impl Known {
             outdated.sort_unstable();
             operations::remove(broker.services(), queue, &outdated);
         }
+        self.forget_removed(queue);
+    }
+
+    /// Forgets the wills whose tombstones the leader has removed before this node read them.
+    fn forget_removed(&mut self, queue: &QueueHandle) {
+        let mut state = queue.lock();
+        // Tolerating a part bounds the cost for each will.
+        let is_due = self.latest.len() - self.latest.len() / 8 > state.machine.ready() as usize;
+        if let Some(messages) = state.machine.queue().filter(|_| is_due) {
+            self.latest.retain(|_, will| messages.locate(will.number).is_some());
+        }
     }
 }
 

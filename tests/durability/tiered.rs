@@ -21,7 +21,7 @@ use super::full_disk::{self, MIB, await_alarm, with_defaults};
 use crate::conversions::packs::{fill, read_parts, stomp_consumer};
 use crate::management::eventually;
 use crate::mqtt::client;
-use crate::protection::{alone, confirming, files, send};
+use crate::protection::{alone, await_confirms, confirming, files, send};
 
 /// The steps of an upload, in order.
 const STEPS: [&str; 5] =
@@ -238,6 +238,37 @@ fn objects_of_one_stream_are_uploaded_together_and_noted_in_order() {
     let stored: u64 = tier.objects().iter().map(|it| it.metadata().unwrap().len()).sum();
     assert!(stored < tiered + (64 << 10), "{stored} bytes were uploaded for {tiered}");
     expect(&broker, 0..60);
+}
+
+#[test]
+fn quiet_streams_wait_for_enough_bytes_and_still_expire() {
+    let tier = Tier::new();
+    let broker = Broker::start(tier.of(alone()));
+    let (mut peer, names) = (confirming(&broker), Vec::from_iter((10..60).map(|it| format!("quiet-{it}"))));
+    for name in &names {
+        let arguments = table([("x-queue-type", text("stream")), ("x-local-max-age", text("1s"))]);
+        peer.declare(1, &Queue { arguments, ..Queue::durable(name) });
+    }
+    let mut publish_to_all = |round: u64| {
+        names.iter().for_each(|name| peer.publish_with(1, &Publish::to("", name)));
+        await_confirms(&mut peer, round * 50 + 1..=round * 50 + 50);
+    };
+    let all_are_zero =
+        |column| broker.ctl(&["list_queues", column]).lines().all(|row| row == "0").then_some(());
+    publish_to_all(0);
+    eventually(|| all_are_zero("local_bytes"));
+    let counts_all = |row: &serde_json::Value| row["kind"] == "tiered_objects" && row["count"] == 50;
+    eventually(|| broker.http().get("limits").as_array()?.iter().any(counts_all).then_some(()));
+    publish_to_all(1);
+    // These two objects are due after the other streams' messages, and each earns a tiny object.
+    for _ in 0..2 {
+        send(&broker, &names[0], [vec![0; 2 << 20]]);
+        await_local(&broker, &names[0], 0);
+    }
+    broker.ctl(&["set_policy", "brief", ".*", r#"{"max-age": "1s"}"#]);
+    eventually(|| all_are_zero("messages"));
+    let objects = tier.objects().len();
+    assert!((52..=60).contains(&objects), "{objects} objects");
 }
 
 #[test]

@@ -15,11 +15,17 @@ pub struct TieringSettings {
     pub to: Option<Target>,
     /// How long an object stays after it was last needed.
     pub delete_after: Duration,
+    /// The time between the uploads of a stream that has too few bytes for an object.
+    pub quiet_interval: Duration,
 }
 
 impl Default for TieringSettings {
     fn default() -> Self {
-        Self { to: None, delete_after: Duration::from_secs(86_400) }
+        Self {
+            to: None,
+            delete_after: Duration::from_secs(86_400),
+            quiet_interval: Duration::from_secs(3600),
+        }
     }
 }
 

@@ -40,6 +40,10 @@ const UPLOADS_MAX: usize = 4;
 /// All of them may take the memory budget divided by this.
 const BUDGET_PARTS: usize = 4;
 
+/// So many [tiny](Plan::is_tiny) objects of a node need not wait, so that a few streams are tiered promptly. Each other
+/// object earns one more.
+const PROMPT_TINY_OBJECTS: u32 = 32;
+
 /// How often streams are checked.
 const PERIOD: Duration = Duration::from_millis(100);
 
@@ -116,15 +120,19 @@ struct Turns {
     /// Of those in line.
     known: HashMap<QueueId, Progress>,
     searched: Option<Instant>,
+    /// How many of [`PROMPT_TINY_OBJECTS`] are used up.
+    tiny_objects: u32,
 }
 
 impl Turns {
-    fn next(&mut self, broker: &Broker) -> Option<Turn> {
+    fn next(&mut self, broker: &Broker, quiet_interval: Duration) -> Option<Turn> {
+        let is_prompt = self.tiny_objects < PROMPT_TINY_OBJECTS || broker.alarms().disk();
+        let tiny_pause = if is_prompt { Duration::ZERO } else { quiet_interval };
         let now = Instant::now();
         if self.searched.is_none_or(|at| now >= at + PERIOD) {
             self.searched = Some(now);
             for queue in broker.vhosts().streams_here() {
-                if !self.known.contains_key(&queue.id) && plan(broker, &queue, 0).is_some() {
+                if !self.known.contains_key(&queue.id) && plan(broker, &queue, 0, tiny_pause).is_some() {
                     self.known.insert(queue.id, Progress::default());
                     self.line.push_back(queue);
                 }
@@ -137,7 +145,7 @@ impl Turns {
             if Some(now) < *not_before || pause.is_some() && newest.is_some() {
                 continue;
             }
-            if let Some(plan) = plan(broker, &queue, newest.as_ref().map_or(0, |(end, _)| *end)) {
+            if let Some(plan) = plan(broker, &queue, newest.as_ref().map_or(0, |(end, _)| *end), tiny_pause) {
                 debug_assert!(
                     newest.as_ref().is_none_or(|(end, _)| *end <= plan.numbers.start),
                     "the uploads of a stream do not overlap"
@@ -154,13 +162,17 @@ impl Turns {
     }
 
     /// Ends a turn that [follows](Turn::follows) noted ones.
-    fn end(&mut self, Turn { queue, outcome, .. }: &Turn, result: Result<(), Ended>) {
+    fn end(&mut self, Turn { queue, plan, outcome, .. }: &Turn, result: Result<(), Ended>) {
         let Some(Progress { newest, pause, not_before }) = self.known.get_mut(&queue.id) else { return };
         // Those after a failed one are void, and nothing must be planned behind them.
         newest.take_if(|(_, newest)| result.is_err() || Arc::ptr_eq(newest, outcome));
         let (vhost, name) = (&queue.definition.vhost, &queue.definition.name);
         match (result, *pause) {
             (Ok(()), _) => {
+                self.tiny_objects = match plan.is_tiny {
+                    true => PROMPT_TINY_OBJECTS.min(self.tiny_objects + 1),
+                    false => self.tiny_objects.saturating_sub(1),
+                };
                 pause.take().inspect(|_| info!(%vhost, queue = %name, "messages are uploaded again"));
             }
             (Err(Ended::Obsolete), _) => {
@@ -181,13 +193,16 @@ impl Turns {
 /// Starts the threads, on a broker with a store.
 pub fn start(broker: &Arc<Broker>, objects: &Arc<Objects>) -> std::io::Result<()> {
     let turns = Arc::<Mutex<Turns>>::default();
+    let quiet_interval = objects.settings.quiet_interval;
     for _ in 0..(memory_bytes(broker) / OBJECT_BYTES).clamp(1, UPLOADS_MAX) {
         let (weak, objects, turns) = (Arc::downgrade(broker), objects.clone(), turns.clone());
         broker.workers().spawn("upload", move |stopping| {
             while stopping.pause(PERIOD)
                 && let Some(broker) = weak.upgrade()
             {
-                let next = || (!stopping.is_requested()).then(|| turns.lock().next(&broker)).flatten();
+                let next = || {
+                    (!stopping.is_requested()).then(|| turns.lock().next(&broker, quiet_interval)).flatten()
+                };
                 while let Some(turn) = next() {
                     let result = upload(&broker, &objects, &turn, stopping);
                     let is_noted = result.is_ok();
@@ -206,13 +221,13 @@ fn memory_bytes(broker: &Broker) -> usize {
     broker.services().memory_budget_bytes() / BUDGET_PARTS
 }
 
-fn plan(broker: &Broker, queue: &QueueHandle, from: Seq) -> Option<Plan> {
+fn plan(broker: &Broker, queue: &QueueHandle, from: Seq, tiny_pause: Duration) -> Option<Plan> {
     let (most, durable) =
         (memory_bytes(broker).clamp(OBJECT_BYTES_MIN, OBJECT_BYTES), broker.services().durable());
     let mut state = queue.lock();
     let stream = state.machine.stream().filter(|stream| stream.settings().local_limits().is_some())?;
     stream.synced(durable);
-    let plan = stream.plan_upload(from, most as u64, clock::now_ms());
+    let plan = stream.plan_upload(from, most as u64, tiny_pause.as_millis() as u64, clock::now_ms());
     drop(state);
     // Release 0.3 would take the tiered part of a snapshot for a gap.
     plan.filter(|_| broker.services().all_have(Feature::Tiering))

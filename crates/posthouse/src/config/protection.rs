@@ -37,7 +37,7 @@ pub(super) fn every(given: &Given) -> Result<Option<Duration>, String> {
     given.duration(range).map(Some).map_err(|expected| format!("\"{NONE}\" or {expected}"))
 }
 
-pub(super) fn delete_after(given: &Given) -> Result<Duration, String> {
+pub(super) fn tiering_time(given: &Given) -> Result<Duration, String> {
     given.duration(Duration::from_secs(1)..=Duration::from_secs(3660 * 86_400))
 }
 

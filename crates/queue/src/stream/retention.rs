@@ -44,7 +44,10 @@ impl Limits {
             .map(|limit| limit.filter(|_| topic.cleanup.deletes()));
         let usual = max_bytes.map_or(SEGMENT_BYTES, |most| (most / SEGMENTS_MIN).min(SEGMENT_BYTES));
         let segment_bytes = settings.segment_bytes.unwrap_or(usual).max(SEGMENT_BYTES_MIN);
-        let expiry = max_age_ms.filter(|_| topic.expires_newest);
+        // Messages that wait for their upload must expire as they would in an object.
+        let local_age_ms = settings.local_limits().and_then(|(_, age_ms)| age_ms);
+        let expiry =
+            max_age_ms.filter(|ms| topic.expires_newest || local_age_ms.is_some_and(|local| local <= *ms));
         let compaction = topic.cleanup.compacts().then_some(TopicSettings::SEGMENT_MS);
         let usual = expiry.map(|ms| ms / SEGMENTS_MIN).into_iter().chain(compaction).min();
         let bounds = [topic.segment_ms.or(usual), expiry, compaction.and(topic.max_lag_ms)];

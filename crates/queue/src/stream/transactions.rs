@@ -162,6 +162,13 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.aborted_from(seq).is_some_and(|(first, _)| first <= seq)
     }
 
+    /// Returns the first and the last number of each aborted run that has any of these numbers.
+    pub(crate) fn aborted_within(&self, numbers: &std::ops::Range<Seq>) -> Vec<(Seq, Seq)> {
+        let runs =
+            std::iter::successors(self.aborted_from(numbers.start), |(_, last)| self.aborted_from(last + 1));
+        runs.take_while(|(first, _)| *first < numbers.end).collect()
+    }
+
     /// Returns the first and the last number of the first aborted run that ends at or after `seq`.
     pub(super) fn aborted_from(&self, seq: Seq) -> Option<(Seq, Seq)> {
         let (last, value) = self.table.applied_from(KIND_ABORTED, seq).next()?;

@@ -544,7 +544,13 @@ const GENERAL: &[Field] = &[
     field!(
         tiering.delete_after,
         "time that an object stays there after it was last needed",
-        |g| protection::delete_after(g),
+        |g| protection::tiering_time(g),
+        |v| duration(*v)
+    ),
+    field!(
+        tiering.quiet_interval,
+        "time between the uploads of a stream with few messages",
+        |g| protection::tiering_time(g),
         |v| duration(*v)
     ),
     field!(s3.endpoint, "URL of a server that is not Amazon's", |g| protection::endpoint(g), |v| {

@@ -68,7 +68,7 @@ impl Tiered {
     fn pack_after(&mut self, before: Option<&Uploaded>, most: u64) -> Option<Uploaded> {
         self.now_ms += HOUR_MS;
         let plan =
-            self.rig.stream.plan_upload(before.map_or(0, |it| it.plan.numbers.end), most, self.now_ms)?;
+            self.rig.stream.plan_upload(before.map_or(0, |it| it.plan.numbers.end), most, 0, self.now_ms)?;
         self.rig.migrate(Lsn::MAX);
         let mut put = |unit: &[u8]| {
             self.store.extend_from_slice(unit);
@@ -458,7 +458,8 @@ fn undecided_and_unrouted_messages_stay_and_small_objects_wait() {
     let uploaded = tiered.pack(u64::MAX).unwrap();
     assert!(tiered.note(&uploaded) && tiered.rig.stream.local_floor() == 6);
     tiered.rig.stream.routed_below(9);
-    let plans = [1999, 2000].map(|ms| tiered.rig.stream.plan_upload(0, u64::MAX, tiered.now_ms + ms));
+    let plans =
+        [1999, 2000].map(|ms| tiered.rig.stream.plan_upload(0, u64::MAX, HOUR_MS, tiered.now_ms + ms));
     assert_eq!(plans.map(|plan| plan.map(|it| it.numbers)), [None, Some(6..9)]);
 }
 

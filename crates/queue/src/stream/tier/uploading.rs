@@ -14,6 +14,9 @@ use crate::stream::table::KIND_OBJECT;
 const SMALL_PAUSE_MS: u64 = 1000;
 const SMALL_PAUSE_MS_MAX: u64 = 60 * 60 * 1000;
 
+/// A small object with fewer bytes is *tiny*: its requests and its note cost more than the space that it frees.
+const TINY_BYTES: u64 = 1 << 20;
+
 /// A note has the shares of so many users, the largest first.
 const SHARES_MAX: usize = 1000;
 
@@ -25,6 +28,8 @@ pub struct Plan {
     /// About so many bytes of records.
     pub bytes: u64,
     is_small: bool,
+    /// Whether the object is tiny, and only the age of its messages asks for it.
+    pub is_tiny: bool,
 }
 
 /// An object that its store has verified.
@@ -72,11 +77,18 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// Returns the next object of about `most` bytes or less, if this is the leader and a local limit is exceeded.
     /// Three quarters of each limit stay, so that readers near the end are not sent to the store.
     /// The messages below `from` are being uploaded, and count as gone.
-    pub fn plan_upload(&mut self, from: Seq, most: u64, now_ms: u64) -> Option<Plan> {
+    /// A [tiny](Plan::is_tiny) object waits until `tiny_pause_ms` after the stream's last upload.
+    pub fn plan_upload(&mut self, from: Seq, most: u64, tiny_pause_ms: u64, now_ms: u64) -> Option<Plan> {
         let (max_bytes, max_age_ms) = self.local_limits().filter(|_| self.may_note_object())?;
-        self.window.close_tail();
         let (first, mut local) = (self.local_floor().max(from), self.local_bytes());
         let (most, decided) = (most.min(self.retention.limits().segment_bytes), self.compactable_end());
+        let tiny_bytes = if local > max_bytes { 0 } else { TINY_BYTES.min(most / 2) };
+        let paused_ms = now_ms.abs_diff(self.table.tiered.uploaded_ms);
+        let least_bytes = if paused_ms < tiny_pause_ms { tiny_bytes } else { 0 };
+        if local < least_bytes {
+            return None;
+        }
+        self.window.close_tail();
         let (mut end, mut taken) = (first, 0);
         for (piece_end, bytes, age_ms) in self.local_pieces(now_ms) {
             if piece_end <= first {
@@ -91,11 +103,11 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             }
             (end, taken) = (piece_end.min(decided), taken + bytes);
         }
-        let (is_small, totals) = (taken < most / 2, &self.table.tiered);
-        let pause_ms = (totals.small_objects * SMALL_PAUSE_MS).min(SMALL_PAUSE_MS_MAX);
+        let (is_small, is_tiny) = (taken < most / 2, taken < tiny_bytes);
+        let pause_ms = (self.table.tiered.small_objects * SMALL_PAUSE_MS).min(SMALL_PAUSE_MS_MAX);
         let is_early =
-            is_small && (first > self.local_floor() || now_ms.abs_diff(totals.uploaded_ms) < pause_ms);
-        (end > first && !is_early).then_some(Plan { numbers: first..end, bytes: taken, is_small })
+            taken < least_bytes || is_small && (first > self.local_floor() || paused_ms < pause_ms);
+        (end > first && !is_early).then_some(Plan { numbers: first..end, bytes: taken, is_small, is_tiny })
     }
 
     fn may_note_object(&self) -> bool {
@@ -118,12 +130,10 @@ impl<L: Copy, W: Clone> Stream<L, W> {
 
     /// Returns the index of an object with these blocks.
     pub fn index_of(&self, Plan { numbers, .. }: &Plan, blocks: Vec<TieredBlock>) -> Index {
-        let runs =
-            std::iter::successors(self.aborted_from(numbers.start), |(_, last)| self.aborted_from(last + 1));
         let times = self.spans().take_while(|(first, _)| *first < numbers.end);
         Index {
             blocks,
-            aborted: runs.take_while(|(first, _)| *first < numbers.end).collect(),
+            aborted: self.aborted_within(numbers),
             times: times.filter(|(_, [end, ..])| *end > numbers.start).collect(),
         }
     }

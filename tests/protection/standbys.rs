@@ -206,6 +206,35 @@ fn standby_that_falls_too_far_behind_keeps_its_copy_until_the_next_is_complete()
 }
 
 #[test]
+fn standby_does_not_keep_what_compaction_has_removed() {
+    let east = Broker::start(alone().set("POSTHOUSE__STANDBY__LOG_KEEP", "2MiB"));
+    let arguments = table([
+        ("x-queue-type", text("stream")),
+        ("x-stream-cleanup-policy", text("compact")),
+        ("x-stream-max-segment-ms", FieldValue::I64(1000)),
+        ("x-stream-min-dirty-permille", FieldValue::I64(0)),
+    ]);
+    let mut peer = confirming(&east);
+    peer.declare(1, &Queue { arguments, ..Queue::durable("s") });
+    let mut west = Broker::start(Site::of(&east).options([east.http_address()]));
+    for number in 1..=9 {
+        // The standby never falls behind by more than the primary keeps.
+        await_caught_up(&west);
+        let properties = Properties { headers: Some(table([("x-kafka-key", text("k"))])), ..persistent() };
+        peer.publish_with(1, &Publish { properties, body: &vec![number; 500_000], ..Publish::to("", "s") });
+        super::await_confirms(&mut peer, number.into()..=number.into());
+    }
+    eventually(|| (copies(&west).len() == 2).then_some(()));
+    await_caught_up(&west);
+    west.promote(&[]);
+    let (mut peer, arguments) = (west.peer(), table([("x-stream-offset", text("first"))]));
+    peer.prefetch(1, 9, false);
+    peer.consume(1, &Consume { arguments, ..Consume::from("s") });
+    let first = peer.message(1).body[0];
+    assert!(first == 9 || first == 8 && peer.message(1).body[0] == 9, "{first}");
+}
+
+#[test]
 fn forced_promotion_does_not_wait_for_a_silent_primary() {
     let east = Broker::start(alone());
     let site = Site::of(&east);

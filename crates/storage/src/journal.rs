@@ -76,6 +76,20 @@ impl Journals {
         });
     }
 
+    /// Counts bytes that compaction has freed in a stream of this group, and that standbys still have. A lasting
+    /// journal ends when their sum exceeds its own limit and `live_bytes`, which is about the size of a new image.
+    pub fn note_compacted(&self, group: Option<u16>, freed_bytes: u64, live_bytes: u64) {
+        self.each(|journal| {
+            let has_stream = group.is_none_or(|group| journal.groups.contains(&group));
+            let Some(units_max) = journal.units_max.filter(|_| has_stream) else { return };
+            let mut units = journal.units.lock();
+            units.compacted_bytes += freed_bytes;
+            if units.compacted_bytes > live_bytes.max(units_max * UNIT_BYTES as u64) {
+                units.fail("compaction has removed most of what the standby has".to_owned());
+            }
+        });
+    }
+
     /// Ends the lasting ones, because queues have changed in a way that they cannot show.
     pub fn fail_lasting(&self, problem: &str) {
         self.each(|journal| {
@@ -110,6 +124,8 @@ struct Units {
     file: Option<(Arc<dyn DiskFile>, u64)>,
     /// The most units that one append has added.
     largest: usize,
+    /// See [`Journals::note_compacted`].
+    compacted_bytes: u64,
     problem: Option<String>,
 }
 

@@ -9,6 +9,7 @@ use posthouse_model::ids::Seq;
 
 use super::{DurableQueue, QueueState};
 use crate::notes::{self, Note, Remembered};
+use crate::stream::table;
 
 fn is_of_publisher(note: &Note) -> bool {
     matches!(notes::read(&note.key, &note.value), Some(Remembered::Publisher(..)))
@@ -48,6 +49,18 @@ impl<L: Copy> DurableQueue<L> {
         self.notes.retain(|key, value| {
             Note::read_values(key, value)
                 .is_none_or(|(_, mut all)| all.any(|value| value.stamp >= oldest && value.until_ms > now_ms))
+        });
+    }
+
+    /// Drops the notes that the original stream forgets without a record, and the publishers that a summary replaces.
+    pub fn trim_notes(&mut self, summary: &QueueState<L>, now_ms: u64) {
+        // The keys of pseudo-queues have no kinds.
+        if summary.next_seq == 0 {
+            return;
+        }
+        self.notes.retain(|key, value| match notes::read(key, value) {
+            Some(Remembered::Publisher(name, _, seq)) => name.is_empty() || seq >= summary.covered,
+            _ => !table::is_trimmed(key, value, summary.floor.min(summary.covered), now_ms),
         });
     }
 
@@ -124,6 +137,26 @@ mod tests {
             500,
         );
         assert_eq!(notes.map(|note| copy.note(&note.key).is_some()), [false, true, false, true]);
+    }
+
+    #[test]
+    fn copy_forgets_idle_producers_and_the_notes_of_removed_messages() {
+        use crate::stream::producers::PRODUCER_IDLE_MS;
+        let mut stream = crate::stream::Stream::<(), ()>::new(Default::default());
+        let turn = |producer| crate::stream::transactions::Turn { producer, epoch: 0, serial: 1 };
+        stream.end_transaction(turn(1), true, 0, &mut Vec::new());
+        stream.note_time(1, 3, 1);
+        let mut dropped = vec![Note::aborted(1, 2), Note::publisher(b"old", 1, 4)];
+        dropped.extend(stream.take_notes());
+        stream.begin_transaction(turn(2), 0).unwrap();
+        stream.end_transaction(turn(3), true, 1, &mut Vec::new());
+        let mut kept =
+            vec![Note::aborted(3, 3), Note::publisher(b"new", 1, 5), Note::offset(b"app", Some(0))];
+        kept.extend(stream.take_notes());
+        let mut copy = DurableQueue::from_checkpoint(state(5, [dropped, kept.clone()].concat()));
+        copy.trim_notes(&QueueState { floor: 3, ..state(5, Vec::new()) }, PRODUCER_IDLE_MS + 1);
+        assert!(kept.iter().all(|note| copy.note(&note.key).is_some()));
+        assert_eq!(copy.notes().count(), 5);
     }
 
     #[test]

@@ -38,6 +38,8 @@ pub struct Piece<L> {
     /// The numbers that the piece covers.
     pub numbers: Range<Seq>,
     removed: Option<SeqBitmap>,
+    /// The last records may come from another replica, which has compacted these runs away and forgotten them.
+    aborted: Vec<(Seq, Seq)>,
     filled_gap_max: Seq,
 }
 
@@ -73,7 +75,8 @@ impl<L> Piece<L> {
             count: run.count(),
             messages: Payload::Shared(Arc::new(run.finish())),
         };
-        runs.into_iter().map(enqueue).chain(removal(fillers)).collect()
+        let aborted = self.aborted.iter().map(|&(first, last)| noting(Note::aborted(first, last)));
+        runs.into_iter().map(enqueue).chain(removal(fillers)).chain(aborted).collect()
     }
 }
 
@@ -92,7 +95,8 @@ impl<L: Copy, W: Clone> Machine<L, W> {
             Self::Stream(stream) => stream.peek(from, 0).into_iter().next().and_then(|view| {
                 let numbers = view.ready.first().map(|run| run.first..run.last + 1)?;
                 let (first_seq, page_state) = (view.first_seq, view.page_state);
-                Some(Piece { first_seq, page_state, numbers, removed: None, filled_gap_max: 0 })
+                let aborted = stream.aborted_within(&numbers);
+                Some(Piece { first_seq, page_state, numbers, removed: None, aborted, filled_gap_max: 0 })
             }),
             Self::Queue(queue) => queue.in_backlog(backlog_of(from), |backlog, _| {
                 let index = backlog.chunks.index_at_or_after(from);
@@ -104,6 +108,7 @@ impl<L: Copy, W: Clone> Machine<L, W> {
                     page_state: held.page_state.clone(),
                     numbers: from.max(held.first_seq)..held.end_seq(),
                     removed: backlog.permanently_settled(held),
+                    aborted: Vec::new(),
                     filled_gap_max: FILLED_GAP_MAX,
                 })
             }),

@@ -58,6 +58,33 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.table.applied_from(KIND_TIMES, 0).filter_map(|(first, value)| Some((first, numbers_in(value)?)))
     }
 
+    /// Joins the neighbouring spans below `end` that compaction has left small, on this replica alone.
+    pub(super) fn join_times_below(&mut self, end: Seq) {
+        let mut spans: Vec<_> = self.spans().collect();
+        // The leader still changes the last span.
+        spans.pop();
+        let mut joined: Option<Span> = None;
+        for (first, [next, greatest, _, timed]) in
+            spans.into_iter().take_while(|(_, [next, ..])| *next <= end)
+        {
+            let blocks = self.blocks.from(first).take_while(|block| block.end_seq() <= next);
+            let bytes: u64 = blocks.map(|block| u64::from(block.bytes)).sum();
+            match &mut joined {
+                // Recovery has brought back a span that was joined before.
+                Some((_, [reached, ..])) if next <= *reached => {}
+                Some((begins, span)) if span[2] + bytes <= SPAN_BYTES => {
+                    *span = [next, span[1].max(greatest), span[2] + bytes, span[3] + timed];
+                    self.table.apply(&key_of(KIND_TIMES, *begins), &value_of(span));
+                }
+                _ => {
+                    joined = Some((first, [next, greatest, bytes, timed]));
+                    continue;
+                }
+            }
+            self.table.apply(&key_of(KIND_TIMES, first), &[]);
+        }
+    }
+
     pub(super) fn trim_times(&mut self, floor: Seq) {
         self.table.trim(KIND_TIMES, |_, value| numbers_in(value).is_none_or(|[end, _, _, _]| end <= floor));
     }

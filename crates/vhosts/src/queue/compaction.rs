@@ -5,11 +5,13 @@ use std::hash::RandomState;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use posthouse_cluster::features::Feature;
 use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::message::record::Record;
 use posthouse_queue::stream::compaction::{self, Keys, Owner, Rewrite};
 use posthouse_queue::stream::directory::ToStore;
+use posthouse_queue::stream::retention::Limits;
 use posthouse_queue::stream::{Stream, filter_bytes};
 use posthouse_storage::StorageError;
 use posthouse_storage::engine::MessageStore;
@@ -46,7 +48,14 @@ pub fn compact(
     let [table, unpacked] = [0; 2].map(|bytes| services.memory().charge(Purpose::Compaction, bytes));
     let max_bytes = (services.memory_budget_bytes() / BUDGET_PARTS).max(TABLE_BYTES_MIN);
     let mut compactor = Compactor { services, messages, queue, stopping, table, unpacked, freed_bytes: 0 };
-    compaction::compact(&mut compactor, Keys::new([RandomState::new(), RandomState::new()], max_bytes));
+    let keys = Keys::new([RandomState::new(), RandomState::new()], max_bytes);
+    // Release 0.4 moves aborted messages without their notes, and expects any other replica to have those.
+    if compaction::compact(&mut compactor, keys) && services.all_have(Feature::CompactedNotes) {
+        compactor.with_stream(|stream| {
+            (!queue.is_moving.load(Ordering::Acquire)).then(|| stream.forget_compacted())
+        });
+    }
+    compactor.tell_standbys();
     compactor.freed_bytes
 }
 
@@ -61,6 +70,17 @@ struct Compactor<'a> {
 }
 
 impl Compactor<'_> {
+    /// Counts what the pass has freed against the copies of standbys, unless retention will free it there too.
+    fn tell_standbys(&self) {
+        let Some(messages) = self.messages.filter(|_| self.freed_bytes > 0) else { return };
+        let limits = Limits::of(self.queue.lock().machine.settings());
+        if limits.max_bytes.is_none() && limits.max_age_ms.is_none() {
+            let group = self.queue.definition.group.map(|group| group.get());
+            let live_bytes = messages.segments().usage(Class::Durable).live_bytes;
+            messages.wal().journals().note_compacted(group, self.freed_bytes, live_bytes);
+        }
+    }
+
     fn report<T, E: Display>(&self, result: Result<T, E>) -> Option<T> {
         let report = |problem: &E| {
             error!(queue = %self.queue.definition.name, %problem, "cannot compact a stream, will retry");

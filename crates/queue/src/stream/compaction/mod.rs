@@ -21,6 +21,8 @@ use std::sync::{Arc, Weak};
 use posthouse_model::ids::Seq;
 
 use super::directory::Block;
+use super::table::KIND_ABORTED;
+use super::tier::ABORTED_KEPT;
 use super::{Stream, without_holes};
 use crate::notes::Note;
 pub use keys::Keys;
@@ -122,6 +124,16 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// Returns whether compaction may have removed messages.
     pub fn may_be_compacted(&self) -> bool {
         self.settings.topic.cleanup.compacts() || self.compaction.clean_below > 0
+    }
+
+    /// Forgets the aborted runs and times of messages that compaction has removed, on this replica alone. Retention
+    /// would never do that, because the floor of a compacted stream stays where it is.
+    pub fn forget_compacted(&mut self) {
+        if Arc::strong_count(&self.compaction.token) == 1 {
+            let end = self.compaction.clean_below.saturating_sub(ABORTED_KEPT);
+            self.table.trim(KIND_ABORTED, |last, _| last < end);
+            self.join_times_below(end);
+        }
     }
 
     /// Returns the pass that is due, if any.

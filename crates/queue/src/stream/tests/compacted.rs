@@ -459,6 +459,39 @@ fn compaction_frees_space_and_leaves_the_floor_where_it_is() {
 }
 
 #[test]
+fn notes_of_compacted_messages_do_not_pile_up() {
+    let mut topic = Topic::new(true, eager());
+    for round in 0..30 {
+        topic.rig.stream.note_time(1000 + round, 101, 8 << 20);
+        topic.push(&[(Some(1), Some(9))], true);
+        topic.decide(false);
+        topic.push(&[(Some(round as u32), Some(9)); 100], false);
+        topic.rig.stream.forget_compacted();
+        assert!(topic.rig.stream.is_aborted(round * 101), "the message is still there");
+        assert_eq!(topic.settle(1000), topic.newest());
+    }
+    topic.rig.stream.forget_compacted();
+    topic.step(Step::Crash);
+    let stream = &topic.rig.stream;
+    assert_eq!((stream.aborted_from(0), stream.spans().count()), (None, 2));
+    assert_eq!([1028, 1029, 1030].map(|ms| stream.first_reaching(ms)), [Some(0), Some(29 * 101), None]);
+    assert_eq!([1028, 1029].map(|ms| stream.skip_earlier(0, ms)), [0, 29 * 101]);
+}
+
+#[test]
+fn moved_messages_bring_their_aborted_runs() {
+    let (mut topic, mut successor) = (Topic::new(false, eager()), Rig::new(UNLIMITED).stream);
+    [false, true].into_iter().for_each(|is_transactional| topic.push(&[(None, Some(9))], is_transactional));
+    topic.decide(false);
+    let piece = Machine::Stream(Box::new(topic.rig.stream)).next_piece(0).unwrap();
+    successor.follow();
+    for record in piece.records(piece.page_state.chunk().unwrap()) {
+        successor.apply(record, 1, &mut Vec::new());
+    }
+    assert_eq!([0, 1].map(|seq| successor.is_aborted(seq)), [false, true]);
+}
+
+#[test]
 fn tombstone_stays_for_its_time_after_the_values_are_removed() {
     let mut topic = Topic::new(true, eager());
     topic.push(&[(Some(1), Some(9)), (Some(1), None)], false);

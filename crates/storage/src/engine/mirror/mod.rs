@@ -227,6 +227,7 @@ impl Mirror {
         for RecoveredQueue { state, .. } in self.queues.replay.queues_mut().values_mut() {
             if let Some(summary) = state.note(SUMMARY).and_then(decode_state) {
                 state.forget_values(&summary, now_ms);
+                state.trim_notes(&summary, now_ms);
             }
         }
         self.queues.replay.drop_settled_chunks();

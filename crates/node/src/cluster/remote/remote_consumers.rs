@@ -139,10 +139,15 @@ impl RemoteConsumers {
     pub(super) fn list_all(&mut self) {
         self.ready = (0..self.seats.len() as u32).collect();
     }
+}
 
-    pub(super) fn forget_deleted_queues(&mut self) {
-        self.queues.retain(|_, queue| queue.strong_count() > 0);
+/// Adds a queue. Deleted queues go before the map grows, because even a weak reference keeps a queue's allocation.
+fn remember<Q>(queues: &mut HashMap<QueueId, Weak<Q>>, id: QueueId, queue: &Arc<Q>) {
+    if queues.len() == queues.capacity() {
+        queues.retain(|_, queue| queue.strong_count() > 0);
+        queues.reserve(queues.len());
     }
+    queues.insert(id, Arc::downgrade(queue));
 }
 
 impl Changing<'_> {
@@ -156,7 +161,7 @@ impl Changing<'_> {
             // The other node has heard first that it has got its name.
             self.broker.catch_up_definitions();
         }
-        self.seats.queues.insert(id, Arc::downgrade(&queue));
+        remember(&mut self.seats.queues, id, &queue);
         Some(queue)
     }
 
@@ -506,4 +511,17 @@ impl Arguments {
 pub fn fuzz(input: &[u8]) {
     std::hint::black_box(Terms::decode(&Bytes::copy_from_slice(input)));
     posthouse_model::fuzzing::rewritten(input, |bytes| Some(Arguments::decode(bytes)?.encode()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deleted_queues_do_not_pile_up() {
+        let (mut queues, lasting) = (HashMap::new(), Arc::new(()));
+        remember(&mut queues, QueueId(0), &lasting);
+        (1..1000).for_each(|id| remember(&mut queues, QueueId(id), &Arc::new(())));
+        assert!(queues.len() < 10 && queues.contains_key(&QueueId(0)));
+    }
 }

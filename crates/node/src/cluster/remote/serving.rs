@@ -171,7 +171,6 @@ impl Serving {
             self.callers.remove(&node.0);
             return;
         }
-        queues.seats.forget_deleted_queues();
         // The receiver leads a moment before this thread knows of it, and would take batches that enter no queue.
         let welcome = self.leads.and_then(|_| shard.receiver().welcome(number, boot));
         if let Some(welcome) = welcome {

@@ -47,15 +47,20 @@ pub struct Applier {
     /// The cluster's nodes; `None` on a standalone node.
     nodes: Option<Directory>,
     /// A cache of the queues that had changes, `None` for a deleted one, to avoid a virtual host lookup each time.
-    queues: Mutex<HashMap<QueueId, Option<Arc<QueueHandle>>, foldhash::fast::RandomState>>,
+    queues: Mutex<CachedQueues>,
     /// The cache size above which deleted queues are evicted.
     scan_at: AtomicUsize,
     /// Absent if the groups have no other members.
     upkeep: Option<Arc<dyn ReplicaUpkeep>>,
 }
 
+type CachedQueues = HashMap<QueueId, Option<Arc<QueueHandle>>, foldhash::fast::RandomState>;
+
 /// Deleted queues that are remembered.
 const DELETED_MAX: usize = 64 << 10;
+
+/// The least number of new queues between two searches for deleted ones. No entry of a cluster reports a deletion.
+const SCAN_STEP: usize = 128;
 
 /// The delay before retrying a snapshot installation when the disk is full.
 const RETRY: Duration = Duration::from_secs(1);
@@ -73,7 +78,7 @@ impl Applier {
     pub fn new(broker: &Arc<Broker>, cluster: Option<(Directory, Arc<dyn ReplicaUpkeep>)>) -> Arc<Self> {
         let (broker, queues) = (Arc::downgrade(broker), Mutex::default());
         let (nodes, upkeep) = cluster.unzip();
-        let scan_at = DELETED_MAX.into();
+        let scan_at = SCAN_STEP.into();
         Arc::new_cyclic(|own| Self { broker, own: own.clone(), nodes, queues, scan_at, upkeep })
     }
 
@@ -97,14 +102,22 @@ impl Applier {
         if queue.is_some() || is_shared(broker, group) {
             let mut queues = self.queues.lock();
             if queues.len() > self.scan_at.load(Ordering::Relaxed) {
-                queues.retain(|_, queue| queue.as_ref().is_some_and(|queue| !queue.lock().deleted));
-                // Amortizes the cost of the scan.
-                self.scan_at.store(DELETED_MAX.max(2 * queues.len()), Ordering::Relaxed);
+                self.scan_at.store(release_deleted(&mut queues), Ordering::Relaxed);
             }
             queues.insert(id, queue.clone());
         }
         queue
     }
+}
+
+/// Keeps only the ids of deleted queues. Returns the size for the next scan, which amortizes the cost of this one.
+fn release_deleted(queues: &mut CachedQueues) -> usize {
+    queues.values_mut().for_each(|queue| _ = queue.take_if(|queue| queue.lock().deleted));
+    let existing = queues.values().flatten().count();
+    if queues.len() - existing > DELETED_MAX {
+        queues.retain(|_, queue| queue.is_some());
+    }
+    queues.len() + existing.max(SCAN_STEP)
 }
 
 /// The queue for a state in a snapshot of the group. Unlike an entry, a snapshot may name an empty queue that is still
@@ -427,6 +440,17 @@ mod tests {
     use posthouse_vhosts::queue::handle::testing::queue;
 
     use super::*;
+
+    #[test]
+    fn cache_releases_deleted_queues_and_later_their_ids() {
+        let (existing, deleted) = (queue(), queue());
+        deleted.lock().deleted = true;
+        let mut cache =
+            CachedQueues::from_iter([(QueueId(0), Some(existing)), (QueueId(1), Some(deleted.clone()))]);
+        assert_eq!((release_deleted(&mut cache), Arc::strong_count(&deleted)), (2 + SCAN_STEP, 1));
+        cache.extend((2..).take(DELETED_MAX).map(|id| (QueueId(id), None)));
+        assert_eq!(release_deleted(&mut cache), 1 + SCAN_STEP);
+    }
 
     #[test]
     fn follower_counts_neither_reversed_nor_repeated_ranges() {

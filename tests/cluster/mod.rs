@@ -4,7 +4,7 @@ mod commits;
 mod consumers;
 mod copies;
 mod definitions;
-mod faults;
+pub(crate) mod faults;
 mod membership;
 mod moves;
 mod operating;

@@ -25,7 +25,7 @@ const HARMLESS: &str = "\
     set_disk_free_limit set_global_parameter set_log_level set_permissions set_permissions_globally \
     set_schema set_topic_permissions set_user_limits set_user_tags set_validation set_vhost_limits set_vhost_tags \
     set_vm_memory_high_watermark shrink shutdown start_app status stop trace_mqtt_client trace_off trace_on \
-    transfer_leadership update_vhost_metadata version wait";
+    resume_scheduled transfer_leadership update_vhost_metadata version wait";
 
 /// Runs commands, which are separated by semicolons.
 #[track_caller]

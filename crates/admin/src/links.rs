@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use posthouse_auth::authorities::Identity;
+use posthouse_link_plans::authors::Author;
 use posthouse_link_plans::review;
 use posthouse_link_plans::status::{LinkId, LinkRow, Links};
 use posthouse_model::support::sort::ColdSort;
@@ -43,7 +45,22 @@ pub fn list(broker: &Broker, links: &Links) -> Vec<LinkRow> {
     let mut rows = Inquiry::of_others(broker, &ListLinks {}).with_own(links.list()).concat();
     rows.cold_sort_by(|one, other| one.link.cmp(&other.link).then(other.since.cmp(&one.since)));
     rows.dedup_by(|one, other| one.link == other.link);
+    for row in &mut rows {
+        let LinkId { vhost, component, name, .. } = &row.link;
+        let author = broker.vhost(vhost).ok().and_then(|vhost| Author::of(&vhost, component, name));
+        row.user_deleted = author.as_ref().is_some_and(|author| author.is_deleted(broker.authorities()));
+        row.user = author.map(|author| author.user);
+    }
     rows
+}
+
+/// Records the user who has just set or resumed a parameter, given by its component and name, if it is a link's.
+///
+/// # Errors
+/// There is no such virtual host, or the definitions cannot be stored.
+pub fn note_author(broker: &Broker, vhost: &str, parameter: (&str, &str), user: &Identity) -> Result<()> {
+    Author::record(&*find_vhost(broker.vhosts(), vhost)?, broker.store(), parameter, Some(user));
+    Ok(broker.store().meta().flush()?)
 }
 
 /// Restarts the first link of which this is true. Blocks.
@@ -74,6 +91,9 @@ pub fn switch(broker: &Broker, vhost: &str, component: Option<&str>, name: &str,
         [component] => component,
         ref all => return Err(AdminError::Invalid(format!("expected the component, {}", all.join(" or ")))),
     };
+    if is_on {
+        Author::record(&vhost, broker.store(), (component, name), None);
+    }
     if is_on && component == SHOVEL {
         review::approve_stored(&vhost, broker.store(), name);
     }

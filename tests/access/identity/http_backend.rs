@@ -113,6 +113,16 @@ fn long_recurring_message_needs_a_tag() {
         publish("scheduler", long).confirmed_up_to(1, 1);
     }
     assert_eq!(broker.ctl(&["list_scheduled", "id"]).lines().count(), 5);
+
+    // Only the external user finds its message, and a stored namesake does not.
+    broker.ctl(&["add_user", "management", "stored"]);
+    broker.ctl(&["set_user_tags", "management", "management"]);
+    broker.ctl(&["set_permissions", "management", ".*", ".*", ".*"]);
+    publish("management", table([("x-delay", FieldValue::I32(600_000))])).confirmed_up_to(1, 1);
+    for (password, count) in [("stored", 0), ("secret", 1)] {
+        let http = posthouse_testkit::HttpClient::new(broker.http_address(), "management", password);
+        assert_eq!(http.ask("DELETE", "scheduled/%2F?user=management").1["messages"], count);
+    }
 }
 
 #[test]

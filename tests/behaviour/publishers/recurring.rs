@@ -16,7 +16,7 @@ use posthouse_testkit::{
 use super::scheduled::publish;
 use crate::management::eventually;
 
-fn every(period_ms: i32, repeats: i32) -> Properties {
+pub(crate) fn every(period_ms: i32, repeats: i32) -> Properties {
     let headers =
         [("x-deliver-every", FieldValue::I32(period_ms)), ("x-deliver-repeat", FieldValue::I32(repeats))];
     Properties { headers: Some(table(headers)), message_id: Some("m".to_owned()), ..Properties::default() }
@@ -34,14 +34,8 @@ fn await_listed(broker: &Broker, column: &str, expected: &str) {
     eventually(|| (broker.ctl(&["list_scheduled", column]).trim() == expected).then_some(()));
 }
 
-fn await_more_dropped(broker: &Broker) {
-    let dropped = || broker.ctl(&["list_vhosts", "messages_scheduled_dropped"]);
-    let before = dropped();
-    eventually(|| (dropped() != before).then_some(()));
-}
-
 /// Waits for a message that is due after two periods of 100 ms, and must be the next one.
-fn expect_no_copy(peer: &mut Peer) {
+pub(crate) fn expect_no_copy(peer: &mut Peer) {
     publish(peer, "", "q", super::scheduled::delayed(250), "last");
     peer.consume(1, &Consume::no_ack("q"));
     assert_eq!(peer.message(1).text(), "last");
@@ -89,15 +83,16 @@ fn copies_follow_the_permissions_and_quotas_of_their_publisher() {
     await_listed(&broker, "user", "ann");
     ann.close();
     permit("^other$");
-    await_more_dropped(&broker);
+    await_listed(&broker, "parked", "forbidden");
     broker.ctl(&["purge_queue", "q"]);
     broker.ctl(&["set_user_limits", "ann", r#"{"max-publish-messages-per-second":0}"#]);
     permit(".*");
+    await_listed(&broker, "parked", "");
     expect_no_copy(&mut peer);
     broker.ctl(&["clear_user_limits", "ann", "all"]);
     assert_eq!(peer.message(1).text(), "tick");
     broker.ctl(&["delete_user", "ann"]);
-    await_more_dropped(&broker);
+    await_listed(&broker, "parked", "user_deleted");
 }
 
 #[test]

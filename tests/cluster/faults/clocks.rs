@@ -16,10 +16,10 @@ use crate::protection::files_with;
 const HOUR_S: i64 = 3600;
 
 /// The clock of the processes that preload the library of the fault suite.
-struct Clock(TempDir);
+pub(crate) struct Clock(TempDir);
 
 impl Clock {
-    fn ahead_by(seconds: i64) -> Self {
+    pub(crate) fn ahead_by(seconds: i64) -> Self {
         let clock = Self(tempfile::tempdir().unwrap());
         let (source, library) = ("../clients/cluster/machine.c", clock.0.path().join("machine.so"));
         let built = Command::new("cc").args(["-shared", "-fPIC", source, "-ldl", "-o"]).arg(library).status();
@@ -29,12 +29,12 @@ impl Clock {
         clock
     }
 
-    fn set_ahead(&self, seconds: i64) {
+    pub(crate) fn set_ahead(&self, seconds: i64) {
         let controls = std::fs::File::options().write(true).open(self.0.path().join("controls"));
         controls.unwrap().write_all_at(&seconds.to_ne_bytes(), 0).unwrap();
     }
 
-    fn of_first_node(&self, node: usize, options: Options) -> Options {
+    pub(crate) fn of_first_node(&self, node: usize, options: Options) -> Options {
         let path = |name| self.0.path().join(name).display().to_string();
         match node {
             0 => options.set("LD_PRELOAD", path("machine.so")).set("MACHINE_CONTROLS", path("controls")),

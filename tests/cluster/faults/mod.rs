@@ -1,6 +1,6 @@
 //! Damaged files, full disks, wrong clocks, crashes and the loss of a majority.
 
-mod clocks;
+pub(crate) mod clocks;
 mod damage;
 mod distrust;
 mod fail_points;

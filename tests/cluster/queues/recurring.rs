@@ -4,9 +4,12 @@ use posthouse_testkit::calls::{Consume, persistent};
 use posthouse_testkit::{Broker, FieldValue, Properties, Publish, Queue, table, text};
 
 use super::schedules::now_ms;
+use crate::behaviour::publishers::parked::{add, await_parked, schedule};
+use crate::behaviour::publishers::recurring::{every, expect_no_copy};
 use crate::cluster::Cluster;
 use crate::cluster::replication::replicated::quorum;
 use crate::management::eventually;
+use crate::shell::dry_runs::ctl;
 
 const DECIDING: &str = "commit.deciding";
 const REPLICATED: [&str; 4] = ["first", "second", "third", "stream"];
@@ -95,4 +98,39 @@ fn each_copy_comes_once_if_a_node_dies_in_the_steps_of_a_target() {
             (0..2).for_each(|distance| kill_at(point, distance));
         }
     }
+}
+
+#[test]
+fn messages_stay_parked_while_each_node_restarts_and_are_resumed_through_any() {
+    let mut cluster = Cluster::start();
+    let first = &cluster.nodes[0];
+    ctl(first, "declare_queue q --type quorum");
+    first.peer().declare(1, &Queue::durable("classic"));
+    add(first, "ann");
+    ["q", "classic"].into_iter().for_each(|queue| schedule(first, "ann", ("", queue), every(100, -1)));
+    ctl(first, "delete_user ann");
+    await_parked(first, 2);
+    ctl(first, "purge_queue q; purge_queue classic");
+    cluster.nodes.iter_mut().for_each(Broker::restart);
+    let last = &cluster.nodes[2];
+    add(last, "ann");
+    await_parked(last, 2);
+    let mut peer = last.peer();
+    expect_no_copy(&mut peer);
+    // Leaders may still be returning to the restarted nodes.
+    let resume =
+        ["ctl", "--data-dir", last.data_dir().to_str().unwrap(), "resume_scheduled", "guest", "--parked"];
+    eventually(|| crate::protection::run(&resume).ok());
+    assert_eq!(peer.message(1).text(), "tick");
+    await_parked(last, 0);
+    assert_eq!(ctl(last, "list_scheduled user"), "guest\nguest\n");
+}
+
+#[test]
+fn selection_by_user_is_refused_while_a_node_would_ignore_it() {
+    let cluster = Cluster::start_nodes(3, |node, options| match node {
+        2 => options.set("POSTHOUSE_PROTOCOL_MAX", 10),
+        _ => options,
+    });
+    assert!(cluster.nodes[0].ctl_refused(&["cancel_scheduled", "--user", "ann"]).contains("older version"));
 }

@@ -3,11 +3,12 @@
 use posthouse_mqtt::packet::{Connect, Kind, Qos, Version, Will, write_disconnect};
 use posthouse_mqtt::property::{Properties, Property, PropertyWriter};
 use posthouse_mqtt::reason::Reason;
-use posthouse_testkit::MqttPeer;
 use posthouse_testkit::mqtt::connect;
+use posthouse_testkit::{Broker, MqttPeer, Options};
 
 use crate::mqtt::conversation::Talk;
 use crate::mqtt::{broker, client, expect, unique};
+use crate::shell::dry_runs::{ctl, losses};
 
 fn will(topic: &str) -> Option<Will<'_>> {
     let (payload, properties) = (&b"gone"[..], Properties::default());
@@ -45,6 +46,29 @@ fn will_that_could_not_be_published_is_refused_with_its_connection() {
     let mortal = Connect { will, ..connect(&id, Version::V5, true) };
     let answer = MqttPeer::new(broker.mqtt_address(), &mortal).rest();
     assert_eq!((answer[0], answer.contains(&0x95)), (0x20, true), "a CONNACK with Packet too large");
+}
+
+#[test]
+fn new_user_of_the_same_name_does_not_publish_the_will_of_a_deleted_one() {
+    let broker = Broker::start(Options::log());
+    let (mut session, mut delay) = (Vec::new(), Vec::new());
+    PropertyWriter::new(&mut session).number(Property::SessionExpiry, 100);
+    PropertyWriter::new(&mut delay).number(Property::WillDelay, 100);
+    let properties = Properties::parse(&delay, Kind::Will).unwrap();
+    let will = will("gone").map(|will| Will { properties, ..will });
+    let properties = Properties::parse(&session, Kind::Connect).unwrap();
+    let device = Connect { will, properties, ..connect("device", Version::V5, false) };
+    let (mut peer, _) = MqttPeer::open(broker.mqtt_address(), &device);
+    peer.subscribe("orders", Qos::AtLeastOnce);
+    let left = losses(&broker, "delete_user guest");
+    ctl(&broker, "delete_user guest; add_user guest guest; set_permissions guest .* .* .*");
+    let mut watcher = client(&broker, Version::V5);
+    watcher.subscribe("gone", Qos::AtMostOnce);
+    // A clean start ends the delay.
+    let (mut peer, _) = MqttPeer::open(broker.mqtt_address(), &Connect { clean: true, will: None, ..device });
+    peer.publish("gone", b"back", Qos::AtMostOnce, 0);
+    expect(&mut watcher, "gone", "back");
+    assert!(left.ends_with("1 owners of MQTT sessions that keep collecting"), "{left}");
 }
 
 #[test]

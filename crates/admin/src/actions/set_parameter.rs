@@ -12,7 +12,7 @@ use posthouse_node::actions::{AdminError, Result};
 use posthouse_node::broker::Broker;
 use posthouse_vhosts::definitions::records::{LIMITS, VHOST_LIMITS};
 use posthouse_vhosts::vhost::acls::ACL;
-use posthouse_vhosts::vhost::link_parameters::{COMPONENTS, UPSTREAM_SET};
+use posthouse_vhosts::vhost::link_parameters::{COMPONENTS, UPSTREAM_SET, definition_bytes};
 use posthouse_vhosts::vhost::validation::{Change, SCHEMA, VALIDATION};
 use serde_json::Value;
 
@@ -39,6 +39,10 @@ pub fn set_parameter(broker: &Broker, vhost: &str, component: &str, name: &str, 
             None => Ok(()),
         });
         checked.map_err(|problem| AdminError::Invalid(format!("{component} '{name}': {problem}")))?;
+        let host = crate::find_vhost(broker.vhosts(), vhost)?;
+        if !host.has_parameter(component, name) {
+            host.ledger().admit(posthouse_vhosts::limits::Kind::Links, definition_bytes(value))?;
+        }
         broker.keep_cluster_name();
         return change_checked(broker, vhost, Change { component, name, value: Some(value) });
     }

@@ -32,6 +32,8 @@ pub struct VhostRow {
     pub messages_scheduled: u64,
     /// Scheduled messages that were unroutable when they were due, since the broker started.
     pub messages_scheduled_dropped: u64,
+    /// Recurring messages that are due and parked.
+    pub messages_parked: usize,
 }
 
 /// All virtual hosts.
@@ -57,6 +59,7 @@ pub fn vhosts(broker: &Broker) -> Vec<VhostRow> {
             messages_scheduled: reports().map(|report| report.scheduled).sum::<u64>()
                 + reports().map(|report| report.replicated).max().unwrap_or_default(),
             messages_scheduled_dropped: reports().map(|report| report.dropped).sum(),
+            messages_parked: reports().map(|report| report.parked).sum(),
         }
     });
     rows.collect()
@@ -71,6 +74,8 @@ pub(crate) struct VhostReport {
     /// Scheduled messages of which it has a replica.
     replicated: u64,
     dropped: u64,
+    #[serde(default)]
+    parked: usize,
 }
 
 /// Asks a node for its reports, by the names of the virtual hosts.
@@ -90,6 +95,7 @@ impl ReportVhosts {
                 scheduled: vhost.schedule().map_or(0, |schedule| schedule.messages()),
                 replicated: vhost.shared_schedule().map_or(0, |schedule| schedule.messages()),
                 dropped: vhost.schedules().iter().map(|schedule| schedule.messages_dropped()).sum(),
+                parked: posthouse_vhosts::schedule::parked_in(&vhost),
             };
             (vhost.name().to_string(), report)
         });

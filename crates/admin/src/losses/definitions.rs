@@ -70,6 +70,7 @@ pub fn delete_user(broker: &Broker, name: &str) -> Result<Vec<Loss>> {
     let mut losses = Vec::from(counts.map(|(count, what)| Loss::new(count as u64, what, &of)));
     losses.extend(limits(&crate::user_limits(authorities, name)?.to_value(), "all", &of));
     losses.extend(clients::close(broker, ConnectionFilter::OfUserIn(name.to_owned(), Backend::Internal))?);
+    losses.extend(super::leftovers::of_user(broker, name)?);
     Ok(losses)
 }
 

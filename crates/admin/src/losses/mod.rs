@@ -6,6 +6,7 @@
 pub mod clients;
 mod contents;
 pub mod definitions;
+mod leftovers;
 pub mod lost_nodes;
 pub mod policies;
 pub mod queues;

@@ -39,6 +39,12 @@ pub(super) fn of_vhost(broker: &Broker, vhost: &str) -> Result<Vec<Loss>> {
     command.on_all_nodes(broker, &format!("vhost '{vhost}'"))
 }
 
+/// Counts some of the scheduled messages of a virtual host.
+pub(super) fn selected(broker: &Broker, vhost: &str, which: Which) -> Result<Vec<Loss>> {
+    let command = CountScheduled { vhost: vhost.to_owned(), which: Some(which), searched_max: SEARCHED_MAX };
+    command.on_all_nodes(broker, &format!("vhost '{vhost}'"))
+}
+
 /// Counts the scheduled messages that would enter a queue.
 pub(super) fn for_queue(broker: &Broker, queue: &QueueHandle) -> Result<Vec<Loss>> {
     let (vhost, which) = (&queue.definition.vhost, Which { queue: Some(queue.id.0), ..Which::default() });
@@ -107,12 +113,11 @@ impl CountScheduled {
         let mut ids = HashSet::new();
         walk(broker.services(), schedule, |_, records| {
             for (waiting, record) in records.unwrap_or_default() {
-                if any_time
-                    .as_ref()
-                    .filter(|_| recurs(record))
-                    .unwrap_or(which)
-                    .matches(vhost, waiting, record)
-                {
+                if any_time.as_ref().filter(|_| recurs(record)).unwrap_or(which).matches(
+                    (broker, vhost, schedule),
+                    waiting,
+                    record,
+                ) {
                     ids.insert(waiting.id);
                 }
             }

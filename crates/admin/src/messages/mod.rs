@@ -6,6 +6,7 @@ pub mod import_lines;
 pub mod into_queue;
 pub mod lines;
 pub mod scheduled;
+pub mod scheduled_owners;
 pub mod tailing;
 pub mod take;
 pub mod unacknowledged;

@@ -31,8 +31,8 @@ use posthouse_storage::segment::Location;
 use posthouse_vhosts::queue::handle::{QueueDefinition, QueueHandle, SHARED_SCHEDULE};
 use posthouse_vhosts::queue::operations;
 use posthouse_vhosts::queue::role::QueueRole;
-use posthouse_vhosts::queue::services::Services;
 use posthouse_vhosts::schedule::Schedule;
+use posthouse_vhosts::schedule::parking::Cause;
 use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -40,6 +40,7 @@ use smallvec::SmallVec;
 
 use crate::AdminError;
 use crate::messages::browse::properties;
+use crate::messages::scheduled_owners::{Publisher, check_upgraded, parked};
 
 /// Limit of messages listed.
 pub const COUNT_MAX: usize = 10_000;
@@ -61,12 +62,31 @@ pub struct Which {
     /// The login of a reader whom the broker does not store. The name is then empty, which earlier releases refuse.
     #[serde(default)]
     pub grant: Option<Grant>,
+    /// The user who has published them.
+    pub publisher: Option<Publisher>,
+    /// Whether only parked messages are meant.
+    #[serde(default)]
+    pub parked: bool,
+    /// Whether they recur. Release 0.4 ignores this.
+    pub recurs: Option<bool>,
 }
 
 impl Which {
-    pub(crate) fn matches(&self, vhost: &VirtualHost, waiting: &Waiting, record: &Record<'_>) -> bool {
+    fn check_understood(&self, broker: &Broker) -> Result<(), AdminError> {
+        if self.publisher.is_some() || self.parked { check_upgraded(broker) } else { Ok(()) }
+    }
+
+    pub(crate) fn matches(
+        &self,
+        (broker, vhost, schedule): (&Broker, &VirtualHost, &Schedule),
+        waiting: &Waiting,
+        record: &Record<'_>,
+    ) -> bool {
         self.id.is_none_or(|id| id == waiting.id)
             && self.due_ms.is_none_or(|due_ms| due_ms == waiting.due_ms)
+            && self.recurs.is_none_or(|wanted| wanted == recurs(record))
+            && self.publisher.as_ref().is_none_or(|user| user.has_published(record))
+            && (!self.parked || parked(broker, schedule, waiting, record).is_some())
             && self.filters.iter().all(|filter| filter.matches(record))
             && self.queue.is_none_or(|queue| queues_of(vhost, record).contains(&QueueId(queue)))
     }
@@ -102,6 +122,8 @@ pub struct ScheduledRow {
     pub remaining: Option<u64>,
     /// The user who publishes its copies, if it recurs.
     pub user: Option<String>,
+    /// Why it is parked, if it is.
+    pub parked: Option<Cause>,
 }
 
 /// What remains of a message that a node of an earlier release lists.
@@ -127,6 +149,7 @@ pub fn list(
     which: &Which,
     count: usize,
 ) -> Result<Vec<ScheduledRow>, AdminError> {
+    which.check_understood(broker)?;
     let host = crate::find_vhost(broker.vhosts(), vhost)?;
     let command = ListUnreplicated { vhost: vhost.to_owned(), which: which.clone(), count };
     let mut rows = Inquiry::of_others(broker, &command).with_own(command.run(broker)?).concat();
@@ -217,7 +240,9 @@ fn list_in(
             );
         };
         for (waiting, record) in records {
-            if !is_of_interest(&first, waiting.due_ms) || !which.matches(vhost, waiting, record) {
+            if !is_of_interest(&first, waiting.due_ms)
+                || !which.matches((broker, vhost, schedule), waiting, record)
+            {
                 continue;
             }
             if access.as_mut().is_some_and(|access| !may_read(access, vhost, record)) {
@@ -227,7 +252,7 @@ fn list_in(
             if let Some(before) = seen.insert(waiting.id, *waiting) {
                 first.remove(&before);
             }
-            first.insert(*waiting, row(waiting, record));
+            first.insert(*waiting, row(waiting, record, parked(broker, schedule, waiting, record)));
             if first.len() > count
                 && let Some((last, _)) = first.pop_last()
             {
@@ -268,6 +293,7 @@ fn may_read(access: &mut Access, vhost: &VirtualHost, record: &Record<'_>) -> bo
 /// There is no such virtual host or no scheduled message with the id that is selected, a node that may have some does
 /// not answer, a recurring message may be left, or the log has failed.
 pub fn cancel(broker: &Broker, vhost: &str, which: &Which) -> Result<u64, AdminError> {
+    which.check_understood(broker)?;
     let host = crate::find_vhost(broker.vhosts(), vhost)?;
     let command = CancelUnreplicated { vhost: vhost.to_owned(), which: which.clone() };
     let mut cancelled = command.run(broker)?;
@@ -371,14 +397,13 @@ fn cancel_in(
     which: &Which,
     work: &mut LeaderWork<'_>,
 ) -> Result<Removed, AdminError> {
-    let services = broker.services();
-    let mut removed = remove(services, vhost, schedule, which, |_| true, work);
+    let mut removed = remove(broker, vhost, schedule, which, |_| true, work);
     if which.id.is_some() && removed.count > 0 && !removed.has_recurring {
         return Ok(removed);
     }
     if which.id.is_some() && which.due_ms.is_some() {
         // A recurring message, or its twin, may have moved on since it was listed.
-        let moved = remove(services, vhost, schedule, &Which { due_ms: None, ..which.clone() }, recurs, work);
+        let moved = remove(broker, vhost, schedule, &Which { due_ms: None, ..which.clone() }, recurs, work);
         removed.count += moved.count;
         removed.has_recurring |= moved.has_recurring;
     }
@@ -395,19 +420,19 @@ fn uncertain(broker: &Broker, why: &str) -> AdminError {
 
 /// Removes the selected messages for which `is_meant` holds.
 fn remove(
-    services: &Services,
+    broker: &Broker,
     vhost: &VirtualHost,
     schedule: &Schedule,
     which: &Which,
     is_meant: fn(&Record<'_>) -> bool,
     work: &mut LeaderWork<'_>,
 ) -> Removed {
-    let (mut cancelled, mut may_have_twin) = (0, false);
+    let (services, mut cancelled, mut may_have_twin) = (broker.services(), 0, false);
     walk(services, schedule, |chunk_view, records| {
         let Some(records) = records else { return ControlFlow::Continue(which.may_be_in(chunk_view)) };
-        let selected = records
-            .iter()
-            .filter(|(waiting, record)| is_meant(record) && which.matches(vhost, waiting, record));
+        let selected = records.iter().filter(|(waiting, record)| {
+            is_meant(record) && which.matches((broker, vhost, schedule), waiting, record)
+        });
         let selected = selected.inspect(|(_, record)| may_have_twin |= recurs(record));
         let ranges: Vec<(Seq, Seq)> = selected.map(|(waiting, _)| (waiting.seq, waiting.seq)).collect();
         if !ranges.is_empty() {
@@ -415,6 +440,7 @@ fn remove(
                 Some(removed) => cancelled += removed,
                 None => return ControlFlow::Break(()),
             }
+            schedule.forget_departed(ranges.iter().map(|&(seq, _)| seq));
         }
         // An id identifies one message. If another thread had claimed it, it is visited again unless it is delivered.
         match which.id.is_some() && cancelled > 0 && !may_have_twin {
@@ -436,7 +462,7 @@ fn queues_of(vhost: &VirtualHost, record: &Record<'_>) -> SmallVec<[QueueId; 8]>
     vhost.find_own_route(&exchange, routed, false).queues
 }
 
-fn row(waiting: &Waiting, record: &Record<'_>) -> ScheduledRow {
+fn row(waiting: &Waiting, record: &Record<'_>, parked: Option<Cause>) -> ScheduledRow {
     let (exchange, key) = record.exchange_and_key();
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let published = HeaderView::parse(record.header()).ok().and_then(delay::as_published);
@@ -452,6 +478,7 @@ fn row(waiting: &Waiting, record: &Record<'_>) -> ScheduledRow {
         rule: series.as_ref().map(|series| series.recurrence.to_string()),
         remaining: series.as_ref().map_or(once(), |series| series.recurrence.remaining()),
         user: series.map(|series| series.owner.user.to_string()),
+        parked,
     }
 }
 

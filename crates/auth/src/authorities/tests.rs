@@ -218,6 +218,9 @@ fn numbers_are_reused_only_when_all_were_assigned() {
         restored.put_user(User { name: Name::truncated(name), ..bob.clone() }).unwrap();
     }
     assert_eq!((number(&restored, "a"), number(&restored, "b")), (1, 2));
+    restored.delete_user("b").unwrap();
+    restored.put_user(User { name: Name::truncated("b"), ..bob }).unwrap();
+    assert!(restored.is_deleted("b", UserNumber(2)) && !restored.is_deleted("b", UserNumber(3)));
 }
 
 #[test]

@@ -9,6 +9,7 @@ use posthouse_admin::messages::browse::COUNT_MAX;
 use posthouse_admin::messages::export_lines::Export;
 use posthouse_admin::messages::import_lines::{self, Imported};
 use posthouse_admin::messages::scheduled;
+use posthouse_admin::messages::scheduled_owners::{self, Publisher};
 use posthouse_admin::messages::take::{self, Lease};
 use posthouse_model::sync::Mutex;
 use posthouse_node::actions::messages::filter::MessageFilter;
@@ -34,6 +35,7 @@ pub(super) enum Command {
     MoveMessages(StepTo),
     CopyMessages(StepTo),
     CancelScheduled(Scheduled),
+    ResumeScheduled(Scheduled),
     ExportMessages(Step),
     ImportMessages(Import),
 }
@@ -109,7 +111,7 @@ impl Command {
     }
 }
 
-/// Selects scheduled messages: by id, by a filter, or both.
+/// Selects scheduled messages by all that is given.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Scheduled {
@@ -119,6 +121,13 @@ pub(super) struct Scheduled {
     id: Option<String>,
     #[serde(default)]
     due_at: Option<u64>,
+    #[serde(default)]
+    user: Option<String>,
+    #[serde(default)]
+    parked: bool,
+    /// The user who gets the messages that are resumed.
+    #[serde(default)]
+    to: String,
     #[serde(default)]
     filter: Option<String>,
 }
@@ -175,16 +184,24 @@ impl Step {
 }
 
 impl Scheduled {
-    fn which(&self) -> Result<scheduled::Which, Failure> {
-        if self.id.is_none() && self.filter.is_none() {
+    fn which(&self, broker: &Broker) -> Result<scheduled::Which, Failure> {
+        if self.id.is_none() && self.filter.is_none() && self.user.is_none() && !self.parked {
             return Err(Failure::usage("expected an id or a filter, got neither"));
         }
-        which(self.id.as_deref(), self.due_at, self.filter.as_deref())
+        let publisher = self.user.as_ref().map(|user| Publisher::named(broker.authorities(), user));
+        let which = which(self.id.as_deref(), self.due_at, self.filter.as_deref())?;
+        Ok(scheduled::Which { publisher, parked: self.parked, ..which })
     }
 }
 
 fn cancel(broker: &Broker, chosen: &Scheduled) -> Result<Value, Failure> {
-    Ok(json!({"messages": scheduled::cancel(broker, &chosen.vhost, &chosen.which()?)?}))
+    Ok(json!({"messages": scheduled::cancel(broker, &chosen.vhost, &chosen.which(broker)?)?}))
+}
+
+fn resume(broker: &Broker, chosen: &Scheduled) -> Result<Value, Failure> {
+    Ok(
+        json!({"messages": scheduled_owners::resume(broker, &chosen.vhost, chosen.which(broker)?, &chosen.to)?}),
+    )
 }
 
 fn publish(broker: &Arc<Broker>, publish: Publish, payload: &[u8]) -> Result<Value, Failure> {
@@ -246,6 +263,7 @@ pub(super) fn run(
         Command::Get(which) => return get(broker, &which, held),
         Command::Acknowledge {} => return acknowledge(held),
         Command::CancelScheduled(scheduled) => return cancel(broker, &scheduled),
+        Command::ResumeScheduled(scheduled) => return resume(broker, &scheduled),
         Command::ExportMessages(step) => return export(broker, step),
         Command::ImportMessages(lines) => return import(broker, lines, payload),
         Command::PurgeMessages(step) => (step, Action::Purge),
@@ -277,7 +295,7 @@ pub(super) fn losses(Shared { broker, .. }: &Shared, command: Command) -> Result
         Command::Get(_) => Vec::new(),
         Command::PurgeMessages(step) => losses::queues::purge_matching(broker, step.request(Action::Purge)?)?,
         Command::CancelScheduled(chosen) => {
-            losses::scheduled::cancel(broker, &chosen.vhost, chosen.which()?)?
+            losses::scheduled::cancel(broker, &chosen.vhost, chosen.which(broker)?)?
         }
         _ => return Err(dry_run::missing()),
     })

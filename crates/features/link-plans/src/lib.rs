@@ -3,6 +3,7 @@
 //! A link is a [plan](plan::Plan) that follows from parameters and policies ([`wanted`]). A shovel, an upstream and a
 //! migration each have a hidden parameter with their `Switch`.
 
+pub mod authors;
 pub mod endpoint;
 mod federation;
 mod fields;

@@ -104,6 +104,12 @@ pub struct LinkRow {
     pub pending: u64,
     /// Those, and the messages that are ready at the source; none while the source is out of reach or does not tell.
     pub lag: Option<u64>,
+    /// The [author](super::authors::Author) of its parameter. Only listings of the whole cluster have this.
+    #[serde(default)]
+    pub user: Option<String>,
+    /// Whether that user is deleted.
+    #[serde(default)]
+    pub user_deleted: bool,
 }
 
 impl LinkRow {

@@ -22,7 +22,7 @@ export const PAGES = [
   { at: '', title: () => t('Overview'), load: async () => (await import('./pages/overview.js')).Overview },
   { at: 'queues', title: () => t('Queues'), load: async () => (await import('./pages/queues/queues.js')).Queues },
   { at: 'dead-letters', title: () => t('Dead letters'), load: async () => (await import('./pages/queues/dead_letters.js')).DeadLetters },
-  { at: 'scheduled', title: () => t('Scheduled'), needs: 'monitoring', load: async () => (await import('./pages/queues/scheduled.js')).Scheduled },
+  { at: 'scheduled', title: () => t('Scheduled'), load: async () => (await import('./pages/queues/scheduled.js')).Scheduled },
   { at: 'streams', title: () => t('Streams'), load: async () => (await import('./pages/queues/streams.js')).Streams },
   { at: 'topics', title: () => t('Topics'), load: async () => (await import('./pages/queues/topics.js')).Topics },
   { at: 'consumer-groups', title: () => t('Consumer groups'), load: async () => (await import('./pages/queues/consumer_groups.js')).ConsumerGroups },

@@ -13,8 +13,11 @@ use posthouse_model::name::Name;
 use posthouse_vhosts::clock::{monotonic_us, now_ms};
 use posthouse_vhosts::connection::info::ConnectionInfo;
 use posthouse_vhosts::connection::protocol::Protocol;
+use posthouse_vhosts::limits::Kind;
 use posthouse_vhosts::quotas::account::Published;
-use posthouse_vhosts::vhost::VirtualHost;
+use posthouse_vhosts::schedule::parked_in;
+use posthouse_vhosts::schedule::parking::Cause;
+use posthouse_vhosts::vhost::{VirtualHost, user_numbers};
 
 use crate::broker::Broker;
 use crate::publish::check_properties;
@@ -59,6 +62,9 @@ impl Client {
                             because the broker does not store this user's permissions";
             return Err(BrokerError::InvalidPublishing { header, expected });
         }
+        if parked_in(&self.vhost) > 0 {
+            self.vhost.ledger().admit(Kind::ParkedMessages, 1)?;
+        }
         self.check_header_size(header.len() + COPY_GROWTH_BYTES)
     }
 
@@ -70,10 +76,12 @@ impl Client {
             _ => Login::Foreign,
         };
         let client_id = self.info.client_id().filter(|_| self.info.protocol.is_mqtt());
+        let connection =
+            if login == Login::Foreign { self.identity.backend().name() } else { &self.info.name };
         Owner {
             user: self.identity.user.clone(),
             login,
-            connection: Name::truncated(&self.info.name),
+            connection: Name::truncated(connection),
             client_id: Name::truncated(client_id.unwrap_or_default()),
         }
     }
@@ -125,17 +133,19 @@ impl<'a> KnownOwners<'a> {
 impl Owners for KnownOwners<'_> {
     fn admit(&mut self, vhost: &VirtualHost, owner: &Owner, record: &Record<'_>) -> Admission {
         let broker = self.broker;
-        if broker.alarms().any() {
-            return Admission::Later;
+        if owner.is_deleted(broker.authorities(), record) {
+            // Release 0.4 did not store this when it deleted the user.
+            let used = record.publisher().0.into();
+            broker.authorities().note_used_numbers(used);
+            user_numbers::store_used(vhost, broker.store(), used);
+            return Admission::Parked(Cause::UserDeleted);
         }
         let may_publish = |client: &mut Client| client.unrecorded(|client| client.check_copy(record)).is_ok();
-        let is_permitted = match owner.login {
-            Login::Stored => self.client(vhost.name(), owner).is_some_and(may_publish),
-            Login::StoredUser => broker.authorities().identity(&owner.user).is_some(),
-            Login::Foreign => true,
-        };
-        if !is_permitted {
-            return Admission::Forbidden;
+        if owner.login == Login::Stored && !self.client(vhost.name(), owner).is_some_and(may_publish) {
+            return Admission::Parked(Cause::Forbidden);
+        }
+        if broker.alarms().any() {
+            return Admission::Later;
         }
         if let Some(quota) = Quota::of(broker.authorities(), broker.accounts(), vhost, &owner.user) {
             let now_us = monotonic_us();
@@ -148,5 +158,9 @@ impl Owners for KnownOwners<'_> {
             quota.charge(now_us, Published { messages: 1, bytes: bytes as u64 });
         }
         Admission::Granted
+    }
+
+    fn generation(&self) -> u64 {
+        self.broker.authorities().generation()
     }
 }

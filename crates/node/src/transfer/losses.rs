@@ -94,12 +94,10 @@ impl Losses {
 
 impl Unlogged {
     fn log(&mut self, event: &str) {
-        let DroppedLetters { no_exchange, unroutable, cycle, full, forbidden } =
-            std::mem::take(&mut self.dropped);
+        let DroppedLetters { no_exchange, unroutable, cycle, full } = std::mem::take(&mut self.dropped);
         let Self { vhost, queue, to: Destination { exchange, routing_key }, .. } = self;
         let routing_key = routing_key.as_ref().map(tracing::field::display);
-        let forbidden = (forbidden > 0).then_some(forbidden);
-        warn!(%vhost, %queue, %exchange, routing_key, no_exchange, unroutable, cycle, full, forbidden, "{event}");
+        warn!(%vhost, %queue, %exchange, routing_key, no_exchange, unroutable, cycle, full, "{event}");
     }
 }
 

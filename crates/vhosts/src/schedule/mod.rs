@@ -2,13 +2,14 @@
 //! the messages that are due (`transfer/schedule/`).
 
 mod outage;
+pub mod parking;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use posthouse_model::fail_points;
-use posthouse_model::ids::{QueueId, backlog_of};
+use posthouse_model::ids::{QueueId, Seq, backlog_of};
 use posthouse_model::message::chunk::Records;
 use posthouse_model::queue_record::{Payload, QueueRecord};
 use posthouse_model::sync::{Condvar, Mutex};
@@ -18,8 +19,10 @@ use posthouse_queue::schedule::wheel::{Place, lead_ms, on_wheel_of};
 use crate::clock::now_ms;
 use crate::queue::capacity::AwaitsCapacity;
 use crate::queue::handle::QueueHandle;
+use crate::queue::operations::is_unclaimed;
 use crate::replication::ids::GroupId;
 use crate::replication::nodes::NodeNumber;
+use crate::vhost::VirtualHost;
 
 /// The hidden queue's name, where a text has to name it.
 pub const QUEUE_NAME: &str = "amq.posthouse.schedule";
@@ -34,6 +37,10 @@ pub struct Schedule {
     pub queue: Arc<QueueHandle>,
     /// When the slots and their messages are due.
     pub agenda: Mutex<Agenda>,
+    /// The parked messages. This lock is taken before the queue's.
+    pub parking: Mutex<parking::Parking>,
+    /// Since when messages are postponed without any full queue taking one.
+    pub postponing_since_ms: Mutex<Option<u64>>,
     /// How often messages were moved within the queue; locked while some are.
     pub moves: Mutex<u64>,
     /// See [`Self::returning`].
@@ -58,6 +65,8 @@ impl Schedule {
             has_new_role: queue.is_shared_schedule().into(),
             queue,
             agenda: Mutex::default(),
+            parking: Mutex::default(),
+            postponing_since_ms: Mutex::default(),
             moves: Mutex::default(),
             returning: AtomicU64::new(0),
             outages: Mutex::default(),
@@ -123,6 +132,16 @@ impl Schedule {
         self.waker.wake_by(place.start_ms.saturating_sub(lead_ms(place.slot)));
     }
 
+    /// Ends the parking of those of the messages that have left their places.
+    pub fn forget_departed(&self, seqs: impl Iterator<Item = Seq>) {
+        let mut parking = self.parking.lock();
+        for seq in seqs {
+            if parking.cause_of(seq).is_some() && !is_unclaimed(&mut self.queue.lock(), seq) {
+                parking.forget(seq);
+            }
+        }
+    }
+
     /// Notes the slots that a restart recovered.
     pub fn note_recovered(&self) {
         let earliest = self.queue.lock().machine.queue().map(|machine| machine.earliest());
@@ -141,6 +160,7 @@ impl Schedule {
         let leads = !self.queue.lock().machine.is_following();
         if has_new_role {
             *self.agenda.lock() = Agenda::default();
+            *self.parking.lock() = parking::Parking::default();
         }
         if has_new_role && leads {
             self.queue
@@ -160,6 +180,11 @@ impl Schedule {
         let _leaving = self.leaving.lock();
         cancel()
     }
+}
+
+/// Returns the number of a virtual host's messages that this node has parked.
+pub fn parked_in(vhost: &VirtualHost) -> usize {
+    vhost.schedules().iter().map(|schedule| schedule.parking.lock().total()).sum()
 }
 
 /// The slot that a record of a replicated schedule adds messages to, if any.

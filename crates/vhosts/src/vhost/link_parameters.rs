@@ -74,6 +74,29 @@ pub fn cuts_prefix(component: &str, name: &str) -> String {
     format!("cuts {} ", hash(&Switch::name_for(component, name)))
 }
 
+/// The name of the parameter with the user who has set this one.
+pub fn author_name(component: &str, name: &str) -> String {
+    format!("author {}", hash(&Switch::name_for(component, name)))
+}
+
+/// Returns the component, the name and the value of each shovel, upstream and migration.
+pub fn links(vhost: &VirtualHost) -> Vec<(&'static str, String, Value)> {
+    let mut links = Vec::new();
+    vhost.look(|inner| {
+        for component in COMPONENTS {
+            let from = inner.parameters.range((component.to_owned(), String::new())..);
+            let own = from.take_while(|((other, _), _)| other == component);
+            links.extend(own.map(|((_, name), value)| (component, name.clone(), value.clone())));
+        }
+    });
+    links
+}
+
+/// Estimates the memory of a link's definition and of its hidden parameters.
+pub fn definition_bytes(value: &Value) -> usize {
+    1024 + value.to_string().len()
+}
+
 /// The name of the parameter with the approval of this shovel.
 pub fn approval_name(shovel: &str) -> String {
     format!("approval {}", hash(shovel))

@@ -60,6 +60,14 @@ impl VirtualHost {
                 self.store_parameter(store, (SWITCH, &count), None, false);
             }
         }
+        if is_link && link_parameters::parameter(self, component, name).as_ref() != value {
+            self.store_parameter(
+                store,
+                (SWITCH, &link_parameters::author_name(component, name)),
+                None,
+                false,
+            );
+        }
         let ends_review = component == SHOVEL && link_parameters::approve_change(self, store, name, value);
         // The switch comes first and goes last, so that no kill leaves a link that seems to be of an earlier release.
         if is_link && value.is_some() && !self.has_parameter(component, name) {

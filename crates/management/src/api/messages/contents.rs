@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_admin::AdminError;
 use posthouse_admin::messages::browse::{self, BODY_BYTES, COUNT_MAX, MessageRow, Only};
+use posthouse_admin::messages::scheduled_owners::{self, Publisher};
 use posthouse_admin::messages::{scheduled, unacknowledged};
 use posthouse_node::actions::messages::filter::MessageFilter;
 use posthouse_node::actions::messages::relocate::{self, Action, Progress, Report, Request};
@@ -57,15 +58,25 @@ pub(crate) const ROUTES: &[Route] = &[
         .gives(List),
     Route::new(Get, "scheduled/:vhost", Management, list_scheduled)
         .about("Lists scheduled messages by when they are due")
-        .query(&[Field::number("count", "How many at most; 100 unless given"), DUE_AT, FILTER, QUEUE]),
-    Route::new(Delete, "scheduled/:vhost", Administrator, cancel)
+        .query(&[
+            Field::number("count", "How many at most; 100 unless given"),
+            DUE_AT,
+            FILTER,
+            QUEUE,
+            USER,
+            PARKED,
+        ]),
+    Route::new(Delete, "scheduled/:vhost", Management, cancel)
         .about("Cancels the scheduled messages that a filter selects")
-        .query(&[DUE_AT, FILTER, QUEUE])
+        .query(&[DUE_AT, FILTER, QUEUE, USER, PARKED])
         .gives(Document),
-    Route::new(Delete, "scheduled/:vhost/:id", Administrator, cancel)
+    Route::new(Delete, "scheduled/:vhost/:id", Management, cancel)
         .about("Cancels a scheduled message")
-        .query(&[DUE_AT, FILTER, QUEUE])
+        .query(&[DUE_AT, FILTER, QUEUE, USER, PARKED])
         .gives(Document),
+    Route::new(Use, "scheduled/:vhost/:id/resume", Administrator, resume)
+        .about("Gives a parked message to a user, who then publishes its copies")
+        .exact_body(&[Field::text("to", "The user").required().example("\"USER\"")]),
 ];
 
 /// Parameters that select the messages to show and limit their size.
@@ -101,6 +112,8 @@ const PROGRESS: Field = Field::any("progress", "That of an answer after which th
 pub(crate) const FILTER: Field =
     Field::text("filter", "Only messages that have this, such as headers.KEY=VALUE; may be repeated");
 const DUE_AT: Field = Field::number("due_at", "Only those due at this time, in milliseconds since 1970");
+const USER: Field = Field::text("user", "Only those of this user");
+const PARKED: Field = Field::flag("parked", "Only parked ones");
 const QUEUE: Field = Field::text("queue", "Only those that would enter this queue if they were due now");
 
 /// Approximate time limit of one call. The response says where the next call continues.
@@ -365,7 +378,15 @@ fn dead_letters(vhost: &VirtualHost, queue: &str, ready: u64, messages: &[Messag
     }))
 }
 
-fn which(call: &Call<'_>, id: Option<&str>) -> Result<scheduled::Which, Refusal> {
+/// Reads the selection from the query. With `only_own` it has no message of another user.
+fn which(call: &Call<'_>, id: Option<&str>, only_own: bool) -> Result<scheduled::Which, Refusal> {
+    let (authorities, user) = (call.broker().authorities(), call.request.query("user"));
+    let publisher = if only_own {
+        user.map_or(Ok(()), |user| call.check_self_or(Administrator, user))?;
+        Some(Publisher::exactly(authorities, call.caller.ok_or_else(Refusal::no_login)?))
+    } else {
+        user.map(|user| Publisher::named(authorities, user))
+    };
     let due_ms = call.request.query("due_at").map(str::parse).transpose();
     let vhost = call.vhost()?;
     let queue = call.request.query("queue").filter(|name| !name.is_empty());
@@ -375,8 +396,9 @@ fn which(call: &Call<'_>, id: Option<&str>) -> Result<scheduled::Which, Refusal>
         due_ms: due_ms.map_err(|_| Refusal::bad_request("expected due_at to be a number"))?,
         filters: filters(call.request.queries("filter"))?,
         queue: queue.map(|queue| queue.id.0),
-        reader: None,
-        grant: None,
+        publisher,
+        parked: call.request.guard("parked")?,
+        ..Default::default()
     })
 }
 
@@ -384,12 +406,13 @@ fn list_scheduled(call: &Call<'_>) -> Answer {
     let vhost = call.vhost()?;
     let count =
         usize::try_from(number(call, "count", 100)?).unwrap_or(usize::MAX).clamp(1, scheduled::COUNT_MAX);
-    if !call.sees_all() {
-        return Err(Refusal::not_allowed("Not monitor user"));
-    }
     call.access(&vhost)?;
-    let (reader, grant) = (Some(call.stored_user().to_owned()), call.grant().cloned());
-    let which = scheduled::Which { reader, grant, ..which(call, None)? };
+    let only_own =
+        !call.sees_all() || !call.is_administrator() && call.request.query("user") == Some(call.user());
+    let mut which = which(call, None, only_own)?;
+    if !only_own {
+        (which.reader, which.grant) = (Some(call.stored_user().to_owned()), call.grant().cloned());
+    }
     let rows = scheduled::list(call.broker(), vhost.name(), &which, count)?;
     Ok(Reply::Json(serde_json::to_value(rows).unwrap_or_default()))
 }
@@ -397,8 +420,12 @@ fn list_scheduled(call: &Call<'_>) -> Answer {
 /// Cancels the message that the path names, or those that a filter selects.
 fn cancel(call: &Call<'_>) -> Answer {
     let vhost = call.vhost()?;
-    let which = which(call, call.parts.get(1).copied())?;
-    if which.id.is_none() && which.filters.is_empty() {
+    let which = which(call, call.parts.get(1).copied(), !call.is_administrator())?;
+    if !call.is_administrator() {
+        call.access(&vhost)?;
+    }
+    if which.id.is_none() && which.filters.is_empty() && !which.parked && call.request.query("user").is_none()
+    {
         return Err(Refusal::bad_request("expected an id or a filter"));
     }
     if call.request.query("queue") == Some("") {
@@ -407,4 +434,11 @@ fn cancel(call: &Call<'_>) -> Answer {
     let broker = call.broker();
     let cancelled = scheduled::cancel(broker, vhost.name(), &which)?;
     Ok(Reply::Json(json!({"messages": cancelled})))
+}
+
+fn resume(call: &Call<'_>) -> Answer {
+    let id = Some(scheduled::parse_id(call.part(1)).map_err(Refusal::bad_request)?);
+    let (vhost, body, which) = (call.vhost()?, call.body()?, scheduled::Which { id, ..Default::default() });
+    let resumed = scheduled_owners::resume(call.broker(), vhost.name(), which, text(&body, "to")?)?;
+    Ok(Reply::Json(json!({"messages": resumed})))
 }

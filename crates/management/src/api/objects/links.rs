@@ -64,7 +64,7 @@ pub(crate) const ROUTES: &[Route] = &[
 /// How long a link may fail to run before it is a problem.
 const BROKEN_MS: u64 = 5_000;
 
-fn may_see(call: &Call<'_>) -> bool {
+pub(crate) fn may_see(call: &Call<'_>) -> bool {
     call.sees_all() || call.caller.is_some_and(|caller| Policymaker.check(caller).is_ok())
 }
 
@@ -172,6 +172,9 @@ fn switch(call: &Call<'_>, is_on: bool) -> Answer {
         .filter(|_| is_on)
         .map_or(Ok(()), |row| check_author(call, vhost.name(), component, &row["value"]))?;
     links::switch(call.broker(), vhost.name(), Some(component), name, is_on)?;
+    if let Some(caller) = call.caller.filter(|_| is_on) {
+        links::note_author(call.broker(), vhost.name(), (component, name), caller)?;
+    }
     Ok(Reply::Done)
 }
 

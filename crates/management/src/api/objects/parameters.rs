@@ -90,6 +90,9 @@ fn put(call: &Call<'_>) -> Answer {
     super::links::check_author(call, vhost.name(), call.part(0), &body["value"])?;
     let existed = find(call)?.is_some();
     admin::set_parameter(call.broker(), vhost.name(), call.part(0), call.part(2), &body["value"])?;
+    if let Some(caller) = call.caller {
+        admin::links::note_author(call.broker(), vhost.name(), (call.part(0), call.part(2)), caller)?;
+    }
     Ok(if existed { Reply::Done } else { Reply::Created(None) })
 }
 

@@ -112,6 +112,7 @@ fn put(
         }
         MetaTable::Parameters => {
             let ([vhost, component, name], value) = records::read_parameter(key, value)?;
+            posthouse_vhosts::vhost::user_numbers::note_parameter(authorities, (&component, &name), &value);
             put_parameter(broker.vhosts(), broker.services(), &vhost, (component, name), value)?;
         }
         MetaTable::GlobalParameters => {

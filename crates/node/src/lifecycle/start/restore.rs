@@ -63,7 +63,7 @@ pub(super) fn restore(
         broker.vhosts().insert(Arc::new(broker.new_vhost(&name, DeclarationId::of(&value), metadata)));
     }
     restore_users(broker.store(), broker.authorities(), highest_publisher(&recovered))?;
-    restore_parameters(broker.vhosts(), broker.store(), broker.parameters())?;
+    restore_parameters(broker.vhosts(), broker.store(), broker.authorities(), broker.parameters())?;
     let (queues, windows) = restore_queues(broker, &mut recovered, undefined_queues)?;
     for (key, value) in meta.scan(MetaTable::Exchanges)? {
         let (vhost, change) = records::read_exchange(&key, &value)?;
@@ -501,6 +501,7 @@ fn restore_windows(vhosts: &VirtualHosts, store: &Store, windows: Vec<FoundWindo
 fn restore_parameters(
     vhosts: &VirtualHosts,
     store: &Store,
+    authorities: &Authorities,
     parameters: &GlobalParameters,
 ) -> Result<(), StartError> {
     for (key, value) in store.meta().scan(MetaTable::GlobalParameters)? {
@@ -510,6 +511,7 @@ fn restore_parameters(
     let table = MetaTable::Parameters;
     for (key, value) in store.meta().scan(table)? {
         let ([vhost_name, component, name], value) = records::read_parameter(&key, &value)?;
+        posthouse_vhosts::vhost::user_numbers::note_parameter(authorities, (&component, &name), &value);
         let bad = |problem: String| RecordError {
             table: table.name(),
             problem: format!("{component} '{name}' in vhost '{vhost_name}': {problem}"),

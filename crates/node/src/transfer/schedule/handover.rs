@@ -21,6 +21,7 @@ use posthouse_vhosts::queue::handle::DroppedLetters;
 use posthouse_vhosts::queue::operations;
 use posthouse_vhosts::queue::paging::{READ_AGAIN_AFTER, Unread};
 use posthouse_vhosts::random::Random;
+use posthouse_vhosts::schedule::parking::Cause;
 use posthouse_vhosts::schedule::{Schedule, WaitingMessages};
 use posthouse_vhosts::vhost::VirtualHost;
 use posthouse_vhosts::vhost::routing::Traces;
@@ -38,8 +39,9 @@ use crate::transfer::{self, Mode, Mover, Moving, Outcome, Target, Targets, Trans
 const STEP_BYTES: usize = 1 << 20;
 
 /// While more than [`CROWDED`] messages are tracked individually in memory, messages without capacity are not added to
-/// them: they are rescheduled this much later.
+/// them: they are rescheduled this much later. Each time rewrites them, so the pause grows while no queue takes any.
 const RETRY_LATER_MS: u64 = 60_000;
+const RETRY_LATER_MS_MAX: u64 = 3_600_000;
 const CROWDED: usize = 256 << 10;
 
 /// Pause of a message that cannot be read or admitted now, or of which it is not certain that it is a duplicate.
@@ -75,6 +77,8 @@ pub(super) struct Handover<'a> {
     renewed: Vec<Place>,
     /// Recurring messages that wait for an alarm or a quota.
     unadmitted: Vec<Waiting>,
+    /// Recurring messages to be parked, with the bytes of their records.
+    parked: Vec<(Waiting, Cause, u32)>,
     /// The last recurring message, with a hash of its content.
     last_recurring: Option<(Waiting, u64)>,
     /// The last route that other messages may share.
@@ -117,6 +121,7 @@ impl<'a> Handover<'a> {
             lost: None,
             renewed: Vec::new(),
             unadmitted: Vec::new(),
+            parked: Vec::new(),
             last_recurring: None,
             known: None,
             may_lack_routes: schedule.queue.is_shared_schedule(),
@@ -155,6 +160,7 @@ impl<'a> Handover<'a> {
             lent.losses.add(&schedule.queue, to, dropped, Instant::now());
         }
         let tried = &messages[..messages.len() - rest.len()];
+        park(schedule, tried, &self.parked);
         if let Some(last) = tried.last().filter(|_| from == Line::New && stayed.is_empty()) {
             let passed = chunks.iter().filter(|(_, chunk)| chunk.received().last_ms <= last.due_ms);
             passed.for_each(|(&first_seq, _)| lent.cache.remove((schedule.queue.id.0, first_seq)));
@@ -168,7 +174,12 @@ impl<'a> Handover<'a> {
             .outages
             .lock()
             .note(now_ms..posthouse_vhosts::clock::now_ms(), has_failed.then_some(&absent));
-        if schedule.agenda.lock().noted() > CROWDED {
+        let noted = schedule.agenda.lock().noted();
+        schedule
+            .postponing_since_ms
+            .lock()
+            .take_if(|_| noted < CROWDED / 2 || from != Line::New && done.moved > 0);
+        if noted > CROWDED {
             let without_capacity: Vec<Waiting> = stayed.into_iter().map(|(waiting, _)| waiting).collect();
             until = until.max(postpone(mover, schedule, &without_capacity, now_ms, lent.cache));
         } else {
@@ -232,7 +243,10 @@ impl<'a> Handover<'a> {
             match series {
                 Some(series) => self.add_recurring(waiting, &record, series),
                 None if self.add_routed(waiting.seq, &record) => {}
-                None => self.unroutable.push((waiting.seq, waiting.seq)),
+                None => {
+                    self.count_unroutable(&record);
+                    self.unroutable.push((waiting.seq, waiting.seq));
+                }
             }
             bytes += record.len();
         }
@@ -253,39 +267,34 @@ impl<'a> Handover<'a> {
         }
         self.last_recurring = Some((*waiting, content));
         let mut admission = self.lent.owners.admit(self.vhost, &series.owner, record);
-        if admission == Admission::Forbidden && self.catch_up() {
+        if matches!(admission, Admission::Parked(_)) && self.catch_up(waiting.seq) {
             admission = self.lent.owners.admit(self.vhost, &series.owner, record);
         }
-        if admission == Admission::Later {
-            return self.unadmitted.push(*waiting);
+        match admission {
+            Admission::Granted => self.transfer.exactly_once(self.lent.courier),
+            Admission::Later => return self.unadmitted.push(*waiting),
+            Admission::Parked(cause) => return self.parked.push((*waiting, cause, record.len() as u32)),
         }
-        self.transfer.exactly_once(self.lent.courier);
-        let copy = recurring::copy(record, &series);
-        if let Some((renewal, place)) = recurring::renewed(record, series, self.now_ms) {
-            self.transfer.renew(waiting.seq, renewal);
-            self.renewed.push(place);
+        let (copy, times) = (recurring::copy(record, &series), series.recurrence.clone());
+        let (renewal, place) = recurring::renewed(record, series, self.now_ms).unzip();
+        renewal.into_iter().for_each(|renewal| self.transfer.renew(waiting.seq, renewal));
+        if !Record::parse(copy.bytes()).is_some_and(|copy| self.add_routed(waiting.seq, &copy)) {
+            if recurring::awaits_route(&times, self.has_exchange(record)) {
+                self.transfer.renewals.remove(&waiting.seq);
+                return self.parked.push((*waiting, Cause::Unroutable, record.len() as u32));
+            }
+            self.count_unroutable(record);
+            self.transfer.add(&Targets::new(), without_copy);
         }
-        if admission == Admission::Forbidden {
-            self.losses_of(record).forbidden += 1;
-        } else if Record::parse(copy.bytes()).is_some_and(|copy| self.add_routed(waiting.seq, &copy)) {
-            return;
-        }
-        self.transfer.add(&Targets::new(), without_copy);
+        self.renewed.extend(place);
     }
 
-    /// Adds a message for the queues that it is routed to. Without any, counts it and returns false.
+    /// Adds a message for the queues that it is routed to. Returns false if there are none.
     fn add_routed(&mut self, seq: Seq, record: &Record<'_>) -> bool {
         let route = route_of(record);
         let (targets, traces) = self.find_targets(record, &route);
         if targets.is_empty() && traces.is_none() {
-            if self.catch_up() {
-                return self.add_routed(seq, record);
-            }
-            match self.vhost.has_exchange(&String::from_utf8_lossy(record.exchange_and_key().0)) {
-                true => self.losses_of(record).unroutable += 1,
-                false => self.losses_of(record).no_exchange += 1,
-            }
-            return false;
+            return self.catch_up(seq) && self.add_routed(seq, record);
         }
         let flags = record.flags() & KEPT_FLAGS;
         let moving = Moving { flags, traces, route: &route, ..Moving::of(seq, record) };
@@ -294,18 +303,31 @@ impl<'a> Handover<'a> {
         true
     }
 
-    /// Learns the latest definitions, once in a step. Returns whether they may have changed.
-    fn catch_up(&mut self) -> bool {
+    /// Learns the latest definitions, once in a step, unless the message is parked already. Returns whether they may
+    /// have changed.
+    fn catch_up(&mut self, seq: Seq) -> bool {
+        if self.schedule.parking.lock().cause_of(seq).is_some() {
+            return false;
+        }
         let definitions = self.mover.definitions.get().filter(|_| std::mem::take(&mut self.may_lack_routes));
         definitions.map(Definitions::catch_up_patiently).is_some()
     }
 
-    /// Returns the counts for a message that is dropped.
-    fn losses_of(&mut self, record: &Record<'_>) -> &mut DroppedLetters {
+    fn has_exchange(&self, record: &Record<'_>) -> bool {
+        self.vhost.has_exchange(&String::from_utf8_lossy(record.exchange_and_key().0))
+    }
+
+    /// Counts a message that is dropped.
+    fn count_unroutable(&mut self, record: &Record<'_>) {
+        let has_exchange = self.has_exchange(record);
         let (exchange, key) = record.exchange_and_key();
         let name = |bytes| Name::truncated(&String::from_utf8_lossy(bytes));
         let to = || Destination { exchange: name(exchange), routing_key: Some(name(key)) };
-        &mut self.lost.get_or_insert_with(|| (to(), DroppedLetters::default())).1
+        let (_, dropped) = self.lost.get_or_insert_with(|| (to(), DroppedLetters::default()));
+        match has_exchange {
+            true => dropped.unroutable += 1,
+            false => dropped.no_exchange += 1,
+        }
     }
 
     /// Routes a message.
@@ -333,6 +355,23 @@ impl<'a> Handover<'a> {
             self.known = Some(Route { epoch, route: route.to_vec(), targets: targets.clone() });
         }
         (targets, way.traces)
+    }
+}
+
+/// Parks some of the messages that were tried, and ends the parking of the others.
+fn park(schedule: &Schedule, tried: &[Waiting], parked: &[(Waiting, Cause, u32)]) {
+    let mut parking = schedule.parking.lock();
+    let is_first = parked.iter().any(|&(_, cause, _)| parking.count(cause) == 0);
+    if parking.total() > 0 {
+        tried.iter().for_each(|waiting| parking.forget(waiting.seq));
+    }
+    parked.iter().for_each(|&(waiting, cause, bytes)| parking.park(waiting, cause, bytes));
+    drop(parking);
+    // They may have been cancelled meanwhile.
+    schedule.forget_departed(parked.iter().map(|(waiting, ..)| waiting.seq));
+    if is_first {
+        let vhost = &schedule.queue.definition.vhost;
+        tracing::warn!(%vhost, "recurring messages parked: see ctl list_scheduled --parked");
     }
 }
 
@@ -397,7 +436,8 @@ fn postpone(
     now_ms: u64,
     cache: &mut Cache,
 ) -> Lsn {
-    let due_ms = now_ms + RETRY_LATER_MS;
+    let since_ms = *schedule.postponing_since_ms.lock().get_or_insert(now_ms);
+    let due_ms = now_ms + (now_ms.saturating_sub(since_ms) / 4).clamp(RETRY_LATER_MS, RETRY_LATER_MS_MAX);
     let place = place(now_ms, due_ms);
     let queue = &schedule.queue;
     let mut transfer = Transfer::new(mover, queue, Mode::Ready, now_ms);
@@ -432,6 +472,24 @@ mod tests {
     use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
     use crate::transfer::schedule::handover::*;
     use crate::transfer::schedule::route::route_with_id;
+
+    #[test]
+    fn postponed_messages_are_rewritten_ever_less_often() {
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
+        let schedule = broker.schedule_of(&broker.vhost("/").unwrap()).unwrap();
+        let (start_ms, mut cache) = (2 * posthouse_vhosts::clock::now_ms(), Cache::new(broker.services()));
+        for (minutes, pause) in [(0, 1), (40, 10), (10_000, 60)] {
+            let (seq, _) = crate::transfer::schedule::walk::testing::push(&schedule, 0, 1);
+            let waiting = Waiting { due_ms: 1_000, id: 1, seq };
+            postpone(broker.mover(), &schedule, &[waiting], start_ms + minutes * 60_000, &mut cache);
+            let mut last_ms = 0;
+            crate::transfer::schedule::walk::walk(broker.services(), &schedule, |chunk, _| {
+                last_ms = chunk.received.last_ms.max(last_ms);
+                std::ops::ControlFlow::Continue(false)
+            });
+            assert_eq!(last_ms, start_ms + (minutes + pause) * 60_000);
+        }
+    }
 
     #[test]
     fn redelivered_flag_survives_moves_within_the_schedule() {

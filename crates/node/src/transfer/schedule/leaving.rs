@@ -83,5 +83,6 @@ fn send(
     for of_slot in taken.chunk_by(|(a, _), (b, _)| backlog_of(*a) == backlog_of(*b)) {
         operations::remove(mover.services, &own.queue, of_slot);
     }
+    own.forget_departed(taken.iter().flat_map(|&(first, last)| first..=last));
     ControlFlow::Continue(())
 }

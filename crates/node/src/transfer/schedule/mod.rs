@@ -20,6 +20,7 @@ mod due;
 mod handover;
 pub mod leaving;
 pub(crate) mod recurring;
+pub mod resuming;
 pub mod route;
 pub mod walk;
 pub(crate) mod worker;

@@ -1,13 +1,21 @@
 //! A recurring message that is due: whether its copy may be published, and what takes its place in the schedule.
 
 use posthouse_model::message::chunk::ChunkBuilder;
+use posthouse_model::message::headers::recurrence::Recurrence;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::{FLAG_MOVED, FLAG_PERSISTENT, Record, stamp};
 use posthouse_queue::schedule::wheel::{Place, place};
+use posthouse_vhosts::schedule::parking::Cause;
 use posthouse_vhosts::vhost::VirtualHost;
 
 use super::route::{Owner, Series, id_of, route_of, route_with_id};
 use crate::transfer::renewing::Renewal;
+
+/// A series with at most this many copies left uses them up even without a route, and so ends by itself.
+const SHORT_SERIES_MAX: u64 = 1_001;
+
+/// Copies that are at least this far apart are cheap to drop, and one that came late would be noticed.
+const RARE_PERIOD_MS: u64 = 60_000;
 
 /// What becomes of a copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,14 +24,23 @@ pub(crate) enum Admission {
     Granted,
     /// It waits, as a publisher would for an alarm or a quota.
     Later,
-    /// It is dropped.
-    Forbidden,
+    /// It waits until the users or their permissions change.
+    Parked(Cause),
 }
 
 /// Treats copies as if their owners published them now.
 pub(crate) trait Owners {
     /// Decides on the next copy of a recurring message.
     fn admit(&mut self, vhost: &VirtualHost, owner: &Owner, record: &Record<'_>) -> Admission;
+
+    /// Returns a number that rises with every change of users and permissions.
+    fn generation(&self) -> u64;
+}
+
+/// Whether a series waits for a route. Otherwise its unroutable copies are dropped, and each rewrites the message.
+pub(super) fn awaits_route(times: &Recurrence, has_exchange: bool) -> bool {
+    let is_frequent = times.cron.is_empty() && times.period_ms < RARE_PERIOD_MS;
+    times.remaining().is_none_or(|copies| copies > SHORT_SERIES_MAX) && (is_frequent || !has_exchange)
 }
 
 /// Returns the record of the due copy. Unlike the message, it is persistent only if it was published so.

@@ -10,6 +10,8 @@
 //!
 //! Data format 13 and version 10 of the links are the first to have recurring messages.
 
+use posthouse_auth::authorities::Authorities;
+use posthouse_auth::providers::Backend;
 use posthouse_model::message::headers::recurrence::{Dialect, Recurrence};
 use posthouse_model::message::record::Record;
 use posthouse_model::name::Name;
@@ -33,10 +35,26 @@ pub struct Owner {
     /// The user.
     pub user: Name,
     pub(crate) login: Login,
-    /// The connection's name, which has the client's address.
+    /// The connection's name, which has the client's address. No permission of a [`Login::Foreign`] is checked again,
+    /// so since release 0.5 such a login has the name of its backend here.
     pub(crate) connection: Name,
     /// Empty unless it is a client of MQTT.
     pub(crate) client_id: Name,
+}
+
+impl Owner {
+    /// Whether the user is known to belong to this backend.
+    pub fn is_of(&self, backend: Backend) -> bool {
+        match self.login {
+            Login::Stored | Login::StoredUser => backend.is_internal(),
+            Login::Foreign => !backend.is_internal() && *self.connection == *backend.name(),
+        }
+    }
+
+    /// Whether the stored user who has published the record is deleted, even if a new user has the name.
+    pub fn is_deleted(&self, authorities: &Authorities, record: &Record<'_>) -> bool {
+        self.login != Login::Foreign && authorities.is_deleted(&self.user, record.publisher())
+    }
 }
 
 /// What the broker itself knows of a login, and so can check after its connection has ended.

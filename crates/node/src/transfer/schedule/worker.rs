@@ -99,8 +99,10 @@ impl Worker {
                 return NEVER_MS;
             }
             let now_ms = now_ms();
+            let parked = schedule.parking.lock().review(owners.generation(), vhost.epoch(), Instant::now());
             let step = {
                 let mut agenda = schedule.agenda.lock();
+                parked.into_iter().for_each(|waiting| agenda.again(waiting));
                 agenda.review_lines(vhost.epoch(), now_ms);
                 agenda.step(now_ms, HANDED_OVER_MAX)
             };

@@ -30,6 +30,8 @@ const COLUMNS: &[&str] = &[
     "lag",
     "refused",
     "failed_deliveries",
+    "user",
+    "user_deleted",
 ];
 
 const OF_ONE: Command = Command { positional: &["name"], vhost: true, ..DONE };

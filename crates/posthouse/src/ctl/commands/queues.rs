@@ -326,6 +326,7 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "list_scheduled",
         vhost: true,
         options: SCHEDULED_OPTIONS,
+        flags: &["parked"],
         details: FILTER,
         rest: Rest::Columns,
         answer: Answer::Rows {
@@ -342,6 +343,7 @@ pub(super) const COMMANDS: &[Command] = &[
                 "rule",
                 "remaining",
                 "user",
+                "parked",
             ],
         },
         about: "scheduled messages, earliest first",
@@ -351,10 +353,22 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "cancel_scheduled",
         vhost: true,
         options: CANCEL_OPTIONS,
+        flags: &["parked"],
         details: FILTER,
         answer: Answer::Done("Cancelled {messages} scheduled messages in vhost '{vhost}'"),
         dry_run: DryRun::ByBroker,
-        about: "delete scheduled messages: one by its id, or those that match a filter",
+        about: "delete scheduled messages: by id, filter or user, or the parked ones",
+        ..DONE
+    },
+    Command {
+        name: "resume_scheduled",
+        positional: &["to"],
+        vhost: true,
+        options: CANCEL_OPTIONS,
+        flags: &["parked"],
+        details: FILTER,
+        answer: Answer::Done("Gave {messages} parked messages in vhost '{vhost}' to user '{to}'"),
+        about: "give parked messages to the user TO, who then publishes their copies",
         ..DONE
     },
 ];
@@ -362,12 +376,14 @@ pub(super) const COMMANDS: &[Command] = &[
 const SCHEDULED_OPTIONS: &[CtlOption] = &[
     CtlOption { name: "count", kind: OptionKind::Number, default: None },
     CtlOption { name: "due_at", kind: OptionKind::Number, default: None },
+    CtlOption { name: "user", kind: OptionKind::Text, default: None },
     CtlOption { name: "filter", kind: OptionKind::Text, default: None },
 ];
 
 const CANCEL_OPTIONS: &[CtlOption] = &[
     CtlOption { name: "id", kind: OptionKind::Text, default: None },
     CtlOption { name: "due_at", kind: OptionKind::Number, default: None },
+    CtlOption { name: "user", kind: OptionKind::Text, default: None },
     CtlOption { name: "filter", kind: OptionKind::Text, default: None },
 ];
 

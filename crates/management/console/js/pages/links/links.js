@@ -50,10 +50,11 @@ function nameCell({ component, kind, vhost, name, object }) {
 }
 
 /** @param {any} row */
-function stateCell({ state, since, error }) {
+function stateCell({ state, since, error, user, user_deleted: isOrphaned }) {
   const tone = state === 'down' ? 'bad' : ['blocked', 'starting'].includes(state) ? 'warn' : '';
   return html`
     <${Tag} tone=${tone}>${word(state)}<//> ${since > 0 && html`<span class="soft small">${t('for {time}', { time: age(since) })}</span>`}
+    ${isOrphaned && html`<div class="small warn">${t('Set by the deleted user {user}', { user })}</div>`}
     ${error && html`<div class="small ${tone || 'soft'}">${state === 'running' ? t('Last error: {error}', { error }) : error}</div>`}`;
 }
 

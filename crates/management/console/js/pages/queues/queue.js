@@ -242,7 +242,7 @@ export function Queue({ vhost, name, view, query }) {
     <${Tabs} label=${t('Views of the queue')} of=${[
       tab('', t('Overview')), tab('messages', withCount(t('Messages'), queue?.messages_ready)),
       ...(queue?.type === 'stream' ? [tab('readers', t('Readers'))] : [
-        tab('unacknowledged', withCount(t('Unacknowledged'), queue?.messages_unacknowledged)), ...(has('monitoring') ? [tab('scheduled', t('Scheduled'))] : [])]),
+        tab('unacknowledged', withCount(t('Unacknowledged'), queue?.messages_unacknowledged)), tab('scheduled', t('Scheduled'))]),
     ]} />
     ${!queue ? html`<${Pending} of=${live} name=${name} />`
       : queue.state === 'down' && !view ? html`<${Why} queue=${queue} reload=${reload} /><${Settings} queue=${queue} />`

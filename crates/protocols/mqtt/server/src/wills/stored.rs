@@ -12,6 +12,7 @@ use posthouse_auth::grant::Grant;
 use posthouse_model::field::raw_table::RawValue;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::ids::Seq;
+use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::message::props::{HeaderView, Properties};
 use posthouse_model::sync::Mutex;
 use posthouse_mqtt::packet::{Connect, Login, write_connect};
@@ -136,14 +137,16 @@ fn naming(identity: &Identity) -> Properties {
 }
 
 /// Returns the user in the content header of a will; none if the user, or the user's backend, is gone.
-pub(super) fn user_of(broker: &Broker, header: &[u8]) -> Option<Arc<Identity>> {
+pub(super) fn user_of(broker: &Broker, header: &[u8], number: UserNumber) -> Option<Arc<Identity>> {
     let (header, authorities) = (HeaderView::parse(header).ok()?, broker.authorities());
+    let exists =
+        |user: &Arc<Identity>| !(user.backend().is_internal() && authorities.is_deleted(&user.user, number));
     if let Some(user) = header.user_id() {
-        return authorities.identity(str::from_utf8(user).ok()?);
+        return authorities.identity(str::from_utf8(user).ok()?).filter(exists);
     }
     let RawValue::LongStr(grant) = header.headers()?.get(GRANT.as_bytes())? else { return None };
     let grant: Grant = serde_json::from_slice(grant).ok()?;
-    authorities.upholds(&grant).then(|| authorities.identity_with(grant.into()))
+    authorities.upholds(&grant).then(|| authorities.identity_with(grant.into())).filter(exists)
 }
 
 /// Reads the wills left by a crash. A client's latest will wins; wills of deleted users are dropped.
@@ -156,7 +159,7 @@ pub(crate) fn find_all(broker: &Arc<Broker>) -> Vec<FoundWill> {
             let stored = StoredWill { queue: queue.clone(), place: Place::Number(number) };
             let connect = ConnectBytes(record.body().into());
             let client_id = connect.read().ok().map(|connect| Arc::from(connect.client_id));
-            let identity = user_of(broker, record.header());
+            let identity = user_of(broker, record.header(), record.publisher());
             let (Some(client_id), Some(identity)) = (client_id, identity) else {
                 return unwanted.push(stored);
             };

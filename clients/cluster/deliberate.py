@@ -1,5 +1,7 @@
 """Shows that faults.py can fail: each deliberate fault of a build with fail points must leave a violation in the
-history. The binary is in POSTHOUSE. A loss shows only after two minutes of waiting."""
+history. The binary is in POSTHOUSE. A loss shows only after two minutes of waiting.
+
+Likewise, soak.py must notice a leak of memory."""
 
 import argparse
 import os
@@ -19,6 +21,8 @@ RUNS = {
     # A commit lacks its part in one place.
     "part": ["--only", "stopped"],
 }
+# For each connection. The short form of the soak notices only a gross leak.
+LEAK_BYTES = 1 << 20
 
 
 def is_noticed(fault: str) -> bool:
@@ -37,7 +41,20 @@ def is_noticed(fault: str) -> bool:
     return False
 
 
+def is_leak_noticed() -> bool:
+    with tempfile.TemporaryDirectory() as directory:
+        command = [sys.executable, str(pathlib.Path(__file__).with_name("soak.py")), "--standalone"]
+        environment = {**os.environ, "MACHINE_LEAK_BYTES": str(LEAK_BYTES), "TMPDIR": directory}
+        run = subprocess.run(command, env=environment, capture_output=True, text=True)
+    verdicts = [line for line in run.stdout.splitlines() if line.startswith("FAIL growth of memory")]
+    if run.returncode and verdicts:
+        print(f"ok a leak fails the soak: {verdicts[0].removeprefix('FAIL ')}", flush=True)
+        return True
+    print(f"FAIL leak: the soak has not noticed it\n{run.stdout}{run.stderr[-2000:]}", flush=True)
+    return False
+
+
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--only", nargs="+", choices=RUNS, default=RUNS)
-    sys.exit(not all([is_noticed(fault) for fault in parser.parse_args().only]))
+    parser.add_argument("--only", nargs="+", choices=[*RUNS, "leak"], default=[*RUNS, "leak"])
+    sys.exit(not all([is_noticed(it) if it in RUNS else is_leak_noticed() for it in parser.parse_args().only]))

@@ -5,6 +5,7 @@ left of the hosts when the process has ended, however it does.
 """
 
 import contextlib
+import mmap
 import os
 import pathlib
 import struct
@@ -88,12 +89,17 @@ class Host:
     @contextlib.contextmanager
     def altered(self, clock_ahead_s: int = 0, sync_delay_ms: int = 0) -> Iterator[None]:
         """Meanwhile the host's clock is wrong, or its disk is slow."""
-        with open(self.controls, "r+b") as file:  # In place, because processes have mapped it.
-            os.pwrite(file.fileno(), CONTROLS.pack(clock_ahead_s, sync_delay_ms), 0)
-            try:
-                yield
-            finally:
-                os.pwrite(file.fileno(), CONTROLS.pack(0, 0), 0)
+        self.alter(clock_ahead_s, sync_delay_ms)
+        try:
+            yield
+        finally:
+            self.alter()
+
+    def alter(self, clock_ahead_s: int = 0, sync_delay_ms: int = 0) -> None:
+        # Processes have mapped the file. A write could show them half of a number, and a store of a word cannot.
+        with open(self.controls, "r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
+            with memoryview(mapped).cast("q") as controls:
+                controls[0], controls[1] = clock_ahead_s, sync_delay_ms
 
     @contextlib.contextmanager
     def silent_towards(self, others):

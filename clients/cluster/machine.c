@@ -1,6 +1,7 @@
 /* Preloaded into a node, to give it a clock and a disk that the test controls. Monotonic time stays as it is.
  *
- * MACHINE_CONTROLS names a file with a `struct controls`, which the test changes while the node runs. */
+ * MACHINE_CONTROLS names a file with a `struct controls`, which the test changes while the node runs.
+ * MACHINE_LEAK_BYTES makes the node lose so much memory with each connection, which the soak test must notice. */
 
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -8,6 +9,7 @@
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
 #include <time.h>
@@ -19,6 +21,8 @@ struct controls {
 };
 
 static const volatile struct controls *controls;
+static size_t leak_bytes;
+static void *volatile leaked;
 static int (*real_clock_gettime)(clockid_t, struct timespec *);
 
 __attribute__((constructor)) static void begin(void) {
@@ -30,6 +34,15 @@ __attribute__((constructor)) static void begin(void) {
     }
     close(file);
     real_clock_gettime = dlsym(RTLD_NEXT, "clock_gettime");
+    const char *leak = getenv("MACHINE_LEAK_BYTES");
+    leak_bytes = leak ? strtoul(leak, NULL, 10) : 0;
+}
+
+int accept4(int listener, void *address, void *length, int flags) {
+    int connection = syscall(SYS_accept4, listener, address, length, flags);
+    if (connection >= 0 && leak_bytes && (leaked = malloc(leak_bytes)))
+        memset(leaked, 1, leak_bytes);
+    return connection;
 }
 
 int clock_gettime(clockid_t clock, struct timespec *time) {

@@ -22,6 +22,7 @@ PATIENCE_SECONDS = 120
 LOG_KEEP_BYTES = 8 << 20
 SETTINGS = {
     "POSTHOUSE__AUTH__LOOPBACK_USERS": "",  # Clients are on another host.
+    "POSTHOUSE__METRICS__LISTENERS": "off",
     # So small that faults meet checkpoints, reused files and copies of queues.
     "POSTHOUSE__LOG__FILE_SIZE": str(2 << 20),
     "POSTHOUSE__CLUSTER__LOG_KEEP": str(LOG_KEEP_BYTES),
@@ -67,7 +68,7 @@ class Node:
         command = self.host.controlled(
             *(self.binary, "serve", "--data-dir", str(self.data), "--node-name", name or self.name),
             *(f"--{listener}={self.host.address}:{port}" for listener, port in LISTENERS.items()),
-            *("--metrics", "off", *flags, *(() if self.is_standalone else member)),
+            *(*flags, *(() if self.is_standalone else member)),
         )
         with open(self.log, "a") as log:
             streams = {"stdin": subprocess.PIPE, "stdout": log, "stderr": log}

@@ -81,9 +81,8 @@ impl Books {
     fn largest(&self, is_of_quota: bool) -> Option<Kind> {
         let kinds = Kind::ALL.iter().filter(|kind| !is_of_quota || kind.at_limit() == AtLimit::Refuses);
         let sizes = kinds.map(|&kind| (self.bytes_where(|other| other == kind), kind));
-        // Kinds without a limit only follow others, which an operator can do something about.
         let sizes = sizes.filter(|(bytes, _)| *bytes > 0);
-        sizes.max_by_key(|(bytes, kind)| (kind.at_limit() != AtLimit::Reports, *bytes)).map(|(_, kind)| kind)
+        sizes.max().map(|(_, kind)| kind)
     }
 }
 

@@ -171,3 +171,20 @@ fn three_large_registries_are_imported_into_a_cluster() {
     import(&cluster.nodes[1], "definitions", &document);
     cluster.nodes.iter().for_each(assert_has_registries);
 }
+
+#[test]
+fn stored_bytes_hold_while_leaders_change() {
+    let mut cluster = Cluster::start();
+    let mut peer = cluster.nodes[0].peer();
+    peer.declare(1, &quorum("q"));
+    peer.publish_with(1, &Publish { body: &[0; 2000], ..Publish::to("", "q") });
+    peer.await_counts(1, "q", (1, 0));
+    cluster.nodes[0].ctl(&["set_vhost_limits", r#"{"max-stored-bytes":1000}"#]);
+    eventually(|| cluster.nodes[0].log().contains("stored-bytes quota exceeded").then_some(()));
+    for node in &mut cluster.nodes[1..] {
+        node.restart();
+    }
+    cluster.nodes[0].ctl(&["drain"]);
+    cluster.nodes[1].peer().await_counts(1, "q", (1, 0));
+    assert!(!cluster.nodes[0].log().contains("publishers resumed"));
+}

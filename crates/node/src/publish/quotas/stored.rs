@@ -11,8 +11,9 @@ use posthouse_auth::authorities::Identity;
 use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_storage::segment::Location;
 use posthouse_vhosts::connection::info::ConnectionInfo;
-use posthouse_vhosts::queue::handle::{Machine, QueueHandle};
+use posthouse_vhosts::queue::handle::Machine;
 use posthouse_vhosts::quotas::account::Account;
+use posthouse_vhosts::vhost::VirtualHost;
 use posthouse_vhosts::workers::Stopping;
 
 use crate::broker::Broker;
@@ -58,6 +59,29 @@ pub(crate) struct StoredBytes {
     took: Duration,
     /// Whether a sum has resumed publishers that no sum had stopped.
     is_hurried: bool,
+    election: Election,
+}
+
+/// When a queue was first and last seen without a leader. Nobody reports such a queue, and its new messages wait in
+/// lanes, so usage must not fall meanwhile.
+#[derive(Clone, Copy, Debug, Default)]
+struct Election(Option<(Instant, Instant)>);
+
+impl Election {
+    /// A queue that has no leader for longer must not stop the publishers of other queues.
+    const TIME_MAX: Duration = Duration::from_secs(15);
+
+    fn note(&mut self) {
+        self.0 = Some((self.begun().unwrap_or_else(Instant::now), Instant::now()));
+    }
+
+    fn begun(self) -> Option<Instant> {
+        self.0.filter(|(_, last)| last.elapsed() < FIRST_REPORTS).map(|(first, _)| first)
+    }
+
+    fn is_on(self) -> bool {
+        self.begun().is_some_and(|begun| begun.elapsed() < Self::TIME_MAX)
+    }
 }
 
 #[derive(Debug)]
@@ -74,20 +98,34 @@ struct Sum {
     all: u64,
     /// Those outside of schedules.
     queued: u64,
+    /// The bytes of replicas that other nodes lead. They are not part of `all`.
+    followed: u64,
+}
+
+/// How the bytes of a queue count on this node.
+#[derive(Clone, Copy, Debug)]
+enum Place {
+    Queue,
+    Schedule,
+    Follower,
 }
 
 impl Sum {
-    fn add(&mut self, bytes: u64, is_scheduled: bool) {
-        self.all += bytes;
-        self.queued += if is_scheduled { 0 } else { bytes };
+    fn add(&mut self, bytes: u64, place: Place) {
+        match place {
+            Place::Queue => (self.all, self.queued) = (self.all + bytes, self.queued + bytes),
+            Place::Schedule => self.all += bytes,
+            Place::Follower => self.followed += bytes,
+        }
     }
 
     /// Makes it this node's share of an account with the quota `max`. Returns the bytes of all nodes.
     fn share(self, account: &Account, max: Option<u64>) -> u64 {
-        let Self { all, queued } = if max.is_some() { self } else { Self::default() };
+        let Self { all, queued, followed } = if max.is_some() { self } else { Self::default() };
         let queued = account.queued_shares.set_own(queued);
         account.has_full_queues.store(max.is_some_and(|max| max < queued), Ordering::Relaxed);
-        account.stored_shares.set_own(all)
+        // A leader's report can be late or missing.
+        account.stored_shares.set_own(all).max(all + followed)
     }
 }
 
@@ -112,29 +150,15 @@ impl StoredBytes {
             if max.is_some() {
                 vhost.account().stored.begin_sum(begun, is_reliable);
             }
-            bytes.add(vhost.ledger().stored_bytes(), false);
+            bytes.add(vhost.ledger().stored_bytes(), Place::Queue);
             if max.is_some() || !self.users.is_empty() {
-                // The leader reports a replicated queue.
-                let counts = |queue: &Arc<QueueHandle>| {
-                    queue.definition.group.is_none()
-                        || vhost.home_elsewhere(queue.id).is_none() && !queue.is_dormant()
-                };
-                let schedules = vhost.schedules();
-                for queue in vhost.all_queues().into_iter().filter(counts) {
-                    let is_scheduled = schedules.iter().any(|schedule| schedule.queue().id == queue.id);
-                    let machine = &queue.lock().machine;
-                    self.add_shares(machine, is_scheduled);
-                    bytes.add(stored(machine, &mut chunks), is_scheduled);
-                    if let Machine::Stream(stream) = machine {
-                        bytes.add(stream.tiered_bytes(), is_scheduled);
-                    }
-                }
+                self.add_queues(broker, &vhost, &mut bytes, &mut chunks);
             }
             let whose = |info: &ConnectionInfo| info.vhost == **vhost.name();
             let account = vhost.account();
             let bytes = bytes.share(account, max);
             let vhost = vhost.name();
-            match set(broker, account, bytes, max, whose) {
+            match set(broker, self.election, account, bytes, max, whose) {
                 Some(Quota::Exceeded) => {
                     tracing::info!(%vhost, bytes, max, "publishers throttled: {EXCEEDED}")
                 }
@@ -145,7 +169,7 @@ impl StoredBytes {
         }
         for LimitedUser { identity, account, max, bytes } in &mut self.users {
             let (user, bytes) = (&identity.user, std::mem::take(bytes).share(account, Some(*max)));
-            match set(broker, account, bytes, Some(*max), |info| info.user == **user) {
+            match set(broker, self.election, account, bytes, Some(*max), |info| info.user == **user) {
                 Some(Quota::Exceeded) => {
                     tracing::info!(%user, bytes, max, "publishers throttled: {EXCEEDED}")
                 }
@@ -158,6 +182,31 @@ impl StoredBytes {
             self.skip = u32::try_from(LOOK_SELDOM.as_millis() / period.as_millis().max(1)).unwrap_or(1);
         }
         self.took = begun.elapsed();
+    }
+
+    /// Adds the queues of a virtual host to its sum and to those of users.
+    fn add_queues(&mut self, broker: &Broker, vhost: &VirtualHost, bytes: &mut Sum, chunks: &mut usize) {
+        let schedules = vhost.schedules();
+        for queue in vhost.all_queues().into_iter().filter(|queue| !queue.is_dormant()) {
+            let is_replicated = queue.definition.group.is_some();
+            let shard = || broker.shards()?.leader_of(&queue);
+            if is_replicated && shard().is_some_and(|shard| !shard.has_leader()) {
+                self.election.note();
+            }
+            let place = if is_replicated && vhost.home_elsewhere(queue.id).is_some() {
+                Place::Follower
+            } else if schedules.iter().any(|schedule| schedule.queue().id == queue.id) {
+                Place::Schedule
+            } else {
+                Place::Queue
+            };
+            let machine = &queue.lock().machine;
+            self.add_shares(machine, place);
+            bytes.add(stored(machine, chunks), place);
+            if let Machine::Stream(stream) = machine {
+                bytes.add(stream.tiered_bytes(), place);
+            }
+        }
     }
 
     /// Pauses for `period`, with further sums if publishers wait for those. The sums take at most a tenth of the time.
@@ -204,7 +253,7 @@ impl StoredBytes {
         for LimitedUser { identity, account, .. } in before {
             if self.find(identity.number).is_none() {
                 Sum::default().share(&account, None);
-                set(broker, &account, 0, None, |info| info.user == *identity.user);
+                set(broker, self.election, &account, 0, None, |info| info.user == *identity.user);
                 account.closed_at_id.store(0, Ordering::Relaxed);
             }
         }
@@ -215,13 +264,13 @@ impl StoredBytes {
         self.users.get_mut(at)
     }
 
-    fn add_shares(&mut self, machine: &Machine, is_scheduled: bool) {
+    fn add_shares(&mut self, machine: &Machine, place: Place) {
         if self.users.is_empty() {
             return;
         }
         let mut add = |number, bytes| {
             if let Some(user) = self.find(number) {
-                user.bytes.add(bytes, is_scheduled);
+                user.bytes.add(bytes, place);
             }
         };
         match machine {
@@ -257,6 +306,7 @@ pub fn stored(machine: &Machine, chunks: &mut usize) -> u64 {
 /// that change.
 fn set(
     broker: &Broker,
+    election: Election,
     account: &Account,
     bytes: u64,
     max: Option<u64>,
@@ -265,7 +315,11 @@ fn set(
     let Account { stored, closed_at_id, .. } = account;
     let is_full = || max.is_some_and(|max| stored.charge(0, max));
     let (was_exceeded, was_full) = (stored.is_exceeded(), is_full());
-    stored.end_sum(bytes, max, if broker.is_in_cluster() { REPORT_LAG } else { Duration::ZERO });
+    if max.is_some() && election.is_on() {
+        stored.end_sum(bytes.max(account.stored_bytes()), max, Election::TIME_MAX);
+    } else {
+        stored.end_sum(bytes, max, if broker.is_in_cluster() { REPORT_LAG } else { Duration::ZERO });
+    }
     if !stored.is_exceeded() && !broker.alarms().any() {
         closed_at_id.store(0, Ordering::Relaxed);
     } else if closed_at_id.load(Ordering::Relaxed) == 0 {

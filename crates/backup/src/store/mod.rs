@@ -202,7 +202,8 @@ fn runtime(purpose: Purpose) -> std::io::Result<Arc<Runtime>> {
     /// Never dropped, because the last owner of a store may be one of its own tasks.
     static OF_STREAMS: Mutex<Option<Arc<Runtime>>> = Mutex::new(None);
     let (mut threads, mut shared) = (Builder::new_multi_thread(), OF_STREAMS.lock());
-    threads.enable_all();
+    // Idle threads are woken in turn, so with the usual ten seconds a trickle of requests keeps those of every burst.
+    threads.enable_all().thread_keep_alive(std::time::Duration::from_millis(200));
     Ok(match (purpose, &*shared) {
         (Purpose::Backups, _) => Arc::new(
             threads.worker_threads(1).thread_name("backup").on_thread_start(yield_to_clients).build()?,

@@ -14,9 +14,14 @@ use crate::management::eventually;
 use crate::mqtt::qos::crashes::with_will;
 use crate::mqtt::{client, expect};
 
-/// Sets the lowest watermark.
+/// Sets the lowest watermark, as a limit of all state.
 pub(crate) fn small(options: Options) -> Options {
-    options.http().stomp().streams().set("POSTHOUSE__MEMORY__WATERMARK", "16MiB")
+    options
+        .http()
+        .stomp()
+        .streams()
+        .set("POSTHOUSE__MEMORY__WATERMARK", "16MiB")
+        .set("POSTHOUSE__LIMITS__STRICT", true)
 }
 
 fn start() -> Broker {

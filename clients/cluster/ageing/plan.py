@@ -50,6 +50,7 @@ class Plan:
         """The stores are directories, because S3 refuses requests that are signed with a wrong clock."""
         settings = {
             "MEMORY__WATERMARK": "64MiB",
+            "LIMITS__STRICT": "true",
             "MEMORY__BUDGET": "48MiB",
             "MEMORY__STREAM_CACHE": "4MiB",
             "METRICS__LISTENERS": "0.0.0.0:15692",

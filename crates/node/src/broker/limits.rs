@@ -31,9 +31,18 @@ pub struct Limits {
     pub stomp_connections: Option<u32>,
     /// Stream protocol connections of this node.
     pub stream_connections: Option<u32>,
+    /// Whether the watermark limits definitions too, and idle publishers age out.
+    pub strict: bool,
 }
 
 impl Limits {
+    /// The memory that definitions may take whatever the watermark is.
+    pub(crate) fn declared_bytes_max(&self) -> usize {
+        let of_machine =
+            posthouse_platform::machine_memory_bytes().and_then(|bytes| usize::try_from(bytes).ok());
+        if self.strict { 0 } else { of_machine.unwrap_or(usize::MAX) / 2 }
+    }
+
     /// The limit of connections for a protocol, by its name in metrics.
     pub(crate) fn connections_of(&self, protocol: &str) -> Option<u32> {
         match protocol {

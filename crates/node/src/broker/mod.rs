@@ -231,6 +231,7 @@ impl Broker {
         );
         services.awaits_batches |= cfg!(test);
         services.memory().set_watermark(settings.memory_watermark_bytes);
+        services.memory().allow_declared(settings.defaults.limits.declared_bytes_max());
         Self {
             thresholds: Thresholds::new(settings.memory_watermark_bytes, settings.disk_free_limit_bytes),
             services,

@@ -10,15 +10,17 @@ use crate::vhost::VirtualHost;
 /// A queue keeps so many publishers whatever their age and memory. It knows their order only to 1,000 places.
 const PUBLISHERS_MIN: usize = 2_000;
 
-/// Removes expired deduplication values and the aged publishers of streams. Forgets further publishers if their names
-/// take more than half of the watermark. Streams need `publisher_horizons` on all nodes. The caller holds no lock.
-pub fn age(services: &Services, vhost: &VirtualHost, publisher_horizons: bool) {
+/// Removes expired deduplication values, and forgets publishers if their names nearly fill the watermark. With
+/// `is_strict` the names get half of it, and streams also forget aged publishers. Streams need `publisher_horizons` on
+/// all nodes. The caller holds no lock.
+pub fn age(services: &Services, vhost: &VirtualHost, publisher_horizons: bool, is_strict: bool) {
     let usage = vhost.ledger().usage();
     let bytes_of = |kind| usage.get(&kind).map_or(0, |usage| usage.bytes);
     if is_trusted() {
         let now_ms = now_ms();
         vhost.windows().expire(now_ms);
-        if publisher_horizons
+        if is_strict
+            && publisher_horizons
             && usage.get(&Kind::PublisherNames).is_some_and(|names| names.count > PUBLISHERS_MIN)
         {
             age_publishers(services, vhost, now_ms);
@@ -31,7 +33,7 @@ pub fn age(services: &Services, vhost: &VirtualHost, publisher_horizons: bool) {
             }
         }
     }
-    let bytes_max = services.memory().watermark_bytes() / 2;
+    let bytes_max = services.memory().watermark_bytes() / 8 * if is_strict { 4 } else { 7 };
     if bytes_of(Kind::PublisherNames) > bytes_max {
         forget_publishers(services, vhost, bytes_max, publisher_horizons);
     }

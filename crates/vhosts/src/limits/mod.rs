@@ -129,20 +129,20 @@ impl Ledger {
     /// # Errors
     /// The error of [`Self::refuse`].
     pub fn admit(&self, kind: Kind, bytes: usize) -> Result<(), BrokerError> {
-        let room = self.tightest(&self.books.lock(), kind.at_limit()).room;
+        let room = self.tightest(&self.books.lock(), kind).room;
         if bytes.max(1) <= room { Ok(()) } else { Err(self.refuse(kind)) }
     }
 
     /// The bytes that [`Self::admit`] still allows.
     pub fn room(&self) -> usize {
-        self.tightest(&self.books.lock(), AtLimit::Refuses).room
+        self.tightest(&self.books.lock(), Kind::StateMemory).room
     }
 
     /// Counts a refusal for lack of [room](Self::room), and returns its cause.
     pub fn refuse(&self, kind: Kind) -> BrokerError {
         self.note_refused(kind);
         let books = self.books.lock();
-        let Tightest { max, name, .. } = self.tightest(&books, kind.at_limit());
+        let Tightest { max, name, .. } = self.tightest(&books, kind);
         let (vhost, largest) =
             (self.vhost().unwrap_or_default(), books.largest(name == QUOTA).unwrap_or(kind).noun());
         BrokerError::VhostStateLimit(format!(
@@ -196,7 +196,12 @@ impl Ledger {
             }
         }
         if self.vhost.is_some() {
-            all.fill(Kind::StateMemory, "", books.bytes() as u64, self.memory_limit(&books) as u64);
+            all.fill(
+                Kind::StateMemory,
+                "",
+                books.bytes() as u64,
+                self.memory_limit(&books, Kind::StateMemory) as u64,
+            );
         }
         all.kinds.retain(|_, usage| *usage != Usage::default());
         all.kinds
@@ -209,17 +214,22 @@ impl Ledger {
 
     /// A virtual host may have what the others leave of the watermark. When they leave nothing, it still has a reserve,
     /// which shrinks with its rank, so that the sum of all reserves grows only by the logarithm of their number.
-    fn memory_limit(&self, books: &Books) -> usize {
-        let watermark = self.memory.watermark_bytes();
+    fn memory_limit(&self, books: &Books, kind: Kind) -> usize {
+        let ceiling = self.memory.declared_bytes_max();
+        let watermark = match kind.is_declared() {
+            true => ceiling,
+            false => ceiling
+                .min(self.memory.watermark_bytes().saturating_add(books.bytes_where(Kind::is_declared))),
+        };
         let of_others = self.memory.held(Purpose::State).saturating_sub(books.bytes());
         let reserve = watermark / 4 / (books.larger + 1) + books.unasked_bytes();
         watermark.saturating_sub(of_others).max(reserve.min(watermark))
     }
 
-    fn tightest(&self, books: &Books, at_limit: AtLimit) -> Tightest {
-        let max = self.memory_limit(books);
+    fn tightest(&self, books: &Books, kind: Kind) -> Tightest {
+        let max = self.memory_limit(books, kind);
         let room = max.saturating_sub(books.bytes());
-        let of_quota = books.quota.filter(|_| at_limit != AtLimit::RefusesForMemory).map(|max| {
+        let of_quota = books.quota.filter(|_| kind.at_limit() != AtLimit::RefusesForMemory).map(|max| {
             let room = max.max(QUOTA_BYTES_MIN).saturating_sub(self.stored_bytes());
             Tightest { room: usize::try_from(room).unwrap_or(usize::MAX), max, name: QUOTA }
         });

@@ -82,3 +82,17 @@ fn manual_has_a_row_for_each_kind() {
     kinds.sort_unstable();
     assert_eq!(rows, kinds);
 }
+
+#[test]
+fn definitions_above_a_low_watermark_are_refused_only_by_strict_limits() {
+    let memory = Arc::new(MemoryUse::default());
+    memory.set_watermark(16 << 20);
+    let ledger = Ledger::new(Some(Name::truncated("shop")), &memory);
+    let queues = ledger.share(Kind::Definitions);
+    queues.set(20_000, 28 << 20);
+    assert!(ledger.admit(Kind::Definitions, 1).is_err());
+    memory.allow_declared(64 << 20);
+    assert!(ledger.admit(Kind::Definitions, 36 << 20).is_ok());
+    assert!(ledger.admit(Kind::Definitions, 37 << 20).is_err());
+    assert_eq!(ledger.room(), 16 << 20);
+}

@@ -96,6 +96,8 @@ pub struct MemoryUse {
     streams: StreamMemory,
     held: [AtomicUsize; Purpose::ALL.len()],
     watermark_bytes: AtomicUsize,
+    /// See [`Self::allow_declared`].
+    declared_bytes_max: AtomicUsize,
     /// How many connections refer to each of [`Purpose::Bodies`], by its address.
     bodies: Mutex<HashMap<usize, usize>>,
     holders: Mutex<holding::Holders>,
@@ -155,6 +157,15 @@ impl MemoryUse {
     #[inline]
     pub fn room(&self, purpose: Purpose) -> usize {
         self.pool_bytes().saturating_sub(self.held(purpose))
+    }
+
+    /// Lets definitions, links and retained topics take so many bytes even if the watermark is lower.
+    pub fn allow_declared(&self, bytes: usize) {
+        self.declared_bytes_max.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn declared_bytes_max(&self) -> usize {
+        self.declared_bytes_max.load(Ordering::Relaxed).max(self.watermark_bytes())
     }
 
     /// Sizes the pools. Operators set 0 to block publishers for a while, which must not fail open transactions.

@@ -185,7 +185,12 @@ pub(super) fn start_watch(broker: &Arc<Broker>) -> Result<(), StartError> {
             if aged.elapsed() >= AGEING_PERIOD {
                 aged = Instant::now();
                 let horizons = broker.features().all_have(Feature::PublisherHorizons);
-                broker.vhosts().list().iter().for_each(|vhost| age(broker.services(), vhost, horizons));
+                let is_strict = broker.settings().defaults.limits.strict;
+                broker
+                    .vhosts()
+                    .list()
+                    .iter()
+                    .for_each(|vhost| age(broker.services(), vhost, horizons, is_strict));
             }
             if retained.elapsed() >= streams::RETENTION_PERIOD {
                 retained = Instant::now();

@@ -112,6 +112,12 @@ pub(super) const FIELDS: &[Field] = &[
     field!(limits.stomp_connections, "on this node", |g| limit(g), |v| show_limit(*v)),
     field!(limits.stream_connections, "on this node", |g| limit(g), |v| show_limit(*v)),
     field!(
+        limits.strict,
+        "limit definitions by the watermark, and forget idle publishers",
+        |g| word(g, FLAG),
+        |v| v.to_string()
+    ),
+    field!(
         new_vhosts.limits,
         "JSON list of the limits of new virtual hosts",
         |g| Rules::read(g, new_vhosts::limits),

@@ -322,6 +322,28 @@ fn join_consumer_group(http: &HttpClient) {
     }
 }
 
+/// Waits until the answers show all that was set up.
+fn await_samples(http: &HttpClient) {
+    for (path, text) in [
+        ("dead-letters", "expired"),
+        ("queues/%2F/log/tracking", "app"),
+        ("mqtt/disconnects", "device"),
+        (&format!("overview?{SERIES}"), "timestamp"),
+        ("problems", "dead_letters"),
+        ("problems", "groups_behind"),
+        ("problems", "percent"),
+        ("links", "one"),
+        ("standby", "following"),
+    ] {
+        eventually(|| http.get(path).to_string().contains(text).then_some(()));
+    }
+    // An exchange counts from its first sample on.
+    eventually(|| {
+        http.send("POST", "exchanges/%2F/amq.direct/publish", &message("nowhere", &json!({})));
+        http.get("problems").to_string().contains("amq.direct").then_some(())
+    });
+}
+
 #[test]
 fn answers_have_exactly_the_documented_fields_and_types() {
     let directory = tempfile::tempdir().unwrap();
@@ -358,24 +380,7 @@ fn answers_have_exactly_the_documented_fields_and_types() {
     let _clients = connect_clients(&broker);
     let mut of_streams = StreamPeer::log_in(broker.stream_address(), "guest", "guest");
     of_streams.attach("log");
-    for (path, text) in [
-        ("dead-letters", "expired"),
-        ("queues/%2F/log/tracking", "app"),
-        ("mqtt/disconnects", "device"),
-        (&format!("overview?{SERIES}"), "timestamp"),
-        ("problems", "dead_letters"),
-        ("problems", "groups_behind"),
-        ("problems", "percent"),
-        ("links", "one"),
-        ("standby", "following"),
-    ] {
-        eventually(|| http.get(path).to_string().contains(text).then_some(()));
-    }
-    // An exchange counts from its first sample on.
-    eventually(|| {
-        http.send("POST", "exchanges/%2F/amq.direct/publish", &message("nowhere", &json!({})));
-        http.get("problems").to_string().contains("amq.direct").then_some(())
-    });
+    await_samples(&http);
     let document = &http.get("openapi.json");
     let [differences, seen, called] = Default::default();
     let mut comparison = Comparison { document, http, differences, seen, called };

@@ -185,7 +185,7 @@ impl ChosenSessions {
 
 /// Runs the command.
 pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Result<Value, Failure> {
-    let value = match command {
+    Ok(match command {
         Command::AuthenticateUser { name, password } => {
             admin::authenticate_user(broker.authorities(), &name, password.as_bytes())?;
             Value::Null
@@ -254,8 +254,7 @@ pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Re
         Command::ListOperatorPolicies { vhost } => {
             rows(listings::policies(broker.vhosts(), &vhost, PolicyKind::Operator)?)
         }
-    };
-    Ok(value)
+    })
 }
 
 /// Lists the limits of one user, or of all.

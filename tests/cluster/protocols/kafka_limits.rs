@@ -168,4 +168,12 @@ fn new_groups_are_refused_only_where_they_have_filled_the_quota() {
         assert_eq!(bystander.produce("t", &Record::of("value")), Ok(()));
         broker.restart();
     }
+    // The groups alone exceed this quota, and no consumer could change that.
+    broker.ctl(&["set_vhost_limits", "-p", "tenant", r#"{"max-stored-bytes":1000000}"#]);
+    let usage = ["list_vhost_limits", "-p", "tenant", "--columns", "stored_bytes"];
+    eventually(|| {
+        broker.ctl(&usage).trim().parse().ok().filter(|bytes: &u64| (900_000..1_000_000).contains(bytes))
+    });
+    let (_, mut peer) = coordinator(from_ref(&broker), "tenant:guest");
+    assert_eq!(peer.produce("t", &Record::of("value")), Ok(()));
 }

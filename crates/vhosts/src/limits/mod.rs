@@ -203,6 +203,9 @@ impl Ledger {
                 self.memory_limit(&books, Kind::StateMemory) as u64,
             );
         }
+        if let Some(quota) = books.quota {
+            all.fill(Kind::StoredBytes, "", self.stored_bytes(), quota.max(QUOTA_BYTES_MIN));
+        }
         all.kinds.retain(|_, usage| *usage != Usage::default());
         all.kinds
     }

@@ -116,7 +116,7 @@ pub struct Account {
     pub meter: Meter,
     /// The bytes that count against the quota of stored bytes.
     pub stored: Stored,
-    /// A connection id from the time since which that quota is exceeded or an alarm is on; otherwise 0.
+    /// A connection id from the time since which new connections cannot publish even a will; otherwise 0.
     pub closed_at_id: AtomicU64,
     /// The shares of the nodes in the quota of stored bytes.
     pub stored_shares: Shares,

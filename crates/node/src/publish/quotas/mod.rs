@@ -110,7 +110,8 @@ impl Client {
         self.quota().map(|quota| quota.charge_stored(0)).unwrap_or_default().and(overdrawn_state(&self.vhost))
     }
 
-    /// Whether an alarm or an exceeded quota of stored bytes has lasted since before the client connected.
+    /// Whether an exceeded quota of stored bytes, or under strict limits an alarm, has lasted since before the client
+    /// connected.
     pub fn could_never_publish(&self) -> bool {
         let is_closed =
             |account: &Account| (1..self.info.id).contains(&account.closed_at_id.load(Ordering::Relaxed));

@@ -3,12 +3,14 @@
 //! nothing is read from disk, and the sums are right after a restart. Between two sums, publishers add what they
 //! enqueue (`vhosts/src/quotas/stored.rs`).
 
+use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use posthouse_auth::authorities::Identity;
 use posthouse_model::message::chunk::shares::UserNumber;
+use posthouse_model::name::Name;
 use posthouse_storage::segment::Location;
 use posthouse_vhosts::connection::info::ConnectionInfo;
 use posthouse_vhosts::queue::handle::Machine;
@@ -59,7 +61,8 @@ pub(crate) struct StoredBytes {
     took: Duration,
     /// Whether a sum has resumed publishers that no sum had stopped.
     is_hurried: bool,
-    election: Election,
+    /// By virtual host, so that no tenant waits for the queues of another.
+    elections: HashMap<Name, Election>,
 }
 
 /// When a queue was first and last seen without a leader. Nobody reports such a queue, and its new messages wait in
@@ -90,6 +93,8 @@ struct LimitedUser {
     account: Arc<Account>,
     max: u64,
     bytes: Sum,
+    /// Of the queues that have the user's messages.
+    election: Election,
 }
 
 /// The bytes of an account on this node.
@@ -143,6 +148,8 @@ impl StoredBytes {
             user.account = broker.accounts().of(&user.identity.user);
             user.account.stored.begin_sum(begun, is_reliable);
         }
+        self.elections.retain(|_, election| election.begun().is_some());
+        let nodes = broker.nodes().names.len().max(1) as u64;
         let mut chunks = 0;
         for vhost in broker.vhosts().list() {
             let max = vhost.max_stored_bytes();
@@ -150,7 +157,9 @@ impl StoredBytes {
             if max.is_some() {
                 vhost.account().stored.begin_sum(begun, is_reliable);
             }
-            bytes.add(vhost.ledger().stored_bytes(), Place::Queue);
+            // Consumers cannot free state, so a tenth of the quota always remains for messages.
+            let state_max = max.unwrap_or(0) / 10 * 9 / nodes;
+            bytes.add(vhost.ledger().stored_bytes().min(state_max), Place::Queue);
             if max.is_some() || !self.users.is_empty() {
                 self.add_queues(broker, &vhost, &mut bytes, &mut chunks);
             }
@@ -158,7 +167,8 @@ impl StoredBytes {
             let account = vhost.account();
             let bytes = bytes.share(account, max);
             let vhost = vhost.name();
-            match set(broker, self.election, account, bytes, max, whose) {
+            let election = self.elections.get(vhost).copied().unwrap_or_default();
+            match set(broker, election, account, bytes, max, whose) {
                 Some(Quota::Exceeded) => {
                     tracing::info!(%vhost, bytes, max, "publishers throttled: {EXCEEDED}")
                 }
@@ -167,9 +177,9 @@ impl StoredBytes {
                 None => {}
             }
         }
-        for LimitedUser { identity, account, max, bytes } in &mut self.users {
+        for LimitedUser { identity, account, max, bytes, election } in &mut self.users {
             let (user, bytes) = (&identity.user, std::mem::take(bytes).share(account, Some(*max)));
-            match set(broker, self.election, account, bytes, Some(*max), |info| info.user == **user) {
+            match set(broker, *election, account, bytes, Some(*max), |info| info.user == **user) {
                 Some(Quota::Exceeded) => {
                     tracing::info!(%user, bytes, max, "publishers throttled: {EXCEEDED}")
                 }
@@ -190,8 +200,9 @@ impl StoredBytes {
         for queue in vhost.all_queues().into_iter().filter(|queue| !queue.is_dormant()) {
             let is_replicated = queue.definition.group.is_some();
             let shard = || broker.shards()?.leader_of(&queue);
-            if is_replicated && shard().is_some_and(|shard| !shard.has_leader()) {
-                self.election.note();
+            let lacks_leader = is_replicated && shard().is_some_and(|shard| !shard.has_leader());
+            if lacks_leader {
+                self.elections.entry(vhost.name().clone()).or_default().note();
             }
             let place = if is_replicated && vhost.home_elsewhere(queue.id).is_some() {
                 Place::Follower
@@ -201,7 +212,7 @@ impl StoredBytes {
                 Place::Queue
             };
             let machine = &queue.lock().machine;
-            self.add_shares(machine, place);
+            self.add_shares(machine, place, lacks_leader);
             bytes.add(stored(machine, chunks), place);
             if let Machine::Stream(stream) = machine {
                 bytes.add(stream.tiered_bytes(), place);
@@ -246,14 +257,14 @@ impl StoredBytes {
             .into_iter()
             .map(|(identity, max)| {
                 let account = broker.accounts().of(&identity.user);
-                LimitedUser { identity, account, max, bytes: Sum::default() }
+                LimitedUser { identity, account, max, bytes: Sum::default(), election: Election::default() }
             })
             .collect();
         self.users.sort_unstable_by_key(|user| user.identity.number);
         for LimitedUser { identity, account, .. } in before {
             if self.find(identity.number).is_none() {
                 Sum::default().share(&account, None);
-                set(broker, self.election, &account, 0, None, |info| info.user == *identity.user);
+                set(broker, Election::default(), &account, 0, None, |info| info.user == *identity.user);
                 account.closed_at_id.store(0, Ordering::Relaxed);
             }
         }
@@ -264,13 +275,16 @@ impl StoredBytes {
         self.users.get_mut(at)
     }
 
-    fn add_shares(&mut self, machine: &Machine, place: Place) {
+    fn add_shares(&mut self, machine: &Machine, place: Place, lacks_leader: bool) {
         if self.users.is_empty() {
             return;
         }
         let mut add = |number, bytes| {
             if let Some(user) = self.find(number) {
                 user.bytes.add(bytes, place);
+                if lacks_leader {
+                    user.election.note();
+                }
             }
         };
         match machine {
@@ -320,7 +334,8 @@ fn set(
     } else {
         stored.end_sum(bytes, max, if broker.is_in_cluster() { REPORT_LAG } else { Duration::ZERO });
     }
-    if !stored.is_exceeded() && !broker.alarms().any() {
+    let is_alarmed = broker.settings().defaults.limits.strict && broker.alarms().any();
+    if !stored.is_exceeded() && !is_alarmed {
         closed_at_id.store(0, Ordering::Relaxed);
     } else if closed_at_id.load(Ordering::Relaxed) == 0 {
         closed_at_id.store(broker.connections().next_id(), Ordering::Relaxed);

@@ -13,6 +13,10 @@ use posthouse_storage::wal::{Content, join_crcs};
 pub(crate) const HEADER_BYTES: usize = 20;
 const CRC_AT: usize = 16;
 
+/// A shorter frame is copied out of the read buffer. Logs and queues keep parts of frames for long, and each part would
+/// keep the whole buffer.
+const SHARED_BYTES_MIN: usize = super::READ_BYTES / 2;
+
 /// A message from one node to another.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Frame {
@@ -103,6 +107,9 @@ impl Frame {
         }
         let mut body = received.split_to(bytes).freeze();
         body.advance(HEADER_BYTES);
+        if bytes < SHARED_BYTES_MIN {
+            body = Bytes::copy_from_slice(&body);
+        }
         let body = Content::summed(body);
         let expected = body.crc_after(crc32c::crc32c(&header[..CRC_AT]));
         if crc != expected {
@@ -169,6 +176,16 @@ mod tests {
         let pass = |frame| Frame::take(&mut BytesMut::from(&bytes(&[frame])[..]), u32::MAX);
         assert_eq!(pass(plain), Ok(Some(summed.clone())));
         assert!(pass(Frame { body: vec![6; summed.body.len()].into(), ..summed }).is_err());
+    }
+
+    #[test]
+    fn short_frame_does_not_keep_the_read_buffer() {
+        let sent = Frame { body: Bytes::from_static(b"entry"), ..Frame::default() };
+        let mut received = BytesMut::with_capacity(crate::link::READ_BYTES);
+        received.extend_from_slice(&bytes(std::slice::from_ref(&sent)));
+        let kept = Frame::take(&mut received, u32::MAX).unwrap();
+        assert!(received.try_reclaim(crate::link::READ_BYTES));
+        assert_eq!(kept, Some(sent));
     }
 
     proptest! {

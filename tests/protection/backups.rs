@@ -304,7 +304,7 @@ fn backup_without_the_file_of_the_default_database_is_not_whole() {
     fs::remove_dir_all(broker.data_dir().join("databases")).unwrap();
     broker.start_again();
     let refusal = broker.ctl_refused(&["backup", &vault.target()]);
-    assert!(refusal.contains("the file of the database default; --partial skips it"), "{refusal}");
+    assert!(refusal.contains("default: see posthouse ctl list_databases; --partial skips it"), "{refusal}");
 }
 
 #[test]

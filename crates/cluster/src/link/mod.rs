@@ -27,7 +27,7 @@ const HELLO_TIME: Duration = Duration::from_secs(5);
 /// Bytes read at once, unless the length of the frame is known.
 const READ_BYTES: usize = 64 * 1024;
 
-/// A buffer is used until it has less room than this. A small frame that is kept, as entries are, keeps all of it.
+/// A buffer is used until it has less room than this.
 const SPARE_BYTES_MIN: usize = 1024;
 
 /// Frame kinds used in the handshake.

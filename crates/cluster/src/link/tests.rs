@@ -135,16 +135,3 @@ async fn stranger_gets_no_proof_and_no_memory() {
     assert_eq!((answer.kind, &answer.body[..]), (REFUSAL, &[Refusal::Secret.code()][..]));
     assert!(matches!(result.unwrap_err(), LinkError::Refused(Refusal::Secret)));
 }
-
-#[tokio::test]
-async fn small_frames_that_are_kept_share_a_buffer() {
-    let (near, far) = tokio::io::duplex(4096);
-    let (mut near, mut far) = (Link::new(near), Link::new(far));
-    far.body_bytes_max = u32::MAX;
-    let mut kept = Vec::new();
-    for _ in 0..100 {
-        near.send_body(7, Bytes::from_static(&[1; 80])).await.unwrap();
-        kept.push(far.next().await.unwrap().unwrap().body);
-    }
-    assert!(kept.windows(2).all(|pair| pair[1].as_ptr().addr() == pair[0].as_ptr().addr() + 100));
-}

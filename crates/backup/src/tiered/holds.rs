@@ -180,6 +180,23 @@ impl Tier {
             .ok_or_else(|| Error(format!("{}/{path} is damaged, or of a newer version", self.target)))
     }
 
+    /// Visits the ids in the listed holds. If one was released meanwhile, the holds are listed again, because a new
+    /// one may have taken its place.
+    pub(super) fn each_held(&self, mut listed: Vec<Hold>, visit: &mut dyn FnMut(u64)) -> Result<()> {
+        while let Some(hold) = listed.pop() {
+            match self.read_hold(&hold) {
+                Ok(list) => list.numbers.into_iter().for_each(&mut *visit),
+                Err(error) => {
+                    listed = self.holds()?;
+                    if listed.iter().any(|other| other.name == hold.name) {
+                        return Err(error);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn write_hold(&self, name: &str, list: &List) -> Result<()> {
         self.put(&path(name), list.encode())
     }

@@ -108,9 +108,7 @@ impl Sweeper {
         let mut abandoned_bytes = 0;
         if !unneeded.is_empty() {
             let claims = tier.claims()?;
-            for hold in tier.holds()? {
-                tier.read_hold(&hold)?.numbers.iter().for_each(|id| _ = unneeded.remove(id));
-            }
+            tier.each_held(tier.holds()?, &mut |id| _ = unneeded.remove(&id))?;
             for claim in claims {
                 let kept = unneeded.remove(&claim.id).filter(|_| !census.runs.contains(&claim.run.number));
                 abandoned_bytes += kept.map_or(0, |(_, bytes)| bytes);

@@ -265,3 +265,17 @@ fn upload_of_a_deposed_leader_is_no_orphan() {
     site.census.pending.clear();
     assert!(site.survivors().is_empty());
 }
+
+#[test]
+fn hold_that_is_released_after_the_listing_is_no_error_but_a_damaged_one_is() {
+    let (site, mut held) = (Site::with(&[]), BTreeSet::new());
+    let (tier, of) = (&site.tier, |id| list::List { numbers: vec![id], ..list::List::default() });
+    tier.write_hold("backup-pruned", &of(1)).unwrap();
+    let listed = tier.holds().unwrap();
+    tier.write_hold("backup-next", &of(2)).unwrap();
+    tier.delete_hold("backup-pruned").unwrap();
+    tier.each_held(listed, &mut |id| _ = held.insert(id)).unwrap();
+    assert_eq!(held, BTreeSet::from([2]));
+    fs::write(site.dir.path().join("holds/backup-next"), "other").unwrap();
+    assert!(tier.each_held(tier.holds().unwrap(), &mut |_| {}).unwrap_err().0.contains("damaged"));
+}

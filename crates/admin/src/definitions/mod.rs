@@ -38,7 +38,7 @@ use posthouse_node::broker::Broker;
 use posthouse_node::broker::declare::QueueDeclaration;
 use posthouse_node::lifecycle::start::DefinitionsFile;
 use posthouse_queue::topology::{BindingRecord, ExchangeRecord};
-use posthouse_vhosts::definitions::DefinitionsError;
+use posthouse_vhosts::definitions::{DefinitionsError, memory_for_import};
 use serde_json::{Map, Value};
 
 use crate::AdminError;
@@ -186,7 +186,11 @@ pub fn import(
     options: ImportOptions<'_>,
 ) -> std::result::Result<Imported, AdminError> {
     let into = options.vhost.map(|vhost| crate::find_vhost(broker.vhosts(), vhost)).transpose()?;
-    let definitions = read::read(document, into.as_ref().map(|vhost| vhost.name()))?;
+    let definitions = read::read_within(
+        document,
+        into.as_ref().map(|vhost| vhost.name()),
+        memory_for_import(document.len()),
+    )?;
     check_and_apply(broker, definitions, options)
 }
 

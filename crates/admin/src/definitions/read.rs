@@ -15,7 +15,7 @@ use posthouse_node::broker::declare::QueueDeclaration;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, sorted_arguments};
 use posthouse_schema::registry::records::NUMBER_MAX;
 use posthouse_vhosts::definitions::records::{LIMITS, VHOST_LIMITS};
-use posthouse_vhosts::definitions::{DefinitionsError, arguments};
+use posthouse_vhosts::definitions::{DefinitionsError, arguments, check_memory, memory_at_start};
 use posthouse_vhosts::vhost::metadata::VhostMetadata;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
@@ -74,9 +74,21 @@ pub(super) fn read(
     document: &[u8],
     into: Option<&Name>,
 ) -> std::result::Result<Definitions, DefinitionsError> {
+    read_within(document, into, memory_at_start())
+}
+
+/// Like [`read`], for an import that may take `free_bytes` of memory.
+pub(super) fn read_within(
+    document: &[u8],
+    into: Option<&Name>,
+    free_bytes: u64,
+) -> std::result::Result<Definitions, DefinitionsError> {
     let mut left_out = Notes::default();
     let text = json::decode(document)?;
     let Sections { all: root, twice } = json::parse(&text, &mut left_out)?;
+    let objects: usize = root.values().map(|section| section.entries().len()).sum();
+    let queues = root.get("queues").map_or(0, |section| section.entries().len());
+    check_memory(document.len(), (queues, objects - queues), free_bytes)?;
     let is_export =
         matches!(root.get("product_name"), Some(Section::Other(name)) if name.get() == "\"Posthouse\"");
     let mut reader = Reader {

@@ -8,16 +8,50 @@ pub mod records;
 
 use posthouse_model::name::Name;
 use posthouse_model::text::files::NotText;
+use posthouse_queue::topology::amount::{QUEUE_BYTES, ROUTE_BYTES};
 use posthouse_storage::meta::MetaError;
 
 /// Limit of a request with messages in bytes, and the lowest value of [`document_bytes_max`].
 pub const MAX_BYTES: usize = 64 << 20;
 
-/// Limit of an imported document in bytes: a quarter of the machine's memory. An export needs more than four times its
-/// size in memory, so a machine imports whatever it can export. Only administrators send documents.
+/// An import takes so many times the size of its document in memory.
+const IMPORT_FACTOR: u64 = 6;
+
+/// Limit of an imported document in bytes: a sixth of the machine's memory. An export and the definitions that it is
+/// made of take as much memory as their import. Only administrators send documents.
 pub fn document_bytes_max() -> usize {
-    let quarter = posthouse_platform::machine_memory_bytes().unwrap_or(0) / 4;
-    MAX_BYTES.max(quarter.min(isize::MAX as u64) as usize)
+    let part = posthouse_platform::machine_memory_bytes().unwrap_or(0) / IMPORT_FACTOR;
+    MAX_BYTES.max(part.min(isize::MAX as u64) as usize)
+}
+
+/// Returns the machine's memory without what this process holds beside a document of so many bytes.
+pub fn memory_for_import(document_bytes: usize) -> u64 {
+    let held = posthouse_platform::own_usage().map_or(0, |usage| usage.resident_bytes);
+    memory_at_start().saturating_sub(held.saturating_sub(document_bytes as u64))
+}
+
+/// Returns the memory for an import at the start. What the process holds does not count, because a broker that has
+/// started with a document must start with it again.
+pub fn memory_at_start() -> u64 {
+    posthouse_platform::machine_memory_bytes().unwrap_or(u64::MAX)
+}
+
+/// Checks that a document with so many bytes, queues and other objects can be imported within `free` bytes of memory.
+///
+/// # Errors
+/// The import needs more, and the document exceeds [`MAX_BYTES`].
+pub fn check_memory(
+    bytes: usize,
+    (queues, others): (usize, usize),
+    free: u64,
+) -> Result<(), DefinitionsError> {
+    let of_objects = queues as u64 * QUEUE_BYTES as u64 + others as u64 * ROUTE_BYTES as u64;
+    let needed = bytes as u64 * IMPORT_FACTOR + of_objects;
+    if bytes <= MAX_BYTES || needed <= free {
+        Ok(())
+    } else {
+        Err(DefinitionsError::NoMemory { needed, free })
+    }
 }
 
 /// Why definitions are refused.
@@ -26,6 +60,17 @@ pub enum DefinitionsError {
     /// The document is too long.
     #[error("expected at most {most} bytes of definitions, got {0}", most = document_bytes_max())]
     TooLong(usize),
+    /// The import would exhaust the machine's memory.
+    #[error(
+        "the import needs about {needed} bytes of memory, but {free} are free; \
+         import one virtual host at a time, or add memory"
+    )]
+    NoMemory {
+        /// The estimate in bytes.
+        needed: u64,
+        /// The bytes that the import may take.
+        free: u64,
+    },
     /// It is in another encoding.
     #[error("definitions: {0}")]
     NotText(#[from] NotText),
@@ -77,5 +122,19 @@ impl DefinitionsError {
             Self::Invalid(mistakes) => mistakes,
             _ => &[],
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_document_needs_memory_for_its_bytes_and_its_objects() {
+        let fits =
+            |mib: usize, queues, free_mib: u64| check_memory(mib << 20, (queues, 0), free_mib << 20).is_ok();
+        assert_eq!([fits(100, 0, 600), fits(100, 0, 599)], [true, false]);
+        assert_eq!([fits(100, 1_000_000, 2000), fits(100, 1_000_000, 1000)], [true, false]);
+        assert!(fits(64, 500_000, 0), "release 0.4 accepts this size");
     }
 }

@@ -171,3 +171,13 @@ fn shovel_of_a_deleted_user_runs_and_is_shown_until_an_operator_takes_it_over() 
     ctl(&broker, "resume_link own");
     assert_eq!(problem(&broker, "orphaned_link"), None);
 }
+
+#[test]
+fn single_message_of_a_deleted_user_is_flagged_even_if_the_name_returns() {
+    let broker = start(alone());
+    schedule(&broker, "ann", ("", "q"), delayed(HOUR_MS));
+    ctl(&broker, "delete_user ann");
+    add(&broker, "ann");
+    schedule(&broker, "ann", ("", "q"), delayed(2 * HOUR_MS));
+    assert_eq!(ctl(&broker, "list_scheduled user_deleted"), "true\nfalse\n");
+}

@@ -122,6 +122,9 @@ pub struct ScheduledRow {
     pub remaining: Option<u64>,
     /// The user who publishes its copies, if it recurs.
     pub user: Option<String>,
+    /// Whether the stored user who has published it is deleted.
+    #[serde(default)]
+    pub user_deleted: bool,
     /// Why it is parked, if it is.
     pub parked: Option<Cause>,
 }
@@ -232,7 +235,7 @@ fn list_in(
     let is_of_interest = |first: &BTreeMap<Waiting, ScheduledRow>, due_ms: u64| {
         first.len() < count || first.last_key_value().is_some_and(|(last, _)| due_ms < last.due_ms)
     };
-    let mut seen = BTreeMap::new();
+    let (mut seen, users) = (BTreeMap::new(), authorities.present_numbers());
     walk(broker.services(), schedule, |chunk_view, records| {
         let Some(records) = records else {
             return ControlFlow::Continue(
@@ -252,7 +255,12 @@ fn list_in(
             if let Some(before) = seen.insert(waiting.id, *waiting) {
                 first.remove(&before);
             }
-            first.insert(*waiting, row(waiting, record, parked(broker, schedule, waiting, record)));
+            let (parked, user) = (parked(broker, schedule, waiting, record), record.publisher());
+            let user_deleted = match recurs(record) {
+                true => parked == Some(Cause::UserDeleted),
+                false => user.0 != 0 && !users.contains(&user),
+            };
+            first.insert(*waiting, row(waiting, record, parked, user_deleted));
             if first.len() > count
                 && let Some((last, _)) = first.pop_last()
             {
@@ -462,7 +470,7 @@ fn queues_of(vhost: &VirtualHost, record: &Record<'_>) -> SmallVec<[QueueId; 8]>
     vhost.find_own_route(&exchange, routed, false).queues
 }
 
-fn row(waiting: &Waiting, record: &Record<'_>, parked: Option<Cause>) -> ScheduledRow {
+fn row(waiting: &Waiting, record: &Record<'_>, parked: Option<Cause>, user_deleted: bool) -> ScheduledRow {
     let (exchange, key) = record.exchange_and_key();
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let published = HeaderView::parse(record.header()).ok().and_then(delay::as_published);
@@ -478,6 +486,7 @@ fn row(waiting: &Waiting, record: &Record<'_>, parked: Option<Cause>) -> Schedul
         rule: series.as_ref().map(|series| series.recurrence.to_string()),
         remaining: series.as_ref().map_or(once(), |series| series.recurrence.remaining()),
         user: series.map(|series| series.owner.user.to_string()),
+        user_deleted,
         parked,
     }
 }

@@ -72,6 +72,11 @@ impl Authorities {
         self.identity(name).is_none_or(|user| number != UserNumber::NONE && user.number != number)
     }
 
+    /// Returns the numbers of the users who exist.
+    pub fn present_numbers(&self) -> HashSet<UserNumber> {
+        self.users.read().values().map(|entry| entry.user.number).collect()
+    }
+
     /// Returns whether nobody else can publish with this user's number. A namesake of another backend does, and two
     /// nodes may assign the same number at the same moment.
     pub fn is_alone_with_number(&self, user: &Identity) -> bool {

@@ -343,6 +343,7 @@ pub(super) const COMMANDS: &[Command] = &[
                 "rule",
                 "remaining",
                 "user",
+                "user_deleted",
                 "parked",
             ],
         },

@@ -179,7 +179,7 @@ impl Admitted {
         }
         // These routes refuse it themselves, and name the right way.
         let explains = self.route.body.is_exact
-            || self.route.path.ends_with("/contents") && call.request.any_of(&["dry_run"]).is_some();
+            || self.route.explains_dry_run && call.request.any_of(&["dry_run"]).is_some();
         if self.route.verb != Verb::Get && !explains && call.request.asks_for_dry_run(payload) {
             return Err(Refusal::bad_request("this call has no dry run; use posthouse ctl with --dry-run"));
         }
@@ -189,9 +189,7 @@ impl Admitted {
             }
             // Its handlers wait for their turn only once they know that the user may change something.
             _ if self.route.needs == Needs::Login => (self.route.answer)(&call),
-            // Cancelling changes no definitions, and one tenant's long search must not hold up the changes of others.
-            _ if self.route.path.starts_with("scheduled/") => (self.route.answer)(&call),
-            (_, Some(caller)) if !matches!(self.route.verb, Verb::Get | Verb::Use | Verb::Import) => {
+            (_, Some(caller)) if self.route.takes_turn => {
                 admin::change(&shared.broker, &caller.user, || (self.route.answer)(&call))
             }
             _ => (self.route.answer)(&call),

@@ -67,10 +67,12 @@ pub(crate) const ROUTES: &[Route] = &[
             PARKED,
         ]),
     Route::new(Delete, "scheduled/:vhost", Management, cancel)
+        .without_turn()
         .about("Cancels the scheduled messages that a filter selects")
         .query(&[DUE_AT, FILTER, QUEUE, USER, PARKED])
         .gives(Document),
     Route::new(Delete, "scheduled/:vhost/:id", Management, cancel)
+        .without_turn()
         .about("Cancels a scheduled message")
         .query(&[DUE_AT, FILTER, QUEUE, USER, PARKED])
         .gives(Document),

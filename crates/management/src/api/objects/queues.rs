@@ -70,6 +70,7 @@ pub(crate) const ROUTES: &[Route] = &[
             Field::flag("if-empty", "Only if it has no messages"),
         ]),
     Route::new(Delete, "queues/:vhost/:queue/contents", Management, purge)
+        .explaining_dry_run()
         .reach(Reach::UnsharedQueue)
         .about("Removes the ready messages of a queue"),
     Route::new(Post, "queues/:vhost/:queue/actions", Administrator, act)

@@ -113,6 +113,10 @@ pub(crate) struct Route {
     pub(crate) gives: Content,
     /// `None` if the handler alone answers for the whole cluster, or is about the node that was reached.
     pub(crate) reach: Option<Reach>,
+    /// Whether the handler refuses `dry_run` in the query itself, and names the right way.
+    pub(crate) explains_dry_run: bool,
+    /// Whether the handler waits for its turn among the changes of definitions.
+    pub(crate) takes_turn: bool,
     query: &'static [Field],
     /// Whether historical samples are available, for charts.
     has_series: bool,
@@ -130,7 +134,32 @@ impl Route {
             Verb::Put | Verb::Post | Verb::Delete => Content::Nothing,
         };
         let body = Body { fields: &[], is_exact: false, is_free: false, is_own: false, limit: None };
-        Self { verb, path, needs, answer, about: "", query: &[], has_series: false, body, gives, reach: None }
+        Self {
+            verb,
+            path,
+            needs,
+            answer,
+            about: "",
+            query: &[],
+            has_series: false,
+            body,
+            gives,
+            reach: None,
+            explains_dry_run: false,
+            takes_turn: matches!(verb, Verb::Put | Verb::Post | Verb::Delete),
+        }
+    }
+
+    /// Leaves the refusal of `dry_run` in the query to the handler.
+    pub(crate) const fn explaining_dry_run(mut self) -> Self {
+        self.explains_dry_run = true;
+        self
+    }
+
+    /// Marks a handler that changes no definitions, and whose long work must not hold up the changes of others.
+    pub(crate) const fn without_turn(mut self) -> Self {
+        self.takes_turn = false;
+        self
     }
 
     /// Sets the one-line description.

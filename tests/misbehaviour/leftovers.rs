@@ -262,3 +262,23 @@ fn queue_forgets_its_longest_idle_publishers_for_lack_of_memory() {
     publish(&mut peer, 0..1);
     assert_eq!(peer.counts(1, "q"), (60_001, 0));
 }
+
+#[test]
+fn links_are_counted_when_they_are_set_changed_restored_and_cleared() {
+    let mut broker = start();
+    for (name, vhost) in [("a", "short"), ("b", "short"), ("a", "much-longer")] {
+        broker.ctl(&[
+            "set_parameter",
+            "federation-upstream",
+            name,
+            &format!(r#"{{"uri":"amqp:///{vhost}"}}"#),
+        ]);
+    }
+    await_count(&broker, "links", 2);
+    broker.restart();
+    await_count(&broker, "links", 2);
+    for name in ["a", "b"] {
+        broker.ctl(&["clear_parameter", "federation-upstream", name]);
+    }
+    await_usage(&broker, 1, ["links", "bytes"], |bytes| bytes == 0);
+}

@@ -44,12 +44,12 @@ fn alarm_blocks_publishers_until_it_is_cleared_and_not_subscribers() {
     eventually(|| broker.ctl(&["list_connections", "state"]).contains("blocked").then_some(()));
     publisher.send("SEND destination:q", "second");
     subscriber.call("SUBSCRIBE id:s destination:q", "");
-    assert_eq!(broker.peer().counts(1, "q"), (0, 1));
+    assert_eq!((subscriber.message().text(), broker.peer().counts(1, "q")), ("first".to_owned(), (0, 1)));
     let _other = broker.peer();
     let listed = broker.ctl(&["list_stomp_connections", "-s", "protocol"]);
     assert_eq!(Vec::from_iter(listed.lines()), ["STOMP 1.2"; 2]);
     broker.ctl(&["set_disk_free_limit", "1MiB"]);
-    assert_eq!(subscriber.texts(2), ["first", "second"]);
+    assert_eq!(subscriber.message().text(), "second");
 }
 
 #[test]

@@ -108,3 +108,15 @@ fn full_quota_takes_only_earlier_wills_and_lets_retained_messages_be_cleared() {
     let _cleaner = retain("cleaner", b"");
     await_states(&broker, "throttled", 0);
 }
+
+#[test]
+fn first_message_passes_an_alarm_although_its_client_leaves() {
+    let options = Options::memory().standalone("a node of a cluster pages messages out");
+    let broker = Broker::start(options.set("POSTHOUSE__MEMORY__WATERMARK", "16MiB"));
+    let [mut filler, mut watcher] = [(); 2].map(|()| broker.peer());
+    watcher.declare(1, &Queue::durable("q"));
+    filler.publish_with(1, &Publish { body: &vec![1; 16 << 20], ..Publish::to("", "q") });
+    await_states(&broker, "blocked", 1);
+    broker.peer().publish(1, "", "q", "unconfirmed");
+    watcher.await_counts(1, "q", (2, 0));
+}

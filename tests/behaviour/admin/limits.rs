@@ -76,6 +76,7 @@ fn stopping_closes_all_connections_with_320() {
 fn publishers_are_blocked_by_the_memory_alarm() {
     let options = Options::memory()
         .standalone("a node of a cluster has a log, and pages messages out instead")
+        .set("POSTHOUSE__LIMITS__STRICT", true)
         .set("POSTHOUSE__MEMORY__WATERMARK", "16MiB");
     let broker = Broker::start(options);
     let (mut publisher, mut consumer) = (broker.peer(), broker.peer());

@@ -1,13 +1,14 @@
 //! Limits and quotas of users and virtual hosts hold for all nodes together.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use posthouse_mqtt::packet::{Packet, Version};
 use posthouse_storage::meta::{MetaOp, MetaStore, MetaTable};
 use posthouse_testkit::mqtt::{MqttPeer, connect};
-use posthouse_testkit::{Broker, Handshake, Method, Peer, Publish, Queue};
+use posthouse_testkit::{Broker, Consume, Handshake, Method, Peer, Publish, Queue};
 
-use crate::behaviour::admin::first_messages::publish_and_leave;
+use crate::behaviour::admin::first_messages::{await_states, publish_and_leave};
 use crate::behaviour::admin::large_exports::{assert_has_registries, import, three_registries};
 use crate::cluster::membership::first_member::await_line;
 use crate::cluster::queues::schedules::{now_ms, schedule};
@@ -187,4 +188,59 @@ fn stored_bytes_hold_while_leaders_change() {
     cluster.nodes[0].ctl(&["drain"]);
     cluster.nodes[1].peer().await_counts(1, "q", (1, 0));
     assert!(!cluster.nodes[0].log().contains("publishers resumed"));
+}
+
+/// Sets a quota, and returns a connection to each node whose first message to `q` is confirmed.
+fn publishers_under(cluster: &Cluster, queue: &Queue<'_>, quota: u32) -> Vec<Peer> {
+    cluster.nodes[0].peer().declare(1, queue);
+    cluster.nodes[0].ctl(&["set_vhost_limits", &format!(r#"{{"max-stored-bytes":{quota}}}"#)]);
+    let mut peers: Vec<_> = cluster.nodes.iter().map(Broker::peer).collect();
+    for peer in &mut peers {
+        peer.select_confirms(1);
+        peer.publish(1, "", "q", "");
+        peer.confirmed_up_to(1, 1);
+    }
+    peers
+}
+
+#[test]
+fn publishers_on_all_nodes_share_one_quota_of_stored_bytes() {
+    for queue in [quorum("q"), Queue::durable("q")] {
+        let cluster = Cluster::start();
+        let peers = publishers_under(&cluster, &queue, 3_000_000);
+        std::thread::scope(|scope| {
+            for mut peer in peers {
+                scope.spawn(move || {
+                    let body = vec![0; 300_000];
+                    (0..12)
+                        .for_each(|_| peer.publish_with(1, &Publish { body: &body, ..Publish::to("", "q") }));
+                    peer.confirmed_up_to(1, 13);
+                });
+            }
+            for node in &cluster.nodes {
+                eventually(|| node.log().contains("stored-bytes quota exceeded").then_some(()));
+            }
+            await_states(&cluster.nodes[0], "throttled", 3);
+            let stored = cluster.nodes[0].peer().counts(1, "q").0 - 3;
+            cluster.nodes[0].ctl(&["clear_vhost_limits"]);
+            // One node may fill the quota while the parts of the others, four messages each, are on their way.
+            assert!((5..=19).contains(&stored), "{stored} messages, of which ten fill the quota");
+        });
+    }
+}
+
+#[test]
+fn quota_of_stored_bytes_is_renewed_quickly_while_consumers_keep_up() {
+    let cluster = Cluster::start();
+    let mut publisher = publishers_under(&cluster, &Queue::durable("q"), 30_000).remove(1);
+    let mut consumer = cluster.nodes[0].peer();
+    consumer.consume(1, &Consume::no_ack("q"));
+    (0..3).for_each(|_| _ = consumer.message(1));
+    let begun = Instant::now();
+    for _ in 0..100 {
+        publisher.publish_with(1, &Publish { body: &[0; 12_000], ..Publish::to("", "q") });
+        consumer.message(1);
+    }
+    // Each message uses up the node's part, so reports at their usual interval would take 40 s.
+    assert!(begun.elapsed() < Duration::from_secs(25), "{:?}", begun.elapsed());
 }

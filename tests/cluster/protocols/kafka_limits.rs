@@ -171,9 +171,28 @@ fn new_groups_are_refused_only_where_they_have_filled_the_quota() {
     // The groups alone exceed this quota, and no consumer could change that.
     broker.ctl(&["set_vhost_limits", "-p", "tenant", r#"{"max-stored-bytes":1000000}"#]);
     let usage = ["list_vhost_limits", "-p", "tenant", "--columns", "stored_bytes"];
+    eventually(|| listed(&broker, "stored_bytes", "percent").pop().filter(|percent| *percent >= 140));
     eventually(|| {
-        broker.ctl(&usage).trim().parse().ok().filter(|bytes: &u64| (900_000..1_000_000).contains(bytes))
+        broker.ctl(&usage).trim().parse().ok().filter(|bytes: &u64| (1_400_000..3_000_000).contains(bytes))
     });
     let (_, mut peer) = coordinator(from_ref(&broker), "tenant:guest");
     assert_eq!(peer.produce("t", &Record::of("value")), Ok(()));
+}
+
+/// Returns how many of 1,900 groups are accepted. They count for more than the watermark.
+fn accepted_groups(options: Options) -> usize {
+    let broker = Broker::start(small(options));
+    let (_, mut peer) = coordinator(from_ref(&broker), "guest");
+    names("run").take(1_900).take_while(|it| commit_offset(&mut peer, it, 7).is_ok()).count()
+}
+
+#[test]
+fn groups_may_exceed_the_watermark_by_default() {
+    assert_eq!(accepted_groups(alone()), 1_900);
+}
+
+#[test]
+fn strict_limits_keep_groups_within_the_watermark() {
+    let groups = accepted_groups(alone().set("POSTHOUSE__LIMITS__STRICT", true));
+    assert!((1_500..1_900).contains(&groups), "{groups}");
 }

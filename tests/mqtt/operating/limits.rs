@@ -129,7 +129,7 @@ fn publisher_blocked_by_an_alarm_stays_connected_and_loses_nothing() {
             Connect { keep_alive_s: (limit.ms / 1_000) as u16, ..connect("writer", Version::V311, true) };
         limit.start();
         let (mut writer, _) = MqttPeer::open(broker.mqtt_address(), &hasty);
-        writer.publish("t", b"blocks", Qos::AtLeastOnce, 1);
+        publish(&mut writer, "blocks");
         limit.stop();
         writer.publish("t", b"not read", Qos::AtLeastOnce, 2);
         writer.send(|out| out.extend_from_slice(&[0xc0, 0]));

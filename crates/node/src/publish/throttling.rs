@@ -104,10 +104,17 @@ impl Throttle {
             if published != Published::default() || !was_used_up.is_none() || is_waiting {
                 (longest, self.used_up) = quota.charge(monotonic_us(), published);
             }
+            if stored_bytes > 0 {
+                quota.note_sender(client);
+            }
             full = full.and(quota.charge_stored(stored_bytes));
         }
-        // AMQP 1.0 withholds credit in an alarm, and goes on reading.
-        let awaits_alarm = is_waiting && self.is_blocked && client.info.protocol != Protocol::Amqp10;
+        // AMQP 1.0 withholds credit in an alarm, and goes on reading. Other programs may rely on an alarm letting their
+        // first message pass, as RabbitMQ does.
+        let awaits_alarm = is_waiting
+            && self.is_blocked
+            && client.info.protocol != Protocol::Amqp10
+            && client.broker.settings().defaults.limits.strict;
         let is_stopped = awaits_alarm || !full.is_none() && self.first != FirstMessage::Unseen;
         if is_stopped {
             (longest, self.used_up) = (QUOTA_WAIT, self.used_up.and(full));

@@ -51,7 +51,14 @@ macro_rules! kinds {
 impl Kind {
     /// Whether the watermark limits the kind only with `limits.strict`. Programs of 0.4 may have more of it.
     pub(super) fn is_declared(self) -> bool {
-        matches!(self, Self::Definitions | Self::ExchangeState | Self::RetainedTopics | Self::Links)
+        matches!(
+            self,
+            Self::Definitions
+                | Self::ExchangeState
+                | Self::RetainedTopics
+                | Self::Links
+                | Self::ConsumerGroups
+        )
     }
 
     /// Whether the kind only shows the fill of a limit, and counts neither things nor refusals. Such kinds come first.

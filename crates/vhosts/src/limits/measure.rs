@@ -9,7 +9,6 @@ use crate::queue::handle::{Machine, QueueHandle, QueueState};
 use crate::schedule;
 use crate::vhost::VirtualHost;
 use crate::vhost::acls::MAX_ACLS;
-use crate::vhost::link_parameters::{definition_bytes, links};
 
 /// Counts what a queue keeps beside its messages. The time that this takes must not depend on the amounts.
 pub(super) fn of_queue(queue: &QueueHandle, state: &QueueState, tally: &mut Tally) {
@@ -37,9 +36,8 @@ pub(super) fn of_vhost(vhost: &VirtualHost, tally: &mut Tally) {
     vhost.windows().amounts().for_each(|kept| tally.add(Kind::ExchangeState, kept.count, kept.bytes));
     let parked = schedule::parked_in(vhost);
     tally.add(Kind::ParkedMessages, parked, parked * schedule::parking::ENTRY_BYTES);
-    for (_, _, value) in links(vhost) {
-        tally.add(Kind::Links, 1, definition_bytes(&value));
-    }
+    let links = vhost.look(|inner| inner.links);
+    tally.add(Kind::Links, links.count, links.bytes);
     let queues = vhost.queue_count();
     if let Some(max) = bound(vhost.limits().max_queues) {
         tally.fill(Kind::Queues, "", queues as u64, max.into());

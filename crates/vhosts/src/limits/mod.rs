@@ -129,13 +129,12 @@ impl Ledger {
     /// # Errors
     /// The error of [`Self::refuse`].
     pub fn admit(&self, kind: Kind, bytes: usize) -> Result<(), BrokerError> {
-        let room = self.tightest(&self.books.lock(), kind).room;
-        if bytes.max(1) <= room { Ok(()) } else { Err(self.refuse(kind)) }
+        if bytes.max(1) <= self.room(kind) { Ok(()) } else { Err(self.refuse(kind)) }
     }
 
-    /// The bytes that [`Self::admit`] still allows.
-    pub fn room(&self) -> usize {
-        self.tightest(&self.books.lock(), Kind::StateMemory).room
+    /// The bytes that [`Self::admit`] still allows for a kind.
+    pub fn room(&self, kind: Kind) -> usize {
+        self.tightest(&self.books.lock(), kind).room
     }
 
     /// Counts a refusal for lack of [room](Self::room), and returns its cause.
@@ -202,9 +201,6 @@ impl Ledger {
                 books.bytes() as u64,
                 self.memory_limit(&books, Kind::StateMemory) as u64,
             );
-        }
-        if let Some(quota) = books.quota {
-            all.fill(Kind::StoredBytes, "", self.stored_bytes(), quota.max(QUOTA_BYTES_MIN));
         }
         all.kinds.retain(|_, usage| *usage != Usage::default());
         all.kinds

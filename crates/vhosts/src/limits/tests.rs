@@ -19,7 +19,7 @@ fn keep(ledger: &Arc<Ledger>, kind: Kind, bytes: usize) -> Share {
 #[test]
 fn only_the_virtual_host_above_the_watermark_is_refused() {
     let [large, small] = ledgers();
-    assert_eq!(large.room(), 64 * MIB);
+    assert_eq!(large.room(Kind::StreamOffsets), 64 * MIB);
     let pile = keep(&large, Kind::StreamOffsets, 100 * MIB);
     let bookkeeping = keep(&small, Kind::DeduplicationValues, small.bookkeeping_bytes());
     rank(&[&large, &small]);
@@ -28,10 +28,13 @@ fn only_the_virtual_host_above_the_watermark_is_refused() {
         "no room for more queues in vhost 'large': its part of memory.watermark (58720256 bytes) is reached, mostly by \
          stored offsets of streams"
     );
-    assert_eq!((large.usage()[&Kind::Queues].refused, small.room()), (1, 8 * MIB));
+    assert_eq!((large.usage()[&Kind::Queues].refused, small.room(Kind::StreamOffsets)), (1, 8 * MIB));
     assert_eq!((large.memory.bytes(), large.memory.total_bytes()), (0, 108 * MIB));
     drop((pile, bookkeeping));
-    assert_eq!((large.room(), large.memory.total_bytes(), small.usage().len()), (64 * MIB, 0, 0));
+    assert_eq!(
+        (large.room(Kind::StreamOffsets), large.memory.total_bytes(), small.usage().len()),
+        (64 * MIB, 0, 0)
+    );
 }
 
 #[test]
@@ -43,9 +46,9 @@ fn quota_counts_neither_bookkeeping_nor_copies_of_followers() {
     tally.add(Kind::StreamOffsets, 1, 9 * MIB);
     ledger.set_measured(tally);
     ledger.set_quota(Some(5_000_000));
-    assert_eq!((ledger.stored_bytes(), ledger.room()), (1000, 4_999_000));
+    assert_eq!((ledger.stored_bytes(), ledger.room(Kind::StreamOffsets)), (1000, 4_999_000));
     ledger.set_quota(Some(0));
-    assert_eq!(ledger.room(), MIB - 1000);
+    assert_eq!(ledger.room(Kind::StreamOffsets), MIB - 1000);
 }
 
 #[test]
@@ -94,5 +97,5 @@ fn definitions_above_a_low_watermark_are_refused_only_by_strict_limits() {
     memory.allow_declared(64 << 20);
     assert!(ledger.admit(Kind::Definitions, 36 << 20).is_ok());
     assert!(ledger.admit(Kind::Definitions, 37 << 20).is_err());
-    assert_eq!(ledger.room(), 16 << 20);
+    assert_eq!(ledger.room(Kind::StreamOffsets), 16 << 20);
 }

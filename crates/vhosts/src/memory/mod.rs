@@ -159,7 +159,7 @@ impl MemoryUse {
         self.pool_bytes().saturating_sub(self.held(purpose))
     }
 
-    /// Lets definitions, links and retained topics take so many bytes even if the watermark is lower.
+    /// Lets definitions, links, groups and retained topics take so many bytes even if the watermark is lower.
     pub fn allow_declared(&self, bytes: usize) {
         self.declared_bytes_max.store(bytes, Ordering::Relaxed);
     }

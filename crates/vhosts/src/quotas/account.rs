@@ -120,6 +120,10 @@ pub struct Account {
     pub closed_at_id: AtomicU64,
     /// The shares of the nodes in the quota of stored bytes.
     pub stored_shares: Shares,
+    /// The state of a virtual host beyond the part of its quota that state may take from publishers.
+    pub excess_shares: Shares,
+    /// The sum of those shares.
+    pub excess_bytes: AtomicU64,
     /// The stored bytes outside of schedules.
     pub queued_shares: Shares,
     /// Whether those alone exceed the quota.
@@ -140,10 +144,10 @@ impl Account {
         others.load(Ordering::Relaxed)
     }
 
-    /// Bytes stored in queues when they were last added up; 0 without a quota.
+    /// The bytes of messages and state when they were last added up; 0 without a quota.
     #[inline]
     pub fn stored_bytes(&self) -> u64 {
-        self.stored.bytes()
+        self.stored.bytes() + self.excess_bytes.load(Ordering::Relaxed)
     }
 }
 

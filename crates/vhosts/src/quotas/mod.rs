@@ -1,5 +1,6 @@
 //! The accounts that publishers are charged to.
 
 pub mod account;
+pub mod echoes;
 mod shares;
 pub mod stored;

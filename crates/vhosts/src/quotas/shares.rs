@@ -20,8 +20,8 @@ struct State {
     own: u64,
     /// This node's last report, unless that was of nothing.
     sent: Option<Report>,
-    /// By the numbers of the other nodes.
-    received: BTreeMap<u16, Report>,
+    /// By the numbers of the other nodes, with the times at which those have sent them.
+    received: BTreeMap<u16, (Report, u64)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -35,13 +35,19 @@ impl Shares {
     pub fn set_own(&self, own: u64) -> u64 {
         let mut state = self.0.lock();
         state.own = own;
-        state.received.retain(|_, report| report.at.elapsed() < REPORT_LIFE);
-        own + state.received.values().map(|report| report.share).sum::<u64>()
+        state.received.retain(|_, (report, _)| report.at.elapsed() < REPORT_LIFE);
+        own + state.received.values().map(|(report, _)| report.share).sum::<u64>()
     }
 
-    /// Sets the share of another node, if it has reported one.
-    pub fn set_reported(&self, node: u16, share: Option<u64>) {
-        self.0.lock().received.extend(share.map(|share| (node, Report { share, at: Instant::now() })));
+    /// Sets the share of another node, if it has reported one and no later report has overtaken this one.
+    pub fn set_reported(&self, (node, sent_us): (u16, u64), share: Option<u64>) {
+        let received = &mut self.0.lock().received;
+        // The clock of a node begins anew when the node restarts.
+        let is_later =
+            |(last, last_us): &(Report, u64)| *last_us > sent_us && last.at.elapsed() < REPEAT_TIME;
+        if let Some(share) = share.filter(|_| !received.get(&node).is_some_and(is_later)) {
+            received.insert(node, (Report { share, at: Instant::now() }, sent_us));
+        }
     }
 
     /// The share of this node, if it is time to report it.

@@ -36,6 +36,7 @@ use posthouse_model::ids::QueueId;
 use posthouse_model::limits::{self, PublishLimits, VhostLimits};
 use posthouse_model::name::Name;
 use posthouse_model::sync::{Mutex, MutexGuard, RwLock};
+use posthouse_queue::kept::Amount;
 use posthouse_queue::topology::Topology;
 use serde_json::Value;
 
@@ -110,6 +111,8 @@ pub struct Inner {
     pub limits: VhostLimits,
     /// Runtime parameters other than policies and limits, by component and name.
     pub parameters: BTreeMap<(String, String), Value>,
+    /// The number and the memory of the links among them.
+    pub(crate) links: Amount,
     /// Scheduled messages; none until there was one. Their queue is among the others, but no limit counts it.
     pub schedule: Option<Arc<Schedule>>,
     /// The same for those that a cluster replicates. Its queue has a definition, but no client finds it by name.
@@ -189,6 +192,7 @@ impl VirtualHost {
             metadata: VhostMetadata::default(),
             limits: VhostLimits::default(),
             parameters: BTreeMap::new(),
+            links: Amount::default(),
             schedule: None,
             shared_schedule: None,
             reply_queues: 0,

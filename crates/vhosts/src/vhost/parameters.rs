@@ -116,6 +116,13 @@ impl VirtualHost {
                 Some(value) => inner.parameters.insert(key, value.clone()),
                 None => inner.parameters.remove(&key),
             };
+            if COMPONENTS.contains(&component) {
+                let [added, removed] =
+                    [value, former.as_ref()].map(|it| it.map_or(0, link_parameters::definition_bytes));
+                let links = &mut inner.links;
+                links.count = links.count + usize::from(value.is_some()) - usize::from(former.is_some());
+                links.bytes = links.bytes + added - removed;
+            }
             if value.is_some() || former.is_some() {
                 persist();
             }

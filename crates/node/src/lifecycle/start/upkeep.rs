@@ -13,7 +13,6 @@ use posthouse_storage::segment::Class;
 use posthouse_vhosts::limits::age;
 use posthouse_vhosts::memory::Purpose;
 use posthouse_vhosts::queue::{compaction, paging, replayed, streams};
-use posthouse_vhosts::replication::groups::Groups;
 use posthouse_vhosts::workers::Workers;
 use tracing::error;
 
@@ -23,7 +22,6 @@ use crate::lifecycle::start::StartError;
 use crate::lifecycle::start::reclaiming::{PERIOD_TIERED, Reclaiming, Signs};
 use crate::log::forwarding;
 use crate::publish::quotas::StoredBytes;
-use crate::publish::quotas::sharing::QuotaReport;
 
 /// How often to look for transient segments to compact. Those that consumers read are left alone at least that long.
 const REWRITE_PERIOD: Duration = Duration::from_secs(5);
@@ -169,14 +167,14 @@ pub(super) fn start_watch(broker: &Arc<Broker>) -> Result<(), StartError> {
         while let Some(broker) = weak.upgrade() {
             broker.store().reserve().inspect(|reserve| reserve.refill());
             broker.watch();
-            let of_logs = broker.services().groups().map_or(0, Groups::trim_logs);
+            let of_logs = broker.services().groups().map_or(0, |groups| groups.trim_logs(broker.memory()));
             undecided.set(of_logs + sweeping::unfinished_bytes(&broker));
             paging::page_out_all(broker.services(), broker.vhosts().all_queues());
             paging::stream_cache::review(broker.services(), broker.vhosts().streams_here());
             broker.follow_demotion();
             broker.deadlines().look();
             stored.look(&broker, WATCH_PERIOD);
-            QuotaReport::send(&broker);
+            stored.report(&broker);
             sweeping::sweep(&broker);
             if forwarded.is_none_or(|at| at.elapsed() >= forwarding::RESUME_PERIOD) {
                 forwarded = Some(Instant::now());

@@ -88,6 +88,15 @@ impl Quota {
         self.0.iter().any(|part| part.account.has_full_queues.load(Ordering::Relaxed))
     }
 
+    /// Notes whether the client's latest messages are still on their way to leaders.
+    pub(super) fn note_sender(&self, client: &Client) {
+        for part in
+            self.0.iter().filter(|part| part.max_stored.is_some() && client.waker().has_open_batches())
+        {
+            part.account.stored.note_sender(client.waker());
+        }
+    }
+
     /// Charges bytes that have entered queues. Returns the stored-bytes quotas that are used up.
     pub(super) fn charge_stored(&self, bytes: u64) -> UsedUp {
         let mut used_up = UsedUp::default();
@@ -132,6 +141,7 @@ pub(super) fn overdrawn_state(vhost: &VirtualHost) -> UsedUp {
 #[cfg(test)]
 mod tests {
     use posthouse_vhosts::quotas::account::Meter;
+    use posthouse_vhosts::quotas::stored::Coverage;
     use serde_json::json;
 
     use crate::publish::quotas::*;
@@ -208,11 +218,36 @@ mod tests {
         let (stored, start) = (Account::default().stored, std::time::Instant::now());
         let is_full_after_sum = |at_ms, bytes| {
             stored.begin_sum(start + Duration::from_millis(at_ms), true);
-            stored.end_sum(bytes, Some(10), Duration::from_millis(300));
+            stored.end_sum(
+                bytes,
+                Some(10),
+                Coverage { lag: Duration::from_millis(300), ..Coverage::default() },
+            );
             stored.charge(0, 10)
         };
         assert_eq!([0, 300].map(|at_ms| is_full_after_sum(at_ms, 4)), [true, false]);
         assert_eq!([6, 1].map(|bytes| stored.charge(bytes, 10)), [false, true]);
         assert_eq!([400, 600, 700].map(|at_ms| is_full_after_sum(at_ms, 4)), [true, true, false]);
+    }
+
+    #[test]
+    fn node_accepts_its_part_again_when_all_have_summed_after_the_arrival() {
+        let (stored, session) = (Account::default().stored, Arc::default());
+        let is_full_after_sum = |arrived_before_us| {
+            stored.begin_sum(std::time::Instant::now(), true);
+            stored.end_sum(
+                4,
+                Some(10),
+                Coverage { lag: Duration::from_secs(600), arrived_before_us, other_nodes: 2 },
+            );
+            stored.charge(0, 10)
+        };
+        assert!(!is_full_after_sum(u64::MAX));
+        stored.note_sender(&session);
+        let batch = session.handed().begin();
+        assert_eq!([2, 1].map(|bytes| stored.charge(bytes, 10)), [false, true]);
+        assert!(is_full_after_sum(u64::MAX));
+        session.handed().end(batch, []);
+        assert_eq!([0, u64::MAX].map(is_full_after_sum), [true, false]);
     }
 }

@@ -1,6 +1,5 @@
 //! Makes quotas hold for a whole cluster: each node tells the others what its clients have published and what its
-//! queues store, and they charge that to their own accounts. No publisher waits for a report, and a lost one is not
-//! repeated.
+//! queues store, and they charge that to their own accounts. A lost report is not repeated.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,6 +7,7 @@ use std::sync::atomic::Ordering;
 use posthouse_model::limits::PublishLimits;
 use posthouse_vhosts::clock::monotonic_us;
 use posthouse_vhosts::quotas::account::{Account, Published};
+use posthouse_vhosts::quotas::echoes::Timing;
 use posthouse_vhosts::schedule::Schedule;
 use posthouse_vhosts::vhost::VirtualHost;
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,8 @@ use crate::cluster::requests::relay::Command;
 pub(crate) struct QuotaReport {
     node: u16,
     uses: Vec<Use>,
+    /// From release 0.5.
+    timing: Option<Timing>,
 }
 
 impl Command for QuotaReport {
@@ -39,6 +41,8 @@ struct Use {
     scheduled: Option<u64>,
     /// Likewise, and from release 0.3.
     queued_bytes: Option<u64>,
+    /// Likewise, and from release 0.5.
+    excess_bytes: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -65,7 +69,7 @@ impl Owner {
 impl QuotaReport {
     /// Tells the other nodes what is new, without waiting for them.
     #[inline]
-    pub(crate) fn send(broker: &Broker) {
+    pub(crate) fn send(broker: &Broker, timing: Timing) {
         if broker.requests.get().is_none() {
             return;
         }
@@ -75,13 +79,17 @@ impl QuotaReport {
             let stored_bytes = account.stored_shares.take_unreported();
             let scheduled = account.scheduled_shares.take_unreported();
             let queued_bytes = account.queued_shares.take_unreported();
-            if published != Published::default() || stored_bytes.or(scheduled).or(queued_bytes).is_some() {
+            let excess_bytes = account.excess_shares.take_unreported();
+            if published != Published::default()
+                || stored_bytes.or(scheduled).or(queued_bytes).or(excess_bytes).is_some()
+            {
                 uses.push(Use {
                     owner: owner(name.to_owned()),
                     published,
                     stored_bytes,
                     scheduled,
                     queued_bytes,
+                    excess_bytes,
                 });
             }
         };
@@ -90,19 +98,24 @@ impl QuotaReport {
             add(Owner::Vhost, vhost.name(), vhost.account());
         }
         broker.accounts().list().iter().for_each(|(user, account)| add(Owner::User, user, account));
-        if !uses.is_empty() {
-            drop(broker.call_others(&Self { node: broker.nodes().own.0, uses }));
+        if !uses.is_empty() || timing.is_urgent || broker.accounts().echoes.is_urged() {
+            drop(broker.call_others(&Self { node: broker.nodes().own.0, uses, timing: Some(timing) }));
         }
     }
 
     /// Charges another node's report to the accounts of this one.
     pub(crate) fn charge(self, broker: &Broker) {
-        for Use { owner, published, stored_bytes, scheduled, queued_bytes } in self.uses {
+        let sent = (self.node, self.timing.as_ref().map_or(0, |timing| timing.sent_us));
+        for Use { owner, published, stored_bytes, scheduled, queued_bytes, excess_bytes } in self.uses {
             let Some((account, limits)) = owner.quota(broker) else { continue };
             account.meter.charge_reported(monotonic_us(), limits, published);
-            account.stored_shares.set_reported(self.node, stored_bytes);
-            account.queued_shares.set_reported(self.node, queued_bytes);
-            account.scheduled_shares.set_reported(self.node, scheduled);
+            account.stored_shares.set_reported(sent, stored_bytes);
+            account.queued_shares.set_reported(sent, queued_bytes);
+            account.scheduled_shares.set_reported(sent, scheduled);
+            account.excess_shares.set_reported(sent, excess_bytes);
+        }
+        if let Some(timing) = self.timing {
+            broker.accounts().echoes.note(self.node, timing);
         }
     }
 }

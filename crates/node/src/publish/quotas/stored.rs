@@ -12,13 +12,17 @@ use posthouse_auth::authorities::Identity;
 use posthouse_model::message::chunk::shares::UserNumber;
 use posthouse_model::name::Name;
 use posthouse_storage::segment::Location;
+use posthouse_vhosts::clock::monotonic_us;
 use posthouse_vhosts::connection::info::ConnectionInfo;
 use posthouse_vhosts::queue::handle::Machine;
 use posthouse_vhosts::quotas::account::Account;
+use posthouse_vhosts::quotas::echoes::Timing;
+use posthouse_vhosts::quotas::stored::{Coverage, PATIENCE};
 use posthouse_vhosts::vhost::VirtualHost;
 use posthouse_vhosts::workers::Stopping;
 
 use crate::broker::Broker;
+use crate::publish::quotas::sharing::QuotaReport;
 
 /// With more chunks than this in all queues, bytes are added up less often.
 const CHUNKS_MANY: usize = 100_000;
@@ -28,7 +32,10 @@ const LOOK_SELDOM: Duration = Duration::from_secs(1);
 /// The shortest interval while publishers use up a quota between two sums, although consumers keep up.
 const LOOK_OFTEN: Duration = Duration::from_millis(2);
 
-/// The time in which a message reaches its leader, and the leader's next report reaches this node.
+/// The same in a cluster, where a report follows each sum.
+const REPORT_OFTEN: Duration = Duration::from_millis(5);
+
+/// The time in which a leader's next report usually reaches this node.
 const REPORT_LAG: Duration = Duration::from_millis(300);
 
 /// The time after a node's start in which the other nodes repeat their reports.
@@ -59,8 +66,12 @@ pub(crate) struct StoredBytes {
     joined_at: Option<Instant>,
     /// How long the last sum took.
     took: Duration,
-    /// Whether a sum has resumed publishers that no sum had stopped.
+    /// Whether a sum has resumed publishers that no sum had stopped, or a node of the cluster has a busy account.
     is_hurried: bool,
+    /// Whether this node has a busy account.
+    is_busy: bool,
+    /// The times of the other nodes' reports when the last sum began.
+    heard: Vec<(u16, u64)>,
     /// By virtual host, so that no tenant waits for the queues of another.
     elections: HashMap<Name, Election>,
 }
@@ -142,6 +153,8 @@ impl StoredBytes {
             return;
         }
         self.find_users(broker);
+        let coverage = coverage(broker, self.is_busy);
+        (self.heard, self.is_busy) = (broker.accounts().echoes.heard(), false);
         let (begun, is_reliable) = (Instant::now(), self.has_reports(broker));
         for user in &mut self.users {
             // A user who is deleted and created again gets another account.
@@ -149,7 +162,6 @@ impl StoredBytes {
             user.account.stored.begin_sum(begun, is_reliable);
         }
         self.elections.retain(|_, election| election.begun().is_some());
-        let nodes = broker.nodes().names.len().max(1) as u64;
         let mut chunks = 0;
         for vhost in broker.vhosts().list() {
             let max = vhost.max_stored_bytes();
@@ -157,9 +169,7 @@ impl StoredBytes {
             if max.is_some() {
                 vhost.account().stored.begin_sum(begun, is_reliable);
             }
-            // Consumers cannot free state, so a tenth of the quota always remains for messages.
-            let state_max = max.unwrap_or(0) / 10 * 9 / nodes;
-            bytes.add(vhost.ledger().stored_bytes().min(state_max), Place::Queue);
+            bytes.add(throttling_state(&vhost, max, coverage.other_nodes + 1), Place::Queue);
             if max.is_some() || !self.users.is_empty() {
                 self.add_queues(broker, &vhost, &mut bytes, &mut chunks);
             }
@@ -168,7 +178,7 @@ impl StoredBytes {
             let bytes = bytes.share(account, max);
             let vhost = vhost.name();
             let election = self.elections.get(vhost).copied().unwrap_or_default();
-            match set(broker, election, account, bytes, max, whose) {
+            match set(broker, (election, coverage), account, bytes, max, whose) {
                 Some(Quota::Exceeded) => {
                     tracing::info!(%vhost, bytes, max, "publishers throttled: {EXCEEDED}")
                 }
@@ -176,10 +186,11 @@ impl StoredBytes {
                 Some(Quota::Overestimated) => self.is_hurried |= !broker.is_in_cluster(),
                 None => {}
             }
+            self.is_busy |= account.stored.is_busy();
         }
         for LimitedUser { identity, account, max, bytes, election } in &mut self.users {
             let (user, bytes) = (&identity.user, std::mem::take(bytes).share(account, Some(*max)));
-            match set(broker, *election, account, bytes, Some(*max), |info| info.user == **user) {
+            match set(broker, (*election, coverage), account, bytes, Some(*max), |info| info.user == **user) {
                 Some(Quota::Exceeded) => {
                     tracing::info!(%user, bytes, max, "publishers throttled: {EXCEEDED}")
                 }
@@ -187,11 +198,19 @@ impl StoredBytes {
                 Some(Quota::Overestimated) => self.is_hurried |= !broker.is_in_cluster(),
                 None => {}
             }
+            self.is_busy |= account.stored.is_busy();
         }
         if chunks > CHUNKS_MANY {
             self.skip = u32::try_from(LOOK_SELDOM.as_millis() / period.as_millis().max(1)).unwrap_or(1);
         }
+        self.is_hurried |= broker.is_in_cluster() && (self.is_busy || broker.accounts().echoes.is_urged());
         self.took = begun.elapsed();
+    }
+
+    /// Tells the other nodes, if any, of the last sum and of what was published.
+    pub(crate) fn report(&self, broker: &Broker) {
+        let timing = Timing { sent_us: monotonic_us(), heard: self.heard.clone(), is_urgent: self.is_busy };
+        QuotaReport::send(broker, timing);
     }
 
     /// Adds the queues of a virtual host to its sum and to those of users.
@@ -224,14 +243,15 @@ impl StoredBytes {
     /// Returns false when the broker stops.
     pub(crate) fn pause(&mut self, broker: &Weak<Broker>, stopping: &Stopping, period: Duration) -> bool {
         let (end, is_hurried) = (Instant::now() + period, std::mem::take(&mut self.is_hurried));
+        let shortest = if self.joined_at.is_some() { REPORT_OFTEN } else { LOOK_OFTEN };
         loop {
-            let (rest, step) =
-                (end.saturating_duration_since(Instant::now()), LOOK_OFTEN.max(self.took * 10));
+            let (rest, step) = (end.saturating_duration_since(Instant::now()), shortest.max(self.took * 10));
             if !is_hurried || self.skip > 0 || rest <= step {
                 return stopping.pause(rest);
             }
             let Some(broker) = stopping.pause(step).then(|| broker.upgrade()).flatten() else { return false };
             self.look(&broker, period);
+            self.report(&broker);
         }
     }
 
@@ -264,7 +284,7 @@ impl StoredBytes {
         for LimitedUser { identity, account, .. } in before {
             if self.find(identity.number).is_none() {
                 Sum::default().share(&account, None);
-                set(broker, Election::default(), &account, 0, None, |info| info.user == *identity.user);
+                set(broker, Default::default(), &account, 0, None, |info| info.user == *identity.user);
                 account.closed_at_id.store(0, Ordering::Relaxed);
             }
         }
@@ -297,6 +317,28 @@ impl StoredBytes {
     }
 }
 
+/// Returns what a sum includes that begins now. A node that has asked for reports waits for their echoes.
+fn coverage(broker: &Broker, has_asked: bool) -> Coverage {
+    if !broker.is_in_cluster() {
+        return Coverage::default();
+    }
+    let (nodes, echoes) = (broker.nodes(), &broker.accounts().echoes);
+    let online = nodes.others().filter(|(_, name)| broker.is_online(name));
+    let summed = online.map(|(other, _)| echoes.summed_after_us(nodes.own.0, other.0));
+    let earliest = summed.min().unwrap_or(Some(u64::MAX));
+    let lag = if has_asked && earliest.is_some() { PATIENCE } else { REPORT_LAG };
+    Coverage { lag, arrived_before_us: earliest.unwrap_or(0), other_nodes: nodes.others().count() as u64 }
+}
+
+/// Returns the bytes of a virtual host's state that publishers wait for, and notes the rest, which is only shown.
+/// Consumers cannot free state, so a tenth of the quota always remains for messages.
+fn throttling_state(vhost: &VirtualHost, max: Option<u64>, nodes: u64) -> u64 {
+    let (account, all) = (vhost.account(), max.map_or(0, |_| vhost.ledger().stored_bytes()));
+    let throttling = all.min(max.unwrap_or(0) / 10 * 9 / nodes);
+    account.excess_bytes.store(account.excess_shares.set_own(all - throttling), Ordering::Relaxed);
+    throttling
+}
+
 /// Returns the bytes that a queue's messages take, in memory or on disk.
 pub fn stored_bytes(machine: &Machine) -> u64 {
     stored(machine, &mut 0)
@@ -320,7 +362,7 @@ pub fn stored(machine: &Machine, chunks: &mut usize) -> u64 {
 /// that change.
 fn set(
     broker: &Broker,
-    election: Election,
+    (election, coverage): (Election, Coverage),
     account: &Account,
     bytes: u64,
     max: Option<u64>,
@@ -330,9 +372,10 @@ fn set(
     let is_full = || max.is_some_and(|max| stored.charge(0, max));
     let (was_exceeded, was_full) = (stored.is_exceeded(), is_full());
     if max.is_some() && election.is_on() {
-        stored.end_sum(bytes.max(account.stored_bytes()), max, Election::TIME_MAX);
+        let coverage = Coverage { lag: Election::TIME_MAX, arrived_before_us: 0, ..coverage };
+        stored.end_sum(bytes.max(stored.bytes()), max, coverage);
     } else {
-        stored.end_sum(bytes, max, if broker.is_in_cluster() { REPORT_LAG } else { Duration::ZERO });
+        stored.end_sum(bytes, max, coverage);
     }
     let is_alarmed = broker.settings().defaults.limits.strict && broker.alarms().any();
     if !stored.is_exceeded() && !is_alarmed {

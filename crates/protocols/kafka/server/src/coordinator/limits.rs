@@ -45,7 +45,7 @@ impl Charges {
     /// Tells the machines their limits, before a call.
     pub(super) fn limit(&mut self, groups: &mut Groups, transactions: &mut Transactions) {
         self.bookkeeping_bytes = self.ledger.bookkeeping_bytes();
-        groups.limit(self.ledger.room(), self.bookkeeping_bytes / PARTS);
+        groups.limit(self.ledger.room(Kind::ConsumerGroups), self.bookkeeping_bytes / PARTS);
         transactions.limit_open(self.max_open_bytes());
     }
 

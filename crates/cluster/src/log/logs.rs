@@ -21,6 +21,9 @@ use crate::log::log_store::LogStore;
 use crate::log::record;
 use crate::log::remains::{Loss, Remains};
 
+/// What each group keeps in memory however little the node has, so that a follower in step needs no file.
+const RECENT_BYTES_MIN: usize = 256 << 10;
+
 /// How much of the groups' logs is in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogOptions {
@@ -332,12 +335,13 @@ impl Logs {
         groups.iter().flatten().for_each(|log| log.lock().record_committed(&mut self.wal.stage()));
     }
 
-    /// Frees the entries beyond [`LogOptions::recent_bytes`], which an idle group would keep until its next one.
-    /// Returns the bytes beyond it that must stay until they are written and committed.
-    pub fn trim(&self) -> usize {
+    /// Frees the committed entries beyond each group's even part of `bytes_of_all`, or [`LogOptions::recent_bytes`].
+    /// Returns the bytes beyond the latter that must stay until they are written and committed.
+    pub fn trim(&self, bytes_of_all: usize) -> usize {
         let groups: Vec<_> = self.groups.lock().values().flatten().cloned().collect();
-        let written = self.wal.written();
-        groups.iter().map(|log| log.lock().trim_committed(self.options.recent_bytes, written)).sum()
+        let (written, most) = (self.wal.written(), self.options.recent_bytes);
+        let part = (bytes_of_all / groups.len().max(1)).max(RECENT_BYTES_MIN).min(most);
+        groups.iter().map(|log| log.lock().trim_committed(part, written).saturating_sub(most - part)).sum()
     }
 
     /// The position up to which a checkpoint at `target` may release the log. The few records that groups need below it

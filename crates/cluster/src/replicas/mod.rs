@@ -402,8 +402,8 @@ impl Replicas {
     }
 
     /// See [`Logs::trim`].
-    pub fn trim_logs(&self) -> usize {
-        self.context.logs.trim()
+    pub fn trim_logs(&self, bytes_of_all: usize) -> usize {
+        self.context.logs.trim(bytes_of_all)
     }
 
     /// Implements [`QueueOwner::release_point`](posthouse_storage::engine::QueueOwner::release_point).

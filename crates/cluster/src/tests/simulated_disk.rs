@@ -32,6 +32,10 @@ impl WalEvents for NoEvents {
 
 /// Opens the log with files so small that they change all the time, and little memory for entries.
 pub(super) fn open(disk: &SimDisk, start: Lsn) -> (Arc<Wal>, Logs, ReplayReport) {
+    open_with(disk, start, LogOptions { recent_bytes: 2000, ..LogOptions::default() })
+}
+
+fn open_with(disk: &SimDisk, start: Lsn, memory: LogOptions) -> (Arc<Wal>, Logs, ReplayReport) {
     let options = WalOptions {
         file_bytes: 32 << 10,
         small_file_bytes: 16 << 10,
@@ -44,7 +48,7 @@ pub(super) fn open(disk: &SimDisk, start: Lsn) -> (Arc<Wal>, Logs, ReplayReport)
         salt_seed: 42,
         ..WalOptions::default()
     };
-    let mut replay = Replay::new(LogOptions { recent_bytes: 2000, ..LogOptions::default() });
+    let mut replay = Replay::new(memory);
     replay.begin(start);
     let (wal, report) = Wal::open(
         Arc::new(disk.clone()),
@@ -246,4 +250,24 @@ fn group_is_lost_when_its_last_record_may_be_damaged() {
     let is_lost = |group| logs.open(group).is_err();
     // The record's group cannot be determined.
     assert_eq!([0, 1, 2].map(is_lost), [false, true, true]);
+}
+
+#[test]
+fn groups_share_the_memory_for_committed_entries() {
+    const ENTRIES: u64 = 1000;
+    let (wal, logs, _) = open_with(&SimDisk::new(1), 0, LogOptions::default());
+    let [committed, pending] = [0, 1].map(|group| logs.log(group).unwrap());
+    for index in 0..ENTRIES {
+        for log in [&committed, &pending] {
+            log.append([entry(EntryId { term: 1, index })]).unwrap();
+        }
+        wal.sync().unwrap();
+    }
+    committed.with(|log| log.commit(ENTRIES - 1));
+    let has = |log: &Log, index| log.recent(index..index + 1, 1).is_some();
+    assert_eq!(logs.trim(2 << 20), 0);
+    assert!(has(&committed, 0));
+    assert_eq!(logs.trim(1 << 20), 0);
+    assert!(!has(&committed, 0) && has(&committed, ENTRIES - 1) && has(&pending, 0));
+    assert_eq!(view(&committed).entries.len() as u64, ENTRIES);
 }

@@ -27,6 +27,7 @@ use super::joining::Joining;
 use super::lanes::Lanes;
 use super::placement::{Placing, ReplicaNodes};
 use crate::connection::waker::SessionWaker;
+use crate::memory::MemoryUse;
 use crate::replication::ids::{GroupId, possible_groups};
 use crate::replication::of_cluster::OfCluster;
 
@@ -123,9 +124,9 @@ impl Groups {
         }
     }
 
-    /// See [`Replicas::trim_logs`].
-    pub fn trim_logs(&self) -> usize {
-        self.replicas.get().map_or(0, Replicas::trim_logs)
+    /// See [`Replicas::trim_logs`]. The committed entries of all groups may take a sixteenth of the watermark.
+    pub fn trim_logs(&self, memory: &MemoryUse) -> usize {
+        self.replicas.get().map_or(0, |replicas| replicas.trim_logs(memory.watermark_bytes() / 16))
     }
 
     /// Proposes what was recorded so far, and everything from now on, to these replicas.

@@ -157,6 +157,22 @@ fn copy_from_before_a_crash_is_refused_elsewhere() {
 }
 
 #[test]
+fn file_that_moves_after_a_crash_is_never_accepted_silently() {
+    let ((old, mut broker), new) = (with_a_message(), Shop::sqlite());
+    broker.kill();
+    bring(&old, &new, &["", "-wal"]);
+    broker.start_again_with(new.options("move_only_closed = true"));
+    await_problem(&broker, "has moved after a crash");
+    broker.stop();
+    broker.start_again_with(new.options(""));
+    publish_confirmed(&broker, "orders", &["after"]);
+    crate::management::eventually(|| {
+        broker.log().contains("had ended: confirmed messages may").then_some(())
+    });
+    assert_both_survive(&new, broker);
+}
+
+#[test]
 fn restore_in_place_is_accepted_with_a_warning() {
     let (shop, mut broker) = with_a_message();
     shop.sql().run(&format!("VACUUM INTO '{}'", file(&shop, "backup").display()));

@@ -21,6 +21,10 @@ const PREFIX: &str = "expected_database.";
 /// How long the mark may lag behind the file. Storing it with each commit would double the syncs of a confirm.
 const LAG_MAX: Duration = Duration::from_secs(2);
 
+/// The mark lags, so it cannot tell the final files of a crashed broker from a copy of its last moments.
+const UNCLOSED: &str =
+    "has moved after a crash, and is complete only if it was copied after the broker had ended";
+
 /// Returns the name of the database if a global parameter is such a mark.
 pub fn expected_by(parameter: &str) -> Option<&str> {
     parameter.strip_prefix(PREFIX)
@@ -69,6 +73,7 @@ pub(super) struct ExpectedFile {
     parameter: String,
     path: PathBuf,
     mark: Mark,
+    move_only_closed: bool,
     is_stored: bool,
     /// Since when the stored mark has lacked a commit.
     lags_since: Option<Instant>,
@@ -84,6 +89,7 @@ impl ExpectedFile {
             parameter: parameter_of(&database.name),
             path: path.clone(),
             mark: Mark { broker: identity.to_owned(), place, epoch: 0, commits: 0, is_released: false },
+            move_only_closed: database.move_only_closed,
             is_stored: false,
             lags_since: None,
         })
@@ -123,15 +129,19 @@ impl ExpectedFile {
             return Ok(());
         };
         let has_moved = stored.broker == self.mark.broker && stored.place != self.mark.place;
-        let doubt = match last_use(&self.path) {
-            Ok(file) => stored.doubt(file),
+        let file = match last_use(&self.path) {
+            Ok(file) => file,
             Err(error) if has_moved => return Err(error),
             // The claim reports a file that cannot be read.
-            Err(_) => None,
+            Err(_) => return Ok(()),
         };
-        let Some(doubt) = doubt else { return Ok(()) };
+        let (doubt, is_refused) = match stored.doubt(file) {
+            Some(doubt) => (doubt, has_moved),
+            None if has_moved && !file.is_released => (UNCLOSED, self.move_only_closed),
+            None => return Ok(()),
+        };
         let problem = format!("the file {} {doubt}", self.mark.place);
-        if has_moved {
+        if is_refused {
             return Err(Error::unavailable(
                 self.refusal(&format!("{problem}; it was last at {}", stored.place)),
             ));

@@ -130,6 +130,7 @@ impl Keeper {
             Owner::Unchanged => {}
             Owner::Other(node) => {
                 self.follow(broker, Some(node));
+                self.has_checked_file = false;
                 self.database.note_available();
                 self.database.forget_old_deletions(broker.store());
             }

@@ -6,7 +6,7 @@ use posthouse_vhosts::database::{DEFAULT, DatabaseSettings};
 
 use super::named::{Key, Section, key, path, shown_path};
 use super::units::Given;
-use super::values::{filled, quoted};
+use super::values::{FLAG, filled, quoted, word};
 
 const URL: &str = "a URL like \"postgres://user@host/database\" or \"sqlite:file.db\"";
 
@@ -41,6 +41,12 @@ const KEYS: &[Key<DatabaseSettings>] = &[
         |database, given| database.node =
             Some(only_for(Dialect::Sqlite, database).and_then(|()| filled(given, "a node"))?),
         |database| database.node.as_deref().map(quoted)
+    ),
+    key!(
+        "move_only_closed",
+        |database, given| database.move_only_closed =
+            only_for(Dialect::Sqlite, database).and_then(|()| word(given, FLAG))?,
+        |database| database.move_only_closed.then(|| true.to_string())
     ),
 ];
 

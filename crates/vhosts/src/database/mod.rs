@@ -58,6 +58,8 @@ pub struct DatabaseSettings {
     pub publish_as: Option<String>,
     /// The node of a cluster that has its SQLite file; none for the oldest.
     pub node: Option<String>,
+    /// Whether an SQLite file is refused in a new place unless the broker has closed it.
+    pub move_only_closed: bool,
 }
 
 /// Whether a group is that of a database.
@@ -114,6 +116,8 @@ pub struct Database {
     pub publish_as: Option<String>,
     /// See [`DatabaseSettings::node`].
     pub node: Option<String>,
+    /// See [`DatabaseSettings::move_only_closed`].
+    pub move_only_closed: bool,
     /// Gathers the changes of its queues.
     pub groups: Groups,
     /// Wakes its thread.
@@ -141,7 +145,8 @@ impl Databases {
         let implied = settings.iter().all(|given| given.name != DEFAULT).then_some(&implied);
         let mut all: Vec<Arc<Database>> = Vec::new();
         for given in settings.iter().chain(implied) {
-            let DatabaseSettings { name, address, password_file, vhost, publish_as, node } = given.clone();
+            let DatabaseSettings { name, address, password_file, vhost, publish_as, node, move_only_closed } =
+                given.clone();
             let (group, waker, file) =
                 (group_of(&name), Arc::<SessionWaker>::default(), data_dir.join(DEFAULT_FILE));
             if let Some(other) = all.iter().find(|other| other.group == group) {
@@ -162,6 +167,7 @@ impl Databases {
                 group,
                 publish_as,
                 node,
+                move_only_closed,
                 waker,
                 must_reload: AtomicBool::new(false),
                 declared: Mutex::default(),

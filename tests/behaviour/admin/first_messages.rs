@@ -42,6 +42,30 @@ fn short_connections_stay_within_stored_bytes_and_do_not_pile_up() {
 }
 
 #[test]
+fn connections_that_resume_together_stay_within_stored_bytes() {
+    let broker = start();
+    let mut watcher = broker.peer();
+    watcher.publish_with(1, &Publish { body: &[0; 130_000], ..Publish::to("", "q") });
+    watcher.await_counts(1, "q", (1, 0));
+    drop(watcher);
+    broker.ctl(&["set_vhost_limits", r#"{"max-stored-bytes":120000}"#]);
+    let await_full = |times| {
+        eventually(|| (broker.log().matches("stored-bytes quota exceeded").count() >= times).then_some(()))
+    };
+    await_full(1);
+    let mut peers: Vec<_> = (0..20).map(|_| broker.peer()).collect();
+    for peer in &mut peers {
+        peer.publish_with(1, &Publish { body: &[0; 50_000], ..Publish::to("", "q") });
+    }
+    await_states(&broker, "throttled", 20);
+    broker.ctl(&["purge_queue", "q"]);
+    await_full(2);
+    await_states(&broker, "throttled", 20);
+    let accepted = broker.peer().counts(1, "q").0;
+    assert!((2..8).contains(&accepted), "{accepted}");
+}
+
+#[test]
 fn first_message_of_every_protocol_waits_for_a_quota() {
     for limit in [r#"{"max-stored-bytes":1000}"#, r#"{"max-publish-bytes-per-second":1}"#] {
         let broker = start();

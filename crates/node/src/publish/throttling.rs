@@ -32,6 +32,9 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 enum FirstMessage {
     Unseen,
     Waiting,
+    /// Its beginning has passed a quota, but nothing is charged yet. Many clients may be so far at once, so the rest
+    /// of the message must pass too.
+    Begun,
     Admitted,
 }
 
@@ -104,6 +107,9 @@ impl Throttle {
             if published != Published::default() || !was_used_up.is_none() || is_waiting {
                 (longest, self.used_up) = quota.charge(monotonic_us(), published);
             }
+            if self.first == FirstMessage::Begun && published != Published::default() {
+                self.first = FirstMessage::Admitted;
+            }
             if stored_bytes > 0 {
                 quota.note_sender(client);
             }
@@ -149,7 +155,9 @@ impl Throttle {
 /// A connection can end within a batch, whose messages are enqueued all the same.
 impl Drop for Publishing {
     fn drop(&mut self) {
-        if let Some(quota) = self.throttle.quota.as_ref().filter(|_| self.is_admitted()) {
+        if let Some(quota) =
+            self.throttle.quota.as_ref().filter(|_| self.throttle.first != FirstMessage::Unseen)
+        {
             let (published, stored_bytes) = self.publisher.take_published();
             quota.charge(monotonic_us(), published);
             quota.charge_stored(stored_bytes);
@@ -173,10 +181,14 @@ impl Publishing {
             let _ = self.note_publish(client);
         }
         self.throttle.first = FirstMessage::Waiting;
-        if self.throttle.charge(client, Default::default()).is_none() {
-            self.admit_unchecked();
+        if self.throttle.charge(client, Default::default()).is_some() {
+            return false;
         }
-        self.is_admitted()
+        self.admit_unchecked();
+        if self.throttle.quota.is_some() {
+            self.throttle.first = FirstMessage::Begun;
+        }
+        true
     }
 
     /// Admits a message that cannot wait, such as a will. The message is still charged.

@@ -372,6 +372,7 @@ impl protocol::Session for Session {
                     return Ok(at - bytes);
                 }
                 FrameKind::Method => self.on_method(frame, &input[at..])?,
+                FrameKind::Body if !self.publishing.is_admitted() && !self.admit() => return Ok(at - bytes),
                 FrameKind::Header | FrameKind::Body => self.on_content(&frame)?,
                 FrameKind::Heartbeat if frame.channel == 0 => 0,
                 FrameKind::Heartbeat => return Err(Failure::general(frame.unexpected())),

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 use posthouse_model::lasting;
 use posthouse_model::sync::{Condvar, Mutex};
 
+use crate::memory::allocator::release_free_pages;
+
 /// The threads. Dropping it does not end them: they end when they find their broker dropped.
 #[derive(Debug, Default)]
 pub struct Workers {
@@ -80,6 +82,7 @@ impl Stopping {
     /// Sleeps for this time, or until a stop is requested. Returns whether to continue.
     pub fn pause(&self, time: Duration) -> bool {
         let until = Instant::now() + time;
+        release_free_pages();
         let mut requested = self.requested.lock();
         loop {
             let left = until.saturating_duration_since(Instant::now());

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use posthouse_model::sync::RwLock;
 use posthouse_storage::segment::SegmentStore;
+use posthouse_vhosts::memory::allocator::release_free_pages;
 use posthouse_vhosts::queue::handle::QueueHandle;
 use posthouse_vhosts::queue::paging::pager::{Excess, Work};
 use posthouse_vhosts::queue::paging::stream_cache::{self, ROOM_PERIOD, Turns};
@@ -30,6 +31,7 @@ pub(crate) fn start(work: Work, broker: &Arc<Broker>, segments: Arc<SegmentStore
     broker.workers().spawn("page-out", move |stopping| {
         let mut has_failed = false;
         while let Ok(excess) = write.recv() {
+            release_free_pages();
             if stopping.is_requested() {
                 return;
             }
@@ -66,6 +68,7 @@ pub(crate) fn start(work: Work, broker: &Arc<Broker>, segments: Arc<SegmentStore
 fn fetch_in_turns(broker: &Weak<Broker>, turns: &Receiver<Turn>, stopping: &Stopping) {
     let mut fetcher = Fetcher::default();
     while !stopping.is_requested() {
+        release_free_pages();
         let turn = turns.recv_timeout(REVIEW_PERIOD).ok();
         let Some(broker) = broker.upgrade() else { return };
         fetcher.run(broker.services(), turn);
@@ -86,6 +89,7 @@ fn read_in_turns(
             if queue.has_stream_here { streams.push(queue) } else { queues.push_back(queue) }
         }
         if queues.is_empty() && streams.is_empty() {
+            release_free_pages();
             let Ok(queue) = requests.recv() else { return };
             asking.push(queue);
             continue;

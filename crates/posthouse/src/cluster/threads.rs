@@ -2,7 +2,9 @@
 
 use std::num::NonZero;
 
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
+
+use crate::process::memory::runtime_builder;
 
 /// The most threads for links and replicas.
 const REPLICATION_THREADS_MAX: usize = 4;
@@ -30,6 +32,6 @@ impl Drop for Threads {
 }
 
 fn start(name: &str, threads: usize) -> Result<Runtime, String> {
-    let runtime = Builder::new_multi_thread().worker_threads(threads).thread_name(name).enable_all().build();
+    let runtime = runtime_builder().worker_threads(threads).thread_name(name).enable_all().build();
     runtime.map_err(|error| format!("cannot start the cluster's threads: {error}"))
 }

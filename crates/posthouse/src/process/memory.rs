@@ -1,48 +1,37 @@
 //! How the process obtains memory from the kernel and releases it.
 
-use std::hint::black_box;
-use std::os::unix::process::CommandExt;
-use std::process::Command;
 use std::time::Duration;
 
-/// How often free memory is released.
-const GIVE_BACK_PERIOD: Duration = Duration::from_secs(2);
+use mimalloc::sys::{mi_option_arena_purge_mult, mi_option_purge_delay};
+use posthouse_vhosts::memory::allocator::release_free_pages;
+use tokio::runtime::Builder;
 
-/// Larger than any block that the allocator caches for reuse.
-const LARGE_BYTES: usize = 1 << 20;
+/// How long a thread for blocking work waits for more. Tokio gives the work to its threads in turn, so with its default
+/// of 10 s a few calls a second keep all threads of the largest burst alive, each with its own free memory.
+const SPARE_THREAD_LIFE: Duration = Duration::from_millis(250);
 
-/// Variables that the allocator reads when the process starts: it returns free memory at once, and takes no more ahead
-/// than it needs.
-const FRUGAL: [(&str, &str); 2] = [("MIMALLOC_PURGE_DELAY", "0"), ("MIMALLOC_ARENA_EAGER_COMMIT", "0")];
+/// The free memory that the allocator keeps for a busy node is half of such a watermark.
+pub(crate) const SMALL_WATERMARK_BYTES: u64 = 128 << 20;
 
-/// Stops the allocator from caching free memory, which would exceed the usage of an idle broker. Re-executes the
-/// program in the same process to do so, unless one of the variables is set.
-pub(crate) fn disable_free_cache() {
-    let mut words = std::env::args_os();
-    let (Some(name), Ok(program)) = (words.next(), std::env::current_exe()) else { return };
-    if FRUGAL.iter().all(|(variable, _)| std::env::var_os(variable).is_none()) {
-        // `exec` returns only on failure, which just means higher memory use.
-        let _ = Command::new(program).arg0(name).args(words).envs(FRUGAL).exec();
+/// Lets the allocator return free memory to the kernel after a second, or at once if the node `is_small`. The
+/// allocator's own variable has precedence.
+pub(crate) fn limit_free_cache(is_small: bool) {
+    mimalloc::option_set(mi_option_arena_purge_mult, 1);
+    if is_small && std::env::var_os("MIMALLOC_PURGE_DELAY").is_none() {
+        mimalloc::option_set(mi_option_purge_delay, 0);
     }
 }
 
-/// Periodically releases free memory to the kernel.
-///
-/// The allocator does that by itself a second after something was freed, but only while it takes or frees large pieces.
-/// An idle broker would keep the 20 MB that hashing a password took.
-pub(crate) async fn give_back() {
-    loop {
-        tokio::time::sleep(GIVE_BACK_PERIOD).await;
-        look_for_free_memory();
-    }
-}
-
-fn look_for_free_memory() {
-    drop(black_box(Vec::<u8>::with_capacity(LARGE_BYTES)));
+/// Returns the builder of a runtime whose idle threads keep little memory.
+pub(crate) fn runtime_builder() -> Builder {
+    let mut builder = Builder::new_multi_thread();
+    builder.thread_keep_alive(SPARE_THREAD_LIFE).on_thread_park(release_free_pages);
+    builder
 }
 
 #[cfg(test)]
 mod tests {
+    use std::hint::black_box;
     use std::time::Instant;
 
     use super::*;
@@ -60,7 +49,7 @@ mod tests {
         while resident_bytes() + (128 << 20) > before {
             assert!(start.elapsed() < Duration::from_secs(60), "free memory was not released");
             std::thread::sleep(Duration::from_millis(50));
-            look_for_free_memory();
+            release_free_pages();
         }
     }
 }

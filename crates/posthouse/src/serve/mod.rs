@@ -31,12 +31,13 @@ use posthouse_runtime::warnings::{warn_of_enforced_keys, warn_of_stored_settings
 use posthouse_storage::engine::StorageOptions;
 use posthouse_storage::reset;
 use sd_notify::NotifyState;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::config::{Loaded, Profile, Settings};
 use crate::output::logging;
 use crate::process::files::Places;
+use crate::process::memory;
 use crate::process::signals::StopSignals;
 use crate::{cli, cluster};
 use entrypoints::start_servers;
@@ -47,9 +48,8 @@ use options::start_options;
 /// of the data directory forbids starting. Prints `when_ready` once clients are served.
 pub(crate) fn serve(loaded: &Loaded, when_ready: &str) -> ExitCode {
     let settings = &loaded.settings;
-    if settings.server.profile == Profile::Edge {
-        crate::process::memory::disable_free_cache();
-    }
+    let has_little_memory = settings.memory.watermark_bytes() <= memory::SMALL_WATERMARK_BYTES;
+    memory::limit_free_cache(has_little_memory || settings.server.profile == Profile::Edge);
     logging::start(&settings.logging.filter, settings.logging.format);
     crate::process::panics::make_fatal();
     crate::process::fail_points::start();
@@ -58,8 +58,7 @@ pub(crate) fn serve(loaded: &Loaded, when_ready: &str) -> ExitCode {
         tracing::warn!("{warning}");
     }
     let files = crate::process::files::allow_many();
-    posthouse_platform::use_small_pages();
-    let mut threads = Builder::new_multi_thread();
+    let mut threads = memory::runtime_builder();
     if settings.server.profile == Profile::Edge {
         threads.worker_threads(1);
     }
@@ -117,7 +116,6 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>, when_ready: &str)
         parts.start_broker(options.clone(), posthouse_admin::serve_commands).map_err(|e| e.to_string())?;
     let _audit =
         audit.map(|audit| audit.open(&broker)).transpose().inspect_err(|_| start::abandon(&broker))?;
-    runtime.spawn(lasting::task("allocator", crate::process::memory::give_back()));
     // A new node has its data directory only now.
     let control = control.or_else(|| cluster.as_ref()?.answer_operators(runtime, settings));
     let node = cluster.map(|cluster| cluster.join(&broker, &parts, &options, tls.clone()));

@@ -107,6 +107,7 @@ impl SessionWaker {
         let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
         let begun = Instant::now();
         while self.poll_notified(&waker).is_pending() {
+            crate::memory::allocator::release_free_pages();
             match time.checked_sub(begun.elapsed()) {
                 Some(left) if !left.is_zero() => std::thread::park_timeout(left),
                 _ => return false,

@@ -5,6 +5,7 @@
 //! of the watermark as its limits instead: `holding.rs` keeps connections within them, `unpacking.rs` batches,
 //! and `commits.rs` commits.
 
+pub mod allocator;
 mod commits;
 mod holding;
 mod line;

@@ -47,6 +47,7 @@ use posthouse_cluster::shared::{Shared, State};
 use posthouse_model::sync::{Condvar, Mutex};
 use posthouse_storage::meta::{Consensus, MetaError, MetaOp, MetaPos, MetaStore, MetaTable, MetaWaiter};
 use posthouse_vhosts::definitions::records;
+use posthouse_vhosts::memory::allocator::release_free_pages;
 use posthouse_vhosts::monitoring::events;
 use posthouse_vhosts::queue::handle::{QueueDefinition, QueueHandle};
 use posthouse_vhosts::workers::Workers;
@@ -457,6 +458,7 @@ fn key_of(op: MetaOp) -> Key {
 fn adopt_all(definitions: &Weak<Definitions>, broker: &Weak<Broker>, work: &Receiver<Work>) {
     events::repeat_other_nodes();
     while let Ok(work) = work.recv() {
+        release_free_pages();
         let keys = match work {
             Work::Adopt(keys) => keys,
             Work::Reached(entry) => {

@@ -12,6 +12,7 @@ use posthouse_storage::engine::{MessageStore, TransientSurvey};
 use posthouse_storage::segment::Class;
 use posthouse_vhosts::limits::age;
 use posthouse_vhosts::memory::Purpose;
+use posthouse_vhosts::memory::allocator::release_free_pages;
 use posthouse_vhosts::queue::{compaction, paging, replayed, streams};
 use posthouse_vhosts::workers::Workers;
 use tracing::error;
@@ -57,6 +58,7 @@ pub(super) fn start_checkpoints(
         let mut failed = false;
         let mut reclaiming = Reclaiming::new(Instant::now());
         loop {
+            release_free_pages();
             let asked = if first { Ok(()) } else { work.recv_timeout(reclaiming.pause().min(longest_pause)) };
             first = false;
             if asked == Err(RecvTimeoutError::Disconnected) {

@@ -194,6 +194,17 @@ impl Ledger {
                 all.fill(*kind, object, *used, *max);
             }
         }
+        for (&kind, reported) in books.reported.kinds.iter().filter(|_| self.vhost.is_some()) {
+            // The virtual host's limit may refuse a kind long before the kind's own limit does.
+            if kind.at_limit() == AtLimit::Refuses && all.of(kind).fill.is_some() {
+                all.fill(
+                    kind,
+                    "",
+                    reported.bytes as u64,
+                    self.tightest(&books, kind).max.max(QUOTA_BYTES_MIN),
+                );
+            }
+        }
         if self.vhost.is_some() {
             all.fill(
                 Kind::StateMemory,

@@ -99,3 +99,13 @@ fn definitions_above_a_low_watermark_are_refused_only_by_strict_limits() {
     assert!(ledger.admit(Kind::Definitions, 37 << 20).is_err());
     assert_eq!(ledger.room(Kind::StreamOffsets), 16 << 20);
 }
+
+#[test]
+fn kind_that_fills_the_quota_shows_that_limit() {
+    let [ledger, _] = ledgers();
+    ledger.set_quota(Some(5_000_000));
+    let groups = ledger.share(Kind::ConsumerGroups);
+    groups.set(138, 4_500_000);
+    groups.set_fill("", 100_000, 48 << 20);
+    assert_eq!(ledger.usage()[&Kind::ConsumerGroups].fill.as_ref().map(Fill::percent), Some(90));
+}

@@ -49,6 +49,12 @@ def manifest(package):
     return next(found["manifest_path"] for found in json.loads(metadata)["packages"] if found["name"] == package)
 
 
+def build_published_program(package):
+    """Builds the program of a published package, without its tests."""
+    options = ["--quiet", "--locked", "--no-default-features", "--target-dir", TARGET]
+    command([*CARGO, "build", *options, "--manifest-path", manifest(package)])
+
+
 def published_tests(package):
     """The command that runs the tests of a published package, without those that need not pass."""
     if package == "rabbitmq_http_client":

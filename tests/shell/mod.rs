@@ -2,11 +2,14 @@
 
 mod automation;
 pub(crate) mod dry_runs;
+mod examples;
+mod joining_containers;
 mod measuring;
 mod mosquitto;
 mod pub_and_sub;
 mod rabbitmq_image;
 pub(crate) mod rabbitmq_names;
+pub(crate) mod remote;
 mod scripts;
 
 use std::io::Write;
@@ -16,7 +19,7 @@ use posthouse_testkit::program;
 
 /// Runs the program with this standard input.
 #[track_caller]
-fn run(words: &[&str], input: &str) -> Output {
+pub(crate) fn run(words: &[&str], input: &str) -> Output {
     let mut command = program();
     command.args(words).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the program runs");

@@ -27,13 +27,18 @@
 //!
 //! With `"node":{"name":"rabbit@b"}` (an [`addressee::Addressee`]) that node of the cluster runs the request. With
 //! `"resolve":true` as well nothing is run, and the answer is `{"node":"rabbit@b"}`. Earlier releases ignore both.
+//!
+//! Users of the HTTP API can send the same requests: see [`remote`].
 
 pub mod addressee;
+pub mod app;
 mod audit;
+mod caller;
 pub mod commands;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod other_nodes;
+pub mod remote;
 pub mod starting;
 
 use std::io;
@@ -42,6 +47,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use posthouse_admin::backup::Backups;
+use posthouse_admin::remote_commands::RemoteCommands;
 use posthouse_model::lasting;
 use posthouse_node::broker::Broker;
 use posthouse_runtime::Parts;
@@ -53,6 +59,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Notify, Semaphore};
 use tracing::{debug, error, warn};
 
+use caller::Caller;
 use commands::{Command, Failure, Held, Outcome};
 use other_nodes::{Destination, Relay};
 
@@ -106,18 +113,19 @@ pub(crate) struct Shared {
 #[derive(Debug)]
 pub struct Control {
     shared: Arc<Shared>,
-    path: PathBuf,
-    task: tokio::task::JoinHandle<()>,
+    /// The path of the socket, and the task that accepts its connections.
+    socket: Option<(PathBuf, tokio::task::JoinHandle<()>)>,
 }
 
 impl Control {
-    /// Listens on a Unix socket. One that a killed broker left there is replaced.
+    /// Listens on a Unix socket. One that a killed broker left there is replaced. Without a path, only users of the
+    /// HTTP API can send commands.
     ///
     /// # Errors
     /// When the socket cannot be made: the path is longer than the system allows (about 107 bytes), its directory is
     /// missing, something else than a socket is there, or another broker listens on it.
-    pub fn listen(broker: Arc<Broker>, path: &Path, facts: Facts) -> io::Result<Self> {
-        let listener = bind(path)?;
+    pub fn listen(broker: Arc<Broker>, path: Option<&Path>, facts: Facts) -> io::Result<Self> {
+        let listener = path.map(bind).transpose()?;
         let shared = Arc::new(Shared {
             broker,
             facts,
@@ -126,9 +134,15 @@ impl Control {
             places: Semaphore::new(MAX_CONNECTIONS),
             running: Semaphore::new(MAX_CONNECTIONS),
         });
+        let Some((path, listener)) = path.zip(listener) else { return Ok(Self { shared, socket: None }) };
         other_nodes::serve(&shared);
         let task = tokio::spawn(lasting::task("control", accept(listener, shared.clone())));
-        Ok(Self { shared, path: path.to_owned(), task })
+        Ok(Self { shared, socket: Some((path.to_owned(), task)) })
+    }
+
+    /// Returns what runs the commands that arrive through the HTTP API.
+    pub fn remote(&self) -> Arc<dyn RemoteCommands> {
+        self.shared.clone()
     }
 
     /// Waits for a `stop` command. Cancel-safe.
@@ -138,7 +152,7 @@ impl Control {
 
     /// Stops accepting commands, and waits at most `patience` for running ones to finish.
     pub async fn stop(&self, patience: Duration) {
-        self.task.abort();
+        self.socket.iter().for_each(|(_, task)| task.abort());
         let all = self.shared.running.acquire_many(MAX_CONNECTIONS as u32);
         if tokio::time::timeout(patience, all).await.is_err() {
             warn!("control command did not finish before shutdown");
@@ -149,9 +163,10 @@ impl Control {
 
 impl Drop for Control {
     fn drop(&mut self) {
-        self.task.abort();
+        let Some((path, task)) = &self.socket else { return };
+        task.abort();
         // A leftover socket file is replaced at the next start.
-        let _ = std::fs::remove_file(&self.path);
+        let _ = std::fs::remove_file(path);
     }
 }
 
@@ -269,7 +284,10 @@ async fn answer(
     };
     let shared = shared.clone();
     // Commands may block, to hash passwords or persist definitions.
-    let done = tokio::task::spawn_blocking(move || commands::run(&shared, command, &payload, &held)).await;
+    let done = tokio::task::spawn_blocking(move || {
+        commands::run(&shared, &Caller::Operator, command, &payload, &held)
+    })
+    .await;
     done.unwrap_or_else(|_| {
         Err(Failure::state("the command failed with an internal error, see the broker's log"))
     })

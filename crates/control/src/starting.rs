@@ -145,6 +145,9 @@ impl Responder {
         let command = request["command"].as_str().filter(|_| is_for_this_node);
         match (command, standby) {
             (Some(_), _) if request["resolve"] == true => Ok(Outcome::Done(json!({"node": name}))),
+            (Some(command), None) if let Some(answer) = super::app::answer(command, &request["args"]) => {
+                answer
+            }
             (Some("ping"), _) => Ok(Outcome::Done(json!({"waiting_for": waiting_for()}))),
             (Some("standby_status"), Some(standby)) => Ok(Outcome::Done(json!([standby.status()]))),
             (Some("promote_standby"), Some(standby)) => {

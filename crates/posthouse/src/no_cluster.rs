@@ -74,3 +74,19 @@ impl Node {
         match self.0 {}
     }
 }
+
+/// Without clustering, the process ends with its broker.
+pub(crate) mod app {
+    use super::{Broker, Settings};
+    use crate::config::Loaded;
+
+    pub(crate) fn serve(loaded: &mut Loaded, when_ready: &str) -> std::process::ExitCode {
+        crate::serve::serve(loaded, when_ready)
+    }
+
+    pub(crate) async fn wait_for_newcomer(_: &Broker, _: &Settings) {
+        std::future::pending().await
+    }
+
+    pub(crate) fn log_losses(_: &Broker) {}
+}

@@ -10,6 +10,7 @@ mod leftovers;
 pub mod lost_nodes;
 pub mod policies;
 pub mod queues;
+pub mod restart;
 pub mod routes;
 pub mod scheduled;
 

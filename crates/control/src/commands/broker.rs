@@ -1,6 +1,7 @@
 //! The broker as a whole.
 
 use posthouse_admin::listings;
+use posthouse_admin::losses::{Loss, restart};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -15,6 +16,9 @@ pub(super) enum Command {
     SetVmMemoryHighWatermark { amount: Amount },
     SetDiskFreeLimit { amount: Amount },
     Stop {},
+    StopApp {},
+    StartApp {},
+    Reset {},
 }
 
 /// A number of bytes.
@@ -39,7 +43,7 @@ impl Amount {
 pub(super) fn run(shared: &Shared, command: &Command) -> Result<Outcome, Failure> {
     Ok(match command {
         Command::Status {} => Outcome::Done(status(shared)),
-        Command::Ping {} => Outcome::Done(Value::Null),
+        Command::Ping {} | Command::StartApp {} => Outcome::Done(Value::Null),
         Command::SetLogLevel { level } => {
             (shared.facts.set_log_filter)(level).map_err(Failure::usage)?;
             Outcome::Done(json!({"level": level}))
@@ -53,7 +57,30 @@ pub(super) fn run(shared: &Shared, command: &Command) -> Result<Outcome, Failure
             Outcome::Done(json!({"node": shared.broker.settings().node_name, "bytes": amount.bytes(shared)}))
         }
         Command::Stop {} => Outcome::Stop,
+        Command::StopApp {} => crate::app::answer("stop_app", &Value::Null).ok_or_else(no_stop_app)??,
+        Command::Reset {} => return Err(still_running()),
     })
+}
+
+/// Lists what a command would lose.
+pub(super) fn losses(shared: &Shared, command: &Command) -> Result<Vec<Loss>, Failure> {
+    match command {
+        Command::StopApp {} if crate::app::is_installed() => Ok(restart::transient_messages(&shared.broker)),
+        Command::StopApp {} => Err(no_stop_app()),
+        Command::Reset {} => Err(still_running()),
+        _ => Err(super::dry_run::missing()),
+    }
+}
+
+fn no_stop_app() -> Failure {
+    Failure::usage(
+        "stop_app works only in the drop-in image: use drain to turn clients away, or stop. A node joins a cluster \
+         when it is started with --cluster-peers or cluster_formation.* in rabbitmq.conf",
+    )
+}
+
+fn still_running() -> Failure {
+    Failure::usage("reset: the broker is running: run stop_app first")
 }
 
 fn status(shared: &Shared) -> Value {

@@ -139,6 +139,11 @@ fn cluster_status(shared: &Shared) -> Value {
 /// Waits until this node has joined. A node starts joining when it is started, not by this command.
 fn join_cluster(shared: &Shared, node: &str) -> Result<Value, Failure> {
     let Some(members) = shared.broker.membership() else {
+        if crate::app::is_installed() {
+            return Err(Failure::state(
+                "join_cluster: run stop_app before this command, and start_app after it",
+            ));
+        }
         let how = "this broker is in no cluster: start it with an empty data directory and --cluster, --cluster-peers \
                    and --cluster-secret-file, and it joins";
         return Err(Failure::state(how.to_owned()));

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::{Command, DRY_RUN, Failure, Shared, Subject, complaint, rows};
+use crate::caller::Caller;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -24,7 +25,12 @@ pub(super) fn parse(args: &Value) -> Result<Command, Failure> {
 }
 
 /// Returns a row for each kind of thing that the command would lose.
-pub(super) fn run(shared: &Shared, command: Command, payload: &[u8]) -> Result<Value, Failure> {
+pub(super) fn run(
+    shared: &Shared,
+    caller: &Caller,
+    command: Command,
+    payload: &[u8],
+) -> Result<Value, Failure> {
     let mut losses = match command.0 {
         Subject::Queues(command) => super::queues::losses(shared, command),
         Subject::Messages(command) => super::messages::losses(shared, command),
@@ -42,6 +48,8 @@ pub(super) fn run(shared: &Shared, command: Command, payload: &[u8]) -> Result<V
         Subject::Protection(command) => super::protection::losses(shared, command),
         Subject::Streams(command) => super::streams::losses(shared, command),
         Subject::Definitions(command) => super::definitions::losses(shared, &command, payload),
+        Subject::Broker(command) => super::broker::losses(shared, &command),
+        Subject::Topics(command) => super::topics::losses(shared, caller, command),
         _ => Err(missing()),
     }?;
     losses.retain(|loss| !loss.is_nothing());

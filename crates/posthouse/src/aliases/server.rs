@@ -9,10 +9,10 @@ use clap::Parser;
 
 use super::CONFIG_DIRECTORY;
 use crate::cli::{self, ServeArgs};
+use crate::cluster::app;
 use crate::config::Settings;
 use crate::config::rabbitmq::Image;
 use crate::ctl::SERVICE_DATA_DIR;
-use crate::serve;
 
 /// The Posthouse message broker, with RabbitMQ's configuration. -detached runs it in the background.
 #[derive(Parser)]
@@ -31,7 +31,7 @@ pub(super) fn run(mut words: Vec<String>) -> ExitCode {
         presets.push(("POSTHOUSE__SERVER__DATA_DIR", SERVICE_DATA_DIR));
         presets.extend(args.config.is_none().then_some(("POSTHOUSE__AMQP__LISTENERS", "0.0.0.0:5672")));
     }
-    let loaded = match args.load(&presets) {
+    let mut loaded = match args.load(&presets) {
         Ok(loaded) => loaded,
         Err(error) => return cli::fail(cli::STATE, format_args!("{error}")),
     };
@@ -53,7 +53,8 @@ pub(super) fn run(mut words: Vec<String>) -> ExitCode {
     {
         return cli::fail(cli::STATE, format_args!("RABBITMQ_PID_FILE: {}: {error}", path.display()));
     }
-    let code = serve::serve(&loaded, &ready_lines(&loaded.settings));
+    let when_ready = ready_lines(&loaded.settings);
+    let code = app::serve(&mut loaded, &when_ready);
     // `rabbitmqctl wait` would take the next start for a failed one. After a failure the file ends its wait.
     if let Some(path) = pid_file.filter(|_| code == ExitCode::SUCCESS) {
         let _ = std::fs::remove_file(path);

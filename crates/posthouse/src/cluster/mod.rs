@@ -2,6 +2,7 @@
 //! clients.
 
 mod absence;
+pub(crate) mod app;
 mod condition;
 mod first_member;
 mod growing;
@@ -155,6 +156,9 @@ fn read_secret(settings: &config::Cluster) -> Result<Secret, String> {
 
 /// The nodes that a new cluster has.
 fn expected(settings: &config::Cluster) -> Expected {
+    if settings.only_joins {
+        return Expected { nodes: usize::MAX, are_called: false };
+    }
     let are_called = settings.expect == 0;
     Expected { nodes: if are_called { settings.peers.len() } else { settings.expect }, are_called }
 }
@@ -310,7 +314,13 @@ impl Prepared {
         let data_dir = Arc::new(Mutex::new(self.data_dir.clone()));
         tokio::spawn(lasting::task("members", exit_when_refused(peers.clone(), data_dir.clone())));
         file.cluster().inspect(|cluster| call_members(&peers, cluster));
-        let say = |reason: &str| self.waiting.for_cluster(reason);
+        let sees_member = || peers.connected().iter().any(|peer| peer.cluster != [0; 16]);
+        let say = |reason: &str| match self.settings.only_joins && !sees_member() {
+            true => {
+                self.waiting.for_cluster(&format!("no member answers at {}", self.settings.peers.join(", ")))
+            }
+            false => self.waiting.for_cluster(reason),
+        };
         let cluster = forming::join(&peers, file, expected(&self.settings), say).await.map_err(text)?;
         self.waiting.enter(Step::Majority(peers.clone(), cluster.clone()));
         if needs_others {

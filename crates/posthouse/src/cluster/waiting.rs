@@ -80,7 +80,7 @@ impl Prepared {
             waiting_for: Box::new(move || waiting.describe()),
             broker: self.broker.clone(),
             // As for a signal: every step of the start can be interrupted.
-            stop: || std::process::exit(0),
+            stop: super::app::end_phase,
             standby: None,
         };
         let _entered = runtime.enter();

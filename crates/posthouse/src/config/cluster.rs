@@ -20,6 +20,12 @@ const PORT: u16 = 25_672;
 pub(crate) struct Cluster {
     /// The listener for other nodes; `None` for a standalone broker.
     pub(crate) listen: Option<SocketAddr>,
+    /// The listener of a broker in RabbitMQ's image that has no `listen`, for a cluster that `join_cluster` forms.
+    pub(crate) listen_for_joins: Option<SocketAddr>,
+    /// Whether the process can restart its standalone broker as a first member. It is not a setting.
+    pub(crate) awaits_newcomer: bool,
+    /// Whether the node was told to join a cluster, and so must never form one. It is not a setting.
+    pub(crate) only_joins: bool,
     /// `HOST:PORT` at which other nodes reach the listener; `None` for the source of its connections.
     pub(crate) advertise: Option<String>,
     /// `HOST:PORT` of the nodes.
@@ -54,6 +60,9 @@ impl Default for Cluster {
     fn default() -> Self {
         Self {
             listen: None,
+            listen_for_joins: None,
+            awaits_newcomer: false,
+            only_joins: false,
             advertise: None,
             peers: Vec::new(),
             secret_file: None,

@@ -119,6 +119,6 @@ fn rows(losses: &[Loss]) -> Value {
     losses.map(|loss| json!({"count": number(loss), "what": loss.what, "of": loss.of})).collect()
 }
 
-fn number(loss: &Loss) -> String {
+pub(super) fn number(loss: &Loss) -> String {
     loss.count.map_or_else(|| "unknown".to_owned(), |count| count.to_string())
 }

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use super::commands::{self, Answer, Command, SUBJECTS};
+use posthouse_control::remote::table::{self, Reach};
 use posthouse_model::text::nearest::nearest;
 
 /// Commands of rabbitmqctl, 3.10 to 4.3, that this broker does not have.
@@ -46,10 +47,15 @@ const NOT_YET: &[&str] = &[
 ];
 
 /// The options of all commands: their names, their value, and what they are for.
-pub(super) const OPTIONS: [(&str, &str, &str); 9] = [
+pub(super) const OPTIONS: [(&str, &str, &str); 14] = [
     ("--data-dir", "DIR", "data directory of the broker (default: as for serve)"),
     ("--config", "FILE", "configuration file of the broker, which says where both are"),
     ("--control-socket", "PATH", "control socket of the broker, when it is elsewhere"),
+    ("--context", "NAME", "a remote broker that \"posthouse context add\" has saved"),
+    ("--url", "URL", "the HTTP API of a remote broker: https://USER@HOST:PORT"),
+    ("--ca-file", "FILE", "authorities that may have signed the remote broker's certificate"),
+    ("--cert-file", "FILE", "client certificate for the remote broker"),
+    ("--key-file", "FILE", "private key of --cert-file"),
     ("--columns", "A,B,..", "columns of a table, instead of naming them as arguments"),
     ("--formatter", "NAME", "table, json or csv"),
     ("-q, --quiet", "", "no sentences, tables and errors only"),
@@ -91,6 +97,15 @@ pub(super) fn of(command: &Command) -> String {
             text += &format!("  {} is {default} when it is not given.\n", option.flag());
         }
     }
+    match table::reach(command.name) {
+        Some(Reach::Remote { tag, .. }) => text += &format!("  A remote user needs the tag {tag}.\n"),
+        Some(Reach::Local) | None => text += "  Not available with --context or --url.\n",
+        Some(Reach::Composed) => {}
+    }
+    let examples = crate::examples::of(&format!("ctl {}", command.name));
+    if !examples.is_empty() {
+        text += &format!("\n{examples}");
+    }
     if let Answer::Rows { shown, columns, .. } = command.answer {
         let (shown, columns) = (shown.join(", "), columns.join(", "));
         // Writing to a string cannot fail.
@@ -106,11 +121,6 @@ pub(super) fn usage(command: &Command) -> String {
 
 /// Returns the error for an unknown command.
 pub(super) fn unknown(name: &str) -> String {
-    if name == "stop_app" {
-        return "there is no stop_app: use drain to turn clients away, or stop. A node joins a cluster when it is \
-                started with --cluster-peers or cluster_formation.* in rabbitmq.conf"
-            .to_owned();
-    }
     if NOT_YET.contains(&name) {
         return format!("command {name:?} is not supported yet, \"posthouse ctl help\" lists those that are");
     }

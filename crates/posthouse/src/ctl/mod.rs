@@ -1,8 +1,9 @@
-//! `posthouse ctl`: administration of a running broker over its control socket.
+//! `posthouse ctl`: administration of a running broker over its control socket or its HTTP API.
 //!
 //! The commands, their arguments and the tables they print are rabbitmqctl's, so that scripts carry over. Exit codes
 //! are those of the command line: 1 when the broker is not running or refuses, 2 when the request itself is wrong.
 
+mod app;
 mod certificates;
 mod client;
 mod command_line;
@@ -21,13 +22,14 @@ mod message_files;
 #[cfg(feature = "links")]
 mod migrate;
 pub(crate) mod mosquitto;
+mod over_http;
 mod password;
 mod procedures;
 mod progress;
 mod publish;
 pub(crate) mod rabbitmq;
 #[cfg(feature = "cluster")]
-mod reset_losses;
+pub(crate) mod reset_losses;
 mod schema_files;
 mod steps;
 #[cfg(feature = "cluster")]
@@ -35,6 +37,7 @@ mod stopped;
 mod table;
 #[cfg(test)]
 mod tests;
+pub(crate) mod top;
 mod upgrades;
 
 use std::io::IsTerminal;
@@ -48,7 +51,7 @@ use crate::cli;
 use crate::config::{self, Flag};
 use crate::output::meter::counted;
 
-use client::{CtlError, Target};
+use client::{CtlError, Endpoint, Target};
 pub(crate) use command_line::is_local;
 use command_line::{Asked, Formatter, Request};
 use commands::Answer;
@@ -100,8 +103,12 @@ pub(crate) fn run(words: Vec<String>, manner: Manner) -> ExitCode {
 }
 
 fn carry_out(mut request: Request) -> Result<String, CtlError> {
+    over_http::resolve(&mut request)?;
     if request.is_dry_run {
         return dry_run::run(&request);
+    }
+    if app::is_reset(&request) {
+        return app::reset(&target(&request)?);
     }
     dry_run::give_notice(&request);
     if request.command.takes_password() && !request.args.contains_key("password") {
@@ -128,6 +135,9 @@ fn carry_out(mut request: Request) -> Result<String, CtlError> {
         Answer::MessagesExported => message_files::export(&request, &broker),
         Answer::MessagesImported => message_files::import(&request, &broker),
         Answer::Steps(said) => steps::run(&request, &broker, said),
+        _ if request.command.name == "browse_topic" => {
+            commands::browse_topic(&request, &broker).map(|()| String::new())
+        }
         _ if request.command.name == "get" => get::run(&request, &broker),
         _ => {
             let args = Value::Object(request.args.clone());
@@ -136,12 +146,7 @@ fn carry_out(mut request: Request) -> Result<String, CtlError> {
                     client::ask_for_long(&broker, name, args, &mut || is_converting(&request, &broker))?
                 }
                 "await_online_nodes" => await_online_nodes(&broker, args)?,
-                name => {
-                    if name == "join_cluster" {
-                        client::wait_for_broker(&broker);
-                    }
-                    client::ask(&broker, name, args, &[])?
-                }
+                name => client::ask(&broker, name, args, &[])?,
             };
             compatibility::adapt_table(&mut request, &broker);
             Ok(show(&request, &answer))
@@ -173,7 +178,11 @@ fn is_converting(request: &Request, broker: &Target) -> bool {
 
 /// Returns the broker that a request is for.
 fn target(request: &Request) -> Result<Target, CtlError> {
-    Ok(Target { socket: socket_path(request)?, node: request.node.clone(), timeout: request.timeout })
+    let endpoint = match &request.api {
+        Some(api) => Endpoint::Api(api.clone()),
+        None => Endpoint::Socket(socket_path(request)?),
+    };
+    Ok(Target { endpoint, node: request.node.clone(), timeout: request.timeout })
 }
 
 /// Returns the path of the broker's control socket, from the settings it was started with.
@@ -237,7 +246,6 @@ fn show(request: &Request, answer: &Value) -> String {
 }
 
 /// Returns a table of these columns of some rows.
-#[cfg(feature = "backups")]
 pub(crate) fn show_table(columns: &[&str], rows: &Value) -> String {
     let columns: Vec<String> = columns.iter().map(|&column| column.to_owned()).collect();
     table::table(&columns, rows, true, std::io::stdout().is_terminal())

@@ -6,6 +6,7 @@ use std::path::Path;
 use posthouse_admin::losses::Loss;
 use posthouse_cluster::{LogOptions, Replay};
 use posthouse_storage::check::{self, CheckReport};
+use posthouse_storage::keys::Keyring;
 use posthouse_storage::meta::MetaTable;
 use posthouse_storage::reset;
 use posthouse_vhosts::database::DEFAULT_FILE;
@@ -30,13 +31,25 @@ const DEFINITIONS: [(MetaTable, &str); 6] = [
 /// Returns all that the directory has, including what other nodes have too. Damage or a missing key leaves numbers
 /// unknown, and is no error: such a directory can still be reset.
 pub(super) fn count(request: &Request) -> Result<Vec<Loss>, CtlError> {
+    if super::app::is_reset(request) {
+        return super::dry_run::ask_broker(request, "reset", serde_json::json!({}));
+    }
     let dir = stopped::directory(request)?;
-    let refused = |problem| CtlError::State(format!("reset: {}", stopped::advise(problem)));
-    if !reset::has_data(&dir).map_err(refused)? {
+    let is_read = request.is_dry_run || bytes_in(&dir.join("segments")) <= NOTICE_BYTES_MAX;
+    let offline = OfflineArgs { config: request.config.as_ref().map(Into::into), key_file: None };
+    let report = || read(&dir, is_read.then(|| offline.load())?.ok()?.1);
+    count_in(&dir, report).map_err(|problem| CtlError::State(format!("reset: {problem}")))
+}
+
+/// The same for a directory whose contents `report` reads.
+pub(crate) fn count_in(
+    dir: &Path,
+    report: impl FnOnce() -> Option<CheckReport>,
+) -> Result<Vec<Loss>, String> {
+    if !reset::has_data(dir).map_err(stopped::advise)? {
         return Ok(Vec::new());
     }
-    let is_read = request.is_dry_run || bytes_in(&dir.join("segments")) <= NOTICE_BYTES_MAX;
-    let report = is_read.then(|| read(request, &dir)).flatten();
+    let report = report();
     let loss = |count, what: &str| Loss { count, what: what.to_owned(), of: dir.display().to_string() };
     let messages = report.as_ref().filter(|report| report.damages.is_empty()).map(CheckReport::messages);
     let mut losses = vec![loss(messages, "messages")];
@@ -56,9 +69,8 @@ pub(super) fn count(request: &Request) -> Result<Vec<Loss>, CtlError> {
     Ok(losses)
 }
 
-fn read(request: &Request, dir: &Path) -> Option<CheckReport> {
-    let (_, keys) =
-        OfflineArgs { config: request.config.as_ref().map(Into::into), key_file: None }.load().ok()?;
+/// Reads all of a data directory.
+pub(crate) fn read(dir: &Path, keys: Option<Keyring>) -> Option<CheckReport> {
     let mut groups = Replay::new(LogOptions { is_alone: true, ..LogOptions::default() });
     check::check_with_groups(dir, keys, &mut groups).ok()
 }

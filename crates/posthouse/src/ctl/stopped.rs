@@ -85,7 +85,8 @@ fn force_standalone_boot(dir: &Path) -> Result<(), String> {
 }
 
 fn reset(dir: &Path) -> Result<(), String> {
-    reset::empty(dir).map_err(advise)
+    reset::empty(dir).map_err(advise)?;
+    crate::cluster::app::note::remove(dir)
 }
 
 pub(super) fn advise(problem: DataDirError) -> String {

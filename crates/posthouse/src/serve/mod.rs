@@ -86,8 +86,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>, when_ready: &str)
             std::process::exit(0);
         }
     });
-    let hangup = runtime.block_on(async { signal(SignalKind::hangup()) });
-    let hangup = hangup.map_err(|e| format!("cannot watch for signals: {e}"))?;
+    let hangup = runtime.block_on(async { signal(SignalKind::hangup()) }).map_err(no_signals)?;
     let settings = &loaded.settings;
     loaded.check_left_out()?;
     let mut options = start_options(settings)?;
@@ -128,7 +127,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>, when_ready: &str)
         .inspect_err(|_| start::abandon(&broker))?;
     guarded_directory(settings, &options.storage_mode).into_iter().for_each(mark_initialized);
     runtime.block_on(async {
-        let stop = StopSignals::new().map_err(|e| format!("cannot watch for signals: {e}"));
+        let stop = StopSignals::new().map_err(no_signals);
         starting.abort();
         drop(control);
         let ready =
@@ -140,6 +139,7 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>, when_ready: &str)
         tokio::select! {
             () = stop.wait() => {}
             () = doors.stop_requested() => {}
+            () = cluster::app::wait_for_newcomer(&broker, settings) => {}
         }
         tell_systemd(NotifyState::Stopping);
         tracing::info!("stopping; a second signal ends the process at once");
@@ -149,9 +149,14 @@ fn run(runtime: &Runtime, loaded: &Loaded, files: Option<u64>, when_ready: &str)
         }
         Ok::<(), String>(())
     })?;
+    cluster::app::log_losses(&broker);
     // The node's links are needed until the broker has stopped.
     node.as_ref().inspect(|node| node.stop(&broker));
     start::stop(&broker).map_err(|e| format!("the last checkpoint was not written: {e}"))
+}
+
+fn no_signals(error: impl std::fmt::Display) -> String {
+    format!("cannot watch for signals: {error}")
 }
 
 /// Returns the data directory if `server.refuse_start_after_reset` guards it.

@@ -195,6 +195,12 @@ const GENERAL: &[Field] = &[
         |v| quoted(&v.map_or("off".into(), |address| address.to_string()))
     ),
     field!(
+        cluster.listen_for_joins,
+        "in the drop-in image without cluster.listen: IP:PORT for a cluster that join_cluster forms, or \"off\"",
+        |g| cluster::listen(g),
+        |v| quoted(&v.map_or_else(|| "off".to_owned(), |address| address.to_string()))
+    ),
+    field!(
         cluster.advertise,
         "HOST:PORT at which other nodes reach this one behind NAT or a proxy, \"none\" for its source address",
         |g| cluster::advertise(g),

@@ -8,8 +8,6 @@ use std::path::{Path, PathBuf};
 use super::{FILE_NAME, Variables, terms};
 use crate::config::Loaded;
 use crate::config::error::{ConfigError, Origin};
-use crate::config::layers::{self, One};
-use crate::config::units::Given;
 use crate::output::one_line::escaped;
 
 /// The variable that turns the layout on. It names the directory with `etc/rabbitmq` and `var/lib/rabbitmq`.
@@ -102,18 +100,20 @@ impl Image {
             let default = loaded.settings.node_name();
             let host = default.rsplit('@').next().unwrap_or_default();
             let name = if name.contains('@') { name.to_owned() } else { format!("{name}@{host}") };
-            set_default(loaded, ("server", "node_name"), name, "RABBITMQ_NODENAME")?;
+            loaded.set_default(("server", "node_name"), name, "RABBITMQ_NODENAME")?;
         }
         let home = self.root.join("var/lib/rabbitmq");
         let data = data_directory(&home, variables, &loaded.settings.node_name())?;
-        set_default(loaded, ("server", "data_dir"), data.display().to_string(), ROOT)?;
-        if loaded.settings.cluster.listen.is_some() && !loaded.is_set("cluster", "secret_file") {
-            let cookie = variables.get("RABBITMQ_ERLANG_COOKIE").or_else(|| terms::cookie(variables));
-            loaded.settings.cluster.cookie = cookie.map(str::to_owned);
-            if cookie.is_none() {
-                let file = home.join(".erlang.cookie").display().to_string();
-                set_default(loaded, ("cluster", "secret_file"), file, ROOT)?;
-            }
+        loaded.set_default(("server", "data_dir"), data.display().to_string(), ROOT)?;
+        let cookie = variables.get("RABBITMQ_ERLANG_COOKIE").or_else(|| terms::cookie(variables));
+        let (file, is_node) = (home.join(".erlang.cookie"), loaded.settings.cluster.listen.is_some());
+        loaded.settings.cluster.cookie = cookie.map(str::to_owned);
+        if cookie.is_none() && (is_node || file.exists()) {
+            loaded.set_default(("cluster", "secret_file"), file.display().to_string(), ROOT)?;
+        }
+        if !is_node && (cookie.is_some() || loaded.is_set("cluster", "secret_file")) {
+            let everywhere = super::listeners::everywhere().to_string();
+            loaded.set_default(("cluster", "listen_for_joins"), everywhere, ROOT)?;
         }
         Ok(())
     }
@@ -178,16 +178,4 @@ fn refuse_removed(variables: &Variables) -> Result<(), ConfigError> {
     let Some((name, key)) = all.find(|(name, _)| variables.get(name).is_some()) else { return Ok(()) };
     let why = format!("RabbitMQ's image dropped it in 3.9; write {key} in rabbitmq.conf instead");
     Err(ConfigError::Unsafe { origin: Origin::Env(name), key: "this variable".to_owned(), why })
-}
-
-fn set_default(
-    loaded: &mut Loaded,
-    (section, key): (&str, &str),
-    value: String,
-    variable: &str,
-) -> Result<(), ConfigError> {
-    let Some(field) = layers::find(section, key).filter(|_| !loaded.is_set(section, key)) else {
-        return Ok(());
-    };
-    loaded.set(One { field, value: Given::One(value), origin: Origin::Env(variable.to_owned()) })
 }

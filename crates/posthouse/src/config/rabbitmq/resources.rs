@@ -127,10 +127,13 @@ fn cluster(to: &mut Translation<'_>) -> Result<(), ConfigError> {
         }
     };
     let Some(first) = peers.first() else {
-        let keys = ["distribution.listener.interface", "cluster_formation.target_cluster_size_hint"];
-        keys.into_iter()
-            .filter_map(|key| entries.get(key))
-            .for_each(|entry| to.warn(entry, "no nodes are listed"));
+        let mut interface = entries.get("distribution.listener.interface");
+        if let Some(entry) = interface.take_if(|_| super::Image::detect().is_some()) {
+            to.set("cluster.listen_for_joins", &entry.value, Some(entry));
+        }
+        for entry in interface.into_iter().chain(entries.get("cluster_formation.target_cluster_size_hint")) {
+            to.warn(entry, "no nodes are listed");
+        }
         return Ok(());
     };
     let hosts = peers.iter().map(|entry| entry.value.rsplit('@').next().unwrap_or_default().to_owned());

@@ -8,6 +8,9 @@ const CERTIFICATE_OPTIONS: &[CtlOption] = &[
     CtlOption { name: "client", kind: OptionKind::Text, default: Some("guest") },
 ];
 
+const PROBLEM: &[&str] = &["problem", "node", "vhost", "name", "details"];
+const FOUND: &[&str] = &["kind", "vhost", "name"];
+
 /// In the order of `help`.
 pub(super) const COMMANDS: &[Command] = &[
     Command {
@@ -15,6 +18,21 @@ pub(super) const COMMANDS: &[Command] = &[
         answer: Answer::Status,
         about: "version, listeners, memory, disk and counts",
         details: "In a cluster, the counts from vhosts on cover all nodes; the other lines describe this node.",
+        ..DONE
+    },
+    Command {
+        name: "list_problems",
+        rest: Rest::Columns,
+        answer: Answer::Rows { title: "Listing problems ...", shown: PROBLEM, columns: PROBLEM },
+        about: "what needs attention in the whole cluster, most important first",
+        ..DONE
+    },
+    Command {
+        name: "search",
+        positional: &["text"],
+        options: &[CtlOption { name: "count", kind: OptionKind::Number, default: None }],
+        answer: Answer::Rows { title: "Searching ...", shown: FOUND, columns: FOUND },
+        about: "find queues, topics, groups, users and other objects by name",
         ..DONE
     },
     Command {
@@ -105,10 +123,19 @@ pub(super) const COMMANDS: &[Command] = &[
         ..DONE
     },
     Command {
+        name: "stop_app",
+        answer: Answer::Done("The broker is stopped until start_app"),
+        by_ctl: Some(crate::ctl::app::stop),
+        dry_run: super::DryRun::ByBroker,
+        about: "in the drop-in image: stop the broker, but keep its process",
+        details: "Transient messages are lost, as with stop. reset and join_cluster may follow.",
+        ..DONE
+    },
+    Command {
         name: "start_app",
         answer: Answer::Done("Node {node} is running"),
-        by_ctl: Some(procedures::check_running),
-        about: "the same as check_running: the broker starts with its process",
+        by_ctl: Some(crate::ctl::app::start),
+        about: "start the broker after stop_app; otherwise the same as check_running",
         ..DONE
     },
     Command {

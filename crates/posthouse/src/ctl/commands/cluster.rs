@@ -64,10 +64,13 @@ pub(super) const COMMANDS: &[Command] = &[
         name: "join_cluster",
         positional: &["node"],
         answer: Answer::Done("This node is in the cluster of {node}"),
+        flags: &["disc", "ram"],
+        by_ctl: Some(crate::ctl::app::join),
         about: "wait until this node has joined the cluster of another node",
         details: "A node joins by being started with an empty data directory and the address of a node of the cluster \
                   in --cluster-peers. This command returns when the node is a member; list_moves shows the data \
-                  that is still to move to it. Gives up after two minutes, or --timeout.",
+                  that is still to move to it. Gives up after two minutes, or --timeout. After stop_app, it deletes \
+                  the definitions of this node, which joins at its next start. --disc and --ram have no effect.",
         ..DONE
     },
     Command {

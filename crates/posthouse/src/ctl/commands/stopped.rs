@@ -12,7 +12,8 @@ pub(super) const COMMANDS: &[Command] = &[
         ),
         dry_run: DryRun::ByCtl(crate::ctl::reset_losses::count),
         about: "delete all messages and definitions of a stopped node",
-        details: "Needs --data-dir. The next start is that of a new broker, or of a new node of its cluster.",
+        details: "Needs --data-dir, except after stop_app. The next start is that of a new broker, or of a new node \
+                  of its cluster.",
         ..DONE
     },
     Command {

@@ -16,6 +16,7 @@ async function search(page, broker, { barriers, evil }) {
   };
   await broker.call('PUT', `queues/%2F/${encodeURIComponent(evil)}`, { durable: true, arguments: { [evil]: 1 } });
   for (let at = 0; at < 60; at += 1) await broker.call('PUT', `exchanges/%2F/x${at}`, { type: 'direct' });
+  await page.getByRole('button', { name: 'Access' }).click();
   await page.getByRole('link', { name: 'Audit log' }).click();
   await rows.filter({ hasText: 'x59' }).first().waitFor();
   await filter('Action', 'put');

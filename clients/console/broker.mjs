@@ -18,6 +18,19 @@ export async function freePort() {
   return port;
 }
 
+const number = (value, bytes) => Buffer.from(value.toString(16).padStart(2 * bytes, '0'), 'hex');
+const text = (value) => Buffer.concat([number(value.length, 2), Buffer.from(value)]);
+
+/** Sends version 0 of a Kafka request about a group, and returns the response. */
+async function askKafka(port, group, [key, ...fields]) {
+  const socket = connect(port, '127.0.0.1');
+  const request = Buffer.concat([number(key, 2), number(0, 6), text(group), text(group), ...fields]);
+  socket.write(Buffer.concat([number(request.length, 4), request]));
+  const [response] = await once(socket, 'data');
+  socket.destroy();
+  return response;
+}
+
 export class Broker {
   constructor(binary, directory, port, settings) {
     Object.assign(this, { binary, directory, port, settings, url: `http://127.0.0.1:${port}/` });
@@ -91,18 +104,22 @@ export class Broker {
 
   /** Gives a consumer group an offset in a topic and a member, by version 0 of Kafka's requests. */
   async joinGroup(group, topic) {
-    const number = (value, bytes) => Buffer.from(value.toString(16).padStart(2 * bytes, '0'), 'hex');
-    const text = (value) => Buffer.concat([number(value.length, 2), Buffer.from(value)]);
-    const socket = connect(this.kafka.split(':')[1], '127.0.0.1');
-    const findCoordinator = [10];
     const offsetCommit = [8, number(1, 4), text(topic), number(1, 4), number(0, 4), number(0, 8), text('')];
     const join = [11, number(1_800_000, 4), text(''), text('consumer'), number(1, 4), text('range'), number(0, 4)];
-    for (const [key, ...fields] of [findCoordinator, offsetCommit, join]) {
-      const request = Buffer.concat([number(key, 2), number(0, 6), text(group), text(group), ...fields]);
-      socket.write(Buffer.concat([number(request.length, 4), request]));
-      await once(socket, 'data');
-    }
-    socket.destroy();
+    for (const request of [offsetCommit, join]) await this.#askCoordinator(group, request);
+  }
+
+  /** Makes the members of a consumer group leave. */
+  async emptyGroup(group) {
+    const { members } = await this.call('GET', `consumer-groups/%2F/${encodeURIComponent(group)}`);
+    const leaveGroup = 13;
+    for (const { id } of members) await this.#askCoordinator(group, [leaveGroup, text(id)]);
+  }
+
+  async #askCoordinator(group, request) {
+    const findCoordinator = [10];
+    const found = await askKafka(this.kafka.split(':')[1], group, findCoordinator);
+    await askKafka(found.readInt32BE(found.length - 4), group, request);
   }
 
   async #knows(client) {

@@ -125,7 +125,7 @@ export async function tryLinks(page, helpers) {
 
     await enter('management', 'secret');
     await page.getByRole('alert').getByText('monitoring or policymaker').waitFor();
-    assert.equal(await page.getByRole('link', { name: 'Links' }).count(), 0);
+    assert.equal(await page.getByRole('link', { name: 'Links', includeHidden: true }).count(), 0);
     assert.deepEqual(complaints, []);
   } finally {
     await page.close();

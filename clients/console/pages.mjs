@@ -26,6 +26,7 @@ import { Broker } from './broker.mjs';
 import { tryLinks } from './links.mjs';
 import { tryMoves } from './moves.mjs';
 import { Shop } from './shop.mjs';
+import { tryTopics } from './topics.mjs';
 
 const EVIL = '<img src=x onerror=alert(1)>';
 const EVIL_IN_PATH = encodeURIComponent(EVIL);
@@ -48,7 +49,9 @@ const PAGES = [
   ['schemas', 'is a required property'], ['links', 'There are none yet'], ['databases', 'default.sqlite'], ['policies', EVIL], ['parameters', EVIL], ['nodes', 'Where clients connect'], ['cluster', 'is in no cluster'], ['definitions', 'Export'], ['events?filter=img', EVIL], ['events/log', 'HTTP login refused'],
   ['settings', 'Version'], ['mqtt', EVIL], [`mqtt/clients/%2F/${EVIL_IN_PATH}`, 'It disconnected by itself'], ['mqtt/topics?matching=rooms/%2B', EVIL],
   [`mqtt/topics?topic=rooms%2F${EVIL_IN_PATH}`, 'Publish again'], ['mqtt/subscriptions?topic=rooms/x', 'rooms/#'], ['mqtt/disconnects', EVIL], ['mqtt/disconnects?unexpected=true', 'No client is like this'],
-  ['topics', EVIL], [`topics/%2F/${EVIL_IN_PATH}.t`, 'retention.ms'],
+  ['topics', EVIL], [`topics/%2F/${EVIL_IN_PATH}.t/settings`, 'retention.ms'],
+  [`topics/%2F/${EVIL_IN_PATH}.t`, 'No record is here'], [`topics/%2F/${EVIL_IN_PATH}.t/groups`, 'Members'],
+  [`topics/%2F/${EVIL_IN_PATH}.t/partitions`, 'End offset'], ['subjects', 'No subject'], ['acls', 'Check a permission'],
   ['consumer-groups', EVIL], [`consumer-groups/%2F/${EVIL_IN_PATH}`, 'Committed offset'],
   ['mqtt/bridges', 'There are no bridges'], ['audit', 'audit log is off'], ['backups', 'No backups are scheduled'],
 ];
@@ -172,6 +175,10 @@ const scenarios = {
 
   async 'a failing backup and a group that is behind lead to their pages'({ page }) {
     await tryBackups(await newBrowser(page), { barriers, logIn, logOut, watch, evil: EVIL });
+  },
+
+  async 'topics, groups, ACLs and subjects are managed through any node'({ page }) {
+    await tryTopics(await newBrowser(page), { barriers, logIn, logOut, picture, watch, evil: EVIL });
   },
 
   async 'links are added, changed and watched'({ page }) {
@@ -388,7 +395,7 @@ const scenarios = {
     for (const list of ['exchanges', 'topics']) {
       await broker.call('PUT', 'stream/super-streams/%2F/doomed', { partitions: 2 });
       await page.goto(`${broker.url}#/${list}/%2F/doomed`);
-      await page.getByText('doomed-1').first().waitFor({ state: 'attached' });
+      await page.getByText(list === 'topics' ? 'No record is here' : 'doomed-1').first().waitFor({ state: 'attached' });
       await page.getByRole('button', { name: 'Delete', exact: true }).click();
       await page.getByRole('dialog').getByText('They hold').waitFor();
       await page.getByRole('dialog').getByRole('textbox').fill('doomed');
@@ -404,7 +411,7 @@ const scenarios = {
     await page.getByText('Saved filters').click();
     await page.getByLabel('Save this filter as').fill('shop');
     await page.keyboard.press('Enter');
-    await page.getByRole('button', { name: '★ starred' }).click();
+    await page.getByRole('button', { name: 'starred' }).click();
     const names = page.locator('tbody .name a');
     await names.filter({ hasText: /^orders$/ }).waitFor({ state: 'detached' });
     assert.deepEqual(await names.allInnerTexts(), ['orders.dead']);
@@ -789,7 +796,7 @@ const scenarios = {
     await page.goto(broker.url);
     await logIn(page, EVIL, 'secret');
     await page.getByText('This broker is empty.').waitFor();
-    assert.equal(await page.getByRole('link', { name: 'Users' }).count(), 0);
+    assert.equal(await page.getByRole('link', { name: 'Users', includeHidden: true }).count(), 0);
     await page.goto(`${broker.url}#/queues/%2F/orders`);
     await page.getByText('This does not exist, or you may not see it.').first().waitFor();
   },

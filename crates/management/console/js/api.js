@@ -127,6 +127,15 @@ export async function get(to, query, signal) {
 }
 
 /**
+ * Reads a listing in the order that people expect: `clicks-2` comes before `clicks-10`.
+ * @param {string} to
+ * @param {Query} [query]
+ */
+export function getList(to, query) {
+  return get(to, { ...query, sort_natural: true });
+}
+
+/**
  * Like {@link get}, but null where the object does not exist or the user may not see it.
  * @param {string} to
  * @param {Query} [query]

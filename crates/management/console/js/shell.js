@@ -1,15 +1,17 @@
 /** The frame of every page: where one can go, who is logged in, how often data is read, and the page of the address. */
 
-import { address, go, link } from './address.js';
+import { address, link } from './address.js';
 import { get, logOut } from './api.js';
 import { answered, silence } from './connection.js';
+import { Find } from './find.js';
 import { html, useEffect, useRef, useState } from './html.js';
 import { useKeys } from './keys.js';
 import { refreshNow } from './live.js';
-import { PAGES, pageOf } from './pages.js';
-import { choices, choose, dismiss, has, isReadOnly, notices, notify, session, store, useStore } from './store.js';
+import { GROUPS, OVERVIEW, isOffered, pageOf } from './pages.js';
+import { choices, choose, dismiss, isReadOnly, notices, notify, session, store, useStore } from './store.js';
 import { language, t } from './text.js';
 import { Choice, Silence, SilentNodes, Tag } from './ui/widgets/parts.js';
+import { Icon } from './ui/widgets/icon.js';
 
 const PACES = [0, 2, 5, 15, 60];
 
@@ -21,23 +23,48 @@ function Menu() {
   return html`<button type="button" class="menu" aria-expanded=${isOpen} onClick=${() => isMenuOpen.set(!isOpen)}>${t('Menu')}</button>`;
 }
 
+/** @typedef {import('./pages.js').PageEntry} PageEntry */
+
+/** @param {{pages: PageEntry[], current: PageEntry}} props */
+function Entries({ pages, current }) {
+  return html`
+    <ul>
+      ${pages.filter(isOffered).map((page) => html`
+        <li><a href=${link([page.at])} aria-current=${page === current ? 'page' : null}>${page.title()}</a></li>`)}
+    </ul>`;
+}
+
+/**
+ * A group of the menu. It is folded as the user left it, and unfolds when the user goes to one of its pages.
+ * @param {{group: import('./pages.js').Group, current: PageEntry}} props
+ */
+function Group({ group: { name, title, pages, isFolded = false }, current }) {
+  const { folded } = useStore(choices);
+  const isWanted = pages.includes(current) || !(folded[name] ?? isFolded);
+  const [isOpen, setOpen] = useState(isWanted);
+  useEffect(() => setOpen(isWanted), [current]);
+  const toggle = () => {
+    setOpen(!isOpen);
+    choose({ folded: { ...folded, [name]: isOpen } });
+  };
+  return pages.some(isOffered) && html`
+    <div class="group">
+      <button type="button" aria-expanded=${isOpen} onClick=${toggle}>
+        <${Icon} name=${name} /><span>${title()}</span><${Icon} name=${isOpen ? 'unfolded' : 'folded'} />
+      </button>
+      <div hidden=${!isOpen}><${Entries} pages=${pages} current=${current} /></div>
+    </div>`;
+}
+
 function Side() {
   const { parts } = useStore(address);
   const isOpen = useStore(isMenuOpen);
   const current = pageOf(parts[0]);
-  const groups = [
-    { title: '', pages: PAGES.filter((page) => !page.group) },
-    { title: t('Administration'), pages: PAGES.filter((page) => page.group) },
-  ];
   useEffect(() => isMenuOpen.set(false), [parts.join('/')]);
   return html`
     <nav class="side ${isOpen ? 'open' : ''}" aria-label=${t('Pages of the console')}>
-      ${groups.map(({ title, pages }) => html`
-        ${title && html`<h2>${title}</h2>`}
-        <ul>
-          ${pages.filter(({ needs }) => !needs || [needs].flat().some(has)).map((page) => html`
-            <li><a href=${link(page.at ? [page.at] : [])} aria-current=${page === current ? 'page' : null}>${page.title()}</a></li>`)}
-        </ul>`)}
+      <${Entries} pages=${[OVERVIEW]} current=${current} />
+      ${GROUPS.map((group) => html`<${Group} key=${group.name} group=${group} current=${current} />`)}
     </nav>`;
 }
 
@@ -49,22 +76,7 @@ function Pace() {
       ${PACES.map((seconds) => html`
         <option value=${seconds} selected=${seconds === pace}>${seconds ? t('every {seconds} s', { seconds }) : t('paused')}</option>`)}
     </select>
-    <button type="button" class="icon wide" title=${t('Refresh now (R)')} aria-label=${t('Refresh now (R)')} onClick=${refreshNow}>↻</button>`;
-}
-
-/** Goes to queues whose name contains a text. */
-function Find() {
-  const input = useRef(/** @type {HTMLInputElement | null} */ (null));
-  useKeys({ '/': () => input.current?.focus(), r: refreshNow });
-  const find = (/** @type {SubmitEvent} */ event) => {
-    event.preventDefault();
-    go(link(['queues'], { name: input.current?.value ?? '' }));
-    if (input.current) input.current.value = '';
-  };
-  return html`
-    <form class="find" role="search" onSubmit=${find}>
-      <input ref=${input} type="search" placeholder=${t('Find a queue (/)')} aria-label=${t('Find a queue (/)')} />
-    </form>`;
+    <button type="button" class="icon wide" title=${t('Refresh now (R)')} aria-label=${t('Refresh now (R)')} onClick=${refreshNow}><${Icon} name="refresh" /></button>`;
 }
 
 function Notices() {
@@ -74,7 +86,7 @@ function Notices() {
       ${all.map(({ id, text, failed }) => html`
         <div key=${id} class="notice ${failed ? 'bad' : ''}">
           <span>${text}</span>
-          <button type="button" class="plain" aria-label=${t('Dismiss')} onClick=${() => dismiss(id)}>✕</button>
+          <button type="button" class="plain" aria-label=${t('Dismiss')} onClick=${() => dismiss(id)}><${Icon} name="close" /></button>
         </div>`)}
     </div>`;
 }
@@ -118,9 +130,11 @@ async function greet() {
 export function Shell() {
   const known = useStore(session);
   useStore(choices);
+  useKeys({ r: refreshNow });
   useEffect(() => silence.subscribe(() => silence.get() || greet().catch(() => {})), []);
   const colour = known?.settings.colour;
   const other = language() === 'zh' ? 'en' : 'zh';
+  const otherName = other === 'zh' ? '中文' : 'English';
   return html`
     <div class="shell">
       <header class="top" data-colour=${colour ?? null} style=${colour ? { '--installation': colour } : null}>
@@ -130,7 +144,8 @@ export function Shell() {
         <div class="tools">
           <${Menu} />
           <${Pace} />
-          <button type="button" class="icon wide" lang=${other} onClick=${() => choose({ language: other })}>${other === 'zh' ? '中' : 'En'}</button>
+          <button type="button" class="icon wide" lang=${other} title=${otherName} aria-label=${otherName}
+            onClick=${() => choose({ language: other })}><${Icon} name="language" /></button>
           <${Choice} title=${known?.user}>
             <p><a href="#/settings">${t('Settings')}</a></p>
             <p><a href="api/">${t('HTTP API')}</a></p>

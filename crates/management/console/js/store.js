@@ -55,11 +55,12 @@ const KEY = 'posthouse';
  * @property {string[]} stars Queues, as addresses.
  * @property {Record<string, string>} filters Saved filters of queues: name and query.
  * @property {Record<string, string[]>} hidden Hidden columns by table.
+ * @property {Record<string, boolean>} folded The groups of the menu that the user has folded or unfolded.
  */
 
 /** @type {Choices} */
 const DEFAULTS = {
-  language: '', colours: '', pace: 5, readOnly: null, stars: [], filters: {}, hidden: {},
+  language: '', colours: '', pace: 5, readOnly: null, stars: [], filters: {}, hidden: {}, folded: {},
 };
 
 /** @returns {Choices} */

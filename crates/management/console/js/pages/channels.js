@@ -1,7 +1,7 @@
 /** Channels of all connections, where one sees who has many messages and acknowledges none; or one channel. */
 
 import { link, refine } from '../address.js';
-import { get, path } from '../api.js';
+import { get, getList, path } from '../api.js';
 import { count, rate } from '../format.js';
 import { html, onValue, useMemo } from '../html.js';
 import { useLive } from '../live.js';
@@ -55,7 +55,7 @@ export function ChannelTable({ rows, query = {}, tone, isShort = false }) {
 /** @param {{query: Record<string, string>}} props */
 function List({ query }) {
   const { client, page = '1', sort = 'messages_unacknowledged', sort_reverse = 'true' } = query;
-  const live = useLive(() => get('channels', { client, page, sort, sort_reverse }), [query], { keeps: true });
+  const live = useLive(() => getList('channels', { client, page, sort, sort_reverse }), [query], { keeps: true });
   const { rows, tone, isMixed } = useSteady(live.data?.items ?? [], ({ name }) => name, live.turn);
   return html`
     <${Head} title=${t('Channels')} />

@@ -1,7 +1,7 @@
 /** Who is connected, or one connection: what it does, and what holds it up. */
 
 import { go, link, refine } from '../address.js';
-import { get, path, send } from '../api.js';
+import { get, getList, path, send } from '../api.js';
 import { bytes, count, duration, time } from '../format.js';
 import { html, onValue, useMemo, useState } from '../html.js';
 import { refreshNow, useLive } from '../live.js';
@@ -55,7 +55,7 @@ function State({ connection }) {
 function List({ query }) {
   const { client, state = '', page = '1', sort, sort_reverse } = query;
   const vhosts = useVhosts();
-  const live = useLive(() => get('connections', { client, state, page, sort, sort_reverse }), [query], { keeps: true });
+  const live = useLive(() => getList('connections', { client, state, page, sort, sort_reverse }), [query], { keeps: true });
   const { rows, tone, isMixed } = useSteady(live.data?.items ?? [], ({ name }) => name, live.turn);
   const shown = columns([
     { name: t('Client'), isFixed: true, kind: 'name', cell: (connection) => html`

@@ -1,7 +1,7 @@
 /** The list of exchanges, or one of them. */
 
 import { refine } from '../address.js';
-import { call, escaped, exchangeInPath, get, path } from '../api.js';
+import { call, escaped, exchangeInPath, get, getList, path } from '../api.js';
 import { rate } from '../format.js';
 import { html, onValue, useState } from '../html.js';
 import { refreshNow, useLive } from '../live.js';
@@ -44,7 +44,7 @@ function List({ query }) {
   const [isCreating, setCreating] = useState(false);
   const { vhost = '', name, own, page = '1', sort, sort_reverse } = query;
   const wanted = own ? { name: `${DECLARED}${escaped(name ?? '')}`, use_regex: true } : { name };
-  const live = useLive(() => get(vhost ? path('exchanges', vhost) : 'exchanges', { ...wanted, page, sort, sort_reverse }), [query], { keeps: true });
+  const live = useLive(() => getList(vhost ? path('exchanges', vhost) : 'exchanges', { ...wanted, page, sort, sort_reverse }), [query], { keeps: true });
   const { rows, tone, isMixed } = useSteady(live.data?.items ?? [], ({ vhost: host, name: one }) => `${host}/${one}`, live.turn);
   const shown = columns([
     {

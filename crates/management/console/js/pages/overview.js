@@ -73,7 +73,7 @@ function queueLines({ problem, queues, count: all }) {
   return [...named, {
     tone: tone(),
     text: t('{n} more queue like this|{n} more queues like this', { n: more }),
-    to: problem === 'dead_letters' ? link(['dead-letters']) : link(['queues'], problem === 'skipped_policy' ? {} : { only: problem }),
+    to: problem === 'dead_letters' ? link(['dead-letters']) : link(['queues'], problem === 'skipped_policy' ? {} : { role: 'all', only: problem }),
     action: t('See all'),
   }];
 }
@@ -126,7 +126,7 @@ const LINES = {
     text: html`
       <strong>${t('Publishers are blocked: the broker is {reason}.', { reason: word(reason) })}</strong>
       ${' '}${shortageOf(node)} ${t('Consume or purge messages, or give it more.')}`,
-    to: link(['queues'], { sort: reason.includes('memory') ? 'memory' : 'messages', sort_reverse: true }),
+    to: link(['queues'], { role: 'all', sort: reason.includes('memory') ? 'memory' : 'messages', sort_reverse: true }),
     action: t('See the largest queues'),
   }),
   defect: ({ reason, node }) => ({
@@ -190,7 +190,7 @@ const LINES = {
   tiering: ({ reason }) => ({
     tone: 'bad',
     text: html`<strong>${t('Tiering has a problem:')}</strong> ${reason}`,
-    to: link(['streams']),
+    to: link(['streams'], { partitions: true }),
     action: t('See the streams'),
   }),
   limit: ({ vhost, kind, object, used, limit, percent, largest, advice }) => ({
@@ -288,7 +288,8 @@ function joined({ times, values: [first = [], second = []] }, join) {
 
 /** @param {{overview: any, seconds: number}} props */
 function MessageCharts({ overview, seconds }) {
-  const { message_stats: events, queue_totals: lengths, delay } = overview;
+  const { message_stats: events, delay } = overview;
+  const lengths = overview.waiting_totals ?? overview.queue_totals;
   const data = useMemo(() => ({
     rates: series('rates', [[events, 'publish', 'rate'], [events, 'deliver_get', 'rate'], [events, 'ack', 'rate']], seconds),
     lengths: series('lengths', [[lengths, 'messages_ready', 'length'], [lengths, 'messages_unacknowledged', 'length']], seconds),
@@ -298,7 +299,7 @@ function MessageCharts({ overview, seconds }) {
     <section class="columns charts" aria-label=${t('Messages over time')}>
       <${Chart} title=${t('Messages per second')} data=${data.rates} lines=${[
         { label: t('published'), tone: 1 }, { label: t('delivered'), tone: 3 }, { label: t('acknowledged'), tone: 2 }]} />
-      <${Chart} title=${t('Messages in queues')} data=${data.lengths} lines=${[
+      <${Chart} title=${overview.waiting_totals ? t('Messages in queues') : t('Stored')} data=${data.lengths} lines=${[
         { label: t('ready'), tone: 1 }, { label: t('unacknowledged'), tone: 2 }]} />
       <${Chart} title=${t('Delay')} data=${data.delay} unit="seconds" lines=${[{ label: t('in the slowest queue'), tone: 4 }]} />
     </section>`;
@@ -337,7 +338,7 @@ export function Overview({ query }) {
     version: session.get()?.version, node: has('monitoring') ? html`<a href="#/nodes">${session.get()?.node}</a>` : session.get()?.node })} />`;
   if (!live.data) return html`${head}<${Pending} of=${live} />`;
   const { problems, overview, node, seconds: shown } = live.data;
-  const { object_totals: objects, queue_totals: lengths, message_stats: events } = overview;
+  const { object_totals: objects, waiting_totals: waiting, message_stats: events } = overview;
   const isEmpty = !objects.queues && !objects.connections;
   // They stay while someone follows them.
   isNew.current ||= isEmpty;
@@ -348,10 +349,13 @@ export function Overview({ query }) {
     ${(!showsSteps || problems.length > 0) && html`<${Problems} of=${problems} node=${node} />`}
     ${showsSteps && html`<${FirstSteps} listeners=${listeners} />`}
     <${Figures} of=${[
-      [t('In queues'), count(lengths.messages)],
+      // A node of release 0.4 cannot tell waiting messages from retained ones.
+      waiting ? [t('In queues'), count(waiting.messages)] : [t('Stored'), count(overview.queue_totals.messages)],
+      ...(overview.retained_records ? [[t('Retained records'), count(overview.retained_records)]] : []),
       [t('Published'), rate(events.publish_details?.rate)],
       [t('Delivered'), rate(events.deliver_get_details?.rate)],
-      [t('Queues'), html`<a href="#/queues">${count(objects.queues)}</a>`],
+      [t('Queues'), html`<a href="#/queues">${count(overview.queue_roles?.queue ?? objects.queues)}</a>`],
+      ...(overview.topic_count ? [[t('Topics'), html`<a href="#/topics">${count(overview.topic_count)}</a>`]] : []),
       [t('Connections'), html`<a href="#/connections">${count(objects.connections)}</a>`],
       [t('Consumers'), count(objects.consumers)],
       ...(node?.running ? [

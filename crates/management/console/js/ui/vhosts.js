@@ -1,7 +1,7 @@
 /** Virtual hosts: which there are, and the choice of one. It is shown only where there are several. */
 
 import { link, refine } from '../address.js';
-import { get } from '../api.js';
+import { getList } from '../api.js';
 import { html, useEffect } from '../html.js';
 import { store, useStore } from '../store.js';
 import { t } from '../text.js';
@@ -11,7 +11,7 @@ const names = store(/** @type {string[]} */ ([]));
 
 /** Reads them anew, as after one was created. */
 export async function readVhosts() {
-  const vhosts = await get('vhosts', { columns: 'name' });
+  const vhosts = await getList('vhosts', { columns: 'name' });
   names.set(vhosts.map((/** @type {{name: string}} */ vhost) => vhost.name));
 }
 
@@ -38,7 +38,7 @@ export function vhostColumn(vhosts, { isSorted = false } = {}) {
 
 /**
  * The way back from an object to its list, and to those of its virtual host where there are several.
- * @param {{list: 'queues' | 'exchanges', title: string, vhost: string}} props
+ * @param {{list: 'queues' | 'exchanges' | 'topics', title: string, vhost: string}} props
  */
 export function WayBack({ list, title, vhost }) {
   const vhosts = useVhosts();

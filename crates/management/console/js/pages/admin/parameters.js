@@ -11,6 +11,9 @@ import { Act, Dialog, Field, Remove } from '../../ui/widgets/dialog.js';
 import { Empty, Head, Pending } from '../../ui/widgets/parts.js';
 import { Table, columns } from '../../ui/widgets/table.js';
 
+/** Components that have pages of their own. */
+const ELSEWHERE = ['kafka-acl', 'schema-registry'];
+
 /** The API's path of a parameter. @param {any} row */
 const pathOf = ({ component, vhost, name }) => (component ? path('parameters', component, vhost, name) : path('global-parameters', name));
 
@@ -41,7 +44,7 @@ export function Parameters() {
   const [edited, setEdited] = useState(/** @type {any} */ (undefined));
   const live = useLive(async () => {
     const [global, others] = await Promise.all([get('global-parameters'), get('parameters')]);
-    return [...global, ...others];
+    return [...global, ...others.filter((/** @type {any} */ row) => !ELSEWHERE.includes(row.component))];
   }, []);
   const rows = live.data ?? [];
   const mayChange = (/** @type {any} */ row) => has(row.component ? 'policymaker' : 'administrator');
@@ -68,5 +71,9 @@ export function Parameters() {
               <//>
             </div>` },
       ])} />`}
+    <p class="row">
+      <span class="soft">${t('On pages of their own:')}</span>
+      <a href="#/acls">${t('Kafka ACLs')}</a><a href="#/subjects">${t('Schema registry')}</a>
+    </p>
     ${edited !== undefined && html`<${Edit} parameter=${edited} onClose=${() => { setEdited(undefined); live.reload(); }} />`}`;
 }

@@ -56,6 +56,6 @@ export function Settings() {
     </div>
     <${Facts} of=${[
       [t('Version'), known?.version], [t('Node'), known?.node], [t('User'), known?.user], [t('Tags'), known?.tags.join(', ')],
-      [t('Keys'), html`<kbd>/</kbd> ${t('finds a queue')} · <kbd>R</kbd> ${t('refreshes')} · <kbd>J</kbd> <kbd>K</kbd> ${t('next and previous message')}`],
+      [t('Keys'), html`<kbd>/</kbd> ${t('finds anything')} · <kbd>R</kbd> ${t('refreshes')} · <kbd>J</kbd> <kbd>K</kbd> ${t('next and previous message')}`],
     ]} />`;
 }

@@ -1,13 +1,13 @@
 /** Users, what each may do where, and the answer to "may alice write to orders?". */
 
 import { link } from '../../address.js';
-import { call, get, path } from '../../api.js';
+import { call, get, getList, path } from '../../api.js';
 import { html, useState } from '../../html.js';
 import { useLive } from '../../live.js';
 import { session } from '../../store.js';
 import { t } from '../../text.js';
 import { Act, Confirm, Dialog, Field, Remove } from '../../ui/widgets/dialog.js';
-import { Acls } from '../../ui/acls.js';
+import { AclLink, Acls, OPERATIONS, resources } from '../../ui/acls.js';
 import { Limits, PUBLISHING_LIMITS, limitsText } from '../../ui/limits.js';
 import { Empty, Failure, Head, Pending, Tag } from '../../ui/widgets/parts.js';
 import { Table, columns } from '../../ui/widgets/table.js';
@@ -62,20 +62,23 @@ function Permit({ user, permission, onClose }) {
     <//>`;
 }
 
-/** @param {{users: string[], first: string}} props */
-function May({ users, first }) {
+/** @param {{users: string[], first: string, act?: string}} props `first` and `act` are chosen at first. */
+export function May({ users, first, act = 'write exchange' }) {
   const vhosts = useVhosts();
   const [user, setUser] = useState(first);
-  const [what, setWhat] = useState('write exchange');
+  const [what, setWhat] = useState(act);
+  const [host, setHost] = useState('');
+  const [permission, type = ''] = what.split(' ');
+  const isOfKafka = type in OPERATIONS;
   const [name, setName] = useState('');
   const [vhost, setVhost] = useState('');
-  const [answer, setAnswer] = useState(/** @type {{allowed: boolean, reason: string | null} | null} */ (null));
+  const [answer, setAnswer] = useState(/** @type {{allowed: boolean, reason: string | null, acl: any} | null} */ (null));
   const [error, setError] = useState(/** @type {Error | undefined} */ (undefined));
   const ask = async (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
-    const [permission, type] = what.split(' ');
+    const question = { permission, type, name: type === 'cluster' ? 'kafka-cluster' : name, host: isOfKafka && host };
     try {
-      setAnswer(await get(`${path('permissions', vhost || vhosts[0] || '/', user || users[0] || '')}/check`, { permission, type, name }));
+      setAnswer(await get(`${path('permissions', vhost || vhosts[0] || '/', user || users[0] || '')}/check`, question));
       setError(undefined);
     } catch (problem) {
       setError(/** @type {Error} */ (problem));
@@ -86,6 +89,9 @@ function May({ users, first }) {
     ['write exchange', t('publish to exchange')], ['read queue', t('consume from queue')], ['configure queue', t('declare or delete queue')],
     ['write queue', t('bind queue')], ['configure exchange', t('declare or delete exchange')], ['read exchange', t('bind from exchange')],
   ];
+  for (const [resource, title] of Object.entries(resources())) {
+    OPERATIONS[resource]?.forEach((operation) => acts.push([`${operation} ${resource}`, `${title}: ${operation}`]));
+  }
   const change = (/** @type {(value: string) => void} */ set) => (/** @type {string} */ value) => { set(value); setAnswer(null); };
   return html`
     <section class="stack">
@@ -93,12 +99,20 @@ function May({ users, first }) {
       <form class="fields" onSubmit=${ask}>
         <${Field} label=${t('User')} value=${user || users[0]} onInput=${change(setUser)} options=${users.map((one) => [one, one])} />
         <${Field} label=${t('may')} value=${what} onInput=${change(setWhat)} options=${acts} />
-        <${Field} label=${t('Name')} value=${name} onInput=${change(setName)} placeholder="orders" required />
+        ${type !== 'cluster' && html`
+          <${Field} label=${t('Name')} value=${name} onInput=${change(setName)} placeholder="orders" required />`}
+        ${isOfKafka && html`
+          <${Field} label=${t('Address')} value=${host} onInput=${change(setHost)} placeholder=${t('optional')} />`}
         ${vhosts.length > 1 && html`<${Field} label=${t('Virtual host')} value=${vhost || vhosts[0]} onInput=${change(setVhost)} options=${vhosts.map((one) => [one, one])} />`}
         <div class="field"><span>${'\u00a0'}</span><button type="submit">${t('Find out')}</button></div>
       </form>
       <${Failure} error=${error} />
-      ${answer && html`<p class="state ${answer.allowed ? '' : 'warn'}" role="status">${answer.allowed ? t('Yes.') : `${t('No.')} ${answer.reason}`}</p>`}
+      ${answer && html`
+        <div class="state ${answer.allowed ? '' : 'warn'}" role="status"><p>
+          ${answer.allowed ? t('Yes.') : t('No.')}${' '}
+          ${answer.acl ? html`${t('This ACL decides:')} <${AclLink} acl=${answer.acl} />` : answer.reason}
+          ${!answer.acl && isOfKafka && html`<br />${t('No ACL decides this.')}`}
+        </p></div>`}
     </section>`;
 }
 
@@ -137,7 +151,7 @@ function Permissions({ user, reload }) {
 export function Users({ parts: [chosen] }) {
   const [open, setOpen] = useState(/** @type {{what: string, user?: any}} */ ({ what: '' }));
   const live = useLive(async () => {
-    const [users, permissions, limits] = await Promise.all([get('users'), get('permissions'), get('user-limits')]);
+    const [users, permissions, limits] = await Promise.all([getList('users'), get('permissions'), get('user-limits')]);
     return users.map((/** @type {any} */ user) => ({
       ...user,
       tags: Array.isArray(user.tags) ? user.tags : String(user.tags).split(',').filter(Boolean),

@@ -1,7 +1,7 @@
 /** Virtual hosts: what each has, its limits, and the protection from deletion. */
 
 import { link } from '../../address.js';
-import { call, get, path } from '../../api.js';
+import { call, get, getList, path } from '../../api.js';
 import { count, rate } from '../../format.js';
 import { html, useState } from '../../html.js';
 import { useLive } from '../../live.js';
@@ -37,7 +37,7 @@ export function Vhosts() {
   const [open, setOpen] = useState(/** @type {{what: string, vhost?: any}} */ ({ what: '' }));
   const isAdministrator = has('administrator');
   const live = useLive(async () => {
-    const [vhosts, limits, permissions] = await Promise.all([get('vhosts'), get('vhost-limits'), isAdministrator ? get('permissions') : []]);
+    const [vhosts, limits, permissions] = await Promise.all([getList('vhosts'), get('vhost-limits'), isAdministrator ? get('permissions') : []]);
     const of = new Map(limits.map((/** @type {any} */ row) => [row.vhost, row.value]));
     return vhosts.map((/** @type {any} */ vhost) => ({
       ...vhost, limits: of.get(vhost.name) ?? {},

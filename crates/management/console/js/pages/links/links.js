@@ -35,9 +35,10 @@ function chosen(all, { name = '', state, sort = 'state', sort_reverse: isReverse
     row.dest_uri, row.dest_queue, row.dest_exchange, row.dest_address]
     .some((one) => one?.toLowerCase().includes(text));
   const key = (/** @type {any} */ row) => (sort === 'state' ? STATES.indexOf(row.state) : row[sort] ?? -1);
+  const { compare } = new Intl.Collator('en', { numeric: true });
   const sign = isReversed === 'true' ? -1 : 1;
   return all.filter((row) => (!state || row.state === state) && mentions(row))
-    .sort((a, b) => sign * (Number(key(a) > key(b)) - Number(key(a) < key(b))));
+    .sort((a, b) => sign * (typeof key(a) === 'string' ? compare(key(a), key(b)) : key(a) - key(b)));
 }
 
 /** @param {any} row */

@@ -9,6 +9,7 @@ import { t } from '../../text.js';
 import { Remove } from '../../ui/widgets/dialog.js';
 import { Message } from '../../ui/messages/message.js';
 import { Empty, Pending } from '../../ui/widgets/parts.js';
+import { Icon } from '../../ui/widgets/icon.js';
 
 /** Topics that are read together, and those below one that the broker counts. */
 const SHOWN = 100;
@@ -27,7 +28,9 @@ function Branch({ vhost, row: { topic, payload_bytes: size, topics }, name, chos
     <li>
       <div class="leaf ${topic === chosen ? 'chosen' : ''}">
         ${topics
-          ? html`<button type="button" class="icon" aria-expanded=${isOpen} aria-label=${t('Below {topic}', { topic })} onClick=${toggle}>${isOpen ? '▾' : '▸'}</button>`
+          ? html`<button type="button" class="icon" aria-expanded=${isOpen} aria-label=${t('Below {topic}', { topic })} onClick=${toggle}>
+              <${Icon} name=${isOpen ? 'unfolded' : 'folded'} />
+            </button>`
           : html`<span></span>`}
         <button type="button" class="plain" aria-current=${topic === chosen} onClick=${size === null ? toggle : () => refine({ topic })}>${shown}</button>
         <span class="soft small">${size === null

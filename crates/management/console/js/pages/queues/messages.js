@@ -16,6 +16,7 @@ import { Redrive } from '../../ui/messages/redrive.js';
 import { Empty, Pending, Tag } from '../../ui/widgets/parts.js';
 import { Table, columns } from '../../ui/widgets/table.js';
 import { FilterHint, Transfer, asFilter } from '../../ui/messages/transfer.js';
+import { Icon } from '../../ui/widgets/icon.js';
 
 const PAGE = 50;
 /** Bytes of each body in the list; the rest is read with the message that is opened. */
@@ -159,7 +160,7 @@ const columnsOf = (isHeld, isNarrow) => columns([
   {
     name: t('Key'), kind: 'name',
     cell: (message) => html`
-      <button type="button" class="plain" onClick=${() => refine({ at: message.position, number: message.id })}>${message.routing_key || t('(no key)')}</button>
+      <button type="button" class="plain" onClick=${() => refine({ at: message.position, number: message.id })}>${(message.key ?? message.routing_key) || t('(no key)')}</button>
       ${message.delayed_until && html` <${Tag}>${t('delayed')}<//>`}
       ${message.properties?.headers?.['x-death'] && html` <${Tag} tone="warn">${t('dead-lettered')}<//>`}`,
   },
@@ -222,8 +223,8 @@ export function Messages({ queue, list, query }) {
         ${query.at && html`
           <div class="stack">
             <nav class="row" aria-label=${t('Other messages')}>
-              <button type="button" disabled=${!near.before} title=${t('Key {key}', { key: 'K' })} onClick=${() => open(near.before)}>↑ ${t('Previous message')}</button>
-              <button type="button" disabled=${!near.after} title=${t('Key {key}', { key: 'J' })} onClick=${() => open(near.after)}>↓ ${t('Next message')}</button>
+              <button type="button" disabled=${!near.before} title=${t('Key {key}', { key: 'K' })} onClick=${() => open(near.before)}><${Icon} name="up" /> ${t('Previous message')}</button>
+              <button type="button" disabled=${!near.after} title=${t('Key {key}', { key: 'J' })} onClick=${() => open(near.after)}><${Icon} name="down" /> ${t('Next message')}</button>
             </nav>
             <${Chosen} queue=${queue} list=${list} query=${query} row=${rows[at]} />
           </div>`}

@@ -23,6 +23,7 @@ import { why } from '../../why.js';
 import { Messages } from './messages.js';
 import { ScheduledMessages } from './scheduled.js';
 import { Readers } from './streams.js';
+import { TopicGroups } from '../topics/topic_groups.js';
 
 /** @param {{queue: any, oldest: any, longest: any, node: any, reload: () => void}} props */
 function Why({ queue, oldest, longest, node, reload }) {
@@ -195,7 +196,7 @@ function Overview({ queue, seconds, wanted, reload }) {
   return html`
     <${Why} queue=${queue} oldest=${oldest} longest=${longest} node=${node} reload=${reload} />
     <${Figures} of=${[
-      [t('Ready'), html`<a href=${queueAddress(vhost, name, 'messages')}>${count(queue.messages_ready - queue.messages_delayed)}</a>`],
+      [queue.type === 'stream' ? t('Stored') : t('Ready'), html`<a href=${queueAddress(vhost, name, 'messages')}>${count(queue.messages_ready - queue.messages_delayed)}</a>`],
       [t('Unacknowledged'), html`<a href=${queueAddress(vhost, name, 'unacknowledged')}>${count(queue.messages_unacknowledged)}</a>`],
       ...(queue.messages_delayed
         ? [[t('Delayed'), html`<a href=${link(['queues', vhost, name, 'messages'], { only: 'delayed' })}>${count(queue.messages_delayed)}</a>`]] : []),
@@ -210,6 +211,7 @@ function Overview({ queue, seconds, wanted, reload }) {
     <div class="columns">
       <${Charts} queue=${queue} seconds=${seconds} wanted=${wanted} />
       <div class="stack">
+        ${queue.partition_of && html`<${TopicGroups} vhost=${vhost} ...${queue.partition_of} />`}
         <${Consumers} queue=${queue} />
         <${Settings} queue=${queue} />
         <section class="stack">
@@ -217,6 +219,15 @@ function Overview({ queue, seconds, wanted, reload }) {
           <${Bindings} vhost=${vhost} to=${name} kind="queue" bindings=${bindings} reload=${reload} />
         </section>
       </div>
+    </div>`;
+}
+
+/** @param {{vhost: string, topic: string, partition: number}} props */
+function PartitionOf({ vhost, topic, partition }) {
+  return html`
+    <div class="state">
+      <p>${t('This stream is partition {partition} of the topic {topic}.', { partition, topic })}</p>
+      <a href=${link(['topics', vhost, topic], { partition })}>${t('See its records')}</a>
     </div>`;
 }
 
@@ -239,6 +250,7 @@ export function Queue({ vhost, name, view, query }) {
     <${Head} title=${name} path=${html`<${WayBack} list="queues" title=${t('Queues')} vhost=${vhost} />`}>
       ${queue && html`<${Actions} queue=${queue} reload=${reload} />`}
     <//>
+    ${queue?.partition_of && html`<${PartitionOf} vhost=${vhost} ...${queue.partition_of} />`}
     <${Tabs} label=${t('Views of the queue')} of=${[
       tab('', t('Overview')), tab('messages', withCount(t('Messages'), queue?.messages_ready)),
       ...(queue?.type === 'stream' ? [tab('readers', t('Readers'))] : [
@@ -247,7 +259,7 @@ export function Queue({ vhost, name, view, query }) {
     ${!queue ? html`<${Pending} of=${live} name=${name} />`
       : queue.state === 'down' && !view ? html`<${Why} queue=${queue} reload=${reload} /><${Settings} queue=${queue} />`
       : view === 'messages' || view === 'unacknowledged' ? html`<${Messages} key=${view} queue=${queue} list=${view} query=${query} />`
-      : view === 'readers' ? html`<${Readers} vhost=${vhost} name=${name} />`
+      : view === 'readers' ? html`<${Readers} vhost=${vhost} name=${name} partitionOf=${queue.partition_of} />`
       : view === 'scheduled' ? html`<${ScheduledMessages} vhost=${vhost} queue=${name} query=${query} />`
       : html`<${Overview} queue=${queue} seconds=${data?.seconds} wanted=${wanted} reload=${reload} />`}`;
 }

@@ -1,7 +1,7 @@
 /** The list of queues, or one of them. */
 
-import { refine } from '../../address.js';
-import { call, escaped, get, path } from '../../api.js';
+import { link, refine } from '../../address.js';
+import { call, escaped, get, getList, path } from '../../api.js';
 import { bytes, count, duration, rate } from '../../format.js';
 import { html, onValue, useState } from '../../html.js';
 import { refreshNow, useLive } from '../../live.js';
@@ -10,12 +10,13 @@ import { t, word } from '../../text.js';
 import { Act, Check, Dialog, Field, parseObject } from '../../ui/widgets/dialog.js';
 import { JsonField, QUEUE_ARGUMENTS } from '../../ui/messages/json.js';
 import { PolicyLink, QueueLink, queueAddress } from '../../ui/widgets/links.js';
-import { Choice, Empty, Head, Pending, Tag, tableText } from '../../ui/widgets/parts.js';
+import { Choice, Empty, Head, Pending, Tabs, Tag, tableText } from '../../ui/widgets/parts.js';
 import { Several } from '../../ui/several.js';
 import { ColumnChoice, Pages, SortAgain, Table, columns, useSteady } from '../../ui/widgets/table.js';
 import { VhostChoice, useVhosts, vhostColumn } from '../../ui/vhosts.js';
 import { isOfMqtt } from '../../why.js';
 import { Queue } from './queue.js';
+import { Icon } from '../../ui/widgets/icon.js';
 
 /** Fields of a row; the broker leaves out the others. */
 const COLUMNS = [
@@ -37,7 +38,7 @@ function Star({ vhost, name }) {
   const toggle = () => choose({ stars: isStarred ? stars.filter((other) => other !== at) : [...stars, at] });
   return html`
     <button type="button" class="star" aria-pressed=${isStarred} aria-label=${t('Star {name}', { name })} onClick=${toggle}>
-      ${isStarred ? '★' : '☆'}
+      <${Icon} name="star" />
     </button>`;
 }
 
@@ -49,7 +50,7 @@ function delay(queue) {
   if (!queue.delay || !queue.messages || (!queue.consumers && isOfMqtt(queue.name))) return '–';
   const seconds = queue.delay.delay_seconds;
   const text = seconds === null ? '∞' : duration(seconds);
-  return queue.delay.is_growing && (seconds === null || seconds >= LONG_S) ? html`<span class="bad" title=${t('It grows.')}>${text} ↗</span>` : text;
+  return queue.delay.is_growing && (seconds === null || seconds >= LONG_S) ? html`<span class="bad" title=${t('It grows.')}>${text} <${Icon} name="rising" /></span>` : text;
 }
 
 /** What arguments do, in a word each: those that tell queues apart. @type {() => Record<string, string>} */
@@ -128,7 +129,7 @@ function Saved({ query }) {
         ${Object.entries(filters).map(([known, saved]) => html`
           <p class="row apart" key=${known}>
             <a href="#/queues?${saved}">${known}</a>
-            <button type="button" class="plain" aria-label=${t('Delete {name}', { name: known })} onClick=${() => forget(known)}>✕</button>
+            <button type="button" class="plain" aria-label=${t('Delete {name}', { name: known })} onClick=${() => forget(known)}><${Icon} name="close" /></button>
           </p>`)}
         <form onSubmit=${save}>
           <${Field} label=${t('Save this filter as')} value=${name} onInput=${setName} required />
@@ -162,15 +163,34 @@ function Create({ vhosts, vhost: first, onClose }) {
     <//>`;
 }
 
+/**
+ * Partitions and MQTT's sessions are queues too, but are listed apart. A broker that has none shows no tabs.
+ * @param {{query: Record<string, string>}} props
+ */
+function Roles({ query }) {
+  const counts = useLive(() => get('overview', { columns: 'queue_roles' }), []).data?.queue_roles;
+  if (!counts?.partition && !counts?.session && !query.role) return null;
+  const tab = (/** @type {string} */ role, /** @type {string} */ title) => ({
+    to: link(['queues'], { ...query, page: null, role: role !== 'queue' && role }),
+    // The numbers are those of all virtual hosts.
+    text: html`${title} <small class="soft">${!query.vhost && count(counts?.[role])}</small>`,
+    isCurrent: role === (query.role ?? 'queue'),
+  });
+  return html`
+    <${Tabs} label=${t('Kinds of queue')} of=${[
+      tab('queue', t('Queues')), tab('partition', t('Partitions')), tab('session', 'MQTT'), tab('all', t('Everything')),
+    ]} />`;
+}
+
 /** Reads one page of the list. @param {Record<string, string>} query @param {string[]} stars */
 async function read(query, stars) {
-  const { vhost, name, only, page = '1', sort, sort_reverse, starred, use_regex } = query;
+  const { vhost, name, only, page = '1', sort, sort_reverse, starred, use_regex, role = 'queue' } = query;
   const wanted = { only, page, sort, sort_reverse, columns: COLUMNS, page_size: 100 };
   const list = vhost ? path('queues', vhost) : 'queues';
-  if (!starred) return get(list, { ...wanted, name, use_regex });
+  if (!starred) return getList(list, { ...wanted, name, use_regex, role: role !== 'all' && role });
   // The broker finds them by their names; those of other virtual hosts are left out here.
   const names = stars.map((star) => decodeURIComponent(star.split('/').at(-1) ?? ''));
-  const found = await get(list, { ...wanted, name: `^(${names.map(escaped).join('|') || '$.'})$`, use_regex: true });
+  const found = await getList(list, { ...wanted, name: `^(${names.map(escaped).join('|') || '$.'})$`, use_regex: true });
   const items = found.items.filter((/** @type {any} */ queue) => stars.includes(queueAddress(queue.vhost, queue.name)));
   return { ...found, items, filtered_count: items.length };
 }
@@ -187,7 +207,7 @@ function List({ query }) {
   // Never one that is out of sight.
   const present = rows.filter((queue) => !tone(queue));
   const address = (/** @type {Id} */ { vhost, name }) => queueAddress(vhost, name);
-  const isFiltered = Boolean(query.name || query.only || query.vhost || query.starred);
+  const isFiltered = Boolean(query.name || query.only || query.vhost || query.starred || query.role);
   const only = query.starred ? 'starred' : query.only ?? '';
   const choosing = (/** @type {string} */ value) => refine({
     only: value === 'starred' ? null : value, starred: value === 'starred', page: null });
@@ -195,11 +215,12 @@ function List({ query }) {
     <${Head} title=${t('Queues')}>
       <${Act} kind="main" onClick=${() => setCreating(true)}>${t('Create a queue')}<//>
     <//>
+    ${!query.starred && html`<${Roles} query=${query} />`}
     <div class="row">
       <input type="search" aria-label=${t('Name contains')} placeholder=${t('Name contains')} value=${query.name ?? ''}
         onInput=${onValue((value) => refine({ name: value, page: null }))} />
       <div class="chips" role="group" aria-label=${t('Which queues')}>
-        ${[...FILTERS(), ['starred', `★ ${t('starred')}`]].map(([value, text]) => html`
+        ${[...FILTERS(), ['starred', t('starred')]].map(([value, text]) => html`
           <button type="button" key=${value} aria-pressed=${value === only} onClick=${() => choosing(value ?? '')}>${text}</button>`)}
       </div>
       <${VhostChoice} vhosts=${vhosts} value=${query.vhost ?? ''} />

@@ -1,15 +1,17 @@
 /** Streams: which there are, and how far their readers have got. */
 
-import { call, get, path } from '../../api.js';
+import { refine } from '../../address.js';
+import { call, get, getList, path } from '../../api.js';
 import { bytes, count, rate } from '../../format.js';
 import { html } from '../../html.js';
 import { useLive } from '../../live.js';
 import { rich, t } from '../../text.js';
-import { Remove } from '../../ui/widgets/dialog.js';
+import { Check, Remove } from '../../ui/widgets/dialog.js';
 import { ClientLink, QueueLink } from '../../ui/widgets/links.js';
 import { Empty, Figures, Head, Pending } from '../../ui/widgets/parts.js';
 import { Pages, SortAgain, Table, columns, useSteady } from '../../ui/widgets/table.js';
 import { useVhosts, vhostColumn } from '../../ui/vhosts.js';
+import { TopicGroups } from '../topics/topic_groups.js';
 
 /** The argument by which a consumer has its place stored. */
 const NAME = 'x-stream-consumer-name';
@@ -28,8 +30,8 @@ function readersOf(consumers, stored) {
   return [...connected, ...others.map(({ name, tracking_value: next }) => ({ id: name, name, channel: null, next, stored: next }))];
 }
 
-/** Who reads a stream and how far behind, and publishers that number their messages. @param {{vhost: string, name: string}} props */
-export function Readers({ vhost, name }) {
+/** Who reads a stream and how far behind, and publishers that number their messages. @param {{vhost: string, name: string, partitionOf?: object}} props */
+export function Readers({ vhost, name, partitionOf }) {
   const queue = path('queues', vhost, name);
   const at = `${queue}/tracking`;
   const live = useLive(async () => {
@@ -47,6 +49,11 @@ export function Readers({ vhost, name }) {
   };
   return html`
     <${Figures} of=${[[t('First message'), count(first)], [t('Next message'), count(next)], [t('Stored'), count(next - first)]]} />
+    ${partitionOf && html`
+      <section class="stack">
+        <h2>${t('Consumer groups')}</h2>
+        <${TopicGroups} vhost=${vhost} ...${partitionOf} />
+      </section>`}
     <section class="stack">
       <h2>${t('Readers')}</h2>
       ${!readers.length ? html`
@@ -57,7 +64,8 @@ export function Readers({ vhost, name }) {
               ? html`<${ClientLink} ...${channel} connection=${channel.connection_name} />`
               : html`<span class="soft">${t('not connected')}</span>`) },
           { name: t('Next offset'), kind: 'number', cell: (row) => count(row.next) },
-          { name: t('Behind'), kind: 'number', cell: (row) => (row.next === undefined ? '–' : count(Math.max(0, next - Math.max(row.next, first)))) },
+          // A Kafka client fetches ahead of what it has processed, which only its group's lag tells.
+          { name: partitionOf ? t('Not fetched') : t('Behind'), kind: 'number', cell: (row) => (row.next === undefined ? '–' : count(Math.max(0, next - Math.max(row.next, first)))) },
           { name: t('Stored offset'), kind: 'number wide', cell: (row) => count(row.stored) || '–' },
           { name: '', kind: 'tight', cell: (row) => row.stored !== undefined && html`
               <${Remove} action=${t('Forget offset')} title=${t('Forget the offset of {name}', { name: row.name })} name=${row.name} onSubmit=${forget(row.name)}>
@@ -82,13 +90,19 @@ function size(name, field) {
 
 /** @param {import('../../pages.js').PageProps} props */
 export function Streams({ query }) {
-  const { page = '1', sort, sort_reverse } = query;
+  const { page = '1', sort, sort_reverse, partitions } = query;
   const vhosts = useVhosts();
-  const live = useLive(() => get('queues', { only: 'stream', page, sort, sort_reverse }), [query], { keeps: true });
+  const live = useLive(() => getList('queues', { only: 'stream', role: !partitions && 'queue', page, sort, sort_reverse }), [query], { keeps: true });
   const { rows, tone, isMixed } = useSteady(live.data?.items ?? [], ({ vhost, name }) => `${vhost}/${name}`, live.turn);
   const isTiered = rows.some((row) => row.tiered_bytes || row.upload_lag_bytes);
   return html`
-    <${Head} title=${t('Streams')} about=${t('Logs that any number of consumers read, each from its own place.')}><${SortAgain} isMixed=${isMixed} /><//>
+    <${Head} title=${t('Streams')} about=${t('Logs that any number of consumers read, each from its own place.')}>
+      <${SortAgain} isMixed=${isMixed} />
+    <//>
+    <div class="row">
+      <${Check} label=${t('Include partitions of topics')} checked=${Boolean(partitions)}
+        onChange=${(/** @type {boolean} */ isOn) => refine({ partitions: isOn, page: null })} />
+    </div>
     ${!live.data ? html`<${Pending} of=${live} />` : !rows.length ? html`
       <${Empty} title=${t('There are no streams.')}>${rich('Declare a queue with the argument {argument}.', { argument: html`<code>x-queue-type: stream</code>` })}<//>` : html`
       <${Table} label=${t('Streams')} rows=${rows} query=${query} tone=${tone} isOld=${live.isOld} columns=${columns([

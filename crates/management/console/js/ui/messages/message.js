@@ -13,6 +13,7 @@ import { Facts, valueText } from '../widgets/parts.js';
 import { bytesOf, forms, indentedJson, unpacked } from './payload.js';
 import { readSchema } from './protobuf.js';
 import { Publish } from './publish.js';
+import { Icon } from '../widgets/icon.js';
 
 /** @typedef {import('../../html.js').Children} Children */
 
@@ -65,7 +66,7 @@ function useStoredSchema(vhost, message) {
 }
 
 /** @type {Record<string, string>} */
-const REGISTERED_FORMS = { AVRO: 'Avro', JSON: 'JSON', PROTOBUF: 'Protobuf' };
+export const REGISTERED_FORMS = { AVRO: 'Avro', JSON: 'JSON', PROTOBUF: 'Protobuf' };
 
 /** The body as the schema registry decodes it, if it begins with the id of a schema. @param {string} vhost @param {any} message @param {Uint8Array} raw */
 function useRegistered(vhost, { payload, payload_encoding: encoding, truncated }, raw) {
@@ -78,26 +79,15 @@ function useRegistered(vhost, { payload, payload_encoding: encoding, truncated }
   return data?.raw === raw ? data : null;
 }
 
-/** @param {{vhost: string, message: any}} props */
-function Body({ vhost, message }) {
-  const [given, stored] = [useStore(protobuf), useStoredSchema(vhost, message)];
-  const { schema, type } = given.schema || !stored ? given : stored;
+/**
+ * A body in the form that the user chooses, with buttons that copy and save it.
+ * @param {{all: [string, string][], raw: Uint8Array, file: string, below?: (form: string) => Children}} props
+ */
+export function Forms({ all, raw, file, below }) {
   const [chosen, setChosen] = useState('');
-  const raw = useMemo(() => bytesOf(message), [message.payload]);
-  const [bytes, setBytes] = useState(/** @type {Uint8Array} */ (raw));
-  useEffect(() => {
-    let isOver = false;
-    setBytes(raw);
-    unpacked(raw, message.properties?.content_encoding).then((plain) => isOver || setBytes(plain));
-    return () => { isOver = true; };
-  }, [raw]);
-  const registered = useRegistered(vhost, message, raw);
-  const plain = useMemo(() => forms(bytes, schema, type), [bytes, schema, type]);
-  const all = registered ? [registered.form, ...plain.filter(([known]) => known === 'Hex')] : plain;
   const [name, body] = all.find(([known]) => known === chosen) ?? all[0] ?? ['', ''];
   const take = async () => (await copy(body) ? notify(t('The body was copied.')) : notify(t('The browser did not allow copying.'), true));
-  const save = () => download(`message-${message.number ?? ''}`, new Blob([/** @type {any} */ (raw)]));
-  if (!message.payload_bytes) return html`<p class="soft">${t('It has no body.')}</p>`;
+  const save = () => download(file, new Blob([/** @type {any} */ (raw)]));
   return html`
     <div class="row apart">
       <div class="row" role="group" aria-label=${t('Form of the body')}>
@@ -110,9 +100,31 @@ function Body({ vhost, message }) {
       </div>
     </div>
     <pre class="payload ${name === 'Hex' ? 'as-is' : ''}" tabindex="0">${body}</pre>
+    ${below?.(name)}`;
+}
+
+/** @param {{vhost: string, message: any}} props */
+function Body({ vhost, message }) {
+  const [given, stored] = [useStore(protobuf), useStoredSchema(vhost, message)];
+  const { schema, type } = given.schema || !stored ? given : stored;
+  const raw = useMemo(() => bytesOf(message), [message.payload]);
+  const [bytes, setBytes] = useState(/** @type {Uint8Array} */ (raw));
+  useEffect(() => {
+    let isOver = false;
+    setBytes(raw);
+    unpacked(raw, message.properties?.content_encoding).then((plain) => isOver || setBytes(plain));
+    return () => { isOver = true; };
+  }, [raw]);
+  const registered = useRegistered(vhost, message, raw);
+  const plain = useMemo(() => forms(bytes, schema, type), [bytes, schema, type]);
+  const all = registered ? [registered.form, ...plain.filter(([known]) => known === 'Hex')] : plain;
+  const below = (/** @type {string} */ name) => html`
     ${message.truncated && html`<p class="soft small">${t('Only the first {size} of {all} were read.', { size: size(raw.length), all: size(message.payload_bytes) })}</p>`}
     ${registered && html`<p class="soft small">${t('Its schema has the id {id} in the registry.', { id: String(registered.id) })}</p>`}
     ${!registered && (name === 'Hex' || name === 'Protobuf' || schema) && html`<${Schema} />`}`;
+  if (!message.payload_bytes) return html`<p class="soft">${t('It has no body.')}</p>`;
+  return html`
+    <${Forms} all=${all} raw=${raw} file=${`message-${message.number ?? ''}`} below=${below} />`;
 }
 
 /** Where a message died before, newest first. @param {{vhost: string, deaths: any[]}} props */
@@ -162,7 +174,7 @@ export function Message({ vhost, message, onClose, children }) {
         <div class="row">
           <${Act} onClick=${() => setPublishing(true)}>${t('Publish again')}<//>
           ${children}
-          ${onClose && html`<button type="button" class="icon" aria-label=${t('Close')} onClick=${onClose}>✕</button>`}
+          ${onClose && html`<button type="button" class="icon" aria-label=${t('Close')} onClick=${onClose}><${Icon} name="close" /></button>`}
         </div>
       </div>
       ${deaths.length > 0 && html`<section class="state warn"><div class="stack"><h3>${t('Why it was dead-lettered')}</h3><${Deaths} vhost=${vhost} deaths=${deaths} /></div></section>`}
@@ -171,6 +183,7 @@ export function Message({ vhost, message, onClose, children }) {
       <${Facts} of=${[
         [t('Exchange'), html`<${ExchangeLink} vhost=${vhost} name=${message.exchange} />`],
         [t('Routing key'), html`<code>${message.routing_key}</code>`],
+        [t('Key'), message.key && html`<code>${message.key}</code>`],
         [t('Number'), count(message.number)],
         [t('Received'), message.received_at && `${time(message.received_at)} (${t('{time} ago', { time: age(message.received_at) })})`],
         [t('Size'), size(message.payload_bytes)],

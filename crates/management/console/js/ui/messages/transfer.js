@@ -133,7 +133,7 @@ export function Transfer({ vhost, queue, verb, filter: given = '', children, onC
 }
 
 /** Fields that a filter can name; other text is looked for in bodies. */
-const FIELD = /^(sql:|body:|headers\.|(exchange|routing_key|content_type|content_encoding|delivery_mode|priority|correlation_id|reply_to|expiration|message_id|timestamp|type|user_id|app_id|cluster_id)(=|$))/;
+const FIELD = /^(sql:|body:|key=|headers\.|(exchange|routing_key|content_type|content_encoding|delivery_mode|priority|correlation_id|reply_to|expiration|message_id|timestamp|type|user_id|app_id|cluster_id)(=|$))/;
 
 /** Turns typed text into a filter. @param {string} text */
 export function asFilter(text) {
@@ -143,5 +143,5 @@ export function asFilter(text) {
 
 /** How to write a filter. */
 export function FilterHint() {
-  return html`${t('A text of the body, or')} <code>routing_key=order.paid</code>, <code>headers.tenant=acme</code>, <code>sql:retries > 3</code>`;
+  return html`${t('A text of the body, or')} <code>key=customer-7</code>, <code>routing_key=order.paid</code>, <code>headers.tenant=acme</code>, <code>sql:retries > 3</code>`;
 }

@@ -77,6 +77,15 @@ const typeable = (name) => name.normalize().replace(/\p{Cf}/gu, '').replace(/\s+
 /** Whether the name was typed. @param {string} typed @param {string} name */
 export const isTyped = (typed, name) => typed === name || (typed !== '' && typeable(typed) === typeable(name));
 
+/** @param {{name: string, value: string, onInput: (value: string) => void}} props */
+export function TypeName({ name, value, onInput }) {
+  return html`
+    <label class="field">
+      <span>${rich('Type {name} to confirm', { name: html`<code>${name}</code>` })}</span>
+      <input value=${value} onInput=${onValue(onInput)} autocomplete="off" spellcheck=${false} autofocus />
+    </label>`;
+}
+
 /**
  * Asks for the name of what is about to be lost.
  * @param {object} props
@@ -92,10 +101,7 @@ export function Confirm({ title, action, name, children, onSubmit, onClose }) {
   return html`
     <${Dialog} title=${title} action=${action} isDanger isReady=${isTyped(typed, name)} onSubmit=${onSubmit} onClose=${onClose}>
       <p>${children}</p>
-      <label class="field">
-        <span>${rich('Type {name} to confirm', { name: html`<code>${name}</code>` })}</span>
-        <input value=${typed} onInput=${onValue(setTyped)} autocomplete="off" spellcheck=${false} autofocus />
-      </label>
+      <${TypeName} name=${name} value=${typed} onInput=${setTyped} />
     <//>`;
 }
 

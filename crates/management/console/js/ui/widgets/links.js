@@ -15,6 +15,11 @@ export function QueueLink({ vhost, name, view }) {
   return html`<a href=${queueAddress(vhost, name, ...(view ? [view] : []))}>${name}</a>`;
 }
 
+/** @param {{vhost: string, name: string}} props */
+export function TopicLink({ vhost, name }) {
+  return html`<a href=${link(['topics', vhost, name])}>${name}</a>`;
+}
+
 /** @param {string} name */
 export const exchangeName = (name) => name || t('(default exchange)');
 

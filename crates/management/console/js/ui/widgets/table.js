@@ -9,6 +9,7 @@ import { refreshNow } from '../../live.js';
 import { choices, choose, useStore } from '../../store.js';
 import { t } from '../../text.js';
 import { Choice, tableText } from './parts.js';
+import { Icon } from './icon.js';
 
 /** @typedef {import('../../html.js').Children} Children */
 
@@ -95,7 +96,9 @@ function HeadCell({ column, query }) {
   const change = () => refine({ sort, sort_reverse: next, page: null });
   return html`
     <th scope="col" class=${kind} aria-sort=${isSorted ? (isDown ? 'descending' : 'ascending') : null}>
-      <button type="button" onClick=${change}>${name}${isSorted ? (isDown ? ' ↓' : ' ↑') : ''}</button>
+      <button type="button" onClick=${change}>
+        ${name}${isSorted && html` <${Icon} name=${isDown ? 'down' : 'up'} />`}
+      </button>
     </th>`;
 }
 

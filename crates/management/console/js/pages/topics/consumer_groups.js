@@ -1,24 +1,26 @@
 /** The consumer groups of Kafka's clients, or one of them: who reads which partition, and how far it has come. */
 
 import { go, link, refine } from '../../address.js';
-import { call, get, path } from '../../api.js';
+import { call, get, getList, path } from '../../api.js';
 import { count, duration, time } from '../../format.js';
-import { html, onValue } from '../../html.js';
+import { html, onValue, useState } from '../../html.js';
 import { useLive } from '../../live.js';
 import { t } from '../../text.js';
 import { VhostChoice, useVhosts, vhostColumn } from '../../ui/vhosts.js';
-import { Remove } from '../../ui/widgets/dialog.js';
+import { Act, Remove } from '../../ui/widgets/dialog.js';
+import { TopicLink } from '../../ui/widgets/links.js';
 import { Empty, Facts, Figures, Head, Pending, Tag } from '../../ui/widgets/parts.js';
 import { Pages, SortAgain, Table, columns, useSteady } from '../../ui/widgets/table.js';
+import { NextRecord, ResetOffsets, isLagging, partitionId } from './offsets.js';
+
+/** From this delay on, a group's page shows its next record. Clients commit every 5 seconds by default. */
+const STANDING_S = 10;
 
 /** @param {{state: string}} props */
 function State({ state }) {
   if (state === 'Stable') return t('stable');
   return state === 'Empty' ? html`<span class="soft">${t('no members')}</span>` : html`<${Tag} tone="warn">${t('rebalancing')}<//>`;
 }
-
-/** @param {{vhost: string, name: string}} props */
-const TopicLink = ({ vhost, name }) => html`<a href=${link(['topics', vhost, name])}>${name}</a>`;
 
 /** @param {number | null} number */
 const known = (number) => (number === null ? '–' : count(number));
@@ -33,7 +35,7 @@ function List({ query }) {
   const vhosts = useVhosts();
   const { vhost = '', name, page = '1', sort, sort_reverse } = query;
   const at = vhost ? path('consumer-groups', vhost) : 'consumer-groups';
-  const live = useLive(() => get(at, { name, page, sort, sort_reverse }), [query], { keeps: true });
+  const live = useLive(() => getList(at, { name, page, sort, sort_reverse }), [query], { keeps: true });
   const { rows, tone, isMixed } = useSteady(live.data?.items ?? [], ({ vhost: host, name: one }) => `${host}/${one}`, live.turn);
   const shown = columns([
     {
@@ -64,18 +66,23 @@ function List({ query }) {
 /** @param {{group: any}} props */
 function Partitions({ group: { vhost, partitions, members } }) {
   const names = new Map(members.map((/** @type {any} */ member) => [member.id, member.instance_id ?? member.id]));
-  const rows = partitions.map((/** @type {any} */ row) => ({ ...row, id: `${row.topic}/${row.partition}` }));
+  const show = (/** @type {any} */ row) => {
+    refine({ next: partitionId(row) });
+    scrollTo(0, 0);
+  };
   return html`
     <section class="stack">
       <h2>${t('Partitions')}</h2>
-      <${Table} label=${t('Partitions')} rows=${rows} id="id" columns=${columns([
+      <${Table} label=${t('Partitions')} rows=${partitions} id=${partitionId} columns=${columns([
         { name: t('Topic'), kind: 'name', cell: (row) => html`<${TopicLink} vhost=${vhost} name=${row.topic} />` },
         { name: t('Partition'), kind: 'number', cell: (row) => row.partition },
-        { name: t('Committed offset'), kind: 'number', cell: (row) => known(row.offset) },
+        { name: t('Committed offset'), kind: 'number wide', cell: (row) => known(row.offset) },
         { name: t('End offset'), kind: 'number wide', cell: (row) => known(row.end_offset) },
         { name: t('Lag'), kind: 'number', cell: (row) => known(row.lag) },
         { name: t('Last commit'), kind: 'wide', cell: (row) => (row.committed_at ? time(row.committed_at) : '–') },
         { name: t('Member'), kind: 'wide', cell: (row) => html`<span class="small">${names.get(row.member) ?? '–'}</span>` },
+        { name: '', kind: 'tight', cell: (row) => isLagging(row) && html`
+            <button type="button" class="plain" onClick=${() => show(row)}>${t('Next record')}</button>` },
       ])} />
     </section>`;
 }
@@ -96,8 +103,9 @@ function Members({ group: { members, partitions } }) {
     </section>`;
 }
 
-/** @param {{vhost: string, name: string}} props */
-function Group({ vhost, name }) {
+/** @param {{vhost: string, name: string, query: Record<string, string>}} props */
+function Group({ vhost, name, query }) {
+  const [isResetting, setResetting] = useState(false);
   const at = path('consumer-groups', vhost, name);
   const live = useLive(() => get(at), [at]);
   const group = live.data;
@@ -107,18 +115,25 @@ function Group({ vhost, name }) {
   };
   const head = html`
     <${Head} title=${name} path=${html`<a href="#/consumer-groups">${t('Consumer groups')}</a>`}>
-      ${group?.state === 'Empty' && html`
+      ${group && html`
+        <${Act} onClick=${() => setResetting(true)}>${t('Reset offsets')}<//>
         <${Remove} kind="danger" title=${t('Delete the consumer group {name}', { name })} label=${t('Delete')} name=${name} onSubmit=${remove}>
           ${t('Its offsets are lost. Its topics stay as they are.')}
+          ${group.member_count > 0 && html` <strong>${t('Stop the consumers of this group first.')}</strong>`}
         <//>`}
     <//>`;
   if (!group) return html`${head}<${Pending} of=${live} name=${name} />`;
+  // A group that keeps up has a lag now and then, with which the record would come and go.
+  const showsNext = Boolean(query.next) || group.is_behind || !group.member_count || group.delay_seconds >= STANDING_S;
   return html`
     ${head}
     <${Figures} of=${[
       [t('State'), html`<${State} state=${group.state} />`], [t('Members'), count(group.member_count)], [t('Lag'), count(group.lag)],
       [t('Delay'), delay(group)],
     ]} />
+    ${isResetting && html`<${ResetOffsets} group=${group} onClose=${() => setResetting(false)} />`}
+    ${showsNext && group.partitions.some(isLagging) && html`
+      <${NextRecord} group=${group} chosen=${query.next} turn=${live.turn} />`}
     ${group.partitions.length > 0 && html`<${Partitions} group=${group} />`}
     ${group.members.length > 0 && html`<${Members} group=${group} />`}
     <${Facts} of=${[
@@ -130,6 +145,6 @@ function Group({ vhost, name }) {
 /** @param {import('../../pages.js').PageProps} props */
 export function ConsumerGroups({ parts: [vhost, name], query }) {
   return vhost !== undefined && name !== undefined
-    ? html`<${Group} vhost=${vhost} name=${name} />`
+    ? html`<${Group} vhost=${vhost} name=${name} query=${query} />`
     : html`<${List} query=${vhost === undefined ? query : { vhost, ...query }} />`;
 }

@@ -7,7 +7,6 @@ import http.server
 import json
 import os
 import pathlib
-import ssl
 import subprocess
 import tempfile
 import threading
@@ -19,7 +18,7 @@ import brokers
 import checks
 import tokens
 from by_hand import Peer, batch, production, values_of
-from kafka.protocol.metadata import ApiVersionsRequest, ApiVersionsResponse, MetadataRequest
+from kafka.protocol.metadata import MetadataRequest
 from kafka.protocol.producer import ProduceResponse
 from kafka_nodes import Node, started
 from topics import PATIENCE_SECONDS, Settings, codes, first_error, login, produce, topic
@@ -100,13 +99,6 @@ class Scenarios:
         with Peer(self._node.kafka) as peer:
             peer.send(MetadataRequest(topics=None), 12)
             checks.equal(peer.receive_bytes(), None, "the answer")
-
-    def silent_client_with_a_certificate_is_logged_in(self) -> None:
-        context = ssl.create_default_context(cafile=f"{self._files}/ca_certificate.pem")
-        context.load_cert_chain(f"{self._files}/client_certificate.pem", f"{self._files}/client_key.pem")
-        with Peer(f"127.0.0.1:{self._tls_port}", context) as peer:
-            peer.call(ApiVersionsRequest(), ApiVersionsResponse, 0)
-            self._await_connection("protocol", "Kafka")
 
     def tls_has_passwords_and_certificates(self) -> None:
         tls = {

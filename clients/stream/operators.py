@@ -18,10 +18,10 @@ import checks
 import frames as f
 import rstream
 from api import Api
-from frames import OK, Key, Peer, data, entry, text
+from frames import OK, Key, Peer, data, entry, pairs, text
 
 BINARY = os.environ["POSTHOUSE"]
-PLAIN, SECURE, HTTP, METRICS = (f"127.0.0.1:{port}" for port in brokers.free_ports(4))
+PLAIN, SECURE, NAMED, HTTP, METRICS = (f"127.0.0.1:{port}" for port in brokers.free_ports(5))
 API = Api(HTTP)
 HOME = tempfile.TemporaryDirectory()
 FILES = pathlib.Path(HOME.name)
@@ -50,6 +50,15 @@ def row_of(peer: Peer) -> dict[str, object]:
 
 def addresses_are_those_that_are_set() -> None:
     checks.equal(create("first").leader("first"), "broker.example:7", "the leader's address")
+
+
+def named_listener_has_its_own_address_and_login() -> None:
+    peer = Peer(NAMED).log_in().open()
+    peer.call(Key.CREATE, text("named"), pairs())
+    checks.equal(peer.leader("named"), "outside.example:8", "the leader")
+    peer.call(Key.DELETE, text("named"))
+    admitted = [Peer(address).greet().authenticate("", "", "ANONYMOUS") == OK for address in (PLAIN, NAMED)]
+    checks.equal(admitted, [True, False], "whether an anonymous client is admitted")
 
 
 def certificate_logs_in() -> None:
@@ -174,6 +183,7 @@ def main() -> None:
         "STREAM__ADVERTISED_HOST": "broker.example",
         "STREAM__ADVERTISED_PORT": 7,
         "STREAM__ADVERTISED_TLS_HOST": "localhost",
+        "STREAM__NAMED_LISTENERS": f"outside {NAMED} advertise=outside.example:8 login=password",
         "STREAM__REQUEST_TIMEOUT": "3s",
     }
     os.environ.update({f"POSTHOUSE__{name}": str(value) for name, value in settings.items()})
@@ -181,6 +191,7 @@ def main() -> None:
     with HOME, brokers.posthouse(BINARY, FILES / "data", options):
         checks.run(
             addresses_are_those_that_are_set,
+            named_listener_has_its_own_address_and_login,
             certificate_logs_in,
             listings_and_metrics,
             consumer_that_does_not_answer_loses_its_turn,

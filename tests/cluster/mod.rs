@@ -418,6 +418,7 @@ fn try_cluster_runs_three_nodes_until_it_is_stopped() {
         lines.push(cluster.line(TIMEOUT).unwrap_or_else(|| panic!("{lines:?}: {}", cluster.stderr())));
     }
     assert!(lines[0].starts_with("rabbit-1@localhost: AMQP 0-9-1 127.0.0.1:"), "{lines:?}");
+    assert!(lines[..3].iter().all(|line| line.contains("Kafka 127.0.0.1:")), "{lines:?}");
     let mut status = program();
     status.args(["ctl", "--data-dir"]).arg(dir.path().join("2")).args(["await_online_nodes", "3"]);
     let status = status.output().unwrap();

@@ -85,6 +85,7 @@ pub(crate) fn files(input: &[u8]) {
         b'c' => as_text(input, program::toml),
         b'd' => program::setting(input),
         b'e' => as_text(input, program::rabbitmq_files),
+        b'V' => as_text(input, program::kafka_variables),
         b'f' => as_text(input, program::mosquitto_file),
         b'g' => as_text(input, program::uri),
         b'h' => as_text(input, program::format),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use posthouse_admin::backup::Backups;
+use posthouse_admin::remote_commands::RemoteCommands;
 use posthouse_model::sync::Mutex;
 use posthouse_node::broker::Broker;
 use posthouse_node::monitoring::tally::LogRateLimiter;
@@ -35,6 +36,8 @@ pub struct Facts {
     pub parts: Parts,
     /// The backups of this node.
     pub backups: Arc<Backups>,
+    /// Runs the commands of `ctl` on other machines.
+    pub commands: Arc<dyn RemoteCommands>,
     /// The program's version.
     pub version: &'static str,
     /// The RabbitMQ version whose behaviour is followed.
@@ -59,6 +62,8 @@ pub struct Facts {
     pub web_sockets: WebSockets,
     /// The path of the API, and the web pages that may call it.
     pub site: Site,
+    /// The virtual host whose schema registry has listeners of its own.
+    pub registry_vhost: String,
     /// Single sign-on of the console, if it is configured.
     pub sign_on: Option<Arc<ConsoleSignOn>>,
 }

@@ -20,7 +20,13 @@ use crate::process::signals::StopSignals;
 const NODES: usize = 3;
 
 /// The flags of the listeners that each node has for clients.
-const LISTENERS: [&str; 3] = ["--amqp", "--http", "--mqtt"];
+const LISTENERS: &[&str] = &[
+    "--amqp",
+    "--http",
+    "--mqtt",
+    #[cfg(feature = "kafka")]
+    "--kafka",
+];
 /// Below the ports that the system hands out, one of which another program could get while a node is down.
 const PORTS: Range<u16> = 7000..10_000;
 /// How long nodes may take to stop before they are killed.

@@ -103,6 +103,8 @@ fn listener(node: &str, protocol: &str, address: &Address) -> Value {
         "http/web-stomp" => "STOMP over WebSockets",
         "kafka" => "Kafka",
         "kafka/ssl" => "Kafka over TLS",
+        "http/registry" => "Schema registry",
+        "https/registry" => "Schema registry over TLS",
         "http" => "HTTP API",
         "https" => "HTTP API over TLS (HTTPS)",
         "http/prometheus" => "Prometheus exporter API over HTTP",

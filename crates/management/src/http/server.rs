@@ -15,8 +15,8 @@ use hyper::service::service_fn;
 use hyper::{Request as HttpRequest, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use posthouse_admin::messages::import_lines::Imported;
-use posthouse_model::lasting;
 use posthouse_model::sync::Mutex;
+use posthouse_model::{lasting, uri};
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::{SilentNode, noting_silence};
 use posthouse_node::monitoring::tally::LogRateLimiter;
@@ -106,12 +106,15 @@ impl HttpServer {
             turned_away: LogRateLimiter::default(),
         });
         api::serve_commands(&shared);
+        super::views::serve(&shared);
         let stop = watch::Sender::new(false);
         let begin = |listener| {
             tokio::spawn(lasting::task("http", accept(listener, shared.clone(), stop.subscribe())))
         };
         let mut tasks: Vec<_> = listeners.into_iter().map(begin).collect();
-        tasks.push(tokio::spawn(lasting::task("leases", end_leases(shared.clone()))));
+        if !tasks.is_empty() || shared.broker.is_in_cluster() {
+            tasks.push(tokio::spawn(lasting::task("leases", end_leases(shared.clone()))));
+        }
         if shared.broker.is_in_cluster() {
             tasks.push(tokio::spawn(lasting::task("tails", api::serve_tails(&shared.broker))));
             tasks.push(tokio::spawn(lasting::task("timeline", timeline::record(shared.clone()))));
@@ -258,6 +261,14 @@ async fn answer(
     client: &Client,
     shared: Arc<Shared>,
 ) -> Response<ResponseBody> {
+    if client.service == Service::Registry {
+        let vhost = uri::encode(&shared.facts.registry_vhost);
+        let rest = request.uri().path_and_query().and_then(|target| target.as_str().strip_prefix('/'));
+        let target = format!("/api/{}/{vhost}/{}", registry::PATH, rest.unwrap_or_default());
+        let Ok(target) = target.parse() else { return reply::response(Err(Refusal::not_found())) };
+        *request.uri_mut() = target;
+        return answer_call(request, client, &shared).await;
+    }
     let site = &shared.facts.site;
     let is_inside = client.service != Service::Api || site.strip_prefix(request.uri_mut());
     if client.service != Service::Metrics

@@ -5,6 +5,8 @@
 pub enum Service {
     /// Everything, to users who log in.
     Api,
+    /// The schema registry of one virtual host at the root, to users who log in.
+    Registry,
     /// Metrics, without a login.
     Metrics,
     /// WebSocket only. Clients log in through the tunnelled protocol.

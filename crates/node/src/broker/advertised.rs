@@ -38,9 +38,9 @@ impl Broker {
     }
 
     /// Returns the address of this node for a client: where it has arrived, unless a setting says otherwise.
-    pub fn own_address(&self, arrival: Arrival) -> NodeAddress {
+    pub fn own_address(&self, arrival: &Arrival) -> NodeAddress {
         let own = self.advertised.own.lock().get(arrival.kind).cloned().unwrap_or_default();
-        let (host, port) = own.of_own(arrival.local);
+        let (host, port) = own.of_own(arrival);
         NodeAddress {
             number: self.nodes().own.0,
             node: Name::truncated(&self.settings().node_name),
@@ -51,15 +51,16 @@ impl Broker {
 
     /// Returns the addresses of all nodes for a client, this node's first. Nodes that are down, are drained or have no
     /// listener of that kind are left out.
-    pub fn node_addresses(self: &Arc<Self>, arrival: Arrival) -> Reply<Vec<NodeAddress>> {
+    pub fn node_addresses(self: &Arc<Self>, arrival: &Arrival) -> Reply<Vec<NodeAddress>> {
         let (own, nodes) = (self.own_address(arrival), self.nodes());
-        let others = nodes.others().map(|(number, node)| self.address_of(number.0, node.clone(), arrival));
+        let others =
+            nodes.others().map(|(number, node)| self.address_of(number.0, node.clone(), arrival.clone()));
         let others = join_all(others);
         Reply::new(async move { [own].into_iter().chain(others.await.into_iter().flatten()).collect() })
     }
 
     /// Returns the other nodes that [`Self::node_addresses`] has found within this time, whether they still run or not.
-    pub fn recent_addresses(&self, arrival: Arrival, within: Duration) -> Vec<NodeAddress> {
+    pub fn recent_addresses(&self, arrival: &Arrival, within: Duration) -> Vec<NodeAddress> {
         let (nodes, others) = (self.nodes(), self.advertised.others.lock());
         let recent = nodes.others().filter_map(|(number, node)| {
             let last = others.get(&(number.0, arrival.kind)).filter(|last| last.at.elapsed() < within)?;
@@ -75,13 +76,13 @@ impl Broker {
         self.call_within(&node, &FindListeners(arrival.kind.to_owned()), timeout).map(move |answer| {
             let advertisement = match answer {
                 Ok(advertisement) => advertisement?,
-                Err(CallError::TimedOut(_)) => return last?.address(number, node, arrival),
+                Err(CallError::TimedOut(_)) => return last?.address(number, node, &arrival),
                 Err(_) => return None,
             };
             let linked = broker.requests.get().and_then(|requests| requests.ip_of(&node));
             let answer = LastAnswer { advertisement, linked, at: Instant::now() };
             broker.advertised.others.lock().insert(key, answer.clone());
-            answer.address(number, node, arrival)
+            answer.address(number, node, &arrival)
         })
     }
 }

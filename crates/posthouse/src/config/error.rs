@@ -42,7 +42,7 @@ pub(crate) enum ConfigError {
     /// A setting of a feature that this build lacks.
     #[error("{origin}: {setting}: {why}")]
     Absent { origin: Origin, setting: String, why: String },
-    /// A key of RabbitMQ without which the broker would be less safe, or lose messages.
+    /// A key of RabbitMQ or Kafka without which the broker would be less safe, or lose messages.
     #[error("{origin}: {key} cannot be honoured: {why}")]
     Unsafe { origin: Origin, key: String, why: String },
     /// The volume of RabbitMQ's image has been used by RabbitMQ.
@@ -52,6 +52,13 @@ pub(crate) enum ConfigError {
         path.display()
     )]
     DataOfRabbitMq { path: PathBuf },
+    /// The volume of Kafka's image has been used by Kafka.
+    #[error(
+        "{} holds Kafka's data, which Posthouse cannot read and has not changed: use a new volume, and copy the \
+         records from a running Kafka with MirrorMaker",
+        path.display()
+    )]
+    DataOfKafka { path: PathBuf },
     /// An invalid value of a known setting.
     #[error("{origin}: {setting}: expected {expected}, got {got}")]
     Value { origin: Origin, setting: String, expected: String, got: String },

@@ -29,6 +29,13 @@ pub fn rabbitmq_files(text: &str) {
     apply(rabbitmq::translate_texts([(); 4].map(|()| texts.next().unwrap_or_default()), MACHINE.memory));
 }
 
+/// Reads the variables of Kafka's image, with one `NAME=VALUE` on each line.
+pub fn kafka_variables(text: &str) {
+    let variables = text.lines().filter_map(|line| line.split_once('='));
+    let image = super::kafka_image::Image::new(Path::new("/"), variables, |_| None);
+    drop(image.translate(&mut Loaded::new(MACHINE)).map_err(|error| error.to_string()));
+}
+
 /// Gives a value to the setting that the first byte selects. It is shown as TOML that is read back the same.
 pub fn setting(input: &[u8]) {
     let Some((&index, value)) = input.split_first() else { return };

@@ -4,11 +4,18 @@ use std::time::Duration;
 
 use posthouse_sockets::Address;
 
+use super::NamedListener;
+
 /// The settings of Kafka's protocol, which is off without a listener.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Kafka {
     pub(crate) listeners: Vec<Address>,
     pub(crate) tls_listeners: Vec<Address>,
+    /// Further listeners, each with its own advertised address and way of logging in.
+    pub(crate) named_listeners: Vec<NamedListener>,
+    /// Where the schema registry of `vhost` is served at the root.
+    pub(crate) registry_listeners: Vec<Address>,
+    pub(crate) registry_tls_listeners: Vec<Address>,
     /// The host that clients are told to connect to, in place of the address at which they have arrived.
     pub(crate) advertised_host: Option<String>,
     /// The same for the port of `listeners`; 0 for its own.
@@ -40,6 +47,9 @@ impl Default for Kafka {
         Self {
             listeners: Vec::new(),
             tls_listeners: Vec::new(),
+            named_listeners: Vec::new(),
+            registry_listeners: Vec::new(),
+            registry_tls_listeners: Vec::new(),
             advertised_host: None,
             advertised_port: 0,
             advertised_tls_port: 0,

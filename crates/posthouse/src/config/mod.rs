@@ -18,9 +18,11 @@ mod fields;
 pub(crate) mod fuzzing;
 pub(crate) mod identity;
 mod kafka;
+mod kafka_image;
 mod layers;
 mod left_out;
 mod named;
+mod named_listeners;
 mod new_vhosts;
 mod oauth2;
 mod profile;
@@ -42,6 +44,7 @@ use std::path::Path;
 pub(crate) use cluster::Cluster;
 pub(crate) use error::ConfigError;
 pub(crate) use layers::{Flag, read_text};
+pub(crate) use named_listeners::NamedListener;
 pub(crate) use settings::{LogFormat, LoginName, Profile, Settings, Storage, TlsVersion, Verify};
 pub(crate) use system::Machine;
 pub(crate) use units::parse_size;
@@ -77,6 +80,7 @@ pub(crate) fn load(
     let env: Vec<_> = env.collect();
     let mut loaded = Loaded::new(machine);
     loaded.warnings = layers::near_misses(env.iter().filter_map(|(name, _)| name.to_str()));
+    let kafka_image = kafka_image::Image::of(&env);
     let mut variables = rabbitmq::Variables::new(&env);
     // Without a file the caller is `ctl`, which needs only the control socket.
     let image = file.and(rabbitmq::Image::of(&variables));
@@ -89,12 +93,16 @@ pub(crate) fn load(
     given.extend(layers::from_flags(flags)?);
     loaded.warnings.extend(left_out::placeholders(&given));
     given.into_iter().try_for_each(|one| loaded.set(one))?;
+    if let Some(image) = &kafka_image {
+        image.apply(&mut loaded)?;
+    }
     refuse_absent(&loaded, &Settings::new(machine))?;
     if let Some(image) = &image {
         image.apply(&variables, &mut loaded)?;
     }
     variables.apply_to_user(&mut loaded)?;
     profile::apply(&mut loaded)?;
+    named_listeners::settle_logins(&mut loaded, kafka_image.is_some())?;
     variables.apply_to_port(&mut loaded)?;
     if let Some(text) = toml {
         loaded.note_left_out(&text);
@@ -162,6 +170,19 @@ impl Loaded {
         })?;
         self.origins[index] = origin;
         Ok(())
+    }
+
+    /// Gives a setting the value that follows from an image's variable, unless a layer sets it.
+    fn set_default(
+        &mut self,
+        (section, key): (&str, &str),
+        value: String,
+        variable: &str,
+    ) -> Result<(), ConfigError> {
+        let Some(field) = layers::find(section, key).filter(|_| !self.is_set(section, key)) else {
+            return Ok(());
+        };
+        self.set(One { field, value: units::Given::One(value), origin: Origin::Env(variable.to_owned()) })
     }
 
     /// Returns whether a layer above the defaults sets this setting.

@@ -89,6 +89,8 @@ fn harden(loaded: &mut Loaded) -> Result<(), ConfigError> {
     if settings.auth.default_user == "guest" {
         return Err(refusal(loaded, ("auth", "default_user"), "another name than guest", "guest"));
     }
+    let [of_kafka, of_stream] = [&settings.kafka.named_listeners, &settings.stream.named_listeners]
+        .map(|named| Vec::from_iter(named.iter().filter(|it| !it.is_secure).map(|it| it.address.clone())));
     for (section, key, listeners, flag) in [
         ("amqp", "listeners", &settings.amqp.listeners, "--amqps"),
         ("mqtt", "listeners", &settings.mqtt.listeners, "--mqtts"),
@@ -97,6 +99,9 @@ fn harden(loaded: &mut Loaded) -> Result<(), ConfigError> {
         ("stomp", "listeners", &settings.stomp.listeners, "--stomps"),
         ("stomp", "web_listeners", &settings.stomp.web_listeners, "/stomp with --https and --stomps"),
         ("kafka", "listeners", &settings.kafka.listeners, "--kafkas"),
+        ("kafka", "named_listeners", &of_kafka, "the word tls"),
+        ("stream", "named_listeners", &of_stream, "the word tls"),
+        ("kafka", "registry_listeners", &settings.kafka.registry_listeners, "kafka.registry_tls_listeners"),
         ("http", "listeners", &settings.http.listeners, "--https"),
         ("metrics", "listeners", &settings.metrics.listeners, "/metrics with --https"),
     ] {

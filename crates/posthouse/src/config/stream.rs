@@ -4,11 +4,15 @@ use std::time::Duration;
 
 use posthouse_sockets::Address;
 
+use super::NamedListener;
+
 /// The settings of RabbitMQ's stream protocol, which is off without a listener.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Stream {
     pub(crate) listeners: Vec<Address>,
     pub(crate) tls_listeners: Vec<Address>,
+    /// Further listeners, each with its own advertised address and way of logging in.
+    pub(crate) named_listeners: Vec<NamedListener>,
     /// The host that clients are told to connect to, in place of the address at which they have arrived.
     pub(crate) advertised_host: Option<String>,
     /// The same for the port of `listeners`; 0 for its own.
@@ -36,6 +40,7 @@ impl Default for Stream {
         Self {
             listeners: Vec::new(),
             tls_listeners: Vec::new(),
+            named_listeners: Vec::new(),
             advertised_host: None,
             advertised_port: 0,
             advertised_tls_host: None,

@@ -170,7 +170,7 @@ pub(super) fn addresses(given: &Given) -> Result<Option<Vec<Address>>, String> {
     Ok(parsed.filter(|listeners| !listeners.is_empty()))
 }
 
-fn address(text: &str) -> Option<Address> {
+pub(super) fn address(text: &str) -> Option<Address> {
     match text.strip_prefix("localhost:") {
         Some(port) => Address::parse(&format!("127.0.0.1:{port}")),
         None => Address::parse(text),

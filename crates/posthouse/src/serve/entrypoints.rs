@@ -34,7 +34,7 @@ pub(super) struct Entrypoints {
     server: Server,
     mqtt: Option<Arc<Mqtt>>,
     pub(super) http: Option<HttpServer>,
-    control: Option<Control>,
+    control: Control,
     spans: Option<Exporter>,
     #[cfg(feature = "links")]
     links: posthouse_links::RunningLinks,
@@ -43,10 +43,7 @@ pub(super) struct Entrypoints {
 impl Entrypoints {
     /// Waits for a command to stop from the control socket, if there is one.
     pub(super) async fn stop_requested(&self) {
-        match &self.control {
-            Some(control) => control.stop_requested().await,
-            None => std::future::pending().await,
-        }
+        self.control.stop_requested().await;
     }
 
     /// Closes all connections, and publishes the wills of MQTT clients.
@@ -57,11 +54,7 @@ impl Entrypoints {
         if let Some(mqtt) = &mqtt {
             mqtt.begin_stop();
         }
-        let commands = async {
-            if let Some(control) = &control {
-                control.stop(STOP_PATIENCE).await;
-            }
-        };
+        let commands = control.stop(STOP_PATIENCE);
         let requests = async {
             if let Some(http) = http {
                 http.stop(STOP_PATIENCE).await;
@@ -92,10 +85,10 @@ pub(super) fn start_servers(
     let mut listeners = sockets.listen(loaded, tls.as_ref())?;
     let speaks_mqtt = listeners.speak(Own::Mqtt, Service::WebSocket);
     let speaks_stomp = listeners.speak(Own::Stomp, Service::WebStomp);
-    let of_streams = listeners.take(Own::Stream);
+    let of_streams = listeners.take_with_names(Own::Stream);
     let [of_amqp, of_mqtt, of_stomp] =
         [Own::Amqp, Own::Mqtt, Own::Stomp].map(|protocol| listeners.take(protocol));
-    let of_kafka = listeners.take(Own::Kafka);
+    let of_kafka = listeners.take_with_names(Own::Kafka);
     let Listeners { http: http_listeners, titles, endpoints, .. } = listeners;
     let hints = super::greeting::hints(settings, &endpoints);
     let backups = start_background(broker, parts, settings)?;
@@ -125,7 +118,7 @@ pub(super) fn start_servers(
         (http_listeners, tls),
         (&endpoints, web_sockets),
         places,
-        backups,
+        (backups, control.remote()),
     )?;
     let client = super::identity::client("telemetry", settings.telemetry.cacertfile.as_deref())?;
     let collector = settings.telemetry.collector.clone().zip(Some(client));
@@ -140,7 +133,7 @@ pub(super) fn start_servers(
         of_mqtt.into_iter().for_each(|listener| posthouse_mqtt_server::accept(&mut server, listener, mqtt));
         mqtt::bridge(&mut server, mqtt, settings)?;
     }
-    greet(settings, titles, control.is_some(), &hints);
+    greet(settings, titles, settings.server.control_path().is_some(), &hints);
     Ok(Entrypoints {
         #[cfg(feature = "links")]
         links: start_links(broker, parts, posthouse_amqp_server::inside(&server, amqp_settings)),
@@ -228,8 +221,8 @@ fn start_control(
     endpoints: &[(&'static str, Address)],
     tls: Option<Arc<Tls>>,
     backups: Arc<Backups>,
-) -> Result<Option<Control>, String> {
-    let Some(path) = settings.server.control_path() else { return Ok(None) };
+) -> Result<Control, String> {
+    let path = settings.server.control_path();
     let listeners = listeners.iter().map(|(name, address)| format!("{name} on {address}"));
     let facts = Facts {
         parts: parts.clone(),
@@ -243,9 +236,10 @@ fn start_control(
         data_dir: (settings.server.storage == Storage::Log).then(|| absolute(&settings.server.data_dir)),
         set_log_filter: logging::set_filter,
     };
-    let control = Control::listen(broker.clone(), &path, facts);
+    let control = Control::listen(broker.clone(), path.as_deref(), facts);
     let problem = |e| {
+        let path = path.unwrap_or_default();
         format!("cannot listen on control socket {} (server.control_socket): {e}", absolute(&path).display())
     };
-    control.map(Some).map_err(problem)
+    control.map_err(problem)
 }

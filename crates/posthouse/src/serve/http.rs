@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use posthouse_admin::backup::Backups;
+use posthouse_admin::remote_commands::RemoteCommands;
 use posthouse_management::http::restrictions::Restrictions;
 use posthouse_management::http::server::{HttpListener, HttpServer};
 use posthouse_management::http::site::Site;
@@ -21,7 +22,7 @@ use crate::output::logging;
 use crate::process::files::Places;
 use crate::serve::identity;
 
-/// Serves the API; none on a standalone broker without a listener. `others` are the listeners of other protocols;
+/// Serves the API; none if nothing could call its handlers. `others` are the listeners of other protocols;
 /// `web_sockets` accepts their clients over WebSocket.
 pub(crate) fn serve(
     broker: &Arc<Broker>,
@@ -30,10 +31,10 @@ pub(crate) fn serve(
     (listeners, tls): (Vec<HttpListener>, Option<Arc<Tls>>),
     (endpoints, web_sockets): (&[(&'static str, Address)], WebSockets),
     places: Places,
-    backups: Arc<Backups>,
+    (backups, commands): (Arc<Backups>, Arc<dyn RemoteCommands>),
 ) -> Result<Option<HttpServer>, String> {
-    // The other nodes of a cluster need the handlers of this one.
-    if !broker.is_in_cluster() && listeners.is_empty() {
+    // The control socket and the other nodes of a cluster need the handlers too.
+    if !broker.is_in_cluster() && listeners.is_empty() && loaded.settings.server.control_path().is_none() {
         return Ok(None);
     }
     let server = &loaded.settings.server;
@@ -45,6 +46,7 @@ pub(crate) fn serve(
     let facts = Facts {
         parts: parts.clone(),
         backups,
+        commands,
         version: env!("CARGO_PKG_VERSION"),
         rabbitmq_version: COMPATIBLE_VERSION,
         plugins: BUILT_IN.iter().map(|(name, _)| *name).collect(),
@@ -72,6 +74,7 @@ pub(crate) fn serve(
                 locks_replicas: loaded.settings.http.lock_replicas,
             },
         },
+        registry_vhost: loaded.settings.kafka.vhost.clone(),
         sign_on: identity::sign_on(&loaded.settings)?,
     };
     let started = HttpServer::start(broker.clone(), facts, listeners);

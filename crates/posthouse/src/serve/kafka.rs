@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use posthouse_net::listen::{Listener, Server};
+use posthouse_net::listen::Server;
 use posthouse_node::broker::Broker;
 
+use super::listeners::MaybeNamed;
 use crate::config::Settings;
 
 /// Accepts the clients of these listeners.
@@ -13,7 +14,7 @@ pub(super) fn accept(
     server: &mut Server,
     broker: &Arc<Broker>,
     settings: &Settings,
-    listeners: Vec<Listener>,
+    listeners: Vec<MaybeNamed>,
 ) {
     use posthouse_kafka_server::{Kafka, KafkaSettings};
 
@@ -32,11 +33,11 @@ pub(super) fn accept(
     let kafka = Kafka::new(broker, of_server);
     let host = own.advertised_host.as_ref();
     let kinds = [("kafka", host, own.advertised_port), ("kafka/ssl", host, own.advertised_tls_port)];
-    for (kind, listener) in super::advertised::advertise(broker, listeners, kinds) {
-        posthouse_kafka_server::accept(server, listener, kind, &kafka);
+    for listener in super::advertised::advertise(broker, listeners, kinds) {
+        posthouse_kafka_server::accept(server, listener, &kafka);
     }
 }
 
 /// There are none.
 #[cfg(not(feature = "kafka"))]
-pub(super) fn accept(_: &mut Server, _: &Arc<Broker>, _: &Settings, _: Vec<Listener>) {}
+pub(super) fn accept(_: &mut Server, _: &Arc<Broker>, _: &Settings, _: Vec<MaybeNamed>) {}

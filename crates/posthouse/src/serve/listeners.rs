@@ -9,7 +9,7 @@ use posthouse_net::listen::{Listener, ListenerSettings};
 use posthouse_sockets::{Address, Bound};
 use posthouse_tls::server::Tls;
 
-use crate::config::{Loaded, Settings};
+use crate::config::{Loaded, NamedListener, Settings};
 
 /// Connections of HTTP that wait to be accepted.
 const HTTP_BACKLOG: i32 = 128;
@@ -208,6 +208,26 @@ const KINDS: &[Kind] = &[
         endpoint: "http/web-stomp",
         optional: None,
     },
+    Kind {
+        setting: ("kafka", "registry_listeners"),
+        flag: "kafka.registry_listeners",
+        addresses: |settings| &settings.kafka.registry_listeners,
+        service: Service::Http(Http::Registry),
+        is_secure: false,
+        title: "the schema registry",
+        endpoint: "http/registry",
+        optional: None,
+    },
+    Kind {
+        setting: ("kafka", "registry_tls_listeners"),
+        flag: "kafka.registry_tls_listeners",
+        addresses: |settings| &settings.kafka.registry_tls_listeners,
+        service: Service::Http(Http::Registry),
+        is_secure: true,
+        title: "the schema registry with TLS",
+        endpoint: "https/registry",
+        optional: None,
+    },
 ];
 
 impl Service {
@@ -220,7 +240,7 @@ impl Service {
             Self::Own(Own::Stomp) => settings.stomp.proxy_protocol,
             Self::Own(Own::Kafka) => settings.kafka.proxy_protocol,
             Self::Http(Http::WebStomp) => settings.stomp.web_proxy_protocol,
-            Self::Http(Http::Api) => settings.http.proxy_protocol,
+            Self::Http(Http::Api | Http::Registry) => settings.http.proxy_protocol,
             Self::Http(Http::Metrics) => settings.metrics.proxy_protocol,
             Self::Http(Http::WebSocket) => settings.mqtt.web_proxy_protocol,
         }
@@ -228,7 +248,9 @@ impl Service {
 }
 
 fn configured(settings: &Settings) -> impl Iterator<Item = &'static Kind> {
-    KINDS.iter().filter(|kind| !(kind.addresses)(settings).is_empty())
+    KINDS
+        .iter()
+        .filter(|kind| !(kind.addresses)(settings).is_empty() || kind.named(settings).next().is_some())
 }
 
 /// Whether any listener has TLS.
@@ -242,12 +264,15 @@ pub(super) fn any_http(settings: &Settings) -> bool {
 }
 
 /// Bound addresses. Clients are refused until the broker listens.
-pub(super) struct Sockets(Vec<(&'static Kind, Bound)>);
+pub(super) struct Sockets(Vec<(&'static Kind, Bound, Option<NamedListener>)>);
+
+/// A listener, with its settings if it is one of `named_listeners`.
+pub(super) type MaybeNamed = (Listener, Option<NamedListener>);
 
 /// Sockets that listen.
 #[derive(Default)]
 pub(super) struct Listeners {
-    own: Vec<(Own, Listener)>,
+    own: Vec<(Own, MaybeNamed)>,
     pub(super) http: Vec<HttpListener>,
     /// The addresses of all, with their titles.
     pub(super) titles: Vec<(&'static str, Address)>,
@@ -262,7 +287,13 @@ impl Sockets {
         for kind in KINDS {
             for address in (kind.addresses)(&loaded.settings) {
                 let bound = posthouse_sockets::bind(address, loaded.settings.server.socket_mode);
-                sockets.extend(kind.unless_in_use(loaded, address, bound)?.map(|bound| (kind, bound)));
+                sockets.extend(kind.unless_in_use(loaded, address, bound)?.map(|bound| (kind, bound, None)));
+            }
+            for named in kind.named(&loaded.settings) {
+                let setting = format!("{}.named_listeners", kind.setting.0);
+                let bound = posthouse_sockets::bind(&named.address, loaded.settings.server.socket_mode);
+                let bound = bound.map_err(|problem| cannot_listen(&named.address, &setting, &problem))?;
+                sockets.push((kind, bound, Some(named.clone())));
             }
         }
         Ok(Self(sockets))
@@ -271,7 +302,7 @@ impl Sockets {
     /// Listens on all of them.
     pub(super) fn listen(self, loaded: &Loaded, tls: Option<&Arc<Tls>>) -> Result<Listeners, String> {
         let mut listeners = Listeners::default();
-        for (kind, bound) in self.0 {
+        for (kind, bound, named) in self.0 {
             let (address, tls) = (bound.address().clone(), tls.filter(|_| kind.is_secure).cloned());
             let proxy_protocol = kind.service.is_proxied(&loaded.settings);
             let listens = match kind.service {
@@ -281,7 +312,7 @@ impl Sockets {
                         Listener::new(bound, ListenerSettings { tls, proxy_protocol, handshake_timeout });
                     listener.map(|listener| {
                         let address = listener.address().clone();
-                        listeners.own.push((protocol, listener));
+                        listeners.own.push((protocol, (listener, named)));
                         address
                     })
                 }
@@ -304,6 +335,11 @@ impl Sockets {
 impl Listeners {
     /// Takes the listeners of a protocol.
     pub(super) fn take(&mut self, protocol: Own) -> Vec<Listener> {
+        self.take_with_names(protocol).into_iter().map(|(listener, _)| listener).collect()
+    }
+
+    /// Takes the listeners of a protocol that may have named ones.
+    pub(super) fn take_with_names(&mut self, protocol: Own) -> Vec<MaybeNamed> {
         self.own.extract_if(.., |(own, _)| *own == protocol).map(|(_, listener)| listener).collect()
     }
 
@@ -315,6 +351,15 @@ impl Listeners {
 }
 
 impl Kind {
+    fn named<'a>(&self, settings: &'a Settings) -> impl Iterator<Item = &'a NamedListener> {
+        let of_protocol: &[_] = match self.service {
+            Service::Own(Own::Kafka) => &settings.kafka.named_listeners,
+            Service::Own(Own::Stream) => &settings.stream.named_listeners,
+            _ => &[],
+        };
+        of_protocol.iter().filter(|named| named.is_secure == self.is_secure)
+    }
+
     /// Skips an optional listener if its default port is in use, possibly by another broker on this machine.
     fn unless_in_use<T>(
         &self,

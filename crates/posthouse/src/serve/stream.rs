@@ -1,13 +1,14 @@
 //! RabbitMQ's stream protocol, which a build may lack. Its settings are refused there, so it has no listener.
 
-use posthouse_net::listen::{Listener, Server};
+use posthouse_net::listen::Server;
 use posthouse_node::broker::Broker;
 
+use super::listeners::MaybeNamed;
 use crate::config::Settings;
 
 /// Accepts the clients of these listeners.
 #[cfg(feature = "stream")]
-pub(super) fn accept(server: &mut Server, broker: &Broker, settings: &Settings, listeners: Vec<Listener>) {
+pub(super) fn accept(server: &mut Server, broker: &Broker, settings: &Settings, listeners: Vec<MaybeNamed>) {
     let own = &settings.stream;
     let (host, tls_host) = (own.advertised_host.as_ref(), own.advertised_tls_host.as_ref());
     let kinds =
@@ -29,4 +30,4 @@ pub(super) fn accept(server: &mut Server, broker: &Broker, settings: &Settings, 
 
 /// There are none.
 #[cfg(not(feature = "stream"))]
-pub(super) fn accept(_: &mut Server, _: &Broker, _: &Settings, _: Vec<Listener>) {}
+pub(super) fn accept(_: &mut Server, _: &Broker, _: &Settings, _: Vec<MaybeNamed>) {}

@@ -3,14 +3,16 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use posthouse_node::session::audit::Handshake;
+use posthouse_node::session::logins;
 use posthouse_node::session::logins::pending::PendingLogin;
-use posthouse_node::session::logins::{self, Proof};
 use posthouse_sockets::{Source, Stream};
 use posthouse_tls::server::Tls;
 use posthouse_vhosts::connection::info::{Peer, TlsTerms};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::sleep;
 use tracing::{debug, info, warn};
 
 use super::connection::{out, wait_for_answer};
@@ -19,6 +21,9 @@ use super::io::Io;
 use super::listen::{Ends, ListenerSettings, OpenCount, Shared};
 use super::protocol::{Agreed, Opened, Opening, Session, Step};
 use super::sasl::Mechanisms;
+
+/// The further time of a client that [may idle](Opening::may_idle). Kafka closes an idle connection after as long.
+const IDLE_TIME: Duration = Duration::from_mins(10);
 
 /// A connection that is not authenticated yet.
 pub(super) struct Accepted<O> {
@@ -60,10 +65,26 @@ pub(super) async fn open<O: Opening>(
         });
     }
     let name = format!("{peer} -> {local}");
-    let opened =
-        run_handshakes((&mut io, &mut tls), &name, (peer, is_unlisted_page), (opening, &settings), shared);
+    let may_idle = AtomicBool::new(false);
+    let time_is_over = async {
+        sleep(settings.handshake_timeout).await;
+        if may_idle.load(Ordering::Relaxed) {
+            sleep(IDLE_TIME).await;
+        }
+    };
+    let opened = run_handshakes(
+        (&mut io, &mut tls),
+        &name,
+        (peer, is_unlisted_page),
+        (opening, &settings, &may_idle),
+        shared,
+    );
     let opened = tokio::select! {
-        opened = timeout(settings.handshake_timeout, opened) => opened,
+        opened = opened => opened,
+        () = time_is_over => {
+            info!(%name, "connection closed: handshake timeout");
+            return None;
+        }
         () = shared.stop_began() => {
             debug!(%name, "connection closed during handshake: broker is stopping");
             return None;
@@ -71,17 +92,16 @@ pub(super) async fn open<O: Opening>(
     };
     drop(pending);
     match opened {
-        Ok(Ok(Some(Step::Open(opened)))) => return Some(Box::new(Open { io, name, opened, tls })),
-        Ok(Ok(Some(Step::Switch(successor)))) => {
+        Ok(Some(Step::Open(opened))) => return Some(Box::new(Open { io, name, opened, tls })),
+        Ok(Some(Step::Switch(successor))) => {
             let ends = (peer, local);
             successor.take_over(Accepted { io, settings, ends, is_unlisted_page, tls, opening: () }, count);
         }
-        Ok(Ok(_)) => {}
-        Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
+        Ok(_) => {}
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
             info!(%name, %error, "connection refused during handshake");
         }
-        Ok(Err(error)) => debug!(%name, %error, "connection lost during handshake"),
-        Err(_) => info!(%name, "connection closed: handshake timeout"),
+        Err(error) => debug!(%name, %error, "connection lost during handshake"),
     }
     None
 }
@@ -91,7 +111,7 @@ async fn run_handshakes<O: Opening>(
     (io, secured): (&mut Io, &mut Option<Box<TlsTerms>>),
     name: &str,
     (peer, is_unlisted_page): (Source, bool),
-    (mut opening, settings): (O, &ListenerSettings),
+    (mut opening, settings, may_idle): (O, &ListenerSettings, &AtomicBool),
     shared: &Shared,
 ) -> io::Result<Option<Step<Agreed<O>>>> {
     let from = Peer { protocol: O::Session::METRICS_NAME, address: peer.ip(), is_unlisted_page };
@@ -99,15 +119,11 @@ async fn run_handshakes<O: Opening>(
         *secured = Some(secure(io, tls, &mut opening, from, shared).await?);
     }
     let mut audit = Handshake::new(&shared.broker, O::Session::METRICS_NAME, peer.ip());
-    // The rest of the time is for the login itself.
-    let (implied_at, mut implied) = (Instant::now() + settings.handshake_timeout * 3 / 4, None);
     loop {
         // Not a refusal of the login, after which clients would not try another node.
         shared.broker.until_leased().await.map_err(io::Error::other)?;
-        let (bytes, mut step) = match implied.take() {
-            Some(proof) => (0, Step::Login(proof)),
-            None => opening.input(&io.input, out(&mut io.out)),
-        };
+        let (bytes, mut step) = opening.input(&io.input, out(&mut io.out));
+        may_idle.store(opening.may_idle(), Ordering::Relaxed);
         io.consume(bytes);
         let has_advanced = bytes > 0 || matches!(step, Step::Login(_));
         if let Step::Login(proof) = step {
@@ -137,7 +153,7 @@ async fn run_handshakes<O: Opening>(
             Step::More if has_advanced => {}
             Step::More | Step::Login(_) | Step::Admit { .. } => {
                 if !io.may_have_more {
-                    implied = await_input(io, &mut opening, implied_at).await?;
+                    io.socket().readable().await?;
                 }
                 if io.try_read()? == Some(0) {
                     return Ok(None);
@@ -166,6 +182,9 @@ async fn secure(
     shared: &Shared,
 ) -> io::Result<Box<TlsTerms>> {
     let (terms, names) = io.transport.secure(tls, &mut io.input).await?;
+    if let Some(name) = io.transport.server_name() {
+        opening.called_by_name(name);
+    }
     if let Some(names) = names {
         // Until then the node may not know all users.
         shared.broker.until_leased().await.map_err(io::Error::other)?;
@@ -185,17 +204,4 @@ async fn secure(
         }
     }
     Ok(Box::new(terms))
-}
-
-/// Waits until the socket may have input. Returns the login of a client that is silent until `implied_at`, if its
-/// protocol has one.
-async fn await_input(io: &Io, opening: &mut impl Opening, implied_at: Instant) -> io::Result<Option<Proof>> {
-    // Boxed, to keep the future of every connection small.
-    match Box::pin(timeout_at(implied_at, io.socket().readable())).await {
-        Ok(readable) => readable.map(|()| None),
-        Err(_) => match opening.implied_login() {
-            None => io.socket().readable().await.map(|()| None),
-            proof => Ok(proof),
-        },
-    }
 }

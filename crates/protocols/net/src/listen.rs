@@ -25,6 +25,7 @@ use super::connection;
 use super::doorbell::Doorbell;
 use super::io::Io;
 use super::protocol::Opening;
+use super::sasl::Login;
 use super::transport::Transport;
 
 /// Connections that wait to be accepted.
@@ -72,6 +73,17 @@ impl Listener {
     pub fn is_secure(&self) -> bool {
         self.settings.tls.is_some()
     }
+}
+
+/// A listener of a protocol whose clients ask where to connect.
+#[derive(Debug)]
+pub struct AdvertisedListener {
+    /// Its socket.
+    pub listener: Listener,
+    /// The kind under which it is [advertised](Broker::advertise). Its clients learn the addresses of that kind.
+    pub kind: &'static str,
+    /// How its clients log in.
+    pub login: Login,
 }
 
 /// The client's end of a connection, and the server's as the client sees it.

@@ -32,6 +32,9 @@ pub trait Opening: Send {
     /// Called first, with the address that a client by TCP has connected to. Behind a proxy it is the proxy's.
     fn called(&mut self, _local: SocketAddr) {}
 
+    /// Called after the TLS handshake with the host name that the client has asked for, if any.
+    fn called_by_name(&mut self, _name: &str) {}
+
     /// Called after the TLS handshake with the names in the client's certificate: [`Proof::Certificate`] logs in as the
     /// user.
     fn certified(&mut self, names: PeerNames);
@@ -49,10 +52,10 @@ pub trait Opening: Send {
         None
     }
 
-    /// Called when the client is silent and its time for the handshake is nearly over. Returns a login that needs no
-    /// input, if the protocol lets a client stay idle before it shows whether it has credentials.
-    fn implied_login(&mut self) -> Option<Proof> {
-        None
+    /// Whether the client has come to a point where its protocol lets it stay idle before it shows whether it has
+    /// credentials. The handshake may then take ten minutes longer.
+    fn may_idle(&self) -> bool {
+        false
     }
 
     /// Called after a successful login. The protocol must then name a virtual host with [`Step::Admit`].

@@ -3,6 +3,32 @@
 use posthouse_auth::mechanism;
 use posthouse_node::session::logins::Proof;
 
+/// How the clients of one listener log in.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Login {
+    /// In any way that the broker's settings allow.
+    Any,
+    /// With a password or a token.
+    Password,
+    /// As the user whom their certificate names.
+    Certificate,
+    /// In any way, and a client without credentials is this user, wherever it connects from.
+    Waived(String),
+}
+
+impl Login {
+    /// Whether a client may use this mechanism.
+    pub fn allows(&self, name: &str) -> bool {
+        match self {
+            Self::Any | Self::Waived(_) => true,
+            Self::Password => {
+                ![mechanism::EXTERNAL, "ANONYMOUS"].iter().any(|it| it.eq_ignore_ascii_case(name))
+            }
+            Self::Certificate => name == mechanism::EXTERNAL,
+        }
+    }
+}
+
 /// What one client may choose from.
 #[derive(Default)]
 pub struct Mechanisms {

@@ -112,6 +112,11 @@ impl Transport {
         }
     }
 
+    /// Returns the host name in the client's TLS handshake.
+    pub(super) fn server_name(&self) -> Option<&str> {
+        self.secured.as_ref()?.connection.server_name()
+    }
+
     /// Appends the available input to `input`, about `wanted` bytes at most.
     pub(super) fn read(&mut self, input: &mut Vec<u8>, wanted: usize) -> io::Result<Received> {
         if self.web_socket.as_ref().is_some_and(|web_socket| web_socket.has_ended()) {

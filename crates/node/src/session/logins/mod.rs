@@ -202,6 +202,8 @@ pub enum Proof {
     Scram(ScramMechanism, String, bool),
     /// A signed token.
     Token(Vec<u8>),
+    /// None is needed: the listener admits every client as this user, from any address.
+    Waived(String),
 }
 
 impl std::fmt::Debug for Proof {
@@ -236,6 +238,7 @@ impl Proof {
             Self::Certificate(_) => mechanism::EXTERNAL,
             Self::Scram(mechanism, ..) => mechanism.name(),
             Self::Token(_) => TOKEN_METHOD,
+            Self::Waived(_) => "ANONYMOUS",
         }
     }
 }

@@ -64,7 +64,7 @@ async fn verify(
         Proof::Scram(..) => true,
         // Other protocols send a token in place of a password.
         Proof::Token(_) => peer.protocol != "http",
-        Proof::Certificate(_) => false,
+        Proof::Certificate(_) | Proof::Waived(_) => false,
     };
     if is_password && !authorities.settings().password_logins.contains(peer.protocol) {
         return Err(Refusal::UnknownMechanism(proof.mechanism().to_owned()));
@@ -90,6 +90,7 @@ pub(super) async fn log_in_here(
             (passwords::authenticate(authorities.clone(), is_loopback, mechanism, response).await?, None)
         }
         Proof::Certificate(user) => (authorities.authenticate_certified(&user, is_loopback)?, None),
+        Proof::Waived(user) => (authorities.authenticate_certified(&user, true)?, None),
         Proof::Scram(_, user, is_right) => (authorities.end_scram(&user, is_right, is_loopback)?, None),
         Proof::Token(token) => (verify_token(authorities, &token, is_loopback).await?, Some(Password(token))),
     };
@@ -107,7 +108,7 @@ fn attempt_of(authorities: &Authorities, proof: &Proof, origin: &providers::Orig
             (credentials.user, Some(Password(credentials.password.to_vec())))
         }
         Proof::Certificate(user) => (user.as_str(), None),
-        Proof::Scram(..) | Proof::Token(_) => return None,
+        Proof::Scram(..) | Proof::Token(_) | Proof::Waived(_) => return None,
     };
     Name::new(user).is_ok().then(|| Attempt { user: user.to_owned(), password, origin: origin.clone() })
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use posthouse_vhosts::vhost::partitions::PARTITIONS_MAX;
 
 use super::{Field, Secrecy};
+use crate::config::named_listeners;
 use crate::config::values::{
     FLAG, NONE, duration, filled, listeners_or_off, none_or, optional, optional_listeners, or_none, quoted,
     size, small, word,
@@ -26,6 +27,12 @@ pub(super) const FIELDS: &[Field] = &[
         |v| listeners_or_off(v)
     ),
     field!(
+        kafka.named_listeners,
+        "further listeners, each with its own advertised address and way of logging in",
+        |g| named_listeners::read(g),
+        |v| named_listeners::show(v)
+    ),
+    field!(
         kafka.advertised_host,
         "host that clients are told to connect to, \"none\" for the address they have reached",
         |g| optional(g, "a host"),
@@ -39,6 +46,18 @@ pub(super) const FIELDS: &[Field] = &[
     ),
     field!(kafka.advertised_tls_port, "the same for kafka.tls_listeners", |g| small(g, 0, 65_535), |v| v
         .to_string()),
+    field!(
+        kafka.registry_listeners,
+        "addresses that serve only the schema registry of kafka.vhost, \"off\" for none",
+        |g| optional_listeners(g, 8_081),
+        |v| listeners_or_off(v)
+    ),
+    field!(
+        kafka.registry_tls_listeners,
+        "the same with TLS, \"off\" for none",
+        |g| optional_listeners(g, 8_081),
+        |v| listeners_or_off(v)
+    ),
     field!(kafka.vhost, "virtual host of clients that name none", |g| filled(g, "a name"), |v| quoted(v)),
     field!(kafka.auto_create_topics, "create a topic when a client asks for it", |g| word(g, FLAG), |v| v
         .to_string()),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{Field, Secrecy};
+use crate::config::named_listeners;
 use crate::config::values::{
     FLAG, duration, heartbeat, listeners_or_off, optional, optional_listeners, or_none, small, word,
 };
@@ -19,6 +20,12 @@ pub(super) const FIELDS: &[Field] = &[
         "addresses with TLS, \"off\" for none",
         |g| optional_listeners(g, 5_551),
         |v| listeners_or_off(v)
+    ),
+    field!(
+        stream.named_listeners,
+        "further listeners, each with its own advertised address and way of logging in",
+        |g| named_listeners::read(g),
+        |v| named_listeners::show(v)
     ),
     field!(
         stream.advertised_host,

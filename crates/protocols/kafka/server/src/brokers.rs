@@ -64,7 +64,7 @@ impl Brokers {
     /// Returns the nodes that accept clients now, this one first.
     pub(super) fn list(&self) -> Reply<Vec<Node>> {
         let brokers = self.clone();
-        let addresses = self.broker.node_addresses(self.arrival);
+        let addresses = self.broker.node_addresses(&self.arrival);
         addresses
             .map(move |addresses| addresses.into_iter().map(|address| brokers.node_at(address)).collect())
     }
@@ -77,7 +77,7 @@ impl Brokers {
 
     /// Adds the nodes that have served clients within this time.
     pub(super) fn with_those_seen(&self, nodes: &[Node], within: Duration) -> Vec<Node> {
-        let recent = self.broker.recent_addresses(self.arrival, within);
+        let recent = self.broker.recent_addresses(&self.arrival, within);
         let recent = recent.into_iter().map(|address| self.node_at(address));
         let departed = recent.filter(|recent| nodes.iter().all(|node| node.id != recent.id));
         nodes.iter().cloned().chain(departed).collect()
@@ -97,7 +97,7 @@ impl Brokers {
 
     /// Keeps asking the other nodes, so that this one knows of a departure even if no client has asked before.
     pub(super) async fn watch(broker: Weak<Broker>, kind: &'static str) {
-        while let Some(asking) = broker.upgrade().map(|it| it.node_addresses(Arrival { kind, local: None })) {
+        while let Some(asking) = broker.upgrade().map(|it| it.node_addresses(&Arrival::at(kind))) {
             asking.await;
             sleep(WATCH_INTERVAL).await;
         }

@@ -4,6 +4,7 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use posthouse_net::protocol::{Opening as _, Session as _, Step};
+use posthouse_net::sasl::Login;
 use posthouse_node::broker::advertised::Arrival;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::logins::admission::admit_itself;
@@ -14,7 +15,7 @@ use super::session::Session;
 
 /// Gives the input to a connection that is being opened, and to an open one. It must be called in a runtime.
 pub fn requests(kafka: &Arc<Kafka>, input: &[u8]) {
-    let (mut opening, mut rest) = (Opening::new(kafka.clone(), "kafka"), input);
+    let (mut opening, mut rest) = (Opening::new(kafka.clone(), "kafka", Login::Any), input);
     while let (bytes @ 1.., Step::More) = opening.input(rest, &mut Vec::new()) {
         rest = &rest[bytes..];
     }
@@ -22,7 +23,7 @@ pub fn requests(kafka: &Arc<Kafka>, input: &[u8]) {
     let Ok(admitted) = admit_itself(broker.vhosts(), broker.connections(), &kafka.settings.vhost) else {
         return;
     };
-    let agreed = Agreed { kafka: kafka.clone(), arrival: Arrival { kind: "kafka", local: None } };
+    let agreed = Agreed { kafka: kafka.clone(), arrival: Arrival::at("kafka") };
     let mut session =
         Session::begin(Client::operator(broker.clone(), admitted.vhost), admitted.place, agreed);
     black_box(session.input(input, 1).is_ok());

@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 
 use posthouse_model::lasting;
 use posthouse_model::sync::Mutex;
-use posthouse_net::listen::{Listener, Server};
+use posthouse_net::listen::{AdvertisedListener, Server};
 use posthouse_node::broker::Broker;
 
 use brokers::Brokers;
@@ -77,12 +77,12 @@ impl Kafka {
     }
 }
 
-/// Starts accepting Kafka's clients on a listener. They learn the addresses that are
-/// [advertised](Broker::advertise) for its `kind`.
-pub fn accept(server: &mut Server, listener: Listener, kind: &'static str, kafka: &Arc<Kafka>) {
+/// Starts accepting Kafka's clients on a listener.
+pub fn accept(server: &mut Server, listener: AdvertisedListener, kafka: &Arc<Kafka>) {
+    let AdvertisedListener { listener, kind, login } = listener;
     if kafka.broker.is_in_cluster() {
         tokio::spawn(lasting::task("kafka-brokers", Brokers::watch(Arc::downgrade(&kafka.broker), kind)));
     }
     let kafka = kafka.clone();
-    server.accept(listener, move |_| Opening::new(kafka.clone(), kind));
+    server.accept(listener, move |_| Opening::new(kafka.clone(), kind, login.clone()));
 }

@@ -11,7 +11,7 @@ mod turns;
 use std::sync::Arc;
 use std::time::Duration;
 
-use posthouse_net::listen::{Listener, Server};
+use posthouse_net::listen::{AdvertisedListener, Server};
 
 use opening::Opening;
 use turns::Groups;
@@ -40,12 +40,11 @@ struct Shared {
     groups: Arc<Groups>,
 }
 
-/// Starts accepting stream clients on all of a broker's listeners for them. Each comes with the kind under which it
-/// is [advertised](posthouse_node::broker::Broker::advertise).
-pub fn accept(server: &mut Server, listeners: Vec<(&'static str, Listener)>, settings: StreamSettings) {
+/// Starts accepting stream clients on all of a broker's listeners for them.
+pub fn accept(server: &mut Server, listeners: Vec<AdvertisedListener>, settings: StreamSettings) {
     let shared = Arc::new(Shared { settings, groups: Arc::default() });
-    for (kind, listener) in listeners {
+    for AdvertisedListener { listener, kind, login } in listeners {
         let shared = shared.clone();
-        server.accept(listener, move |broker| Opening::new(broker, shared.clone(), kind));
+        server.accept(listener, move |broker| Opening::new(broker, shared.clone(), kind, login.clone()));
     }
 }

@@ -8,7 +8,7 @@ use posthouse_model::compatibility::COMPATIBLE_VERSION;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_net::protocol::{self, Opened};
-use posthouse_net::sasl::Mechanisms;
+use posthouse_net::sasl::{Login, Mechanisms};
 use posthouse_node::broker::Broker;
 use posthouse_node::broker::advertised::Arrival;
 use posthouse_node::session::logins::admission::Admitted;
@@ -48,6 +48,7 @@ pub(super) struct Opening {
     broker: Arc<Broker>,
     shared: Arc<Shared>,
     arrival: Arrival,
+    login: Login,
     mechanisms: Mechanisms,
     client_properties: FieldTable,
     shares_credit: bool,
@@ -58,12 +59,13 @@ pub(super) struct Opening {
 }
 
 impl Opening {
-    pub(super) fn new(broker: Arc<Broker>, shared: Arc<Shared>, kind: &'static str) -> Self {
+    pub(super) fn new(broker: Arc<Broker>, shared: Arc<Shared>, kind: &'static str, login: Login) -> Self {
         let (frame_max, heartbeat_s) = (shared.settings.frame_max, shared.settings.heartbeat_s);
         Self {
             broker,
             shared,
-            arrival: Arrival { kind, local: None },
+            arrival: Arrival::at(kind),
+            login,
             mechanisms: Mechanisms::default(),
             client_properties: FieldTable::default(),
             shares_credit: true,
@@ -113,9 +115,15 @@ impl Opening {
                 ]);
             }
             (Request::SaslHandshake, None) => {
-                self.call.begin(out, Code::Ok).strings(&self.mechanisms.offered());
+                let mut offered = self.mechanisms.offered();
+                offered.retain(|mechanism| self.login.allows(mechanism));
+                self.call.begin(out, Code::Ok).strings(&offered);
             }
             (Request::SaslAuthenticate { mechanism, response }, None) => {
+                if !self.login.allows(mechanism) {
+                    let refusal = authorities::Refusal::UnknownMechanism(format!("{mechanism:.40}"));
+                    return Some(protocol::Opening::refused(self, &refusal, out));
+                }
                 mechanism.clone_into(&mut self.terms.mechanism);
                 return Some(Step::Login(self.mechanisms.proof(mechanism, response)));
             }
@@ -153,6 +161,10 @@ impl protocol::Opening for Opening {
         self.arrival.local = Some(local);
     }
 
+    fn called_by_name(&mut self, name: &str) {
+        self.arrival.note_name(name, self.broker.is_in_cluster());
+    }
+
     fn certified(&mut self, names: PeerNames) {
         self.mechanisms.certified = names.user;
     }
@@ -180,7 +192,7 @@ impl protocol::Opening for Opening {
             Err(error) => return self.refuse(&Refusal::new(Code::VirtualHostAccessFailure, error), out),
         };
         // Behind a load balancer, clients connect until these are the leader's.
-        let own = self.broker.own_address(self.arrival);
+        let own = self.broker.own_address(&self.arrival);
         let port = own.port.to_string();
         self.call.begin(out, Code::Ok).pairs(&[("advertised_host", &own.host), ("advertised_port", &port)]);
         Step::Open(Box::new(Opened {
@@ -190,7 +202,7 @@ impl protocol::Opening for Opening {
             client_id: None,
             agreed: Agreed {
                 shared: self.shared.clone(),
-                arrival: self.arrival,
+                arrival: self.arrival.clone(),
                 frame_max: self.terms.frame_max,
                 shares_credit: self.shares_credit,
             },

@@ -1,7 +1,7 @@
 //! Opening a connection: ApiVersions and SASL, then the virtual host.
 //!
 //! A client that sends any other request first has no credentials. It is the user of its certificate, or else the
-//! anonymous user, and its request stays in the input for the session. So is one that is silent after ApiVersions.
+//! anonymous user, and its request stays in the input for the session.
 
 pub(super) mod reauthentication;
 mod sasl;
@@ -16,6 +16,7 @@ use posthouse_model::errors::{BrokerError, ErrorKind};
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::name::Name;
 use posthouse_net::protocol::{self, Opened};
+use posthouse_net::sasl::Login;
 use posthouse_node::broker::advertised::Arrival;
 use posthouse_node::session::logins::Proof;
 use posthouse_node::session::logins::admission::Admitted;
@@ -46,6 +47,7 @@ type Step = protocol::Step<Agreed>;
 pub(super) struct Opening {
     kafka: Arc<Kafka>,
     arrival: Arrival,
+    login: Login,
     /// The user whom the client's certificate names.
     certified: Option<String>,
     /// What the client has said of itself, as listings name it.
@@ -63,10 +65,11 @@ pub(super) struct Opening {
 }
 
 impl Opening {
-    pub(super) fn new(kafka: Arc<Kafka>, kind: &'static str) -> Self {
+    pub(super) fn new(kafka: Arc<Kafka>, kind: &'static str, login: Login) -> Self {
         Self {
             kafka,
-            arrival: Arrival { kind, local: None },
+            arrival: Arrival::at(kind),
+            login,
             certified: None,
             properties: ["client_id", "product", "version"].map(|name| (name, Name::truncated(""))),
             knows_versions: false,
@@ -93,7 +96,7 @@ impl Opening {
         self.properties[0].1 = Name::truncated(header.client_id);
         match request.handler {
             Handler::Plain(_) | Handler::Produce | Handler::Fetch if self.sasl.is_none() => {
-                Ok((0, Step::Login(self.proof_without_sasl())))
+                Ok((0, Step::Login(self.proof_without_sasl()?)))
             }
             _ if size > MAX_BYTES => {
                 Err(format!("expected at most {MAX_BYTES} bytes before the login, got {size}"))
@@ -105,10 +108,18 @@ impl Opening {
         }
     }
 
-    fn proof_without_sasl(&mut self) -> Proof {
-        let proof = self.certified.clone().map_or_else(Proof::anonymous, Proof::Certificate);
+    fn proof_without_sasl(&mut self) -> Result<Proof, &'static str> {
+        let proof = match (&self.login, self.certified.clone()) {
+            (Login::Password, _) => {
+                return Err("this listener needs a login, and the client has not used SASL");
+            }
+            (_, Some(user)) => Proof::Certificate(user),
+            (Login::Certificate, None) => return Err("this listener needs a certificate that names a user"),
+            (Login::Waived(user), None) => Proof::Waived(user.clone()),
+            (Login::Any, None) => Proof::anonymous(),
+        };
         self.mechanism = proof.mechanism().to_owned();
-        proof
+        Ok(proof)
     }
 
     fn on_request(
@@ -149,7 +160,8 @@ impl Opening {
     }
 
     fn choose_mechanism(&mut self, mut request: Reader<'_>) -> Result<(Writer, Step), WireError> {
-        let (asked, offered) = (request.string()?, sasl::offered(&self.kafka.broker));
+        let (asked, mut offered) = (request.string()?, sasl::offered(&self.kafka.broker));
+        offered.retain(|mechanism| self.login.allows(mechanism));
         self.sasl = Sasl::choose(&offered, asked);
         self.is_bare = request.version() == 0;
         let step = match &self.sasl {
@@ -232,6 +244,10 @@ impl protocol::Opening for Opening {
         self.arrival.local = Some(local);
     }
 
+    fn called_by_name(&mut self, name: &str) {
+        self.arrival.note_name(name, self.kafka.broker.is_in_cluster());
+    }
+
     fn certified(&mut self, names: PeerNames) {
         self.certified = names.user;
     }
@@ -247,9 +263,9 @@ impl protocol::Opening for Opening {
         self.read(input, out).unwrap_or_else(|reason| (input.len(), close(reason)))
     }
 
-    /// Clients with SASL begin it right after ApiVersions. Others may then keep a connection without using it.
-    fn implied_login(&mut self) -> Option<Proof> {
-        (self.knows_versions && self.sasl.is_none()).then(|| self.proof_without_sasl())
+    /// After ApiVersions, a client that keeps a connection without using it looks like one that is slow to begin SASL.
+    fn may_idle(&self) -> bool {
+        self.knows_versions
     }
 
     fn logged_in(&mut self, identity: Arc<Identity>, _: &mut Vec<u8>) {
@@ -285,7 +301,7 @@ impl protocol::Opening for Opening {
                 frame_max: u32::try_from(max_request_bytes(&self.kafka.broker)).unwrap_or(u32::MAX),
                 heartbeat_s: 0,
             },
-            agreed: Agreed { kafka: self.kafka.clone(), arrival: self.arrival },
+            agreed: Agreed { kafka: self.kafka.clone(), arrival: self.arrival.clone() },
         }))
     }
 

@@ -42,7 +42,7 @@ impl Session {
             found.inspect_err(|refusal| self.note_refusal(refusal, 1)).map_err(|refusal| refusal.code)
         };
         let streams = Vec::from_iter(streams.iter().map(|name| ((*name).to_owned(), find(name))));
-        let (broker, arrival) = (self.client.broker.clone(), self.agreed.arrival);
+        let (broker, arrival) = (self.client.broker.clone(), self.agreed.arrival.clone());
         Work::Await(Reply::new(async move {
             let deadline = Instant::now() + LEADER_WAIT;
             let any_led =
@@ -51,8 +51,8 @@ impl Session {
                 sleep(LEADER_PAUSE).await;
             }
             let nodes = match any_led(|leader| leader != Leader::Here) {
-                true => broker.node_addresses(arrival).await,
-                false => vec![broker.own_address(arrival)],
+                true => broker.node_addresses(&arrival).await,
+                false => vec![broker.own_address(&arrival)],
             };
             let leaders =
                 streams.into_iter().map(|(name, log)| (name, log.and_then(|log| leader_among(&nodes, &log))));

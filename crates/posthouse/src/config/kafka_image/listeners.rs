@@ -1,0 +1,179 @@
+//! Kafka's listeners, their advertised addresses and their security protocols, as `kafka.named_listeners`.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use posthouse_net::sasl::Login;
+use posthouse_sockets::Address;
+
+use super::{Image, items};
+use crate::config::named_listeners::{host_and_port, is_name};
+use crate::config::{ConfigError, Loaded, NamedListener, Verify};
+
+const LISTENERS: &str = "LISTENERS";
+const ADVERTISED: &str = "ADVERTISED_LISTENERS";
+const PROTOCOLS: &str = "LISTENER_SECURITY_PROTOCOL_MAP";
+const AUTHORIZER: &str = "AUTHORIZER_CLASS_NAME";
+
+/// `NAME://HOST:PORT`. The host may be empty.
+#[derive(Clone, Copy)]
+struct Endpoint<'a> {
+    name: &'a str,
+    host: &'a str,
+    port: u16,
+}
+
+pub(super) fn apply(image: &Image, loaded: &mut Loaded) -> Result<(), ConfigError> {
+    if let Some(key) = ["HOSTNAME_COMMAND", "PORT_COMMAND"].into_iter().find(|key| image.peek(key).is_some())
+    {
+        return Err(
+            image.refusal(key, "no command is run; write the address into KAFKA_ADVERTISED_LISTENERS")
+        );
+    }
+    let (mut bound, mut advertised) = (endpoints(image, LISTENERS)?, endpoints(image, ADVERTISED)?);
+    let source = if advertised.is_empty() { LISTENERS } else { ADVERTISED };
+    let port = |key| image.take(key).and_then(|port| port.parse().ok());
+    if bound.is_empty() {
+        bound.extend(advertised.iter().map(|endpoint| Endpoint { host: "", ..*endpoint }));
+    }
+    if bound.is_empty() {
+        bound.push(Endpoint { name: "PLAINTEXT", host: "", port: port("PORT").unwrap_or(9_092) });
+    }
+    if advertised.is_empty()
+        && let Some(host) = image.take("ADVERTISED_HOST_NAME")
+    {
+        if !is_name(host) {
+            return Err(image.refusal("ADVERTISED_HOST_NAME", &format!("expected a host, got {host}")));
+        }
+        advertised.push(Endpoint { name: "PLAINTEXT", host, port: port("ADVERTISED_PORT").unwrap_or(0) });
+    }
+    if let Some(lone) = advertised.iter().find(|told| !bound.iter().any(|it| it.is_called(told.name))) {
+        return Err(image.refusal(LISTENERS, &format!("it lacks the advertised listener {}", lone.name)));
+    }
+    // A client on the host cannot reach the container's own address, so Apache's image advertises this name.
+    let is_bare = image.peek(source).is_none() && image.peek("ZOOKEEPER_CONNECT").is_none();
+    if advertised.is_empty() && is_bare {
+        advertised.push(Endpoint { name: "PLAINTEXT", host: "localhost", port: 0 });
+    }
+    let mut listeners = Vec::new();
+    for endpoint in bound.iter().filter(|endpoint| !endpoint.is_controller(image)) {
+        let (address, (is_secure, login)) = (endpoint.address(image)?, security(image, endpoint, loaded)?);
+        let told = advertised.iter().find(|told| told.is_called(endpoint.name));
+        let told = told.or(Some(endpoint).filter(|_| !address.ip().is_unspecified()));
+        let (host, port) = (told.map(|told| told.host.to_owned()), told.map_or(0, |told| told.port));
+        let (name, address) = (endpoint.name.to_owned(), Address::Tcp(address));
+        listeners.push(NamedListener { name, address, host, port, is_secure, login });
+    }
+    if listeners.is_empty() {
+        return Err(image.refusal(LISTENERS, "it has no listener for clients"));
+    }
+    if listeners.iter().any(|listener| matches!(listener.login, Login::Waived(_))) {
+        check_authorizer(image, loaded)?;
+    }
+    let listeners = Vec::from_iter(listeners.iter().map(NamedListener::to_string));
+    loaded.set_default(("kafka", "named_listeners"), listeners.join(","), &image.name(source))
+}
+
+/// Returns the address of the controller's listener, and whether Kafka would admit everybody there.
+pub(super) fn of_controller(image: &Image) -> Result<(SocketAddr, bool), ConfigError> {
+    let found = endpoints(image, LISTENERS)?.into_iter().find(|endpoint| endpoint.is_controller(image));
+    let found = found.ok_or_else(|| image.refusal(LISTENERS, "it has no listener for the controller"))?;
+    let protocol = found.protocol(image);
+    Ok((found.address(image)?, !protocol.contains("SSL") && !protocol.contains("SASL")))
+}
+
+fn endpoints<'a>(image: &'a Image, key: &str) -> Result<Vec<Endpoint<'a>>, ConfigError> {
+    let read = |text: &'a str| {
+        let (name, address) = text.split_once("://").filter(|(name, _)| is_name(name))?;
+        host_and_port(address).filter(|(_, port)| *port > 0).map(|(host, port)| Endpoint { name, host, port })
+    };
+    let refusal = |text| image.refusal(key, &format!("expected NAME://HOST:PORT, got {text}"));
+    items(image.take(key)).map(|text| read(text).ok_or_else(|| refusal(text))).collect()
+}
+
+/// Returns whether a listener has TLS, and how its clients log in.
+fn security(
+    image: &Image,
+    endpoint: &Endpoint<'_>,
+    loaded: &mut Loaded,
+) -> Result<(bool, Login), ConfigError> {
+    let protocol = endpoint.protocol(image);
+    let key = [PROTOCOLS, LISTENERS].into_iter().find(|key| image.peek(key).is_some()).unwrap_or(ADVERTISED);
+    let refuse = |why: &str| Err(image.refusal(key, &format!("the listener {} {why}", endpoint.name)));
+    let needs_certificate =
+        image.ending_in("_CLIENT_AUTH").any(|(_, value)| value.eq_ignore_ascii_case("required"));
+    let (is_secure, login) = match protocol.as_str() {
+        "SSL" if needs_certificate => (true, Login::Certificate),
+        "PLAINTEXT" | "SSL" => (protocol == "SSL", Login::Waived(String::new())),
+        "SASL_PLAINTEXT" | "SASL_SSL" => (protocol == "SASL_SSL", Login::Password),
+        _ => {
+            return refuse(
+                "needs PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL in the map of security protocols",
+            );
+        }
+    };
+    if is_secure && !loaded.is_set("tls", "certfile") {
+        return refuse(
+            "has TLS, and Java's key stores are not read; set POSTHOUSE__TLS__CERTFILE and POSTHOUSE__TLS__KEYFILE",
+        );
+    }
+    let tls = &loaded.settings.tls;
+    if is_secure && needs_certificate && !(matches!(tls.verify, Verify::Peer) && tls.fail_if_no_peer_cert) {
+        return refuse("requires certificates; set tls.cacertfile, tls.verify and tls.fail_if_no_peer_cert");
+    }
+    if login == Login::Password {
+        let sources = [("auth", "default_user"), ("auth", "backends"), ("server", "load_definitions")];
+        if !sources.iter().any(|(section, key)| loaded.is_set(section, key)) {
+            return refuse(
+                "has SASL, and the users of JAAS are not read; set POSTHOUSE__AUTH__DEFAULT_USER and \
+                 POSTHOUSE__AUTH__DEFAULT_PASS, or POSTHOUSE__SERVER__LOAD_DEFINITIONS",
+            );
+        }
+        for (key, _) in image.ending_in("ENABLED_MECHANISMS").filter(|(_, names)| names.contains("SCRAM")) {
+            image.take(key);
+            loaded.set_default(("auth", "scram"), "true".to_owned(), &image.name(key))?;
+        }
+    }
+    Ok((is_secure, login))
+}
+
+/// Clients without a login are the first user, whom no ACL restricts, unless the operator has chosen another.
+fn check_authorizer(image: &Image, loaded: &mut Loaded) -> Result<(), ConfigError> {
+    const WHY: &str = "ACLs do not restrict clients without a login, who are an administrator; name another user in \
+                       POSTHOUSE__AUTH__ANONYMOUS_USER";
+    if image.peek(AUTHORIZER).is_none() || loaded.is_set("auth", "anonymous_user") {
+        return Ok(());
+    }
+    if !image.peek("ALLOW_EVERYONE_IF_NO_ACL_FOUND").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+        return Err(image.refusal(AUTHORIZER, WHY));
+    }
+    loaded.warnings.push(WHY.to_owned());
+    Ok(())
+}
+
+impl Endpoint<'_> {
+    fn is_called(&self, name: &str) -> bool {
+        self.name.eq_ignore_ascii_case(name.trim())
+    }
+
+    fn is_controller(&self, image: &Image) -> bool {
+        items(image.take("CONTROLLER_LISTENER_NAMES").or(Some("CONTROLLER"))).any(|name| self.is_called(name))
+    }
+
+    /// Returns the security protocol, which is the listener's name unless the map has another.
+    fn protocol(&self, image: &Image) -> String {
+        let mut pairs = items(image.take(PROTOCOLS)).filter_map(|pair| pair.split_once(':'));
+        pairs
+            .find(|(name, _)| self.is_called(name))
+            .map_or(self.name, |(_, it)| it.trim())
+            .to_ascii_uppercase()
+    }
+
+    fn address(&self, image: &Image) -> Result<SocketAddr, ConfigError> {
+        let ip = match self.host {
+            "" => Some(Ipv4Addr::UNSPECIFIED.into()),
+            host => (image.resolve)(host),
+        };
+        let unknown = || image.refusal(LISTENERS, &format!("the host {} has no address", self.host));
+        Ok(SocketAddr::new(ip.ok_or_else(unknown)?, self.port))
+    }
+}

@@ -28,6 +28,8 @@ ports:
   web-stomp: 15674
   stream: 5552
   kafka: 9092
+  # The schema registry alone, usually 8081. The port http serves it too.
+  registry: 0
   http: 15672
   metrics: 15692
 
@@ -44,6 +46,7 @@ tls:
     stomps: 61614
     stream-tls: 5551
     kafkas: 9093
+    registry-tls: 0
     https: 15671
     metrics-tls: 15691
 
@@ -53,6 +56,10 @@ service:
 # Where clients of Kafka and of the stream protocol reach one pod, such as "$(POD_NAME).mq.example.com". By default it
 # is the pod's name inside Kubernetes.
 advertisedHost: ""
+# Further listeners of "kafka" or "stream", by name. Each has its own advertised address, and "any", "password" or
+# "certificate" as its login:
+#   outside: {protocol: kafka, port: 9094, advertise: "$(POD_NAME).mq.example.com:443", tls: true, login: password}
+namedListeners: {}
 
 # For the Prometheus Operator. tlsConfig is used if metrics are served only with TLS.
 podMonitor:

@@ -31,6 +31,23 @@ without a variable is left to the broker's own settings. */}}
 {{- else if or $tls.only $tls.verifyClients }}
 {{- fail "tls.only and tls.verifyClients need tls.secret" }}
 {{- end }}
+{{- /* An image before release 0.5 refuses these variables, so they are set only if they are used. */}}
+{{- range $name, $variable := dict "registry" "KAFKA__REGISTRY_" "registry-tls" "KAFKA__REGISTRY_TLS_" }}
+{{- if get $ports $name }}
+{{- $_ := set $variables $name $variable }}
+{{- end }}
+{{- end }}
+{{- range $name, $named := .Values.namedListeners }}
+{{- if or (hasKey $variables $name) (eq $name "cluster") }}
+{{- fail (printf "namedListeners.%s: another port has this name" $name) }}
+{{- else if and $named.tls (not $tls.secret) }}
+{{- fail (printf "namedListeners.%s: tls needs tls.secret" $name) }}
+{{- else if and $tls.only (not $named.tls) }}
+{{- fail (printf "namedListeners.%s: tls.only needs tls here too" $name) }}
+{{- end }}
+{{ $name }}:
+  port: {{ $named.port }}
+{{- end }}
 {{- range $name, $variable := $variables }}
 {{ $name }}:
   port: {{ get $ports $name | default 0 }}

@@ -7,6 +7,12 @@
 {{- $_ := set $env .variable (empty .port | ternary "off" (printf "0.0.0.0:%v" .port)) -}}
 {{- end -}}
 {{- end -}}
+{{- range $name, $named := .Values.namedListeners -}}
+{{- $variable := printf "POSTHOUSE__%s__NAMED_LISTENERS" (upper $named.protocol) -}}
+{{- $text := printf "%s 0.0.0.0:%v advertise=%s%s login=%s" $name $named.port ($named.advertise | default $host)
+  (empty $named.tls | ternary "" " tls") ($named.login | default "any") -}}
+{{- $_ := set $env $variable (list (get $env $variable) $text | compact | join ",") -}}
+{{- end -}}
 {{- if (.Values.tls).secret -}}
 {{- $_ := set $env "POSTHOUSE__TLS__CERTFILE" "/run/tls/tls.crt" -}}
 {{- $_ := set $env "POSTHOUSE__TLS__KEYFILE" "/run/tls/tls.key" -}}

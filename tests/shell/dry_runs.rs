@@ -16,6 +16,7 @@ use crate::management::eventually;
 /// what it is given, or stops the broker as a signal does.
 const HARMLESS: &str = "\
     add_encryption_key add_member add_super_stream add_user add_vhost alarms authenticate_user browse_queue \
+    browse_topic send_record \
     change_password convert_queue copy_messages database_schema declare_binding declare_exchange declare_queue \
     delete_member disable_vhost_deletion_protection enable_feature_flag enable_vhost_deletion_protection eval \
     explain_login export_definitions export_messages grow hash_password import_messages \
@@ -24,7 +25,9 @@ const HARMLESS: &str = "\
     resume_external resume_link resume_queue revive rotate_encryption_key scrub server_version set_cluster_name \
     set_disk_free_limit set_global_parameter set_log_level set_permissions set_permissions_globally \
     set_schema set_topic_permissions set_user_limits set_user_tags set_validation set_vhost_limits set_vhost_tags \
+    diff_subject show_subject \
     set_vm_memory_high_watermark shrink shutdown start_app status stop trace_mqtt_client trace_off trace_on \
+    add_acl create_topic describe_group describe_topic extend_topic search \
     resume_scheduled transfer_leadership update_vhost_metadata version wait";
 
 /// Runs commands, which are separated by semicolons.

@@ -15,10 +15,14 @@ pub use crate::definitions::fuzz as definitions;
 use crate::messages::lines::{self, Message};
 use crate::messages::scheduled;
 
-/// Reads a `traceparent`, and the times and the identifier of a scheduled message.
+/// Reads a `traceparent`, the times and the identifier of a scheduled message, an operator's time and a cursor.
 pub fn identifiers(text: &str) {
     node::traceparent(text);
     node::recurrence(text);
+    black_box(crate::topics::offsets::Position::parse(text, 1 << 40).is_ok());
+    black_box(crate::moments::parse(text, 0).is_ok());
+    #[cfg(feature = "kafka")]
+    black_box(crate::records::cursor::parse(text));
     black_box(scheduled::parse_id(text).is_ok());
 }
 
@@ -37,6 +41,8 @@ pub fn registered_schema(input: &[u8]) {
         writes.iter().for_each(|(name, value)| catalog.change_registry(name, value.as_ref()));
         black_box(catalog.registry().incompatibility("s", &schema, None).is_ok());
         black_box(catalog.registry().show(id, payload).is_ok());
+        black_box(catalog.registry().encode(id, &String::from_utf8_lossy(payload)).is_ok());
+        black_box(catalog.registry().differences(Some(id), id).is_ok());
     }
 }
 

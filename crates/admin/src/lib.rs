@@ -24,15 +24,21 @@ pub mod links;
 pub mod listings;
 pub mod losses;
 pub mod messages;
+pub mod moments;
 pub mod mqtt;
+pub mod natural;
 pub mod preview;
 pub mod queues;
 pub mod quorum_critical;
+pub mod records;
+pub mod remote_commands;
 pub mod schemas;
+pub mod subjects;
 #[cfg(test)]
 mod tests;
 pub mod topics;
 pub mod topology;
+pub mod units;
 
 use std::sync::Arc;
 
@@ -91,6 +97,8 @@ pub fn serve_commands(broker: &Arc<Broker>, parts: &Parts) {
     messages::unacknowledged::serve_commands(broker);
     mqtt::sessions::serve_commands(broker);
     queues::tracking::serve_commands(broker);
+    #[cfg(feature = "kafka")]
+    records::serve_commands(broker);
     schemas::serve_commands(broker);
     topics::serve_commands(broker);
 }
@@ -273,11 +281,10 @@ pub fn clear_topic_permissions(
 /// Declares a queue, or checks that the existing one is equivalent. Returns its name.
 ///
 /// # Errors
-/// The virtual host does not exist, or refuses the declaration.
-pub fn declare_queue(broker: &Arc<Broker>, vhost: &str, declaration: QueueDeclaration) -> Result<String> {
-    let mut operator = Client::operator(broker.clone(), find_vhost(broker.vhosts(), vhost)?);
-    let (declared, _) = operator.declare_queue(&declaration)?;
-    broker.store().meta().flush()?;
+/// The client lacks a permission, or the virtual host refuses the declaration.
+pub fn declare_queue(client: &mut Client, declaration: &QueueDeclaration) -> Result<String> {
+    let (declared, _) = client.declare_queue(declaration)?;
+    client.broker.store().meta().flush()?;
     Ok(declared.queue.definition.name.to_string())
 }
 

@@ -17,10 +17,12 @@ const PUBLIC: &str = "\
     kind level limit max_age max_bytes min_bytes min_messages name node nodes on_failure overflow partial partitions \
     pattern priority protected_from_deletion queue queue_pattern queue_type read reference requeue routing_key schema \
     schemas seconds skip source strategy stream strict tags to to_exchange topic tracing transient type user users \
+    address before cleanup.policy deny host operation partition permission prefixed principal replicas \
+    replication_factor resource retention.bytes retention.ms \
     parked vhost_pattern without_majority write compatibility force mode normalize permanent schemaType version group";
 
 /// Arguments that are tables of settings, as JSON objects or their text. Their numbers and flags are recorded too.
-const TABLES: [&str; 5] = ["amount", "arguments", "definition", "limits", "options"];
+const TABLES: [&str; 7] = ["amount", "arguments", "config", "definition", "limits", "options", "set"];
 
 /// Entries of a list or a table that are recorded.
 const ENTRIES_MAX: usize = 32;

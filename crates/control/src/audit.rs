@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
+use posthouse_admin::remote_commands::RemoteUser;
 use posthouse_audit::details;
 use posthouse_audit::event::{self, Event};
 use posthouse_audit::log::{Action, AuditLog};
+use posthouse_auth::authorities::Identity;
 use posthouse_node::broker::Broker;
+use posthouse_node::session::audit::with_backend;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -23,13 +26,15 @@ const QUIET: &str = "\
     list_mqtt_bridges list_mqtt_connections list_mqtt_disconnects list_mqtt_sessions list_operator_policies \
     list_policies list_queues list_replicas list_schemas list_stomp_connections list_stream_tracking list_user_limits \
     list_vhost_limits list_vhosts listeners ping quorum_status status list_links shovel_status federation_status \
+    describe_group describe_topic list_group_members list_groups list_problems list_topic_config list_topics \
+    list_subjects list_subject_versions show_subject diff_subject \
     standby_status scrub_status tiering_status list_tiering_holds list_moves list_limits";
 
 /// Commands that are recorded within a second, and never refused: they read neither messages nor secrets. A signal
 /// could do what `stop` does.
 const COUNTED: &str = "\
     authenticate_user list_audit list_permissions list_topic_permissions list_user_permissions \
-    list_user_topic_permissions list_users stop";
+    list_user_topic_permissions list_users check_permission list_acls search stop";
 
 /// The arguments that may name the object of a command. The first one that it has does.
 const OBJECTS: [&str; 10] =
@@ -40,8 +45,11 @@ const OBJECTS: [&str; 10] =
 pub(crate) struct Operator {
     /// The user of the operating system, as the kernel reports it.
     uid: Option<u32>,
-    /// The node with the socket.
+    /// The node with the socket, or the address of a remote user.
     node: String,
+    /// The remote user, whose requests are never passed on to another node.
+    #[serde(skip)]
+    user: Option<Arc<Identity>>,
 }
 
 impl Operator {
@@ -49,7 +57,12 @@ impl Operator {
         Self {
             uid: socket.peer_cred().ok().map(|peer| peer.uid()),
             node: broker.settings().node_name.clone(),
+            user: None,
         }
+    }
+
+    pub(crate) fn remote(user: &RemoteUser) -> Self {
+        Self { uid: None, node: user.address.to_canonical().to_string(), user: Some(user.identity.clone()) }
     }
 }
 
@@ -82,17 +95,37 @@ impl Request<'_> {
             None => (None, payload),
         };
         let outcome = run(payload).await;
-        if let Some(action) = action {
-            let (ended, reason) = ending(&outcome);
-            action.end(ended, reason);
-        }
+        self.end(broker, action, &outcome);
         outcome
     }
 
-    async fn begin(self, log: Arc<AuditLog>, payload: Vec<u8>) -> Result<(Option<Action>, Vec<u8>), Failure> {
+    /// Records the outcome. The denial of a remote user is recorded even if the command is a quiet one.
+    pub(crate) fn end(&self, broker: &Broker, action: Option<Action>, outcome: &Result<Outcome, Failure>) {
+        let denial =
+            outcome.as_ref().err().and_then(Failure::denial).filter(|_| self.operator.user.is_some());
+        if let Some(action) = action {
+            let (ended, reason) =
+                denial.map_or_else(|| ending(outcome), |reason| (event::Outcome::Denied, reason));
+            action.end(ended, reason);
+        } else if let Some((log, reason)) = broker.audit().zip(denial) {
+            log.note(self.event(&self.fields()).ended(event::Outcome::Denied, reason));
+        }
+    }
+
+    fn fields(&self) -> Line {
         // By way of a value, as the command was read: of a repeated field, the last one counts.
-        let line = serde_json::from_slice::<Value>(self.line.trim_ascii_end()).and_then(Line::deserialize);
-        let line = line.unwrap_or_default();
+        serde_json::from_slice::<Value>(self.line.trim_ascii_end())
+            .and_then(Line::deserialize)
+            .unwrap_or_default()
+    }
+
+    /// Records the intent, and gives the payload back.
+    pub(crate) async fn begin(
+        &self,
+        log: Arc<AuditLog>,
+        payload: Vec<u8>,
+    ) -> Result<(Option<Action>, Vec<u8>), Failure> {
+        let line = self.fields();
         let is_among = |commands: &str| commands.split(' ').any(|known| known == line.command);
         // A dry run shows only names and figures, unless its filter looks into messages.
         let has_filter = || line.args.get("args").is_some_and(|args| args["filter"].is_string());
@@ -113,9 +146,12 @@ impl Request<'_> {
         begun.map_err(|refusal| Failure::state(refusal.to_string()))
     }
 
-    fn event(self, Line { command, args }: &Line) -> Event {
+    fn event(&self, Line { command, args }: &Line) -> Event {
         let text = |name: &str| args.get(name).and_then(Value::as_str);
-        let user = self.operator.uid.map(|uid| format!("uid={uid}")).unwrap_or_default();
+        let user = match &self.operator.user {
+            Some(identity) => identity.user.to_string(),
+            None => self.operator.uid.map(|uid| format!("uid={uid}")).unwrap_or_default(),
+        };
         let object = OBJECTS.into_iter().find(|name| text(name).is_some()).unwrap_or_default();
         let vhost = match text("vhost") {
             Some(vhost) => vhost,
@@ -126,8 +162,11 @@ impl Request<'_> {
             .on(vhost, text(object).unwrap_or_default());
         let others = args.iter().filter(|(name, _)| !["vhost", object].contains(&name.as_str()));
         event.details = details::of_arguments(others.map(|(name, value)| (name.as_str(), value)));
-        event.details.extend(self.relayed_to.map(|node| ("relayed_to".to_owned(), node.into())));
-        event
+        event.details.extend(self.relayed_to.as_deref().map(|node| ("relayed_to".to_owned(), node.into())));
+        match &self.operator.user {
+            Some(identity) => with_backend(event, identity),
+            None => event,
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::ops::Range;
 
+use posthouse_admin::natural;
 use posthouse_model::text::pattern::Pattern;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -26,6 +27,7 @@ pub(crate) const LIST: &[Field] = &[
     Field::flag("use_regex", "Takes the name as a regular expression"),
     Field::text("sort", "Sorts by this field, such as message_stats.publish"),
     Field::flag("sort_reverse", "Reverses the order"),
+    Field::flag("sort_natural", "Sorts a-2 before a-10, by name unless sort is given"),
     OBJECT[0],
 ];
 
@@ -158,9 +160,10 @@ impl<'a> Key<'a> {
         }
     }
 
-    fn compare(&self, other: &Self) -> Ordering {
+    fn compare(&self, other: &Self, is_natural: bool) -> Ordering {
         match (self, other) {
             (Self::Number(a), Self::Number(b)) => a.total_cmp(b),
+            (Self::Text(a), Self::Text(b)) if is_natural => natural::compare(a, b),
             (Self::Text(a), Self::Text(b)) => a.cmp(b),
             (Self::Flag(a), Self::Flag(b)) => a.cmp(b),
             _ => self.rank().cmp(&other.rank()),
@@ -234,9 +237,17 @@ fn select(request: &Request, mut objects: Box<dyn Objects>, counts: Option<RowCo
         None => 0..places.len(),
     };
     let RowCounts { all, filtered } = counts.unwrap_or(RowCounts { all, filtered: places.len() });
-    let is_reversed = request.is_set("sort_reverse");
-    match request.query("sort").filter(|key| !key.is_empty()).or(objects.order()) {
-        Some(path) => sort(&mut places, &objects.keys(path), is_reversed, range.end),
+    let (is_reversed, is_natural) = (request.is_set("sort_reverse"), request.is_set("sort_natural"));
+    match request
+        .query("sort")
+        .filter(|key| !key.is_empty())
+        .or(objects.order())
+        .or(is_natural.then_some("name"))
+    {
+        Some(path) => {
+            let names = |place| objects.name(place).unwrap_or_default();
+            sort(&mut places, &objects.keys(path), is_natural.then_some(&names), is_reversed, range.end);
+        }
         None if is_reversed => places.reverse(),
         None => {}
     }
@@ -337,11 +348,19 @@ fn page(request: &Request) -> Result<Option<Page>, Refusal> {
     Ok(Some(Page { number, size }))
 }
 
-/// Sorts positions by key and keeps the first `count`. Equal keys keep their order.
-fn sort(places: &mut Vec<usize>, keys: &Keys<'_>, is_reversed: bool, count: usize) {
+/// Sorts positions by key and keeps the first `count`. Equal keys keep their order, unless there are `names`: the order
+/// is then natural, and equal keys go by name.
+fn sort<'a>(
+    places: &mut Vec<usize>,
+    keys: &Keys<'_>,
+    names: Option<&dyn Fn(usize) -> &'a str>,
+    is_reversed: bool,
+    count: usize,
+) {
     let mut keyed: Vec<_> = places.iter().map(|&place| (keys(place), place)).collect();
     let order = |a: &(Key<'_>, usize), b: &(Key<'_>, usize)| {
-        let order = a.0.compare(&b.0).then(a.1.cmp(&b.1));
+        let by_name = || names.map_or(Ordering::Equal, |name| natural::compare(name(a.1), name(b.1)));
+        let order = a.0.compare(&b.0, names.is_some()).then_with(by_name).then(a.1.cmp(&b.1));
         if is_reversed { order.reverse() } else { order }
     };
     if count < keyed.len() {

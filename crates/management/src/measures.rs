@@ -3,6 +3,7 @@
 use posthouse_model::text::json::object_of;
 use posthouse_node::session::connections::Churn;
 use posthouse_statistics::QueueStats;
+use posthouse_statistics::Waiting;
 use posthouse_statistics::history::History;
 use posthouse_storage::wal::LogCounts;
 use posthouse_vhosts::connection::channel_counts::ChannelCounts;
@@ -19,6 +20,13 @@ pub(crate) type Measure<C> = (&'static str, fn(&C) -> u64);
 /// Message counts.
 pub(crate) const LENGTHS: &[Measure<Counts>] = &[
     ("messages", Counts::messages),
+    ("messages_ready", |counts| counts.ready),
+    ("messages_unacknowledged", |counts| counts.unacknowledged),
+];
+
+/// The counts of [`LENGTHS`] without retained records.
+pub(crate) const WAITING: &[Measure<Waiting>] = &[
+    ("messages", |counts| counts.ready + counts.unacknowledged),
     ("messages_ready", |counts| counts.ready),
     ("messages_unacknowledged", |counts| counts.unacknowledged),
 ];

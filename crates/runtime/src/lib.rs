@@ -6,6 +6,7 @@
 pub mod encryption;
 mod former_topics;
 pub mod upgrade_warning;
+pub mod views;
 pub mod warnings;
 
 use std::io;
@@ -31,6 +32,8 @@ pub struct Parts {
     pub repairs: Arc<Repairs>,
     /// Counts and rates of queues and connections.
     pub statistics: Arc<Statistics>,
+    /// The documents of the HTTP API, for the control socket.
+    pub views: Arc<views::Views>,
     objects: Option<Arc<Objects>>,
 }
 

@@ -8,6 +8,8 @@ mod limits;
 mod maintenance;
 mod operators;
 mod overview;
+mod remote_commands;
 mod replica_commands;
 mod silence;
+mod topics;
 pub(super) mod views;

@@ -119,8 +119,10 @@ impl Comparison<'_> {
     fn fill_registry(&mut self) {
         let schema = json!({"schema": "\"null\""});
         let references = json!([{"name": "one", "subject": "one", "version": 1}]);
-        let (config, mode) =
-            (json!({"compatibility": "NONE", "normalize": true}), json!({"mode": "READWRITE"}));
+        let (config, mode) = (
+            json!({"compatibility": "NONE", "normalize": true, "validateNewSchemas": true}),
+            json!({"mode": "READWRITE"}),
+        );
         for (path, body) in
             [("config", &config), ("config/{subject}", &config), ("mode", &mode), ("mode/{subject}", &mode)]
         {
@@ -169,6 +171,12 @@ impl Comparison<'_> {
         }
         post("queues/{vhost}/{queue}/messages/import", json!({"payload": "x"}));
         post("schemas/{vhost}/{name}/check", json!({"payload": "x", "payload_encoding": "string"}));
+        post("topics/{vhost}/{name}/records", json!({"value": "x", "headers": {"a": "b"}}));
+        post("topics/{vhost}/{name}/records/read", json!({}));
+        post("topics/{vhost}/{name}/config", json!({"config": {"retention.ms": "1h"}, "dry_run": true}));
+        post("topics/{vhost}/{name}/trim", json!({"before": "latest", "dry_run": true}));
+        post("consumer-groups/{vhost}/{name}/reset", json!({"to": "latest", "dry_run": true}));
+        post("acls/{vhost}", json!({"principal": "guest", "operation": "describe", "resource": "cluster"}));
         post("auth/hash_password", json!({"password": "secret"}));
         post("session", json!({}));
         for (method, end) in [("POST", "/acknowledge"), ("POST", "/reject"), ("DELETE", "")] {
@@ -189,6 +197,7 @@ impl Comparison<'_> {
             ("DELETE", "session", "session", 200),
             ("GET", "queues/{vhost}/{queue}", "queues/%2F/none", 404),
             ("GET", "queues/{vhost}/{queue}", "queues/%2F/log", 200),
+            ("GET", "queues/{vhost}/{queue}", "queues/%2F/one-0", 200),
             ("GET", "health/checks/port-listener/{port}", "health/checks/port-listener/1", 503),
         ] {
             self.call(method, template, path, &Value::Null, status);

@@ -14,6 +14,7 @@ mod tests;
 use std::fmt;
 use std::net::IpAddr;
 
+use posthouse_model::errors::Permission;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -67,6 +68,17 @@ coded! {
         All = 2, Read = 3, Write = 4, Create = 5, Delete = 6, Alter = 7, Describe = 8, ClusterAction = 9,
         DescribeConfigs = 10, AlterConfigs = 11, IdempotentWrite = 12, CreateTokens = 13, DescribeTokens = 14,
         TwoPhaseCommit = 15,
+    }
+}
+
+impl Right {
+    /// Returns the rights on a topic that a permission of the other protocols includes.
+    pub fn within(permission: Permission) -> &'static [Self] {
+        match permission {
+            Permission::Read => &[Self::Read],
+            Permission::Write => &[Self::Write],
+            Permission::Configure => &[Self::Create, Self::Delete, Self::Alter, Self::AlterConfigs],
+        }
     }
 }
 

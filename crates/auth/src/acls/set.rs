@@ -56,6 +56,17 @@ impl AclSet {
         resource: ResourceType,
         name: &str,
     ) -> Option<Effect> {
+        self.deciding(who, right, resource, name).map(|acl| acl.permission)
+    }
+
+    /// Returns the ACL by which [`Self::decide`] goes.
+    pub fn deciding(
+        &self,
+        who: Requester<'_>,
+        right: Right,
+        resource: ResourceType,
+        name: &str,
+    ) -> Option<&Acl> {
         let candidates =
             self.of(who).flat_map(|all| prefixes_in(all, name).chain(all.get(WILDCARD.as_bytes())));
         let applies = |acl: &&Arc<Acl>| {
@@ -64,7 +75,7 @@ impl AclSet {
                 && acl.covers_name(name)
                 && acl.covers_host(who.address)
         };
-        candidates.flatten().filter(applies).map(|acl| acl.permission).min()
+        candidates.flatten().filter(applies).map(|acl| &**acl).min_by_key(|acl| acl.permission)
     }
 
     /// Returns the name in an ACL that denies a right on some topic.
@@ -83,13 +94,13 @@ impl AclSet {
 }
 
 /// Returns the entries whose keys are prefixes of a name, the longest first.
-fn prefixes_in<'a>(all: &'a ByName, name: &'a str) -> impl Iterator<Item = &'a Vec<Arc<Acl>>> {
+fn prefixes_in<'a>(all: &'a ByName, name: &str) -> impl Iterator<Item = &'a Vec<Arc<Acl>>> {
     let mut rest = name.as_bytes();
     std::iter::from_fn(move || {
         loop {
             let (key, acls) = all.range::<[u8], _>((Bound::Unbounded, Bound::Included(rest))).next_back()?;
             if rest.starts_with(key) {
-                rest = key.split_last()?.1;
+                rest = &rest[..key.len().checked_sub(1)?];
                 return Some(acls);
             }
             // A longer prefix than what the two have in common would sort between them.

@@ -16,28 +16,30 @@ mod policies;
 mod protection;
 mod queues;
 mod reading;
+mod records;
 mod replicas;
 mod schemas;
 mod streams;
 pub(crate) mod super_stream_options;
+mod topics;
 mod topology;
 mod users;
 mod vhosts;
+mod views;
 mod warnings;
 
 use std::sync::Arc;
 
 use posthouse_admin::{self as admin, AdminError};
 use posthouse_auth::authorities::AuthError;
-use posthouse_model::errors::BrokerError;
-use posthouse_model::name::Name;
+use posthouse_model::errors::{BrokerError, ErrorKind};
 use posthouse_node::broker::Broker;
 use posthouse_vhosts::definitions::{DefinitionsError, MAX_BYTES, document_bytes_max};
-use posthouse_vhosts::monitoring::events;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::Shared;
+use crate::caller::Caller;
 pub(crate) use messages::Held;
 
 /// The version of requests and answers.
@@ -63,6 +65,9 @@ enum Subject {
     Queues(queues::Command),
     Streams(streams::Command),
     Messages(messages::Command),
+    Records(records::Command),
+    Topics(topics::Command),
+    Views(views::Command),
     Connections(connections::Command),
     Policies(policies::Command),
     Parameters(parameters::Command),
@@ -87,6 +92,9 @@ const READERS: &[Reader] = &[
     |request| queues::Command::deserialize(request).map(Subject::Queues),
     |request| streams::Command::deserialize(request).map(Subject::Streams),
     |request| messages::Command::deserialize(request).map(Subject::Messages),
+    |request| records::Command::deserialize(request).map(Subject::Records),
+    |request| topics::Command::deserialize(request).map(Subject::Topics),
+    |request| views::Command::deserialize(request).map(Subject::Views),
     |request| connections::Command::deserialize(request).map(Subject::Connections),
     |request| policies::Command::deserialize(request).map(Subject::Policies),
     |request| parameters::Command::deserialize(request).map(Subject::Parameters),
@@ -189,6 +197,8 @@ pub struct Failure {
     mistakes: Vec<String>,
     /// The command has waited in vain, and can be repeated to wait longer.
     is_pending: bool,
+    /// The caller lacks a permission.
+    is_denial: bool,
     cause: Option<Cause>,
 }
 
@@ -211,12 +221,29 @@ pub enum Cause {
 impl Failure {
     /// The request is wrong.
     pub(crate) fn usage(text: impl Into<String>) -> Self {
-        Self { kind: "usage", text: text.into(), mistakes: Vec::new(), is_pending: false, cause: None }
+        Self { kind: "usage", ..Self::state(text) }
     }
 
     /// The broker's state forbids it.
     pub(crate) fn state(text: impl Into<String>) -> Self {
-        Self { kind: "state", text: text.into(), mistakes: Vec::new(), is_pending: false, cause: None }
+        Self {
+            kind: "state",
+            text: text.into(),
+            mistakes: Vec::new(),
+            is_pending: false,
+            is_denial: false,
+            cause: None,
+        }
+    }
+
+    /// The caller lacks a permission.
+    pub(crate) fn denied(text: String) -> Self {
+        Self { is_denial: true, ..Self::state(text) }
+    }
+
+    /// Returns the reason, if the caller lacks a permission.
+    pub(crate) fn denial(&self) -> Option<&str> {
+        self.is_denial.then_some(&self.text)
     }
 
     /// What the command waits for has not happened yet.
@@ -239,7 +266,8 @@ impl From<AdminError> for Failure {
             AdminError::Broker(BrokerError::NotFound(_)) => Some(Cause::NotFound),
             _ => None,
         };
-        Self { mistakes, cause, ..Self::state(error.to_string()) }
+        let is_denial = matches!(&error, AdminError::Broker(error) if error.kind() == ErrorKind::Refused);
+        Self { mistakes, cause, is_denial, ..Self::state(error.to_string()) }
     }
 }
 
@@ -290,6 +318,7 @@ pub(crate) fn parse(line: &[u8]) -> Result<Command, Failure> {
 /// Runs a command with the payload that followed it. May block on the disk.
 pub(crate) fn run(
     shared: &Shared,
+    caller: &Caller,
     command: Command,
     payload: &[u8],
     held: &Held,
@@ -305,6 +334,7 @@ pub(crate) fn run(
             | Subject::Broker(broker::Command::Status {})
             | Subject::Checks(checks::Command::Alarms {} | checks::Command::CheckAlarms {})
             | Subject::Vhosts(_)
+            | Subject::Views(_)
             | Subject::Schemas(_)
             | Subject::Messages(_)
             | Subject::Cluster(
@@ -315,35 +345,48 @@ pub(crate) fn run(
     );
     let is_probe = matches!(command.0, Subject::Checks(_) | Subject::Broker(broker::Command::Ping {}));
     let outcome = match covers_all_nodes && shared.broker.is_in_cluster() {
-        true => warnings::naming_silent_nodes(&shared.broker, || dispatch(shared, command, payload, held)),
-        false => dispatch(shared, command, payload, held),
+        true => {
+            warnings::naming_silent_nodes(&shared.broker, || dispatch(shared, caller, command, payload, held))
+        }
+        false => dispatch(shared, caller, command, payload, held),
     };
     if is_probe || !shared.broker.is_demoted() { outcome } else { outcome.map(warnings::naming_demotion) }
 }
 
-fn dispatch(shared: &Shared, command: Command, payload: &[u8], held: &Held) -> Result<Outcome, Failure> {
+fn dispatch(
+    shared: &Shared,
+    caller: &Caller,
+    command: Command,
+    payload: &[u8],
+    held: &Held,
+) -> Result<Outcome, Failure> {
     match command.0 {
         Subject::Broker(command) => broker::run(shared, &command),
-        Subject::DryRun(command) => dry_run::run(shared, *command, payload).map(Outcome::Done),
+        Subject::DryRun(command) => dry_run::run(shared, caller, *command, payload).map(Outcome::Done),
         Subject::Checks(command) => checks::run(shared, command).map(Outcome::Done),
         Subject::Protection(command) => protection::run(shared, command).map(Outcome::Done),
-        Subject::Links(command) => Ok(Outcome::Done(links::run(shared, command)?)),
+        Subject::Links(command) => Ok(Outcome::Done(links::run(shared, caller, command)?)),
         Subject::Cluster(command) => cluster::run(shared, &command).map(Outcome::Done),
         Subject::Moves(command) => moves::run(&shared.broker, command).map(Outcome::Done),
         Subject::Replicas(command) => replicas::run(shared, &command).map(Outcome::Done),
         Subject::Definitions(definitions::Command::ExportDefinitions {}) => {
             Ok(Outcome::Done(definitions::export(shared)))
         }
-        Subject::Reading(command) => reading::run(shared, command).map(Outcome::Done),
+        Subject::Reading(command) => reading::run(shared, caller, command).map(Outcome::Done),
+        Subject::Topics(command) => topics::run(&shared.broker, caller, command),
+        Subject::Views(command) => views::run(shared, caller, command),
+        Subject::Records(command) => records::run(&shared.broker, caller, command).map(Outcome::Done),
         Subject::Messages(command) => {
-            messages::run(&shared.broker, command, payload, held).map(Outcome::Done)
+            messages::run(&shared.broker, caller, command, payload, held).map(Outcome::Done)
         }
-        Subject::Schemas(command) => Ok(Outcome::Done(schemas::run(&shared.broker, command, payload)?)),
+        Subject::Schemas(command) => {
+            Ok(Outcome::Done(schemas::run(&shared.broker, &caller.name(), command, payload)?))
+        }
         changing => {
-            let operator = Name::truncated(events::OPERATOR);
             let policy = if let Subject::Policies(command) = &changing { command.sets() } else { None };
-            let value =
-                admin::change(&shared.broker, &operator, || change(&shared.broker, changing, payload))?;
+            let value = admin::change(&shared.broker, &caller.name(), || {
+                change(&shared.broker, caller, changing, payload)
+            })?;
             let warnings =
                 policy.map(|policy| policies::warnings(&shared.broker, policy)).unwrap_or_default();
             Ok(if warnings.is_empty() { Outcome::Done(value) } else { Outcome::Partial { value, warnings } })
@@ -351,16 +394,21 @@ fn dispatch(shared: &Shared, command: Command, payload: &[u8], held: &Held) -> R
     }
 }
 
-fn change(broker: &Arc<Broker>, subject: Subject, payload: &[u8]) -> Result<Value, AdminError> {
+fn change(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    subject: Subject,
+    payload: &[u8],
+) -> Result<Value, AdminError> {
     match subject {
         Subject::Users(command) => users::run(broker, command),
         Subject::Vhosts(command) => vhosts::run(broker, command),
-        Subject::Queues(command) => queues::run(broker, command),
-        Subject::Topology(command) => topology::run(broker, command),
+        Subject::Queues(command) => queues::run(broker, caller, command),
+        Subject::Topology(command) => topology::run(broker, caller, command),
         Subject::Streams(command) => streams::run(broker, command),
         Subject::Connections(command) => connections::run(broker, command),
         Subject::Policies(command) => policies::run(broker, command),
-        Subject::Parameters(command) => parameters::run(broker, command),
+        Subject::Parameters(command) => parameters::run(broker, caller, command),
         Subject::Definitions(command) => definitions::import(broker, &command, payload),
         // These commands were handled above.
         Subject::Broker(_)
@@ -371,6 +419,9 @@ fn change(broker: &Arc<Broker>, subject: Subject, payload: &[u8]) -> Result<Valu
         | Subject::Cluster(_)
         | Subject::Replicas(_)
         | Subject::Moves(_)
+        | Subject::Records(_)
+        | Subject::Topics(_)
+        | Subject::Views(_)
         | Subject::Reading(_)
         | Subject::Schemas(_)
         | Subject::Messages(_) => Ok(Value::Null),

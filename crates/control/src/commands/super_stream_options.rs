@@ -1,6 +1,7 @@
 //! How a super stream is described: RabbitMQ's options, with the units of sizes and durations that they may have.
 
 use posthouse_admin::AdminError;
+use posthouse_admin::units::parse_bytes;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_node::log::leftovers::Reuse;
 use posthouse_topics::super_streams::SuperStream;
@@ -61,27 +62,6 @@ impl SuperStreamOptions {
         }
         Ok(SuperStream { reuse: Reuse::All, ..SuperStream::with_keys(name, keys, arguments) })
     }
-}
-
-/// A number and, maybe, one of RabbitMQ's units: `kb`, `mb`, `gb`, `tb` are powers of 1000; `kib`, `k` and so on of
-/// 1024.
-fn parse_bytes(text: &str) -> Option<i64> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let unit = unit.to_ascii_lowercase();
-    let (base, power): (i64, u32) = match unit.as_str() {
-        "" | "b" => (1, 1),
-        "kb" => (1000, 1),
-        "mb" => (1000, 2),
-        "gb" => (1000, 3),
-        "tb" => (1000, 4),
-        "k" | "kib" => (1024, 1),
-        "m" | "mib" => (1024, 2),
-        "g" | "gib" => (1024, 3),
-        "t" | "tib" => (1024, 4),
-        _ => return None,
-    };
-    number.parse::<i64>().ok()?.checked_mul(base.checked_pow(power)?)
 }
 
 /// Seconds of an ISO 8601 duration, such as `P1DT12H`; a year has 365 days, a month 30.

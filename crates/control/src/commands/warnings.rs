@@ -22,6 +22,9 @@ pub(super) fn naming_silent_nodes(
     let warnings: Vec<String> = majority.into_iter().chain(nodes).collect();
     match outcome {
         Ok(Outcome::Done(value)) => Ok(Outcome::Partial { value, warnings }),
+        Ok(Outcome::Partial { value, warnings: own }) => {
+            Ok(Outcome::Partial { value, warnings: [warnings, own].concat() })
+        }
         Err(failure) => {
             Err(Failure { text: format!("{} ({})", failure.text, warnings.join("; ")), ..failure })
         }

@@ -35,7 +35,7 @@ pub use posthouse_vhosts::monitoring::totals::{ByKind, KindStats, Totals};
 use delay::Delay;
 use history::History;
 use process::ProcessCounts;
-pub use samples::{QueueStats, VhostStats};
+pub use samples::{QueueStats, VhostStats, Waiting};
 
 /// Shortest pause between two samples.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -67,6 +67,8 @@ pub struct Sample {
     pub connections: Vec<ConnectionStats>,
     /// Messages of all virtual hosts. Events include those of deleted ones.
     pub messages: History<Counts>,
+    /// Those among them that wait for a consumer.
+    pub waiting: History<Waiting>,
     /// How long messages wait in the slowest queue of all virtual hosts.
     pub delay: History<Delay>,
     /// Publishes, and queues created and deleted, in all virtual hosts.
@@ -190,6 +192,7 @@ impl Sample {
             vhosts: Vec::new(),
             connections: Vec::new(),
             messages: History::new(now_ms, Counts::default()),
+            waiting: History::new(now_ms, Waiting::default()),
             delay: History::new(now_ms, Delay::default()),
             activity: History::new(now_ms, ActivityCounts::default()),
             churn: History::new(now_ms, connections.churn()),
@@ -223,9 +226,11 @@ impl Sample {
             messages.add(&stats.messages.counts);
             activity.add(&stats.activity.counts);
         }
+        let waiting = vhosts.iter().map(|stats| stats.waiting.counts).fold(Waiting::default(), Waiting::plus);
         let delay = vhosts.iter().map(|stats| stats.delay.counts).max().unwrap_or_default();
         Self {
             vhosts,
+            waiting: self.waiting.next_of_day(now_ms, waiting),
             delay: self.delay.next_of_day(now_ms, delay),
             connections: self.next_connections(broker.connections(), now_ms),
             messages: self.messages.next_of_day(now_ms, messages),

@@ -41,6 +41,29 @@ impl Turn {
     }
 }
 
+/// Messages that wait for a consumer. Streams and the broker's internal queues keep theirs whether or not they were
+/// read, and do not count.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Waiting {
+    /// Ready or delayed.
+    pub ready: u64,
+    /// Delivered, not yet acknowledged.
+    pub unacknowledged: u64,
+}
+
+impl Waiting {
+    pub(super) fn plus(self, more: Self) -> Self {
+        Self { ready: self.ready + more.ready, unacknowledged: self.unacknowledged + more.unacknowledged }
+    }
+
+    fn of(queues: &[QueueStats]) -> Self {
+        let consumed =
+            queues.iter().filter(|it| it.kind != QueueKind::Stream && !it.queue.role.is_internal());
+        let of_queue = |Counts { ready, unacknowledged, .. }| Self { ready, unacknowledged };
+        consumed.map(QueueStats::counts).map(of_queue).fold(Self::default(), Self::plus)
+    }
+}
+
 /// Statistics of a virtual host.
 #[derive(Clone, Debug)]
 pub struct VhostStats {
@@ -54,6 +77,8 @@ pub struct VhostStats {
     pub messages: History<Counts>,
     /// The same by type of queue, as in [`QueueKind::ALL`].
     pub kinds: ByKind,
+    /// The messages that wait for a consumer.
+    pub waiting: History<Waiting>,
     /// Where the messages of all queues are stored. Not kept for each queue, which would take memory.
     pub stored: Stored,
     /// What the totals have besides the events of present queues: those of deleted ones, and corrections.
@@ -149,6 +174,7 @@ impl VhostStats {
         Self {
             exchanges: Self::next_exchanges(before, &vhost, epoch, now_ms),
             epoch,
+            waiting: next(before.map(|before| &before.waiting), now_ms, Waiting::of(&queues)),
             queues,
             messages: next(before.map(|before| &before.messages), now_ms, all),
             kinds,

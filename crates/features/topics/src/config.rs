@@ -111,6 +111,21 @@ pub fn of_arguments(
     entries(broker, arguments, &policy_of(vhost, stream), None)
 }
 
+/// Returns the configuration that a partition would have after these changes.
+///
+/// # Errors
+/// A change is refused.
+pub fn after(
+    broker: &Broker,
+    vhost: &VirtualHost,
+    partition: &QueueHandle,
+    changes: &[Change],
+) -> Result<Vec<Entry>> {
+    let policy = policy_of(vhost, &partition.definition.name);
+    let arguments = changed(broker, &policy, super::arguments_of(partition), changes)?;
+    Ok(entries(broker, &arguments, &policy, None))
+}
+
 pub(super) fn policy_of(vhost: &VirtualHost, stream: &str) -> PolicySettings {
     let applied = vhost.look(|inner| inner.policies.applied_now(Object::Queue(QueueKind::Stream), stream));
     applied.map(|applied| applied.settings).unwrap_or_default()
@@ -427,7 +442,11 @@ fn set(
     Ok(())
 }
 
-fn find(name: &str) -> Result<&'static Setting> {
+/// Returns the setting of this name.
+///
+/// # Errors
+/// With the nearest name, if there is no such setting.
+pub fn find(name: &str) -> Result<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.name == name).ok_or_else(|| {
         let nearest = meant(name, SETTINGS.iter().map(|setting| setting.name));
         let hint = nearest.map(|nearest| format!("; the nearest is {nearest}")).unwrap_or_default();

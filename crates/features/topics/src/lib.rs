@@ -17,9 +17,11 @@ use posthouse_model::compatibility::Compatibility;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
 use posthouse_model::policy::PolicySettings;
+use posthouse_model::queue_settings::topic::Cleanup;
 use posthouse_node::actions::{AdminError, until_stored};
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::replicated::in_sync;
+use posthouse_node::log::Log;
 use posthouse_node::log::leftovers::Reuse;
 use posthouse_storage::meta::MetaTable;
 use posthouse_vhosts::connection::reply::Reply;
@@ -133,6 +135,20 @@ pub fn check_name(name: &str) -> Result<()> {
     }
     let expected = format!("a topic name of 1 to {NAME_BYTES_MAX} letters, digits, '.', '_' and '-'");
     Err(TopicError::InvalidName(format!("expected {expected}, got '{name:.300}'")))
+}
+
+/// Refuses to remove the oldest records of a partition that keeps the latest record of every key.
+///
+/// # Errors
+/// With the reason.
+pub fn check_trimmable(partition: &Log) -> Result<()> {
+    let is_only_compacted = partition.queue().lock().machine.settings().topic.cleanup == Cleanup::Compact;
+    match is_only_compacted && partition.broker().compatibility() != Compatibility::V0_3 {
+        true => Err(TopicError::Refused(
+            "the topic is only compacted: its cleanup.policy lacks delete".to_owned(),
+        )),
+        false => Ok(()),
+    }
 }
 
 /// Checks and creates a topic for its first use. This reuses no `leftovers`, because a program may be deleting or

@@ -133,6 +133,21 @@ pub(super) struct Value {
 }
 
 impl Setting {
+    /// Whether its value changes what the broker does. The others are only accepted and shown.
+    pub fn has_effect(&self) -> bool {
+        !self.arguments.is_empty() || self.name == "min.insync.replicas"
+    }
+
+    /// Returns its values, if they are few.
+    pub fn choices(&self) -> &'static [&'static str] {
+        match self.kind {
+            Word(words) => words,
+            Flag => &["true", "false"],
+            Policies => &["delete", "compact", "compact,delete"],
+            Int(..) | Long(_) | Ratio | Replicas => &[],
+        }
+    }
+
     /// Returns the value that a stream with these settings acts by.
     pub(super) fn read(&self, broker: &Broker, settings: &QueueSettings) -> String {
         match self.reading {

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod clients;
+mod ctl;
 mod document;
 mod messages;
 mod objects;
@@ -38,6 +39,7 @@ pub(crate) type Subject = (&'static str, &'static [Route]);
 pub(crate) const SUBJECTS: &[Subject] = &[
     ("Overview", overview::ROUTES),
     ("Problems", problems::ROUTES),
+    ("Search", status::search::ROUTES),
     ("Resource limits", limits::ROUTES),
     ("Nodes", nodes::ROUTES),
     ("Health", health::ROUTES),
@@ -51,6 +53,7 @@ pub(crate) const SUBJECTS: &[Subject] = &[
     ("Programs without a client library", programs::ROUTES),
     ("Streams", streams::ROUTES),
     ("Topics of Kafka", topics::ROUTES),
+    ("Records of topics", messages::records::ROUTES),
     ("Live tails", tails::ROUTES),
     ("Events", events::ROUTES),
     ("Audit log", audit::ROUTES),
@@ -67,9 +70,11 @@ pub(crate) const SUBJECTS: &[Subject] = &[
     ("Users", users::ROUTES),
     ("Sessions of the console", sessions::ROUTES),
     ("Permissions", permissions::ROUTES),
+    ("ACLs of Kafka", accounts::acls::ROUTES),
     ("Logins", logins::ROUTES),
     ("Policies", policies::ROUTES),
     ("Schemas", schemas::ROUTES),
+    ("Subjects", registry::browsing::ROUTES),
     ("Schema registry", registry::ROUTES),
     ("Databases", databases::ROUTES),
     ("Shovels and federation", links::ROUTES),
@@ -79,6 +84,7 @@ pub(crate) const SUBJECTS: &[Subject] = &[
     ("Standbys", standbys::ROUTES),
     ("Parameters", parameters::ROUTES),
     ("Definitions", definitions::ROUTES),
+    ("Remote commands", ctl::ROUTES),
     ("Features", features::ROUTES),
     ("This document", document::ROUTES),
 ];
@@ -120,6 +126,16 @@ fn text<'a>(body: &'a Map<String, Value>, name: &str) -> Result<&'a str, Refusal
         Some(Value::String(text)) => Ok(text),
         Some(other) => Err(Refusal::bad_request(format!("expected {name} to be a text, got {other}"))),
     }
+}
+
+/// Returns a whole number of a body, if it is there.
+fn whole<T: TryFrom<i64>>(body: &Map<String, Value>, name: &str) -> Result<Option<T>, Refusal> {
+    let read = |value: &Value| {
+        let number = value.as_i64().and_then(|number| T::try_from(number).ok());
+        number
+            .ok_or_else(|| Refusal::bad_request(format!("expected {name} to be a whole number, got {value}")))
+    };
+    body.get(name).filter(|value| !value.is_null()).map(read).transpose()
 }
 
 /// Returns the arguments of an object that a body declares.

@@ -15,4 +15,5 @@ pub(crate) mod sessions;
 pub mod sign_on;
 pub mod site;
 pub(crate) mod slots;
+pub(crate) mod views;
 pub mod web_socket;

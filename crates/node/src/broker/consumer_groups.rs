@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use posthouse_vhosts::vhost::VirtualHost;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// A consumer group.
 #[derive(Clone, Debug, Serialize)]
@@ -111,14 +111,29 @@ pub struct PartitionRow {
     pub last_committed: Option<u64>,
 }
 
-/// Why a consumer group is not deleted.
+/// An operator's change of a group's offset in one partition.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct OffsetChange {
+    /// The topic.
+    pub topic: String,
+    /// The partition's number.
+    pub partition: i32,
+    /// The committed offset that the operator has seen.
+    pub offset: Option<i64>,
+    /// The next offset that the group is to read.
+    pub new_offset: u64,
+}
+
+/// Why a consumer group is not reset or deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupRefusal {
     /// This node coordinates no such group.
     NotHere,
     /// It has members, or is part of an open transaction.
     InUse,
-    /// The deletion could not be stored.
+    /// An offset is no longer the one that the operator has seen, or its partition is gone.
+    Changed,
+    /// The change could not be stored.
     Unavailable,
 }
 
@@ -150,6 +165,14 @@ pub trait ConsumerGroups: Debug + Send + Sync {
 
     /// Lists the groups that are behind. It neither blocks nor visits partitions.
     fn behind(&self) -> Vec<GroupDelay>;
+
+    /// Makes all of these changes or none. Blocks until they are stored.
+    fn reset(
+        &self,
+        vhost: &Arc<VirtualHost>,
+        name: &str,
+        changes: &[OffsetChange],
+    ) -> Result<(), GroupRefusal>;
 
     /// Deletes a group with its offsets. Blocks until that is stored.
     fn delete(&self, vhost: &Arc<VirtualHost>, name: &str) -> Result<(), GroupRefusal>;

@@ -239,11 +239,7 @@ impl Client {
         kind: ResourceKind,
         name: &str,
     ) -> Result<(), BrokerError> {
-        let rights: &[_] = match permission {
-            Permission::Read => &[Read],
-            Permission::Write => &[Write],
-            Permission::Configure => &[Create, Delete, Alter, AlterConfigs],
-        };
+        let rights = Right::within(permission);
         self.check_undenied(rights, if kind == ResourceKind::Queue { Queue(name) } else { Exchange(name) })
     }
 

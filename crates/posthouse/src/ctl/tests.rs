@@ -47,6 +47,14 @@ fn arguments_are_sent_by_name() {
 }
 
 #[test]
+fn every_command_is_in_the_table_of_remote_commands() {
+    let names = commands::all().map(|command| command.name);
+    let missing: Vec<_> =
+        names.filter(|name| posthouse_control::remote::table::reach(name).is_none()).collect();
+    assert!(missing.is_empty(), "add {missing:?} to crates/control/src/remote/commands.txt");
+}
+
+#[test]
 fn options_may_stand_anywhere() {
     let request = request("-q list_queues --data-dir=/d messages,name consumers --formatter json");
     assert_eq!(request.columns, ["messages", "name", "consumers"]);
@@ -181,8 +189,12 @@ fn every_command_is_accepted_by_the_control_socket() {
         // Handled by the command itself and not sent to the broker.
         let own = if matches!(command.answer, Answer::Steps(_)) { "rate" } else { "format" };
         for option in command.options.iter().filter(|option| option.name != own) {
-            let number = option.kind == commands::OptionKind::Number;
-            fields.insert(option.name.to_owned(), if number { json!(1) } else { json!("x") });
+            let value = match option.kind {
+                commands::OptionKind::Number => json!(1),
+                commands::OptionKind::Pairs => json!({"x": "x"}),
+                _ => json!("x"),
+            };
+            fields.insert(option.name.to_owned(), value);
         }
         fields.extend(command.flags.iter().map(|flag| ((*flag).to_owned(), Value::from(true))));
         let ask = |fields: &serde_json::Map<String, Value>| {

@@ -2,8 +2,8 @@
 
 use posthouse_admin as admin;
 use posthouse_admin::definitions::export;
+use posthouse_admin::topics::verdicts::{Question, TYPES};
 use posthouse_auth::authorities::Authorities;
-use posthouse_model::errors::{Permission, ResourceKind};
 use serde_json::{Value, json};
 
 use crate::api::text;
@@ -24,12 +24,14 @@ pub(crate) const ROUTES: &[Route] = &[
         .about("Shows what a user may do in a virtual host")
         .gives(Object),
     Route::new(Get, "permissions/:vhost/:user/check", Administrator, check)
-        .about("Tells whether a user may do something, and if not, why")
+        .about("Tells whether a user may do something, and which ACL decides")
         .query(&[
-            Field::one_of("permission", &["configure", "write", "read"], "Which permission it takes")
-                .required(),
-            Field::one_of("type", &["queue", "exchange"], "With what").required(),
+            Field::text("permission", "configure, write or read; for Kafka's types an operation of ACLs")
+                .required()
+                .example("\"read\""),
+            Field::one_of("type", TYPES, "With what").required(),
             Field::text("name", "The name of that").required(),
+            Field::text("host", "The IP address of the user's client, for ACLs that name one"),
         ]),
     Route::new(Put, "permissions/:vhost/:user", Administrator, put)
         .about("Sets what a user may do in a virtual host")
@@ -130,37 +132,18 @@ fn show(call: &Call<'_>) -> Answer {
     shown(call.request, find(call)?)
 }
 
-/// Reports whether the user has a permission on the named queue or exchange, and if not, why.
+/// Reports whether the user has a permission on the named object, and what decides that.
 fn check(call: &Call<'_>) -> Answer {
     check_both(call)?;
     let given = |name: &str| call.request.query(name).unwrap_or_default();
-    let permission = match given("permission") {
-        "configure" => Permission::Configure,
-        "write" => Permission::Write,
-        "read" => Permission::Read,
-        other => {
-            let expected = "expected permission to be configure, write or read";
-            return Err(Refusal::bad_request(format!("{expected}, got {other:?}")));
-        }
+    let question = Question {
+        user: call.part(1),
+        permission: given("permission"),
+        kind: given("type"),
+        name: given("name"),
+        host: call.request.query("host").filter(|host| !host.is_empty()),
     };
-    let kind = match given("type") {
-        "exchange" => ResourceKind::Exchange,
-        "queue" => ResourceKind::Queue,
-        other => {
-            return Err(Refusal::bad_request(format!(
-                "expected type to be exchange or queue, got {other:?}"
-            )));
-        }
-    };
-    let access = call.broker().authorities().access(call.part(1), call.part(0));
-    let user = call.broker().authorities().identity(call.part(1)).ok_or_else(Refusal::not_found)?;
-    let checked = access.and_then(|mut access| {
-        access.check(permission, kind, given("name"))?;
-        let client = call.client_of(&user, &call.broker().vhost(call.part(0))?, access);
-        client.check_denials(permission, kind, given("name"))
-    });
-    let reason = checked.err().map(|refusal| refusal.to_string());
-    Ok(Reply::Json(json!({"allowed": reason.is_none(), "reason": reason})))
+    Ok(Reply::Json(json!(question.answer(call.broker(), &call.vhost()?)?)))
 }
 
 fn put(call: &Call<'_>) -> Answer {

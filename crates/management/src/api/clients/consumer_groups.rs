@@ -4,18 +4,22 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use posthouse_admin::topics::groups::{self, Reset, explain};
 use posthouse_node::broker::consumer_groups::{Depth, GroupDelay, GroupRefusal, GroupRow, GroupRows};
 use posthouse_node::session::permissions::Operation;
 use posthouse_vhosts::vhost::VirtualHost;
 use serde_json::{Value, json};
 
+use crate::api::objects::topics::{DRY_RUN, PARTITION};
+use crate::api::{flag, text, whole};
 use crate::cluster::Reach;
 use crate::http::access::Needs::Management;
 use crate::http::request::call::Call;
 use crate::http::response::reply::{Answer, Refusal, Reply};
 use crate::http::route::Content::{List, Object};
 use crate::http::route::Route;
-use crate::http::route::Verb::{Delete, Get};
+use crate::http::route::Verb::{Delete, Get, Use};
+use crate::http::route::field::Field;
 use crate::listing::{Row, listed, shown};
 
 pub(crate) const ROUTES: &[Route] = &[
@@ -34,6 +38,20 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::new(Delete, "consumer-groups/:vhost/:name", Management, delete)
         .reach(Reach::Owner)
         .about("Deletes a consumer group that has no members, and its offsets"),
+    Route::new(Use, "consumer-groups/:vhost/:name/reset", Management, reset)
+        .about("Sets where a consumer group without members continues")
+        .exact_body(&[
+            Field::text("to", "earliest, latest, an offset, a shift such as +1, a time or an age")
+                .required()
+                .example("\"earliest\""),
+            Field::text("topic", "Only this topic; otherwise all that the group reads"),
+            PARTITION,
+            DRY_RUN,
+        ]),
+    Route::new(Get, "topics/:vhost/:name/groups", Management, list_of_topic)
+        .reach(Reach::Rows)
+        .about("Lists the offset and lag of each consumer group in each partition of a topic")
+        .gives(List),
 ];
 
 const NO_COORDINATOR: &str = "some consumer groups have no coordinator at the moment: try again";
@@ -83,11 +101,43 @@ fn delete(call: &Call<'_>) -> Answer {
     match groups.delete(&vhost, name) {
         Ok(()) => Ok(Reply::Done),
         Err(GroupRefusal::NotHere) => Err(Refusal::not_found()),
-        Err(GroupRefusal::InUse) => Err(Refusal::bad_request(
-            "expected a group without members and open transactions, got one in use",
-        )),
-        Err(GroupRefusal::Unavailable) => Err(Refusal::unavailable("the deletion could not be stored")),
+        Err(refusal) => Err(explain(name, refusal).into()),
     }
+}
+
+fn reset(call: &Call<'_>) -> Answer {
+    let (mut client, body) = (call.kafka_client(&call.vhost()?)?, call.body()?);
+    // An empty topic must not stand for all.
+    let topic = body.get("topic").filter(|topic| !topic.is_null()).map(|_| text(&body, "topic"));
+    let wanted = Reset {
+        to: text(&body, "to")?.to_owned(),
+        topic: topic.transpose()?.map(str::to_owned),
+        partition: whole(&body, "partition")?,
+        dry_run: flag(&body, "dry_run")?,
+    };
+    Ok(Reply::Json(json!(groups::reset(&mut client, call.part(1), &wanted)?)))
+}
+
+fn list_of_topic(call: &Call<'_>) -> Answer {
+    let (vhost, topic, mut rows) = (call.vhost()?, call.part(1), Vec::new());
+    let is_visible = call.sees_all() || call.client(&vhost)?.may(Operation::DescribeTopic(topic));
+    if !is_visible || posthouse_topics::partitions(&vhost, topic).is_err() {
+        return Err(Refusal::not_found());
+    }
+    for group in find(call, &[vhost], None)? {
+        rows.extend(group.partitions.iter().filter(|it| it.topic == topic).map(|it| {
+            Summary(json!({
+                "name": group.name,
+                "state": group.state,
+                "member_count": group.members.len(),
+                "partition": it.partition,
+                "offset": it.offset,
+                "end_offset": it.end_offset,
+                "lag": it.lag,
+            }))
+        }));
+    }
+    listed(call.request, rows)
 }
 
 fn find(call: &Call<'_>, vhosts: &[Arc<VirtualHost>], name: Option<&str>) -> Result<GroupRows, Refusal> {

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::queues::{self, Detail, Queues, Selection};
+use super::roles::RoleFilter;
 use crate::api::clients::channels;
 use crate::http::request::call::Call;
 use crate::http::response::reply::Answer;
@@ -60,7 +61,7 @@ pub(crate) struct QueueIndex {
 
 impl IndexQueues {
     pub(crate) fn run(&self, broker: &Arc<Broker>, statistics: &Statistics) -> QueueIndex {
-        let queues = Queues::select(broker, statistics, &self.vhosts, None, Detail::Full);
+        let queues = Queues::select(broker, statistics, &self.vhosts, &|_| true, Detail::Full);
         // The other node has checked the filter.
         let only = queues::only(self.only.as_deref()).ok().flatten();
         let sort = self.sort.as_deref().unwrap_or("name");
@@ -109,11 +110,22 @@ struct ClusterQueues {
 }
 
 /// Lists the queues of all nodes.
-pub(super) fn list(call: &Call<'_>, vhosts: Vec<String>, only: Option<Selection>, detail: Detail) -> Answer {
+pub(super) fn list(
+    call: &Call<'_>,
+    vhosts: Vec<String>,
+    (only, role): (Option<Selection>, &RoleFilter<'_>),
+    detail: Detail,
+) -> Answer {
     let given = |name| call.request.query(name).filter(|text| !text.is_empty()).map(str::to_owned);
     let command = IndexQueues { vhosts, only: given("only"), sort: given("sort") };
     let inquiry = Inquiry::of_others(call.broker(), &command);
-    let own = Queues::select(call.broker(), &call.parts().statistics, &command.vhosts, None, detail);
+    let own = Queues::select(
+        call.broker(),
+        &call.parts().statistics,
+        &command.vhosts,
+        &|stats| role.selects(&stats.queue),
+        detail,
+    );
     let (mut keys, mut buffered, mut unshared) = (HashMap::new(), HashMap::<_, u64>::new(), Vec::new());
     for (node, index) in inquiry.answers() {
         for (name, key) in index.led {
@@ -139,7 +151,7 @@ pub(super) fn list(call: &Call<'_>, vhosts: Vec<String>, only: Option<Selection>
         })
     });
     let mut entries: Vec<Entry> = known.collect();
-    if !unshared.is_empty() {
+    if !unshared.is_empty() && role.selects_sessions() {
         entries.append(&mut unshared);
         entries.cold_sort_by(|a, b| a.name(&own).cmp(&b.name(&own)));
     }

@@ -12,6 +12,7 @@ pub(super) mod policies;
 pub(super) mod previews;
 pub(super) mod queues;
 pub(super) mod replicas;
+pub(super) mod roles;
 pub(super) mod schemas;
 pub(super) mod streams;
 pub(super) mod topics;

@@ -27,6 +27,7 @@ use serde_json::{Map, Value, json};
 use time::OffsetDateTime;
 
 use super::cluster_queues;
+use super::roles::{ROLES, RoleFilter, partition_of};
 use crate::api::clients::channels;
 use crate::api::status::problems;
 use crate::api::{flag, name, table, wait_until_persisted};
@@ -93,6 +94,7 @@ const LISTED: &[Field] = &[
         &["not_empty", "growing", "no_consumer", "delayed", "stream"],
         "Only queues that are like this",
     ),
+    Field::one_of("role", ROLES, "Only partitions of topics, only the queues of MQTT, or only all others"),
     Field::flag("disable_stats", "Leaves out counts and rates"),
     Field::flag("enable_queue_totals", "Leaves the lengths in nevertheless"),
 ];
@@ -128,14 +130,14 @@ impl Queues {
         broker: &Arc<Broker>,
         statistics: &Statistics,
         vhosts: &[String],
-        only: Option<Selection>,
+        is_wanted: &dyn Fn(&QueueStats) -> bool,
         detail: Detail,
     ) -> Self {
         let (sample, mut places) = (statistics.with_all_queues(broker), Vec::new());
         for (vhost, stats) in sample.vhosts.iter().enumerate() {
             if vhosts.iter().any(|wanted| wanted == stats.vhost.name().as_str()) {
                 let queues = (0..).zip(stats.queues.iter());
-                let queues = queues.filter(|(_, queue)| only.is_none_or(|only| only(queue)));
+                let queues = queues.filter(|(_, queue)| is_wanted(queue));
                 places.extend(queues.map(|(place, _)| (vhost as u32, place)));
             }
         }
@@ -380,11 +382,13 @@ fn list(call: &Call<'_>) -> Answer {
         (true, false) => Detail::Definition,
     };
     let only = only(call.request.query("only"))?;
+    let role = RoleFilter::of(call)?;
+    let is_wanted = |stats: &QueueStats| role.selects(&stats.queue) && only.is_none_or(|only| only(stats));
     match call.broker().has_lanes() {
-        true => cluster_queues::list(call, vhosts, only, detail),
+        true => cluster_queues::list(call, vhosts, (only, &role), detail),
         false => listed_objects(
             call.request,
-            Queues::select(call.broker(), &call.parts().statistics, &vhosts, only, detail),
+            Queues::select(call.broker(), &call.parts().statistics, &vhosts, &is_wanted, detail),
         ),
     }
 }
@@ -408,6 +412,9 @@ fn show(call: &Call<'_>) -> Answer {
         value["owner_pid_details"] = json!({"name": owner.name});
     }
     value["settings"] = serde_json::to_value(effective::settings(&vhost, &queue)).unwrap_or_default();
+    if let Some(place) = partition_of(&vhost, call.part(1)) {
+        value["partition_of"] = place;
+    }
     // Consumers that may be on several nodes are added to the merged answer.
     if !call.broker().is_in_cluster() || QueueRole::of(call.part(1)).is_local() {
         value["consumer_details"] = channels::consumers(call, &[queue])?.into();

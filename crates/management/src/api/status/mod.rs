@@ -14,5 +14,6 @@ pub(super) mod nodes;
 pub(super) mod overview;
 pub(super) mod problems;
 pub(super) mod scrub;
+pub(super) mod search;
 pub(super) mod standbys;
 pub(crate) mod tiering;

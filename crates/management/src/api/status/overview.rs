@@ -7,13 +7,14 @@ use posthouse_admin as admin;
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::silent_nodes;
-use posthouse_statistics::VhostStats;
 use posthouse_statistics::delay::Delay;
 use posthouse_statistics::history::History;
+use posthouse_statistics::{Sample, VhostStats};
 use posthouse_vhosts::monitoring::counts::Counts;
 use posthouse_vhosts::vhost::activity::ActivityCounts;
 use serde_json::{Map, Value, json};
 
+use crate::api::objects::roles;
 use crate::api::text;
 use crate::cluster::sums::{self, Operator};
 use crate::cluster::{Reach, timeline};
@@ -25,7 +26,7 @@ use crate::http::route::Route;
 use crate::http::route::Verb::{Get, Put};
 use crate::http::route::field::Field;
 use crate::listing::shown;
-use crate::measures::{CHURN, EVENTS, LENGTHS, PUBLISHING, QUEUE_CHURN, put};
+use crate::measures::{CHURN, EVENTS, LENGTHS, PUBLISHING, QUEUE_CHURN, WAITING, put};
 use crate::series::Wanted;
 use crate::shared::Shared;
 
@@ -90,6 +91,12 @@ fn overview(call: &Call<'_>) -> Answer {
         "churn_rates": churn,
         "object_totals": object_totals(call, &seen),
     });
+    put_waiting(&mut overview, &sample, &seen, series);
+    if !call.request.is_from_peer {
+        overview["queue_roles"] = roles::count(&seen);
+        overview["topic_count"] =
+            seen.iter().map(|it| posthouse_topics::names(&it.vhost).len()).sum::<usize>().into();
+    }
     if call.sees_all() {
         overview["node"] = node.as_str().into();
         overview["listeners"] = listeners(call, None);
@@ -98,10 +105,34 @@ fn overview(call: &Call<'_>) -> Answer {
     shown(call.request, overview)
 }
 
+/// Splits the messages of `queue_totals` into those that wait for a consumer and those that are only retained.
+fn put_waiting(overview: &mut Value, sample: &Sample, seen: &[&VhostStats], series: Wanted) {
+    let mut waiting = Map::new();
+    match seen.len() == sample.vhosts.len() {
+        true => put(&mut waiting, once(&sample.waiting), WAITING, series.lengths),
+        false => put(&mut waiting, seen.iter().map(|stats| &stats.waiting), WAITING, series.lengths),
+    }
+    overview["waiting_totals"] = waiting.into();
+    let [all, waiting] =
+        ["queue_totals", "waiting_totals"].map(|it| overview[it]["messages"].as_u64().unwrap_or(0));
+    overview["retained_records"] = all.saturating_sub(waiting).into();
+}
+
 fn merge(call: &Call<'_>, mut all: Value, mut others: Vec<Value>) -> Answer {
     for more in &others {
         sums::add_fields(&mut all, more, &["message_stats", "queue_totals", "churn_rates", "object_totals"]);
         sums::combine(&mut all["delay"], &more["delay"], Operator::Max);
+        sums::add_fields(&mut all, more, &["waiting_totals", "retained_records"]);
+        // Another node counts only the queues that it alone knows, which are those of MQTT.
+        sums::combine(
+            &mut all["queue_roles"][roles::SESSION],
+            &more["object_totals"]["queues"],
+            Operator::Sum,
+        );
+    }
+    if others.iter().any(|more| more.get("waiting_totals").is_none()) {
+        // A node of release 0.4 does not tell them apart.
+        (all["waiting_totals"], all["retained_records"]) = (Value::Null, Value::Null);
     }
     for field in ["listeners", "contexts"].into_iter().filter(|_| call.sees_all()) {
         let lists = others.iter_mut().map(|more| more[field].take()).collect();

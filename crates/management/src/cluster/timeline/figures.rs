@@ -10,7 +10,7 @@ use posthouse_vhosts::monitoring::counts::Counts;
 use posthouse_vhosts::vhost::activity::ActivityCounts;
 use serde::{Deserialize, Serialize};
 
-use crate::measures::{CHURN, EVENTS, LENGTHS, Measure, PUBLISHING, QUEUE_CHURN};
+use crate::measures::{CHURN, EVENTS, LENGTHS, Measure, PUBLISHING, QUEUE_CHURN, WAITING};
 
 pub(super) const DELAY: &[Measure<Delay>] = &[("longest_ms", |delay| delay.longest_ms)];
 
@@ -25,6 +25,9 @@ const OPEN: &[Measure<Churn>] = &[
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Figures {
     pub(super) lengths: [u64; LENGTHS.len()],
+    /// Nodes of release 0.4 do not report them.
+    #[serde(default)]
+    pub(super) waiting: [u64; WAITING.len()],
     pub(super) delay: [u64; DELAY.len()],
     open: [u64; OPEN.len()],
     pub(super) events: [u64; EVENTS.len()],
@@ -37,6 +40,7 @@ impl Figures {
     /// Reads those of this node, for a period of its uptime.
     pub(super) fn of_node(sample: &Sample, period: &Range<u64>) -> Self {
         Self {
+            waiting: at(&sample.waiting, WAITING, period.end),
             open: at(&sample.churn, OPEN, period.end),
             churn: within(&sample.churn, CHURN, period),
             ..Self::read(&sample.messages, &sample.activity, &sample.delay, period)
@@ -45,7 +49,10 @@ impl Figures {
 
     /// Reads this node's part of a virtual host.
     pub(super) fn of_vhost(stats: &VhostStats, period: &Range<u64>) -> Self {
-        Self::read(&stats.messages, &stats.activity, &stats.delay, period)
+        Self {
+            waiting: at(&stats.waiting, WAITING, period.end),
+            ..Self::read(&stats.messages, &stats.activity, &stats.delay, period)
+        }
     }
 
     fn read(
@@ -66,11 +73,12 @@ impl Figures {
 
     /// Returns the next point of a timeline, from the reports of the nodes that have answered.
     pub(super) fn followed_by<'a>(self, reports: impl Iterator<Item = &'a Self>) -> Self {
-        let (lengths, delay, open) = Default::default();
-        let mut next = Self { lengths, delay, open, ..self };
+        let (lengths, waiting, delay, open) = Default::default();
+        let mut next = Self { lengths, waiting, delay, open, ..self };
         for more in reports {
             next.delay = next.delay.max(more.delay);
             add(&mut next.lengths, &more.lengths);
+            add(&mut next.waiting, &more.waiting);
             add(&mut next.open, &more.open);
             add(&mut next.events, &more.events);
             add(&mut next.publishing, &more.publishing);

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::http::request::call::Call;
 use crate::http::response::reply::Refusal;
-use crate::measures::{CHURN, EVENTS, LENGTHS, Measure, PUBLISHING, QUEUE_CHURN};
+use crate::measures::{CHURN, EVENTS, LENGTHS, Measure, PUBLISHING, QUEUE_CHURN, WAITING};
 use crate::series::{Series, Wanted};
 use figures::{DELAY, Figures};
 pub(crate) use recording::{record, serve_commands};
@@ -67,6 +67,7 @@ pub(crate) fn put_overview(call: &Call<'_>, overview: &mut Value) -> Result<(), 
     let names: Vec<&str> = vhosts.iter().map(|it| it.name().as_str()).filter(|it| call.sees(it)).collect();
     let seen = if names.len() == vhosts.len() { whole.clone() } else { of_vhosts(&past, &names) };
     put(&mut overview["queue_totals"], &seen, LENGTHS, |it| &it.lengths, wanted.lengths);
+    put(&mut overview["waiting_totals"], &seen, WAITING, |it| &it.waiting, wanted.lengths);
     put(&mut overview["delay"], &seen, DELAY, |it| &it.delay, wanted.lengths);
     put(&mut overview["churn_rates"], &seen, QUEUE_CHURN, |it| &it.queue_churn, wanted.messages);
     put(&mut overview["churn_rates"], &whole, CHURN, |it| &it.churn, wanted.messages);

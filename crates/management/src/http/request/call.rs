@@ -1,5 +1,6 @@
 //! One API call: the request as handlers see it.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -7,6 +8,7 @@ use std::time::Instant;
 use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, ORIGIN};
 use hyper::{Method, Uri};
 use posthouse_admin::messages::import_lines::Imported;
+use posthouse_admin::topics::action::kafka_client;
 use posthouse_auth::authorities::Identity;
 use posthouse_auth::grant::Grant;
 use posthouse_auth::permissions::Access;
@@ -51,6 +53,8 @@ pub(crate) struct Request {
     pub(crate) is_from_peer: bool,
     /// None on routes that need none, and if another node has the client.
     pub(crate) login: Option<Login>,
+    /// The client's address; none if another node has the client.
+    pub(crate) address: Option<IpAddr>,
 }
 
 impl Request {
@@ -77,6 +81,7 @@ impl Request {
             form: Form::Final,
             is_from_peer: false,
             login: None,
+            address: None,
         }
     }
 
@@ -281,20 +286,16 @@ impl<'a> Call<'a> {
     /// Returns the user as a client of a virtual host.
     pub(crate) fn client(&self, vhost: &Arc<VirtualHost>) -> Result<Client, Refusal> {
         let caller = self.caller.ok_or_else(Refusal::no_login)?;
-        Ok(self.client_of(caller, vhost, self.access(vhost)?))
-    }
-
-    /// Returns any user as such a client.
-    pub(crate) fn client_of(
-        &self,
-        caller: &Arc<Identity>,
-        vhost: &Arc<VirtualHost>,
-        access: Access,
-    ) -> Client {
-        let broker = self.broker();
+        let (broker, access) = (self.broker(), self.access(vhost)?);
         let id = broker.connections().next_id();
         let info = ConnectionInfo::of(caller, id, "HTTP API".to_owned(), Protocol::default(), vhost.name());
-        Client::new(broker.clone(), caller.clone(), vhost.clone(), access, Arc::new(info))
+        Ok(Client::new(broker.clone(), caller.clone(), vhost.clone(), access, Arc::new(info)))
+    }
+
+    /// Works like [`Self::client`], with all that ACLs allow a client of Kafka's protocol.
+    pub(crate) fn kafka_client(&self, vhost: &Arc<VirtualHost>) -> Result<Client, Refusal> {
+        let caller = self.caller.ok_or_else(Refusal::no_login)?;
+        Ok(kafka_client(self.broker(), vhost, (caller, self.access(vhost)?), None))
     }
 
     /// Parses the body as a JSON object with the fields that the route requires. An empty body counts as `{}`.

@@ -9,6 +9,7 @@ use hyper::header::{
 use hyper::{Response, StatusCode};
 use posthouse_admin::AdminError;
 use posthouse_admin::messages::import_lines::Imported;
+use posthouse_admin::topics::action::ActionError;
 use posthouse_auth::authorities::AuthError;
 use posthouse_model::errors::{BrokerError, ErrorKind};
 use posthouse_node::cluster::requests::relay;
@@ -222,6 +223,17 @@ impl From<BrokerError> for Refusal {
             ErrorKind::NotFound => Self::missing(reason),
             ErrorKind::Refused => Self::not_allowed(reason),
             _ => Self::bad_request(reason),
+        }
+    }
+}
+
+impl From<ActionError> for Refusal {
+    fn from(error: ActionError) -> Self {
+        match error {
+            ActionError::Missing(reason) => Self::missing(reason),
+            ActionError::Denied(reason) => Self::not_allowed(reason),
+            ActionError::Invalid(reason) => Self::bad_request(reason),
+            ActionError::Unavailable(reason) => Self::unavailable(reason),
         }
     }
 }

@@ -16,6 +16,7 @@ mod mqtt;
 mod policies;
 mod protection;
 mod queues;
+mod records;
 #[cfg(feature = "cluster")]
 mod replicas;
 mod schemas;
@@ -24,8 +25,10 @@ mod standby;
 #[cfg(feature = "cluster")]
 mod stopped;
 mod streams;
+mod subjects;
 #[cfg(feature = "tiering")]
 mod tiering;
+mod topics;
 mod topology;
 mod upgrades;
 mod users;
@@ -39,6 +42,7 @@ use serde_json::Value;
 use super::client::{CtlError, Target};
 use super::command_line::Request;
 pub(crate) use broker::STATUS;
+pub(super) use records::browse_topic;
 
 /// The tables of commands with their titles, in the order of `help`.
 pub(crate) const SUBJECTS: &[(&str, &[Command])] = &[
@@ -47,6 +51,8 @@ pub(crate) const SUBJECTS: &[(&str, &[Command])] = &[
     ("Virtual hosts", vhosts::COMMANDS),
     ("Queues and messages", queues::COMMANDS),
     ("Streams", streams::COMMANDS),
+    ("Topics, consumer groups and ACLs", topics::COMMANDS),
+    ("Records of topics", records::COMMANDS),
     #[cfg(feature = "tiering")]
     ("Tiered streams", tiering::COMMANDS),
     ("Exchanges, bindings and consumers", topology::COMMANDS),
@@ -54,6 +60,7 @@ pub(crate) const SUBJECTS: &[(&str, &[Command])] = &[
     ("MQTT clients", mqtt::COMMANDS),
     ("Policies and parameters", policies::COMMANDS),
     ("Schemas", schemas::COMMANDS),
+    ("Schema registry", subjects::COMMANDS),
     ("Databases", databases::COMMANDS),
     #[cfg(feature = "links")]
     ("Shovels, federation and migration", links::COMMANDS),

@@ -1,8 +1,6 @@
 //! DeleteRecords: raises the first offset of partitions.
 
 use posthouse_kafka::{ErrorCode, Reader};
-use posthouse_model::compatibility::Compatibility;
-use posthouse_model::queue_settings::topic::Cleanup;
 use posthouse_node::log::Trimmable;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::permissions::Operation;
@@ -57,10 +55,8 @@ fn remove(client: &Client, partition: &Trimmable, offset: i64) -> Reply<Outcome<
         let text = format!("expected an offset up to the end of the partition, got {offset}");
         Failure::new(ErrorCode::OffsetOutOfRange, text)
     };
-    if client.broker.compatibility() != Compatibility::V0_3
-        && partition.log().queue().lock().machine.settings().topic.cleanup == Cleanup::Compact
-    {
-        return Reply::ready(Err(Failure::new(ErrorCode::PolicyViolation, "the topic is only compacted")));
+    if let Err(error) = posthouse_topics::check_trimmable(partition.log()) {
+        return Reply::ready(Err(error.into()));
     }
     if offset < END {
         return Reply::ready(Err(out_of_range()));

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use posthouse_kafka::ErrorCode;
-use posthouse_kafka::groups::{Group, Partition, consumer};
+use posthouse_kafka::groups::{Caller, Group, Offset, Partition, State, consumer};
 use posthouse_model::ids::QueueId;
 use posthouse_model::support::sort::ColdSort;
 use posthouse_node::broker::consumer_groups::{
-    ConsumerGroups, Depth, GroupDelay, GroupRefusal, GroupRow, GroupRows, MemberRow, PartitionRow,
+    ConsumerGroups, Depth, GroupDelay, GroupRefusal, GroupRow, GroupRows, MemberRow, OffsetChange,
+    PartitionRow,
 };
 use posthouse_node::log::{Extent, Log};
 use posthouse_vhosts::connection::reply::Reply;
@@ -126,6 +127,33 @@ impl ConsumerGroups for Coordinators {
         groups
     }
 
+    fn reset(
+        &self,
+        vhost: &Arc<VirtualHost>,
+        name: &str,
+        changes: &[OffsetChange],
+    ) -> Result<(), GroupRefusal> {
+        let coordinator = self.of(vhost, name).map_err(|_| GroupRefusal::NotHere)?;
+        let mut streams = Streams::new(&self.broker, vhost);
+        let committed = coordinator.run(|machines, now| {
+            let group = machines.groups.get(name).ok_or(ErrorCode::GroupIdNotFound)?;
+            // The commit of an open transaction would undo the reset.
+            if group.state() != State::Empty || !group.offsets.open_transactions().is_empty() {
+                return Err(ErrorCode::NonEmptyGroup);
+            }
+            let offsets = changes.iter().map(|change| changed_offset(group, change, &mut streams, now));
+            let offsets = offsets.collect::<Option<_>>().ok_or(ErrorCode::OffsetOutOfRange)?;
+            machines.groups.commit(name, (Caller::OUTSIDER, None), offsets, now)
+        });
+        committed.map_err(|code| match code {
+            ErrorCode::GroupIdNotFound => GroupRefusal::NotHere,
+            ErrorCode::NonEmptyGroup => GroupRefusal::InUse,
+            ErrorCode::OffsetOutOfRange => GroupRefusal::Changed,
+            _ => GroupRefusal::Unavailable,
+        })?;
+        self.block_on(async move { coordinator.until_safe().await }).map_err(|_| GroupRefusal::Unavailable)
+    }
+
     fn delete(&self, vhost: &Arc<VirtualHost>, name: &str) -> Result<(), GroupRefusal> {
         let coordinator = self.of(vhost, name).map_err(|_| GroupRefusal::NotHere)?;
         coordinator.run(|machines, now| machines.groups.delete(name, now)).map_err(|code| match code {
@@ -175,6 +203,21 @@ impl Coordinators {
             partitions: Vec::new(),
         }
     }
+}
+
+/// Returns the offset to commit for a change, unless the change is outdated.
+fn changed_offset(
+    group: &Group,
+    change: &OffsetChange,
+    streams: &mut Streams,
+    now: u64,
+) -> Option<(Partition, Offset)> {
+    let partition = Partition { topic: change.topic.clone(), index: change.partition };
+    let present = group.offsets.get(&partition).filter(|offset| streams.applies(&partition, offset));
+    let is_current = present.map(|offset| streams.resumed(&partition, offset.next)) == change.offset;
+    let (next, stream) = (change.new_offset.try_into().ok()?, streams.identity_of(&partition)?);
+    let offset = Offset { next, leader_epoch: -1, stream, committed_at: now, ..Offset::default() };
+    is_current.then_some((partition, offset))
 }
 
 /// The existing partitions for which a group has an offset or a member, without their ends.

@@ -1,4 +1,14 @@
 //! Describes topics to operators. This blocks, because only the leader of a partition knows its offsets and size.
+//!
+//! The modules below have the actions on topics, consumer groups and ACLs. They block too, and need a thread of the
+//! runtime for their timeouts.
+
+pub mod acls;
+pub mod action;
+pub mod changes;
+pub mod groups;
+pub mod offsets;
+pub mod verdicts;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -51,6 +61,10 @@ pub struct ConfigRow {
     pub value: String,
     /// Where that comes from.
     pub origin: Origin,
+    /// Whether the value changes what the broker does.
+    pub has_effect: bool,
+    /// The possible values, if they are few.
+    pub choices: &'static [&'static str],
 }
 
 /// Measures the partitions that a node leads, of the topics of these virtual hosts or of the one with this name.
@@ -123,7 +137,10 @@ pub fn list(broker: &Arc<Broker>, vhosts: &[Arc<VirtualHost>], only: Option<&str
             let entries =
                 config::of_partitions(broker, vhost, logs.iter().map(|(_, log)| &**log.queue())).into_iter();
             let config = entries
-                .map(|it| (it.setting.name, ConfigRow { value: it.value, origin: it.origin }))
+                .map(|config::Entry { setting, value, origin }| {
+                    let (has_effect, choices) = (setting.has_effect(), setting.choices());
+                    (setting.name, ConfigRow { value, origin, has_effect, choices })
+                })
                 .collect();
             let partitions = logs.into_iter().map(partition).collect();
             rows.push(TopicRow { vhost: vhost.name().to_string(), name, partitions, config });
@@ -132,7 +149,9 @@ pub fn list(broker: &Arc<Broker>, vhosts: &[Arc<VirtualHost>], only: Option<&str
     rows
 }
 
-/// Registers the handler of this module's command.
+/// Registers the handlers of this module's commands.
 pub(crate) fn serve_commands(broker: &Arc<Broker>) {
+    groups::serve_commands(broker);
+    offsets::serve_commands(broker);
     broker.serve_command(|broker, command: MeasurePartitions| Ok(command.run(broker)));
 }

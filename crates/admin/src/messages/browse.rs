@@ -12,7 +12,7 @@ use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::props::named::PropertyValue;
 use posthouse_model::message::record::Record;
 use posthouse_model::text::json::object_of;
-use posthouse_node::actions::messages::filter::MessageFilter;
+use posthouse_node::actions::messages::filter::{MessageFilter, record_key};
 use posthouse_node::broker::Broker;
 use posthouse_node::cluster::requests::queue_command::{QueueCommand, on_leader};
 use posthouse_queue::queue::browse::{MessageRun, Which};
@@ -88,6 +88,8 @@ pub struct MessageRow {
     pub redelivered: bool,
     /// When it is ready again, if it was returned and delayed; milliseconds since the Unix epoch.
     pub delayed_until: Option<u64>,
+    /// The key of a Kafka record, whose routing key only names its partition.
+    pub key: Option<String>,
     /// The message as it was published.
     #[serde(flatten)]
     pub content: ContentRow,
@@ -277,6 +279,7 @@ pub(crate) fn row(
         id: number.to_string(),
         redelivered: ready.redelivered || record.redelivered(),
         delayed_until: ready.delayed_until_ms,
+        key: record_key(record),
         content: content(record, body_bytes),
     }
 }
@@ -286,10 +289,7 @@ pub(crate) fn content(record: &Record<'_>, body_bytes: usize) -> ContentRow {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let (exchange, key) = record.exchange_and_key();
     let body = record.body();
-    let (payload, payload_encoding) = match std::str::from_utf8(body) {
-        Ok(body) => (body[..body.floor_char_boundary(body_bytes)].to_owned(), "string"),
-        Err(_) => (STANDARD.encode(&body[..body.len().min(body_bytes)]), "base64"),
-    };
+    let (payload, payload_encoding) = as_text(body, body_bytes);
     ContentRow {
         exchange: text(exchange),
         routing_key: text(key),
@@ -299,6 +299,14 @@ pub(crate) fn content(record: &Record<'_>, body_bytes: usize) -> ContentRow {
         payload,
         payload_encoding,
         truncated: body.len() > body_bytes,
+    }
+}
+
+/// Writes at most `body_bytes` of a body as text.
+pub(crate) fn as_text(body: &[u8], body_bytes: usize) -> (String, Encoding) {
+    match std::str::from_utf8(body) {
+        Ok(body) => (body[..body.floor_char_boundary(body_bytes)].to_owned(), "string"),
+        Err(_) => (STANDARD.encode(&body[..body.len().min(body_bytes)]), "base64"),
     }
 }
 

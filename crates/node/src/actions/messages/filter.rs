@@ -6,9 +6,10 @@
 //!          NAME           the field is there
 //!          sql:SELECTOR   the selector selects the message, as in a binding to a JMS topic exchange
 //!          body:TEXT      the body contains TEXT
-//! NAME     exchange | routing_key | headers.KEY | a property such as message_id, type, priority, delivery_mode
+//! NAME     exchange | routing_key | key | headers.KEY | a property such as message_id, type, priority, delivery_mode
 //! ```
 //!
+//! `key` is the key of a Kafka record, and the routing key of a message without one.
 //! Numbers are compared by their decimal text, booleans as `true` and `false`. Several filters must all hold.
 
 use memchr::memmem;
@@ -16,6 +17,7 @@ use posthouse_model::field::FieldValue;
 use posthouse_model::message::props::named::PropertyValue;
 use posthouse_model::message::props::{HeaderView, Property};
 use posthouse_model::message::record::Record;
+use posthouse_model::queue_settings::topic::KEY_HEADER;
 use posthouse_model::text::selector::Selector;
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +60,7 @@ enum Condition {
 enum Field {
     Exchange,
     RoutingKey,
+    Key,
     Property(Property),
     Header(String),
 }
@@ -83,14 +86,15 @@ impl MessageFilter {
         let field = match name {
             "exchange" => Field::Exchange,
             "routing_key" => Field::RoutingKey,
+            "key" => Field::Key,
             _ => match (name.strip_prefix("headers."), named().find(|known| known.name() == name)) {
                 (Some(key), _) if !key.is_empty() => Field::Header(key.to_owned()),
                 (_, Some(property)) => Field::Property(property),
                 _ => {
                     let known = named().map(Property::name).collect::<Vec<_>>().join(", ");
                     return Err(format!(
-                        "filter: expected exchange, routing_key, headers.KEY, {SELECTOR}, {BODY} or one of {known}, \
-                         got {name:?}"
+                        "filter: expected exchange, routing_key, headers.KEY, {SELECTOR}, {BODY} or one of key, \
+                         {known}, got {name:?}"
                     ));
                 }
             },
@@ -111,6 +115,7 @@ impl MessageFilter {
         let found = match field {
             Field::Exchange => Some(text(exchange)),
             Field::RoutingKey => Some(text(key)),
+            Field::Key => record_key(record).or_else(|| Some(text(key))),
             Field::Property(name) => HeaderView::parse(record.header()).ok().and_then(|h| property(h, *name)),
             Field::Header(name) => HeaderView::parse(record.header()).ok().and_then(|h| header(h, name)),
         };
@@ -120,6 +125,11 @@ impl MessageFilter {
             (Some(found), Some(wanted)) => found == *wanted,
         }
     }
+}
+
+/// Returns the key of a Kafka record as text.
+pub fn record_key(record: &Record<'_>) -> Option<String> {
+    header(HeaderView::parse(record.header()).ok()?, KEY_HEADER)
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -184,6 +194,7 @@ mod tests {
         for yes in [
             "exchange=logs",
             "routing_key=a.b.c",
+            "key=a.b.c",
             "headers.tenant=a=b",
             "headers.retries=3",
             "headers.urgent=true",

@@ -274,6 +274,7 @@ pub(super) const COMMANDS: &[Command] = &[
                 "delayed_until",
                 "exchange",
                 "routing_key",
+                "key",
                 "received_at",
                 "properties",
                 "payload_bytes",

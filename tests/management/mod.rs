@@ -3,7 +3,7 @@
 mod api;
 mod console;
 mod limits;
-mod messages;
+pub(crate) mod messages;
 pub(crate) mod monitoring;
 mod mqtt;
 mod users;

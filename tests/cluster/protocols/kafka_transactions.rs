@@ -194,6 +194,12 @@ fn aborted_records_stay_hidden_in_objects() {
     broker.restart();
     assert_eq!(read_stream(&broker, "left-0")[..4], ["0", "1", "3", "later"]);
     assert_eq!(connect(&broker).fetch("left", 2), Ok(Record::of("2")), "with read_uncommitted");
+    let browse =
+        |more: &str| crate::shell::dry_runs::ctl(&broker, &format!("browse_topic left value notes {more}"));
+    assert_eq!(browse("--from 1 --count 2"), "1\t\n3\t\n");
+    assert_eq!(browse("--from 1 --count 3 --uncommitted"), "1\t\n2\taborted\n3\t\n");
+    Producer::start(from_ref(&broker)).write("left", 4);
+    assert_eq!([browse("--count 1"), browse("--count 1 --uncommitted")], ["end\t\n", "4\topen\n"]);
 }
 
 #[test]

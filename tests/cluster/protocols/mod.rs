@@ -4,6 +4,7 @@ mod amqp10;
 mod bridges;
 mod kafka_limits;
 mod kafka_listings;
+mod kafka_records;
 mod kafka_transactions;
 mod leftovers;
 mod mqtt;

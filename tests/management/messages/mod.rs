@@ -3,5 +3,6 @@
 mod files;
 mod programs;
 mod publish_and_get;
+pub(crate) mod records;
 mod tails;
 mod unacknowledged;

@@ -1,8 +1,10 @@
 //! Reads a log from an offset, and finds offsets by time.
 
 use std::future::poll_fn;
+use std::ops::Range;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use posthouse_model::args::streams::StreamOffset;
 use posthouse_model::compatibility::Compatibility;
@@ -25,6 +27,9 @@ use crate::session::permissions::Readable;
 
 /// What the broker's own readers take at once.
 pub(super) const PORTION: Limits = Limits { messages: 4096, bytes: 256 << 10 };
+
+/// How long [`Readable::visit`] waits for a disk or a store.
+const READ_TIME: Duration = Duration::from_secs(30);
 
 /// The options of a reader.
 #[derive(Clone, Default, Debug)]
@@ -72,6 +77,43 @@ impl Readable<Log> {
         let reader = self.add_reader(waker, options, Some(client.info.protocol))?;
         client.audit_step("consume", self.name());
         Ok(reader)
+    }
+
+    /// Shows `look` the messages with these numbers, until it returns false. Blocks the thread, counts no delivery, and
+    /// also reads a paused stream.
+    ///
+    /// # Errors
+    /// As [`Reader::take`], or the messages do not arrive from their disk or store.
+    pub fn visit(
+        &self,
+        numbers: Range<Seq>,
+        is_uncommitted: bool,
+        look: &mut dyn FnMut(Seq, &Record<'_>) -> bool,
+    ) -> LogResult<()> {
+        let (waker, mut runs, mut next) = (Arc::<SessionWaker>::default(), Vec::new(), numbers.start);
+        let options =
+            ReadOptions { start: StreamOffset::Number(next), is_uncommitted, ..ReadOptions::default() };
+        let mut reader =
+            self.add_reader(ConsumerWaker::new(waker.clone(), 0, 0, "".into()), options, None)?;
+        reader.with_stream(|stream, id| stream.make_impatient(id));
+        while next < numbers.end {
+            runs.clear();
+            waker.take(&mut Inbox::default());
+            let taken = reader.take(PORTION, &mut runs)?;
+            next = taken.next;
+            let mut records = runs.iter().flat_map(Run::records);
+            let goes_on = records.all(|(seq, record)| seq < numbers.end && look(seq, &record));
+            if !goes_on || next >= numbers.end || !taken.has_more && !taken.awaits_disk {
+                break;
+            }
+            if taken.awaits_disk && !waker.wait_at_most(READ_TIME) {
+                let name = self.name();
+                return Err(LogError::Unreadable(format!(
+                    "offset {next} of stream '{name}' was not read in time"
+                )));
+            }
+        }
+        Ok(())
     }
 }
 

@@ -5,4 +5,5 @@ pub(super) mod contents;
 pub(super) mod files;
 pub(super) mod programs;
 pub(super) mod publishing;
+pub(super) mod records;
 pub(super) mod tails;

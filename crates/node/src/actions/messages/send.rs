@@ -146,7 +146,7 @@ impl Sender {
 
     /// Counts the last messages, and slows a client that publishes again in another call. A full quota of stored bytes
     /// is left to that call.
-    fn finish(&mut self) {
+    pub fn finish(&mut self) {
         let (begun, mut pause) = (Instant::now(), self.publishing.throttle(&self.client));
         while let Some(Pause { wait, .. }) = pause
             && !self.publishing.is_stalled()
@@ -166,7 +166,7 @@ impl Sender {
     }
 
     /// Returns why this broker confirms nothing any more, if that is so.
-    fn why_retired(&self) -> Option<&'static str> {
+    pub fn why_retired(&self) -> Option<&'static str> {
         let broker = &self.client.broker;
         broker.is_demoted().then_some(DEMOTED).or(broker.is_being_removed().then_some(REMOVING))
     }

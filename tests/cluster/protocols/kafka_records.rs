@@ -1,0 +1,48 @@
+//! Every node reads and sends the records of partitions that others lead.
+
+use posthouse_testkit::HttpClient;
+use serde_json::json;
+
+use crate::cluster::Cluster;
+use crate::management::eventually;
+use crate::management::messages::records::{READ, SEND, post, values};
+use crate::shell::dry_runs::ctl;
+
+#[test]
+fn records_are_sent_merged_and_followed_through_every_node_as_acls_allow() {
+    let mut cluster = Cluster::start();
+    ctl(
+        &cluster.nodes[0],
+        "add_super_stream t --partitions 3; add_user ann pw; set_user_tags ann management",
+    );
+    ctl(&cluster.nodes[0], "set_permissions ann ^t$ ^$ ^$");
+    cluster.all_print(&[0, 1, 2], &["list_permissions"], "ann");
+    let cursor = post(&cluster.nodes[0].http(), READ, &json!({"follow": true}))["cursor"].take();
+    for number in 0..9 {
+        ctl(&cluster.nodes[number / 3], &format!("send_record t {number} --partition {}", number % 3));
+    }
+    for node in &cluster.nodes {
+        assert_eq!(values(&node.http(), json!({"count": 2})), Vec::from_iter((0..9).rev()));
+        assert_eq!(values(&node.http(), json!({"count": 4, "from": "1h"})), Vec::from_iter(0..9));
+        assert_eq!(ctl(node, "browse_topic t --partition 1 --from 1 offset value"), "1\t4\n2\t7\n");
+        let step = post(&node.http(), READ, &json!({"follow": true, "cursor": cursor, "partition": 2}));
+        assert_eq!(step["records"][0]["value"]["text"], "2");
+    }
+    let statuses = |node: usize| {
+        let ann = HttpClient::new(cluster.nodes[node].http_address(), "ann", "pw");
+        [(READ, json!({})), (SEND, json!({"value": "9", "partition": 0}))]
+            .map(|it| ann.send("POST", it.0, &it.1).0)
+    };
+    assert_eq!([0, 1, 2].map(statuses), [[401; 2]; 3]);
+    for (permission, operation, expected) in
+        [("allow", "read", [200, 401]), ("allow", "write", [200, 200]), ("deny", "read", [401, 200])]
+    {
+        let acl = json!({
+            "principal": "User:ann", "permission": permission, "operation": operation, "resource": "topic", "name": "t",
+        });
+        ctl(&cluster.nodes[0], &format!("set_parameter kafka-acl {permission}-{operation} {acl}"));
+        eventually(|| ([0, 1, 2].map(statuses) == [expected; 3]).then_some(()));
+    }
+    cluster.nodes[0].kill();
+    assert_eq!(values(&cluster.nodes[1].http(), json!({"from": "oldest"}))[..9], Vec::from_iter(0..9));
+}

@@ -197,3 +197,34 @@ fn all_json_that_commands_print_of_messages_can_be_imported() {
         broker.ctl_refused(&["import_messages", "work", file.path().to_str().unwrap()]).contains("truncated")
     );
 }
+
+#[test]
+fn topics_of_kafka_have_keys_and_offsets_and_browsing_removes_nothing() {
+    let broker = Broker::start(Options::memory().http());
+    let [amqp, _, http] = addresses(&broker);
+    broker.ctl(&["add_super_stream", "clicks", "--partitions", "1"]);
+    for uri in [&amqp, &http] {
+        let output = super::run(&["pub", uri, "-t", "clicks", "-m", "lost", "-c", "3"], "");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && said.matches("nothing was stored").count() == 1, "{said}");
+    }
+    printed(&["pub", &http, "-T", "clicks", "-k", "ann", "-H", "a=b", "-l"], "one\ntwo\n");
+    printed(&["pub", &http, "-T", "clicks", "-m", "three"], "");
+    let sub = |flags: &[&str]| printed(&[&["sub", &*http, "-T", "clicks"], flags].concat(), "");
+    assert_eq!(sub(&["-b", "-k", "ann", "-F", "%P %o %k %{a} %p"]), "0 0 ann b one\n0 1 ann b two\n");
+    assert_eq!(sub(&["-o", "1", "-c", "2"]), "two\nthree\n");
+    std::thread::scope(|scope| {
+        let follower = scope.spawn(|| sub(&["-c", "1", "-W", "60"]));
+        while !follower.is_finished() {
+            broker.ctl(&["send_record", "clicks", "live"]);
+        }
+        assert_eq!(follower.join().unwrap(), "live\n");
+    });
+    assert_eq!(refused(&["pub", &http, "-T", "missing", "-m", "x"]).0, 1);
+    broker.peer().declare(1, &Queue::named("work"));
+    printed(&["pub", &amqp, "--queue", "work", "-l"], "a\nb\n");
+    assert_eq!(refused(&["sub", &amqp, "--queue", "work", "--browse"]).0, 2);
+    for _ in 0..2 {
+        assert_eq!(printed(&["sub", &http, "--queue", "work", "--browse"], ""), "a\nb\n");
+    }
+}

@@ -14,15 +14,21 @@ pub(super) struct PlaceArgs {
     /// An MQTT topic, or a filter with + and #; also works by AMQP and HTTP
     #[arg(short, long, value_name = "TOPIC", conflicts_with_all = ["queue", "exchange", "key"])]
     pub(super) topic: Vec<String>,
+    /// A topic of Kafka, by the HTTP API of Posthouse
+    #[arg(short = 'T', long, value_name = "NAME", group = "keyed", conflicts_with_all = ["topic", "queue"])]
+    pub(super) kafka_topic: Option<String>,
+    /// Only this partition of --kafka-topic
+    #[arg(long, value_name = "N", conflicts_with_all = ["topic", "queue", "exchange"])]
+    pub(super) partition: Option<u32>,
     /// A queue
     #[arg(long, value_name = "NAME", conflicts_with_all = ["exchange", "key"])]
     pub(super) queue: Option<String>,
     /// An exchange
-    #[arg(short, long, value_name = "NAME")]
+    #[arg(short, long, value_name = "NAME", group = "keyed")]
     exchange: Option<String>,
-    /// The routing key, or the key of the binding
-    #[arg(short, long, value_name = "KEY", requires = "exchange")]
-    key: Option<String>,
+    /// The routing key, the key of the binding, or the key of the records
+    #[arg(short, long, value_name = "KEY", requires = "keyed")]
+    pub(super) key: Option<String>,
 }
 
 /// An exchange and a key there.
@@ -68,6 +74,10 @@ impl PlaceArgs {
 
     /// Refuses a command that names no destination, or one that the protocol does not support.
     pub(super) fn check(&self, protocol: Protocol) -> Result<(), String> {
+        if self.kafka_topic.is_some() {
+            let expected = || "--kafka-topic: expected an http:// or https:// address".to_owned();
+            return (protocol == Protocol::Http).then_some(()).ok_or_else(expected);
+        }
         if protocol == Protocol::Mqtt {
             return self.topics().map(drop);
         }
@@ -79,6 +89,13 @@ impl PlaceArgs {
             )),
         }
     }
+}
+
+/// Says once that a message to an MQTT topic has reached nobody, which is no error.
+pub(super) fn warn_of_no_subscriber() {
+    static SAID: std::sync::Once = std::sync::Once::new();
+    let text = "nothing was stored, because this MQTT topic has no subscriber; for a topic of Kafka use -T";
+    SAID.call_once(|| crate::cli::warn(format_args!("pub: {text}")));
 }
 
 /// Returns the topic of a message with this routing key.

@@ -23,6 +23,8 @@ pub(super) struct Arrived<'a> {
     pub(super) redelivered: bool,
     /// Its exchange and routing key, by AMQP and HTTP.
     pub(super) route: Option<(String, String)>,
+    /// The key, partition, offset and timestamp of a topic's record, as an object.
+    pub(super) record: Option<Value>,
     /// Its properties by their names in AMQP.
     pub(super) properties: Map<String, Value>,
     /// Its content header, by AMQP.
@@ -55,6 +57,8 @@ pub(super) enum Part {
     Exchange,
     Key,
     Time,
+    /// A field of a topic's record.
+    OfRecord(&'static str),
     /// A property or header.
     Named(String),
 }
@@ -94,6 +98,9 @@ pub(super) fn read(text: &str) -> Result<Format, String> {
                 Some('r') => Part::Retain,
                 Some('e') => Part::Exchange,
                 Some('k') => Part::Key,
+                Some('o') => Part::OfRecord("offset"),
+                Some('P') => Part::OfRecord("partition"),
+                Some('T') => Part::OfRecord("timestamp"),
                 Some('U') => Part::Time,
                 Some('{') => match rest.as_str().split_once('}') {
                     Some((name, after)) => {
@@ -103,7 +110,7 @@ pub(super) fn read(text: &str) -> Result<Format, String> {
                     None => return Err("expected } after %{".to_owned()),
                 },
                 other => {
-                    let known = "%t %p %x %l %q %r %e %k %U %{NAME} or %%";
+                    let known = "%t %p %x %l %q %r %e %k %o %P %T %U %{NAME} or %%";
                     return Err(format!("expected {known}, got %{}", shown(other)));
                 }
             },
@@ -175,6 +182,12 @@ impl Arrived<'_> {
             Part::Qos => self.qos.map_or_else(String::new, |qos| qos.to_string()),
             Part::Retain => u8::from(self.retain).to_string(),
             Part::Exchange => self.route.as_ref().map_or_else(String::new, |(exchange, _)| exchange.clone()),
+            Part::OfRecord(name) => match self.record.as_ref().map(|record| &record[name]) {
+                None | Some(Value::Null) => String::new(),
+                Some(Value::String(text)) => text.clone(),
+                Some(other) => other.to_string(),
+            },
+            Part::Key if self.record.is_some() => self.text(&Part::OfRecord("key")),
             Part::Key => self.route.as_ref().map_or_else(String::new, |(_, key)| key.clone()),
             Part::Time => {
                 let now_ms = now_ms();
@@ -218,6 +231,9 @@ impl Arrived<'_> {
             fields["exchange"] = exchange.as_str().into();
             fields["routing_key"] = key.as_str().into();
         }
+        for (name, value) in self.record.iter().filter_map(Value::as_object).flatten() {
+            fields[name] = value.clone();
+        }
         if let Some(qos) = self.qos {
             fields["qos"] = qos.into();
             fields["retain"] = self.retain.into();
@@ -236,6 +252,7 @@ pub fn fuzz(text: &str) {
         retain: false,
         redelivered: false,
         route: None,
+        record: None,
         properties: Map::from_iter([("headers".to_owned(), json!({"a-b": text}))]),
         header: None,
         payload: text.as_bytes(),
@@ -261,6 +278,7 @@ mod tests {
             header: None,
             redelivered: false,
             route: Some(("amq.topic".to_owned(), "a.b".to_owned())),
+            record: None,
             properties: properties.as_object().cloned().unwrap(),
             payload,
         }
@@ -278,7 +296,7 @@ mod tests {
         let expected = "a/b\thi|6869|2|11|amq.topic|a.b|text/plain|kitchen|2||100%\n";
         assert_eq!(printed(format, b"hi", false), expected);
         for (bad, expected) in [
-            ("%", "expected %t %p %x %l %q %r %e %k %U %{NAME} or %%, got %the end"),
+            ("%", "expected %t %p %x %l %q %r %e %k %o %P %T %U %{NAME} or %%, got %the end"),
             ("%{a", "expected } after %{"),
             ("\\x", "expected \\n, \\r, \\t, \\0 or \\\\, got \\x"),
         ] {

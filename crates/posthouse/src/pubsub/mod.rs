@@ -8,6 +8,7 @@ pub(crate) mod format;
 mod over_amqp;
 mod over_http;
 mod over_mqtt;
+mod over_topics;
 mod pub_command;
 mod sub_command;
 
@@ -39,13 +40,16 @@ impl<E: Into<anyhow::Error>> From<E> for Failure {
 }
 
 /// Publishes messages.
-pub(crate) fn publish(args: &PubArgs) -> ExitCode {
-    exit("pub", pub_command::run(args))
+pub(crate) fn publish(mut args: PubArgs) -> ExitCode {
+    let resolved = args.access.resolve(args.place.kafka_topic.is_some()).map_err(Failure::Usage);
+    exit("pub", resolved.and_then(|()| pub_command::run(&args)))
 }
 
 /// Prints messages as they arrive.
-pub(crate) fn subscribe(args: &SubArgs) -> ExitCode {
-    exit("sub", sub_command::run(args))
+pub(crate) fn subscribe(mut args: SubArgs) -> ExitCode {
+    let resolved =
+        args.access.resolve(args.place.kafka_topic.is_some() || args.browse).map_err(Failure::Usage);
+    exit("sub", resolved.and_then(|()| sub_command::run(&args)))
 }
 
 fn exit(command: &str, result: Result<(), Failure>) -> ExitCode {

@@ -14,7 +14,7 @@ use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::props::{HeaderView, Properties};
 
 use super::access::Access;
-use super::destination::{Route, topic_of};
+use super::destination::{Route, topic_of, warn_of_no_subscriber};
 use super::format::Arrived;
 use super::pub_command::{PubArgs, Sender};
 use super::sub_command::{Printer, SubArgs};
@@ -78,7 +78,10 @@ impl Publisher {
             }
             while let Some((frame, used)) = next_frame(self.client.input.data(), self.client.max_payload)? {
                 if frame.kind == FrameKind::Method {
-                    take_answer(&Method::decode(frame.payload)?, &mut self.unconfirmed)?;
+                    match Method::decode(frame.payload)? {
+                        Method::BasicReturn { .. } if !self.route.mandatory => warn_of_no_subscriber(),
+                        method => take_answer(&method, &mut self.unconfirmed)?,
+                    }
                 }
                 self.client.input.consume(used);
             }
@@ -110,8 +113,14 @@ impl Sender for Publisher {
             self.take_answers(WINDOW / 2)?;
         }
         let Route { exchange, key, mandatory } = &self.route;
-        let publish =
-            Method::BasicPublish { exchange, routing_key: key, mandatory: *mandatory, immediate: false };
+        // The first message to a topic finds out whether anyone subscribes.
+        let is_probe = !mandatory && self.sent == 0;
+        let publish = Method::BasicPublish {
+            exchange,
+            routing_key: key,
+            mandatory: *mandatory || is_probe,
+            immediate: false,
+        };
         write_method(&mut self.out, CHANNEL, &publish);
         write_frame_with(&mut self.out, FrameKind::Header, CHANNEL, |out| {
             self.properties.encode(body.len() as u64, out);
@@ -121,6 +130,9 @@ impl Sender for Publisher {
         }
         self.sent += 1;
         self.unconfirmed.insert(self.sent);
+        if is_probe {
+            return self.take_answers(0);
+        }
         if self.out.len() >= WRITE_BYTES { self.flush() } else { Ok(()) }
     }
 
@@ -175,6 +187,7 @@ impl Delivery {
             retain: false,
             redelivered: self.redelivered,
             route: Some((self.exchange.clone(), self.key.clone())),
+            record: None,
             properties: properties(&self.header).as_object().cloned().unwrap_or_default(),
             header: Some(&self.header),
             payload: &self.body,

@@ -3,61 +3,20 @@
 use anyhow::{Context, Result, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use posthouse_outbound::http::header::{AUTHORIZATION, CONTENT_TYPE};
-use posthouse_outbound::http::{HttpClient, Limits, Request};
-use posthouse_tls::outgoing::OutgoingTls;
 use serde_json::{Map, Value, json};
-use tokio::runtime::Runtime;
 
 use super::destination::{Route, topic_of};
 use super::format::Arrived;
 use super::pub_command::{PubArgs, Sender};
 use super::sub_command::{Printer, SubArgs};
-use posthouse_client::PATIENCE;
-use posthouse_client::uri::{Uri, encode};
+use crate::remote::api::Api;
+use posthouse_client::uri::encode;
 
 /// Messages that are leased at a time.
 const LEASED: u64 = 100;
 
 /// Seconds for which the broker waits for a message. Short, so that a timeout is noticed promptly.
 const WAIT_S: u64 = 1;
-
-/// A client of the API.
-struct Api {
-    uri: Uri,
-    runtime: Runtime,
-    client: HttpClient,
-}
-
-impl Api {
-    fn new(uri: &Uri) -> Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(Self { uri: uri.clone(), runtime, client: HttpClient::new(&OutgoingTls::default())? })
-    }
-
-    /// Posts a request to a path below `/api/`, and returns the response.
-    fn post(&self, path: &str, body: &Value) -> Result<Value> {
-        self.runtime.block_on(post(&self.uri, &self.client, path, body)).with_context(|| self.uri.address())
-    }
-}
-
-async fn post(uri: &Uri, client: &HttpClient, path: &str, body: &Value) -> Result<Value> {
-    let login = STANDARD.encode(format!("{}:{}", uri.user, uri.password));
-    let host = if uri.host.contains(':') { format!("[{}]", uri.host) } else { uri.host.clone() };
-    let request = Request::post(format!("http://{host}:{}/api/{path}", uri.port))
-        .header(AUTHORIZATION, format!("Basic {login}"))
-        .header(CONTENT_TYPE, "application/json")
-        .body(body.to_string().into())?;
-    // The broker bounds the messages of a lease.
-    let answer = client.send(request, Limits { time: PATIENCE, bytes: usize::MAX }).await?;
-    let (status, value) =
-        (answer.status(), serde_json::from_slice::<Value>(answer.body()).unwrap_or_default());
-    if !status.is_success() {
-        let reason = value["reason"].as_str().or(value["error"].as_str()).unwrap_or_default();
-        bail!("the broker answered {status}: {reason}");
-    }
-    Ok(value)
-}
 
 /// Publishes to an exchange.
 pub(super) struct Publisher {
@@ -73,7 +32,7 @@ impl Publisher {
         let route = args.place.routes().pop().context("expected a place to publish to")?;
         let exchange = if route.exchange.is_empty() { "amq.default" } else { &route.exchange };
         let path = format!("exchanges/{}/{}/publish", encode(&args.access.uri.vhost), encode(exchange));
-        Ok(Self { api: Api::new(&args.access.uri)?, path, route, properties })
+        Ok(Self { api: args.access.api()?, path, route, properties })
     }
 }
 
@@ -91,7 +50,11 @@ impl Sender for Publisher {
                 let Route { exchange, key, .. } = &self.route;
                 bail!("the message is unroutable (exchange '{exchange}', routing key '{key}')")
             }
-            Some(_) => Ok(()),
+            Some(false) => {
+                super::destination::warn_of_no_subscriber();
+                Ok(())
+            }
+            Some(true) => Ok(()),
             None => bail!("expected an answer of the HTTP API, got {answer}"),
         }
     }
@@ -107,7 +70,7 @@ impl Sender for Publisher {
 
 /// Prints messages of a queue until there are enough.
 pub(super) fn subscribe(args: &SubArgs, queue: &str, printer: &mut Printer) -> Result<()> {
-    let api = Api::new(&args.access.uri)?;
+    let api = args.access.api()?;
     let leases = format!("queues/{}/{}/leases", encode(&args.access.uri.vhost), encode(queue));
     while !printer.is_done() {
         let leased = api.post(&leases, &json!({"count": printer.left().min(LEASED), "wait": WAIT_S}))?;
@@ -122,7 +85,7 @@ pub(super) fn subscribe(args: &SubArgs, queue: &str, printer: &mut Printer) -> R
     Ok(())
 }
 
-fn print(message: &Value, printer: &mut Printer) -> Result<()> {
+pub(super) fn print(message: &Value, printer: &mut Printer) -> Result<()> {
     let text = |name: &str| message[name].as_str().unwrap_or_default();
     let payload = match text("payload_encoding") {
         "base64" => STANDARD.decode(text("payload"))?,
@@ -135,6 +98,7 @@ fn print(message: &Value, printer: &mut Printer) -> Result<()> {
         retain: false,
         redelivered: message["redelivered"].as_bool().unwrap_or_default(),
         route: Some((exchange, key)),
+        record: None,
         properties: message["properties"].as_object().cloned().unwrap_or_default(),
         header: None,
         payload: &payload,

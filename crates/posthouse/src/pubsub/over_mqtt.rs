@@ -51,6 +51,11 @@ impl Publisher {
         }
         let topic = args.place.topic.first().cloned().unwrap_or_default();
         posthouse_mqtt::topic::check_name(&topic)?;
+        // MQTT does not tell whether anyone has got a message, and such a name may be meant for Kafka.
+        if !args.retain && !topic.contains('/') && std::io::IsTerminal::is_terminal(&std::io::stderr()) {
+            let text = "is an MQTT topic, which stores only for its subscribers; for a topic of Kafka use -T";
+            crate::cli::warn(format_args!("pub: '{topic}' {text}"));
+        }
         let (qos, retain) = (args.access.qos, args.retain);
         Ok(Self { client, topic, qos, retain, properties })
     }
@@ -212,6 +217,7 @@ fn arrived<'a>(publish: &Publish<'a>) -> Arrived<'a> {
         retain: publish.head.retain,
         redelivered: publish.head.dup,
         route: None,
+        record: None,
         properties,
         header: None,
         payload: publish.payload,

@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 
 use super::access::Access;
 use super::destination::PlaceArgs;
-use super::{Failure, over_amqp, over_http, over_mqtt};
+use super::{Failure, over_amqp, over_http, over_mqtt, over_topics};
 
 /// The largest message that is read.
 const BODY_BYTES_MAX: u64 = 512 << 20;
@@ -47,11 +47,14 @@ pub(crate) struct PubArgs {
     pub(super) retain: bool,
     /// A property by its name in AMQP, such as content_type, correlation_id, reply_to or expiration (ms); may be
     /// repeated
-    #[arg(short = 'D', long, value_name = "NAME=VALUE", value_parser = pair)]
+    #[arg(short = 'D', long, value_name = "NAME=VALUE", value_parser = pair, conflicts_with = "kafka_topic")]
     property: Vec<(String, String)>,
     /// A header, or user property of MQTT; may be repeated
     #[arg(short = 'H', long, value_name = "NAME=VALUE", value_parser = pair)]
-    header: Vec<(String, String)>,
+    pub(super) header: Vec<(String, String)>,
+    /// Encode the records of --kafka-topic with the schema of this id, or with the "latest" of the topic's subject
+    #[arg(long, value_name = "ID", conflicts_with_all = ["topic", "queue", "exchange"])]
+    pub(super) schema: Option<String>,
 }
 
 /// Where messages come from.
@@ -97,7 +100,10 @@ pub(super) fn run(args: &PubArgs) -> Result<(), Failure> {
             Box::new(over_mqtt::Publisher::open(args, properties)?)
         }
         Protocol::Amqp => Box::new(over_amqp::Publisher::open(args, properties)?),
-        Protocol::Http => Box::new(over_http::Publisher::open(args, args.fields())?),
+        Protocol::Http => match &args.place.kafka_topic {
+            Some(topic) => Box::new(over_topics::Publisher::open(args, topic)?),
+            None => Box::new(over_http::Publisher::open(args, args.fields())?),
+        },
     };
     match args.lines {
         true => args.send_lines(&mut input, &mut *sender)?,

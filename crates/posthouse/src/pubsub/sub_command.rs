@@ -9,7 +9,7 @@ use clap::Args;
 use super::access::Access;
 use super::destination::PlaceArgs;
 use super::format::{self, Arrived, Format};
-use super::{Failure, over_amqp, over_http, over_mqtt};
+use super::{Failure, over_amqp, over_http, over_mqtt, over_topics};
 use posthouse_client::uri::Protocol;
 
 /// Buffered output is written once it reaches this size.
@@ -31,11 +31,15 @@ pub(crate) struct SubArgs {
     /// MQTT: keep the session of --client-id and its messages for this long after disconnecting
     #[arg(long, value_name = "SECONDS", requires = "client_id", default_value_t = 0)]
     pub(super) session: u32,
-    /// Begin a stream at "first", "last", "next", a number, or an age such as 1h
-    #[arg(short, long, value_name = "OFFSET", requires = "queue")]
+    /// Begin a stream at "first", "last", "next", a number, or an age such as 1h; a topic also at a time, but not at
+    /// "last"
+    #[arg(short, long, value_name = "OFFSET")]
     pub(super) offset: Option<String>,
+    /// Print what a queue or a topic of Kafka holds now, remove nothing, and stop; needs http:// or https://
+    #[arg(short, long)]
+    pub(super) browse: bool,
     /// Print lines like this: %t topic, %p payload, %x payload in hexadecimal, %l its length, %q QoS, %r 1 if retained,
-    /// %e exchange, %k routing key, %U time, %{NAME} property or header
+    /// %e exchange, %k key, %U time, %{NAME} property or header; of a record %P partition, %o offset, %T timestamp
     #[arg(short = 'F', long, value_name = "FORMAT", default_value = "%p", value_parser = format::read)]
     format: Format,
     /// Print topic and payload
@@ -46,7 +50,7 @@ pub(crate) struct SubArgs {
     json: bool,
     /// Print payloads as they are, without an end of line
     #[arg(long, conflicts_with_all = ["format", "verbose", "json"])]
-    raw: bool,
+    pub(super) raw: bool,
 }
 
 /// Prints messages and counts them.
@@ -69,15 +73,25 @@ struct OutputClosed;
 pub(super) fn run(args: &SubArgs) -> Result<(), Failure> {
     let protocol = args.access.uri.protocol;
     args.access.check().and_then(|()| args.place.check(protocol)).map_err(Failure::Usage)?;
+    if args.browse && protocol != Protocol::Http {
+        return Err(Failure::Usage("--browse: expected an http:// or https:// address".to_owned()));
+    }
+    if args.browse && args.offset.is_some() && args.place.kafka_topic.is_none() {
+        return Err(Failure::Usage("expected --kafka-topic with both --browse and --offset".to_owned()));
+    }
     let mut printer = args.printer();
     let ended = match protocol {
         _ if printer.is_enough() => Ok(()),
         Protocol::Mqtt => over_mqtt::subscribe(args, &args.place.topic, &mut printer),
         Protocol::Amqp => over_amqp::subscribe(args, &mut printer),
+        Protocol::Http if let Some(topic) = &args.place.kafka_topic => {
+            over_topics::subscribe(args, topic, &mut printer)
+        }
         Protocol::Http => {
             let queue = args.place.queue.as_deref();
             let queue = queue.ok_or_else(|| Failure::Usage("expected --queue with http://".to_owned()))?;
-            over_http::subscribe(args, queue, &mut printer)
+            let print = if args.browse { over_topics::browse_queue } else { over_http::subscribe };
+            print(args, queue, &mut printer)
         }
     };
     // Messages may have arrived together with an error.

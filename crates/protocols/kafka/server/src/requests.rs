@@ -141,7 +141,7 @@ impl Request {
         writer.error(code).structs(REQUESTS, |writer, request| {
             writer.i16(request.key as i16).i16(*request.versions.start()).i16(*request.versions.end());
         });
-        features::write(writer.throttle_time(1), broker);
+        features::write(writer.throttle_time(1), version, broker);
         writer
     }
 }

@@ -16,4 +16,5 @@ pub mod sources;
 #[cfg(test)]
 #[cfg(feature = "formats")]
 mod tests;
+mod tokens;
 pub mod violation;

@@ -37,11 +37,16 @@ fn missing<T>() -> Result<T, Mistake> {
 pub(crate) mod registered {
     use super::{Mistake, Validator, Violation, missing};
     use crate::registry::framed::Texts;
+    use crate::registry::registering::Canonical;
 
     pub(crate) enum Comparison {}
 
     impl Comparison {
         pub(crate) fn new(_: &Texts<'_>, _: bool, _: bool) -> Result<Self, Mistake> {
+            missing()
+        }
+
+        pub(crate) fn unreadable(_: &Texts<'_>, _: &Texts<'_>) -> Result<Option<String>, Mistake> {
             missing()
         }
 
@@ -54,7 +59,7 @@ pub(crate) mod registered {
         missing()
     }
 
-    pub(crate) fn canonical(_: &Texts<'_>, _: bool) -> Result<(String, String), Mistake> {
+    pub(crate) fn canonical(_: &Texts<'_>, _: bool) -> Result<Canonical, Mistake> {
         missing()
     }
 
@@ -66,7 +71,37 @@ pub(crate) mod registered {
         match *validator {}
     }
 
-    pub(crate) fn show(_: &Texts<'_>, _: &[u8]) -> Result<String, Violation> {
+    pub(crate) fn resolved(_: &Texts<'_>, _: bool) -> Result<String, Mistake> {
+        missing()
+    }
+
+    pub(crate) fn check_defaults(_: &Texts<'_>) -> Result<(), Mistake> {
+        missing()
+    }
+
+    pub(crate) fn is_standard(_: &Texts<'_>) -> bool {
+        false
+    }
+}
+
+pub(crate) mod payloads {
+    use super::{Violation, missing};
+    use crate::registry::framed::Texts;
+
+    #[derive(Debug)]
+    pub(crate) enum Reader {}
+
+    impl Reader {
+        pub(crate) fn new(_: &Texts<'_>) -> Result<Self, Violation> {
+            missing().map_err(|mistake| Violation::new("", mistake))
+        }
+
+        pub(crate) fn show(&self, _: &[u8], _: Option<&[u8]>) -> Result<String, Violation> {
+            match *self {}
+        }
+    }
+
+    pub(crate) fn encode(_: &Texts<'_>, _: &str) -> Result<Vec<u8>, Violation> {
         missing().map_err(|mistake| Violation::new("", mistake))
     }
 }

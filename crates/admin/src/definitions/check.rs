@@ -179,7 +179,7 @@ impl Check<'_> {
         let mut refused = Vec::new();
         for (vhost, records) in registries::by_vhost(parameters) {
             if let Some(why) =
-                registries::conflict(self.broker, vhost, &records, self.lacks(Feature::SchemaRegistry))
+                registries::conflict(self.broker, vhost, &records, &|feature| self.lacks(feature))
             {
                 self.note(Refusal::Conflict(format!("schema registry of vhost '{vhost}': {why}")));
                 refused.push(vhost.clone());

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use posthouse_model::name::Name;
 use posthouse_node::broker::Broker;
+use posthouse_node::cluster::features::Feature;
 use posthouse_schema::registry::records::Write;
 use posthouse_schema::registry::{IS_BUILT, Registry};
 use posthouse_vhosts::vhost::validation::REGISTRY;
@@ -29,13 +30,14 @@ pub(super) fn conflict(
     broker: &Broker,
     vhost: &str,
     records: &Records<'_>,
-    is_mixed: bool,
+    lacks: &dyn Fn(Feature) -> bool,
 ) -> Option<String> {
     let registry = broker.vhost(vhost).map(|it| it.validation().registry()).unwrap_or_default();
     match new_in(&registry, records) {
-        Ok(new) if is_mixed && !new.is_empty() => {
+        Ok(new) if lacks(Feature::SchemaRegistry) && !new.is_empty() => {
             Some("it needs release 0.4; upgrade and start all nodes".to_owned())
         }
+        Ok(new) if lacks(registry::TOLERANT_SCHEMAS) => registry.check_for_release_0_4(&new).err(),
         other => other.err(),
     }
 }

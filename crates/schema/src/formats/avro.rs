@@ -1,6 +1,7 @@
 //! Avro's schemas. The library parses them, and the result becomes a table of types for checks and comparisons.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use apache_avro::Schema;
 use apache_avro::schema::Name;
@@ -10,12 +11,13 @@ use super::{NAME_BYTES_MAX, tree_of};
 use crate::definition::{Format, Mistake};
 use crate::sources::Sources;
 
-const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
+pub(super) const PRIMITIVES: [&str; 8] =
+    ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 
 /// Attributes that carry aliases and defaults past the library. It would copy a type for each alias, and refuse
 /// defaults that Java's clients accept.
 const ALIASES: &str = "known-as";
-const HAS_DEFAULT: &str = "has-default";
+const DEFAULT: &str = "unchecked-default";
 
 /// Types refer to each other by their places in `types`.
 #[derive(Debug, Default)]
@@ -53,7 +55,20 @@ pub(super) struct Named {
 pub(super) struct Field {
     pub(super) named: Named,
     pub(super) holds: usize,
-    pub(super) has_default: bool,
+    pub(super) default: Option<Value>,
+}
+
+impl fmt::Display for Type {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Record(named, _) | Self::Enum { named, .. } | Self::Fixed(named, _) => {
+                f.write_str(&named.name)
+            }
+            Self::Array(_) => f.write_str("an array"),
+            Self::Map(_) => f.write_str("a map"),
+            simple => f.write_str(&format!("{simple:?}").to_lowercase()),
+        }
+    }
 }
 
 impl Named {
@@ -77,6 +92,7 @@ impl Avro {
         let fields =
             trees.iter().enumerate().map(|(at, tree)| json!({"name": format!("f{at}"), "type": bare(tree)}));
         let all = json!({"type": "record", "name": "PosthouseSchemas", "fields": fields.collect::<Value>()});
+        super::avro_names::switch_off_library_checks();
         let all = Schema::parse(all).map_err(|error| Mistake::new(None, error))?;
         let (mut avro, mut places) = (Self::default(), BTreeMap::new());
         if let Schema::Record(all) = &all {
@@ -84,7 +100,7 @@ impl Avro {
                 avro.root = avro.add(&field.schema, &mut places)?;
             }
         }
-        Ok(avro)
+        avro.check_tolerated_names().map(|()| avro)
     }
 
     fn add(&mut self, schema: &Schema, places: &mut BTreeMap<String, usize>) -> Result<usize, Mistake> {
@@ -114,7 +130,7 @@ impl Avro {
                     Ok(Field {
                         named: Named::new(field.name.clone(), &field.custom_attributes),
                         holds: self.add(&field.schema, places)?,
-                        has_default: field.custom_attributes.contains_key(HAS_DEFAULT),
+                        default: field.custom_attributes.get(DEFAULT).cloned(),
                     })
                 });
                 Type::Record(Named::new(name, &record.attributes), fields.collect::<Result<_, Mistake>>()?)
@@ -133,8 +149,16 @@ impl Avro {
 
 /// A text that is the same for all spellings of a schema. Unlike Avro's canonical form, it keeps all attributes.
 pub(super) fn normal_form(text: &str) -> Result<String, Mistake> {
-    let mut tree = tree_of(text)?;
-    Names::default().qualify(&mut tree, "").map(|()| tree.to_string())
+    qualified([text]).map(|(tree, _)| tree.to_string())
+}
+
+/// The last of the texts with full names, and the definitions of all named types.
+pub(super) fn qualified<'a>(
+    texts: impl IntoIterator<Item = &'a str>,
+) -> Result<(Value, BTreeMap<String, String>), Mistake> {
+    let (mut names, mut trees) = (Names::default(), Vec::new());
+    texts.into_iter().try_for_each(|text| names.load(text, None, &mut trees))?;
+    Ok((trees.pop().unwrap_or_default(), names.defined))
 }
 
 /// The full names that texts have defined and used so far.
@@ -264,8 +288,8 @@ fn bare_field(field: &Value) -> Value {
     if let Some(aliases) = field.get("aliases") {
         kept[ALIASES] = aliases.clone();
     }
-    if field.get("default").is_some() {
-        kept[HAS_DEFAULT] = true.into();
+    if let Some(default) = field.get("default") {
+        kept[DEFAULT] = default.clone();
     }
     kept
 }

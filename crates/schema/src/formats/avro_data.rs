@@ -174,6 +174,6 @@ fn comma(at: usize) -> &'static str {
     if at == 0 { "" } else { "," }
 }
 
-fn expected(what: impl std::fmt::Display) -> Violation {
+pub(super) fn expected(what: impl std::fmt::Display) -> Violation {
     Violation::new("", format!("expected {what}"))
 }

@@ -2,11 +2,16 @@
 
 mod avro;
 mod avro_data;
+mod avro_names;
+mod avro_resolved;
+mod avro_writing;
 mod compatibility;
 mod json;
 mod json_depth;
 mod json_patterns;
+pub(crate) mod payloads;
 mod protobuf;
+mod protobuf_adapting;
 mod protobuf_input;
 mod protobuf_text;
 pub(crate) mod registered;
@@ -35,7 +40,11 @@ pub(crate) enum Validator {
 impl Validator {
     pub(crate) fn compile(definition: &Definition, sources: &Sources) -> Result<Self, Mistake> {
         Ok(match definition.format {
-            Format::Avro => Self::Avro(avro::Avro::compile([&*definition.source], Some(sources))?),
+            Format::Avro => {
+                let schema = avro::Avro::compile([&*definition.source], Some(sources))?;
+                schema.check_standard_names()?;
+                Self::Avro(schema)
+            }
             Format::Json => Self::Json(json::JsonSchema::compile(&definition.source, sources)?.into()),
             Format::Protobuf => Self::Protobuf(protobuf::Protobuf::compile(definition, sources)?),
             Format::Xml => Self::Xml(xml_threads::XmlSchema::compile(&definition.source, sources)?),

@@ -10,18 +10,26 @@ use super::{NAME_BYTES_MAX, line_at};
 use crate::definition::Mistake;
 
 /// As in `protoc`.
-const LEVELS_MAX: usize = 32;
+pub(super) const LEVELS_MAX: usize = 32;
 
 /// Bytes of all options in a descriptor. As text, each byte may become a name.
 const OPTION_BYTES_MAX: usize = 256 << 10;
 
 /// The text of a file that serializers do not register.
 pub(super) fn built_in(path: &str) -> Option<String> {
-    let path = path.replace("confluent/types/", "confluent/type/");
-    let mut files =
-        include_str!("protobuf_built_in.txt").split("\n== ").filter_map(|file| file.split_once('\n'));
-    let (_, text) = files.find(|(name, _)| *name == path)?;
+    let path = current_path(path);
+    let (_, text) = built_in_files().find(|(name, _)| *name == path)?;
     Some(format!("syntax = \"proto3\"; package {}; {text}", path.rsplit_once('/')?.0.replace('/', ".")))
+}
+
+/// The paths and bodies of the built-in files.
+pub(super) fn built_in_files() -> impl Iterator<Item = (&'static str, &'static str)> {
+    include_str!("protobuf_built_in.txt").split("\n== ").skip(1).filter_map(|file| file.split_once('\n'))
+}
+
+/// Some clients have another directory for Confluent's types.
+pub(super) fn current_path(path: &str) -> String {
+    path.replace("confluent/types/", "confluent/type/")
 }
 
 /// Refuses deep nesting, and the mistakes after which the parser might see other brackets than this function does.

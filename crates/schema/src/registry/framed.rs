@@ -1,4 +1,4 @@
-//! Checks and shows bodies that name their schema, as Confluent's serializers write them:
+//! Checks bodies that name their schema, as Confluent's serializers write them:
 //!
 //! ```text
 //! 0 | id, u32 big-endian | message indexes | payload
@@ -20,6 +20,9 @@ use crate::violation::Violation;
 /// The header that names the schema of a record's value. Deserializers prefer it to a prefix.
 pub const ID_HEADER: &str = "__value_schema_id";
 
+/// The header that names the schema of a record's key.
+pub const KEY_ID_HEADER: &str = "__key_schema_id";
+
 /// Schemas that one refers to, directly or through others.
 const IMPORTS_MAX: usize = 100;
 
@@ -37,6 +40,17 @@ pub(crate) struct Texts<'a> {
     pub(crate) source: &'a str,
     /// Names and texts, in the order of [`Imports`].
     pub(crate) imports: Vec<(&'a str, &'a str)>,
+}
+
+impl Texts<'_> {
+    /// The imports, and then the source.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &str> {
+        self.imports.iter().map(|(_, text)| *text).chain([self.source])
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.all().map(str::len).sum()
+    }
 }
 
 impl Imports {
@@ -86,14 +100,12 @@ impl Subject {
 }
 
 impl Registry {
-    /// A payload as text for people: JSON, or Protobuf's text format. It begins with the message indexes.
+    /// An Avro schema with the types of its references inlined.
     ///
     /// # Errors
-    /// There is no such schema, or the payload cannot be decoded.
-    pub fn show(&self, id: u32, payload: &[u8]) -> Result<String> {
-        let (_, content) = self.schema(id)?;
-        let shown = registered::show(&self.imports(content)?.with(content), payload);
-        shown.map_err(|why| Code::InvalidSchema.because(format!("invalid for schema {id}: {why}")))
+    /// The result would have too many levels.
+    pub fn resolved(&self, content: &Content) -> Result<String> {
+        Ok(registered::resolved(&self.imports(content)?.with(content), true)?)
     }
 
     /// A Protobuf schema as a `FileDescriptorProto` in Base64.

@@ -3,7 +3,9 @@
 //! A [`Registry`] is an index of its [`records`], which may arrive in any order. A request changes nothing: it returns
 //! the records to write, and the caller commits them unless another change has come first.
 
+mod decoding;
 mod deleting;
+pub mod differences;
 pub(crate) mod framed;
 mod importing;
 pub mod records;
@@ -16,7 +18,8 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-pub use framed::{ID_HEADER, Subject, id_in};
+pub use decoding::{Decoder, PAYLOAD_BYTES_MAX};
+pub use framed::{ID_HEADER, KEY_ID_HEADER, Subject, id_in};
 use records::{Content, Key, Mode, Registered, Settings, Version, Write};
 use refused::{Code, Refused, Result};
 
@@ -156,6 +159,7 @@ impl Registry {
         Settings {
             compatibility: own.compatibility.or(all.compatibility),
             normalize: own.normalize.or(all.normalize),
+            validate_new: own.validate_new.or(all.validate_new),
             mode: all.mode.filter(|mode| *mode == Mode::ReadonlyOverride).or(own.mode).or(all.mode),
         }
     }
@@ -166,7 +170,7 @@ impl Registry {
     /// It is read-only, or the registry is full. Unless forced, an import cannot begin where there are versions.
     pub fn configure(&self, subject: &str, new: Settings, is_forced: bool) -> Result<Vec<Write>> {
         let old = self.own_settings(subject);
-        if (new.compatibility, new.normalize) != (old.compatibility, old.normalize) {
+        if (Settings { mode: old.mode, ..new }) != old {
             self.check_writable(subject)?;
         }
         let is_used =

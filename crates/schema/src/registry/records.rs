@@ -4,6 +4,7 @@
 //! id/ID                    {"fingerprint", "guid", "content": {"type", "source", "references"}}
 //! version/NUMBER/SUBJECT   {"id", "deleted"}
 //! settings/SUBJECT         {"compatibility", "normalize", "mode"}; without a subject, those of the registry
+//!                          Since release 0.5 also "validate_new", if that is set.
 //! ```
 //!
 //! The record of an id outlives its content, so that no import gives the id another meaning. A full registry removes
@@ -147,6 +148,9 @@ pub struct Settings {
     pub normalize: Option<bool>,
     /// Which changes are allowed.
     pub mode: Option<Mode>,
+    /// Whether the names and defaults of new Avro schemas must follow the specification. If unset, only names must.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub validate_new: Option<bool>,
 }
 
 /// A level of compatibility.

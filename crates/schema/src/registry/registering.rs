@@ -8,6 +8,7 @@ use super::framed::{Imports, guid_of};
 use super::records::{Content, Key, Level, Mode, NUMBER_MAX, Registered, Version, Write};
 use super::refused::{Code, Refused, Result};
 use super::{BYTES_MAX, Entry, Registry, bytes_of};
+use crate::definition::{Format, Mistake};
 use crate::formats::registered::{self, Comparison};
 
 /// Bytes of a schema's text.
@@ -19,13 +20,37 @@ const VERSIONS_MAX: usize = 10_000;
 /// Bytes of the records of one subject. The producer of a topic can change three, and must leave room for others.
 const SUBJECT_BYTES_MAX: usize = BYTES_MAX / 4;
 
-/// A client's schema that compiles.
+/// Bytes of the latest versions, with their references, that are searched for another spelling of an Avro schema.
+const SEARCHED_BYTES_MAX: usize = SUBJECT_BYTES_MAX;
+
+/// A checked text.
+pub(crate) struct Canonical {
+    /// The text to store.
+    pub(crate) source: String,
+    /// A text that is equal for schemas that are to share an id. Its hash is stored, so after a change to its form,
+    /// producers would no longer find their schemas.
+    pub(crate) identity: String,
+    pub(crate) flaw: Option<Flaw>,
+}
+
+/// Why a schema is refused as a new one, although it can be imported and found.
+#[derive(Debug)]
+#[cfg_attr(not(feature = "formats"), expect(dead_code, reason = "only validators find flaws"))]
+pub(crate) enum Flaw {
+    /// Avro's specification forbids one of the names.
+    Name(Mistake),
+    /// The text is well-formed, but does not compile.
+    Unusable(Mistake),
+}
+
+/// A client's schema that is well-formed.
 #[derive(Debug)]
 pub struct Candidate {
     content: Content,
     imports: Imports,
     fingerprint: String,
     guid: String,
+    flaw: Option<Flaw>,
 }
 
 /// What a schema had in the registry that it comes from.
@@ -37,6 +62,8 @@ pub struct Wanted<'a> {
     pub version: Option<u32>,
     /// Its GUID.
     pub guid: Option<&'a str>,
+    /// Whether the schema may be incompatible with earlier versions.
+    pub is_forced: bool,
 }
 
 impl Registry {
@@ -51,33 +78,87 @@ impl Registry {
             content.references.dedup();
         }
         let imports = self.imports(&content)?;
-        let (source, identity) = registered::canonical(&imports.with(&content), normalizes)?;
+        let Canonical { source, identity, flaw } =
+            registered::canonical(&imports.with(&content), normalizes)?;
         check_size(&source)?;
         let hash = Sha256::digest(json!([content.format, identity, content.references]).to_string());
         let fingerprint = hash.iter().map(|byte| format!("{byte:02x}")).collect();
         let guid = guid_of(std::array::from_fn(|at| hash[at]));
-        Ok(Candidate { content: Content { source, ..content }, imports, fingerprint, guid })
+        Ok(Candidate { content: Content { source, ..content }, imports, fingerprint, guid, flaw })
     }
 
-    /// The latest version of a subject that has this schema, and the id and number that are wanted.
+    /// The latest version of a subject that has this schema, or else another spelling of it.
     ///
     /// # Errors
     /// There is no such subject or version.
-    pub fn look_up(
-        &self,
-        subject: &str,
+    pub fn look_up<'a>(
+        &'a self,
+        subject: &'a str,
         schema: &Candidate,
-        wanted: Wanted<'_>,
         with_deleted: bool,
-    ) -> Result<Entry<'_>> {
-        self.version(subject, None, with_deleted)?;
-        self.ids_of(&schema.fingerprint)
-            .filter(|id| wanted.id.is_none_or(|wanted| wanted == *id))
-            .flat_map(|id| self.uses(id))
-            .filter(|it| it.subject == subject && (with_deleted || !it.is_deleted))
-            .filter(|it| wanted.version.is_none_or(|wanted| wanted == it.number))
-            .max_by_key(|it| (!it.is_deleted, it.number))
-            .ok_or_else(Refused::no_schema)
+    ) -> Result<Entry<'a>> {
+        match (self.find(subject, schema, false, &|it| with_deleted || !it.is_deleted), &schema.flaw) {
+            (Some(found), _) => Ok(found),
+            (None, Some(Flaw::Unusable(mistake))) => Err(mistake.clone().into()),
+            (None, _) => self.version(subject, None, with_deleted).and(Err(Refused::no_schema())),
+        }
+    }
+
+    /// The id and version with which a registration is answered without a change.
+    pub fn known(&self, subject: &str, schema: &Candidate, wanted: Wanted<'_>) -> Option<(u32, u32)> {
+        let fits = |it: &Entry<'_>| {
+            !it.is_deleted
+                && wanted.id.is_none_or(|id| id == it.id)
+                && wanted.version.is_none_or(|number| number == it.number)
+        };
+        // A new `doc` makes a new version even where Java's parser would drop that attribute, as in release 0.4.
+        self.find(subject, schema, true, &fits).map(|it| (it.id, it.number))
+    }
+
+    /// The fingerprint decides first, so spellings that have ids of their own keep them.
+    fn find<'a>(
+        &'a self,
+        subject: &'a str,
+        schema: &Candidate,
+        keeps_docs: bool,
+        fits: &dyn Fn(&Entry<'_>) -> bool,
+    ) -> Option<Entry<'a>> {
+        let uses = self.ids_of(&schema.fingerprint).flat_map(|id| self.uses(id));
+        let exact =
+            uses.filter(|it| it.subject == subject && fits(it)).max_by_key(|it| (!it.is_deleted, it.number));
+        let Candidate { content: sent, imports, .. } = schema;
+        if exact.is_some() || sent.format != Format::Avro {
+            return exact;
+        }
+        let (sought, mut bytes_left) =
+            (registered::resolved(&imports.with(sent), keeps_docs).ok()?, SEARCHED_BYTES_MAX);
+        for entry in self.versions(subject, true).rev().filter(fits) {
+            let (_, stored) = self.schema(entry.id).ok()?;
+            if stored.format == Format::Avro
+                && (sent.references.is_empty() || sent.references == stored.references)
+                && let Ok(imports) = self.imports(stored)
+            {
+                bytes_left = bytes_left.checked_sub(imports.with(stored).bytes())?;
+                if registered::resolved(&imports.with(stored), false).is_ok_and(|text| text == sought) {
+                    return Some(entry);
+                }
+            }
+        }
+        None
+    }
+
+    /// Refuses what only an import may add to this subject.
+    fn check_new(&self, subject: &str, schema: &Candidate) -> Result<()> {
+        match (&schema.flaw, self.settings(subject).validate_new) {
+            (Some(Flaw::Unusable(mistake)), _) => Err(mistake.clone().into()),
+            (Some(Flaw::Name(mistake)), None | Some(true)) => {
+                let why =
+                    format!("invalid schema: {mistake}; set validateNewSchemas to false to allow this name");
+                Err(Code::InvalidSchema.because(why))
+            }
+            (None, Some(true)) => Ok(registered::check_defaults(&schema.imports.with(&schema.content))?),
+            _ => Ok(()),
+        }
     }
 
     /// Why a schema may not follow one version, or else those that the subject's level names.
@@ -90,6 +171,7 @@ impl Registry {
         schema: &Candidate,
         only: Option<Entry<'_>>,
     ) -> Result<Option<String>> {
+        self.check_new(subject, schema)?;
         let (backward, forward, count) = match self.settings(subject).compatibility.unwrap_or_default() {
             Level::None => return Ok(None),
             Level::Backward => (true, false, 1),
@@ -123,8 +205,8 @@ impl Registry {
         wanted: Wanted<'_>,
         first_id: u32,
     ) -> Result<((u32, u32), Vec<Write>)> {
-        if let Ok(known) = self.look_up(subject, schema, wanted, false) {
-            return Ok(((known.id, known.number), Vec::new()));
+        if let Some(known) = self.known(subject, schema, wanted) {
+            return Ok((known, Vec::new()));
         }
         self.check_writable(subject)?;
         let is_import = self.settings(subject).mode == Some(Mode::Import);
@@ -137,7 +219,9 @@ impl Registry {
                 return Err(Code::InvalidSchema.because(why));
             }
         }
-        if !is_import && let Some(why) = self.incompatibility(subject, schema, None)? {
+        if !is_import && wanted.is_forced {
+            self.check_new(subject, schema)?;
+        } else if !is_import && let Some(why) = self.incompatibility(subject, schema, None)? {
             return Err(Code::Incompatible.because(why));
         }
         let next_id = self.ids.last_key_value().map_or(1, |(id, _)| id + 1).max(first_id);

@@ -1,5 +1,6 @@
 //! Schemas and bodies of all formats.
 
+mod moving_in;
 mod published;
 mod registry;
 

@@ -12,15 +12,15 @@ use crate::registry::records::{Content, Level, Settings, Write};
 use crate::registry::refused::{Code, Result};
 use crate::registry::registering::Wanted;
 
-fn commit(registry: &mut Registry, writes: &[Write]) {
+pub(super) fn commit(registry: &mut Registry, writes: &[Write]) {
     writes.iter().for_each(|(name, value)| registry.apply(name, value.as_ref()));
 }
 
-fn content(format: Format, source: &str) -> Content {
+pub(super) fn content(format: Format, source: &str) -> Content {
     Content { format, source: source.to_owned(), references: Vec::new() }
 }
 
-fn register(registry: &mut Registry, format: Format, source: &str) -> Result<u32> {
+pub(super) fn register(registry: &mut Registry, format: Format, source: &str) -> Result<u32> {
     let schema = registry.candidate(content(format, source), registry.settings("s").normalize.is_some())?;
     let ((id, _), writes) = registry.register("s", &schema, Wanted::default(), 1)?;
     commit(registry, &writes);
@@ -28,8 +28,11 @@ fn register(registry: &mut Registry, format: Format, source: &str) -> Result<u32
 }
 
 fn configure(registry: &mut Registry, level: Level, normalize: Option<bool>) {
-    let writes =
-        registry.configure("", Settings { compatibility: Some(level), normalize, mode: None }, false);
+    let writes = registry.configure(
+        "",
+        Settings { compatibility: Some(level), normalize, ..Settings::default() },
+        false,
+    );
     commit(registry, &writes.unwrap());
 }
 
@@ -43,7 +46,7 @@ fn may_follow(format: Format, level: Level, earlier: &[&str], new: &str) -> bool
         .is_ok()
 }
 
-fn record(fields: &str) -> String {
+pub(super) fn record(fields: &str) -> String {
     format!(r#"{{"type": "record", "name": "R", "namespace": "n", "fields": [{fields}]}}"#)
 }
 

@@ -16,12 +16,13 @@ pub(super) fn reads(reader: &Avro, writer: &Avro, budget: &mut Budget) -> Verdic
         }
         let (read, written) = (&reader.types[own], &writer.types[other]);
         budget.spend(size(read) + size(written), 0)?;
-        let unreadable = || violation(place, &format!("the reader does not accept {}", name(written)));
+        let unreadable = || violation(place, &format!("the reader does not accept {written}"));
         match (read, written) {
             (_, Type::Union(branches)) => rest.extend(branches.iter().map(|branch| (own, *branch, place))),
             (Type::Union(branches), _) => {
                 let matching = branches.iter().filter(|branch| matches(&reader.types[**branch], written));
-                let best = matching.min_by_key(|branch| name(&reader.types[**branch]) != name(written));
+                let best =
+                    matching.min_by_key(|branch| reader.types[**branch].to_string() != written.to_string());
                 rest.push_back((*best.ok_or_else(unreadable)?, other, place));
             }
             _ if !matches(read, written) => return Err(unreadable()),
@@ -44,7 +45,7 @@ pub(super) fn reads(reader: &Avro, writer: &Avro, budget: &mut Budget) -> Verdic
                     let (Named { name, aliases }, place) = (&field.named, Some((record, &field.named)));
                     match [name].into_iter().chain(aliases).find_map(|name| other.get(name)) {
                         Some(other) => rest.push_back((field.holds, *other, place)),
-                        None if field.has_default => {}
+                        None if field.default.is_some() => {}
                         None => {
                             return Err(violation(
                                 place,
@@ -86,14 +87,5 @@ fn size(of: &Type) -> usize {
         Type::Record(_, fields) => fields.iter().map(|field| 1 + field.named.aliases.len()).sum(),
         Type::Enum { symbols, .. } => symbols.len(),
         _ => 0,
-    }
-}
-
-fn name(of: &Type) -> String {
-    match of {
-        Type::Record(named, _) | Type::Enum { named, .. } | Type::Fixed(named, _) => named.name.clone(),
-        Type::Array(_) => "an array".to_owned(),
-        Type::Map(_) => "a map".to_owned(),
-        simple => format!("{simple:?}").to_lowercase(),
     }
 }

@@ -45,9 +45,16 @@ impl Comparison {
         Ok(Self { new: Parsed::new(new)?, backward, forward, budget: Budget(STEPS_MAX) })
     }
 
+    /// Why one schema cannot read the data of another.
+    pub(crate) fn unreadable(reader: &Texts<'_>, writer: &Texts<'_>) -> Result<Option<String>, Mistake> {
+        let mut budget = Budget(STEPS_MAX);
+        let verdict = Parsed::new(reader)?.reads(&Parsed::new(writer)?, &mut budget);
+        Ok(budget.spend(0, 0).and(verdict).err().map(|why| why.to_string()))
+    }
+
     /// Returns the first incompatibility.
     pub(crate) fn with(&mut self, old: &Texts<'_>) -> Result<Option<String>, Mistake> {
-        let bytes = old.source.len() + old.imports.iter().map(|(_, text)| text.len()).sum::<usize>();
+        let bytes = old.bytes();
         let old = Parsed::new(old)?;
         for (is_wanted, reader, writer, what) in [
             (self.backward, &self.new, &old, "it cannot read that version's data"),

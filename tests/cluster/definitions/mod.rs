@@ -6,6 +6,7 @@ mod late_deletions;
 mod leftovers;
 mod limits;
 mod races;
+mod subjects;
 mod transient;
 mod unchanged_definitions;
 mod undecided_queues;

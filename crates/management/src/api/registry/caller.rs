@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use posthouse_admin::actions::registry;
+use posthouse_admin::subjects::{self, topic_of};
 use posthouse_admin::{self as admin, AdminError};
 use posthouse_node::cluster::features::Feature;
 use posthouse_node::session::client::Client;
@@ -14,8 +15,8 @@ use posthouse_node::session::permissions::Operation;
 use posthouse_schema::registry::records::{NUMBER_MAX, Write};
 use posthouse_schema::registry::refused::{Code, Refused};
 use posthouse_schema::registry::{Entry, Registry, subject_in};
+use posthouse_vhosts::vhost::VirtualHost;
 
-use crate::http::access::Needs;
 use crate::http::request::call::Call;
 use crate::http::response::reply::Refusal;
 
@@ -36,11 +37,20 @@ impl<'a> Caller<'a> {
 
     /// For an answer that a node without a majority can give.
     pub(super) fn at_once(call: &'a Call<'a>) -> Result<Self> {
-        let mut client = call.client(&call.vhost()?)?;
-        // The tag must not get around an ACL that denies something.
-        let has_tag = Needs::Policymaker.check(&client.identity).is_ok();
-        let is_policymaker = call.is_administrator() || has_tag && client.may(Operation::ChangeRules);
-        Ok(Self { call, client, is_policymaker })
+        Ok(Self::of(call, call.client(&call.vhost()?)?))
+    }
+
+    /// For reading only. An administrator needs no access to the virtual host, as for its exported definitions.
+    pub(super) fn browsing(call: &'a Call<'a>, vhost: &Arc<VirtualHost>) -> Result<Self> {
+        let client = match call.client(vhost) {
+            Err(_) if call.is_administrator() => Client::operator(call.broker().clone(), vhost.clone()),
+            client => client?,
+        };
+        Ok(Self::of(call, client))
+    }
+
+    fn of(call: &'a Call<'a>, mut client: Client) -> Self {
+        Self { call, is_policymaker: subjects::is_policymaker(&mut client), client }
     }
 
     pub(super) fn catch_up(&self) -> Result {
@@ -53,18 +63,15 @@ impl<'a> Caller<'a> {
     }
 
     pub(super) fn sees(&mut self, subject: &str) -> bool {
-        topic_of(subject)
-            .map(Operation::DescribeTopic)
-            .is_none_or(|it| self.may_by_tag(it) || self.client.may(it))
+        subjects::sees(&mut self.client, self.is_policymaker, subject)
     }
 
     fn may_by_tag(&mut self, operation: Operation<'_>) -> bool {
         self.is_policymaker && !self.client.is_denied(operation)
     }
 
-    /// Whoever reads a schema also needs those that it refers to.
     pub(super) fn sees_id(&mut self, registry: &Registry, id: u32) -> bool {
-        registry.is_needed_by(id, &mut |subject| self.sees(subject))
+        subjects::sees_id(&mut self.client, registry, id)
     }
 
     pub(super) fn check_reading(&mut self, subject: &str) -> Result {
@@ -131,10 +138,16 @@ impl<'a> Caller<'a> {
         if !broker.features().all_have(Feature::SchemaRegistry) {
             return Err(Refusal::unavailable("the registry needs release 0.4; upgrade and start all nodes"));
         }
+        let plan = |current: &Registry| {
+            let (outcome, writes) = plan(current)?;
+            if !broker.features().all_have(registry::TOLERANT_SCHEMAS) {
+                current.check_for_release_0_4(&writes).map_err(|why| Code::NotPermitted.because(why))?;
+            }
+            Ok((outcome, writes))
+        };
         admin::change(broker, &user, || {
             self.catch_up()?;
-            let checked =
-                |registry: &Registry| check(self).and_then(|()| Ok(plan(registry)?)).map_err(Failure);
+            let checked = |registry: &Registry| check(self).and_then(|()| plan(registry)).map_err(Failure);
             registry::change(broker, vhost, checked).map_err(|Failure(refusal)| refusal)
         })
     }
@@ -158,10 +171,6 @@ impl From<AdminError> for Failure {
             error.into()
         })
     }
-}
-
-fn topic_of(subject: &str) -> Option<&str> {
-    subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"))
 }
 
 /// The subject in the path; empty if the route has none.

@@ -86,16 +86,19 @@ pub(super) fn register(call: &Call<'_>) -> Answer {
         id: sent.id.and_then(positive),
         version: sent.version.and_then(positive),
         guid: sent.guid.as_deref(),
+        // Only a user who could switch the check off may skip it.
+        is_forced: flag(call, "force") && caller.check_changing(subject, Operation::ConfigureTopic).is_ok(),
     };
     // Producers register their schemas at each start, which changes nothing.
-    let known = caller.registry().look_up(subject, &schema, wanted, false).map(|it| (it.id, it.number));
+    let known = caller.registry().known(subject, &schema, wanted);
     let check = |caller: &mut Caller<'_>| match wanted.id {
         Some(_) => caller.check_policymaker("choosing an id"),
         None => caller.check_changing(subject, |topic| Operation::Produce { topic, keys: &[], streams: &[] }),
     };
-    let (id, number) = known.or_else(|_| {
-        caller.change(check, |it| it.register(subject, &schema, wanted, first_id(call.broker())))
-    })?;
+    let (id, number) = match known {
+        Some(known) => known,
+        None => caller.change(check, |it| it.register(subject, &schema, wanted, first_id(call.broker())))?,
+    };
     let entry = Entry { subject, number, id, is_deleted: false };
     shown_version(&caller.registry(), entry, call.request.query("format")).map(Reply::Json)
 }
@@ -103,7 +106,7 @@ pub(super) fn register(call: &Call<'_>) -> Answer {
 pub(super) fn look_up(call: &Call<'_>) -> Answer {
     let (mut caller, subject) = (Caller::new(call)?, subject(call)?);
     let ((_, schema), registry) = (Sent::read(call, &mut caller, subject)?, caller.registry());
-    let entry = registry.look_up(subject, &schema, Wanted::default(), flag(call, "deleted"))?;
+    let entry = registry.look_up(subject, &schema, flag(call, "deleted"))?;
     shown_version(&registry, entry, call.request.query("format")).map(Reply::Json)
 }
 

@@ -1,5 +1,6 @@
 //! Confluent's schema registry API, for each virtual host.
 
+pub(super) mod browsing;
 pub(super) mod caller;
 mod changing;
 mod reading;
@@ -29,7 +30,10 @@ const DELETED_ONLY: Field = Field::flag("deletedOnly", "Only what is soft-delete
 const OFFSET: Field = Field::number("offset", "Rows to skip");
 const LIMIT: Field = Field::number("limit", "The most rows; all if it is negative");
 const PREFIX: Field = Field::text("subjectPrefix", "Only subjects that begin like this");
-const FORMAT: Field = Field::text("format", "serialized gives Protobuf as a descriptor in Base64");
+const FORMAT: Field = Field::text(
+    "format",
+    "serialized gives Protobuf as a descriptor in Base64; resolved inlines Avro's references",
+);
 const NORMALIZE: Field =
     Field::flag("normalize", "Ignore the order of keys, imports, references and Protobuf's fields");
 const PERMANENT: Field = Field::flag("permanent", "Remove what was soft-deleted before");
@@ -50,6 +54,7 @@ const SCHEMA: &[Field] = REGISTRATION.split_at(3).0;
 const CONFIG: &[Field] = &[
     Field::text("compatibility", settings::LEVELS).example("\"FULL\""),
     Field::flag("normalize", "Normalize all schemas"),
+    Field::flag("validateNewSchemas", "Whether Avro's names and defaults must follow the specification"),
 ];
 const MODE: &[Field] = &[Field::text("mode", settings::MODES).example("\"READWRITE\"")];
 
@@ -114,7 +119,7 @@ const ALL: &[Route] = &[
         .query(&[DELETED, DELETED_ONLY, OFFSET, LIMIT]),
     route(Use, "registry/:vhost/subjects/:subject/versions", changing::register)
         .about("Registers a schema, unless the subject has it")
-        .query(&[NORMALIZE, FORMAT])
+        .query(&[NORMALIZE, FORMAT, Field::flag("force", "Skip the check of compatibility")])
         .body(REGISTRATION),
     route(Get, "registry/:vhost/subjects/:subject/versions/:version", reading::version)
         .about("Shows a version")

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use posthouse_schema::definition::Format;
-use posthouse_schema::registry::records::Reference;
+use posthouse_schema::registry::records::{Content, Reference};
 use posthouse_schema::registry::refused::{Code, Refused};
-use posthouse_schema::registry::{Entry, Registry, id_in};
+use posthouse_schema::registry::{Entry, PAYLOAD_BYTES_MAX, Registry, id_in};
 use serde_json::{Value, json};
 
 use super::TYPES;
@@ -101,10 +101,8 @@ fn uses(call: &Call<'_>, row: fn(Entry<'_>) -> Value) -> Answer {
 }
 
 pub(super) fn decode(call: &Call<'_>) -> Answer {
-    /// Decoded messages take many times their size.
-    const BYTES_MAX: usize = 1 << 20;
-    let body = Some(payload(&call.body()?)?).filter(|body| body.len() <= BYTES_MAX);
-    let body = body.ok_or_else(|| Refusal::too_large(BYTES_MAX))?;
+    let body = Some(payload(&call.body()?)?).filter(|body| body.len() <= PAYLOAD_BYTES_MAX);
+    let body = body.ok_or_else(|| Refusal::too_large(PAYLOAD_BYTES_MAX))?;
     let (id, rest) =
         id_in(&body).ok_or_else(|| Refusal::bad_request("expected a zero byte and a schema id"))?;
     let (registry, id) = find(call, |_| Some(id))?;
@@ -147,20 +145,22 @@ fn shown(registry: &Registry, id: u32, format: Option<&str>) -> Result<Value> {
     let (guid, content) = registry.schema(id)?;
     let text = match (content.format, format.unwrap_or_default()) {
         (Format::Protobuf, "serialized") => registry.serialized(content)?,
-        (Format::Avro, "resolved") if !content.references.is_empty() => {
-            return Err(Code::NotPermitted.because("the format resolved is not supported").into());
-        }
+        (Format::Avro, "resolved") if !content.references.is_empty() => registry.resolved(content)?,
         _ => content.source.clone(),
     };
     let mut shown = json!({"guid": guid, "schemaType": type_name(content.format), "schema": text});
     if !content.references.is_empty() {
-        let row = |to: &Reference| json!({"name": to.name, "subject": to.subject, "version": to.version});
-        shown["references"] = content.references.iter().map(row).collect();
+        shown["references"] = shown_references(content);
     }
     Ok(shown)
 }
 
-fn type_name(format: Format) -> Option<&'static str> {
+pub(super) fn shown_references(content: &Content) -> Value {
+    let row = |to: &Reference| json!({"name": to.name, "subject": to.subject, "version": to.version});
+    content.references.iter().map(row).collect()
+}
+
+pub(super) fn type_name(format: Format) -> Option<&'static str> {
     TYPES.iter().find(|(_, known)| *known == format).map(|(name, _)| *name)
 }
 

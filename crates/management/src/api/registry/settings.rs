@@ -1,5 +1,6 @@
 //! The configuration and the mode of a subject or a registry.
 
+use posthouse_admin::actions::registry::TOLERANT_SCHEMAS;
 use posthouse_node::session::permissions::Operation;
 use posthouse_schema::registry::records::Settings;
 use posthouse_schema::registry::refused::{Code, Refused};
@@ -23,18 +24,23 @@ enum Part {
 impl Part {
     fn is_in(self, settings: Settings) -> bool {
         match self {
-            Self::Config => settings.compatibility.is_some() || settings.normalize.is_some(),
+            Self::Config => Settings { mode: None, ..settings } != Settings::default(),
             Self::Mode => settings.mode.is_some(),
         }
     }
 
     fn shown(self, settings: Settings) -> Reply {
-        let level = settings.compatibility.unwrap_or_default();
-        Reply::Json(match (self, settings.normalize) {
-            (Self::Mode, _) => json!({"mode": settings.mode.unwrap_or_default()}),
-            (Self::Config, Some(normalize)) => json!({"compatibilityLevel": level, "normalize": normalize}),
-            (Self::Config, None) => json!({"compatibilityLevel": level}),
-        })
+        if self == Self::Mode {
+            return Reply::Json(json!({"mode": settings.mode.unwrap_or_default()}));
+        }
+        let mut shown = json!({"compatibilityLevel": settings.compatibility.unwrap_or_default()});
+        for (name, flag) in [("normalize", settings.normalize), ("validateNewSchemas", settings.validate_new)]
+        {
+            if let Some(flag) = flag {
+                shown[name] = flag.into();
+            }
+        }
+        Reply::Json(shown)
     }
 
     fn get(self, call: &Call<'_>, missing: Code) -> Answer {
@@ -87,6 +93,12 @@ pub(super) fn set_config(call: &Call<'_>) -> Answer {
     for (name, value) in &body {
         match (name.as_str(), value) {
             ("normalize", Value::Bool(normalize)) => given.normalize = Some(*normalize),
+            // Release 0.4 accepts false without an effect, and so does a cluster that still has such a node.
+            ("validateNewSchemas", Value::Bool(is_on))
+                if *is_on || call.broker().features().all_have(TOLERANT_SCHEMAS) =>
+            {
+                given.validate_new = Some(*is_on);
+            }
             ("compatibility" | "compatibilityLevel", _) if !value.is_null() => {
                 given.compatibility = given.compatibility.or(Some(word(value, Code::InvalidLevel, LEVELS)?));
             }
@@ -101,6 +113,7 @@ pub(super) fn set_config(call: &Call<'_>) -> Answer {
     Part::Config.change(call, false, &|old| Settings {
         compatibility: given.compatibility.or(old.compatibility),
         normalize: given.normalize.or(old.normalize),
+        validate_new: given.validate_new.or(old.validate_new),
         ..old
     })?;
     Ok(Reply::Json(body.into()))

@@ -22,7 +22,7 @@ fn listen(path: &Path) -> io::Result<Control> {
         data_dir: None,
         set_log_filter: |_| Ok(()),
     };
-    Control::listen(broker, path, facts)
+    Control::listen(broker, Some(path), facts)
 }
 
 #[tokio::test]

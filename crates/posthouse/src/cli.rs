@@ -17,9 +17,10 @@ use crate::bench;
 use crate::config::{self, Flag, Loaded};
 use crate::output::one_line::escaped;
 pub(crate) use crate::output::terminal::{STATE, USAGE, absolute, fail, print, warn};
+use crate::remote::context_command::{self, ContextCommand};
 #[cfg(feature = "cluster")]
 use crate::try_cluster;
-use crate::{check, ctl, parts, pubsub, serve};
+use crate::{check, ctl, examples, parts, pubsub, serve};
 
 /// The file that the packages give to the service.
 const SERVICE_CONFIG: &str = "/etc/posthouse/posthouse.toml";
@@ -54,13 +55,21 @@ enum Command {
     Audit(crate::audit::AuditCommand),
     /// Administer a running broker
     Ctl(ctl::CtlArgs),
+    /// Show the length, rates and delay of queues and the lag of consumer groups, live
+    #[command(after_help = examples::of("top"))]
+    Top(Box<ctl::top::TopArgs>),
+    /// Save how ctl, top, pub and sub reach a remote broker
+    #[command(subcommand, arg_required_else_help = false, after_help = examples::of("context"))]
+    Context(ContextCommand),
     /// Run a cluster of three nodes on this machine, to try it
     #[cfg(feature = "cluster")]
     #[command(name = "try_cluster")]
     TryCluster(try_cluster::TryClusterArgs),
     /// Publish messages to a broker, by AMQP, MQTT or HTTP
+    #[command(after_help = examples::of("pub"))]
     Pub(Box<pubsub::PubArgs>),
     /// Print a broker's messages as they arrive, by AMQP, MQTT or HTTP
+    #[command(after_help = examples::of("sub"))]
     Sub(Box<pubsub::SubArgs>),
     /// Measure a broker
     #[cfg(feature = "bench")]
@@ -234,10 +243,12 @@ pub(crate) fn run() -> ExitCode {
         #[cfg(feature = "audit")]
         Command::Audit(command) => crate::audit::run(&command),
         Command::Ctl(args) => ctl::run(args.words, ctl::Manner::Own),
+        Command::Top(args) => ctl::top::run(*args),
+        Command::Context(command) => context_command::run(command),
         #[cfg(feature = "cluster")]
         Command::TryCluster(args) => try_cluster::run(&args),
-        Command::Pub(args) => pubsub::publish(&args),
-        Command::Sub(args) => pubsub::subscribe(&args),
+        Command::Pub(args) => pubsub::publish(*args),
+        Command::Sub(args) => pubsub::subscribe(*args),
         #[cfg(feature = "bench")]
         Command::Bench(args) => bench::run(args),
         #[cfg(feature = "completions")]

@@ -18,6 +18,7 @@ mod cluster;
 mod completions;
 mod config;
 mod ctl;
+mod examples;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod offline;
@@ -25,6 +26,7 @@ mod output;
 mod parts;
 mod process;
 mod pubsub;
+mod remote;
 mod serve;
 #[cfg(feature = "cluster")]
 mod try_cluster;

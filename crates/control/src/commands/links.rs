@@ -3,13 +3,12 @@
 use posthouse_admin::losses::{self, Loss};
 use posthouse_admin::{self as admin, AdminError, links};
 use posthouse_link_plans::status::LinkRow;
-use posthouse_model::name::Name;
-use posthouse_vhosts::monitoring::events::OPERATOR;
 use posthouse_vhosts::vhost::link_parameters::SHOVEL;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::{Failure, Shared, dry_run, root, rows};
+use crate::caller::Caller;
 
 /// A shovel or an upstream.
 #[derive(Deserialize)]
@@ -48,13 +47,23 @@ pub(super) enum Command {
 }
 
 /// Runs the command.
-pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Result<Value, AdminError> {
+pub(super) fn run(
+    Shared { broker, facts, .. }: &Shared,
+    caller: &Caller,
+    command: Command,
+) -> Result<Value, AdminError> {
     let list = |is_shown: &dyn Fn(&LinkRow) -> bool| {
         Ok(rows(links::list(broker, &facts.parts.links).into_iter().filter(is_shown).collect::<Vec<_>>()))
     };
-    let operator = Name::truncated(OPERATOR);
+    let operator = caller.name();
     let switch = |Named { vhost, name, component }, is_on| {
-        admin::change(broker, &operator, || links::switch(broker, &vhost, component.as_deref(), &name, is_on))
+        admin::change(broker, &operator, || {
+            links::switch(broker, &vhost, component.as_deref(), &name, is_on)?;
+            let author = caller.identity().zip(component.as_deref()).filter(|_| is_on);
+            author.map_or(Ok(()), |(user, component)| {
+                links::note_author(broker, &vhost, (component, &name), user)
+            })
+        })
     };
     match command {
         Command::ListLinks {} => return list(&|_| true),

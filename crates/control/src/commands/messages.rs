@@ -23,6 +23,7 @@ use serde_json::{Map, Value, json};
 
 use super::reading::{check_count, which};
 use super::{Failure, Shared, dry_run, root, rows};
+use crate::caller::Caller;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -204,7 +205,12 @@ fn resume(broker: &Broker, chosen: &Scheduled) -> Result<Value, Failure> {
     )
 }
 
-fn publish(broker: &Arc<Broker>, publish: Publish, payload: &[u8]) -> Result<Value, Failure> {
+fn publish(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    publish: Publish,
+    payload: &[u8],
+) -> Result<Value, Failure> {
     let Publish { vhost, exchange, routing_key, properties, count, lines, bytes: _ } = publish;
     let properties = read_properties(properties).map_err(Failure::usage)?;
     let whole = (!lines).then_some(payload);
@@ -214,7 +220,7 @@ fn publish(broker: &Arc<Broker>, publish: Publish, payload: &[u8]) -> Result<Val
     let lines = lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line));
     let bodies = whole.into_iter().chain(lines).flat_map(|body| std::iter::repeat_n(body, count));
     let outgoing = bodies.map(|body| Outgoing::new(&routing_key, &properties, body));
-    Ok(rows(send::publish(admin::operator(broker, &vhost)?, &exchange, outgoing)?))
+    Ok(rows(send::publish(caller.client(broker, &vhost)?, &exchange, outgoing)?))
 }
 
 fn get(broker: &Arc<Broker>, get: &Get, held: &Held) -> Result<Value, Failure> {
@@ -245,27 +251,28 @@ fn export(broker: &Arc<Broker>, step: Step) -> Result<Value, Failure> {
     Ok(json!({"lines": String::from_utf8_lossy(&lines), "messages": messages, "progress": export.progress}))
 }
 
-fn import(broker: &Arc<Broker>, import: Import, lines: &[u8]) -> Result<Value, Failure> {
+fn import(broker: &Arc<Broker>, caller: &Caller, import: Import, lines: &[u8]) -> Result<Value, Failure> {
     let Import { vhost, name, before, bytes: _ } = import;
-    let client = admin::operator(broker, &vhost)?;
+    let client = caller.client(broker, &vhost)?;
     Ok(rows(import_lines::import(client, &name, lines, &before.unwrap_or_default())?))
 }
 
 /// Runs the command.
 pub(super) fn run(
     broker: &Arc<Broker>,
+    caller: &Caller,
     command: Command,
     payload: &[u8],
     held: &Held,
 ) -> Result<Value, Failure> {
     let (step, action) = match command {
-        Command::Publish(message) => return publish(broker, message, payload),
+        Command::Publish(message) => return publish(broker, caller, message, payload),
         Command::Get(which) => return get(broker, &which, held),
         Command::Acknowledge {} => return acknowledge(held),
         Command::CancelScheduled(scheduled) => return cancel(broker, &scheduled),
         Command::ResumeScheduled(scheduled) => return resume(broker, &scheduled),
         Command::ExportMessages(step) => return export(broker, step),
-        Command::ImportMessages(lines) => return import(broker, lines, payload),
+        Command::ImportMessages(lines) => return import(broker, caller, lines, payload),
         Command::PurgeMessages(step) => (step, Action::Purge),
         Command::RedriveQueue(step) => (step, Action::Redrive),
         Command::MoveMessages(step) => {
@@ -278,9 +285,12 @@ pub(super) fn run(
         }
     };
     let request = step.request(action)?;
-    let report = relocate::step(broker, &request)?;
+    let mut client = caller.client(broker, &request.vhost)?;
+    let is_limited = request.action == Action::Redrive && caller.identity().is_some();
+    let writable = is_limited.then(|| Arc::new(admin::messages::writable_queues(&mut client)));
+    let report = relocate::step_as(broker, &request, writable)?;
     if request.action == Action::Purge && report.messages > 0 {
-        admin::operator(broker, &request.vhost)?.emit_purge(&request.queue, report.messages);
+        client.emit_purge(&request.queue, report.messages);
     }
     Ok(json!(report))
 }

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{Failure, Shared, dry_run, root};
+use crate::caller::Caller;
 
 /// `vhost` is `/` when left out.
 #[derive(Deserialize)]
@@ -40,10 +41,13 @@ pub(super) enum Command {
 }
 
 /// Runs the command.
-pub(super) fn run(broker: &Broker, command: Command) -> Result<Value, AdminError> {
+pub(super) fn run(broker: &Broker, caller: &Caller, command: Command) -> Result<Value, AdminError> {
     match command {
         Command::SetParameter { vhost, component, name, value } => {
             admin::set_parameter(broker, &vhost, &component, &name, &decoded(&value)?)?;
+            if let Some(user) = caller.identity() {
+                admin::links::note_author(broker, &vhost, (&component, &name), user)?;
+            }
         }
         Command::ClearParameter { vhost, component, name } => {
             admin::clear_parameter(broker, &vhost, &component, &name)?;

@@ -14,6 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Failure, Shared, dry_run, json_arguments, root};
+use crate::caller::Caller;
 
 /// `vhost` is `/` when left out.
 #[derive(Deserialize)]
@@ -66,7 +67,7 @@ pub(super) enum Command {
 }
 
 /// Runs the command.
-pub(super) fn run(broker: &Arc<Broker>, command: Command) -> Result<Value, AdminError> {
+pub(super) fn run(broker: &Arc<Broker>, caller: &Caller, command: Command) -> Result<Value, AdminError> {
     match command {
         Command::DeclareQueue { vhost, name, kind, arguments, transient, auto_delete } => {
             let mut fields = json_arguments(arguments.as_deref())?;
@@ -74,7 +75,7 @@ pub(super) fn run(broker: &Arc<Broker>, command: Command) -> Result<Value, Admin
             let arguments = arguments::to_table(fields).map_err(AdminError::Invalid)?;
             let durable = !transient;
             let declaration = QueueDeclaration { name, durable, exclusive: false, auto_delete, arguments };
-            let name = admin::declare_queue(broker, &vhost, declaration)?;
+            let name = admin::declare_queue(&mut caller.client(broker, &vhost)?, &declaration)?;
             Ok(json!({"queue": name}))
         }
         Command::DeleteQueue { vhost, name, if_empty, if_unused } => {

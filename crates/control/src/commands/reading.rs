@@ -15,6 +15,7 @@ use tokio::runtime::Handle;
 
 use super::{Failure, root, rows};
 use crate::Shared;
+use crate::caller::Caller;
 
 /// `vhost` is `/` when left out.
 #[derive(Deserialize)]
@@ -184,7 +185,11 @@ impl ChosenSessions {
 }
 
 /// Runs the command.
-pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Result<Value, Failure> {
+pub(super) fn run(
+    Shared { broker, facts, .. }: &Shared,
+    caller: &Caller,
+    command: Command,
+) -> Result<Value, Failure> {
     Ok(match command {
         Command::AuthenticateUser { name, password } => {
             admin::authenticate_user(broker.authorities(), &name, password.as_bytes())?;
@@ -244,7 +249,7 @@ pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Re
             check_count(count, scheduled::COUNT_MAX)?;
             let publisher = user.map(|user| Publisher::named(broker.authorities(), &user));
             let which = scheduled::Which { publisher, parked, ..which(None, due_at, filter.as_deref())? };
-            rows(scheduled::list(broker, &vhost, &which, count)?)
+            rows(scheduled::list(broker, &vhost, &readable_by(caller, which), count)?)
         }
         Command::ListPolicies { vhost } => {
             rows(listings::policies(broker.vhosts(), &vhost, PolicyKind::User)?)
@@ -255,6 +260,15 @@ pub(super) fn run(Shared { broker, facts, .. }: &Shared, command: Command) -> Re
             rows(listings::policies(broker.vhosts(), &vhost, PolicyKind::Operator)?)
         }
     })
+}
+
+/// Narrows a choice of scheduled messages to what the caller may read.
+fn readable_by(caller: &Caller, which: scheduled::Which) -> scheduled::Which {
+    let Some(user) = caller.identity() else { return which };
+    let grant = user.grant.as_deref().cloned();
+    // A user of another backend has nothing of a stored user with the same name.
+    let reader = Some(if grant.is_some() { String::new() } else { user.user.to_string() });
+    scheduled::Which { reader, grant, ..which }
 }
 
 /// Lists the limits of one user, or of all.

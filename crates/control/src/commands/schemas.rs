@@ -5,7 +5,6 @@ use posthouse_admin::{self as admin, AdminError, schemas};
 use posthouse_model::name::Name;
 use posthouse_node::broker::Broker;
 use posthouse_schema::definition::Format;
-use posthouse_vhosts::monitoring::events;
 use posthouse_vhosts::vhost::validation::{SCHEMA, VALIDATION};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -78,7 +77,12 @@ impl Command {
 }
 
 /// Runs the command.
-pub(super) fn run(broker: &Broker, command: Command, file: &[u8]) -> Result<Value, AdminError> {
+pub(super) fn run(
+    broker: &Broker,
+    author: &Name,
+    command: Command,
+    file: &[u8],
+) -> Result<Value, AdminError> {
     let find = |vhost: &str| admin::find_vhost(broker.vhosts(), vhost);
     match command {
         Command::SetSchema { vhost, name, r#type, message, strict, gathered, .. } => {
@@ -86,16 +90,16 @@ pub(super) fn run(broker: &Broker, command: Command, file: &[u8]) -> Result<Valu
                 .map_err(|why| AdminError::Invalid(format!("schema '{name}': {why}")))?;
             definition.extend([("message".to_owned(), message.into()), ("strict".to_owned(), strict.into())]);
             let set = || schemas::set(broker, &vhost, &name, definition);
-            admin::change(broker, &Name::truncated(events::OPERATOR), set).map(|()| Value::Null)
+            admin::change(broker, author, set).map(|()| Value::Null)
         }
         Command::SetValidation { vhost, name, exchange, key, schema, on_failure, max_bytes } => {
             let value = json!({
                 "exchange": exchange, "key": key, "schemas": schema, "on-failure": on_failure, "max-bytes": max_bytes,
             });
-            change(broker, VALIDATION, &Named { vhost, name }, Some(value))
+            change(broker, author, VALIDATION, &Named { vhost, name }, Some(value))
         }
-        Command::ClearSchema(named) => change(broker, SCHEMA, &named, None),
-        Command::ClearValidation(named) => change(broker, VALIDATION, &named, None),
+        Command::ClearSchema(named) => change(broker, author, SCHEMA, &named, None),
+        Command::ClearValidation(named) => change(broker, author, VALIDATION, &named, None),
         Command::CheckSchema { vhost, name, .. } => {
             match schemas::check(&*find(&vhost)?, &name, file).map_err(naming(SCHEMA, &name))? {
                 Some(violation) => {
@@ -132,12 +136,13 @@ fn read_schema(file: &[u8], format: String, is_gathered: bool) -> Result<Map<Str
 
 fn change(
     broker: &Broker,
+    author: &Name,
     component: &str,
     named: &Named,
     value: Option<Value>,
 ) -> Result<Value, AdminError> {
     let Named { vhost, name } = named;
-    let changed = admin::change(broker, &Name::truncated(events::OPERATOR), || match &value {
+    let changed = admin::change(broker, author, || match &value {
         Some(value) => admin::set_parameter(broker, vhost, component, name, value),
         None => admin::clear_parameter(broker, vhost, component, name),
     });

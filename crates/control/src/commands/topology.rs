@@ -3,17 +3,19 @@
 use std::sync::Arc;
 
 use posthouse_admin::losses::{self, Loss};
-use posthouse_admin::{self as admin, AdminError, topology};
+use posthouse_admin::{AdminError, topology};
 use posthouse_model::exchange::ExchangeKind;
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
 use posthouse_node::broker::Broker;
+use posthouse_node::session::permissions::Operation;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, sorted_arguments};
 use posthouse_vhosts::definitions::arguments;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::{Failure, Shared, dry_run, json_arguments, root};
+use crate::caller::Caller;
 
 /// `vhost` is `/` when left out.
 #[derive(Deserialize)]
@@ -61,8 +63,8 @@ pub(super) struct Binding {
 }
 
 /// Runs the command.
-pub(super) fn run(broker: &Arc<Broker>, command: Command) -> Result<Value, AdminError> {
-    let operator = |vhost: &str| admin::operator(broker, vhost);
+pub(super) fn run(broker: &Arc<Broker>, caller: &Caller, command: Command) -> Result<Value, AdminError> {
+    let operator = |vhost: &str| caller.client(broker, vhost);
     match command {
         Command::DeclareExchange { vhost, name, kind, arguments, transient, auto_delete, internal } => {
             let kind = ExchangeKind::parse(&kind)?;
@@ -109,13 +111,22 @@ fn table(text: Option<&str>) -> Result<FieldTable, AdminError> {
 }
 
 /// Returns what the command would lose.
-pub(super) fn losses(Shared { broker, .. }: &Shared, command: Command) -> Result<Vec<Loss>, Failure> {
+pub(super) fn losses(
+    Shared { broker, .. }: &Shared,
+    caller: &Caller,
+    command: Command,
+) -> Result<Vec<Loss>, Failure> {
     Ok(match command {
         Command::DeleteExchange { vhost, name, if_unused } => {
             losses::routes::delete_exchange(broker, &vhost, &name, if_unused)?
         }
         Command::DeleteBinding(binding) => {
-            losses::routes::unbind(broker, &binding.vhost, &binding.record()?)?
+            let record = binding.record()?;
+            caller
+                .client(broker, &binding.vhost)?
+                .check(Operation::Unbind(&record))
+                .map_err(AdminError::from)?;
+            losses::routes::unbind(broker, &binding.vhost, &record)?
         }
         _ => return Err(dry_run::missing()),
     })

@@ -91,6 +91,7 @@ pub(crate) async fn admit(
     match route {
         Some(route) => {
             request.route = Some(route);
+            request.address = Some(peer);
             request.login = caller.clone().map(|caller| Login::new(shared.broker.authorities(), caller));
             Ok(Admitted { request, route, caller })
         }
@@ -153,6 +154,8 @@ impl Admitted {
     fn is_for_clients(&self) -> bool {
         match self.route.path.split('/').next() {
             Some("standby" | "session") => false,
+            // The table of remote commands decides for each command.
+            Some("ctl") => false,
             Some("aliveness-test") => true,
             _ => self.route.verb != Verb::Get,
         }

@@ -1,17 +1,23 @@
 //! The client of the control socket, whose protocol is described in [`posthouse_control`].
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use posthouse_control::MAX_REQUEST_BYTES;
 use posthouse_control::addressee::Addressee;
 use posthouse_control::commands::{Cause, VERSION};
+use posthouse_control::remote::table::only_local;
 use serde_json::{Value, json};
 
 use super::command_line::is_local;
+use super::over_http;
 use crate::cli;
+use crate::remote::api::Api;
 
 /// How long the broker may take to answer, or to stop, before the command fails or checks for progress.
 pub(super) const PATIENCE: Duration = Duration::from_secs(120);
@@ -33,11 +39,18 @@ pub(crate) enum CtlError {
     Mistakes(Vec<String>),
 }
 
+/// Where a broker takes commands.
+#[derive(Clone, Debug)]
+pub(crate) enum Endpoint {
+    Socket(PathBuf),
+    Api(Arc<Api>),
+}
+
 /// The broker that the command is for.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
-    /// Its control socket.
-    pub(crate) socket: PathBuf,
+    /// Its control socket, or its HTTP API.
+    pub(crate) endpoint: Endpoint,
     /// The node of its cluster that is to run the command.
     pub(crate) node: Option<Addressee>,
     /// The time limit set by `--timeout`.
@@ -104,6 +117,9 @@ fn ask_while(
     goes_on: &mut dyn FnMut() -> bool,
 ) -> Result<Value, CtlError> {
     let request = encode(broker.node.as_ref(), command, args)?;
+    if let Endpoint::Api(api) = &broker.endpoint {
+        return over_http::exchange(api, &request, payload, patience);
+    }
     let mut connection = Connection::checked(broker, patience)?;
     let answer = connection.exchange(&request, payload, goes_on)?;
     if command == "stop" {
@@ -139,7 +155,10 @@ impl Connection {
 
     /// Connects, unless the broker is of an earlier release and would run commands for other nodes itself.
     fn checked(broker: &Target, patience: Duration) -> Result<Self, CtlError> {
-        let open = || Self::open(&broker.socket, patience);
+        let Endpoint::Socket(socket) = &broker.endpoint else {
+            return Err(CtlError::Usage(only_local("this command")));
+        };
+        let open = || Self::open(socket, patience);
         let Some(node) = &broker.node else { return open() };
         let probe = json!({"v": VERSION, "node": node, "resolve": true, "command": "ping"});
         if open()?.exchange(&format!("{probe}\n"), &[], &mut || false)?.is_null() {
@@ -221,6 +240,16 @@ fn is_timeout(error: &std::io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
 }
 
+thread_local! {
+    static KEPT_WARNINGS: RefCell<Option<BTreeSet<String>>> = const { RefCell::new(None) };
+}
+
+/// Makes requests, and returns the broker's warnings instead of printing them.
+pub(super) fn keeping_warnings<T>(requests: impl FnOnce() -> T) -> (T, BTreeSet<String>) {
+    KEPT_WARNINGS.set(Some(BTreeSet::new()));
+    (requests(), KEPT_WARNINGS.take().unwrap_or_default())
+}
+
 pub(super) fn read_answer(line: &[u8]) -> Result<Value, CtlError> {
     if line.is_empty() {
         return Err(CtlError::State("the broker closed the connection without a response".into()));
@@ -247,7 +276,10 @@ pub(super) fn read_answer(line: &[u8]) -> Result<Value, CtlError> {
         });
     }
     for warning in answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-        cli::warn(format_args!("ctl: warning: {warning}"));
+        KEPT_WARNINGS.with_borrow_mut(|kept| match kept {
+            Some(kept) => kept.extend([warning.to_owned()]),
+            None => cli::warn(format_args!("ctl: warning: {warning}")),
+        });
     }
     answer.get_mut("ok").map(Value::take).ok_or_else(bad)
 }
@@ -278,7 +310,7 @@ mod tests {
             count += 1;
             asked.send(()).is_ok() && count <= times
         };
-        let target = Target { socket: path, node: None, timeout: None };
+        let target = Target { endpoint: Endpoint::Socket(path), node: None, timeout: None };
         let answer = ask_while(&target, "c", Value::Null, &[], Duration::from_millis(5), &mut goes_on);
         drop(asked);
         broker.join().unwrap();
@@ -309,8 +341,14 @@ mod tests {
                 writeln!(peer, "{answer}").unwrap();
             }
         });
-        let asked =
-            |timeout| ask(&Target { socket: socket.clone(), node: None, timeout }, "c", Value::Null, &[]);
+        let asked = |timeout| {
+            ask(
+                &Target { endpoint: Endpoint::Socket(socket.clone()), node: None, timeout },
+                "c",
+                Value::Null,
+                &[],
+            )
+        };
         assert!(matches!(asked(None), Err(CtlError::Pending(said)) if said == "not yet"));
         assert_eq!(asked(Some(PATIENCE)).unwrap(), json!(7));
         broker.join().unwrap();

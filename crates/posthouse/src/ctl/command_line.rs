@@ -2,13 +2,17 @@
 //! argument parser of the other subcommands does not.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use posthouse_control::addressee::Addressee;
 use serde_json::{Map, Value};
 
 use super::commands::{self, Answer, Command, CtlOption, OptionKind, Rest};
+use super::over_http::RemoteArgs;
 use super::{Manner, help};
+use crate::remote::TlsFiles;
+use crate::remote::api::Api;
 
 /// The argument that holds the words after `publish` until they are interpreted.
 pub(crate) const WORDS: &str = "words";
@@ -51,6 +55,10 @@ pub(crate) struct Request {
     pub(crate) config: Option<String>,
     /// `--control-socket`
     pub(crate) control_socket: Option<String>,
+    /// The flags that name a remote broker.
+    pub(crate) remote: RemoteArgs,
+    /// The API of that broker, once the flags are resolved.
+    pub(crate) api: Option<Arc<Api>>,
     /// `--node`
     pub(crate) node: Option<Addressee>,
     /// `--timeout`
@@ -85,6 +93,11 @@ struct Words {
     data_dir: Option<String>,
     config: Option<String>,
     control_socket: Option<String>,
+    context: Option<String>,
+    url: Option<String>,
+    ca_file: Option<String>,
+    cert_file: Option<String>,
+    key_file: Option<String>,
     node: Option<String>,
     timeout: Option<String>,
     flags: Vec<String>,
@@ -122,6 +135,9 @@ pub(crate) fn parse(words: Vec<String>) -> Result<Asked, String> {
         Some(other) => return Err(format!("--formatter: expected table, json or csv, got {other:?}")),
     };
     let is_csv = words.formatter.as_deref() == Some("csv");
+    let [ca_file, cert_file, key_file] =
+        [words.ca_file, words.cert_file, words.key_file].map(|file| file.map(Into::into));
+    let tls = TlsFiles { ca_file, cert_file, key_file };
     Ok(Asked::Request(Box::new(Request {
         command,
         args,
@@ -136,6 +152,8 @@ pub(crate) fn parse(words: Vec<String>) -> Result<Asked, String> {
         data_dir: words.data_dir,
         config: words.config,
         control_socket: words.control_socket,
+        remote: RemoteArgs { context: words.context, url: words.url, tls },
+        api: None,
         node: words.node.map(|name| Addressee { is_local: is_local(&name), name }),
         timeout,
     })))
@@ -189,6 +207,11 @@ fn sort(given: Vec<String>) -> Result<Words, String> {
             "--data-dir" => &mut words.data_dir,
             "--config" => &mut words.config,
             "--control-socket" => &mut words.control_socket,
+            "--context" => &mut words.context,
+            "--url" => &mut words.url,
+            "--ca-file" => &mut words.ca_file,
+            "--cert-file" => &mut words.cert_file,
+            "--key-file" => &mut words.key_file,
             "-n" | "--node" => &mut words.node,
             "-t" | "--timeout" => &mut words.timeout,
             _ => {

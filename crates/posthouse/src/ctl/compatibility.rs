@@ -13,6 +13,10 @@ const NEWER_COLUMNS: [&str; 2] = ["catching_up", "bytes_behind"];
 
 /// Changes how the answer to a request is shown. The broker is asked only if the releases can differ.
 pub(super) fn adapt_table(request: &mut Request, broker: &Target) {
+    // No script for release 0.3 reaches a remote broker.
+    if request.api.is_some() {
+        return;
+    }
     let has_newer_columns =
         request.has_default_columns && matches!(request.command.name, "list_replicas" | "quorum_status");
     let has_newer_cells =

@@ -34,6 +34,7 @@ fn describe_command(command: &'static commands::Command) -> Command {
     Command::new(command.name)
         .about(command.about)
         .long_about(long_about)
+        .after_help(crate::examples::of(&format!("ctl {}", command.name)))
         .args(options)
         .args(flags)
         .args(vhost)

@@ -1,33 +1,35 @@
 //! How to reach and use a broker: flags that publishing and subscribing share.
 
-use std::path::PathBuf;
-
 use clap::Args;
 use posthouse_mqtt::packet::{Qos, Version};
 use posthouse_tls::client::ClientSettings;
-use posthouse_tls::outgoing::OutgoingTls;
 
 use posthouse_client::mqtt_client::{read_qos, read_version};
-use posthouse_client::uri::{self, Protocol, Uri};
+use posthouse_client::uri::{Protocol, Uri};
+
+use crate::remote::api::Api;
+use crate::remote::context::Context;
+use crate::remote::{TlsFiles, read_uri};
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct Access {
-    /// Broker: amqp://, amqps://, mqtt://, mqtts:// or http://, then user:password@host:port, and /vhost except for
-    /// MQTT
-    #[arg(value_name = "URI", value_parser = uri::any)]
+    /// Broker: amqp://, mqtt:// or http://, with an s more for TLS, then user:password@host:port, and /vhost except
+    /// for MQTT
+    #[arg(value_name = "URI", value_parser = read_uri, conflicts_with = "context")]
+    given: Option<Uri>,
+    /// Instead of URI: a broker that "posthouse context add" has saved
+    #[arg(long, value_name = "NAME")]
+    context: Option<String>,
+    /// The broker's address, once [`Self::resolve`] has run.
+    #[arg(skip = unresolved())]
     pub(super) uri: Uri,
-    /// With TLS: trust brokers whose certificate one of these authorities has signed, instead of the system's
-    #[arg(long, value_name = "FILE")]
-    ca_file: Option<PathBuf>,
+    #[arg(skip)]
+    path_prefix: String,
+    #[command(flatten)]
+    files: TlsFiles,
     /// With TLS: accept any certificate
     #[arg(long, conflicts_with = "ca_file")]
     insecure: bool,
-    /// With TLS: present this client certificate
-    #[arg(long, value_name = "FILE", requires = "key_file")]
-    cert_file: Option<PathBuf>,
-    /// The private key of --cert-file
-    #[arg(long, value_name = "FILE", requires = "cert_file")]
-    key_file: Option<PathBuf>,
     /// MQTT: the client identifier; the broker chooses one unless given
     #[arg(short = 'i', long, value_name = "ID", default_value = "")]
     pub(super) client_id: String,
@@ -42,7 +44,35 @@ pub(super) struct Access {
     pub(super) scram: bool,
 }
 
+#[expect(clippy::unwrap_used, reason = "a scheme alone is a valid address")]
+fn unresolved() -> Uri {
+    read_uri("amqp://").unwrap()
+}
+
 impl Access {
+    /// Finds the broker's address: on the command line, or in a context.
+    pub(super) fn resolve(&mut self, needs_api: bool) -> Result<(), String> {
+        if let Some(uri) = self.given.take() {
+            self.uri = uri;
+            return Ok(());
+        }
+        let context = match &self.context {
+            Some(name) => Context::load(name)?,
+            None => Context::of_environment()?.ok_or("expected the URI of a broker, or --context")?,
+        };
+        self.uri = if needs_api { context.api_uri()? } else { context.messages_uri()? };
+        self.files = std::mem::take(&mut self.files).or(context.tls);
+        self.path_prefix = context.path_prefix;
+        Ok(())
+    }
+
+    /// Returns a client of the HTTP API at the address.
+    pub(super) fn api(&self) -> anyhow::Result<Api> {
+        let mut api = Api::new(&self.uri, &self.tls())?;
+        api.prefix.clone_from(&self.path_prefix);
+        Ok(api)
+    }
+
     /// Checks the flags together.
     ///
     /// # Errors
@@ -61,10 +91,6 @@ impl Access {
 
     /// Returns the TLS settings: trusted authorities and the client certificate.
     pub(super) fn tls(&self) -> ClientSettings {
-        let own = self.cert_file.clone().zip(self.key_file.clone());
-        ClientSettings {
-            files: OutgoingTls { ca_file: self.ca_file.clone(), own },
-            accepts_any: self.insecure,
-        }
+        ClientSettings { accepts_any: self.insecure, ..self.files.settings() }
     }
 }

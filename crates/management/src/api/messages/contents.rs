@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use posthouse_admin::AdminError;
 use posthouse_admin::messages::browse::{self, BODY_BYTES, COUNT_MAX, MessageRow, Only};
 use posthouse_admin::messages::scheduled_owners::{self, Publisher};
-use posthouse_admin::messages::{scheduled, unacknowledged};
+use posthouse_admin::messages::{scheduled, unacknowledged, writable_queues};
 use posthouse_node::actions::messages::filter::MessageFilter;
 use posthouse_node::actions::messages::relocate::{self, Action, Progress, Report, Request};
 use posthouse_node::session::client::Client;
@@ -219,12 +219,6 @@ fn step(call: &Call<'_>, verb: Verb) -> Answer {
     let check_login = call.login_check();
     Relocation { client, check_login, request, writable, left, rate, began: Instant::now(), done: None }
         .advance()
-}
-
-/// Lists the queues that a user may write to.
-fn writable_queues(client: &mut Client) -> BTreeSet<String> {
-    let names = client.vhost.queues().into_iter().map(|queue| queue.definition.name.to_string());
-    names.filter(|name| client.may(Operation::Enqueue(name))).collect()
 }
 
 /// A move, copy, redrive or purge in progress.

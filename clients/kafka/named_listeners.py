@@ -17,6 +17,7 @@ import brokers
 import checks
 from by_hand import Peer
 from kafka.protocol.metadata import ApiVersionsRequest, ApiVersionsResponse, MetadataRequest
+from kafka.protocol.sasl import SaslAuthenticateRequest, SaslHandshakeRequest, SaslHandshakeResponse
 from kafka_nodes import Node
 from topics import PATIENCE_SECONDS, codes, first_error, login, produce
 
@@ -85,13 +86,16 @@ def each_listener_has_its_own_login() -> None:
 
 
 def client_may_pause_after_the_versions() -> None:
-    with Peer(NODES[0].kafka) as slow, Peer(NODES[0].kafka) as anonymous:
-        for peer in (slow, anonymous):
+    with Peer(NODES[0].kafka) as slow, Peer(NODES[0].kafka) as anonymous, Peer(NODES[0].kafka) as parked:
+        for peer in (slow, anonymous, parked):
             peer.call(ApiVersionsRequest(), ApiVersionsResponse, 0)
+        parked.call(SaslHandshakeRequest(mechanism="PLAIN"), SaslHandshakeResponse, 1)
         with Peer(NODES[0].kafka) as mute:
             checks.equal(mute.receive_bytes(), None, "the end of a later connection that has sent nothing")
         checks.equal(slow.log_in("guest"), 0, "the error of a late login")
         checks.true(bool(anonymous.metadata("absent").brokers), "a late request without a login is answered")
+        parked.send(SaslAuthenticateRequest(auth_bytes=b"\0guest\0guest"), 2)
+        checks.equal(parked.receive_bytes(), None, "the end of a connection that has paused within SASL")
 
 
 def metadata_version_is_reported() -> None:

@@ -34,7 +34,7 @@ pub(super) fn accept(
     let host = own.advertised_host.as_ref();
     let kinds = [("kafka", host, own.advertised_port), ("kafka/ssl", host, own.advertised_tls_port)];
     for listener in super::advertised::advertise(broker, listeners, kinds) {
-        posthouse_kafka_server::accept(server, listener, &kafka);
+        posthouse_kafka_server::accept(server, listener, &kafka, settings.amqp.handshake_timeout);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::hint::black_box;
 use std::sync::Arc;
+use std::time::Duration;
 
 use posthouse_net::protocol::{Opening as _, Session as _, Step};
 use posthouse_net::sasl::Login;
@@ -15,7 +16,7 @@ use super::session::Session;
 
 /// Gives the input to a connection that is being opened, and to an open one. It must be called in a runtime.
 pub fn requests(kafka: &Arc<Kafka>, input: &[u8]) {
-    let (mut opening, mut rest) = (Opening::new(kafka.clone(), "kafka", Login::Any), input);
+    let (mut opening, mut rest) = (Opening::new(kafka.clone(), "kafka", Login::Any, Duration::MAX), input);
     while let (bytes @ 1.., Step::More) = opening.input(rest, &mut Vec::new()) {
         rest = &rest[bytes..];
     }

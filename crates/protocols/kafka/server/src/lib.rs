@@ -77,12 +77,12 @@ impl Kafka {
     }
 }
 
-/// Starts accepting Kafka's clients on a listener.
-pub fn accept(server: &mut Server, listener: AdvertisedListener, kafka: &Arc<Kafka>) {
+/// Starts accepting Kafka's clients on a listener. A login must end within `sasl_timeout` of its SaslHandshake.
+pub fn accept(server: &mut Server, listener: AdvertisedListener, kafka: &Arc<Kafka>, sasl_timeout: Duration) {
     let AdvertisedListener { listener, kind, login } = listener;
     if kafka.broker.is_in_cluster() {
         tokio::spawn(lasting::task("kafka-brokers", Brokers::watch(Arc::downgrade(&kafka.broker), kind)));
     }
     let kafka = kafka.clone();
-    server.accept(listener, move |_| Opening::new(kafka.clone(), kind, login.clone()));
+    server.accept(listener, move |_| Opening::new(kafka.clone(), kind, login.clone(), sasl_timeout));
 }

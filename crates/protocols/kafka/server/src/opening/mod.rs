@@ -8,6 +8,7 @@ mod sasl;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use posthouse_auth::authorities::{Identity, Refusal};
 use posthouse_kafka::header::{self, Header, SIZE_BYTES};
@@ -56,6 +57,9 @@ pub(super) struct Opening {
     knows_versions: bool,
     mechanism: String,
     sasl: Option<Sasl>,
+    /// How long an exchange of SASL may take. SCRAM checks the password that the user had at the challenge.
+    sasl_timeout: Duration,
+    sasl_began: Option<Instant>,
     /// Whether messages of SASL come without a request around them, as they do after SaslHandshake in version 0.
     is_bare: bool,
     /// The SaslAuthenticate that waits for its response: its kind, version and correlation id.
@@ -65,7 +69,7 @@ pub(super) struct Opening {
 }
 
 impl Opening {
-    pub(super) fn new(kafka: Arc<Kafka>, kind: &'static str, login: Login) -> Self {
+    pub(super) fn new(kafka: Arc<Kafka>, kind: &'static str, login: Login, sasl_timeout: Duration) -> Self {
         Self {
             kafka,
             arrival: Arrival::at(kind),
@@ -75,6 +79,8 @@ impl Opening {
             knows_versions: false,
             mechanism: String::new(),
             sasl: None,
+            sasl_timeout,
+            sasl_began: None,
             is_bare: false,
             unanswered: None,
             identity: None,
@@ -82,6 +88,9 @@ impl Opening {
     }
 
     fn read(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<(usize, Step), String> {
+        if self.sasl_began.is_some_and(|began| began.elapsed() > self.sasl_timeout) {
+            return Err(format!("expected the exchange of SASL to end within {:?}", self.sasl_timeout));
+        }
         let Some(size) = header::size_of(input) else { return Ok((0, Step::More)) };
         let max = if self.sasl.is_some() { MAX_BYTES } else { max_request_bytes(&self.kafka.broker) };
         if size > max {
@@ -163,6 +172,7 @@ impl Opening {
         let (asked, mut offered) = (request.string()?, sasl::offered(&self.kafka.broker));
         offered.retain(|mechanism| self.login.allows(mechanism));
         self.sasl = Sasl::choose(&offered, asked);
+        self.sasl_began = Some(Instant::now());
         self.is_bare = request.version() == 0;
         let step = match &self.sasl {
             Some(sasl) => {
@@ -264,6 +274,7 @@ impl protocol::Opening for Opening {
     }
 
     /// After ApiVersions, a client that keeps a connection without using it looks like one that is slow to begin SASL.
+    /// An exchange that has begun has its own limit, `sasl_timeout`.
     fn may_idle(&self) -> bool {
         self.knows_versions
     }

@@ -68,6 +68,7 @@ def start_stops_with_the_cause() -> None:
         (config("KAFKA_PROCESS_ROLES=broker"), "separate controllers"),
         (config("KAFKA_ZOOKEEPER_CONNECT=a KAFKA_BROKER_ID=2"), "several brokers"),
         (config(f"{VOTER} KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=CONTROLLER:SSL"), "SECRET_FILE"),
+        (config(VOTER.replace("PLAINTEXT", "SASL_PLAINTEXT") + " POSTHOUSE__AUTH__DEFAULT_USER=a"), "SECRET_FILE"),
         (config("POSTHOUSE__AUTH__ANONYMOUS_USER=none"), "auth.anonymous_user"),
         (config("KAFKA_LOG_DIRS=/a", "a/meta.properties"), "Kafka's data"),
         (config("", "mnt/shared/config/server.properties"), "does not read"),

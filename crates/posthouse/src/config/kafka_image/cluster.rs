@@ -1,19 +1,26 @@
 //! The voters of Kafka's controller quorum as the nodes of a cluster. Other layouts do not tell a broker who the other
 //! brokers are. They are refused, because each container would otherwise serve topics of its own.
 
+use posthouse_net::sasl::Login;
+
 use super::{Image, items, listeners};
 use crate::config::{ConfigError, Loaded};
 
 const CURE: &str = "for a cluster, give every broker the roles broker,controller and list all of them in \
                     KAFKA_CONTROLLER_QUORUM_VOTERS";
 
-pub(super) fn apply(image: &Image, loaded: &mut Loaded) -> Result<(), ConfigError> {
+pub(super) fn check_roles(image: &Image) -> Result<(), ConfigError> {
     if image
         .take("PROCESS_ROLES")
         .is_some_and(|roles| !roles.contains("broker") || !roles.contains("controller"))
     {
         return Err(image.refusal("PROCESS_ROLES", &format!("there are no separate controllers; {CURE}")));
     }
+    Ok(())
+}
+
+/// Sets up the cluster. The listeners for clients must be set already.
+pub(super) fn apply(image: &Image, loaded: &mut Loaded) -> Result<(), ConfigError> {
     let keys = ["CONTROLLER_QUORUM_VOTERS", "CONTROLLER_QUORUM_BOOTSTRAP_SERVERS"];
     let Some(key) = keys.into_iter().find(|key| items(image.take(key)).count() > 1) else {
         return check_alone(image, loaded);
@@ -38,6 +45,16 @@ pub(super) fn apply(image: &Image, loaded: &mut Loaded) -> Result<(), ConfigErro
         return Err(
             image.refusal(key, "the controller's listener is secured; set POSTHOUSE__CLUSTER__SECRET_FILE")
         );
+    }
+    // A secret that can be guessed would be a way around the logins.
+    if !loaded
+        .settings
+        .kafka
+        .named_listeners
+        .iter()
+        .any(|listener| matches!(listener.login, Login::Waived(_)))
+    {
+        return Err(image.refusal(key, "no listener waives logins; set POSTHOUSE__CLUSTER__SECRET_FILE"));
     }
     let cluster = image.take("CLUSTER_ID").or_else(|| image.take("KRAFT_CLUSTER_ID"));
     loaded.settings.cluster.cookie = Some(format!("the Kafka cluster {}", cluster.unwrap_or_default()));

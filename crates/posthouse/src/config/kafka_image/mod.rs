@@ -121,11 +121,15 @@ impl Image {
 
     /// Applies the variables that have nothing to do with files.
     pub(super) fn translate(&self, loaded: &mut Loaded) -> Result<(), ConfigError> {
-        if !loaded.is_set("cluster", "listen") {
-            cluster::apply(self, loaded)?;
+        let derives_cluster = !loaded.is_set("cluster", "listen");
+        if derives_cluster {
+            cluster::check_roles(self)?;
         }
         if ["listeners", "tls_listeners", "named_listeners"].iter().all(|key| !loaded.is_set("kafka", key)) {
             listeners::apply(self, loaded)?;
+        }
+        if derives_cluster {
+            cluster::apply(self, loaded)?;
         }
         if self.take("LOG_CLEANUP_POLICY").is_some_and(|policy| policy != "delete") {
             return Err(

@@ -1,7 +1,6 @@
 //! Reading and sending the records of a topic.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use posthouse_admin::records::{self, NewRecord, Query};
 use posthouse_node::broker::Broker;
@@ -31,15 +30,13 @@ pub(super) enum Command {
 }
 
 pub(super) fn run(broker: &Arc<Broker>, caller: &Caller, command: Command) -> Result<Value, Failure> {
-    let began = Instant::now();
     match command {
         Command::SendRecord { vhost, name, record } => {
             Ok(rows(records::send(&caller.client(broker, &vhost)?, &name, *record)?))
         }
-        Command::BrowseTopic { vhost, name, query } => loop {
-            let step = records::read(&caller.client(broker, &vhost)?, &name, &query)?;
-            let Some(pause) = query.pause_after(&step, began.elapsed()) else { return Ok(rows(step)) };
-            std::thread::sleep(pause);
-        },
+        // A client that follows pauses by itself. Waiting here would occupy one of the HTTP API's few call slots.
+        Command::BrowseTopic { vhost, name, query } => {
+            Ok(rows(records::read(&caller.client(broker, &vhost)?, &name, &query)?))
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The records of topics.
 
 use std::io::{ErrorKind, IsTerminal, Write};
+use std::time::Duration;
 
 use posthouse_admin::messages::browse::COUNT_MAX;
 use posthouse_admin::records::COUNT_DEFAULT;
@@ -11,6 +12,9 @@ use crate::ctl::client::{self, CtlError, Target};
 use crate::ctl::command_line::{Formatter, Request};
 use crate::ctl::{steps, table};
 use crate::output::meter::Meter;
+
+/// The pause after a step that has found nothing new.
+const PAUSE: Duration = Duration::from_millis(500);
 
 const fn number(name: &'static str) -> CtlOption {
     CtlOption { name, kind: OptionKind::Number, default: None }
@@ -89,7 +93,6 @@ pub(in crate::ctl) fn browse_topic(request: &Request, broker: &Target) -> Result
     let unasked = if request.args.contains_key("follow") { u64::MAX } else { COUNT_DEFAULT as u64 };
     let wanted = steps::number(request, "count")?.unwrap_or(unasked);
     let (mut args, mut shown, mut examined) = (arguments(request, "query")?, 0, 0);
-    args["query"]["wait"] = 1.into();
     loop {
         args["query"]["count"] = (wanted - shown).min(COUNT_MAX as u64).into();
         let step = client::ask(broker, "browse_topic", args.clone(), &[]);
@@ -106,6 +109,9 @@ pub(in crate::ctl) fn browse_topic(request: &Request, broker: &Target) -> Result
             return Ok(());
         }
         args["query"]["cursor"] = step["cursor"].take();
+        if step["examined"] == 0 && step["remaining"] == 0 {
+            std::thread::sleep(PAUSE);
+        }
         examined += step["examined"].as_u64().unwrap_or(0);
         if let Some(remaining @ 1..) = step["remaining"].as_u64().filter(|_| std::io::stderr().is_terminal())
         {

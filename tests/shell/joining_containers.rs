@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use posthouse_testkit::process::Signal;
-use posthouse_testkit::{Broker, Options, Process, TIMEOUT, free_address, program};
+use posthouse_testkit::{Broker, Handshake, Options, Peer, Process, TIMEOUT, free_address, program};
 use tempfile::TempDir;
 
 const COOKIE: &str = "SHAREDBYALLCONTAINERS";
@@ -116,6 +116,20 @@ fn no_step_loses_a_message_silently() {
     first.check("ctl list_queues", true, "q\t2");
     assert!(two.stderr().contains("stopping the broker loses transient messages"), "{}", two.stderr());
     stop(two);
+}
+
+#[test]
+fn open_publisher_prevents_the_first_join() {
+    let ([first, second], address) = (Container::several(), free_address());
+    let server = format!("exec {}", SERVER.replace("127.0.0.1:0", &address));
+    let _running = (Process::spawn(&mut first.shell(&server)), second.start());
+    first.check("ctl await_startup", true, "");
+    let mut peer = Peer::open(address.parse().unwrap(), &Handshake::default());
+    peer.open_channel(1);
+    peer.publish(1, "", "nowhere", "m");
+    // The answer shows that the broker has read the message.
+    peer.open_channel(2);
+    second.check(&format!("ctl await_startup; ctl stop_app; {JOIN}"), false, "disconnect all publishers");
 }
 
 #[test]

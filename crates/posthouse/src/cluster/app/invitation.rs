@@ -5,6 +5,7 @@
 //! it. It then sends one frame: empty if it restarts as the first member, and otherwise with the reason why not.
 
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use posthouse_admin::losses::restart::transient_messages;
@@ -95,6 +96,15 @@ async fn listen(broker: &Broker, settings: &Settings, address: SocketAddr) -> Re
 }
 
 fn agree(broker: &Broker, settings: &Settings) -> Result<(), String> {
+    if let Some(publisher) =
+        broker.connections().list().iter().find(|info| info.publishes.load(Ordering::Relaxed))
+    {
+        return Err(format!(
+            "the first node must restart to begin a cluster, and could lose messages that the connection {} \
+             publishes: disconnect all publishers first",
+            publisher.name
+        ));
+    }
     match transient_messages(broker).first() {
         Some(loss) => Err(format!(
             "the first node must restart to begin a cluster, and would lose transient messages of {}: consume or \

@@ -34,7 +34,7 @@ pub(super) fn run(
     let mut losses = match command.0 {
         Subject::Queues(command) => super::queues::losses(shared, command),
         Subject::Messages(command) => super::messages::losses(shared, command),
-        Subject::Topology(command) => super::topology::losses(shared, command),
+        Subject::Topology(command) => super::topology::losses(shared, caller, command),
         Subject::Connections(command) => super::connections::losses(shared, command),
         Subject::Cluster(command) => super::cluster::losses(shared, command),
         Subject::Replicas(command) => super::replicas::losses(shared, &command),

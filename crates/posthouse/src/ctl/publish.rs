@@ -16,6 +16,9 @@ use super::{progress, steps};
 /// Bytes of bodies in one request, unless one message has more.
 const REQUEST_BYTES: usize = 1 << 20;
 
+/// Lines in one request. A remote broker refuses more.
+const REQUEST_LINES: usize = 100_000;
+
 /// Stands for standard input.
 const STANDARD: &str = "-";
 
@@ -134,7 +137,10 @@ impl Publishing<'_> {
     fn send_lines(&mut self, lines: &[u8], count: u64) -> Result<(), CtlError> {
         match count {
             _ if lines.is_empty() => Ok(()),
-            1 => self.send(lines, 1),
+            1 => {
+                let lines = Vec::from_iter(lines.split_inclusive(|&byte| byte == b'\n'));
+                lines.chunks(REQUEST_LINES).try_for_each(|batch| self.send(&batch.concat(), 1))
+            }
             _ => lines.split_inclusive(|&byte| byte == b'\n').try_for_each(|line| self.repeat(line, count)),
         }
     }

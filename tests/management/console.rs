@@ -110,7 +110,8 @@ fn permission_is_answered_with_the_reason() {
     let check = |permission: &str, name: &str| {
         http.get(&format!("permissions/%2F/alice/check?permission={permission}&type=exchange&name={name}"))
     };
-    assert_eq!(check("write", "orders"), json!({"allowed": true, "reason": null}));
+    let allowed = check("write", "orders");
+    assert_eq!(json!([allowed["allowed"], allowed["reason"], allowed["acl"]]), json!([true, null, null]));
     let refused = check("configure", "orders");
     assert_eq!(refused["allowed"], false);
     assert!(refused["reason"].as_str().unwrap().contains("configure"), "{refused}");

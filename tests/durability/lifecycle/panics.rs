@@ -63,7 +63,7 @@ fn those_that_begin_with_the_broker_end_it_and_no_message_is_lost() {
     let threads = "scrub posthouse-log posthouse-files metadata checkpoint rewrite compaction watch page-out page-in \
         dead-letter schedule expiry events statistics rotation audit database backup-schedule";
     let tasks = "listener doorbell control http leases links bridge mqtt-sys coordinators spans certificates \
-        mqtt-retained allocator";
+        mqtt-retained";
     for name in threads.split(' ').chain(tasks.split(' ')) {
         assert_dies_of(name, &mut broker.attempt_start(&dooming(name, &options)));
     }

@@ -29,6 +29,9 @@ pub(crate) struct NamedListener {
 
 pub(super) fn read(given: &Given) -> Result<Vec<NamedListener>, String> {
     let mut all = Vec::<NamedListener>::new();
+    if given.list()? == ["off"] {
+        return Ok(all);
+    }
     for text in given.list()? {
         let listener = read_one(text)?;
         if all.iter().any(|other| other.name == listener.name) {
@@ -40,6 +43,9 @@ pub(super) fn read(given: &Given) -> Result<Vec<NamedListener>, String> {
 }
 
 pub(super) fn show(listeners: &[NamedListener]) -> String {
+    if listeners.is_empty() {
+        return super::values::quoted("off");
+    }
     list(listeners.iter().map(NamedListener::to_string))
 }
 

@@ -161,11 +161,11 @@ fn wrong_arguments_are_refused_in_one_line() {
 
 #[test]
 fn every_command_is_accepted_by_the_control_socket() {
-    // `publish` does not send its options as they are: `tests/ctl/messages.rs` runs it.
+    // `publish` and `browse_topic` do not send their options as they are. Tests with a broker run them.
     let is_sent = |command: &&commands::Command| {
         !matches!(command.answer, Answer::Published | Answer::Certificates)
             && command.by_ctl.is_none()
-            && !["reset", "force_standalone_boot"].contains(&command.name)
+            && !["reset", "force_standalone_boot", "browse_topic"].contains(&command.name)
     };
     for command in commands::all().filter(is_sent) {
         let mut fields = serde_json::Map::new();

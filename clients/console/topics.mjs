@@ -1,6 +1,7 @@
 /** Topics, consumer groups, ACLs and subjects, through a node of a cluster that leads neither partition nor group. */
 
 import assert from 'node:assert/strict';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 import { Broker } from './broker.mjs';
 
@@ -28,7 +29,26 @@ async function fill(node, evil) {
   for (const name of ['jobs-10', 'jobs-2']) await node.call('PUT', `queues/%2F/${name}`, { durable: true });
   await node.call('PUT', 'users/ann', { password: 'secret', tags: 'management' });
   await node.call('PUT', 'permissions/%2F/ann', { configure: '', write: '', read: '' });
-  await node.joinGroup('billing', 'clicks');
+}
+
+/** Keeps a member in the group, which joins again as a real one does when its coordinator moves. */
+async function startConsumer(node) {
+  const join = async () => {
+    const group = await node.call('GET', GROUP).catch((error) => assert.match(error.message, /: 404 /));
+    if (group?.members.length && group.partitions.length) return true;
+    if (group) await node.emptyGroup('billing');
+    await node.joinGroup('billing', 'clicks');
+    return false;
+  };
+  while (!await join().catch(() => false)) await sleep(500);
+  let isStopped = false;
+  const running = (async () => {
+    while (!isStopped) await join().catch(() => false).then(() => sleep(1000, null, { ref: false }));
+  })();
+  return () => {
+    isStopped = true;
+    return running;
+  };
 }
 
 /** What a user does. Buttons and fields are those of the dialog while one is open. */
@@ -79,7 +99,8 @@ const tasks = {
     await user.sees('customer-1');
   },
 
-  async 'a newcomer finds the record at which a group is stuck, and skips it'({ page, node, user, picture }) {
+  async 'a newcomer finds the record at which a group is stuck, and skips it'(scene) {
+    const { page, node, user, picture, stopConsumer } = scene;
     await user.visit('');
     await user.follow('See the group');
     await user.sees('The value cannot be decoded by its schema');
@@ -90,6 +111,7 @@ const tasks = {
     await user.sees('Stop the consumers of this group first.');
     assert.ok(await user.button('Skip').isDisabled());
     await user.inspect('skip');
+    await stopConsumer();
     await node.emptyGroup('billing');
     await user.close('Skip');
     await user.sees('"page": "/items/1/"');
@@ -329,6 +351,7 @@ export async function tryTopics(page, helpers) {
   const nodes = await Broker.startCluster(process.env.POSTHOUSE, 3, { POSTHOUSE__KAFKA__MAX_GROUP_DELAY: '1s' });
   try {
     await fill(nodes[0], helpers.evil);
+    const stopConsumer = await startConsumer(nodes[0]);
     const [topic, group] = await Promise.all([TOPIC, GROUP].map((path) => nodes[0].call('GET', path)));
     const leaders = [topic.partitions[0].leader, group.node];
     const names = await Promise.all(nodes.map(async (one) => (await one.call('GET', 'overview')).node));
@@ -341,7 +364,7 @@ export async function tryTopics(page, helpers) {
     await helpers.logIn(page, 'guest', 'guest');
     await page.getByLabel('Refresh', { exact: true }).selectOption('2');
     for (const [name, task] of Object.entries(tasks).slice(0, process.env.POSTHOUSE_LONG ? Infinity : QUICK_TASKS)) {
-      await task({ ...helpers, page, node, user: userOf(page, node, helpers.barriers) });
+      await task({ ...helpers, page, node, stopConsumer, user: userOf(page, node, helpers.barriers) });
       assert.deepEqual(complaints, [], name);
     }
   } finally {

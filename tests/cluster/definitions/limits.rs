@@ -214,7 +214,14 @@ fn publishers_on_all_nodes_share_one_quota_of_stored_bytes() {
                     let body = vec![0; 300_000];
                     (0..12)
                         .for_each(|_| peer.publish_with(1, &Publish { body: &body, ..Publish::to("", "q") }));
-                    peer.confirmed_up_to(1, 13);
+                    let mut confirmed = 1;
+                    while confirmed < 13 {
+                        match peer.method(1).get() {
+                            Method::BasicAck { delivery_tag, multiple: true } => confirmed = delivery_tag,
+                            Method::BasicAck { .. } => confirmed += 1,
+                            other => panic!("expected a confirm, got {other:?}"),
+                        }
+                    }
                 });
             }
             for node in &cluster.nodes {

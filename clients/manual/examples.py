@@ -164,7 +164,9 @@ def run_page(page: pathlib.Path) -> bool:
                 outcome = "FAIL (timeout)"
             said.seek(0)
             details = "" if outcome == "ok" else f"\n{said.read()}"
-    print(f"{outcome} {os.path.relpath(page, install.ROOT)} {time.monotonic() - began:.1f} s{details}", flush=True)
+    # In one write, so that the lines of two pages do not mix.
+    sys.stdout.write(f"{outcome} {os.path.relpath(page, install.ROOT)} {time.monotonic() - began:.1f} s{details}\n")
+    sys.stdout.flush()
     return outcome == "ok"
 
 
@@ -179,7 +181,7 @@ def main(arguments: list[str]) -> int:
     manual = [install.ROOT / "README.md", *sorted(install.ROOT.glob("docs/**/*.md"))]
     pages = [*map(pathlib.Path, arguments)] or [page for page in manual if MARK.search(page.read_text())]
     checks.true(bool(pages), "no page has a marked example")
-    with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as lanes:
+    with concurrent.futures.ThreadPoolExecutor(2 * (os.cpu_count() or 1)) as lanes:
         passed = [*lanes.map(run_page, pages)]
     return 0 if all(passed) else 1
 

@@ -3,13 +3,13 @@
 //! `statements/` has a line for each: its number, what it asks in our words, and a reason if no test shows it: `client`
 //! for a duty of clients, or a few words. Tests name in comments what they show, by version and number:
 //! `v3:3.1.0-1,3.1.0-2` is of 3.1.1, and `v5:` of 5.0.
-//! The tables in `docs/reference/mqtt-statements.md` are written from both.
+//! The tables in `tests/mqtt/statements/README.md` are written from both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/mqtt-statements.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/mqtt/statements/README.md");
 
 /// The versions with their marks and statements.
 const VERSIONS: [(&str, &str, &str); 2] =
@@ -90,5 +90,5 @@ fn every_statement_has_a_test_or_a_reason() {
     if std::env::var_os("POSTHOUSE_WRITE_DOCS").is_some() {
         return fs::write(PAGE, &expected).unwrap();
     }
-    assert!(page == expected, "docs/reference/mqtt-statements.md is not what the tests and statements say");
+    assert!(page == expected, "tests/mqtt/statements/README.md is not what the tests and statements say");
 }

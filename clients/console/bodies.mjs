@@ -13,8 +13,20 @@ function* numbers() {
   for (let state = 1; ; state = (state * 48_271) % 2_147_483_647) yield state;
 }
 
+function checkFlaws({ forms, jsonProblem, visible, visibleName }) {
+  assert.equal(visible('a\u202eb\x1b\u{e0041}\n'), 'a\\u202eb\\u001b\\udb40\\udc41\n');
+  for (const text of ['\u{1f468}\u200d\u{1f469}', 'gr\u00f6\u00dfe 1']) assert.equal(visibleName(text), text);
+  assert.deepEqual(['a\u200db', ' a ', 'a  b', 'a\n'].map(visibleName), ['a\\u200db', '\\u0020a\\u0020', 'a \\u0020b', 'a\\n']);
+  assert.deepEqual(forms(Buffer.from('\ufeff{}'), null, '').slice(0, 2), [['JSON', '\ufeff{}'], ['Text', '\ufeff{}']]);
+  const problem = (text) => jsonProblem(Buffer.from(text, 'latin1'));
+  for (const text of ['{', '{"a": 1', "{'a': 1}", '[{"a": 1},]', '["a"', '{"a": 1}\0', '{"a": "\xff"}']) assert.ok(problem(text), text);
+  for (const text of ['', 'text', '[INFO] started', '{a=1}', ' {"a": 1}\n', '[]']) assert.equal(problem(text), '', text);
+}
+
 /** Checks the modules `payload` and `protobuf`. */
-export function checkBodies({ forms, indentedJson, indentedXml }, { decodeMessage, readSchema }) {
+export function checkBodies(payload, { decodeMessage, readSchema }) {
+  const { forms, indentedJson, indentedXml } = payload;
+  checkFlaws(payload);
   assert.equal(indentedJson('{"id":12345678901234567890,"a":[],"b":[1,"x, {y}\\""]}'), '{\n  "id": 12345678901234567890,\n  "a": [],\n  "b": [\n    1,\n    "x, {y}\\""\n  ]\n}');
   assert.equal(indentedXml('<a x="1"><b>1 &lt; 2</b><c/></a>'), '<a x="1">\n  <b>1 &lt; 2</b>\n  <c/>\n</a>');
   assert.equal(indentedXml('<img src=x onerror=alert(1)>'), null);

@@ -10,7 +10,9 @@ const GROUP = 'consumer-groups/%2F/billing';
 /** Records in partition 0 after the broken one, which is more than a page. */
 const CLICKS = 60;
 /** The first tasks run always, and the others with POSTHOUSE_LONG. */
-const QUICK_TASKS = 4;
+const QUICK_TASKS = 5;
+/** The API does not say which node leads the definitions, so these tasks run at two nodes. */
+const OF_DEFINITIONS = /subject|ACLs/;
 
 /** Gives the topic a first record that its schema cannot decode, and a group that stands at that record. */
 async function fill(node, evil) {
@@ -51,6 +53,17 @@ async function startConsumer(node) {
   };
 }
 
+/** Leaves a group with an offset and no member. It tries again if the coordinator moves. */
+async function commitAndLeave(node, name, topic) {
+  const attempt = async () => {
+    await node.joinGroup(name, topic);
+    await node.emptyGroup(name);
+    const { members, partitions } = await node.call('GET', `consumer-groups/%2F/${name}`);
+    return !members.length && partitions.length > 0;
+  };
+  while (!await attempt().catch(() => false)) await sleep(500);
+}
+
 /** What a user does. Buttons and fields are those of the dialog while one is open. */
 function userOf(page, node, barriers) {
   const place = page.locator('main, dialog').last();
@@ -82,6 +95,15 @@ function userOf(page, node, barriers) {
   };
 }
 
+/** Goes on at a node that is none of the leaders, and returns it. */
+async function avoid(leaders, { page, nodes, names }, path) {
+  const node = nodes[names.findIndex((name) => !leaders.includes(name))];
+  assert.ok(leaders.every((name) => name === null || names.includes(name)), `${leaders} are among ${names}`);
+  await page.goto(`${node.url}#/${path}`);
+  await page.getByLabel('Refresh', { exact: true }).selectOption('2');
+  return node;
+}
+
 const committed = async (node) => (await node.call('GET', GROUP)).partitions.find((row) => row.partition === 0).offset;
 
 const tasks = {
@@ -93,6 +115,8 @@ const tasks = {
     assert.deepEqual(await page.locator('tbody .name a').allInnerTexts(), ['jobs-2', 'jobs-10']);
     await user.follow('Partitions 3');
     await user.follow('clicks-0');
+    await user.sees('A stream: consumers read it');
+    assert.equal(await page.getByText(/0 consumers|None\. Its messages/).count(), 0);
     await user.follow('Readers');
     await user.seesRow(`billing 1 0 ${CLICKS + 1}`);
     await user.follow('Messages');
@@ -105,6 +129,7 @@ const tasks = {
     await user.follow('See the group');
     await user.sees('The value cannot be decoded by its schema');
     await user.sees('customer-0');
+    await user.sees(/^at least \d/);
     await user.inspect('group');
     await picture(page, 'console-group');
     await user.open('Skip this record');
@@ -131,9 +156,12 @@ const tasks = {
     await user.visit(GROUP);
     await user.open('Reset offsets');
     await user.pick('Partition', '0');
+    await user.pick('Move', 'time');
+    await user.type('Local time', '2999-01-01T10:00');
+    await user.isTold('in the past');
     await user.pick('Move', 'offset');
     await user.type('Offset', '999');
-    await user.isTold('999');
+    await user.isTold('got 999');
     assert.ok(await user.button('Reset offsets').isDisabled());
     await user.type('Offset', '20');
     await user.seesRow('clicks 0 5 20 56 41');
@@ -176,6 +204,51 @@ const tasks = {
     await firstKey('customer-0');
   },
 
+  async 'invalid JSON is found among lagging partitions, and hidden characters are shown'({ page, node, user }) {
+    const [topic, group] = ['topics/%2F/orders', 'consumer-groups/%2F/shipping'];
+    const send = (partition, record) => node.call('POST', `${topic}/records`, { partition, ...record });
+    await node.call('PUT', topic, { partitions: 8 });
+    for (let at = 0; at < 14; at += 1) await send(at % 7, { value: '{"order": 1}' });
+    await send(7, { key: 'ab\u200b ', value: '{"to": "\u202eab', headers: { '\x1b[2J': 'a\n' } });
+    await commitAndLeave(node, 'shipping', 'orders');
+    await user.visit(group);
+    await user.open('Reset offsets');
+    // The group has no offset there yet, as when a partition's first record is the bad one.
+    await user.pick('Partition', '7');
+    await user.seesRow(/^orders 7 \D 0 1 1$/);
+    await user.pick('Partition', '');
+    await user.seesRow(/^orders 1 /);
+    await user.close('Reset offsets');
+    const shown = ['partition 7, offset 0', 'is not valid JSON', 'ab\\u200b\\u0020', '\\u001b[2J', 'a\\n'];
+    for (const text of shown) await user.sees(text);
+    assert.equal(await page.locator('pre').innerText(), '{"to": "\\u202eab');
+    await user.open('Reset offsets');
+    await user.pick('Move', 'latest');
+    await user.sees('In these 8 partitions, the lag changes from 15 to 0.');
+    await user.close('Cancel');
+    await user.follow('See the records from here on');
+    await user.seesRow('invalid JSON {"to": "\\u202eab');
+    await user.open('Trim');
+    await user.pick('Delete', 'latest');
+    await user.sees('Offsets deleted in these 8 partitions: 15.');
+    await user.close('Cancel');
+    await user.visit('queues/%2F/orders-7/messages');
+    await user.seesRow(/ab\\u200b\\u0020 .*\\u202eab/);
+    await user.visit('queues/%2F/orders-1/messages');
+    await user.seesRow('(no key)');
+
+    await node.call('POST', `${topic}/trim`, { partition: 0, before: '1' });
+    await user.visit(`${group}?next=orders/0`);
+    await user.sees('The records before offset 1 were deleted before the group read them.');
+    // A partition of three nodes loses its leader only together with the group's coordinator.
+    const lacking = { ...await node.call('GET', group), partitions_without_leader: 1 };
+    await page.route(`**/api/${group}`, (route) => route.fulfill({ json: lacking }));
+    await user.sees('14 no leader');
+    await page.unrouteAll({ behavior: 'wait' });
+    await user.visit('topics');
+    for (const path of [group, topic]) await node.call('DELETE', path);
+  },
+
   async 'a search is stopped and continued'({ page, user }) {
     // This topic is searched too soon to stop. So the first step is made short, and the second gets no answer.
     await page.route('**/records/read', (route) => {
@@ -212,7 +285,8 @@ const tasks = {
     assert.deepEqual([copy.value, copy.headers], [first.value, first.headers]);
   },
 
-  async 'a topic is created, configured, extended, trimmed and deleted'({ node, user }) {
+  async 'a topic is created, configured, extended, trimmed and deleted'(scene) {
+    const { node, user } = scene;
     const read = () => node.call('GET', 'topics/%2F/views');
     await user.visit('topics');
     await user.open('Create a topic');
@@ -224,7 +298,11 @@ const tasks = {
     await user.type('Keep records for', '2d');
     await user.close('Create');
     await user.sees('No record is here.');
-    for (const value of ['a', 'b', 'c']) await node.call('POST', 'topics/%2F/views/records', { value });
+    for (const value of ['a', 'b']) await node.call('POST', 'topics/%2F/views/records', { value });
+    await avoid([(await read()).partitions[0].leader], scene, 'topics/%2F/views');
+    await user.open('Send a record');
+    await user.close('Send');
+    await user.sees('3 records.');
     await user.follow('Settings');
     await user.open('Change retention.ms');
     await user.type('Value', 'never');
@@ -239,6 +317,12 @@ const tasks = {
     assert.ok(await user.button('Save').isDisabled());
     await user.close('Cancel');
     await user.open('Trim');
+    await user.type('Offset', '4');
+    await user.isTold('got 4');
+    await user.pick('Delete', 'time');
+    await user.type('Local time', '2999-01-01T10:00');
+    await user.isTold('in the past');
+    await user.pick('Delete', 'offset');
     await user.type('Offset', '2');
     await user.seesRow('0 0 2 2');
     assert.equal((await read()).partitions[0].first_offset, 0);
@@ -290,6 +374,10 @@ const tasks = {
     await user.close('Save');
     await user.press('Find out');
     await user.sees('No. This ACL decides: deny');
+    await user.open(/^Change deny/);
+    await user.type('Name', 'clicks ');
+    await user.close('Save');
+    await user.sees('clicks\\u0020');
     await user.inspect('acls');
     await user.open(/^Delete deny/);
     await user.close('Delete');
@@ -308,15 +396,34 @@ const tasks = {
       await user.isTold(refusal);
       await user.close('Cancel');
     };
+    await user.visit('acls');
     await logOut(page, 'guest');
     await logIn(page, 'ann', 'secret');
     await isRefused('Add an ACL', () => user.type('User', 'ann').then(() => user.type('Name', '*')), 'Save');
     await user.visit('subjects/%2F/clicks-value');
     await user.isTold(refusal);
+    await user.follow('Schema registry');
+    await user.sees('No subject is here.');
+    for (const path of [TOPIC, GROUP]) {
+      await user.visit(path);
+      await page.getByRole('heading', { name: path.split('/').at(-1) }).waitFor();
+      await user.isTold('you may not see it');
+    }
+    await page.getByRole('combobox', { name: 'Find anything' }).fill('billing');
+    await page.getByText('Nothing has such a name.').waitFor();
+    await allow('describe', 'cluster');
     await allow('describe', 'topic', 'clicks');
     await allow('describe_configs', 'topic', 'clicks');
     await allow('describe', 'group', 'billing');
     const before = await state();
+    await user.visit('acls');
+    await isRefused(/^Change allow User:ann describe topic/, () => user.pick('Operation', 'all'), 'Save');
+    await isRefused(/^Delete allow User:ann describe topic/, null, 'Delete');
+    for (const query of ['start=live', 'key=customer-1']) {
+      await user.visit(`${TOPIC}?${query}`);
+      await page.reload();
+      await user.isTold(refusal);
+    }
     await user.visit('topics');
     await isRefused('Create a topic', () => user.type('Name', 'hers'), 'Create');
     await user.follow('clicks');
@@ -333,8 +440,13 @@ const tasks = {
     await isRefused('Reset offsets');
     await isRefused('Delete', () => user.confirm('billing'), 'Delete');
     assert.deepEqual(await state(), before);
+    await allow('read', 'topic', 'clicks');
+    await page.reload();
+    await isRefused('Skip this record');
+    assert.equal(await committed(node), before.at(-1));
     await logOut(page, 'ann');
     await logIn(page, 'guest', 'guest');
+    await page.locator('summary', { hasText: 'guest' }).waitFor();
   },
 
   async 'a group is deleted'({ node, user }) {
@@ -352,19 +464,23 @@ export async function tryTopics(page, helpers) {
   try {
     await fill(nodes[0], helpers.evil);
     const stopConsumer = await startConsumer(nodes[0]);
-    const [topic, group] = await Promise.all([TOPIC, GROUP].map((path) => nodes[0].call('GET', path)));
-    const leaders = [topic.partitions[0].leader, group.node];
     const names = await Promise.all(nodes.map(async (one) => (await one.call('GET', 'overview')).node));
-    assert.ok(leaders.every((name) => names.includes(name)), `${leaders} are among ${names}`);
-    const node = nodes[names.findIndex((name) => !leaders.includes(name))];
     const complaints = helpers.watch(page);
-    await node.call('PUT', 'cluster-name', { name: 'shop' });
+    await nodes[0].call('PUT', 'cluster-name', { name: 'shop' });
     await page.setViewportSize({ width: 1440, height: 900 });
-    await page.goto(node.url);
-    await helpers.logIn(page, 'guest', 'guest');
-    await page.getByLabel('Refresh', { exact: true }).selectOption('2');
+    for (const { url } of nodes) {
+      await page.goto(url);
+      await helpers.logIn(page, 'guest', 'guest');
+      await page.getByRole('heading', { name: 'Overview' }).waitFor();
+    }
     for (const [name, task] of Object.entries(tasks).slice(0, process.env.POSTHOUSE_LONG ? Infinity : QUICK_TASKS)) {
-      await task({ ...helpers, page, node, stopConsumer, user: userOf(page, node, helpers.barriers) });
+      // A new cluster moves its leaders.
+      const [topic, group] = await Promise.all([TOPIC, GROUP].map((path) => nodes[0].call('GET', path)));
+      const tryAt = (node) => (
+        task({ ...helpers, page, node, nodes, names, stopConsumer, user: userOf(page, node, helpers.barriers) }));
+      const node = await avoid([topic.partitions[0].leader, group.node], { page, nodes, names }, '');
+      await tryAt(node);
+      if (OF_DEFINITIONS.test(name)) await tryAt(await avoid([names[nodes.indexOf(node)]], { page, nodes, names }, ''));
       assert.deepEqual(complaints, [], name);
     }
   } finally {

@@ -69,9 +69,10 @@ function down({ queue: { state, node, members, messages_buffered: buffered } }) 
 }
 
 /** What a stream or a queue is that does nothing by itself. @param {Facts} facts @returns {Why | null} */
-function special({ queue: { type, state, consumers } }) {
+function special({ queue: { type, state, consumers, partition_of: partitionOf } }) {
   if (type === 'stream') {
-    const readers = t('{n} consumer reads it.|{n} consumers read it.', { n: consumers });
+    // Kafka's consumers are not counted.
+    const readers = partitionOf ? '' : t('{n} consumer reads it.|{n} consumers read it.', { n: consumers });
     return { tone: '', text: `${t('A stream: consumers read it and leave its messages there.')} ${readers}` };
   }
   if (state === 'paused') return { tone: 'warn', text: t('It is paused: it takes messages and delivers none until it is resumed.') };

@@ -5,6 +5,7 @@ import { call, getList, path } from '../api.js';
 import { html, useState } from '../html.js';
 import { refreshNow, useLive } from '../live.js';
 import { t } from '../text.js';
+import { visibleName } from './messages/payload.js';
 import { useVhosts, vhostColumn } from './vhosts.js';
 import { Act, Dialog, Field } from './widgets/dialog.js';
 import { Failure, Tag } from './widgets/parts.js';
@@ -101,12 +102,13 @@ export function AclTable({ rows, query, isOld }) {
   const id = (/** @type {any} */ acl) => `${acl.vhost}/${acl.id}`;
   return html`
     <${Table} label=${t('Kafka ACLs')} rows=${rows} id=${id} query=${query} isOld=${isOld} columns=${columns([
-      { name: t('User'), sort: query && 'principal', isText: true, kind: 'name', cell: (acl) => acl.principal },
+      { name: t('User'), sort: query && 'principal', isText: true, kind: 'name',
+        cell: (acl) => visibleName(acl.principal) },
       { name: t('Operation'), cell: ({ permission, operation }) => html`
           ${permission === 'deny' ? html`<${Tag} tone="bad">${t('deny')}<//>` : html`<${Tag}>${t('allow')}<//>`}
           ${' '}${operation}` },
       { name: t('Resource'), sort: query && 'name', isText: true, cell: ({ resource, name, pattern }) => html`
-          <span class="soft">${resources()[resource] ?? resource}</span> <code>${name}</code>
+          <span class="soft">${resources()[resource] ?? resource}</span> <code>${visibleName(name)}</code>
           ${pattern === 'prefixed' && html` <${Tag}>${t('prefix')}<//>`}` },
       { name: t('Address'), isRare: true, cell: ({ host }) => (host === '*' ? '' : host) },
       vhostColumn(vhosts),

@@ -11,7 +11,7 @@ import { t } from '../../text.js';
 import { Act, Dialog } from '../../ui/widgets/dialog.js';
 import { download } from '../../ui/widgets/download.js';
 import { ClientLink } from '../../ui/widgets/links.js';
-import { Message, excerpt } from '../../ui/messages/message.js';
+import { Message, excerpt, keyExcerpt } from '../../ui/messages/message.js';
 import { Redrive } from '../../ui/messages/redrive.js';
 import { Empty, Pending, Tag } from '../../ui/widgets/parts.js';
 import { Table, columns } from '../../ui/widgets/table.js';
@@ -154,13 +154,16 @@ function Chosen({ queue, list, query: { at, number }, row }) {
 
 const close = () => refine({ at: null, number: null });
 
-/** @param {boolean} isHeld @param {boolean} isNarrow Whether a message is open beside the list. */
-const columnsOf = (isHeld, isNarrow) => columns([
+/** In a partition, the routing key only names the partition. @param {any} queue @param {any} message */
+const keyOf = (queue, { key, routing_key: routingKey }) => keyExcerpt(queue.partition_of ? key : key ?? routingKey);
+
+/** @param {any} queue @param {boolean} isHeld @param {boolean} isNarrow Whether a message is open beside the list. */
+const columnsOf = (queue, isHeld, isNarrow) => columns([
   !isNarrow && { name: t('Place'), kind: 'number', cell: (message) => count(message.position + 1) },
   {
     name: t('Key'), kind: 'name',
     cell: (message) => html`
-      <button type="button" class="plain" onClick=${() => refine({ at: message.position, number: message.id })}>${(message.key ?? message.routing_key) || t('(no key)')}</button>
+      <button type="button" class="plain" onClick=${() => refine({ at: message.position, number: message.id })}>${keyOf(queue, message)}</button>
       ${message.delayed_until && html` <${Tag}>${t('delayed')}<//>`}
       ${message.properties?.headers?.['x-death'] && html` <${Tag} tone="warn">${t('dead-lettered')}<//>`}`,
   },
@@ -209,7 +212,7 @@ export function Messages({ queue, list, query }) {
       <div ref=${reader} class=${query.at ? 'reader' : ''}>
         <div class="stack">
           ${rows.length === 0 ? html`<${Empty} title=${query.filter ? t('No message matches.') : t('There is no message here.')} />` : html`
-            <${Table} label=${t('Messages')} rows=${rows} isOld=${live.isOld} columns=${columnsOf(isHeld, Boolean(query.at))} id="id"
+            <${Table} label=${t('Messages')} rows=${rows} isOld=${live.isOld} columns=${columnsOf(queue, isHeld, Boolean(query.at))} id="id"
               tone=${(/** @type {any} */ message) => (isOpen(message) ? 'chosen' : '')} />`}
           <nav class="row" aria-label=${t('Pages')}>
             <button type="button" disabled=${!skip} onClick=${() => refine(AT_FIRST)}>${t('First')}</button>

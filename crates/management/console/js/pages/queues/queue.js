@@ -212,7 +212,7 @@ function Overview({ queue, seconds, wanted, reload }) {
       <${Charts} queue=${queue} seconds=${seconds} wanted=${wanted} />
       <div class="stack">
         ${queue.partition_of && html`<${TopicGroups} vhost=${vhost} ...${queue.partition_of} />`}
-        <${Consumers} queue=${queue} />
+        ${(!queue.partition_of || queue.consumer_details.length > 0) && html`<${Consumers} queue=${queue} />`}
         <${Settings} queue=${queue} />
         <section class="stack">
           <h2>${t('Bindings')}</h2>

@@ -9,7 +9,7 @@ import { t } from '../../text.js';
 import { Check, Dialog, Field, TypeName, isTyped } from '../../ui/widgets/dialog.js';
 import { Failure } from '../../ui/widgets/parts.js';
 import { Table, columns } from '../../ui/widgets/table.js';
-import { usePosition, usePreview } from './position.js';
+import { total, usePosition, usePreview } from './position.js';
 import { partitionOptions } from './record.js';
 
 /** @param {string} setting */
@@ -38,7 +38,8 @@ export function CreateTopic({ vhosts, vhost: first, onClose }) {
       <${Field} label=${t('Name')} ...${field('name')} required autofocus />
       <div class="fields">
         <${Field} label=${t('Partitions')} type="number" min="1" ...${field('partitions')} required />
-        <${Field} label=${t('Replicas')} type="number" min="1" ...${field('replicas')} placeholder=${t('default')} />
+        <${Field} label=${t('Replicas')} type="number" min="1" ...${field('replicas')} placeholder=${t('default')}
+          hint=${t('Rounded up to 3, 5 or 7. 1 gives the default.')} />
         <${Field} label=${t('Cleanup')} ...${field('cleanup')} options=${[
           ['', t('default')], ['delete', t('delete old records')], ['compact', t('keep the last record of each key')],
           ['compact,delete', t('both')]]} />
@@ -82,11 +83,11 @@ export function ChangeSetting({ topic, setting: { name, value: before, choices, 
 
 /** @param {{topic: any, onClose: () => void}} props */
 export function AddPartitions({ topic: { vhost, name, partition_count: now }, onClose }) {
-  const [total, setTotal] = useState(String(now + 1));
-  const submit = () => call('POST', path('topics', vhost, name, 'partitions'), { partitions: Number(total) });
+  const [wanted, setWanted] = useState(String(now + 1));
+  const submit = () => call('POST', path('topics', vhost, name, 'partitions'), { partitions: Number(wanted) });
   return html`
     <${Dialog} title=${t('Add partitions')} action=${t('Add')} onSubmit=${submit} onClose=${onClose}>
-      <${Field} label=${t('Partitions in all')} type="number" min=${now + 1} value=${total} onInput=${setTotal}
+      <${Field} label=${t('Partitions in all')} type="number" min=${now + 1} value=${wanted} onInput=${setWanted}
         hint=${t('The topic has {n} now.', { n: now })} required autofocus />
       <p>${t('Partitions cannot be removed. New records of a key may go to another partition than its old ones.')}</p>
     <//>`;
@@ -115,6 +116,9 @@ export function TrimTopic({ topic, onClose }) {
         ${fields}
       </div>
       <${Failure} error=${error} />
+      ${data?.partitions.length > 1 && html`
+        <p>${t('Offsets deleted in these {n} partitions: {sum}.', {
+          n: data.partitions.length, sum: total(data.partitions, 'removed') })}</p>`}
       ${data && html`
         <${Table} label=${t('Preview')} rows=${data.partitions} id="partition" columns=${columns([
           { name: t('Partition'), cell: (row) => row.partition },

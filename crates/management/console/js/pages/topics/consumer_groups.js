@@ -25,9 +25,15 @@ function State({ state }) {
 /** @param {number | null} number */
 const known = (number) => (number === null ? '–' : count(number));
 
-/** How long the oldest uncommitted record has waited. @param {any} group */
+/** How long the oldest uncommitted record has waited since the coordinator first saw it. @param {any} group */
 function delay({ delay_seconds: seconds, is_behind: isBehind }) {
-  return seconds ? html`<span class=${isBehind ? 'bad' : ''}>${duration(seconds)}</span>` : '–';
+  const text = t('at least {time}', { time: duration(seconds) });
+  return seconds ? html`<span class=${isBehind ? 'bad' : ''}>${text}</span>` : '–';
+}
+
+/** The lag omits partitions without a leader. @param {any} group */
+function lagOf({ lag, partitions_without_leader: omitted }) {
+  return html`${count(lag)} ${omitted > 0 && html`<${Tag} tone="warn">${t('no leader')}<//>`}`;
 }
 
 /** @param {{query: Record<string, string>}} props */
@@ -46,7 +52,7 @@ function List({ query }) {
     { name: t('State'), sort: 'state', isText: true, cell: (group) => html`<${State} state=${group.state} />` },
     { name: t('Topics'), kind: 'wide', cell: (group) => group.topics.join(', ') },
     { name: t('Members'), sort: 'member_count', kind: 'number', cell: (group) => count(group.member_count) },
-    { name: t('Lag'), sort: 'lag', kind: 'number', cell: (group) => count(group.lag) },
+    { name: t('Lag'), sort: 'lag', kind: 'number', cell: lagOf },
     { name: t('Delay'), sort: 'delay_seconds', kind: 'number', cell: delay },
   ]);
   return html`
@@ -128,7 +134,7 @@ function Group({ vhost, name, query }) {
   return html`
     ${head}
     <${Figures} of=${[
-      [t('State'), html`<${State} state=${group.state} />`], [t('Members'), count(group.member_count)], [t('Lag'), count(group.lag)],
+      [t('State'), html`<${State} state=${group.state} />`], [t('Members'), count(group.member_count)], [t('Lag'), lagOf(group)],
       [t('Delay'), delay(group)],
     ]} />
     ${isResetting && html`<${ResetOffsets} group=${group} onClose=${() => setResetting(false)} />`}

@@ -1,6 +1,6 @@
 /** The record that a consumer group reads next, and the dialogs that skip that record or reset the group's offsets. */
 
-import { call, path } from '../../api.js';
+import { call, getIfAllowed, path } from '../../api.js';
 import { count } from '../../format.js';
 import { html, useEffect, useState } from '../../html.js';
 import { refreshNow, useLive } from '../../live.js';
@@ -9,12 +9,12 @@ import { t } from '../../text.js';
 import { Act, Dialog, Field } from '../../ui/widgets/dialog.js';
 import { Failure, Pending } from '../../ui/widgets/parts.js';
 import { Table, columns } from '../../ui/widgets/table.js';
-import { usePosition, usePreview } from './position.js';
+import { total, usePosition, usePreview } from './position.js';
 import { firstRecord } from './reading.js';
-import { Record, recordAddress } from './record.js';
+import { Record, isMalformed, recordAddress } from './record.js';
 
-/** Partitions whose next record is read, to find one that cannot be decoded. */
-const PROBED_MAX = 6;
+/** Partitions whose next record is read, to find a malformed one, and the bytes that are read of each. */
+const [PROBED_MAX, PROBED_BYTES] = [32, 100_000];
 /** How often a dialog asks whether the members have left. */
 const RECHECK_MS = 3_000;
 
@@ -23,6 +23,9 @@ export const partitionId = ({ topic, partition }) => `${topic}/${partition}`;
 
 /** Whether the group has an offset in the partition, and something to read there. @param {any} row */
 export const isLagging = ({ offset, lag }) => offset !== null && lag > 0;
+
+/** How many offsets were trimmed or have expired before the group read them. The lag omits them. @param {any} row */
+const missed = ({ offset, end_offset: end, lag }) => end - lag - offset;
 
 /** @param {any} group */
 const resetPath = ({ vhost, name }) => path('consumer-groups', vhost, name, 'reset');
@@ -43,6 +46,10 @@ function Preview({ group, of: { data, error, reload } }) {
         ${' '}${t('They would overwrite the new offset. The button below works as soon as they have left.')}
         <br /><span class="small">${members}</span>`}
       </p></div>`}
+    ${data?.partitions.length > 1 && html`
+      <p>${t('In these {n} partitions, the lag changes from {before} to {after}.', {
+        n: data.partitions.length, before: total(data.partitions, 'lag'), after: total(data.partitions, 'new_lag'),
+      })}</p>`}
     ${data && html`
       <${Table} label=${t('Preview')} rows=${data.partitions} id=${partitionId} columns=${columns([
         { name: t('Topic'), kind: 'long', cell: (row) => row.topic },
@@ -65,7 +72,10 @@ export function ResetOffsets({ group, onClose }) {
   const request = position ? { to: position, ...scope } : null;
   const preview = usePreview(resetPath(group), request);
   const options = (/** @type {unknown[]} */ all) => [['', t('all')], ...all.map((one) => [String(one), String(one)])];
-  const partitions = group.partitions.flatMap((/** @type {any} */ row) => (row.topic === topic ? [row.partition] : []));
+  // The group's own rows lack the partitions in which it has never committed.
+  const { data } = useLive(async () => topic && getIfAllowed(path('topics', group.vhost, topic)), [topic], { once: true });
+  const rows = data?.partitions ?? group.partitions.filter((/** @type {any} */ row) => row.topic === topic);
+  const partitions = rows.map((/** @type {any} */ row) => row.partition);
   const submit = async () => {
     await call('POST', resetPath(group), request);
     notify(t('The offsets were reset.'));
@@ -106,17 +116,23 @@ function Skip({ group, row, record, onClose }) {
 }
 
 /**
- * The next record of the partition where the group is most likely stuck: one whose record cannot be decoded, or else
- * the one with the largest lag.
+ * The next record of the partition where the group is most likely stuck: one whose record is malformed, or else the
+ * one with the largest lag.
  * @param {string} vhost @param {any[]} rows
  */
 async function likeliest(vhost, rows) {
-  const probes = rows.toSorted((a, b) => b.lag - a.lag).slice(0, PROBED_MAX).map((row) => (
-    firstRecord(vhost, row.topic, { partition: row.partition, from: String(row.offset) })
-      .then((record) => ({ row, record, error: undefined }), (error) => ({ row, record: null, error }))));
-  const found = await Promise.all(probes);
-  return found.find(({ record }) => record?.value?.error || record?.key?.error)
-    ?? found.find(({ record }) => record) ?? found[0];
+  const read = async (/** @type {any} */ row, limit = {}) => {
+    const place = { partition: row.partition, from: String(row.offset), ...limit };
+    try {
+      return { row, record: missed(row) > 0 ? null : await firstRecord(vhost, row.topic, place), error: undefined };
+    } catch (error) {
+      return { row, record: null, error };
+    }
+  };
+  const probed = rows.toSorted((a, b) => b.lag - a.lag).slice(0, PROBED_MAX);
+  const found = await Promise.all(probed.map((row) => read(row, { body_bytes: PROBED_BYTES })));
+  const best = found.find(({ record }) => record && isMalformed(record)) ?? found.find(({ record }) => record) ?? found[0];
+  return best?.record?.value?.truncated ? read(best.row) : best;
 }
 
 /**
@@ -141,7 +157,9 @@ export function NextRecord({ group, chosen, turn }) {
           <p class="soft long">${t('Topic {topic}, partition {partition}, offset {offset}', place)}</p>
         </div>
         ${record && isThere && html`
-          <${Act} kind="main" onClick=${() => setSkipping(true)}>${t('Skip this record')}<//>`}
+          <${Act} kind=${isMalformed(record) ? 'main' : ''} onClick=${() => setSkipping(true)}>
+            ${t('Skip this record')}
+          <//>`}
       </div>
       ${!isThere && html`
         <div class="state">
@@ -154,7 +172,12 @@ export function NextRecord({ group, chosen, turn }) {
         <p class="row">
           <span class="soft">${t('A consumer that commits in batches may fail at a later record.')}</span>
           <a href=${recordAddress(group.vhost, row.topic, record)}>${t('See the records from here on')}</a>
-        </p>` : !error && html`
+        </p>` : missed(row) > 0 ? html`
+        <div class="state warn"><p>
+          ${t('The records before offset {first} were deleted before the group read them.', {
+            first: row.offset + missed(row) })}
+          ${' '}${t('Reset its offsets, or its consumers go on as their setting auto.offset.reset says.')}
+        </p></div>` : !error && html`
         <p>${t('No committed record follows. A transaction may be open, or have ended here.')}</p>`}
       ${isSkipping && record && html`
         <${Skip} group=${group} row=${row} record=${record} onClose=${() => setSkipping(false)} />`}

@@ -36,6 +36,9 @@ export function usePosition(label, options) {
   return { fields, position: kind === 'time' ? text : kind };
 }
 
+/** The sum of a column of a preview, whose table scrolls. @param {any[]} rows @param {string} column */
+export const total = (rows, column) => rows.reduce((sum, row) => sum + (row[column] ?? 0), 0);
+
 /**
  * The dry run of a request, kept up to date. It has no data until the answer is that of this very request.
  * @param {string} at @param {object | null} request Null while the form is incomplete.

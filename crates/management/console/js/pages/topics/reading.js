@@ -24,12 +24,13 @@ async function step(vhost, topic, body, signal) {
 
 /**
  * The first record of a partition from a place on; null if there is none. Compaction and transactions leave gaps.
- * @param {string} vhost @param {string} topic @param {{partition: number, from: string, uncommitted?: boolean}} place
+ * @param {string} vhost @param {string} topic
+ * @param {{partition: number, from: string, uncommitted?: boolean, body_bytes?: number}} place
  */
 export async function firstRecord(vhost, topic, place) {
   let cursor;
   do {
-    const answer = await step(vhost, topic, { ...place, cursor, count: 1, body_bytes: WHOLE_BYTES });
+    const answer = await step(vhost, topic, { body_bytes: WHOLE_BYTES, ...place, cursor, count: 1 });
     if (answer.records.length) return answer.records[0];
     cursor = answer.cursor;
   } while (cursor);

@@ -8,7 +8,7 @@ import { refreshNow } from '../../live.js';
 import { notify } from '../../store.js';
 import { t } from '../../text.js';
 import { Forms } from '../../ui/messages/message.js';
-import { bytesOf, forms, indentedJson } from '../../ui/messages/payload.js';
+import { bytesOf, forms, indentedJson, jsonProblem, visible, visibleName } from '../../ui/messages/payload.js';
 import { Check, Dialog, Field, parseObject } from '../../ui/widgets/dialog.js';
 import { Facts, Tag } from '../../ui/widgets/parts.js';
 
@@ -25,17 +25,28 @@ export function partitionOptions({ partitions }) {
 /** @param {any} datum A key, a value or the value of a header. */
 const rawOf = ({ text, encoding }) => bytesOf({ payload: text, payload_encoding: encoding });
 
-/** A key, a value or the value of a header on one line; binary data in hexadecimal. @param {{of: any}} props */
-export function Datum({ of }) {
+/** Why a value without a schema is not the JSON that it seems to be; otherwise empty. @param {any} value */
+const jsonProblemOf = (value) => (value?.bytes && !value.truncated && !value.schema_id ? jsonProblem(rawOf(value)) : '');
+
+/** Whether a consumer is likely to fail at a record. @param {any} record */
+export const isMalformed = ({ key, value }) => Boolean(key?.error || value?.error || jsonProblemOf(value));
+
+/**
+ * A key, a value or the value of a header on one line; binary data in hexadecimal.
+ * @param {{of: any, isBody?: boolean}} props `isBody`: its line breaks become spaces.
+ */
+export function Datum({ of, isBody = false }) {
   if (!of?.bytes) return html`<i class="soft">${of ? t('(empty)') : t('(none)')}</i>`;
   const hex = () => `0x${[...rawOf(of)].map((byte) => byte.toString(16).padStart(2, '0')).join('')}`;
-  return html`<bdi>${of.decoded ?? (of.encoding === 'base64' ? hex() : of.text)}${of.truncated && '…'}</bdi>`;
+  const text = of.decoded ?? (of.encoding === 'base64' ? hex() : of.text);
+  return html`<bdi>${isBody ? visible(text) : visibleName(text)}${of.truncated && '…'}</bdi>`;
 }
 
 /** What sets a record apart from ordinary ones. @param {{record: any}} props */
 export function Marks({ record: { key, value, state } }) {
   return html`
     ${(key?.error || value?.error) && html`<${Tag} tone="bad">${t('cannot be decoded')}<//> `}
+    ${jsonProblemOf(value) && html`<${Tag} tone="bad">${t('invalid JSON')}<//> `}
     ${state === 'aborted' && html`<${Tag} tone="warn">${t('aborted')}<//> `}
     ${state === 'open' && html`<${Tag} tone="warn">${t('not committed yet')}<//> `}
     ${!value && html`<${Tag}>${t('tombstone')}<//> `}`;
@@ -58,9 +69,11 @@ function Value({ record: { value, partition, offset } }) {
 /** @param {{record: any}} props */
 export function Record({ record }) {
   const { key, value, headers, timestamp } = record;
+  const reason = useMemo(() => jsonProblemOf(value), [value]);
   const errors = [
     key?.error && t('The key cannot be decoded by its schema: {reason}', { reason: key.error }),
     value?.error && t('The value cannot be decoded by its schema: {reason}', { reason: value.error }),
+    reason && t('The value is not valid JSON: {reason}', { reason }),
   ];
   return html`
     ${errors.map((error) => error && html`<div class="state bad"><p>${error}</p></div>`)}
@@ -75,7 +88,8 @@ export function Record({ record }) {
     ${value?.bytes > 0 && html`<${Value} record=${record} />`}
     ${headers.length > 0 && html`
       <h3>${t('Headers')}</h3>
-      <${Facts} of=${headers.map((/** @type {any} */ one) => [one.name, html`<${Datum} of=${one.value} />`])} />`}`;
+      <${Facts} of=${headers.map((/** @type {any} */ one) => (
+        [visibleName(one.name), html`<${Datum} of=${one.value} />`]))} />`}`;
 }
 
 /** Whether the form can hold a record without losing a part of it. @param {any} record */

@@ -119,7 +119,7 @@ const columnsOf = (isNarrow) => columns([
   { name: t('Key'), kind: 'record-key', cell: (record) => html`<div><${Datum} of=${record.key} /></div>` },
   { name: t('Value'), kind: 'excerpt', cell: (record) => html`
       <button type="button" class="plain record" title=${t('Open the record')} onClick=${() => open(record)}>
-        <${Marks} record=${record} /><${Datum} of=${record.value} />
+        <${Marks} record=${record} /><${Datum} of=${record.value} isBody />
       </button>` },
 ]);
 

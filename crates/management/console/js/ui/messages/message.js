@@ -10,7 +10,7 @@ import { Act } from '../widgets/dialog.js';
 import { copy, download } from '../widgets/download.js';
 import { ClientLink, ExchangeLink, QueueLink } from '../widgets/links.js';
 import { Facts, valueText } from '../widgets/parts.js';
-import { bytesOf, forms, indentedJson, unpacked } from './payload.js';
+import { bytesOf, forms, indentedJson, unpacked, visible, visibleName } from './payload.js';
 import { readSchema } from './protobuf.js';
 import { Publish } from './publish.js';
 import { Icon } from '../widgets/icon.js';
@@ -99,7 +99,7 @@ export function Forms({ all, raw, file, below }) {
         <button type="button" class="plain" onClick=${save}>${t('Download')}</button>
       </div>
     </div>
-    <pre class="payload ${name === 'Hex' ? 'as-is' : ''}" tabindex="0">${body}</pre>
+    <pre class="payload ${name === 'Hex' ? 'as-is' : ''}" tabindex="0">${visible(body)}</pre>
     ${below?.(name)}`;
 }
 
@@ -182,8 +182,8 @@ export function Message({ vhost, message, onClose, children }) {
       <${Body} vhost=${vhost} message=${message} />
       <${Facts} of=${[
         [t('Exchange'), html`<${ExchangeLink} vhost=${vhost} name=${message.exchange} />`],
-        [t('Routing key'), html`<code>${message.routing_key}</code>`],
-        [t('Key'), message.key && html`<code>${message.key}</code>`],
+        [t('Routing key'), html`<code>${visibleName(message.routing_key ?? '')}</code>`],
+        [t('Key'), message.key && html`<code>${visibleName(message.key)}</code>`],
         [t('Number'), count(message.number)],
         [t('Received'), message.received_at && `${time(message.received_at)} (${t('{time} ago', { time: age(message.received_at) })})`],
         [t('Size'), size(message.payload_bytes)],
@@ -195,12 +195,20 @@ export function Message({ vhost, message, onClose, children }) {
         [t('Timestamp'), timestamp && (time(timestamp * 1000) || String(timestamp))],
         ...Object.entries(properties).map(([name, value]) => [name, valueText(value)]),
       ]} />
-      ${own.length > 0 && html`<h3>${t('Headers')}</h3><${Facts} of=${own.map(([name, value]) => [name, valueText(value)])} />`}
+      ${own.length > 0 && html`<h3>${t('Headers')}</h3><${Facts} of=${own.map(([name, value]) => [visibleName(name), visible(valueText(value))])} />`}
       ${isPublishing && html`<${Publish} vhost=${vhost} message=${message} onClose=${() => setPublishing(false)} />`}
     </article>`;
 }
 
+/** @param {string} text @param {number} length */
+const beginning = (text, length) => text.slice(0, length).replace(/[\ud800-\udbff]$/, '');
+
 /** The first line of a body, for lists. @param {any} message */
 export function excerpt({ payload, payload_encoding: encoding }) {
-  return encoding === 'base64' ? t('(binary)') : payload.slice(0, 300).replace(/[\ud800-\udbff]$/, '');
+  return encoding === 'base64' ? t('(binary)') : visible(beginning(payload, 300));
+}
+
+/** A key for lists. @param {string | null} key */
+export function keyExcerpt(key) {
+  return key ? visibleName(key.length > 255 ? `${beginning(key, 255)}…` : key) : t('(no key)');
 }

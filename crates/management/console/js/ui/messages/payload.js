@@ -29,14 +29,43 @@ export async function unpacked(bytes, coding) {
   }
 }
 
+/** Characters that have no shape or reorder their neighbours. Joiners belong to emoji and to some scripts. */
+const UNSEEN = /(?![\t\n\r]|(?<=\P{ASCII})[\u200c\u200d]\P{ASCII})[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
+/** White space that a page would drop, or show as a single space. */
+const UNSEEN_SPACE = /[^\S ]|(?<!\S) | $/g;
+
+/** A character as JSON escapes it. @param {string} character */
+function escaped(character) {
+  return { '\t': '\\t', '\n': '\\n', '\r': '\\r' }[character]
+    ?? character.replace(/[^]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`);
+}
+
+/** A text with escapes for the characters that would not be seen. @param {string} text */
+export const visible = (text) => text.replace(UNSEEN, escaped);
+
+/** The same for a key or a name, of which white space is a part. @param {string} text */
+export const visibleName = (text) => visible(text).replace(UNSEEN_SPACE, escaped);
+
 /** The text of bytes; null if they are none. @param {Uint8Array} bytes */
 function textOf(bytes) {
   try {
-    const text = new TextDecoder('utf-8', { fatal: true }).decode(bytes);
+    const text = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytes);
     // eslint-disable-next-line no-control-regex
     return /[\0-\x08\x0e-\x1f]/.test(text) ? null : text;
   } catch {
     return null;
+  }
+}
+
+/** Why bytes that begin like JSON are not JSON; empty for all others. @param {Uint8Array} bytes */
+export function jsonProblem(bytes) {
+  // Lines of logs begin with brackets too.
+  if (!/^\s*(\[\s*)*(\{\s*(["']|$)|\[\s*")/.test(new TextDecoder().decode(bytes.subarray(0, 64)))) return '';
+  try {
+    JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes));
+    return '';
+  } catch (problem) {
+    return visible(/** @type {Error} */ (problem).message);
   }
 }
 
@@ -118,10 +147,12 @@ function hex(bytes) {
  */
 export function forms(bytes, schema, type) {
   const text = textOf(bytes);
+  const mark = text?.startsWith('\ufeff') ? '\ufeff' : '';
+  const json = text && indentedJson(text.slice(mark.length));
   /** @type {[string, string | null][]} */
   const all = [
     ['Protobuf', schema && decodeMessage(bytes, schema, type)],
-    ['JSON', text && indentedJson(text)],
+    ['JSON', json && mark + json],
     ['XML', text && indentedXml(text)],
     ['Text', text],
     ['Protobuf', !schema && text === null ? decodeMessage(bytes, null, '') : null],

@@ -3,7 +3,7 @@
 import { follow } from '../../api.js';
 import { html, useEffect, useRef, useState } from '../../html.js';
 import { t } from '../../text.js';
-import { Message, excerpt } from './message.js';
+import { Message, excerpt, keyExcerpt } from './message.js';
 import { Failure } from '../widgets/parts.js';
 
 const SHOWN_MAX = 100;
@@ -44,7 +44,7 @@ export function Tail({ vhost, at }) {
       <ol aria-label=${t('Messages')}>
         ${messages.map((message) => html`
           <li key=${message.id} class="row">
-            <button type="button" class="plain" onClick=${() => setChosen(message)}>${message.routing_key || t('(no key)')}</button>
+            <button type="button" class="plain" onClick=${() => setChosen(message)}>${keyExcerpt(message.routing_key)}</button>
             <span class="excerpt">${excerpt(message)}</span>
           </li>`)}
       </ol>

@@ -3,29 +3,37 @@
 kafka/image_variables.py     with posthouse's binary in POSTHOUSE
 """
 
+import contextlib
 import os
 import pathlib
 import re
 import subprocess
 import tempfile
 import tomllib
+from collections.abc import Iterable, Iterator
 
 import brokers
 import checks
 from by_hand import Peer, batch
 from kafka.protocol.metadata import MetadataRequest
+from topics import PATIENCE_SECONDS
 
-DOCKERFILE = (pathlib.Path(__file__).parents[2] / "packaging/Dockerfile").read_text()
+PACKAGING = pathlib.Path(__file__).parents[2] / "packaging"
+DOCKERFILE = (PACKAGING / "Dockerfile").read_text()
 STAGES = dict(re.findall(r"(?ms)^FROM \S+ AS (\w+)$(.*?)(?=^FROM|\Z)", DOCKERFILE))
 IN_IMAGE = dict(re.findall(r"(POSTHOUSE__\w+)=(true|false)", STAGES["base"] + STAGES["kafka"]))
 VOTER = "KAFKA_NODE_ID=2 KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:2,2@b:2 KAFKA_LISTENERS=PLAINTEXT://:1,CONTROLLER://:2"
 SASL_AUTHENTICATION_FAILED = 58
 
 
-def config(variables: str, file: str = "empty", is_image: bool = True) -> subprocess.CompletedProcess[str]:
+def config(
+    variables: str, file: str = "empty", is_image: bool = True, mount: str = "/"
+) -> subprocess.CompletedProcess[str]:
     with tempfile.TemporaryDirectory() as root:
         pathlib.Path(root, file).parent.mkdir(parents=True, exist_ok=True)
         pathlib.Path(root, file).touch()
+        pathlib.Path(root, "proc/self").mkdir(parents=True)
+        pathlib.Path(root, "proc/self/mounts").write_text(f"/dev/sda {mount} ext4 rw 0 0\n")
         env = dict(re.findall(r"([A-Z_]+)=(.*?)(?= [A-Z]|$)", variables))
         env |= IN_IMAGE | {"POSTHOUSE_KAFKA_ROOT": root} if is_image else {}
         return subprocess.run([os.environ["POSTHOUSE"], "config"], env=env, capture_output=True, text=True, check=False)
@@ -49,11 +57,66 @@ def variables_become_settings() -> None:
         done, (section, key) = config(variables), setting.split(".")
         checks.equal(done.stderr, "", f"the error with {variables}")
         checks.equal(tomllib.loads(done.stdout)[section][key], expected, f"{setting} with {variables}")
-    printed = config("KAFKA_JMX_PORT=1 KAFKA_NUM_PARTITIONS=3", "bitnami/mounted").stdout
-    for text in ("no effect: KAFKA_JMX_PORT\n", "plaintext needs no login", "/bitnami/kafka/data/posthouse"):
+    printed = config("KAFKA_JMX_PORT=1 KAFKA_NUM_PARTITIONS=3 KAFKA_ADVERTISED_HOST_NAME=a").stdout
+    for text in ("no effect: KAFKA_JMX_PORT\n", "plaintext needs no login", "set KAFKA_ADVERTISED_PORT"):
         checks.true(text in printed, f"the settings have {text!r}")
     outside = tomllib.loads(config(VOTER, is_image=False).stdout)
-    checks.equal(outside["kafka"]["named_listeners"], [], "the listeners outside the image")
+    checks.equal(outside["kafka"]["named_listeners"], "off", "the listeners outside the image")
+
+
+def data_is_on_a_volume() -> None:
+    for mount, expected in (
+        ("/bitnami", "/bitnami/kafka/data"),
+        ("/bitnami/kafka", "/bitnami/kafka/data"),
+        ("/bitnami/kafka/config", "/var/lib/kafka/data"),
+        ("/kafka", "/kafka"),
+        ("/kafka/certificates", "/var/lib/kafka/data"),
+    ):
+        data = tomllib.loads(config("", f"{mount[1:]}/file", mount=mount).stdout)["server"]["data_dir"]
+        checks.true(data.endswith(f"{expected}/posthouse"), f"expected {expected} with a mount at {mount}, got {data}")
+
+
+@contextlib.contextmanager
+def container(variables: dict[str, str]) -> Iterator[tuple[Iterable[str], dict[str, str]]]:
+    """Runs the image's script on loopback. Yields the lines of its log, and its environment."""
+    (port,) = brokers.free_ports(1)
+    with tempfile.TemporaryDirectory() as root:
+        pathlib.Path(root, "posthouse").symlink_to(pathlib.Path(os.environ["POSTHOUSE"]).resolve())
+        # The script changes the user only under root.
+        pathlib.Path(root, "id").write_text("#!/bin/sh\necho 1000\n")
+        pathlib.Path(root, "id").chmod(0o755)
+        env = {f"POSTHOUSE__{name}LISTENERS": "off" for name in ("MQTT__", "MQTT__WEB_", "HTTP__", "METRICS__")}
+        env |= {
+            "PATH": f"{root}:{os.environ['PATH']}",
+            "POSTHOUSE_KAFKA_ROOT": root,
+            "POSTHOUSE__AMQP__LISTENERS": "127.0.0.1:0",
+            "KAFKA_LISTENERS": f"PLAINTEXT://localhost:{port}",
+        } | variables
+        script = ["timeout", str(PATIENCE_SECONDS), str(PACKAGING / "kafka/start-kafka.sh")]
+        with subprocess.Popen(script, env=env, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as broker:
+            try:
+                yield broker.stderr or (), env
+            finally:
+                broker.terminate()
+
+
+def topics_are_created_without_a_reachable_listener() -> None:
+    variables = {
+        "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://localhost:1",
+        "KAFKA_NUM_PARTITIONS": "4",
+        "KAFKA_CREATE_TOPICS": "a:2:1, b:1:1:compact,a:2:1,c,last:1:3",
+    }
+    with container(variables) as (log, env):
+        refusal = next((line for line in log if line.startswith("KAFKA_CREATE_TOPICS")), "")
+        checks.true("last" in refusal and "replicas" in refusal, f"the first refusal is {refusal!r}")
+        command = ["posthouse", "ctl", "-s", "list_topics", "name", "partition_count", "cleanup_policy"]
+        listed = subprocess.check_output(command, env=env, text=True).splitlines()
+        checks.equal(listed, ["a\t2\tdelete", "b\t1\tcompact", "c\t4\tdelete"], "the topics")
+
+
+def missing_user_of_a_listener_is_named() -> None:
+    with container({"POSTHOUSE__AUTH__ANONYMOUS_USER": "absent"}) as (log, _):
+        checks.true(any("there is no user absent" in line for line in log), "the log names the user")
 
 
 def start_stops_with_the_cause() -> None:
@@ -67,6 +130,7 @@ def start_stops_with_the_cause() -> None:
         (config("KAFKA_LOG_CLEANUP_POLICY=compact"), "cleanup.policy"),
         (config("KAFKA_PROCESS_ROLES=broker"), "separate controllers"),
         (config("KAFKA_ZOOKEEPER_CONNECT=a KAFKA_BROKER_ID=2"), "several brokers"),
+        (config("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:1 KAFKA_NODE_ID=2"), "several brokers"),
         (config(f"{VOTER} KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=CONTROLLER:SSL"), "SECRET_FILE"),
         (config(VOTER.replace("PLAINTEXT", "SASL_PLAINTEXT") + " POSTHOUSE__AUTH__DEFAULT_USER=a"), "SECRET_FILE"),
         (config("POSTHOUSE__AUTH__ANONYMOUS_USER=none"), "auth.anonymous_user"),
@@ -105,4 +169,11 @@ def only_plaintext_admits_remote_clients_without_a_login() -> None:
                 checks.equal(peer.receive_bytes(), None, "the answer without SASL")
 
 
-checks.run(variables_become_settings, start_stops_with_the_cause, only_plaintext_admits_remote_clients_without_a_login)
+checks.run(
+    variables_become_settings,
+    data_is_on_a_volume,
+    topics_are_created_without_a_reachable_listener,
+    missing_user_of_a_listener_is_named,
+    start_stops_with_the_cause,
+    only_plaintext_admits_remote_clients_without_a_login,
+)

@@ -5,33 +5,35 @@ set -euo pipefail
 # This refuses wrong variables and Kafka's data, before any owner changes.
 settings=$(posthouse config)
 
-# Takes the broker's address. A topic is NAME:PARTITIONS:REPLICAS, which a cleanup policy may follow.
+# Prints a setting: setting SECTION KEY.
+setting() {
+    sed -En "/^\[$1\]/,/^\[/ s/^$2 = (\"([^\"]*)\"|([0-9]+)).*/\2\3/p" <<<"$settings"
+}
+
+# A topic is NAME:PARTITIONS:REPLICAS, which a cleanup policy may follow. Kafka's own tool would need a listener without
+# a login, and an advertised address that the container can reach.
 create_topics() {
     until posthouse ctl check_running &>/dev/null; do
         kill -0 $$ || return
         sleep 0.2
     done
+    vhost=$(setting kafka vhost)
     while IFS=': ' read -r name partitions replicas policy; do
-        [ -z "$name" ] || JMX_PORT='' KAFKA_OPTS='' kafka-topics.sh --bootstrap-server "$1" --create --if-not-exists \
-            --topic "$name" ${partitions:+--partitions "$partitions"} ${replicas:+--replication-factor "$replicas"} \
-            ${policy:+--config "cleanup.policy=$policy"} </dev/null ||
-            echo "KAFKA_CREATE_TOPICS: the topic $name was not created" >&2
+        [ -n "$name" ] || continue
+        # The topic may exist from an earlier start, or from another node.
+        said=$(posthouse ctl create_topic -p "$vhost" --partitions "${partitions:-$(setting kafka partitions)}" \
+            ${replicas:+--replication-factor "$replicas"} ${policy:+--set "cleanup.policy=$policy"} -- "$name" 2>&1) ||
+            posthouse ctl describe_topic -p "$vhost" -- "$name" &>/dev/null ||
+            echo "KAFKA_CREATE_TOPICS: the topic $name was not created: $said" >&2
     done <<<"${KAFKA_CREATE_TOPICS//"${KAFKA_CREATE_TOPICS_SEPARATOR:-,}"/$'\n'}"
 }
 
 if [ -n "${KAFKA_CREATE_TOPICS-}" ]; then
-    # The tool follows the advertised address, so that of the listener between brokers is the likeliest to work here.
-    inner=${KAFKA_INTER_BROKER_LISTENER_NAME:-PLAINTEXT}
-    open=' ([^ "]+)( advertise=[^ "]+)? login=none"'
-    if ! [[ $settings =~ \""${inner,,}"$open || $settings =~ \"[[:alnum:]_.-]+$open ]]; then
-        echo "KAFKA_CREATE_TOPICS needs a PLAINTEXT listener" >&2
-        exit 2
-    fi
-    create_topics "${BASH_REMATCH[1]/#0.0.0.0/127.0.0.1}" &
+    create_topics &
 fi
 
 if [ "$(id -u)" = 0 ]; then
-    data=$(sed -n 's/^data_dir = "\([^"]*\)".*/\1/p' <<<"$settings")
+    data=$(setting server data_dir)
     mkdir -p "$data"
     chown --recursive 1000:1000 "$data"
     exec gosu 1000:1000 posthouse serve

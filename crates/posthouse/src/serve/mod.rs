@@ -25,6 +25,7 @@ use std::process::ExitCode;
 
 use posthouse_management::shared::SCRAPES_MAX;
 use posthouse_model::lasting;
+use posthouse_net::sasl::Login;
 use posthouse_node::broker::Broker;
 use posthouse_node::lifecycle::start::{self, StorageMode};
 use posthouse_runtime::warnings::{warn_of_enforced_keys, warn_of_stored_settings};
@@ -218,7 +219,7 @@ fn places(loaded: &Loaded, storage_mode: &StorageMode, files: Option<u64>) -> Pl
 }
 
 /// Prints a generated password, once. Warns if other machines can log in as the first user or `guest` with the password
-/// `guest`, and with the hardened profile if the user `guest` exists.
+/// `guest`, if a listener without a login lacks its user, and with the hardened profile if the user `guest` exists.
 fn report_users(broker: &Broker, settings: &Settings, (user, password): &(String, String)) {
     if broker.has_new_user() && settings.auth.default_pass.is_empty() {
         cli::print(&format!("made the user {user} with the password {password}, which is not shown again\n"));
@@ -227,6 +228,17 @@ fn report_users(broker: &Broker, settings: &Settings, (user, password): &(String
         tracing::warn!(
             "there is no user: server.load_definitions replaces the default user, and defines none"
         );
+    }
+    for listener in &settings.kafka.named_listeners {
+        if let Login::Waived(user) = &listener.login
+            && broker.authorities().user(user).is_none()
+        {
+            tracing::warn!(
+                "the listener {} refuses clients without a login, because there is no user {user}; name one in \
+                 auth.anonymous_user",
+                listener.name
+            );
+        }
     }
     // In a container it is the image that admits guest, and not a choice of the operator.
     let is_meant = user == "guest" && password == "guest" && !settings.server.rabbitmq_variables;

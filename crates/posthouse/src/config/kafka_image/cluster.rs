@@ -62,18 +62,24 @@ pub(super) fn apply(image: &Image, loaded: &mut Loaded) -> Result<(), ConfigErro
     Ok(())
 }
 
-/// Looks for signs that ZooKeeper is meant to join this broker with others.
+/// Looks for signs that ZooKeeper, or the one controller that is named, is meant to join this broker with others.
 fn check_alone(image: &Image, loaded: &mut Loaded) -> Result<(), ConfigError> {
-    if image.peek("ZOOKEEPER_CONNECT").is_none() {
+    let has = |key| image.peek(key).is_some();
+    let cause = if has("ZOOKEEPER_CONNECT") {
+        "ZooKeeper is not used"
+    } else if has("CONTROLLER_QUORUM_BOOTSTRAP_SERVERS") && !has("CONTROLLER_QUORUM_VOTERS") {
+        "no other voter is listed"
+    } else {
         return Ok(());
-    }
-    let mut signs = image.ending_in("BROKER_ID").chain(image.ending_in("REPLICATION_FACTOR"));
+    };
+    let mut signs =
+        ["BROKER_ID", "NODE_ID", "REPLICATION_FACTOR"].into_iter().flat_map(|it| image.ending_in(it));
     // The first id that ZooKeeper hands out is 1001.
     if let Some((key, _)) = signs.find(|(_, value)| value.parse().is_ok_and(|it: u32| it > 1 && it != 1_001))
     {
-        let why = "it suggests several brokers, and ZooKeeper is not used; remove it for a single broker";
+        let why = format!("it suggests several brokers, and {cause}; remove it for a single broker");
         return Err(image.refusal(key, &format!("{why}; {CURE}")));
     }
-    loaded.warnings.push(format!("ZooKeeper is not used, so this broker runs alone; {CURE}"));
+    loaded.warnings.push(format!("{cause}, so this broker runs alone; {CURE}"));
     Ok(())
 }

@@ -44,7 +44,13 @@ pub(super) fn apply(image: &Image, loaded: &mut Loaded) -> Result<(), ConfigErro
         if !is_name(host) {
             return Err(image.refusal("ADVERTISED_HOST_NAME", &format!("expected a host, got {host}")));
         }
-        advertised.push(Endpoint { name: "PLAINTEXT", host, port: port("ADVERTISED_PORT").unwrap_or(0) });
+        let published = port("ADVERTISED_PORT");
+        // wurstmeister's image asks Docker for it.
+        if published.is_none() {
+            let cure = "if it is published as another port, set KAFKA_ADVERTISED_PORT";
+            loaded.warnings.push(format!("clients are told the container's own port: {cure}"));
+        }
+        advertised.push(Endpoint { name: "PLAINTEXT", host, port: published.unwrap_or(0) });
     }
     if let Some(lone) = advertised.iter().find(|told| !bound.iter().any(|it| it.is_called(told.name))) {
         return Err(image.refusal(LISTENERS, &format!("it lacks the advertised listener {}", lone.name)));

@@ -34,13 +34,15 @@ const DEFAULTS: [(&str, &str, &str); 8] = [
     ("TRANSACTION_MAX_TIMEOUT_MS", "max_transaction_timeout", "ms"),
 ];
 
-/// Directories that exist only if a volume is mounted there, each with the place of Kafka's data.
-const VOLUMES: [(&str, &str); 5] = [
-    ("bitnami", "bitnami/kafka/data"),
-    ("kafka/data", "kafka/data"),
-    ("kafka", "kafka"),
-    ("tmp/kraft-combined-logs", "tmp/kraft-combined-logs"),
-    ("tmp/kafka-logs", "tmp/kafka-logs"),
+/// Where volumes for Kafka's data are mounted, each with the place of that data.
+const VOLUMES: [(&str, &str); 7] = [
+    ("/bitnami", "/bitnami/kafka/data"),
+    ("/bitnami/kafka", "/bitnami/kafka/data"),
+    ("/bitnami/kafka/data", "/bitnami/kafka/data"),
+    ("/kafka/data", "/kafka/data"),
+    ("/kafka", "/kafka"),
+    ("/tmp/kraft-combined-logs", "/tmp/kraft-combined-logs"),
+    ("/tmp/kafka-logs", "/tmp/kafka-logs"),
 ];
 
 /// Where Kafka's images look for a `server.properties`.
@@ -157,8 +159,10 @@ impl Image {
 
     /// Chooses a directory inside Kafka's, so that the data is on the volume that was meant for it.
     fn data_directory(&self) -> Result<PathBuf, ConfigError> {
-        let mounted =
-            || VOLUMES.iter().find(|(volume, _)| self.root.join(volume).is_dir()).map(|(_, data)| *data);
+        // A directory proves no volume: a mount at /kafka/certificates creates /kafka, which ends with the container.
+        let mounts = std::fs::read_to_string(self.root.join("proc/self/mounts")).unwrap_or_default();
+        let is_mounted = |volume: &str| mounts.lines().any(|line| line.split(' ').nth(1) == Some(volume));
+        let mounted = || VOLUMES.iter().find(|(volume, _)| is_mounted(volume)).map(|(_, data)| *data);
         let named = items(self.take("LOG_DIRS").or_else(|| self.take("LOG_DIR"))).next();
         let parent =
             self.root.join(named.or_else(mounted).unwrap_or("var/lib/kafka/data").trim_start_matches('/'));

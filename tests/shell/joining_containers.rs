@@ -152,6 +152,16 @@ fn wrong_cookie_or_name_changes_nothing() {
 }
 
 #[test]
+fn cookie_opens_no_port_with_the_hardened_profile() {
+    let [container] = Container::several();
+    let program = program().get_program().to_string_lossy().into_owned();
+    let flags = SERVER.trim_start_matches("rabbitmq-server");
+    let config = format!("unset POSTHOUSE__CLUSTER__LISTEN_FOR_JOINS; {program} config{flags}");
+    container.check(&config, true, ":25672\"");
+    container.check(&format!("{config} --profile hardened"), true, "listen_for_joins = \"off\"");
+}
+
+#[test]
 fn stop_app_is_refused_outside_the_image() {
     let broker = Broker::start(Options::log());
     assert!(broker.ctl_refused(&["stop_app"]).contains("only in the drop-in image"));

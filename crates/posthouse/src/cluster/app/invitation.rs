@@ -59,6 +59,7 @@ async fn listen(broker: &Broker, settings: &Settings, address: SocketAddr) -> Re
     let party = std::sync::Arc::new(Party::new(settings, INVITATION)?);
     let listener = TcpListener::bind(address).await;
     let listener = listener.map_err(|error| format!("cannot listen on {address}: {error}"))?;
+    tracing::info!(%address, "nodes with the same Erlang cookie can join this broker (cluster.listen_for_joins)");
     let mut calls = JoinSet::new();
     loop {
         let call = tokio::select! {

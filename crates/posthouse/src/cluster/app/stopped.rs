@@ -113,7 +113,7 @@ impl Stopped {
         let listen = settings.cluster.listen_for_joins.filter(|_| settings.server.storage == Storage::Log);
         let listen = listen.ok_or(
             "expected RABBITMQ_ERLANG_COOKIE or the file .erlang.cookie, storage on disk, and cluster.listen_for_joins \
-             not \"off\"",
+             not \"off\", which is its default with the hardened profile",
         )?;
         let losses = self.losses()?;
         if let Some(loss) = losses.iter().find(|loss| loss.what.starts_with("messages")) {

@@ -6,8 +6,8 @@
 use std::path::{Path, PathBuf};
 
 use super::{FILE_NAME, Variables, terms};
-use crate::config::Loaded;
 use crate::config::error::{ConfigError, Origin};
+use crate::config::{Loaded, Profile};
 use crate::output::one_line::escaped;
 
 /// The variable that turns the layout on. It names the directory with `etc/rabbitmq` and `var/lib/rabbitmq`.
@@ -111,7 +111,9 @@ impl Image {
         if cookie.is_none() && (is_node || file.exists()) {
             loaded.set_default(("cluster", "secret_file"), file.display().to_string(), ROOT)?;
         }
-        if !is_node && (cookie.is_some() || loaded.is_set("cluster", "secret_file")) {
+        // Whoever knows the cookie can join and read everything, and many cookies are copied from examples.
+        let is_hardened = loaded.settings.server.profile == Profile::Hardened;
+        if !is_node && !is_hardened && (cookie.is_some() || loaded.is_set("cluster", "secret_file")) {
             let everywhere = super::listeners::everywhere().to_string();
             loaded.set_default(("cluster", "listen_for_joins"), everywhere, ROOT)?;
         }

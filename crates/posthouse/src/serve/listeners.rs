@@ -290,9 +290,8 @@ impl Sockets {
                 sockets.extend(kind.unless_in_use(loaded, address, bound)?.map(|bound| (kind, bound, None)));
             }
             for named in kind.named(&loaded.settings) {
-                let setting = format!("{}.named_listeners", kind.setting.0);
                 let bound = posthouse_sockets::bind(&named.address, loaded.settings.server.socket_mode);
-                let bound = bound.map_err(|problem| cannot_listen(&named.address, &setting, &problem))?;
+                let bound = bound.map_err(|problem| kind.cannot_listen_by_name(&named.address, &problem))?;
                 sockets.push((kind, bound, Some(named.clone())));
             }
         }
@@ -304,7 +303,7 @@ impl Sockets {
         let mut listeners = Listeners::default();
         for (kind, bound, named) in self.0 {
             let (address, tls) = (bound.address().clone(), tls.filter(|_| kind.is_secure).cloned());
-            let proxy_protocol = kind.service.is_proxied(&loaded.settings);
+            let (proxy_protocol, is_named) = (kind.service.is_proxied(&loaded.settings), named.is_some());
             let listens = match kind.service {
                 Service::Own(protocol) => {
                     let handshake_timeout = loaded.settings.amqp.handshake_timeout;
@@ -322,6 +321,9 @@ impl Sockets {
                     address
                 }),
             };
+            if let (true, Err(problem)) = (is_named, &listens) {
+                return Err(kind.cannot_listen_by_name(&address, problem));
+            }
             // Port 0 becomes a real one only now.
             if let Some(address) = kind.unless_in_use(loaded, &address, listens)? {
                 listeners.titles.push((kind.title, address.clone()));
@@ -358,6 +360,10 @@ impl Kind {
             _ => &[],
         };
         of_protocol.iter().filter(|named| named.is_secure == self.is_secure)
+    }
+
+    fn cannot_listen_by_name(&self, address: &Address, problem: &io::Error) -> String {
+        cannot_listen(address, &format!("{}.named_listeners", self.setting.0), problem)
     }
 
     /// Skips an optional listener if its default port is in use, possibly by another broker on this machine.

@@ -37,14 +37,20 @@ without a variable is left to the broker's own settings. */}}
 {{- $_ := set $variables $name $variable }}
 {{- end }}
 {{- end }}
+{{- $taken := prepend (values $ports | toStrings) "25672" }}
 {{- range $name, $named := .Values.namedListeners }}
 {{- if or (hasKey $variables $name) (eq $name "cluster") }}
 {{- fail (printf "namedListeners.%s: another port has this name" $name) }}
+{{- else if has (toString $named.port) $taken }}
+{{- fail (printf "namedListeners.%s: another listener has the port %v" $name $named.port) }}
+{{- else if and (eq (toString $named.login) "certificate") (not $named.tls) }}
+{{- fail (printf "namedListeners.%s: the login certificate needs tls" $name) }}
 {{- else if and $named.tls (not $tls.secret) }}
 {{- fail (printf "namedListeners.%s: tls needs tls.secret" $name) }}
 {{- else if and $tls.only (not $named.tls) }}
 {{- fail (printf "namedListeners.%s: tls.only needs tls here too" $name) }}
 {{- end }}
+{{- $taken = append $taken (toString $named.port) }}
 {{ $name }}:
   port: {{ $named.port }}
 {{- end }}

@@ -82,5 +82,6 @@ fn schemas_and_settings_that_release_0_4_cannot_read_wait_for_the_upgrade() {
     eventually(|| (register(&http, "new", "", "PROTOBUF", FILE).1["id"] == 2).then_some(()));
     let accented = || register(&http, "fruit", "", "AVRO", &fruit(r#""\u00c4""#)).0;
     assert_eq!([accented(), validate(false), accented()], [422, 200, 200]);
+    assert_eq!(register(&http, "other", "", "AVRO", &fruit(r#""1st-class""#)).0, 200);
     assert_eq!(cluster.nodes[2].http().get("registry/%2F/config")["validateNewSchemas"], false);
 }

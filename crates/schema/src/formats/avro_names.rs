@@ -48,25 +48,24 @@ pub(super) fn switch_off_library_checks() {
 impl Avro {
     /// Refuses the names that the specification forbids.
     pub(super) fn check_standard_names(&self) -> Result<(), Mistake> {
-        self.check_names(usize::MAX, "ASCII letters", |it| it.is_ascii_alphanumeric())
+        self.check_names(usize::MAX, "of ASCII letters, digits and _ that begins with no digit", |name| {
+            name.starts_with(|it: char| !it.is_ascii_digit())
+                && name.chars().all(|it| it == '_' || it.is_ascii_alphanumeric())
+        })
     }
 
-    /// Allows any namespace, and the letters of all scripts.
+    /// Allows any namespace, and all other names that JSON can hold without escapes.
     pub(super) fn check_tolerated_names(&self) -> Result<(), Mistake> {
-        self.check_names(1, "letters", char::is_alphanumeric)
+        self.check_names(1, "without quotes, backslashes and control characters", |name| {
+            !name.is_empty() && !name.contains(|it: char| it.is_control() || matches!(it, '"' | '\\'))
+        })
     }
 
     /// Checks fields, symbols, and the last `parts` of each full name.
-    fn check_names(&self, parts: usize, letters: &str, is_allowed: fn(char) -> bool) -> Result<(), Mistake> {
-        let check = |name: &str| {
-            if name.starts_with(|it: char| !it.is_numeric())
-                && name.chars().all(|it| it == '_' || is_allowed(it))
-            {
-                return Ok(());
-            }
-            let why =
-                format!("expected a name of {letters}, digits and _ that begins with no digit, got '{name}'");
-            Err(Mistake::new(None, why))
+    fn check_names(&self, parts: usize, rule: &str, is_allowed: fn(&str) -> bool) -> Result<(), Mistake> {
+        let check = |name: &str| match is_allowed(name) {
+            true => Ok(()),
+            false => Err(Mistake::new(None, format!("expected a name {rule}, got '{name}'"))),
         };
         self.types.iter().try_for_each(|of| {
             let named = match of {

@@ -71,6 +71,8 @@ fn import_takes_schemas_that_are_refused_as_new_and_producers_find_them() {
         (Avro, r#"{"type": "fixed", "size": 1, "name": "Key", "namespace": "shop-db.public.orders"}"#),
         (Avro, &record(r#"{"name": "gr\u00f6\u00dfe", "type": "int"}"#)),
         (Avro, r#"{"type": "enum", "name": "\u00c4", "symbols": ["\u00d6"]}"#),
+        (Avro, &record(r#"{"name": "1st order-id", "type": "int"}"#)),
+        (Avro, r#"{"type": "enum", "name": "orders-value", "symbols": ["N/A"]}"#),
         (Json, r#"{"$ref": "elsewhere.json"}"#),
         (Protobuf, "message M { optional Unknown a = 1; }"),
     ] {

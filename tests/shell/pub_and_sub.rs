@@ -228,3 +228,26 @@ fn topics_of_kafka_have_keys_and_offsets_and_browsing_removes_nothing() {
         assert_eq!(printed(&["sub", &http, "--queue", "work", "--browse"], ""), "a\nb\n");
     }
 }
+
+#[test]
+fn keys_values_and_headers_of_records_stay_text() {
+    const HOSTILE: &str = "\x1b[2J\u{9b}2J\x7f";
+    let broker = Broker::start(Options::memory().http());
+    let [.., http] = addresses(&broker);
+    broker.ctl(&["create_topic", "t"]);
+    printed(
+        &["pub", &http, "-T", "t", "-k", HOSTILE, "-H", &format!("{HOSTILE}={HOSTILE}"), "-m", HOSTILE],
+        "",
+    );
+    let browse = |form| broker.ctl(&["browse_topic", "t", "--formatter", form, "key", "value", "headers"]);
+    let sub = |offset| printed(&["sub", &http, "-T", "t", "--browse", "--json", "-o", offset], "");
+    let of_stream = broker.ctl(&["browse_queue", "t-0", "--formatter", "json"]);
+    for text in [browse("table"), browse("csv"), browse("json"), sub("0"), of_stream] {
+        assert!(text.contains("2J") && !text.contains(['\x1b', '\u{9b}', '\x7f']), "{text:?}");
+    }
+    broker.ctl(&["send_record", "t", "", "--key", "/w==", "--encoding", "base64"]);
+    for (offset, key, encoding) in [("0", HOSTILE, "string"), ("1", "/w==", "base64")] {
+        let record: serde_json::Value = serde_json::from_str(sub(offset).lines().next().unwrap()).unwrap();
+        assert_eq!([&record["key"], &record["key_encoding"]], [key, encoding]);
+    }
+}

@@ -11,6 +11,7 @@ use super::client::{self, CtlError};
 use super::command_line::{Formatter, Request};
 use super::commands::{Answer, DryRun};
 use crate::cli;
+use crate::output::one_line::json_line;
 
 /// How long a real command waits for the broker to count.
 const NOTICE_PATIENCE: Duration = Duration::from_secs(5);
@@ -21,7 +22,7 @@ const NOTICE_LINES: usize = 20;
 pub(super) fn run(request: &Request) -> Result<String, CtlError> {
     let losses = count(request)?;
     Ok(match request.formatter {
-        Formatter::Json => format!("{}\n", json!(losses)),
+        Formatter::Json => json_line(&json!(losses)),
         Formatter::Table if request.is_csv => super::table::csv(&columns(), &rows(&losses), request.headers),
         Formatter::Table if request.quiet => bare_table(&losses, request.headers),
         Formatter::Table => table(&losses),

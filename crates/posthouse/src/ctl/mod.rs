@@ -50,6 +50,7 @@ use serde_json::{Value, json};
 use crate::cli;
 use crate::config::{self, Flag};
 use crate::output::meter::counted;
+use crate::output::one_line::json_line;
 
 use client::{CtlError, Endpoint, Target};
 pub(crate) use command_line::is_local;
@@ -215,11 +216,9 @@ fn show(request: &Request, answer: &Value) -> String {
     let columns = &request.columns;
     let aligned = std::io::stdout().is_terminal();
     match (request.formatter, request.command.answer) {
-        (Formatter::Json, Answer::Rows { .. }) => {
-            format!("{}\n", table::selected(columns, answer))
-        }
+        (Formatter::Json, Answer::Rows { .. }) => json_line(&table::selected(columns, answer)),
         (Formatter::Json, _) if answer.is_null() => "{}\n".to_owned(),
-        (Formatter::Json, _) => format!("{answer}\n"),
+        (Formatter::Json, _) => json_line(answer),
         (Formatter::Table, Answer::Rows { title, .. }) => {
             let mut text = String::new();
             if !request.quiet {

@@ -3,12 +3,25 @@
 
 use std::fmt::{self, Write};
 
+use serde_json::Value;
+
 /// Returns the text with control characters as escapes.
 pub(crate) fn escaped(text: &str) -> String {
     let mut written = String::with_capacity(text.len());
     // Writing to a string does not fail.
     let _ = OneLine(&mut written).write_str(text);
     written
+}
+
+/// Returns a line of JSON without control characters. JSON itself demands escapes only for those below the space.
+pub(crate) fn json_line(value: &Value) -> String {
+    let mut line = String::new();
+    for piece in value.to_string().split_inclusive(is_unwanted) {
+        let plain = piece.trim_end_matches(is_unwanted);
+        line += plain;
+        line.extend(piece[plain.len()..].chars().map(|unwanted| format!("\\u{:04x}", u32::from(unwanted))));
+    }
+    line + "\n"
 }
 
 /// Writes control characters as escapes.

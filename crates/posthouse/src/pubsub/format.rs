@@ -8,7 +8,7 @@ use posthouse_admin::messages::lines;
 use posthouse_vhosts::clock::now_ms;
 use serde_json::{Map, Value, json};
 
-use crate::output::one_line::escaped;
+use crate::output::one_line::{escaped, json_line};
 
 /// A message that has arrived.
 #[derive(Debug)]
@@ -139,10 +139,7 @@ impl Format {
     pub(super) fn write(&self, message: &Arrived<'_>, is_terminal: bool, out: &mut Vec<u8>) {
         match self {
             Self::Raw => out.extend_from_slice(message.payload),
-            Self::Json => {
-                out.extend_from_slice(message.to_json().to_string().as_bytes());
-                out.push(b'\n');
-            }
+            Self::Json => out.extend_from_slice(json_line(&message.to_json()).as_bytes()),
             Self::Line(parts) => {
                 for part in parts {
                     match part {
@@ -308,6 +305,14 @@ mod tests {
     fn payload_cannot_control_a_terminal() {
         assert_eq!(printed("%p", b"a\n\x1b[31m\tb", true), "a\n\\u{1b}[31m\tb\n");
         assert_eq!(printed("%p", b"\x1b[31m", false), "\x1b[31m\n");
+    }
+
+    #[test]
+    fn key_of_a_record_cannot_control_a_terminal() {
+        let record = Arrived { record: Some(json!({"key": "\u{1b}c\u{9b}"})), ..message(b"") };
+        let mut out = Vec::new();
+        read("%k").unwrap().write(&record, true, &mut out);
+        assert_eq!(out, b"\\u{1b}c\\u{9b}\n");
     }
 
     #[test]

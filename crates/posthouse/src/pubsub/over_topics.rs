@@ -88,7 +88,15 @@ pub(super) fn subscribe(args: &SubArgs, topic: &str, printer: &mut Printer) -> R
 fn print(topic: &str, record: RecordRow, is_raw: bool, printer: &mut Printer) -> Result<()> {
     let RecordRow { place, key, value, headers, .. } = record;
     let text = |datum: Option<Datum>| json!(datum.map(|datum| datum.decoded.unwrap_or(datum.text)));
+    let is_base64 = |datum: &Option<Datum>| {
+        datum.as_ref().is_some_and(|it| it.decoded.is_none() && it.encoding == Encoding::Base64)
+    };
     let mut fields = json!(place);
+    fields["key_encoding"] = if is_base64(&key) { "base64" } else { "string" }.into();
+    // Of headers with the same name, the last one is printed.
+    let mut in_base64 = object_of(headers.iter().map(|it| (it.name.clone(), is_base64(&it.value).into())));
+    in_base64.retain(|_, is_in_base64| *is_in_base64 == true);
+    fields["base64_headers"] = in_base64.keys().cloned().collect();
     (fields["key"], fields["tombstone"]) = (text(key), value.is_none().into());
     let value = value.unwrap_or_default();
     if let Some(why) = value.error.filter(|_| !is_raw) {

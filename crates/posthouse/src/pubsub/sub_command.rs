@@ -89,7 +89,11 @@ pub(super) fn run(args: &SubArgs) -> Result<(), Failure> {
         }
         Protocol::Http => {
             let queue = args.place.queue.as_deref();
-            let queue = queue.ok_or_else(|| Failure::Usage("expected --queue with http://".to_owned()))?;
+            let expected = "expected --queue with http://, or -T for a topic of Kafka";
+            let queue = queue.ok_or_else(|| Failure::Usage(expected.to_owned()))?;
+            if args.offset.is_some() {
+                crate::cli::warn(format_args!("sub: --offset has no effect on a queue with http://"));
+            }
             let print = if args.browse { over_topics::browse_queue } else { over_http::subscribe };
             print(args, queue, &mut printer)
         }

@@ -12,6 +12,7 @@ use crate::ctl::client::{self, CtlError, Target};
 use crate::ctl::command_line::{Formatter, Request};
 use crate::ctl::{steps, table};
 use crate::output::meter::Meter;
+use crate::output::one_line::json_line;
 
 /// The pause after a step that has found nothing new.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -126,7 +127,7 @@ fn lines(request: &Request, rows: &Value, has_head: bool) -> String {
     match request.formatter {
         Formatter::Json => {
             let rows = table::selected(columns, rows);
-            rows.as_array().into_iter().flatten().map(|row| row.to_string() + "\n").collect()
+            rows.as_array().into_iter().flatten().map(json_line).collect()
         }
         Formatter::Table if request.is_csv => table::csv(columns, rows, has_head),
         Formatter::Table => table::table(columns, rows, has_head, std::io::stdout().is_terminal()),

@@ -256,9 +256,10 @@ fn top_adds_up_partitions_and_shows_names_as_text() {
         "declare_queue a\x1b[2J; declare_queue b; publish b m --count 3; create_topic t --partitions 2",
     );
     ctl(&broker, "send_record t v --partition 0; send_record t v --partition 1");
+    ctl(&broker, "declare_queue t-2027 --type stream; publish t-2027 m");
     let screen = shell.prints(&format!("posthouse top --url http://{}", broker.http_address()));
     let ends =
         |line: &str| Some(format!("{} {}", line.split_whitespace().next()?, line.rsplit("  ").next()?));
-    let expected = ["LENGTH QUEUE", "3 b", "0 a\\u{1b}[2J", "RECORDS TOPIC OR STREAM", "2 t"];
+    let expected = ["LENGTH QUEUE", "3 b", "0 a\\u{1b}[2J", "RECORDS TOPIC OR STREAM", "2 t", "1 t-2027"];
     assert_eq!(Vec::from_iter(screen.lines().skip(1).filter_map(ends)), expected, "{screen}");
 }

@@ -1,7 +1,7 @@
 //! `posthouse top`: redraws three listings of `ctl`. It reads no keys and leaves the terminal in its usual mode, so
 //! nothing has to be restored when a signal ends it.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::io::{self, IsTerminal, Write};
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
@@ -159,7 +159,8 @@ impl Watch {
         });
         let shown = all.into_iter().filter(|row| !QueueRole::of(name(row)).is_internal());
         let (streams, queues): (Vec<_>, Vec<_>) = shown.partition(|row| row["type"] == "stream");
-        let topics = self.topic_rows(&streams, &topics.iter().map(name).collect(), now);
+        let sizes = topics.iter().map(|topic| (name(topic), topic["partition_count"].as_u64().unwrap_or(0)));
+        let topics = self.topic_rows(&streams, &sizes.collect(), now);
         self.streams = streams.into_iter().map(|row| (name(&row).to_owned(), (now, row))).collect();
         Ok([
             (QUEUES, queues.iter().map(queue_row).collect()),
@@ -168,13 +169,15 @@ impl Watch {
         ])
     }
 
-    /// Adds up the partitions of each topic. Any other stream has a row of its own.
-    fn topic_rows(&self, streams: &[Value], topics: &HashSet<&str>, now: Instant) -> Vec<Row> {
+    /// Adds up the partitions of each topic, whose number is in `sizes`. Any other stream has a row of its own.
+    fn topic_rows(&self, streams: &[Value], sizes: &HashMap<&str, u64>, now: Instant) -> Vec<Row> {
         let mut partitions = BTreeMap::<_, Vec<&Value>>::new();
         for stream in streams {
             let parts = name(stream).rsplit_once('-');
-            let parts =
-                parts.filter(|(topic, number)| topics.contains(topic) && number.parse::<u32>().is_ok());
+            let parts = parts.filter(|(topic, text)| {
+                let number = text.parse::<u64>().ok().filter(|number| number.to_string() == *text);
+                number.zip(sizes.get(topic)).is_some_and(|(number, size)| number < *size)
+            });
             let key = parts.map_or((name(stream), false), |(topic, _)| (topic, true));
             partitions.entry(key).or_default().push(stream);
         }

@@ -46,3 +46,43 @@ fn records_are_sent_merged_and_followed_through_every_node_as_acls_allow() {
     cluster.nodes[0].kill();
     assert_eq!(values(&cluster.nodes[1].http(), json!({"from": "oldest"}))[..9], Vec::from_iter(0..9));
 }
+
+#[test]
+fn commands_search_and_follow_through_every_node_and_explain_mistakes() {
+    let cluster = Cluster::start();
+    ctl(
+        &cluster.nodes[0],
+        "create_topic t; send_record t one --key a; send_record t two --key b --header h=1",
+    );
+    for node in &cluster.nodes {
+        for (options, values) in [
+            ("", "two\none\n"),
+            ("--from 1h", "one\ntwo\n"),
+            ("--key a", "one\n"),
+            ("--header h=1", "two\n"),
+            ("--value w", "two\n"),
+            ("--key c", ""),
+        ] {
+            assert_eq!(ctl(node, &format!("browse_topic t {options} value")), values, "{options}");
+        }
+        for (line, reason) in [
+            ("browse_topic t --from 3", "an offset from 0 to 2, got 3"),
+            ("browse_topic t --from yesterday", "expected newest, oldest"),
+            ("browse_topic t --partition 1", "a partition from 0 to 0"),
+            ("send_record t v --partition 1", "a partition from 0 to 0"),
+            ("send_record t v --schema 7", "the id of a schema"),
+        ] {
+            let said = node.ctl_refused(&Vec::from_iter(line.split(' ')));
+            assert!(said.contains(reason), "{line}: {said}");
+        }
+    }
+    std::thread::scope(|scope| {
+        let follow = |node| scope.spawn(move || ctl(node, "browse_topic t --follow --count 1 value"));
+        for follower in Vec::from_iter(cluster.nodes.iter().map(follow)) {
+            while !follower.is_finished() {
+                ctl(&cluster.nodes[0], "send_record t live");
+            }
+            assert_eq!(follower.join().unwrap(), "live\n");
+        }
+    });
+}

@@ -112,6 +112,7 @@ fn keys_choose_the_partitions_of_kafkas_clients_and_mistakes_store_nothing() {
         (READ, json!({"from": "newest", "follow": true}), "cannot follow"),
         (READ, json!({"cursor": "0.0.9.0.1"}), "cursor"),
         (READ, json!({"count": 0}), "count"),
+        (READ, json!({"count": 1, "from": 1}), "from: invalid type"),
         (SEND, json!({"value": "1", "partition": 7}), "a partition from 0 to 6"),
         (SEND, json!({"key": "k"}), "either a value or a tombstone"),
         (SEND, json!({"value": "?", "encoding": "base64"}), "base64"),

@@ -5,7 +5,7 @@ use std::time::Instant;
 use posthouse_admin::records::{self, Query};
 use posthouse_node::session::client::Client;
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::publishing::await_room;
 use crate::http::access::Needs::Management;
@@ -47,7 +47,13 @@ pub(crate) const ROUTES: &[Route] = &[
 ];
 
 fn body<T: DeserializeOwned>(call: &Call<'_>) -> Result<T, Refusal> {
-    serde_json::from_value(call.body()?.into()).map_err(|why| Refusal::bad_request(why.to_string()))
+    let body = Value::from(call.body()?);
+    T::deserialize(&body).map_err(|why| {
+        // The parser's error does not name the field.
+        let mut fields = body.as_object().into_iter().flatten();
+        let wrong = fields.find(|(name, value)| T::deserialize(&json!({name.as_str(): value})).is_err());
+        Refusal::bad_request(format!("{}: {why}", wrong.map_or("the body", |(name, _)| name.as_str())))
+    })
 }
 
 fn read(call: &Call<'_>) -> Answer {

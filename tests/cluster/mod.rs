@@ -7,7 +7,7 @@ mod definitions;
 pub(crate) mod faults;
 mod membership;
 mod moves;
-mod operating;
+pub(crate) mod operating;
 mod protocols;
 pub(crate) mod queues;
 mod replication;

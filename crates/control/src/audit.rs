@@ -161,6 +161,11 @@ impl Request<'_> {
         let mut event = Event::new("control", &user, &self.operator.node, command)
             .on(vhost, text(object).unwrap_or_default());
         let others = args.iter().filter(|(name, _)| !["vhost", object].contains(&name.as_str()));
+        // The fields of these objects are the body of the same request in the HTTP API.
+        let others = others.flat_map(|(name, value)| match value.as_object() {
+            Some(fields) if ["query", "record"].contains(&name.as_str()) => Vec::from_iter(fields),
+            _ => vec![(name, value)],
+        });
         event.details = details::of_arguments(others.map(|(name, value)| (name.as_str(), value)));
         event.details.extend(self.relayed_to.as_deref().map(|node| ("relayed_to".to_owned(), node.into())));
         match &self.operator.user {

@@ -11,5 +11,5 @@ mod overview;
 mod remote_commands;
 mod replica_commands;
 mod silence;
-mod topics;
+pub(crate) mod topics;
 pub(super) mod views;

@@ -10,6 +10,7 @@ use crate::audit::{Audit, search};
 use crate::cluster::{Cluster, name};
 use crate::management::eventually;
 use crate::shell::dry_runs::{ctl, losses};
+use crate::shell::remote::Shell;
 
 const RESET: &str = "consumer-groups/%2F/g/reset";
 
@@ -30,14 +31,18 @@ fn post(http: &HttpClient, path: &str, body: &Value) -> Value {
     answer
 }
 
-/// Commits the offset 2 in the first partition of `t`. Returns the node that coordinates the group.
 fn commit(nodes: &[Broker], group: &str) -> usize {
+    commit_offset(nodes, "t", group)
+}
+
+/// Commits the offset 2 in the first partition of a topic. Returns the node that coordinates the group.
+pub(crate) fn commit_offset(nodes: &[Broker], topic: &str, group: &str) -> usize {
     let commits = |node: &Broker| {
         let mut peer = kafka(node);
         peer.call((ApiKey::FindCoordinator, 0), |it| it.string(group), |it| it.i16());
         let code = peer.call(
             (ApiKey::OffsetCommit, 2),
-            |it| write_partition(it.string(group).i32(-1).string("").i64(-1), "t").i64(2).string(""),
+            |it| write_partition(it.string(group).i32(-1).string("").i64(-1), topic).i64(2).string(""),
             read_partition,
         );
         code == 0
@@ -226,12 +231,58 @@ fn change_acls(node: &Broker, other: &Broker) {
     assert!(ctl(node, "check_permission ann write topic c10").contains(&id));
     assert!(ctl(node, "check_permission guest write topic c10").starts_with("true\tpattern"));
     refuses(node, "add_acl ann read,reed topic x", "reed");
+    for name in ["c*", "* --prefixed"] {
+        refuses(node, &format!("add_acl ann read topic {name} --deny"), "expected '*' only alone");
+    }
     refuses(node, "add_acl ann read topic x --address nearby", "expected an IP address");
     assert_eq!(losses(node, &format!("delete_acl {id}")), "1 ACLs");
     ctl(node, &format!("delete_acl {id}"));
     let first = format!("acls/%2F/{}", node.http().get("acls")[0]["id"].as_str().unwrap());
     assert_eq!([node.http().ask("DELETE", &first).0, node.http().ask("DELETE", &first).0], [204, 404]);
     assert_eq!(ctl(other, "list_acls principal operation"), "User:ann\twrite\n");
+}
+
+#[test]
+fn every_command_is_refused_without_permission_through_a_node_that_does_not_lead() {
+    let cluster = Cluster::start_with(Options::kafka);
+    let leaders = [fill(&cluster.nodes), commit(&cluster.nodes, "g")];
+    let node = &cluster.nodes[(0..3).find(|it| !leaders.contains(it)).unwrap()];
+    let shell = Shell::new();
+    shell.add_user(node, "eve", "management");
+    cluster.all_print(&[0, 1, 2], &["list_permissions"], "eve");
+    let before = ctl(node, "export_definitions -");
+    let forbidden = "create_topic u; configure_topic t --set retention.ms=1; extend_topic t --partitions 3; \
+        trim_topic t --before latest; trim_topic t --before latest --dry-run; delete_topic t; browse_topic t; \
+        browse_topic t --key k; browse_topic t --follow; send_record t v; reset_group g --to latest; \
+        reset_group g --to latest --dry-run; delete_group g; list_acls; add_acl eve all topic t; delete_acl a; \
+        list_subject_versions t-value; show_subject t-value; diff_subject t-value";
+    let hidden = [
+        ("describe_topic t", "no topic 't'"),
+        ("list_topic_config t", "no topic 't'"),
+        ("describe_group g", "no group 'g'"),
+        ("list_group_members g", "no group 'g'"),
+        ("check_permission guest read topic t", "the tag administrator"),
+    ];
+    for (line, reason) in forbidden.split("; ").map(|line| (line, "refused for user 'eve'")).chain(hidden) {
+        shell.refuses(&format!("posthouse ctl --context eve {line}"), reason);
+    }
+    let listed = |line: &str| shell.prints(&format!("posthouse ctl --context eve -s {line}"));
+    assert_eq!(["list_topics", "list_groups"].map(listed), ["", ""]);
+    let found = listed("search t") + &listed("search g");
+    assert!(["topic\t/\tt\n", "consumer_group", "user"].iter().all(|it| !found.contains(it)), "{found}");
+    assert_eq!(ctl(node, "export_definitions -"), before);
+    let offsets = || ctl(node, "describe_topic t first_offset end_offset lag");
+    eventually(|| (offsets() == "0\t10\t8\n0\t0\t\n").then_some(()));
+}
+
+#[test]
+fn trimming_waits_for_the_election_of_a_leader() {
+    let mut cluster = Cluster::start_with(Options::kafka);
+    let leader = fill(&cluster.nodes);
+    let http = cluster.nodes[(leader + 1) % 3].http();
+    cluster.nodes[leader].kill();
+    let plan = post(&http, "topics/%2F/t/trim", &json!({"before": "4", "partition": 0, "dry_run": true}));
+    assert_eq!(plan["partitions"][0]["removed"], 4);
 }
 
 #[test]
@@ -258,6 +309,7 @@ fn each_task_needs_the_acl_of_its_request_in_kafka() {
     );
     assert!(remotely("describe_topic t").status.success());
     assert_eq!(ann.get("topics/%2F/t")["config"], json!({}));
+    assert!(String::from_utf8(remotely("list_topic_config t").stderr).unwrap().contains("refused"));
     let acl = json!({"principal": "bob", "operation": "read", "resource": "group", "name": "g"});
     let config = json!({"config": {"retention.ms": -1}});
     for (right, command, (method, path), body) in [
@@ -294,6 +346,51 @@ fn each_task_needs_the_acl_of_its_request_in_kafka() {
     }
     let trims = search(node, "user=ann").into_iter().filter(|record| record["details"]["before"] == "1h");
     assert_eq!(trims.filter(|record| record["outcome"] == "denied").count(), 2, "by command and by route");
+}
+
+#[test]
+fn commands_and_routes_for_records_leave_the_same_details_in_the_audit_log() {
+    let audit = Audit::new();
+    let node = Broker::start(audit.of(0, Options::log()).standalone("it has one audit log").http().kafka());
+    ctl(
+        &node,
+        "create_topic t; send_record t secret --partition 0; browse_topic t --partition 0 --key secret",
+    );
+    post(&node.http(), "topics/%2F/t/records", &json!({"value": "secret", "partition": 0}));
+    post(&node.http(), "topics/%2F/t/records/read", &json!({"key": "secret", "partition": 0}));
+    let records = search(&node, "outcome=begun");
+    let detailed = records.iter().filter(|it| it["object"] == "t" && it["details"]["partition"] == 0);
+    assert_eq!(detailed.count(), 4, "{records:#?}");
+    assert!(!json!(records).to_string().contains("secret"));
+}
+
+#[test]
+fn sums_that_lack_a_partition_are_not_shown() {
+    let mut cluster = Cluster::start_with(Options::kafka);
+    ctl(
+        &cluster.nodes[0],
+        r#"set_policy one ^t- {"target-group-size":1} --apply-to streams; create_topic t"#,
+    );
+    (0..5).for_each(|_| drop(ctl(&cluster.nodes[0], "send_record t v")));
+    commit(&cluster.nodes, "g");
+    let leader = ctl(&cluster.nodes[0], "describe_topic t leader");
+    let leader = (0..3).find(|it| name(*it) == leader.trim()).unwrap();
+    let (shell, other) = (Shell::new(), (leader + 1) % 3);
+    let url = format!("--url http://{}", cluster.nodes[other].http_address());
+    let sums = format!(
+        "posthouse ctl {url} -s list_topics offsets; posthouse ctl {url} -s list_groups name lag || true"
+    );
+    assert_eq!(shell.prints(&sums), "5\ng\t3\n");
+    cluster.nodes[leader].kill();
+    let listed = eventually(|| Some(shell.prints(&sums)).filter(|listed| listed.contains('g')));
+    assert_eq!(listed, "\ng\t\n");
+    let group = &cluster.nodes[other].http().get("consumer-groups")[0];
+    assert_eq!([&group["lag"], &group["partitions_without_leader"]], [0, 1]);
+    let screen = shell.prints(&format!("posthouse top {url}"));
+    assert!(
+        screen.lines().last().is_some_and(|it| it.trim().starts_with("- ") && it.ends_with('g')),
+        "{screen}"
+    );
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use posthouse_auth::acls::{Acl, CLUSTER};
+use posthouse_auth::acls::{Acl, CLUSTER, PatternType};
 use posthouse_model::support::sort::ColdSort;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::permissions::Operation;
@@ -53,7 +53,8 @@ pub fn list(client: &mut Client) -> Result<Vec<AclRow>> {
 }
 
 /// Reads the fields of an ACL. It allows unless it says otherwise, and a principal without a type is a user. An ACL
-/// that could match nobody is refused: as a denial it would only seem to protect something.
+/// that could match nobody, or whose `*` would be no wildcard, is refused: as a denial it would only seem to protect
+/// something.
 pub fn parse(mut fields: Map<String, Value>) -> Result<Acl> {
     fields.retain(|_, value| !value.is_null());
     fields.entry("permission").or_insert_with(|| "allow".into());
@@ -70,6 +71,14 @@ pub fn parse(mut fields: Map<String, Value>) -> Result<Acl> {
         return Err(ActionError::Invalid(format!(
             "expected a principal such as 'User:ann', got '{}'",
             acl.principal
+        )));
+    }
+    if let Some(start) = acl.name.strip_suffix('*')
+        && (!start.is_empty() || acl.pattern == PatternType::Prefixed)
+    {
+        return Err(ActionError::Invalid(format!(
+            "expected '*' only alone and not prefixed, got '{}': for a prefix, leave it out and make the ACL prefixed",
+            acl.name
         )));
     }
     if acl.host != "*" {

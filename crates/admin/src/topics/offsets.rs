@@ -1,6 +1,7 @@
 //! Finds the offset that an operator means in each partition, and trims topics up to it.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 #[cfg(feature = "kafka")]
 use posthouse_kafka::convert::time_of;
@@ -13,7 +14,7 @@ use posthouse_topics::TopicError;
 use posthouse_vhosts::clock::now_ms;
 use serde::{Deserialize, Serialize};
 
-use super::action::{ActionError, Result, leaderless, on_leader, wait};
+use super::action::{ActionError, ELECTION_INTERVAL, ELECTION_TIME, Result, leaderless, on_leader, wait};
 use super::changes::permit;
 use crate::moments;
 
@@ -62,6 +63,7 @@ pub(super) struct Span {
 
 impl Span {
     /// Asks the leaders for all partitions of a topic, or `only` for one, in which `position` is to be found.
+    /// Waits for an election.
     pub(super) fn all(
         client: &Client,
         topic: &str,
@@ -83,8 +85,16 @@ impl Span {
                 format!("expected a partition beside the offset, because '{topic}' has {}", logs.len());
             return Err(ActionError::Invalid(text));
         }
-        let extents =
-            wait(Reply::new(Log::fetch_extents(logs.iter().map(|(_, log)| log.clone()).collect())))?;
+        let began = Instant::now();
+        let extents = loop {
+            let all = logs.iter().map(|(_, log)| log.clone()).collect();
+            let extents = wait(Reply::new(Log::fetch_extents(all)))?;
+            if logs.iter().all(|(_, log)| extents.contains_key(&log.id())) || began.elapsed() >= ELECTION_TIME
+            {
+                break extents;
+            }
+            std::thread::sleep(ELECTION_INTERVAL);
+        };
         let span = |(partition, log): (i32, Log)| -> Result<Self> {
             let ends = &extents.get(&log.id()).ok_or_else(|| leaderless(log.name()))?.ends;
             let (first, end) = (log.base() + ends.first, log.base() + ends.end);

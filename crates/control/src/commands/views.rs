@@ -89,16 +89,24 @@ const NATURAL: &[(&str, &str)] = &[("sort_natural", "true")];
 pub(super) fn run(shared: &Shared, caller: &Caller, command: Command) -> Result<Outcome, Failure> {
     let viewer = (shared, caller);
     Ok(Outcome::Done(match command {
-        Command::ListTopics { vhost } => read(viewer, &[TOPICS, &vhost], NATURAL)?,
+        Command::ListTopics { vhost } => {
+            without_partial_sums(read(viewer, &[TOPICS, &vhost], NATURAL)?, &["offsets", "bytes"])
+        }
         Command::DescribeTopic { vhost, name } => return describe_topic(viewer, &vhost, &name),
         Command::ListTopicConfig { vhost, name, all } => {
             let topic = read(viewer, &[TOPICS, &vhost, &name], &[])?;
-            let settings = topic["config"].as_object().into_iter().flatten();
-            let shown =
-                settings.filter(|(_, it)| all || it["has_effect"] == true || it["origin"] != "default");
+            // The document has no settings if an ACL hides them.
+            let settings = topic["config"].as_object().filter(|settings| !settings.is_empty());
+            let denied = || Failure::denied(format!("access to the settings of topic '{name}' refused"));
+            let shown = settings
+                .ok_or_else(denied)?
+                .iter()
+                .filter(|(_, it)| all || it["has_effect"] == true || it["origin"] != "default");
             shown.map(|(name, setting)| with(setting, "name", name.as_str().into())).collect()
         }
-        Command::ListGroups { vhost } => read(viewer, &[GROUPS, &vhost], NATURAL)?,
+        Command::ListGroups { vhost } => {
+            without_partial_sums(read(viewer, &[GROUPS, &vhost], NATURAL)?, &["lag"])
+        }
         Command::DescribeGroup { vhost, name } => {
             partitions_of(&read(viewer, &[GROUPS, &vhost, &name], &[])?)
         }
@@ -153,6 +161,15 @@ fn with(row: &Value, field: &str, value: Value) -> Value {
     let mut row = row.clone();
     row[field] = value;
     row
+}
+
+/// Removes the sums that lack a partition. A table would show a group whose leaders are down as having no lag.
+fn without_partial_sums(mut list: Value, sums: &[&str]) -> Value {
+    let rows = list.as_array_mut().into_iter().flatten();
+    for row in rows.filter(|row| row["partitions_without_leader"].as_u64() > Some(0)) {
+        sums.iter().for_each(|sum| row[*sum] = Value::Null);
+    }
+    list
 }
 
 fn with_warnings(value: Value, warnings: Vec<String>) -> Outcome {

@@ -176,5 +176,6 @@ fn describe(group: &GroupRow) -> Value {
     let mut row = json!(group);
     (row["member_count"], row["topics"], row["lag"]) =
         (group.members.len().into(), json!(topics), group.lag().into());
+    row["partitions_without_leader"] = group.partitions.iter().filter(|it| it.lag.is_none()).count().into();
     row
 }

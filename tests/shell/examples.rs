@@ -2,12 +2,16 @@
 
 use posthouse_testkit::Options;
 
+use super::dry_runs::ctl;
 use super::remote::Shell;
+use crate::cluster::operating::topics::commit_offset;
 
 #[test]
 fn each_example_is_in_its_help_and_succeeds() {
     let shell = Shell::new();
     let (broker, https) = shell.start_with_tls(Options::log().kafka());
+    ctl(&broker, &("create_topic clicks".to_owned() + &"; send_record clicks v".repeat(3)));
+    commit_offset(std::slice::from_ref(&broker), "clicks", "billing");
     let variables = format!(
         "POSTHOUSE_PASSWORD='another long password' POSTHOUSE__SERVER__DATA_DIR={:?}",
         broker.data_dir()

@@ -66,6 +66,21 @@ fn connections_that_resume_together_stay_within_stored_bytes() {
 }
 
 #[test]
+fn first_transaction_waits_for_a_rate_only_at_its_beginning() {
+    let broker = start();
+    broker.ctl(&["set_user_limits", "guest", r#"{"max-publish-bytes-per-second":1}"#]);
+    let [mut transacted, mut neighbour] = [(); 2].map(|()| broker.peer());
+    transacted.call(1, &Method::TxSelect {});
+    transacted.publish(1, "", "q", "first");
+    assert_eq!(transacted.counts(1, "q").0, 0);
+    neighbour.publish_with(1, &Publish { body: &[0; 2000], ..Publish::to("", "q") });
+    await_states(&broker, "throttled", 1);
+    transacted.publish(1, "", "q", "second");
+    transacted.call(1, &Method::TxCommit {});
+    broker.peer().await_counts(1, "q", (3, 0));
+}
+
+#[test]
 fn first_message_of_every_protocol_waits_for_a_quota() {
     for limit in [r#"{"max-stored-bytes":1000}"#, r#"{"max-publish-bytes-per-second":1}"#] {
         let broker = start();

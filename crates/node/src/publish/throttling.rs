@@ -33,7 +33,7 @@ enum FirstMessage {
     Unseen,
     Waiting,
     /// Its beginning has passed a quota, but nothing is charged yet. Many clients may be so far at once, so the rest
-    /// of the message must pass too.
+    /// of the message must pass the quotas of stored bytes too.
     Begun,
     Admitted,
 }
@@ -180,6 +180,11 @@ impl Publishing {
         if !self.throttle.publishes {
             let _ = self.note_publish(client);
         }
+        // Rates are made up for afterwards. A busy neighbour would make each further piece wait for them again.
+        let has_room = |quota: &Quota| quota.charge_stored(0).is_none();
+        if self.throttle.first == FirstMessage::Begun && self.throttle.quota.as_ref().is_some_and(has_room) {
+            return true;
+        }
         self.throttle.first = FirstMessage::Waiting;
         if self.throttle.charge(client, Default::default()).is_some() {
             return false;
@@ -191,7 +196,7 @@ impl Publishing {
         true
     }
 
-    /// Admits a message that cannot wait, such as a will. The message is still charged.
+    /// Admits a message that cannot wait, such as a will, or need not wait again. The message is still charged.
     pub fn admit_unchecked(&mut self) {
         (self.throttle.first, self.throttle.probe_at) = (FirstMessage::Admitted, None);
     }

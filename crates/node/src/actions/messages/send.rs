@@ -141,6 +141,10 @@ impl Sender {
         while refused.is_none() && !self.publishing.is_admitted() && !self.publishing.admit(&self.client) {
             refused = self.pause().or_else(|| self.alarm());
         }
+        if refused.is_none() {
+            // Later messages must not wait here, because their batch is open, and other tenants may wait for its end.
+            self.publishing.admit_unchecked();
+        }
         refused
     }
 

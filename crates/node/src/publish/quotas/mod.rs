@@ -144,6 +144,9 @@ mod tests {
     use posthouse_vhosts::quotas::stored::Coverage;
     use serde_json::json;
 
+    use crate::actions::messages::send::Sender;
+    use crate::lifecycle::start::StorageMode;
+    use crate::lifecycle::start::testing::{PLENTY_BYTES, broker};
     use crate::publish::quotas::*;
 
     fn limits(messages: i64, bytes: i64) -> PublishLimits {
@@ -159,6 +162,16 @@ mod tests {
 
     fn published(messages: u64, bytes: u64) -> Published {
         Published { messages, bytes }
+    }
+
+    #[test]
+    fn sender_without_a_connection_waits_for_quotas_only_before_its_batch_is_open() {
+        let broker = broker(StorageMode::InMemory, PLENTY_BYTES);
+        let vhost = broker.vhost("/").unwrap();
+        vhost.change(|inner| inner.limits.publish = limits(10, -1));
+        let mut sender = Sender::new(Client::operator(broker.clone(), vhost));
+        assert_eq!(sender.admit(), None);
+        assert!(sender.publishing.is_admitted());
     }
 
     #[test]

@@ -179,6 +179,27 @@ fn new_groups_are_refused_only_where_they_have_filled_the_quota() {
     assert_eq!(peer.produce("t", &Record::of("value")), Ok(()));
 }
 
+#[test]
+fn groups_on_all_nodes_share_one_quota() {
+    let cluster = Cluster::start_with(|options| small(options.http()));
+    let node = &cluster.nodes[0];
+    node.ctl(&["set_vhost_limits", r#"{"max-stored-bytes":1500000}"#]);
+    let peers = &mut Vec::from_iter(cluster.nodes.iter().map(|node| connect(node, "guest")));
+    let groups = |count| (0..count).map(|number| format!("run-{number:0240}"));
+    for group in groups(300) {
+        peers[0].call((ApiKey::FindCoordinator, 0), |it| it.string(&group), |it| it.i16());
+    }
+    node.ctl(&["rebalance"]);
+    let mut accepted =
+        |count| groups(count).filter(|group| ask(peers, |it| commit_offset(it, group, 7)).is_ok()).count();
+    // The nodes learn of each other's groups a moment later.
+    assert_eq!(accepted(130), 130);
+    eventually(|| listed(node, "stored_bytes", "percent").iter().all(|percent| *percent >= 70).then_some(()));
+    let groups = accepted(300);
+    assert!((140..240).contains(&groups), "{groups} groups of 10 kB");
+    assert!(listed(node, "consumer_groups", "count").len() > 1, "several nodes coordinate groups");
+}
+
 /// Returns how many of 1,900 groups are accepted. They count for more than the watermark.
 fn accepted_groups(options: Options) -> usize {
     let broker = Broker::start(small(options));

@@ -42,6 +42,7 @@ pub struct Ledger {
     vhost: Option<Name>,
     memory: Arc<MemoryUse>,
     stored_bytes: AtomicU64,
+    stored_elsewhere: AtomicU64,
     is_overdrawn: AtomicBool,
     books: Mutex<Books>,
 }
@@ -90,6 +91,8 @@ impl Books {
 struct Tightest {
     room: usize,
     max: u64,
+    /// The part of `max` that other nodes have taken.
+    elsewhere: u64,
     name: &'static str,
 }
 
@@ -106,8 +109,9 @@ impl Ledger {
             larger: 0,
             logged: BTreeMap::new(),
         };
-        let (stored_bytes, is_overdrawn) = Default::default();
-        Arc::new(Self { vhost, memory: memory.clone(), stored_bytes, is_overdrawn, books: Mutex::new(books) })
+        let (stored_bytes, stored_elsewhere, is_overdrawn) = Default::default();
+        let (memory, books) = (memory.clone(), Mutex::new(books));
+        Arc::new(Self { vhost, memory, stored_bytes, stored_elsewhere, is_overdrawn, books })
     }
 
     /// The name of the virtual host; none for the node's ledger.
@@ -173,6 +177,11 @@ impl Ledger {
         self.stored_bytes.load(Ordering::Relaxed)
     }
 
+    /// Sets the sum of the other nodes' [`Self::stored_bytes`], which leaves this node less of the quota.
+    pub fn set_stored_elsewhere(&self, bytes: u64) {
+        self.stored_elsewhere.store(bytes, Ordering::Relaxed);
+    }
+
     /// Whether the virtual host's publishers must wait: the kinds that refuse nothing exceed the watermark, and this
     /// virtual host has at least half as much of them as any other.
     #[inline]
@@ -197,12 +206,9 @@ impl Ledger {
         for (&kind, reported) in books.reported.kinds.iter().filter(|_| self.vhost.is_some()) {
             // The virtual host's limit may refuse a kind long before the kind's own limit does.
             if kind.at_limit() == AtLimit::Refuses && all.of(kind).fill.is_some() {
-                all.fill(
-                    kind,
-                    "",
-                    reported.bytes as u64,
-                    self.tightest(&books, kind).max.max(QUOTA_BYTES_MIN),
-                );
+                let Tightest { max, elsewhere, .. } = self.tightest(&books, kind);
+                let (used, max) = (reported.bytes as u64, max.max(QUOTA_BYTES_MIN));
+                all.fill(kind, "", used, max.saturating_sub(elsewhere).max(used.min(max)).max(1));
             }
         }
         if self.vhost.is_some() {
@@ -240,10 +246,12 @@ impl Ledger {
         let max = self.memory_limit(books, kind);
         let room = max.saturating_sub(books.bytes());
         let of_quota = books.quota.filter(|_| kind.at_limit() != AtLimit::RefusesForMemory).map(|max| {
-            let room = max.max(QUOTA_BYTES_MIN).saturating_sub(self.stored_bytes());
-            Tightest { room: usize::try_from(room).unwrap_or(usize::MAX), max, name: QUOTA }
+            let elsewhere = self.stored_elsewhere.load(Ordering::Relaxed);
+            let room = max.max(QUOTA_BYTES_MIN).saturating_sub(self.stored_bytes() + elsewhere);
+            Tightest { room: usize::try_from(room).unwrap_or(usize::MAX), max, elsewhere, name: QUOTA }
         });
-        let of_memory = Tightest { room, max: max as u64, name: "its part of memory.watermark" };
+        let of_memory =
+            Tightest { room, max: max as u64, elsewhere: 0, name: "its part of memory.watermark" };
         of_quota.filter(|quota| quota.room < room).unwrap_or(of_memory)
     }
 

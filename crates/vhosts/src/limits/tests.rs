@@ -109,3 +109,15 @@ fn kind_that_fills_the_quota_shows_that_limit() {
     groups.set_fill("", 100_000, 48 << 20);
     assert_eq!(ledger.usage()[&Kind::ConsumerGroups].fill.as_ref().map(Fill::percent), Some(90));
 }
+
+#[test]
+fn state_of_other_nodes_leaves_less_of_the_quota() {
+    let [ledger, _] = ledgers();
+    ledger.set_quota(Some(5_000_000));
+    let groups = ledger.share(Kind::ConsumerGroups);
+    groups.set(46, 1_800_000);
+    groups.set_fill("", 100_000, 48 << 20);
+    ledger.set_stored_elsewhere(3_000_000);
+    assert_eq!(ledger.room(Kind::ConsumerGroups), 200_000);
+    assert_eq!(ledger.usage()[&Kind::ConsumerGroups].fill.as_ref().map(Fill::percent), Some(90));
+}

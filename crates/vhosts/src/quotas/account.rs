@@ -120,6 +120,8 @@ pub struct Account {
     pub closed_at_id: AtomicU64,
     /// The shares of the nodes in the quota of stored bytes.
     pub stored_shares: Shares,
+    /// All state of a virtual host that counts against that quota.
+    pub state_shares: Shares,
     /// The state of a virtual host beyond the part of its quota that state may take from publishers.
     pub excess_shares: Shares,
     /// The sum of those shares.

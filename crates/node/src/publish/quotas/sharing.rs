@@ -43,6 +43,8 @@ struct Use {
     queued_bytes: Option<u64>,
     /// Likewise, and from release 0.5.
     excess_bytes: Option<u64>,
+    /// Likewise.
+    state_bytes: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -80,8 +82,9 @@ impl QuotaReport {
             let scheduled = account.scheduled_shares.take_unreported();
             let queued_bytes = account.queued_shares.take_unreported();
             let excess_bytes = account.excess_shares.take_unreported();
+            let state_bytes = account.state_shares.take_unreported();
             if published != Published::default()
-                || stored_bytes.or(scheduled).or(queued_bytes).or(excess_bytes).is_some()
+                || stored_bytes.or(scheduled).or(queued_bytes).or(excess_bytes).or(state_bytes).is_some()
             {
                 uses.push(Use {
                     owner: owner(name.to_owned()),
@@ -90,6 +93,7 @@ impl QuotaReport {
                     scheduled,
                     queued_bytes,
                     excess_bytes,
+                    state_bytes,
                 });
             }
         };
@@ -106,13 +110,16 @@ impl QuotaReport {
     /// Charges another node's report to the accounts of this one.
     pub(crate) fn charge(self, broker: &Broker) {
         let sent = (self.node, self.timing.as_ref().map_or(0, |timing| timing.sent_us));
-        for Use { owner, published, stored_bytes, scheduled, queued_bytes, excess_bytes } in self.uses {
+        for Use { owner, published, stored_bytes, scheduled, queued_bytes, excess_bytes, state_bytes } in
+            self.uses
+        {
             let Some((account, limits)) = owner.quota(broker) else { continue };
             account.meter.charge_reported(monotonic_us(), limits, published);
             account.stored_shares.set_reported(sent, stored_bytes);
             account.queued_shares.set_reported(sent, queued_bytes);
             account.scheduled_shares.set_reported(sent, scheduled);
             account.excess_shares.set_reported(sent, excess_bytes);
+            account.state_shares.set_reported(sent, state_bytes);
         }
         if let Some(timing) = self.timing {
             broker.accounts().echoes.note(self.node, timing);

@@ -200,11 +200,18 @@ impl StoredBytes {
             }
             self.is_busy |= account.stored.is_busy();
         }
-        if chunks > CHUNKS_MANY {
-            self.skip = u32::try_from(LOOK_SELDOM.as_millis() / period.as_millis().max(1)).unwrap_or(1);
-        }
         self.is_hurried |= broker.is_in_cluster() && (self.is_busy || broker.accounts().echoes.is_urged());
         self.took = begun.elapsed();
+        if chunks > CHUNKS_MANY {
+            self.skip = self.rounds_to_skip(period);
+        }
+    }
+
+    /// The rounds to skip after a sum of many chunks. Those may be of one tenant, while another waits for each sum.
+    fn rounds_to_skip(&self, period: Duration) -> u32 {
+        let is_awaited = self.is_hurried || self.is_busy;
+        let interval = if is_awaited { LOOK_SELDOM.min(self.took * 10) } else { LOOK_SELDOM };
+        u32::try_from(interval.as_millis() / period.as_millis().max(1)).unwrap_or(1)
     }
 
     /// Tells the other nodes, if any, of the last sum and of what was published.
@@ -334,6 +341,7 @@ fn coverage(broker: &Broker, has_asked: bool) -> Coverage {
 /// Consumers cannot free state, so a tenth of the quota always remains for messages.
 fn throttling_state(vhost: &VirtualHost, max: Option<u64>, nodes: u64) -> u64 {
     let (account, all) = (vhost.account(), max.map_or(0, |_| vhost.ledger().stored_bytes()));
+    vhost.ledger().set_stored_elsewhere(account.state_shares.set_own(all) - all);
     let throttling = all.min(max.unwrap_or(0) / 10 * 9 / nodes);
     account.excess_bytes.store(account.excess_shares.set_own(all - throttling), Ordering::Relaxed);
     throttling
@@ -405,6 +413,15 @@ mod tests {
     use posthouse_storage::segment::{Class, SegmentId};
 
     use crate::publish::quotas::stored::*;
+
+    #[test]
+    fn many_chunks_delay_an_awaited_sum_only_by_its_cost() {
+        let skipped = |(is_busy, took_ms)| {
+            let sums = StoredBytes { is_busy, took: Duration::from_millis(took_ms), ..Default::default() };
+            sums.rounds_to_skip(Duration::from_millis(100))
+        };
+        assert_eq!([(false, 2), (true, 2), (true, 30), (true, 500)].map(skipped), [10, 0, 3, 10]);
+    }
 
     #[test]
     fn stored_bytes_are_counted_in_every_backlog() {

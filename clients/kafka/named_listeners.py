@@ -23,8 +23,8 @@ from topics import PATIENCE_SECONDS, codes, first_error, login, produce
 
 HOME = tempfile.TemporaryDirectory()
 FILES = f"{HOME.name}/tls"
-FREE = brokers.free_ports(24)
-INSIDE, SECURE, CERTIFIED, REGISTRY, LINKS = ([FREE.pop() for _ in range(3)] for _ in range(5))
+FREE = brokers.free_ports(27)
+INSIDE, SECURE, CERTIFIED, ELSEWHERE, REGISTRY, LINKS = ([FREE.pop() for _ in range(3)] for _ in range(6))
 NODES: list[Node] = []
 TLS = {"security.protocol": "SSL", "ssl.ca.location": f"{FILES}/ca_certificate.pem", "broker.address.family": "v4"}
 
@@ -36,6 +36,7 @@ def settings(at: int) -> str:
         named_listeners = [
             "inside 127.0.0.1:{INSIDE[at]} advertise=node-{at}.example:29092 login=password",
             "certified 127.0.0.1:{CERTIFIED[at]} tls login=certificate",
+            "elsewhere 127.0.0.2:{ELSEWHERE[at]} tls",
         ]
         tls_listeners = "127.0.0.1:{SECURE[at]}"
         registry_listeners = "127.0.0.1:{REGISTRY[at]}"
@@ -70,6 +71,14 @@ def each_listener_has_its_own_addresses() -> None:
 
 def client_with_tls_is_told_the_name_that_it_used() -> None:
     is_told(connect(SECURE[1]), {f"localhost:{port}" for port in SECURE})
+
+
+def name_that_only_verifies_the_certificate_is_not_advertised() -> None:
+    """The client asks for `localhost`, which does not lead to the address that it has connected to."""
+    context = ssl.create_default_context(cafile=TLS["ssl.ca.location"])
+    with Peer(f"127.0.0.2:{ELSEWHERE[0]}", context) as peer:
+        checks.equal(peer.log_in("guest"), 0, "the error of the login")
+        checks.equal({node.host for node in peer.metadata("absent").brokers}, {"127.0.0.2"}, "the hosts")
 
 
 def each_listener_has_its_own_login() -> None:
@@ -136,6 +145,7 @@ def main() -> None:
         checks.run(
             each_listener_has_its_own_addresses,
             client_with_tls_is_told_the_name_that_it_used,
+            name_that_only_verifies_the_certificate_is_not_advertised,
             each_listener_has_its_own_login,
             client_may_pause_after_the_versions,
             metadata_version_is_reported,

@@ -1,7 +1,7 @@
 //! A connection before login: TLS, and the protocol's handshake.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,7 +12,8 @@ use posthouse_node::session::logins::pending::PendingLogin;
 use posthouse_sockets::{Source, Stream};
 use posthouse_tls::server::Tls;
 use posthouse_vhosts::connection::info::{Peer, TlsTerms};
-use tokio::time::sleep;
+use tokio::net::lookup_host;
+use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
 use super::connection::{out, wait_for_answer};
@@ -24,6 +25,9 @@ use super::sasl::Mechanisms;
 
 /// The further time of a client that [may idle](Opening::may_idle). Kafka closes an idle connection after as long.
 const IDLE_TIME: Duration = Duration::from_mins(10);
+
+/// How long a client that has logged in waits for the lookup of the host name in its TLS handshake.
+const LOOKUP_TIME: Duration = Duration::from_secs(2);
 
 /// A connection that is not authenticated yet.
 pub(super) struct Accepted<O> {
@@ -146,6 +150,12 @@ async fn run_handshakes<O: Opening>(
             let admitted =
                 logins::admission::admit(&shared.broker, &vhost, identity.clone(), from.protocol).await;
             audit.admission(&identity, &vhost, admitted.as_ref().err());
+            if let Some(name) = io.transport.server_name().map(str::to_owned)
+                && let Some(ip) = opening.advertised_ip()
+                && Box::pin(resolves_to(&name, ip)).await
+            {
+                opening.called_by_name(&name);
+            }
             step = opening.admitted(admitted, out(&mut io.out));
         }
         io.write_all().await?;
@@ -173,6 +183,15 @@ async fn run_handshakes<O: Opening>(
     }
 }
 
+/// Whether a host name leads to an address. A client may connect by address and use a name only to verify the
+/// certificate; that client could not connect to the name.
+async fn resolves_to(name: &str, ip: IpAddr) -> bool {
+    match timeout(LOOKUP_TIME, lookup_host((name, 0))).await {
+        Ok(Ok(mut addresses)) => addresses.any(|address| address.ip().to_canonical() == ip),
+        _ => false,
+    }
+}
+
 /// Runs the TLS handshake, and gives the names in the client's certificate to its protocol.
 async fn secure(
     io: &mut Io,
@@ -182,9 +201,6 @@ async fn secure(
     shared: &Shared,
 ) -> io::Result<Box<TlsTerms>> {
     let (terms, names) = io.transport.secure(tls, &mut io.input).await?;
-    if let Some(name) = io.transport.server_name() {
-        opening.called_by_name(name);
-    }
     if let Some(names) = names {
         // Until then the node may not know all users.
         shared.broker.until_leased().await.map_err(io::Error::other)?;

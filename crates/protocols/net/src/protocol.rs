@@ -1,7 +1,7 @@
 //! The interface of protocols to the loop that drives their connections.
 
 use std::fmt::Display;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use posthouse_auth::authorities::{Identity, Refusal};
@@ -32,7 +32,13 @@ pub trait Opening: Send {
     /// Called first, with the address that a client by TCP has connected to. Behind a proxy it is the proxy's.
     fn called(&mut self, _local: SocketAddr) {}
 
-    /// Called after the TLS handshake with the host name that the client has asked for, if any.
+    /// Returns the IP address at which the protocol would tell the client to reach this node, if it tells one.
+    fn advertised_ip(&self) -> Option<IpAddr> {
+        None
+    }
+
+    /// Called before [`Self::admitted`] with the host name in the client's TLS handshake, if that name resolves to
+    /// [`Self::advertised_ip`].
     fn called_by_name(&mut self, _name: &str) {}
 
     /// Called after the TLS handshake with the names in the client's certificate: [`Proof::Certificate`] logs in as the

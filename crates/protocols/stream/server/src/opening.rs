@@ -1,6 +1,6 @@
 //! Opening a connection: PeerProperties, the login, Tune, and Open.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use posthouse_auth::authorities::{self, Identity};
@@ -159,6 +159,10 @@ impl protocol::Opening for Opening {
 
     fn called(&mut self, local: SocketAddr) {
         self.arrival.local = Some(local);
+    }
+
+    fn advertised_ip(&self) -> Option<IpAddr> {
+        self.broker.own_address(&self.arrival).host.parse().ok()
     }
 
     fn called_by_name(&mut self, name: &str) {

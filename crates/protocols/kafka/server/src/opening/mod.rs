@@ -6,7 +6,7 @@
 pub(super) mod reauthentication;
 mod sasl;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -252,6 +252,10 @@ impl protocol::Opening for Opening {
 
     fn called(&mut self, local: SocketAddr) {
         self.arrival.local = Some(local);
+    }
+
+    fn advertised_ip(&self) -> Option<IpAddr> {
+        self.kafka.broker.own_address(&self.arrival).host.parse().ok()
     }
 
     fn called_by_name(&mut self, name: &str) {

@@ -196,6 +196,7 @@ fn change_topics(node: &Broker) {
         ("create_topic c2", "already exists"),
         ("create_topic x --replication-factor 4", "1 to 3 replicas"),
         ("create_topic x --set retention.ms=long", "got 'long'"),
+        ("configure_topic c2 --set retention.ms=1.5h", "a unit as in 90s, 5m, 12h or 7d, got '1.5h'"),
         ("extend_topic c2 --partitions 3", "expected 4 to"),
         ("configure_topic c2 --set retention.ms=1 --set retension.ms=default", "the nearest is retention.ms"),
         ("trim_topic c10 --before latest", "only compacted"),
@@ -234,6 +235,7 @@ fn change_acls(node: &Broker, other: &Broker) {
     for name in ["c*", "* --prefixed"] {
         refuses(node, &format!("add_acl ann read topic {name} --deny"), "expected '*' only alone");
     }
+    refuses(node, "add_acl ann\u{a0} read topic x --deny", "without spaces around the name");
     refuses(node, "add_acl ann read topic x --address nearby", "expected an IP address");
     assert_eq!(losses(node, &format!("delete_acl {id}")), "1 ACLs");
     ctl(node, &format!("delete_acl {id}"));
@@ -268,6 +270,8 @@ fn every_command_is_refused_without_permission_through_a_node_that_does_not_lead
     }
     let listed = |line: &str| shell.prints(&format!("posthouse ctl --context eve -s {line}"));
     assert_eq!(["list_topics", "list_groups"].map(listed), ["", ""]);
+    let eve = HttpClient::new(node.http_address(), "eve", "s3cret");
+    assert_eq!([eve, node.http()].map(|it| it.get("overview")["topic_count"].take()), [0, 1]);
     let found = listed("search t") + &listed("search g");
     assert!(["topic\t/\tt\n", "consumer_group", "user"].iter().all(|it| !found.contains(it)), "{found}");
     assert_eq!(ctl(node, "export_definitions -"), before);

@@ -67,9 +67,9 @@ pub fn parse(mut fields: Map<String, Value>) -> Result<Acl> {
         principal.insert_str(0, "User:");
     }
     let acl = Acl::from_value(&fields.into()).map_err(ActionError::Invalid)?;
-    if acl.user().is_none_or(str::is_empty) {
+    if acl.user().is_none_or(|user| user.is_empty() || user.trim() != user) {
         return Err(ActionError::Invalid(format!(
-            "expected a principal such as 'User:ann', got '{}'",
+            "expected a principal such as 'User:ann', without spaces around the name, got '{}'",
             acl.principal
         )));
     }

@@ -115,18 +115,28 @@ fn changes_of(settings: &Settings) -> Result<Vec<Change>> {
         // Kafka's clients may reset an unknown setting, but an operator has mistyped it.
         config::find(name)?;
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        let number = match name.rsplit('.').next() {
-            Some("ms") => age_ms(&text).and_then(|ms| i64::try_from(ms).ok()),
-            Some("bytes") => parse_bytes(&text),
-            _ => None,
-        };
         let operation = match value.is_null() || text == "default" {
             true => config::Operation::Delete,
-            false => config::Operation::Set(number.map_or(text, |number| number.to_string())),
+            false => config::Operation::Set(without_unit(name, text)?),
         };
         Ok(Change { name: name.clone(), operation })
     };
     settings.iter().map(change).collect()
+}
+
+/// Converts a time to milliseconds and a size to bytes. The values of other settings stay as they are.
+fn without_unit(name: &str, text: String) -> Result<String> {
+    let (number, example) = match name.rsplit('.').next() {
+        Some("ms") => (age_ms(&text).and_then(|ms| i64::try_from(ms).ok()), "90s, 5m, 12h or 7d"),
+        Some("bytes") => (parse_bytes(&text), "500kB, 64MiB or 10GB"),
+        _ => return Ok(text),
+    };
+    let number = number.or_else(|| text.trim().parse().ok()).ok_or_else(|| {
+        ActionError::Invalid(format!(
+            "expected {name} to be a whole number, which may have a unit as in {example}, got '{text:.300}'"
+        ))
+    })?;
+    Ok(number.to_string())
 }
 
 /// Retention and compaction work on whole segments and in the background, so the records cannot be counted.

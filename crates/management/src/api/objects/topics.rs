@@ -131,6 +131,16 @@ fn find(call: &Call<'_>, vhosts: &[Arc<VirtualHost>], only: Option<&str>) -> Vec
     topics
 }
 
+/// Counts the topics of a virtual host that [`find`] lists.
+pub(crate) fn count(call: &Call<'_>, vhost: &Arc<VirtualHost>) -> usize {
+    let names = posthouse_topics::names(vhost);
+    if call.sees_all() {
+        return names.len();
+    }
+    let Ok(mut client) = call.client(vhost) else { return 0 };
+    names.iter().filter(|name| client.may(Operation::DescribeTopic(name))).count()
+}
+
 fn summarize(topic: &TopicRow) -> Value {
     let partitions = || topic.partitions.iter();
     json!({

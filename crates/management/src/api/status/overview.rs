@@ -14,7 +14,7 @@ use posthouse_vhosts::monitoring::counts::Counts;
 use posthouse_vhosts::vhost::activity::ActivityCounts;
 use serde_json::{Map, Value, json};
 
-use crate::api::objects::roles;
+use crate::api::objects::{roles, topics};
 use crate::api::text;
 use crate::cluster::sums::{self, Operator};
 use crate::cluster::{Reach, timeline};
@@ -94,8 +94,7 @@ fn overview(call: &Call<'_>) -> Answer {
     put_waiting(&mut overview, &sample, &seen, series);
     if !call.request.is_from_peer {
         overview["queue_roles"] = roles::count(&seen);
-        overview["topic_count"] =
-            seen.iter().map(|it| posthouse_topics::names(&it.vhost).len()).sum::<usize>().into();
+        overview["topic_count"] = seen.iter().map(|it| topics::count(call, &it.vhost)).sum::<usize>().into();
     }
     if call.sees_all() {
         overview["node"] = node.as_str().into();

@@ -100,7 +100,8 @@ DAMAGED = [damaged(kind) for kind in [*KINDS, OTHER]]
 
 def damaged_before_a_power_cut(scene: Scene) -> None:
     """A node's last writes are zeroed, and a third node lacks them although it is online."""
-    cluster, bodies = scene.cluster, marked_bodies(scene)[:1]
+    # A small write is restored from its copy, and the loss of a large one shows by the mark.
+    cluster, bodies = scene.cluster, [marked_bodies(scene)[0].ljust(scene.choose.choice([0, 70_000]), "x")]
     with scene.queue() as queue:
         sound = cluster.leader(queue)
         scene.node, behind = scene.choose.sample(cluster.others(sound), 2)

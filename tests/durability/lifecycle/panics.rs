@@ -60,8 +60,8 @@ fn those_that_begin_with_the_broker_end_it_and_no_message_is_lost() {
     assert!(matches!(peer.method(1).get(), Method::BasicAck { .. }));
     broker.kill();
 
-    let threads = "scrub posthouse-log posthouse-files metadata checkpoint rewrite compaction watch page-out page-in \
-        dead-letter schedule expiry events statistics rotation audit database backup-schedule";
+    let threads = "scrub posthouse-log posthouse-sync posthouse-files metadata checkpoint rewrite compaction watch \
+        page-out page-in dead-letter schedule expiry events statistics rotation audit database backup-schedule";
     let tasks = "listener doorbell control http leases links bridge mqtt-sys coordinators spans certificates \
         mqtt-retained";
     for name in threads.split(' ').chain(tasks.split(' ')) {

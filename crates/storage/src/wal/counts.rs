@@ -36,7 +36,7 @@ pub struct LogHistograms {
     pub writes: [u64; WRITE_BYTES_BOUNDS.len() + 1],
 }
 
-/// Updated by the writing thread only.
+/// Updated by the log's threads, of which one syncs at a time.
 #[derive(Debug, Default)]
 pub(super) struct Counter {
     writes: [AtomicU64; WRITE_BYTES_BOUNDS.len() + 1],

@@ -3,27 +3,27 @@
 //! No timer collects batches: a batch consists of the records staged while the one before was synced. Only settlements,
 //! when nothing else is staged and no waiter requests them, are delayed by up to `settle_delay`; and messages that need
 //! only be written stay unsynced for up to `sync_delay`, as long as no record that must be synced follows.
+//!
+//! [Another thread](super::syncer) syncs a large write, so that this one can write the next records meanwhile. A small
+//! write is synced here, which saves two hand-overs.
 
-use std::io::IoSlice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use posthouse_model::fail_points;
 use posthouse_model::ids::Lsn;
+use posthouse_model::sync::MutexGuard;
 
 use super::Inner;
 use super::files::log_file::{LogFile, batch_limit, file_bytes_for};
-use super::log_format::{
-    BATCH_ALIGN, BATCH_HEADER_BYTES, BatchHeader, FIRST_BATCH_AT, FLAG_CLOSED, batch_file_bytes,
-};
-use super::staging::{Buffer, Cursor, Writer};
+use super::files::open_file::{LARGE_SYNC_BYTES, OpenFile};
+use super::log_format::{BatchHeader, FLAG_CLOSED, batch_file_bytes};
+use super::staging::{Buffer, Cursor, Staging, Writer};
+use super::syncer::{Job, Syncer};
 use super::waiters::LogWaiter;
 use crate::error::StorageError;
 use crate::keys::{Key, Keyring, SEAL_BYTES};
 use crate::reserve::Purpose;
-
-static ZEROES: [u8; BATCH_ALIGN as usize] = [0; BATCH_ALIGN as usize];
 
 /// Records that need only be written are synced after this many bytes, so that each sync is short.
 const UNSYNCED_BYTES_MAX: u64 = 8 * 1024 * 1024;
@@ -31,17 +31,20 @@ const UNSYNCED_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// The writing thread's state.
 pub(super) struct LogWriter {
     inner: Arc<Inner>,
+    syncer: Syncer,
     buffer: Buffer,
-    file: LogFile,
+    open: OpenFile,
     /// Position of the file's first record.
     file_first: Lsn,
-    /// Where in the file the next batch goes.
-    at: u64,
+    /// The log's `retired_below` when the file was taken. Copies of writes are retired with their files.
+    retired_below: u64,
     next_batch: u64,
     /// Position after the last record written.
     written: Lsn,
-    /// Nothing in `buffer` must be synced at once.
-    relaxed: bool,
+    /// The position up to which the other thread is syncing.
+    syncing: Option<Lsn>,
+    /// Records were taken that must be synced at once, and no sync has begun since.
+    owes_sync: bool,
     /// The time by which unsynced records must be synced.
     sync_at: Option<Instant>,
     due: Vec<Arc<dyn LogWaiter>>,
@@ -50,16 +53,24 @@ pub(super) struct LogWriter {
 }
 
 impl LogWriter {
-    pub(super) fn new(inner: Arc<Inner>, file: LogFile, position: Lsn, next_batch: u64) -> Self {
+    pub(super) fn new(
+        inner: Arc<Inner>,
+        syncer: Syncer,
+        file: LogFile,
+        position: Lsn,
+        next_batch: u64,
+    ) -> Self {
         Self {
             inner,
+            syncer,
             buffer: Buffer::default(),
-            file,
+            open: OpenFile::new(file),
             file_first: position,
-            at: FIRST_BATCH_AT,
+            retired_below: 0,
             next_batch,
             written: position,
-            relaxed: false,
+            syncing: None,
+            owes_sync: false,
             sync_at: None,
             due: Vec::new(),
             sealed: Vec::new(),
@@ -79,14 +90,38 @@ impl LogWriter {
     fn write_all(&mut self) -> Result<(), StorageError> {
         while self.next_buffer() {
             self.write_buffer()?;
-            if !self.postpone_sync() {
+            if self.postpone_sync() {
+                continue;
+            }
+            if self.open.unsynced_bytes() < LARGE_SYNC_BYTES {
                 self.sync()?;
+            } else {
+                self.begin_sync_beside();
+                self.write_during_sync()?;
             }
         }
-        if self.is_unsynced() {
-            self.sync()?;
-        }
+        self.sync()?;
         self.write_end()
+    }
+
+    /// Writes staged records whenever they are many, until the other thread's sync has ended.
+    fn write_during_sync(&mut self) -> Result<(), StorageError> {
+        let inner = Arc::clone(&self.inner);
+        loop {
+            self.buffer.clear();
+            let mut staging = inner.staging.lock();
+            while staging.is_syncing && !staging.stopped && !staging.is_large() {
+                staging.writer = Writer::AwaitingSync;
+                staging = inner.staged.wait(staging);
+            }
+            staging.writer = Writer::Awake;
+            if !staging.is_syncing || staging.stopped {
+                drop(staging);
+                return self.finish_sync_beside();
+            }
+            self.take_buffer(staging);
+            self.write_buffer()?;
+        }
     }
 
     /// Syncs what is written, or else writes what is staged. Never waits.
@@ -106,16 +141,18 @@ impl LogWriter {
     /// is closed and everything is written.
     fn next_buffer(&mut self) -> bool {
         self.buffer.clear();
-        let mut staging = self.inner.staging.lock();
+        let inner = Arc::clone(&self.inner);
+        let mut staging = inner.staging.lock();
         let mut deadline = None;
-        loop {
+        // What was written during a sync is still to be synced, or to get its `sync_at`.
+        while !self.owes_sync && (self.sync_at.is_some() || !staging.unsynced) {
             if staging.buffer.is_empty() {
                 if staging.closing {
                     return false;
                 }
                 let Some(sync_at) = self.sync_at else {
                     staging.writer = Writer::Idle;
-                    staging = self.inner.staged.wait(staging);
+                    staging = inner.staged.wait(staging);
                     continue;
                 };
                 let left = sync_at.saturating_duration_since(Instant::now());
@@ -123,7 +160,7 @@ impl LogWriter {
                     break;
                 }
                 staging.writer = Writer::Idle;
-                staging = self.inner.staged.wait_timeout(staging, left);
+                staging = inner.staged.wait_timeout(staging, left);
                 continue;
             }
             if staging.is_urgent() {
@@ -136,21 +173,25 @@ impl LogWriter {
                 break;
             }
             staging.writer = Writer::Dozing;
-            staging = self.inner.staged.wait_timeout(staging, until - now);
+            staging = inner.staged.wait_timeout(staging, until - now);
         }
+        self.take_buffer(staging);
+        true
+    }
+
+    fn take_buffer(&mut self, mut staging: MutexGuard<'_, Staging>) {
         staging.writer = Writer::Awake;
         std::mem::swap(&mut self.buffer, &mut staging.buffer);
         staging.buffer.first = staging.position;
-        self.relaxed = self.buffer.may_stay_unsynced(staging.unsynced);
-        staging.unsynced = self.relaxed;
-        staging.sync_wanted &= self.relaxed;
+        self.owes_sync |= !self.buffer.may_stay_unsynced(staging.unsynced);
+        staging.unsynced = !self.owes_sync;
+        staging.sync_wanted &= !self.owes_sync;
         self.inner.lazy.store(staging.is_lazy(), Ordering::Relaxed);
-        true
     }
 
     /// Leaves the records just written for a later sync, if they may wait. Returns whether they do.
     fn postpone_sync(&mut self) -> bool {
-        if !self.relaxed {
+        if self.owes_sync {
             return false;
         }
         let mut staging = self.inner.staging.lock();
@@ -182,13 +223,13 @@ impl LogWriter {
             self.change_file_for(to.lsn - from.lsn + seal_bytes)?;
             // After the file is chosen: one that is made for a new key gets nothing of an older one.
             let key = self.inner.maker.disk.keys().map(Keyring::newest);
-            self.buffer.seal(from, to, self.file.header.salt);
+            self.buffer.seal(from, to, self.open.file.header.salt);
             let header = BatchHeader {
                 length: (to.lsn - from.lsn) as u32, // `batch_bytes` and one record are below 4 GiB
                 records: to.records,
                 flags: 0,
                 key: key.as_deref().map(Key::id),
-                salt: self.file.header.salt,
+                salt: self.open.file.header.salt,
                 number: self.next_batch,
                 first: from.lsn,
                 durable_before: self.inner.durable.position(),
@@ -213,37 +254,30 @@ impl LogWriter {
 
     fn write_batch(&mut self, header: &BatchHeader, from: Cursor, to: Cursor) -> Result<(), StorageError> {
         let head = header.encode();
-        let padding = header.file_bytes() as usize - BATCH_HEADER_BYTES - header.stored_bytes() as usize;
-        let mut was_full = false;
+        let (mut was_full, mut may_fill) = (false, true);
         loop {
-            let mut slices = Vec::with_capacity(2 * (to.shared - from.shared) + 3);
-            slices.push(IoSlice::new(&head));
-            match header.key {
-                Some(_) => slices.push(IoSlice::new(&self.sealed)),
-                None => slices.extend(self.buffer.pieces(from, to).map(IoSlice::new)),
-            }
-            slices.push(IoSlice::new(&ZEROES[..padding]));
-            match self.file.file.write_at(&mut slices, self.at) {
-                Ok(()) => break,
-                Err(error) => {
-                    let error = StorageError::io_at("write", &self.file.path, self.at, error);
-                    if !error.is_disk_full() {
-                        return Err(error);
-                    }
-                    // Copy-on-write file systems need free space even to write into reserved space. Nothing was synced
-                    // yet, so writing the same bytes again is sound.
-                    if !self.inner.maker.disk.reserve().draw(Purpose::Log, header.file_bytes()) {
-                        was_full = true;
-                        self.inner.wait_for_space()?;
-                    }
+            let written = match header.key {
+                Some(_) => self.open.append([&head[..], &self.sealed].into_iter(), may_fill),
+                None => {
+                    self.open.append([&head[..]].into_iter().chain(self.buffer.pieces(from, to)), may_fill)
                 }
+            };
+            match written {
+                Err(error) if error.is_disk_full() => may_fill = false,
+                written => break written?,
+            }
+            // Copy-on-write file systems need free space even to write into reserved space. Nothing of this batch was
+            // synced yet, so writing the same bytes again is sound.
+            self.finish_sync_beside()?;
+            if !self.inner.maker.disk.reserve().draw(Purpose::Log, header.file_bytes()) {
+                was_full = true;
+                self.inner.wait_for_space()?;
             }
         }
         if was_full {
             self.inner.note_space();
         }
         self.inner.counter.wrote(header.file_bytes(), header.records.into());
-        self.at += header.file_bytes();
         self.next_batch += 1;
         self.written = to.lsn;
         Ok(())
@@ -252,43 +286,67 @@ impl LogWriter {
     /// Continues in the next file when a batch with `length` bytes of records does not fit into this one, or this
     /// one is retired or too large for the disk.
     fn change_file_for(&mut self, length: u64) -> Result<(), StorageError> {
-        if self.at + batch_file_bytes(length) <= self.file.bytes
-            && !self.inner.is_retired(&self.file)
-            && !self.inner.leaves_large_file()
-        {
+        let is_retired = self.inner.is_retired(&self.open.file);
+        if self.open.has_room(batch_file_bytes(length)) && !is_retired && !self.inner.leaves_large_file() {
             return Ok(());
         }
-        if self.is_unsynced() {
-            self.sync()?;
-        }
+        // The rest of the buffer owes the same as before.
+        let owes_sync = self.owes_sync;
+        self.sync()?;
+        self.owes_sync = owes_sync;
         self.inner.marker.use_file(None)?;
         // Before waiting for the next: on a full disk this one may be what a checkpoint releases to become the next.
-        self.inner.seal_file(self.file.clone(), self.file_first, self.written);
-        self.file = self.inner.take_file(file_bytes_for(length))?;
-        self.inner.marker.use_file(Some(&self.file))?;
+        self.inner.seal_file(self.open.file.clone(), self.file_first, self.written);
+        self.open.replace(self.inner.take_file(file_bytes_for(length))?);
+        let retired_below = self.inner.retired_below.load(Ordering::Acquire);
+        self.inner
+            .marker
+            .renew_slots(std::mem::replace(&mut self.retired_below, retired_below) < retired_below)?;
+        self.inner.marker.use_file(Some(&self.open.file))?;
         self.file_first = self.written;
-        self.at = FIRST_BATCH_AT;
         Ok(())
     }
 
+    /// Makes everything durable that is written.
     fn sync(&mut self) -> Result<(), StorageError> {
-        if !fail_points::skips("fault.sync") {
-            self.inner.counter.time_sync(|| self.file.sync())?;
+        self.finish_sync_beside()?;
+        (self.sync_at, self.owes_sync) = (None, false);
+        if !self.is_unsynced() {
+            return Ok(());
         }
-        // A sync succeeds even if no start will ever find the file.
-        if self.file.file.has_left(&self.file.path) {
-            let gone = std::io::Error::other("the file was deleted, moved or replaced while in use");
-            return Err(StorageError::io("sync", &self.file.path, gone));
+        let (part, marker) = (self.open.begin_sync(), &self.inner.marker);
+        if marker.copy(&self.open.file, part, self.written)? {
+            self.syncer.begin(Job::Copy);
+            self.inner.sync_file(&self.open.file).and(self.syncer.finish())?;
+            marker.advance_copied(self.written);
+        } else {
+            self.inner.sync_file(&self.open.file)?;
+            marker.advance(self.written)?;
         }
-        self.sync_at = None;
-        self.inner.marker.advance(self.written)?;
         self.inner.advance_durable(self.written, &mut self.due);
+        Ok(())
+    }
+
+    /// Has the other thread sync what is written now. What is written later does not become durable by that sync.
+    fn begin_sync_beside(&mut self) {
+        (self.syncing, self.sync_at, self.owes_sync) = (Some(self.written), None, false);
+        self.open.begin_sync();
+        self.inner.staging.lock().is_syncing = true;
+        self.syncer.begin(Job::Log(self.open.file.clone(), self.written));
+    }
+
+    /// Waits for the other thread's sync, if there is one, and announces its position.
+    fn finish_sync_beside(&mut self) -> Result<(), StorageError> {
+        if let Some(end) = self.syncing.take() {
+            self.syncer.finish()?;
+            self.inner.advance_durable(end, &mut self.due);
+        }
         Ok(())
     }
 
     /// Marks the end of the log on disk, so that recovery need not search for more.
     fn write_end(&mut self) -> Result<(), StorageError> {
-        if self.at + batch_file_bytes(0) > self.file.bytes {
+        if !self.open.has_room(batch_file_bytes(0)) {
             return Ok(());
         }
         let header = BatchHeader {
@@ -296,19 +354,16 @@ impl LogWriter {
             records: 0,
             flags: FLAG_CLOSED,
             key: None,
-            salt: self.file.header.salt,
+            salt: self.open.file.header.salt,
             number: self.next_batch,
             first: self.written,
             durable_before: self.written,
         };
-        let head = header.encode();
-        let mut slices = [IoSlice::new(&head), IoSlice::new(&ZEROES[head.len()..])];
-        let written = self.file.file.write_at(&mut slices, self.at);
-        match written.map_err(|error| StorageError::io_at("write", &self.file.path, self.at, error)) {
+        match self.open.append([&header.encode()[..]].into_iter(), false) {
             // All records are durable: without the mark the next start only takes a little longer.
             Err(error) if error.is_disk_full() => Ok(()),
             Err(error) => Err(error),
-            Ok(()) => self.file.sync(),
+            Ok(()) => self.open.file.sync(),
         }
     }
 }

@@ -12,9 +12,13 @@
 //! mark, but never one that claims too much. A mark that cannot be read claims nothing.
 //!
 //! Those writes go to a second mark at offset 512, of which only the position counts. So a power cut that tears one
-//! leaves the first mark, which is synced whenever it changes.
+//! leaves the first mark, which is synced whenever it changes. They cover the whole page, which then need not be read.
+//!
+//! A mark that names a file is followed by [copies of the last writes](super::last_write), which take the place of an
+//! exact mark for small writes. Copies from another file than the named one are ignored.
 
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, IoSlice};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -23,6 +27,8 @@ use posthouse_model::sync::Mutex;
 
 use super::Wal;
 use super::files::log_file::{LogFile, LogFileFactory};
+use super::files::open_file::PAGE_BYTES;
+use super::last_write::{LastWrite, SLOT_BYTES, SLOTS_AT};
 use crate::corrupt::io;
 use crate::disk::{Access, Disk, DiskFile};
 use crate::error::StorageError;
@@ -33,6 +39,7 @@ const MAGIC: [u8; 4] = *b"PHDU";
 const BYTES: usize = 40;
 const CRC_AT: usize = 4;
 const UNSYNCED_AT: usize = 512;
+const FILE_BYTES_MAX: usize = SLOTS_AT[1] + SLOT_BYTES;
 
 /// What a log records about its end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,16 +66,33 @@ pub(crate) struct Mark {
 impl Mark {
     /// Reads the mark of the log in `dir`, if it has an intact one.
     pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
-        let (path, mut bytes) = (dir.with_file_name(FILE), [0; UNSYNCED_AT + BYTES]);
+        Ok(Self::read_all(disk, dir)?.0)
+    }
+
+    /// Reads the intact copies of the last writes to the log in `dir`.
+    pub(super) fn last_writes(disk: &dyn Disk, dir: &Path) -> Result<Vec<LastWrite>, StorageError> {
+        Ok(Self::read_all(disk, dir)?.1)
+    }
+
+    fn read_all(disk: &dyn Disk, dir: &Path) -> Result<(Option<Self>, Vec<LastWrite>), StorageError> {
+        let (path, mut bytes) = (dir.with_file_name(FILE), vec![0; FILE_BYTES_MAX]);
         match disk.open(&path, Access::Read).and_then(|file| file.read_at(&mut bytes, 0)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok((None, Vec::new())),
             read => read.map_err(io("read", &path))?,
         };
-        let latest = Self::decode(&bytes[UNSYNCED_AT..]).map(|mark| mark.durable);
-        Ok(match Self::decode(&bytes) {
+        let first = Self::decode(&bytes);
+        let is_current = |last_write: &LastWrite| {
+            first.is_none_or(|mark| mark.file.is_some_and(|(number, _)| number == last_write.file.number))
+        };
+        let slots = SLOTS_AT.iter().filter_map(|&at| LastWrite::decode(&bytes[at..at + SLOT_BYTES]));
+        let last_writes: Vec<LastWrite> = slots.filter(is_current).collect();
+        let second = Self::decode(&bytes[UNSYNCED_AT..]).map(|mark| mark.durable);
+        let latest = last_writes.iter().map(|last_write| last_write.end).chain(second).max();
+        let mark = match first {
             Some(mark) => Some(Self { durable: mark.durable.max(latest.unwrap_or(0)), ..mark }),
             None => latest.map(|durable| Self { durable, checkpointed: latest, file: None }),
-        })
+        };
+        Ok((mark, last_writes))
     }
 
     fn encode(&self) -> [u8; BYTES] {
@@ -103,9 +127,23 @@ pub(super) struct Marker {
 
 struct State {
     mark: Mark,
+    /// The first mark, as it is in the file.
+    stored: [u8; BYTES],
     file: Option<Arc<dyn DiskFile>>,
+    /// The slot for the next copy, if the file has space for copies.
+    next_slot: Option<usize>,
     is_unsynced: bool,
     is_exact: bool,
+}
+
+impl State {
+    /// Writes the second mark.
+    fn write_page(&self, file: &dyn DiskFile) -> io::Result<()> {
+        let mut page = [0; PAGE_BYTES];
+        put(&mut page, 0, self.stored);
+        put(&mut page, UNSYNCED_AT, self.mark.encode());
+        file.write_at(&mut [IoSlice::new(&page)], 0)
+    }
 }
 
 impl Marker {
@@ -116,9 +154,17 @@ impl Marker {
         found: Mark,
         end: Lsn,
     ) -> Result<Self, StorageError> {
-        let state = Mutex::new(State { mark: found, file: None, is_unsynced: false, is_exact: false });
+        let state = Mutex::new(State {
+            mark: found,
+            stored: [0; BYTES],
+            file: None,
+            next_slot: None,
+            is_unsynced: false,
+            is_exact: false,
+        });
         let marker = Self { disk: Arc::clone(disk), path: dir.with_file_name(FILE), marking, state };
         marker.store(|mark| (mark.durable, mark.file) = (end, None))?;
+        marker.renew_slots(true)?;
         Ok(marker)
     }
 
@@ -127,15 +173,72 @@ impl Marker {
         let mut state = self.state.lock();
         (state.mark.durable, state.is_unsynced) = (durable, true);
         let Some(file) = &state.file else { return Ok(()) };
-        match file.write_all_at(&state.mark.encode(), UNSYNCED_AT as u64).map_err(io("write", &self.path)) {
+        match state.write_page(&**file).map_err(io("write", &self.path)) {
             Err(error) if error.is_transient() => Ok(()),
             Ok(()) if state.is_exact => {
                 let file = Arc::clone(file);
+                state.is_unsynced = false;
                 drop(state);
                 file.sync_data().map_err(io("sync", &self.path))
             }
             written => written,
         }
+    }
+
+    /// Copies a part of a log file, whose records end at `end`, if the mark is exact and a slot has space. Returns whether
+    /// it has. Then [`Self::sync_copy`] and [`Self::advance_copied`] take the place of [`Self::advance`].
+    pub(super) fn copy(&self, of: &LogFile, part: Range<u64>, end: Lsn) -> Result<bool, StorageError> {
+        let mut state = self.state.lock();
+        let (Some(file), Some(slot), true) = (&state.file, state.next_slot, state.is_exact) else {
+            return Ok(false);
+        };
+        let Some(last_write) = LastWrite::of(of, part, end)? else { return Ok(false) };
+        match file.write_all_at(&last_write.encode(), SLOTS_AT[slot] as u64).map_err(io("write", &self.path))
+        {
+            Err(error) if error.is_transient() => return Ok(false),
+            written => written?,
+        }
+        state.next_slot = Some(1 - slot);
+        Ok(true)
+    }
+
+    /// Makes the last copy durable.
+    pub(super) fn sync_copy(&self) -> Result<(), StorageError> {
+        let file = self.state.lock().file.clone();
+        file.map_or(Ok(()), |file| file.sync_data().map_err(io("sync", &self.path)))
+    }
+
+    /// Notes that the log and its copy are on disk up to a position.
+    pub(super) fn advance_copied(&self, durable: Lsn) {
+        let mut state = self.state.lock();
+        (state.mark.durable, state.is_unsynced) = (durable, state.file.is_none());
+    }
+
+    /// Makes the slots if they are missing. With `erases`, also removes their copies, which may be under an older key
+    /// or under none. No log file may be in use.
+    pub(super) fn renew_slots(&self, erases: bool) -> Result<(), StorageError> {
+        let mut state = self.state.lock();
+        let Some(file) = state.file.clone().filter(|_| erases || state.next_slot.is_none()) else {
+            return Ok(());
+        };
+        let has_slots = self.marking == Marking::PositionAndFile;
+        let size = file.size().map_err(io("measure", &self.path))?;
+        if !has_slots && size <= PAGE_BYTES as u64 {
+            return Ok(());
+        }
+        // The second mark takes over the position from the copies, in case a later write tears the first.
+        let zeroes = vec![0; FILE_BYTES_MAX - PAGE_BYTES];
+        let written = state.write_page(&*file).and_then(|()| file.write_all_at(&zeroes, PAGE_BYTES as u64));
+        state.next_slot = match written.map_err(io("write", &self.path)) {
+            Ok(()) => has_slots.then_some(0),
+            Err(error) if error.is_transient() => None,
+            Err(error) => return Err(error),
+        };
+        if state.next_slot.is_none() {
+            file.set_len(size.min(PAGE_BYTES as u64)).map_err(io("truncate", &self.path))?;
+        }
+        drop(state);
+        file.sync_data().map_err(io("sync", &self.path))
     }
 
     /// Names a file before it gets records, and none before that one can be released.
@@ -175,8 +278,9 @@ impl Marker {
             }
             opened => opened,
         };
-        let file = state.file.take().map_or_else(open, Ok)?;
+        let (next_slot, file) = (state.next_slot.take(), state.file.take().map_or_else(open, Ok)?);
         file.write_all_at(&state.mark.encode(), 0)?;
+        (state.stored, state.next_slot) = (state.mark.encode(), next_slot);
         Ok(Arc::clone(state.file.insert(file)))
     }
 
@@ -186,8 +290,8 @@ impl Marker {
 }
 
 impl Wal {
-    /// Sets whether records count as durable only when the mark is too, which takes a second sync each time. Damage to
-    /// them then never passes for an interrupted write.
+    /// Sets whether records count as durable only when the mark, or their copy, is too. That takes a second sync each
+    /// time. Damage to them then never passes for an interrupted write.
     pub fn set_exact_mark(&self, is_exact: bool) {
         self.inner.marker.state.lock().is_exact = is_exact;
     }
@@ -211,9 +315,10 @@ impl Wal {
     }
 }
 
-/// Reads the input as a mark with the right checksum.
+/// Reads the input as a mark, and as the copy of a write, with the right checksum.
 #[cfg(feature = "fuzzing")]
 pub fn fuzz(input: &[u8]) {
+    super::last_write::fuzz(input);
     if let Some(mut bytes) = input.first_chunk::<BYTES>().copied() {
         seal(&mut bytes, CRC_AT);
         posthouse_model::fuzzing::round_trip(&bytes, Mark::decode, Mark::encode);

@@ -1,21 +1,23 @@
-//! The one write-ahead log of a data directory: records of all queues, interleaved, written and synced in batches by
-//! one thread.
+//! The one write-ahead log of a data directory: records of all queues, interleaved, written and synced in batches.
 //!
 //! It knows records and positions. The owner decides what a record means to a queue and when the log may forget it: it
 //! writes live messages to segments, then a checkpoint, and calls [`Wal::release_below`].
 //!
-//! `log_format` lays out the bytes, `staging` accepts records, `log_writer` writes them, `ring` manages the files
-//! (`log_file`), `log_reader` reads everything at start, `read_back` single records later.
+//! `log_format` lays out the bytes, `staging` accepts records, `log_writer` writes them and shares the syncs with
+//! `syncer`, `ring` manages the files (`log_file`), `log_reader` reads everything at start, `read_back` single records
+//! later.
 
 mod content;
 mod counts;
 mod files;
+mod last_write;
 pub mod log_format;
 mod log_writer;
 pub(crate) mod mark;
 mod options;
 mod read;
 mod staging;
+mod syncer;
 #[cfg(test)]
 mod tests;
 mod turns;
@@ -56,6 +58,7 @@ use files::ring::Ring;
 use log_writer::LogWriter;
 use mark::Marker;
 use staging::Staging;
+use syncer::Syncer;
 use waiters::Watermark;
 
 /// Notifications of the log to its owner. Called on the log's own threads (or within [`Wal::release_below`]), without
@@ -166,10 +169,12 @@ impl Wal {
         found.marker.use_file(Some(&file))?;
         ring.current = Some(file.clone());
         let inner = Arc::new(Inner::new(options, events, maker, found.marker, position, ring));
-        let writer = LogWriter::new(Arc::clone(&inner), file, position, found.next_batch);
+        let (syncer, sync_thread) = Syncer::new(&inner);
+        let writer = LogWriter::new(Arc::clone(&inner), syncer, file, position, found.next_batch);
         let mut wal = Self { inner: Arc::clone(&inner), threads: Mutex::default(), writer: None };
-        if inner.options.has_threads {
+        if let Some(sync_thread) = sync_thread {
             wal.spawn("posthouse-log", move || writer.run())?;
+            wal.spawn("posthouse-sync", move || sync_thread.run())?;
             wal.spawn("posthouse-files", move || inner.keep_files())?;
         } else {
             wal.writer = Some(Mutex::new(writer));
@@ -192,8 +197,7 @@ impl Wal {
         self.inner.counter.current_sync()
     }
 
-    /// Starts making files ahead of need. Not done at opening, because writing the first ones takes as much disk and
-    /// processor time as the rest of a start.
+    /// Starts making files ahead of need. Not done at opening, because their syncs would slow the rest of a start.
     pub fn start_preallocating(&self) {
         self.inner.ring.lock().start_preallocating();
         self.inner.ring_changed.notify_all();

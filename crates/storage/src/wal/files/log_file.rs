@@ -1,4 +1,4 @@
-//! One file of the log: made with its full length, so that writing to it later changes no metadata of the file system.
+//! One file of the log: made with its full length, so that writing to it later needs no space.
 //!
 //! A released file is used again in this order: new header (number and salt) written and synced, which ends its old
 //! content; then renamed; then the directory synced; only then taken. A crash in between leaves a file whose header
@@ -12,12 +12,6 @@ use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
 use crate::reserve::Purpose;
 use crate::wal::log_format::{BATCH_ALIGN, FIRST_BATCH_AT, FileHeader, HEADER_COPY_AT, batch_file_bytes};
-
-/// Zeroes written at once into a new file.
-const ZERO_RUN: usize = 256 * 1024;
-
-/// Zeroes synced at once: the log's own syncs, and a writer that needs the file, wait for no more than these.
-const ZERO_SYNC: u64 = 4 << 20;
 
 /// Sizes of the first file of an opened log on a disk without space for an ordinary one. They are enough for
 /// acknowledgements and a checkpoint, which free space.
@@ -35,6 +29,8 @@ pub(in crate::wal) struct LogFile {
     pub(in crate::wal) bytes: u64,
     /// The number with which this process has created it, or 0. Reuse leaves earlier content behind the new.
     pub(in crate::wal) created_as: u64,
+    /// How far this process has written to it, in any use.
+    pub(in crate::wal) filled_bytes: u64,
     pub(in crate::wal) file: Arc<dyn DiskFile>,
 }
 
@@ -62,16 +58,10 @@ pub(in crate::wal) fn batch_limit(file_bytes: u64) -> u64 {
 }
 
 impl LogFileFactory {
-    /// Creates a durable file of `bytes` bytes. While `may_take_time` is true it is filled with zeroes, so that later
-    /// writes change no file system metadata and sync faster.
-    pub(in crate::wal) fn create(
-        &self,
-        number: u64,
-        bytes: u64,
-        may_take_time: &dyn Fn() -> bool,
-    ) -> Result<LogFile, StorageError> {
+    /// Creates a durable file of `bytes` bytes.
+    pub(in crate::wal) fn create(&self, number: u64, bytes: u64) -> Result<LogFile, StorageError> {
         let path = self.dir.join(file_name(number));
-        let result = self.create_at(&path, number, bytes, may_take_time);
+        let result = self.create_at(&path, number, bytes);
         if result.is_err() {
             // If it cannot be removed, the next start uses or removes it.
             let _ = self.disk.remove(&path);
@@ -83,7 +73,7 @@ impl LogFileFactory {
     pub(in crate::wal) fn starter(&self, number: u64, bytes: u64) -> Result<LogFile, StorageError> {
         for bytes in [bytes].into_iter().chain(STARTER_FILE_BYTES.map(|less| less.min(bytes))) {
             let purpose = if bytes > STARTER_FILE_BYTES[0] { Purpose::Growth } else { Purpose::Start };
-            match self.disk.reserve().write(purpose, bytes, || self.create(number, bytes, &|| true)) {
+            match self.disk.reserve().write(purpose, bytes, || self.create(number, bytes)) {
                 Err(error) if error.is_disk_full() => {}
                 made => return made,
             }
@@ -92,28 +82,12 @@ impl LogFileFactory {
         Err(StorageError::NoRoom { dir: self.dir.clone(), bytes: least.min(bytes) })
     }
 
-    fn create_at(
-        &self,
-        path: &Path,
-        number: u64,
-        bytes: u64,
-        may_take_time: &dyn Fn() -> bool,
-    ) -> Result<LogFile, StorageError> {
+    fn create_at(&self, path: &Path, number: u64, bytes: u64) -> Result<LogFile, StorageError> {
         let file = self.disk.create(path).map_err(|error| StorageError::io("create", path, error))?;
         file.allocate(bytes).map_err(|error| StorageError::io_at("allocate", path, bytes, error))?;
-        let zeroes = vec![0; ZERO_RUN];
-        let mut at = 0;
-        while at < bytes && may_take_time() {
-            let run = (bytes - at).min(ZERO_RUN as u64) as usize;
-            file.write_all_at(&zeroes[..run], at)
-                .map_err(|error| StorageError::io_at("write", path, at, error))?;
-            at += run as u64;
-            if at.is_multiple_of(ZERO_SYNC) {
-                file.sync_data().map_err(|error| StorageError::io("sync", path, error))?;
-            }
-        }
         let header = self.header(number);
-        let log_file = LogFile { path: path.to_owned(), header, bytes, created_as: number, file };
+        let log_file =
+            LogFile { path: path.to_owned(), header, bytes, created_as: number, filled_bytes: 0, file };
         log_file.write_header()?;
         self.sync_dir()?;
         Ok(log_file)

@@ -3,9 +3,9 @@
 //! One thread, the keeper, makes and removes files so that the writer thread only takes them. Only it assigns file
 //! numbers, so that their order is the order of use.
 //!
-//! Files grow with the speed at which the log fills them. So an idle broker uses little disk space, a moderate load is
-//! not disturbed by the zeroing of large files, and a busy log seldom changes files or needs a checkpoint. Files of an
-//! earlier size are removed when they are released. Files shrink again when the disk has no [room](super::room).
+//! Files grow with the speed at which the log fills them. So an idle broker uses little disk space, and a busy log
+//! seldom changes files or needs a checkpoint. Files of an earlier size are removed when they are released. Files
+//! shrink again when the disk has no [room](super::room).
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -342,12 +342,7 @@ impl Inner {
                 return Ok(());
             }
             Job::Create { number, bytes } => {
-                let may_take_time = || {
-                    let ring = self.ring.lock();
-                    // A file beyond the ring is removed after one use: zeroing it would double the writes.
-                    ring.need.is_none() && !ring.closing && ring.sealed.len() < ring.files(&self.options)
-                };
-                let create = || maker.create(number, bytes, &may_take_time);
+                let create = || maker.create(number, bytes);
                 let made = maker.disk.reserve().write(self.purpose_of_file(bytes), bytes, create);
                 if self.stays_small(bytes, made.as_ref().err()) {
                     return Ok(());

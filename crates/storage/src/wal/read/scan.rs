@@ -50,26 +50,34 @@ pub(in crate::wal) struct Survey {
 }
 
 impl Survey {
+    /// Also [restores](crate::wal::last_write) the last writes from their copies.
     pub(in crate::wal) fn of(disk: &dyn Disk, dir: &Path, access: Access) -> Result<Self, StorageError> {
         let mut survey = Self { sources: Vec::new(), headless: Vec::new(), next_number: FIRST_FILE };
+        let last_writes = Mark::last_writes(disk, dir)?;
         for name in disk.list(dir).map_err(|error| StorageError::io("list", dir, error))? {
             let Some(number) = number_of(&name) else { continue };
             survey.next_number = survey.next_number.max(number + 1);
             let path = dir.join(name);
-            let file = disk.open(&path, access).map_err(|error| StorageError::io("open", &path, error))?;
+            let mut file =
+                disk.open(&path, access).map_err(|error| StorageError::io("open", &path, error))?;
             let bytes = file.size().map_err(|error| StorageError::io("measure", &path, error))?;
             let mut window = Window::new(Arc::clone(&file), path.clone(), bytes);
+            let header = read_header(&mut window)?;
+            for last_write in last_writes.iter().filter(|last_write| Some(last_write.file) == header) {
+                file = last_write.restore(file, &path, access)?;
+                window = Window::new(Arc::clone(&file), path.clone(), bytes);
+            }
             let first_sector = window.get(FIRST_BATCH_AT, BATCH_ALIGN)?;
             let untouched = first_sector.iter().all(|&byte| byte == 0);
             let used = looks_like_batch(first_sector);
-            let Some(header) = read_header(&mut window)? else {
+            let Some(header) = header else {
                 survey.headless.push(HeaderlessFile { path, bytes, used, number });
                 continue;
             };
             survey.next_number = survey.next_number.max(header.number + 1);
             let first = window.batch_at(FIRST_BATCH_AT, header.salt)?.map(|batch| batch.first);
-            let log_file =
-                LogFile { path, header, bytes, created_as: 0, file }.kept_after(survey.sources.len());
+            let log_file = LogFile { path, header, bytes, created_as: 0, filled_bytes: 0, file }
+                .kept_after(survey.sources.len());
             survey.sources.push(Source { log_file, first, untouched });
         }
         survey.sources.cold_sort_by_key(|source| source.log_file.header.number);

@@ -7,6 +7,7 @@ mod stage;
 use posthouse_model::ids::Lsn;
 use posthouse_model::queue_record::Payload;
 
+use crate::wal::files::open_file::LARGE_SYNC_BYTES;
 use crate::wal::log_format::{KIND_GROUP, RECORD_HEADER_BYTES, record_header};
 
 pub(super) use buffer::{Buffer, Cursor};
@@ -32,6 +33,8 @@ pub(super) enum Writer {
     Idle,
     /// Sleeps until an urgent record is staged, or `settle_delay` is over.
     Dozing,
+    /// Sleeps until the sync under way ends, or enough is staged to be written before that.
+    AwaitingSync,
 }
 
 /// The state under the staging lock.
@@ -48,6 +51,8 @@ pub(super) struct Staging {
     pub(super) unsynced: bool,
     /// A waiter has requested a sync.
     pub(super) sync_wanted: bool,
+    /// Another thread syncs the log.
+    pub(super) is_syncing: bool,
     /// The group that records are added to.
     group: Option<OpenGroup>,
     /// The records are for entries, each of which is atomic.
@@ -76,6 +81,7 @@ impl Staging {
             stopped: false,
             unsynced: false,
             sync_wanted: false,
+            is_syncing: false,
             group: None,
             is_of_entries: false,
         }
@@ -88,6 +94,11 @@ impl Staging {
 
     pub(super) fn is_urgent(&self) -> bool {
         self.buffer.urgent || self.closing || self.sync_wanted || self.buffer.bytes.len() > LAZY_BYTES
+    }
+
+    /// Returns whether writing the staged records takes long enough to be worth doing during a sync.
+    pub(super) fn is_large(&self) -> bool {
+        !self.buffer.is_empty() && self.position - self.buffer.first >= LARGE_SYNC_BYTES
     }
 
     /// Returns whether there are records that become durable without delay only on request.
@@ -111,6 +122,7 @@ impl Staging {
             Writer::Awake => false,
             Writer::Idle => !self.buffer.is_empty() || self.closing || self.sync_wanted,
             Writer::Dozing => self.is_urgent(),
+            Writer::AwaitingSync => self.is_large(),
         };
         if wake {
             self.writer = Writer::Awake;

@@ -41,6 +41,8 @@ fn single() -> impl Strategy<Value = Entry> {
             let left = Entry::Settle(QueueId(2), vec![(first, first), (first + 2, first + 9)]);
             Entry::Move(Box::new(entered), Box::new(left))
         }),
+        // Larger than a slot for copies, and large enough to be synced beside the next write.
+        1 => prop_oneof![Just(1000), Just(1000), Just(70_000), Just(270_000)].prop_map(|body| enqueue(1, 0, 1, body)),
         // Larger than a file.
         1 => (0..5u64).prop_map(|queue| Entry::Enqueue(vec![(QueueId(queue), 0)], 1, messages(1, 20_000))),
     ]
@@ -78,6 +80,8 @@ struct Run {
     end: End,
     /// Files grow once the log is busy, which it is with its first full one.
     grows: bool,
+    /// The mark is exact. After a power cut, one bit of the last batch that was announced as durable is flipped.
+    is_exact: bool,
 }
 
 fn run() -> impl Strategy<Value = Run> {
@@ -90,8 +94,15 @@ fn run() -> impl Strategy<Value = Run> {
     ];
     let way = prop_oneof![Just(Way::Copied), Just(Way::Shared), Just(Way::Relaxed)];
     let entries = prop::collection::vec((entry(), way, prop::bool::weighted(0.3)), 0..40);
-    (entries, prop::option::of(0..40usize), end, any::<bool>())
-        .prop_map(|(entries, release_after, end, grows)| Run { entries, release_after, end, grows })
+    (entries, prop::option::of(0..40usize), end, any::<[bool; 2]>()).prop_map(
+        |(entries, release_after, end, [grows, is_exact])| Run {
+            entries,
+            release_after,
+            end,
+            grows,
+            is_exact,
+        },
+    )
 }
 
 /// The records that must be on disk: all from `start` on, with their ends; those that end at or before `durable` are
@@ -124,13 +135,26 @@ impl Model {
     }
 }
 
-fn check(seed: u64, runs: &[Run]) {
+/// Damages the batch that ends at the durable position. A start must bring it back or report it.
+fn check_damage_to_last_write(disk: &SimDisk, model: &Model) {
+    let disk = disk.crash();
+    let is_last = |batch: &(_, _, Lsn, u32)| batch.2 + u64::from(batch.3) == model.durable;
+    // An earlier run may have left a torn batch with the same end.
+    for (path, at, ..) in damage::batches(&disk).into_iter().filter(is_last) {
+        disk.corrupt(&path, at + 60, 1);
+    }
+    let report = verify(&disk, Path::new(DIR), model.start, &mut |_, _| Ok(())).unwrap();
+    assert!(report.end >= model.durable, "the log ends before what was durable: {report:?}");
+}
+
+fn check(seed: u64, runs: &[Run], marking: Marking) {
     let mut disk = SimDisk::new(seed);
     let mut model = Model { start: 0, durable: 0, staged: Vec::new() };
     for run in runs {
-        let options = if run.grows { growing() } else { small() };
+        let options = WalOptions { marking, ..if run.grows { growing() } else { small() } };
         let (wal, report, replayed, _events) = open(&disk, options, model.start).unwrap();
         model.check(&report, &replayed);
+        wal.set_exact_mark(run.is_exact);
         // Recovered records may be acted upon, whether or not they were durable when the previous run ended.
         model.durable = report.end;
         match run.end {
@@ -162,20 +186,25 @@ fn check(seed: u64, runs: &[Run]) {
         drop(wal);
         after.heal();
         disk = after;
+        if run.is_exact && marking != Marking::Off {
+            check_damage_to_last_write(&disk, &model);
+        }
     }
-    let (_wal, report, replayed, _events) = open(&disk, small(), model.start).unwrap();
+    let (_wal, report, replayed, _events) =
+        open(&disk, WalOptions { marking, ..small() }, model.start).unwrap();
     model.check(&report, &replayed);
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: if std::env::var_os("POSTHOUSE_LONG").is_some() { 5_000 } else { 150 }, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn durable_records_survive_crashes_and_no_others_appear(
         seed in any::<u64>(),
         runs in prop::collection::vec(run(), 1..5),
+        marking in prop_oneof![Just(Marking::Off), Just(Marking::Position), Just(Marking::PositionAndFile)],
     ) {
-        check(seed, &runs);
+        check(seed, &runs, marking);
     }
 }
 

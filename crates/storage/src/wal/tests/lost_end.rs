@@ -77,19 +77,102 @@ fn truncated_or_missing_file_is_damage_even_if_the_mark_was_not_synced() {
     }
 }
 
-#[test]
-fn flipped_bit_in_the_last_write_is_damage_if_the_mark_is_exact() {
-    for seed in 0..20 {
-        let disk = SimDisk::new(seed);
-        let (wal, _, _, _events) = open(&disk, marked(), 0).unwrap();
-        wal.set_exact_mark(true);
-        enqueue(1, 0, 1, 1000).stage(&wal, false);
+const MARK: &str = "/data/DURABLE";
+
+/// Returns a disk after a power cut, with a log whose mark is exact and whose last batch has a body of this size.
+fn exact_after_power_cut(seed: u64, body: usize) -> (SimDisk, Lsn) {
+    let disk = SimDisk::new(seed);
+    let (wal, _, _, _events) = open(&disk, marked(), 0).unwrap();
+    wal.set_exact_mark(true);
+    for round in 0..=seed {
+        enqueue(1, round, 1, if round == seed { body } else { 1000 }).stage(&wal, false);
         wal.sync().unwrap();
-        let disk = disk.crash();
+    }
+    (disk.crash(), wal.durable())
+}
+
+#[test]
+fn flipped_bit_in_a_large_last_write_is_damage_if_the_mark_is_exact() {
+    for seed in 0..20 {
+        let (disk, end) = exact_after_power_cut(seed, 70_000);
         let (path, at, ..) = damage::batches(&disk).pop().unwrap();
         disk.corrupt(&path, at + 200, 1);
-        assert_eq!(expect_loss(disk), wal.durable());
+        assert_eq!(expect_loss(disk), end);
     }
+}
+
+#[test]
+fn small_last_write_is_restored_from_its_copy_if_the_mark_is_exact() {
+    let harms: [Harm; 4] = [
+        |disk, path, at| disk.corrupt(path, at + 9, 1),
+        |disk, path, at| disk.corrupt(path, at + 200, 1),
+        |disk, path, at| disk.open(path, Access::ReadWrite).unwrap().write_all_at(&[0; 1536], at).unwrap(),
+        |disk, path, at| {
+            disk.corrupt(path, at + 200, 1);
+            // As after a power cut during the mark of a checkpoint.
+            disk.corrupt(Path::new(MARK), 9, 1);
+        },
+    ];
+    for (seed, harm) in (0..20).flat_map(|seed| harms.map(|harm| (seed, harm))) {
+        let (mut disk, end) = exact_after_power_cut(seed, 1000);
+        let (path, at, ..) = damage::batches(&disk).pop().unwrap();
+        harm(&disk, &path, at);
+        let harmed = disk.contents();
+        let checked = verify(&disk, Path::new(DIR), 0, &mut |_, _| Ok(())).unwrap();
+        assert_eq!((checked.damage, checked.end, checked.records), (Vec::new(), end, seed + 1));
+        assert!(disk.contents() == harmed, "verifying changes nothing");
+        // The second start has no copy.
+        for _ in 0..2 {
+            let (_wal, report, entries, _events) = open(&disk, marked(), 0).unwrap();
+            assert_eq!((report.damage, report.end), (Vec::new(), end));
+            assert_eq!(entries[seed as usize].1, enqueue(1, seed, 1, 1000));
+            disk = disk.crash();
+        }
+    }
+}
+
+#[test]
+fn copy_shows_the_loss_of_what_it_cannot_restore() {
+    for seed in 2..20 {
+        let (disk, end) = exact_after_power_cut(seed, 1000);
+        let (path, at, ..) = damage::batches(&disk).pop().unwrap();
+        TRUNCATE(&disk, &path, at + 600);
+        assert_eq!(expect_loss(disk), end);
+        let (disk, _) = exact_after_power_cut(seed, 1000);
+        let (path, at, first, length) = damage::batches(&disk).swap_remove(seed as usize - 2);
+        disk.corrupt(&path, at + 200, 1);
+        assert_eq!(expect_loss(disk), first + u64::from(length));
+    }
+}
+
+#[test]
+fn damaged_copies_lose_nothing() {
+    let (disk, end) = exact_after_power_cut(5, 1000);
+    for slot in last_write::SLOTS_AT {
+        disk.corrupt(Path::new(MARK), slot as u64 + 200, 1);
+    }
+    let (_wal, report, entries, _events) = open(&disk, marked(), 0).unwrap();
+    assert_eq!((report.damage, report.end, entries.len()), (Vec::new(), end, 6));
+}
+
+#[test]
+fn copies_are_erased_with_retired_files_and_at_a_start() {
+    let has_copy = |disk: &SimDisk| disk.contents()[Path::new(MARK)].windows(6).any(|run| run == b"secret");
+    let disk = SimDisk::new(1);
+    let (wal, _, _, _events) = open(&disk, marked(), 0).unwrap();
+    wal.set_exact_mark(true);
+    Entry::Note(QueueId(1), vec![1; 9000], b"secret".to_vec()).stage(&wal, false);
+    wal.sync().unwrap();
+    for marking in [Marking::Position, Marking::PositionAndFile] {
+        let stopped = disk.crash();
+        assert!(has_copy(&stopped));
+        let _opened = open(&stopped, WalOptions { marking, ..small() }, 0).unwrap();
+        assert!(!has_copy(&stopped.crash()));
+    }
+    wal.retire_files();
+    enqueue(1, 0, 1, 10).stage(&wal, false);
+    wal.sync().unwrap();
+    assert!(!has_copy(&disk.crash()));
 }
 
 #[test]

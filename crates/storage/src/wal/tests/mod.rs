@@ -27,6 +27,7 @@ mod faults;
 mod lost_end;
 mod read_back;
 mod running;
+mod side_by_side;
 mod spacing;
 
 const DIR: &str = "/data/wal";

@@ -207,6 +207,10 @@ impl<'a, P: Publishes, M: Prepared> Publishing<'a, P, M> {
             return Ok(());
         }
         self.progress = None;
+        if let Some(window) = &mut self.task.window {
+            // A run with a quota has no warm-up, and its first confirms may come before the flag is set.
+            window.set_measuring(self.task.quota.is_some() || is_set(&self.task.shared.measuring));
+        }
         let (window, nanos) = (self.task.window.as_mut(), self.task.shared.nanos());
         self.publisher.take_answers(window, nanos, &mut self.out)?;
         if let Some(window) = &self.task.window {

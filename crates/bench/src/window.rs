@@ -1,6 +1,7 @@
 //! The window of one publisher: the outstanding publishes and their acknowledgements.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use anyhow::{Result, bail};
 
@@ -20,6 +21,8 @@ pub(crate) struct Window {
     /// Last tag and time of each write, oldest first.
     writes: VecDeque<(u64, u64)>,
     latency: Histogram,
+    /// Whether the confirms that arrive now count for `latency`.
+    is_measuring: bool,
 }
 
 impl Window {
@@ -35,6 +38,7 @@ impl Window {
             refused: 0,
             writes: VecDeque::with_capacity(limit as usize),
             latency: Histogram::default(),
+            is_measuring: true,
         }
     }
 
@@ -73,6 +77,11 @@ impl Window {
         self.latency
     }
 
+    /// Sets whether the confirms from now on count for the latencies. At first they do.
+    pub(crate) fn set_measuring(&mut self, is_measuring: bool) {
+        self.is_measuring = is_measuring;
+    }
+
     /// Records `n` publishes written at `nanos`.
     pub(crate) fn sent(&mut self, n: u64, nanos: u64) {
         self.answered.extend(std::iter::repeat_n(false, n as usize));
@@ -90,18 +99,12 @@ impl Window {
         }
         let last = tag.checked_sub(self.base).map_or(0, |index| index as usize + 1);
         let first = if multiple { 0 } else { last - 1 };
-        let mut newly = 0;
-        for answered in self.answered.range_mut(first..last) {
-            newly += u64::from(!std::mem::replace(answered, true));
-        }
+        let newly = self.mark_answered(first..last, nanos);
         if newly == 0 && !multiple {
             bail!("the broker confirmed {tag} twice");
         }
         self.outstanding -= newly;
         *if refused { &mut self.refused } else { &mut self.confirmed } += newly;
-        if let Some(written) = self.written(tag).filter(|_| newly > 0) {
-            self.latency.record(nanos.saturating_sub(written), newly);
-        }
         while self.answered.front() == Some(&true) {
             self.answered.pop_front();
             self.base += 1;
@@ -112,9 +115,26 @@ impl Window {
         Ok(())
     }
 
-    fn written(&self, tag: u64) -> Option<u64> {
-        let index = self.writes.partition_point(|(last, _)| *last < tag);
-        self.writes.get(index).map(|(_, nanos)| *nanos)
+    /// Returns how many of these places of `answered` were outstanding. Each has the latency of its own write.
+    fn mark_answered(&mut self, mut places: Range<usize>, nanos: u64) -> u64 {
+        let first_write = self.writes.partition_point(|(last, _)| *last < self.base + places.start as u64);
+        let mut newly = 0;
+        for (last, written) in self.writes.range(first_write..) {
+            if places.is_empty() {
+                break;
+            }
+            let end = places.end.min((last - self.base) as usize + 1);
+            let mut of_write = 0;
+            for answered in self.answered.range_mut(places.start..end) {
+                of_write += u64::from(!std::mem::replace(answered, true));
+            }
+            if self.is_measuring && of_write > 0 {
+                self.latency.record(nanos.saturating_sub(*written), of_write);
+            }
+            newly += of_write;
+            places.start = end;
+        }
+        newly
     }
 }
 
@@ -139,6 +159,32 @@ mod tests {
         assert!(window.writes.is_empty());
         let latency = window.into_latency();
         assert_eq!((latency.count(), latency.max()), (10, 300));
+    }
+
+    #[test]
+    fn one_confirm_of_several_writes_has_the_latency_of_each() {
+        let mut window = Window::new(10);
+        window.sent(3, 0);
+        window.sent(2, 900);
+        window.answer(4, true, false, 1_000).unwrap();
+        assert_eq!((window.confirmed(), window.outstanding()), (4, 1));
+        let latency = window.into_latency();
+        assert_eq!((latency.count(), latency.max()), (4, 1_000));
+        assert!(latency.quantile(0.2) < 200 && latency.quantile(0.5) > 900);
+    }
+
+    #[test]
+    fn confirms_of_the_warm_up_have_no_latency() {
+        let mut window = Window::new(10);
+        window.set_measuring(false);
+        window.sent(3, 0);
+        window.answer(3, true, false, 1_000).unwrap();
+        window.sent(2, 1_000);
+        window.set_measuring(true);
+        window.answer(5, true, false, 1_100).unwrap();
+        assert_eq!(window.confirmed(), 5);
+        let latency = window.into_latency();
+        assert_eq!((latency.count(), latency.max()), (2, 100));
     }
 
     #[test]

@@ -8,7 +8,6 @@ import statistics
 import time
 
 from cloud_disk import scratch_disk
-
 from scaling.steps import MB, judge
 
 PAGE, SYNCS, FILES = 4096, 200, 4

@@ -7,6 +7,7 @@
 //!
 //! * [`admission`]: what may enter, by limits and deduplication
 //! * [`backlog`] and [`chunks`]: where messages are, and which of them are settled
+//! * [`blocks`]: all descriptors at one instant, to be walked without a lock
 //! * [`delivery`]: who gets the next message, and what happens to those that come back
 //! * [`removal`]: messages removed without an acknowledgement: expired, dropped, dead-lettered
 //! * [`durable`]: what records change, and the state that a restart recovers
@@ -16,6 +17,7 @@
 
 pub mod admission;
 pub mod backlog;
+pub mod blocks;
 pub mod chunks;
 pub mod delivery;
 pub mod dense_map;

@@ -528,19 +528,6 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Returns the places in segments that are in use.
-    pub fn locations(&self) -> Vec<L> {
-        match self {
-            Self::Queue(queue) => {
-                let held = queue.backlogs().flat_map(Backlog::held);
-                held.filter_map(|held| held.page_state.location()).collect()
-            }
-            Self::Stream(stream) => {
-                stream.blocks().filter_map(|block| block.stored).map(|(location, _)| location).collect()
-            }
-        }
-    }
-
     /// Takes the places in segments that are no longer used.
     pub fn take_released(&mut self) -> Vec<L> {
         match self {

@@ -175,8 +175,10 @@ fn persist_all(broker: &Broker, queue: &QueueHandle) -> Result<(), AdminError> {
             if queue.durability(&state) == Durability::Memory {
                 return Ok(());
             }
-            let is_persisted = state.machine.queue().is_none_or(|machine| !machine.has_transient());
-            until = is_persisted.then(|| wal.appended());
+            state.machine.queue().into_iter().for_each(|machine| machine.close_transient_tails());
+            let (blocks, appended) = (state.machine.blocks(), wal.appended());
+            drop(state);
+            until = blocks.to_persist().next().is_none().then_some(appended);
         }
         let done = wal.sync().and_then(|()| storage.messages.checkpoint(broker, false));
         match (done, until) {

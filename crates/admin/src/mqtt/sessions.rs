@@ -490,12 +490,12 @@ fn add_queue(row: &mut SessionRow, queue: &QueueHandle) {
         let removed = state.machine.removed_counts();
         row.messages_dropped += removed.max_length + removed.refused;
     }
-    row.bytes += stored_bytes(&state.machine);
     if let Some(left_ms) = state.lease_left_ms().filter(|_| !row.connected) {
         let absent_s = state.unused_ms() / 1_000;
         row.absent_seconds = Some(row.absent_seconds.map_or(absent_s, |known| known.min(absent_s)));
         row.expires_in_seconds = Some(left_ms / 1_000);
     }
+    row.bytes += stored_bytes(state);
 }
 
 fn add_report(row: &mut SessionRow, report: &SessionRow) {

@@ -27,7 +27,7 @@ pub fn stored(sample: &Sample) -> Stored {
             all.dropped += counts.removed.max_length;
             let messages = counts.messages() + counts.for_leader;
             all.messages += messages;
-            all.bytes += if messages > 0 { stored_bytes(&stats.queue.lock().machine) } else { 0 };
+            all.bytes += if messages > 0 { stored_bytes(stats.queue.lock()) } else { 0 };
         }
     }
     all

@@ -61,7 +61,7 @@ impl QueueOwner for Broker {
             }
             let states = state.machine.states(queue.id, durable, now_ms);
             drop(state);
-            states.into_iter().for_each(&mut *sink);
+            states.finish().into_iter().for_each(&mut *sink);
         }
         if let Some(groups) = self.services().groups() {
             groups.lanes().states().for_each(&mut *sink);
@@ -98,8 +98,10 @@ impl QueueOwner for Broker {
 
     fn transient_blocks(&self, sink: &mut dyn FnMut(QueueId, BlockRef)) {
         for queue in self.vhosts().all_queues() {
-            let paged_out = queue.lock().machine.blocks(|location| location.class == Class::Transient);
-            paged_out.into_iter().for_each(|block| sink(queue.id, block));
+            let blocks = queue.lock().machine.blocks();
+            blocks
+                .in_places(|location| location.class == Class::Transient)
+                .for_each(|block| sink(queue.id, block));
         }
     }
 }
@@ -113,17 +115,18 @@ impl Broker {
         below: Lsn,
         sink: ChunkSink<'_>,
     ) -> Result<(), StorageError> {
-        let (mut writes, mut keeping) = (Vec::new(), Vec::new());
-        {
-            let mut state = queue.lock();
-            let persists_all = queue.logs(&state, false);
-            if let Some(machine) = state.machine.queue() {
-                machine.plan_migration(below, &mut writes);
-                if persists_all {
-                    machine.plan_persisting(&mut keeping);
-                }
-            }
+        let mut state = queue.lock();
+        let persists_all = queue.logs(&state, false);
+        let Some(machine) = state.machine.queue() else { return Ok(()) };
+        machine.close_tails_below(below);
+        if persists_all {
+            machine.close_transient_tails();
         }
+        let blocks = machine.blocks();
+        drop(state);
+        let writes = blocks.to_migrate(below);
+        let mut keeping = if persists_all { blocks.to_persist().collect() } else { Vec::new() };
+        drop(blocks);
         if let Some(wal) = self.wal().filter(|_| !keeping.is_empty()) {
             wal.journals().fail_lasting("a queue was converted, and has kept its transient messages");
         }

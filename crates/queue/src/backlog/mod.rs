@@ -178,7 +178,7 @@ impl<L: Copy> Backlog<L> {
         common.note_values(first, chunk.bytes());
         let mut held = Held::new(first, chunk.clone(), persistence, lsn);
         let wanted = held.wanted(self.chunks.wants_bodies());
-        held.details = (!wanted.is_nothing()).then(|| Box::new(Details::of(&chunk, count, wanted)));
+        held.details = (!wanted.is_nothing()).then(|| Arc::new(Details::of(&chunk, count, wanted)));
         held.due_ms = held.first_due_ms(0, count - 1, common.settings.message_ttl_ms);
         let body_bytes = held.details.as_ref().map_or(0, |details| details.body_bytes(0, count - 1));
         self.chunks.push(held);

@@ -142,7 +142,7 @@ impl Tail {
         let open = self.0.get_or_insert_default();
         let chunk = Arc::new(std::mem::take(&mut open.records).finish());
         let mut held = Held::new(first_seq, chunk, open.persistence, open.lsn);
-        held.details = open.details.take();
+        held.details = open.details.take().map(Arc::from);
         held.due_ms = std::mem::replace(&mut open.due_ms, NEVER_MS);
         held
     }

@@ -9,6 +9,7 @@ use posthouse_model::message::chunk::{Chunk, Received};
 use posthouse_model::message::record::FLAG_EXPIRES;
 
 use crate::chunks::details::{Details, Wanted};
+use crate::chunks::ranges::SeqRanges;
 use crate::chunks::times::NEVER_MS;
 use crate::delivery::groups::starting::has_jms_groups;
 
@@ -85,7 +86,7 @@ pub struct Held<L> {
     /// The log position at which its first message's record starts.
     pub lsn: Lsn,
     /// Details of each message; absent where the queue needs none, or they are not known yet.
-    pub details: Option<Box<Details>>,
+    pub details: Option<Arc<Details>>,
     /// When its messages were received.
     pub received: Received,
     /// Whether a message in it may have a time to live of its own.
@@ -143,6 +144,15 @@ impl<L: Copy> Held<L> {
         };
         bits.set_range(0, self.prefix);
         Some(bits)
+    }
+
+    /// Returns the settled messages that are not `moving`; `None` if there are none.
+    pub(crate) fn settled_except(&self, moving: &SeqRanges) -> Option<SeqBitmap> {
+        let mut bits = self.settled_bitmap()?;
+        for (first, last) in moving.within(self.first_seq, self.end_seq() - 1) {
+            bits.clear_range((first - self.first_seq) as u32, (last - self.first_seq) as u32 + 1);
+        }
+        (bits.count() > 0).then_some(bits)
     }
 
     /// Creates a newly pushed chunk without settled messages.

@@ -9,11 +9,14 @@ pub(crate) mod held;
 pub mod ranges;
 pub mod times;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use posthouse_model::ids::Seq;
 use posthouse_model::message::chunk::Received;
 
+use crate::blocks::OfBacklog;
+use crate::blocks::pages::Pages;
 use crate::chunks::details::{Details, Wanted};
 use crate::chunks::expiry_checks::ExpiryChecks;
 pub use crate::chunks::held::{Held, PageState, Persistence};
@@ -40,7 +43,7 @@ impl Settled {
 /// A queue's chunks in order of sequence numbers. Chunks without a live message are removed at once.
 #[derive(Clone, Debug)]
 pub struct Chunks<L> {
-    held: VecDeque<Held<L>>,
+    held: Pages<Held<L>>,
     memory_bytes: usize,
     /// The chunks ahead of the cursor, as far as they were counted.
     ahead: Ahead,
@@ -71,7 +74,7 @@ struct Ahead {
 impl<L> Default for Chunks<L> {
     fn default() -> Self {
         Self {
-            held: VecDeque::new(),
+            held: Pages::default(),
             memory_bytes: 0,
             ahead: Ahead::default(),
             resident: None,
@@ -84,12 +87,6 @@ impl<L> Default for Chunks<L> {
         }
     }
 }
-
-/// Minimum number of descriptors allocated at once.
-const GROW_MIN: usize = 4;
-
-/// Descriptors whose memory is never freed while others are left.
-const KEPT_MAX: usize = 64;
 
 impl<L: Copy> Chunks<L> {
     /// Returns the bytes of memory taken by chunks that are in memory.
@@ -147,8 +144,13 @@ impl<L: Copy> Chunks<L> {
     }
 
     /// Returns all chunks in order.
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Held<L>> {
+    pub fn iter(&self) -> impl Iterator<Item = &Held<L>> {
         self.held.iter()
+    }
+
+    /// Returns the chunks as they are now.
+    pub(crate) fn shared(&self) -> OfBacklog<L> {
+        OfBacklog { held: self.held.clone(), moving: self.moving.clone() }
     }
 
     /// Returns the chunk at an index.
@@ -197,7 +199,7 @@ impl<L: Copy> Chunks<L> {
     }
 
     /// Sets or removes a chunk's details.
-    pub fn set_details(&mut self, index: usize, details: Option<Box<Details>>) {
+    pub fn set_details(&mut self, index: usize, details: Option<Arc<Details>>) {
         let wants_bodies = self.wants_bodies;
         let moving_bytes = self.moving_bytes_of(index);
         let Some(held) = self.held.get_mut(index) else { return };
@@ -211,17 +213,17 @@ impl<L: Copy> Chunks<L> {
 
     /// Takes a chunk's schedule of expiry checks, if it has per-message times.
     pub(crate) fn take_checks(&mut self, index: usize) -> Option<ExpiryChecks> {
-        let details = self.held.get_mut(index)?.details.as_deref_mut().filter(|own| own.has_times())?;
-        let checks = std::mem::take(details.checks_mut());
+        let details = self.held.get_mut(index)?.details.as_mut().filter(|own| own.has_times())?;
+        let checks = std::mem::take(unshared(details, &mut self.details_bytes).checks_mut());
         self.details_bytes -= checks.memory_bytes();
         Some(checks)
     }
 
     /// Stores a chunk's schedule of expiry checks.
     pub(crate) fn set_checks(&mut self, index: usize, checks: ExpiryChecks) {
-        if let Some(details) = self.held.get_mut(index).and_then(|held| held.details.as_deref_mut()) {
+        if let Some(details) = self.held.get_mut(index).and_then(|held| held.details.as_mut()) {
             self.details_bytes += checks.memory_bytes();
-            *details.checks_mut() = checks;
+            *unshared(details, &mut self.details_bytes).checks_mut() = checks;
         }
     }
 
@@ -232,7 +234,7 @@ impl<L: Copy> Chunks<L> {
         let wanted = held.wanted(wants_bodies);
         let Some(mut details) = held.details.take_if(|details| !details.has_only(wanted)) else { return };
         self.details_bytes -= bytes_of(Some(&details));
-        details.keep(wanted);
+        Arc::make_mut(&mut details).keep(wanted);
         held.details = Some(details).filter(|_| !wanted.is_nothing());
         self.details_bytes += bytes_of(held.details.as_deref());
     }
@@ -288,10 +290,6 @@ impl<L: Copy> Chunks<L> {
         if held.due_ms != NEVER_MS {
             self.due.insert((held.due_ms, held.first_seq));
         }
-        if self.held.len() == self.held.capacity() {
-            // Grows by less than doubling: descriptors are the only memory that scales with a long backlog.
-            self.held.reserve_exact((self.held.len() / 8).max(GROW_MIN));
-        }
         self.held.push_back(held);
     }
 
@@ -311,7 +309,7 @@ impl<L: Copy> Chunks<L> {
 
     /// Returns the chunks that cover any of `first..=last`, in order.
     pub(crate) fn covering(&self, first: Seq, last: Seq) -> impl Iterator<Item = &Held<L>> {
-        let from = self.held.range(self.index_at_or_after(first)..);
+        let from = self.held.iter_from(self.index_at_or_after(first));
         from.take_while(move |held| held.first_seq <= last)
     }
 
@@ -386,9 +384,6 @@ impl<L: Copy> Chunks<L> {
             self.due.remove(&(held.due_ms, held.first_seq));
         }
         released.extend(held.page_state.location());
-        if self.held.capacity() > KEPT_MAX.max(4 * self.held.len()) {
-            self.held.shrink_to(2 * self.held.len());
-        }
     }
 
     fn note_memory(&mut self, first_seq: Seq, before: usize, after: usize) {
@@ -414,6 +409,15 @@ impl<L: Copy> Chunks<L> {
 
 fn bytes_of(details: Option<&Details>) -> usize {
     details.map_or(0, Details::memory_bytes)
+}
+
+/// Returns details that may be changed. They are copied if [`crate::blocks::Blocks`] have them too. A copy has no spare
+/// capacity, so `details_bytes` is corrected.
+fn unshared<'a>(details: &'a mut Arc<Details>, details_bytes: &mut usize) -> &'a mut Details {
+    let before = details.memory_bytes();
+    let details = Arc::make_mut(details);
+    *details_bytes = *details_bytes - before + details.memory_bytes();
+    details
 }
 
 mod moving;

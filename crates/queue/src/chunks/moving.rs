@@ -86,10 +86,6 @@ impl<L: Copy> Chunks<L> {
 
     /// Returns the permanently settled messages of a chunk, for recovery; `None` if there are none.
     pub fn permanently_settled(&self, held: &Held<L>) -> Option<SeqBitmap> {
-        let mut bits = held.settled_bitmap()?;
-        for (first, last) in self.moving.within(held.first_seq, held.end_seq() - 1) {
-            bits.clear_range((first - held.first_seq) as u32, (last - held.first_seq) as u32 + 1);
-        }
-        (bits.count() > 0).then_some(bits)
+        held.settled_except(&self.moving)
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use posthouse_model::message::chunk::ChunkBuilder;
 
+use crate::blocks::pages::{GROW_MIN, KEPT_MAX};
 use crate::chunks::*;
 
 fn held(first_seq: Seq, span: u32) -> Held<u32> {

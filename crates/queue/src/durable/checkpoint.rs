@@ -10,7 +10,8 @@ use posthouse_model::queue_record::delays::DelayRange;
 use super::apply::Retries;
 use super::{DurableChunk, DurableQueue, Source};
 use crate::backlog::Backlog;
-use crate::chunks::{Held, Persistence};
+use crate::blocks::{Blocks, OfBacklog};
+use crate::chunks::Persistence;
 use crate::machine::Machine;
 use crate::notes::Note;
 use crate::stream::Stream;
@@ -128,10 +129,18 @@ impl<L: Copy> DurableQueue<L> {
     }
 }
 
+/// The states of a queue at one instant, whose blocks are yet to be listed.
+#[derive(Debug)]
+pub struct TakenStates<L> {
+    /// Without blocks. Those of backlogs count every chunk as covered.
+    states: Vec<QueueState<L>>,
+    blocks: Blocks<L>,
+}
+
 impl<L: Copy, W: Clone> Machine<L, W> {
-    /// Returns the state of the queue `id` for a checkpoint, when the log is on disk up to `durable`.
-    pub fn states(&self, id: QueueId, durable: Lsn, now_ms: u64) -> Vec<QueueState<L>> {
-        match self {
+    /// Takes the state of the queue `id` for a checkpoint, when the log is on disk up to `durable`.
+    pub fn states(&self, id: QueueId, durable: Lsn, now_ms: u64) -> TakenStates<L> {
+        let states = match self {
             Self::Queue(queue) => {
                 let state = |backlog: &Backlog<L>| {
                     let notes = if backlog.number() == 0 { queue.notes(durable, now_ms) } else { Vec::new() };
@@ -140,18 +149,26 @@ impl<L: Copy, W: Clone> Machine<L, W> {
                 queue.backlogs().map(state).collect()
             }
             Self::Stream(stream) => vec![state_of_stream(id, stream)],
-        }
+        };
+        TakenStates { states, blocks: self.blocks() }
     }
+}
 
-    /// Returns the blocks of a classic queue in those places in segments that are `wanted`; a stream has none but
-    /// durable ones.
-    pub fn blocks(&self, wanted: impl Fn(L) -> bool) -> Vec<BlockRef<L>> {
-        let Self::Queue(queue) = self else { return Vec::new() };
-        let blocks = queue.backlogs().flat_map(|backlog| {
-            let held = backlog.held().filter(|held| held.page_state.location().is_some_and(&wanted));
-            held.filter_map(|held| block(backlog, held))
-        });
-        blocks.collect()
+impl<L: Copy> TakenStates<L> {
+    /// Returns the states with their blocks. This walks all descriptors, so release the queue's lock first.
+    pub fn finish(self) -> Vec<QueueState<L>> {
+        let Self { mut states, blocks } = self;
+        match &mut states[..] {
+            [state] if blocks.backlogs.is_empty() => {
+                let covered = blocks.of_stream().filter(|block| block.first_seq < state.covered);
+                state.blocks.reserve_exact(blocks.stream.len());
+                state.blocks.extend(covered.filter_map(|block| {
+                    block.stored.map(|(location, span)| block.block_ref(location, span))
+                }));
+            }
+            states => states.iter_mut().zip(&blocks.backlogs).for_each(|(state, of)| add_chunks(state, of)),
+        }
+        states
     }
 }
 
@@ -161,19 +178,13 @@ fn state_of<L: Copy>(
     notes: Vec<Note>,
     (attempts, delays): (Vec<AttemptRange>, Vec<DelayRange>),
 ) -> QueueState<L> {
-    let covered = backlog.covered();
-    let is_durable =
-        |held: &&Held<L>| held.persistence == Persistence::Persistent && held.first_seq < covered;
-    // Growing on demand could take up to three times the memory, which dominates a checkpoint of a long backlog.
-    let mut blocks = Vec::with_capacity(backlog.chunks.len());
-    blocks.extend(backlog.held().filter(is_durable).filter_map(|held| block(backlog, held)));
     QueueState {
         id: id.with_backlog_of(backlog.next_seq()),
         next_seq: backlog.next_seq(),
-        floor: backlog.floor().min(covered),
-        covered,
+        floor: backlog.floor(),
+        covered: backlog.tail_first().unwrap_or(backlog.next_seq()),
         delivered_below: backlog.delivered_below(),
-        blocks,
+        blocks: Vec::new(),
         notes,
         attempts,
         delays,
@@ -181,42 +192,30 @@ fn state_of<L: Copy>(
     }
 }
 
-/// Returns the place of a chunk, if it is in a segment file.
-fn block<L: Copy>(backlog: &Backlog<L>, held: &Held<L>) -> Option<BlockRef<L>> {
-    Some(BlockRef {
-        location: held.page_state.location()?,
-        first_seq: held.first_seq,
-        span: held.span,
-        settled: backlog.permanently_settled(held),
-        received: held.received,
-        expires: held.expires,
-        shares: held.shares.clone(),
-    })
+/// Adds the persistent chunks up to the first that is in no segment. The state covers no more than these.
+fn add_chunks<L: Copy>(state: &mut QueueState<L>, backlog: &OfBacklog<L>) {
+    // Growing on demand could take up to three times the memory, which dominates a checkpoint of a long backlog.
+    state.blocks.reserve_exact(backlog.held.len());
+    for held in backlog.held.iter().filter(|held| held.persistence == Persistence::Persistent) {
+        let Some(location) = held.page_state.location() else {
+            state.covered = held.first_seq;
+            break;
+        };
+        state.blocks.push(backlog.block_ref(held, location));
+    }
+    state.floor = state.floor.min(state.covered);
 }
 
 fn state_of_stream<L: Copy, W: Clone>(id: QueueId, stream: &Stream<L, W>) -> QueueState<L> {
     let covered = stream.covered();
     let floor = stream.floor().min(covered);
-    let mut blocks = Vec::with_capacity(stream.blocks().count());
-    blocks.extend(stream.blocks().filter(|block| block.first_seq < covered).filter_map(|block| {
-        let (location, span) = block.stored?;
-        Some(BlockRef {
-            location,
-            first_seq: block.first_seq,
-            span,
-            settled: block.settled.as_deref().cloned(),
-            received: block.received(),
-            expires: false,
-            shares: block.shares.clone(),
-        })
-    }));
     QueueState {
         id,
         next_seq: stream.next_seq(),
         floor,
         covered,
         delivered_below: floor,
-        blocks,
+        blocks: Vec::new(),
         notes: stream.notes(),
         attempts: Vec::new(),
         delays: Vec::new(),

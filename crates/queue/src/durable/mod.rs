@@ -27,7 +27,7 @@ use posthouse_model::queue_record::{Payload, QueueRecord};
 
 use crate::stream::tier::Object;
 use apply::{Holder, Retries};
-pub use checkpoint::{BlockRef, QueueState};
+pub use checkpoint::{BlockRef, QueueState, TakenStates};
 use chunk::Growing;
 pub use chunk::{DurableChunk, Source};
 pub use restore::{Restored, Segments, restore, restore_following};

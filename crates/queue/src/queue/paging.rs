@@ -5,11 +5,11 @@ use std::sync::Arc;
 use posthouse_model::ids::{Lsn, Seq, backlog_of};
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::message::chunk::bitmap::SeqBitmap;
-use posthouse_model::message::chunk::shares::UserNumber;
 
 use crate::backlog::Backlog;
 use crate::backlog::common::Common;
-use crate::chunks::{Chunks, Held, PageState, Persistence};
+use crate::blocks::Blocks;
+use crate::chunks::{Held, PageState, Persistence};
 use crate::queue::Queue;
 
 /// A chunk to be written to a segment.
@@ -26,9 +26,8 @@ pub struct ToWrite {
 }
 
 impl ToWrite {
-    fn new<L: Copy>(chunks: &Chunks<L>, held: &Held<L>, chunk: &Arc<Chunk>) -> Self {
-        let (first_seq, persistence) = (held.first_seq, held.persistence);
-        Self { first_seq, chunk: chunk.clone(), persistence, settled: chunks.permanently_settled(held) }
+    fn new<L: Copy>(held: &Held<L>, chunk: &Arc<Chunk>, settled: Option<SeqBitmap>) -> Self {
+        Self { first_seq: held.first_seq, chunk: chunk.clone(), persistence: held.persistence, settled }
     }
 }
 
@@ -128,14 +127,36 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         lost
     }
 
-    /// Closes the tails that begin below `lsn`, and appends every persistent chunk that does and is not in a segment.
-    pub fn plan_migration(&mut self, lsn: Lsn, writes: &mut Vec<ToWrite>) {
-        self.in_each_backlog(|backlog, _| backlog.plan_migration(lsn, writes));
+    /// Closes the tails that begin below `lsn`, so that [`Blocks::to_migrate`] finds their messages.
+    pub fn close_tails_below(&mut self, lsn: Lsn) {
+        self.in_each_backlog(|backlog, _| {
+            if backlog.tail.lsn().is_some_and(|begins| begins < lsn) {
+                backlog.close_tail();
+            }
+        });
     }
 
     /// Takes the places in segments that are no longer used.
     pub fn take_released(&mut self) -> Vec<L> {
         std::mem::take(&mut self.common.released)
+    }
+}
+
+impl<L: Copy> Blocks<L> {
+    /// Returns every persistent chunk that begins below `lsn` and is not in a segment.
+    pub fn to_migrate(&self, lsn: Lsn) -> Vec<ToWrite> {
+        let mut writes = Vec::new();
+        for backlog in &self.backlogs {
+            for held in backlog.held.iter() {
+                if held.persistence == Persistence::Persistent
+                    && held.lsn < lsn
+                    && let PageState::Memory(chunk) = &held.page_state
+                {
+                    writes.push(ToWrite::new(held, chunk, backlog.permanently_settled(held)));
+                }
+            }
+        }
+        writes
     }
 }
 
@@ -164,7 +185,7 @@ impl<L: Copy> Backlog<L> {
                 PageState::Both(_, location) => evicted.push((index, *location)),
                 PageState::Memory(chunk) if *most > 0 => {
                     *most = most.saturating_sub(bytes);
-                    writes.push(ToWrite::new(&self.chunks, held, chunk));
+                    writes.push(ToWrite::new(held, chunk, self.permanently_settled(held)));
                 }
                 // The rest is for the next turn.
                 _ => break,
@@ -173,15 +194,6 @@ impl<L: Copy> Backlog<L> {
         for (index, location) in evicted {
             self.chunks.set_page_state(index, PageState::Stored(location));
         }
-    }
-
-    /// Reports the bytes that each user published, over all chunks with an unsettled message, in memory or on disk.
-    /// `bytes_of` returns a block's size.
-    pub fn shares(&self, bytes_of: impl Fn(L) -> usize, mut to: impl FnMut(UserNumber, u64)) {
-        for held in self.chunks.iter() {
-            held.shares.divide(held.page_state.record_bytes(&bytes_of) as u64, &mut to);
-        }
-        self.tail.divide(to);
     }
 
     /// As [`Queue::written`]; false when the chunk is not there.
@@ -287,32 +299,6 @@ impl<L: Copy> Backlog<L> {
         self.chunks.remove(index, &mut common.released);
         self.cursor_place = None;
         live + moving
-    }
-
-    fn plan_migration(&mut self, lsn: Lsn, writes: &mut Vec<ToWrite>) {
-        if self.tail.lsn().is_some_and(|begins| begins < lsn) {
-            self.close_tail();
-        }
-        for held in self.chunks.iter() {
-            if held.persistence == Persistence::Persistent
-                && held.lsn < lsn
-                && let PageState::Memory(chunk) = &held.page_state
-            {
-                writes.push(ToWrite::new(&self.chunks, held, chunk));
-            }
-        }
-    }
-
-    /// Returns the number below which every unsettled persistent message is in a segment.
-    pub fn covered(&self) -> Seq {
-        let open = self
-            .chunks
-            .iter()
-            .find(|held| held.persistence == Persistence::Persistent && held.page_state.location().is_none());
-        match open {
-            Some(held) => held.first_seq,
-            None => self.tail_first().unwrap_or(self.next_seq),
-        }
     }
 
     /// Returns the messages of a chunk that recovery must treat as settled.

@@ -6,7 +6,7 @@
 use posthouse_model::ids::{Seq, backlog_of};
 use posthouse_model::message::chunk::bitmap::SeqBitmap;
 
-use crate::backlog::Backlog;
+use crate::blocks::Blocks;
 use crate::chunks::{PageState, Persistence};
 use crate::queue::Queue;
 
@@ -15,25 +15,19 @@ use crate::queue::Queue;
 pub struct ToPersist<L> {
     /// Identifies it within its queue.
     pub first_seq: Seq,
-    /// Where its bytes are. Valid for as long as the queue's lock is held; later it may have moved to another segment.
+    /// Where its bytes were. They may have moved to another segment since.
     pub page_state: PageState<L>,
     /// Which of its messages are settled for good.
     pub settled: Option<SeqBitmap>,
 }
 
 impl<L: Copy, W: Clone> Queue<L, W> {
-    /// Appends the transient chunks, the open tails included.
-    pub fn plan_persisting(&mut self, plan: &mut Vec<ToPersist<L>>) {
+    /// Closes the tails of transient messages, so that [`Blocks::to_persist`] finds those.
+    pub fn close_transient_tails(&mut self) {
         self.in_each_backlog(|backlog, _| {
             if backlog.tail.persistence() == Some(Persistence::Transient) {
                 backlog.close_tail();
             }
-            let transient = backlog.chunks.iter().filter(|held| held.persistence == Persistence::Transient);
-            plan.extend(transient.map(|held| ToPersist {
-                first_seq: held.first_seq,
-                page_state: held.page_state.clone(),
-                settled: backlog.chunks.permanently_settled(held),
-            }));
         });
     }
 
@@ -60,16 +54,18 @@ impl<L: Copy, W: Clone> Queue<L, W> {
                 || in_tail && backlog.tail.persistence() == Some(Persistence::Persistent)
         })
     }
-
-    /// Returns whether any message would be lost by a restart.
-    pub fn has_transient(&self) -> bool {
-        self.backlogs().any(Backlog::has_transient)
-    }
 }
 
-impl<L: Copy> Backlog<L> {
-    fn has_transient(&self) -> bool {
-        self.tail.persistence() == Some(Persistence::Transient)
-            || self.chunks.iter().any(|held| held.persistence == Persistence::Transient)
+impl<L: Copy> Blocks<L> {
+    /// Returns the transient chunks.
+    pub fn to_persist(&self) -> impl Iterator<Item = ToPersist<L>> {
+        self.backlogs.iter().flat_map(|backlog| {
+            let transient = backlog.held.iter().filter(|held| held.persistence == Persistence::Transient);
+            transient.map(|held| ToPersist {
+                first_seq: held.first_seq,
+                page_state: held.page_state.clone(),
+                settled: backlog.permanently_settled(held),
+            })
+        })
     }
 }

@@ -3,6 +3,8 @@
 //! Bytes of bodies count only once they are known: until a chunk that a restart found in a segment has been surveyed,
 //! a limit in bytes is not enforced by dropping.
 
+use std::sync::Arc;
+
 use posthouse_model::ids::{Seq, backlog_of};
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::queue_settings::QueueSettings;
@@ -57,7 +59,7 @@ impl<L: Copy> Backlog<L> {
         let details = Details::of(chunk, held.span, wanted);
         self.counts.ready.bytes -= self.ready_bytes_of(index);
         self.counts.delayed.bytes -= self.delayed_bytes_of(index);
-        self.chunks.set_details(index, Some(Box::new(details)));
+        self.chunks.set_details(index, Some(Arc::new(details)));
         self.counts.ready.bytes += self.ready_bytes_of(index);
         self.counts.delayed.bytes += self.delayed_bytes_of(index);
         self.chunks.set_received(index, chunk.received());
@@ -77,7 +79,7 @@ impl<L: Copy> Backlog<L> {
             let Some(held) = self.chunks.get(index) else { break };
             if let (Some(wanted), Some(chunk)) = (self.chunks.lacking(held), held.page_state.chunk()) {
                 let details = Details::of(chunk, held.span, wanted);
-                self.chunks.set_details(index, Some(Box::new(details)));
+                self.chunks.set_details(index, Some(Arc::new(details)));
             } else {
                 self.chunks.trim_details(index);
             }

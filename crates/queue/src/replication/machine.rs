@@ -3,8 +3,9 @@
 use posthouse_model::ids::{Lsn, QueueId};
 use posthouse_model::queue_record::QueueRecord;
 
-use crate::durable::{DurableQueue, QueueState, Segments};
+use crate::durable::{DurableQueue, Segments};
 use crate::machine::Machine;
+use crate::replication::TakenCopy;
 
 impl<L: Copy, W: Clone> Machine<L, W> {
     /// Turns on replication: from now on every change is proposed first.
@@ -64,11 +65,13 @@ impl<L: Copy, W: Clone> Machine<L, W> {
         }
     }
 
-    /// Returns a snapshot of the queue `id` for a lagging replica.
-    pub fn copy(&mut self, id: QueueId, now_ms: u64) -> Vec<QueueState<()>> {
+    /// Takes a snapshot of the queue `id` for a lagging replica.
+    pub fn copy(&mut self, id: QueueId, now_ms: u64) -> TakenCopy<L> {
         match self {
             Self::Queue(queue) => queue.copy(id, now_ms),
-            Self::Stream(stream) => vec![stream.copy(id)],
+            Self::Stream(stream) => {
+                TakenCopy { states: vec![stream.copy(id)], blocks: stream.shared_blocks() }
+            }
         }
     }
 

@@ -33,6 +33,7 @@ use posthouse_model::queue_settings::Overflow;
 use crate::backlog::Backlog;
 use crate::backlog::counts::Amount;
 use crate::queue::Queue;
+pub use copying::TakenCopy;
 
 impl<L: Copy, W: Clone> Queue<L, W> {
     /// Turns on replication: from now on every change is proposed first.

@@ -15,22 +15,6 @@ use crate::machine::Machine;
 use crate::queue::Queue;
 
 impl<L: Copy + PartialEq, W: Clone> Machine<L, W> {
-    /// Passes the first number and the place of each block in a segment to `visit`.
-    pub fn visit_stored(&self, mut visit: impl FnMut(Seq, L)) {
-        match self {
-            Self::Queue(queue) => {
-                for held in queue.backlogs().flat_map(Backlog::held) {
-                    held.page_state.location().into_iter().for_each(|at| visit(held.first_seq, at));
-                }
-            }
-            Self::Stream(stream) => {
-                for block in stream.blocks() {
-                    block.stored.into_iter().for_each(|(at, _)| visit(block.first_seq, at));
-                }
-            }
-        }
-    }
-
     /// Returns the messages that a block must have; none if it is no longer at `location`.
     pub fn needed_in(&self, first_seq: Seq, location: L) -> Option<SeqRanges> {
         match self {

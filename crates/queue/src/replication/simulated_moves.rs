@@ -229,7 +229,7 @@ impl Simulation {
     }
 
     fn restart(&mut self) {
-        let states = self.successor.copy(QueueId(1), self.now_ms).into_iter().map(|state| {
+        let states = self.successor.copy(QueueId(1), self.now_ms).finish().into_iter().map(|state| {
             let mut at = self.disk.chunks.len() as u32..;
             for block in &state.blocks {
                 self.disk.chunks.push(self.disk.chunk_of(&mut self.successor, block.first_seq));
@@ -250,7 +250,7 @@ impl Simulation {
     fn compare(&mut self) {
         let [source, successor] = [&mut self.source, &mut self.successor].map(|replica| {
             let (mut backlogs, mut notes, mut values) = (Vec::new(), Vec::new(), Vec::new());
-            for state in replica.copy(QueueId(1), self.now_ms) {
+            for state in replica.copy(QueueId(1), self.now_ms).finish() {
                 let mut messages = Vec::new();
                 for block in &state.blocks {
                     let chunk = self.disk.chunk_of(replica, block.first_seq);

@@ -1,7 +1,6 @@
 //! The older messages of a stream: which block of which segment has them. A descriptor per block, and nothing else in
 //! memory.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use posthouse_model::ids::{Lsn, Seq};
@@ -10,6 +9,8 @@ use posthouse_model::message::chunk::shares::{self, Shares};
 use posthouse_model::message::chunk::{Chunk, ChunkBuilder, Received, SPAN_MAX};
 
 use super::window::{Recent, Window};
+use crate::blocks::pages::Pages;
+use crate::durable::BlockRef;
 
 /// Small chunks are joined to blocks of about this size.
 pub(super) const BLOCK_BYTES: usize = 256 << 10;
@@ -59,6 +60,13 @@ impl<L: Copy> Block<L> {
         Received { first_ms: self.first_ms, last_ms }
     }
 
+    /// Describes its first `span` numbers as a checkpoint does.
+    pub(crate) fn block_ref<M>(&self, location: M, span: u32) -> BlockRef<M> {
+        let (settled, shares) = (self.settled.as_deref().cloned(), self.shares.clone());
+        let (first_seq, received) = (self.first_seq, self.received());
+        BlockRef { location, first_seq, span, settled, received, expires: false, shares }
+    }
+
     /// Returns whether it can cover the numbers up to the end of a later chunk.
     fn can_reach(&self, recent: &Recent) -> bool {
         recent.end_seq() - self.first_seq <= Seq::from(SPAN_MAX)
@@ -101,7 +109,7 @@ pub fn join(pieces: &[Arc<Chunk>]) -> Arc<Chunk> {
 #[derive(Clone, Debug)]
 pub(super) struct Directory<L> {
     filter_bytes: u8,
-    blocks: VecDeque<Block<L>>,
+    blocks: Pages<Block<L>>,
     /// Every block that ends at or below is stored whole.
     stored_below: Seq,
     released: Vec<L>,
@@ -110,7 +118,7 @@ pub(super) struct Directory<L> {
 impl<L: Copy> Directory<L> {
     /// Creates the directory of an empty stream, whose block summaries have this many bytes.
     pub(super) fn new(filter_bytes: u8) -> Self {
-        Self { filter_bytes, blocks: VecDeque::new(), stored_below: 0, released: Vec::new() }
+        Self { filter_bytes, blocks: Pages::default(), stored_below: 0, released: Vec::new() }
     }
 
     /// Changes the size of the summaries of blocks that are written later.
@@ -122,7 +130,7 @@ impl<L: Copy> Directory<L> {
     pub(super) fn restore(&mut self, blocks: Vec<Block<L>>) {
         debug_assert!(blocks.is_sorted_by(|one, next| one.end_seq() <= next.first_seq));
         self.stored_below = blocks.last().map_or(0, Block::end_seq);
-        self.blocks = blocks.into();
+        self.blocks = blocks.into_iter().collect();
     }
 
     /// Returns all blocks, oldest first.
@@ -130,9 +138,19 @@ impl<L: Copy> Directory<L> {
         self.blocks.iter()
     }
 
+    /// Returns the blocks as they are now.
+    pub(super) fn shared(&self) -> Pages<Block<L>> {
+        self.blocks.clone()
+    }
+
+    /// Returns the number after the last block; 0 without blocks.
+    pub(super) fn end_seq(&self) -> Seq {
+        self.blocks.back().map_or(0, Block::end_seq)
+    }
+
     /// Blocks from the first that ends after `seq`.
     pub(super) fn from(&self, seq: Seq) -> impl Iterator<Item = &Block<L>> {
-        self.blocks.range(self.index_at_or_after(seq)..)
+        self.blocks.iter_from(self.index_at_or_after(seq))
     }
 
     /// Returns the bytes of memory taken by the descriptors. Bitmaps of blocks with holes are left out.
@@ -167,8 +185,7 @@ impl<L: Copy> Directory<L> {
 
     /// Returns the number below which every message is in a segment; `window` has the others.
     pub(super) fn covered(&self, window: &Window) -> Seq {
-        let open = self.blocks.range(self.index_at_or_after(self.stored_below)..);
-        let unstored = open.map(Block::stored_end).next();
+        let unstored = self.at_or_after(self.stored_below).map(Block::stored_end);
         unstored.unwrap_or_else(|| window.next_at_or_after(self.stored_below))
     }
 
@@ -204,7 +221,7 @@ impl<L: Copy> Directory<L> {
 
     /// Extends the newest block with later messages, while it is small and in memory. Returns the bytes added.
     fn extend_last(&mut self, window: &Window, lsn: Lsn) -> usize {
-        let Some(last) = self.blocks.back_mut() else { return 0 };
+        let Some(last) = self.blocks.get_mut(self.blocks.len().saturating_sub(1)) else { return 0 };
         // Its own bytes may be compressed.
         let pieces = window.within(last.first_seq, last.end_seq()).map(|recent| recent.chunk.bytes().len());
         if window.first_seq() > last.first_seq || pieces.sum::<usize>() >= EXTEND_BYTES {
@@ -239,7 +256,7 @@ impl<L: Copy> Directory<L> {
 
     /// Begins a block with the chunks of the window that follow the last one; false when there are none.
     fn begin(&mut self, window: &Window, lsn: Lsn) -> bool {
-        let from = self.blocks.back().map_or(0, Block::end_seq);
+        let from = self.end_seq();
         let mut found: Option<Block<L>> = None;
         for recent in window.from(from).take_while(|recent| recent.lsn < lsn) {
             let bytes = recent.chunk.bytes().len();
@@ -271,8 +288,8 @@ impl<L: Copy> Directory<L> {
     /// Records that a block, or its first `records`, was written to `location`. Releases a location that is no longer
     /// needed.
     pub(super) fn written(&mut self, first_seq: Seq, records: u32, location: L) {
-        let Some(index) = self.index_of(first_seq) else { return self.released.push(location) };
-        let block = &mut self.blocks[index];
+        let block = self.index_of(first_seq).and_then(|index| self.blocks.get_mut(index));
+        let Some(block) = block else { return self.released.push(location) };
         // A block with holes was stored whole from the beginning.
         let span = if block.settled.is_some() { block.span } else { records };
         match block.stored {
@@ -293,16 +310,15 @@ impl<L: Copy> Directory<L> {
     where
         L: PartialEq,
     {
-        let index = self.index_of(first_seq)?;
-        let block = &mut self.blocks[index];
+        let block = self.find_mut(first_seq)?;
         (block.stored == Some((location, block.span)))
             .then(|| (block.end_seq(), std::mem::replace(&mut block.bytes, bytes)))
     }
 
     /// Notes when the first message of a block was received.
     pub(super) fn set_time(&mut self, first_seq: Seq, ms: u64) {
-        if let Some(index) = self.index_of(first_seq) {
-            self.blocks[index].first_ms = ms.max(1);
+        if let Some(block) = self.find_mut(first_seq) {
+            block.first_ms = ms.max(1);
         }
     }
 
@@ -316,18 +332,19 @@ impl<L: Copy> Directory<L> {
 
     /// Puts stored blocks in the place of those within `from..to`, which are stored whole.
     pub(super) fn replace(&mut self, (from, to): (Seq, Seq), blocks: Vec<Block<L>>) {
-        let mut later = self.blocks.split_off(self.index_at_or_after(to));
-        let former = self.blocks.drain(self.index_at_or_after(from)..);
-        self.released.extend(former.filter_map(|block| block.stored).map(|(location, _)| location));
-        self.blocks.extend(blocks);
-        self.blocks.append(&mut later);
+        let first = self.index_at_or_after(from);
+        for _ in first..self.index_at_or_after(to) {
+            let former = self.blocks.remove(first).and_then(|block| block.stored);
+            self.released.extend(former.map(|(location, _)| location));
+        }
+        (first..).zip(blocks).for_each(|(index, block)| self.blocks.insert(index, block));
     }
 
     /// Removes every block that ends at or below `floor`.
     pub(super) fn truncate_below(&mut self, floor: Seq) {
         while let Some(block) = self.blocks.front().filter(|block| block.end_seq() <= floor) {
             self.released.extend(block.stored.map(|(location, _)| location));
-            self.blocks.pop_front();
+            self.blocks.remove(0);
         }
         self.stored_below = self.stored_below.max(floor);
     }
@@ -340,6 +357,10 @@ impl<L: Copy> Directory<L> {
     /// Takes the places in segments that are no longer used.
     pub(super) fn take_released(&mut self) -> Vec<L> {
         std::mem::take(&mut self.released)
+    }
+
+    fn find_mut(&mut self, first_seq: Seq) -> Option<&mut Block<L>> {
+        self.blocks.get_mut(self.index_of(first_seq)?)
     }
 
     fn index_of(&self, first_seq: Seq) -> Option<usize> {

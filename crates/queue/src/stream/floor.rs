@@ -73,7 +73,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     pub(super) fn recount(&mut self, numbers: (Seq, Seq)) {
         self.window.close_tail();
         let (blocks, window, floor) = (&self.blocks, &self.window, self.local_floor());
-        let after_blocks = blocks.get(blocks.len().saturating_sub(1)).map_or(0, |last| last.end_seq());
+        let after_blocks = blocks.end_seq();
         self.retention.recount(numbers, |from, to| {
             let from = from.max(floor);
             let stored = blocks.from(from).map(|it| (it.first_seq, it.end_seq(), u64::from(it.bytes)));

@@ -240,15 +240,10 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.local_bytes() + self.tiered_bytes()
     }
 
-    /// Reports the retained bytes that each user published.
-    pub fn shares(&self, mut to: impl FnMut(UserNumber, u64)) {
-        let mut end = 0;
-        for block in self.blocks.iter() {
-            block.shares.divide(block.bytes.into(), &mut to);
-            end = block.end_seq();
-        }
+    /// Reports the retained bytes that each user published, of the messages that are in no local block.
+    pub(crate) fn shares_beside_blocks(&self, mut to: impl FnMut(UserNumber, u64)) {
         self.tiered_shares().into_iter().for_each(|(user, bytes)| to(user, bytes));
-        self.window.shares_from(end, to);
+        self.window.shares_from(self.blocks.end_seq(), to);
     }
 
     /// Returns the bytes of memory taken by messages.

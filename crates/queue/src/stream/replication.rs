@@ -14,14 +14,13 @@ use posthouse_model::queue_record::{Payload, QueueRecord};
 
 use super::Stream;
 use super::cache::Cache;
-use super::directory::Block;
 use super::offsets::Offsets;
 use super::table::{KIND_OPEN, Table};
 use super::tier::Object;
 use crate::delivery::consumers::Consumers;
 use crate::durable::apply::{Holder, apply};
 use crate::durable::restore::restore_stream;
-use crate::durable::{BlockRef, DurableQueue, QueueState, Segments};
+use crate::durable::{DurableQueue, QueueState, Segments};
 use crate::notes::{self, Note, Remembered};
 use crate::removal::removed::Removed;
 
@@ -165,20 +164,11 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         apply(&mut Replica { stream: self, lsn, wakes }, record);
     }
 
-    /// Returns a snapshot of the stream `id` for a lagging replica. Its messages are [`Gathered`].
+    /// Returns a snapshot of the stream `id` for a lagging replica, without its blocks. Its messages are [`Gathered`].
     pub(crate) fn copy(&mut self, id: QueueId) -> QueueState<()> {
         self.window.close_tail();
         // Every message is then in a block, if only a planned one.
         self.blocks.plan(&self.window, Lsn::MAX, usize::MAX, &mut Vec::new());
-        let block = |block: &Block<L>| BlockRef {
-            location: (),
-            first_seq: block.first_seq,
-            span: block.span,
-            settled: block.settled.as_deref().cloned(),
-            received: block.received(),
-            expires: false,
-            shares: block.shares.clone(),
-        };
         let next_seq = self.next_seq();
         QueueState {
             id,
@@ -186,7 +176,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             floor: self.floor,
             covered: next_seq,
             delivered_below: self.floor,
-            blocks: self.blocks.iter().map(block).collect(),
+            blocks: Vec::new(),
             notes: self.notes_below(next_seq),
             attempts: Vec::new(),
             delays: Vec::new(),

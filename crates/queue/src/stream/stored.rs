@@ -5,6 +5,7 @@ use std::sync::Arc;
 use posthouse_model::ids::{Lsn, Seq};
 use posthouse_model::message::chunk::Chunk;
 
+use crate::blocks::Blocks;
 use crate::delivery::consumers::ConsumerId;
 use crate::stream::Stream;
 use crate::stream::deliver::AHEAD_BLOCKS;
@@ -65,6 +66,11 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     /// Returns all blocks, oldest first.
     pub fn blocks(&self) -> impl Iterator<Item = &Block<L>> {
         self.blocks.iter()
+    }
+
+    /// Returns the blocks as they are now.
+    pub(crate) fn shared_blocks(&self) -> Blocks<L> {
+        Blocks { backlogs: Default::default(), stream: self.blocks.shared() }
     }
 
     /// Takes the places in segments that are no longer used.

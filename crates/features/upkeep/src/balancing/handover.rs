@@ -95,7 +95,7 @@ fn next_batch(broker: &Broker, with_transient: bool) -> (Vec<Arc<QueueHandle>>, 
         .collect();
     let (mut batch, mut bytes) = (Vec::new(), 0);
     for (id, queue) in waiting {
-        bytes += stored_bytes(&queue.lock().machine);
+        bytes += stored_bytes(queue.lock());
         if !batch.is_empty() && bytes > limit {
             return (batch, id);
         }

@@ -108,7 +108,7 @@ impl Parts<'_> {
                 Some(group) => report.replicas.get_mut(&group.get()).map(|replica| &mut replica.bytes),
                 None => Some(&mut report.unreplicated),
             };
-            sum.into_iter().for_each(|sum| *sum += stored_bytes(&queue.lock().machine));
+            sum.into_iter().for_each(|sum| *sum += stored_bytes(queue.lock()));
         }
         report
     }

@@ -11,12 +11,14 @@ use posthouse_cluster::copying::Outgoing;
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::Chunk;
 use posthouse_node::broker::Broker;
+use posthouse_queue::blocks::Blocks;
 use posthouse_queue::chunks::PageState;
 use posthouse_queue::durable::QueueState;
 use posthouse_queue::stream::compaction::Pause;
 use posthouse_queue::stream::replication::Gathered;
+use posthouse_storage::segment::Location;
 use posthouse_vhosts::clock::now_ms;
-use posthouse_vhosts::queue::handle::{Machine, QueueHandle};
+use posthouse_vhosts::queue::handle::QueueHandle;
 use posthouse_vhosts::queue::paging::{Unread, read_chunk};
 use posthouse_vhosts::queue::services::Services;
 
@@ -60,11 +62,14 @@ impl OutgoingSnapshot {
             let lanes = broker.services().groups().and_then(|groups| groups.lanes().copy(group));
             states.extend(lanes.map(|state| (None, state)));
             for queue in broker.queues_of(group) {
-                let machine = &mut queue.lock().machine;
+                let mut locked = queue.lock();
+                let machine = &mut locked.machine;
                 // Under the same lock, or the receiver could keep a value and miss its tombstone.
                 pauses.extend(machine.stream().map(|stream| stream.pause_compaction()));
-                for state in machine.copy(queue.id, now_ms()) {
-                    states.push_back((Some(queue.clone()), with_sizes(state, machine)));
+                let (copy, blocks) = (machine.copy(queue.id, now_ms()), machine.blocks());
+                drop(locked);
+                for state in copy.finish() {
+                    states.push_back((Some(queue.clone()), with_sizes(state, &blocks)));
                 }
             }
         }
@@ -82,26 +87,21 @@ impl OutgoingSnapshot {
     }
 }
 
-/// Adds the bytes of each block to a state that was just taken.
-fn with_sizes(state: QueueState<()>, machine: &Machine) -> CopiedState {
-    match machine {
-        Machine::Stream(stream) => {
-            let mut sizes = stream.blocks().map(|block| block.bytes);
-            state.with_places(|_| Some(sizes.next().unwrap_or_default()))
-        }
-        Machine::Queue(queue) => state.with_places(|block| {
-            let (bytes, records) = match queue.page_state(block.first_seq) {
-                Some(PageState::Memory(chunk) | PageState::Both(chunk, _)) => {
-                    (chunk.bytes().len() as u32, chunk.count())
-                }
-                Some(PageState::Stored(location) | PageState::Loading(location)) => {
-                    (location.len, location.records)
-                }
-                None => (0, 0),
-            };
-            Some(numbers::share(bytes, numbers::count(block), records))
-        }),
-    }
+/// Adds the bytes of each block to a state that was taken together with `blocks`.
+fn with_sizes(state: QueueState<()>, blocks: &Blocks<Location>) -> CopiedState {
+    let mut of_stream = blocks.of_stream();
+    state.with_places(|block| {
+        let (bytes, records) = match blocks.page_state(block.first_seq) {
+            Some(PageState::Memory(chunk) | PageState::Both(chunk, _)) => {
+                (chunk.bytes().len() as u32, chunk.count())
+            }
+            Some(PageState::Stored(location) | PageState::Loading(location)) => {
+                (location.len, location.records)
+            }
+            None => return Some(of_stream.next().map_or(0, |block| block.bytes)),
+        };
+        Some(numbers::share(bytes, numbers::count(block), records))
+    })
 }
 
 impl Outgoing for OutgoingSnapshot {

@@ -19,13 +19,16 @@ pub(super) fn store(
     queue: &QueueHandle,
     segments: &SegmentStore,
 ) -> Result<(), StorageError> {
-    let (mut state, mut chunks, mut blocks) = (queue.lock(), Vec::new(), Vec::new());
+    let (mut state, mut blocks) = (queue.lock(), Vec::new());
     if let Some(machine) = state.machine.queue() {
-        machine.plan_migration(Lsn::MAX, &mut chunks);
+        machine.close_tails_below(Lsn::MAX);
     } else if let Some(stream) = state.machine.stream() {
         stream.plan_migration(Lsn::MAX, &mut blocks);
     }
+    let all = state.machine.blocks();
     drop(state);
+    let chunks = all.to_migrate(Lsn::MAX);
+    drop(all);
     match blocks.is_empty() {
         true => paging::write_chunks(queue, segments, &chunks, true),
         false => streams::write(services, queue, segments, blocks),
@@ -36,8 +39,17 @@ pub(super) fn store(
 /// releases them, whatever happens to the queue.
 pub(super) fn borrow(queue: &QueueHandle, segments: &SegmentStore) -> Vec<(QueueId, Vec<BlockRef>)> {
     let state = queue.lock();
-    let mut backlogs = if state.deleted { Vec::new() } else { state.machine.states(queue.id, 0, now_ms()) };
-    backlogs.iter_mut().for_each(|backlog| backlog.blocks.retain(|block| segments.lend(&block.location)));
+    let taken = (!state.deleted).then(|| state.machine.states(queue.id, 0, now_ms()));
+    drop(state);
+    let mut backlogs = taken.map_or_else(Vec::new, |taken| taken.finish());
+    // Only the queue's lock keeps a block alive until it is lent. One that has moved meanwhile counts as lacking.
+    let lend = |block: &BlockRef| {
+        let state = queue.lock();
+        !state.deleted
+            && state.machine.lies_at(block.first_seq, block.location)
+            && segments.lend(&block.location)
+    };
+    backlogs.iter_mut().for_each(|backlog| backlog.blocks.retain(lend));
     backlogs.into_iter().map(|backlog| (backlog.id, backlog.blocks)).collect()
 }
 

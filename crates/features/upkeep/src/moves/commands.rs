@@ -20,7 +20,7 @@ use posthouse_node::cluster::requests::queue_command::{QueueCommand, on_leader};
 use posthouse_node::cluster::requests::relay::{BRIEF_TIME, Command, out_of_reach};
 use posthouse_node::cluster::requests::serving::register;
 use posthouse_node::cluster::shared::moves::{Move, Source, Step};
-use posthouse_node::publish::quotas::stored::stored;
+use posthouse_node::publish::quotas::stored::stored_bytes;
 use posthouse_topics::assignments::assignment_of;
 use posthouse_vhosts::queue::handle::QueueHandle;
 use posthouse_vhosts::replication::ids::GroupId;
@@ -269,7 +269,7 @@ pub fn until_switched(broker: &Broker, patience: Duration) {
 }
 
 fn bytes_of(queue: &QueueHandle) -> u64 {
-    stored(&queue.lock().machine, &mut 0)
+    stored_bytes(queue.lock())
 }
 
 /// Returns a queue's leader, its bytes, and any doubt that it has all messages.

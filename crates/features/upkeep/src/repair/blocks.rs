@@ -29,11 +29,12 @@ impl Block {
     ) -> Vec<Self> {
         let mut blocks = Vec::new();
         for queue in queues {
-            queue.lock().machine.visit_stored(|first_seq, location| {
+            let all = queue.lock().machine.blocks();
+            for (first_seq, location) in all.stored() {
                 if files.contains(&location.file) {
                     blocks.push(Self { queue: queue.clone(), first_seq, location });
                 }
-            });
+            }
         }
         blocks.cold_sort_by_key(Self::place);
         blocks

@@ -176,11 +176,11 @@ impl<'a> Rebuilder<'a> {
     /// Removes from the earlier blocks what another node has compacted away, oldest first. The damaged block is about
     /// to lose messages that may be tombstones, and no value may outlive its tombstone.
     fn compact_before(&mut self, Block { queue, first_seq: end, .. }: &Block, node: &Name) -> Option<()> {
-        let mut earlier = Vec::new();
-        queue.lock().machine.visit_stored(|first_seq, location| {
-            earlier.extend((first_seq < *end).then(|| Block { queue: queue.clone(), first_seq, location }));
-        });
-        for block in earlier {
+        let blocks = queue.lock().machine.blocks();
+        let earlier: Vec<_> = blocks.stored().filter(|(first_seq, _)| first_seq < end).collect();
+        drop(blocks);
+        for (first_seq, location) in earlier {
+            let block = Block { queue: queue.clone(), first_seq, location };
             let removed = self.compacted_on(node, &block)?;
             if !removed.is_empty() {
                 let mut salvage = Salvage::of(self.broker, &block)?;

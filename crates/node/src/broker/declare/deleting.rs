@@ -143,15 +143,15 @@ impl Broker {
         if let Some(stream) = state.machine.stream() {
             effects.consumers.append(&mut stream.watchers);
         }
-        let locations = state.machine.locations();
+        let blocks = state.machine.blocks();
         if queue.definition.durable {
             let next_seqs = state.machine.next_seqs().into_iter();
             effects.deleted(queue, next_seqs.map(|seq| queue.id.with_backlog_of(seq)));
         }
         if let Some(segments) = self.segments() {
             paging::release(state, segments);
-            for location in &locations {
-                segments.release(location);
+            for (_, location) in blocks.stored() {
+                segments.release(&location);
             }
         }
         state.machine.discard();

@@ -14,7 +14,7 @@ use posthouse_model::name::Name;
 use posthouse_storage::segment::Location;
 use posthouse_vhosts::clock::monotonic_us;
 use posthouse_vhosts::connection::info::ConnectionInfo;
-use posthouse_vhosts::queue::handle::Machine;
+use posthouse_vhosts::queue::handle::{Machine, QueueGuard, QueueHandle};
 use posthouse_vhosts::quotas::account::Account;
 use posthouse_vhosts::quotas::echoes::Timing;
 use posthouse_vhosts::quotas::stored::{Coverage, PATIENCE};
@@ -237,12 +237,12 @@ impl StoredBytes {
             } else {
                 Place::Queue
             };
-            let machine = &queue.lock().machine;
-            self.add_shares(machine, place, lacks_leader);
-            bytes.add(stored(machine, chunks), place);
-            if let Machine::Stream(stream) = machine {
+            self.add_shares(&queue, place, lacks_leader);
+            let state = queue.lock();
+            if let Machine::Stream(stream) = &state.machine {
                 bytes.add(stream.tiered_bytes(), place);
             }
+            bytes.add(stored(state, chunks), place);
         }
     }
 
@@ -302,7 +302,7 @@ impl StoredBytes {
         self.users.get_mut(at)
     }
 
-    fn add_shares(&mut self, machine: &Machine, place: Place, lacks_leader: bool) {
+    fn add_shares(&mut self, queue: &QueueHandle, place: Place, lacks_leader: bool) {
         if self.users.is_empty() {
             return;
         }
@@ -314,13 +314,11 @@ impl StoredBytes {
                 }
             }
         };
-        match machine {
-            Machine::Queue(queue) => {
-                let bytes_of = |location: Location| location.len as usize;
-                queue.backlogs().for_each(|backlog| backlog.shares(bytes_of, &mut add));
-            }
-            Machine::Stream(stream) => stream.shares(add),
-        }
+        let state = queue.lock();
+        state.machine.shares_beside_blocks(&mut add);
+        let blocks = state.machine.blocks();
+        drop(state);
+        blocks.shares(|location: Location| location.len as usize, add);
     }
 }
 
@@ -347,23 +345,22 @@ fn throttling_state(vhost: &VirtualHost, max: Option<u64>, nodes: u64) -> u64 {
     throttling
 }
 
-/// Returns the bytes that a queue's messages take, in memory or on disk.
-pub fn stored_bytes(machine: &Machine) -> u64 {
-    stored(machine, &mut 0)
+/// Returns the bytes that a queue's messages take, in memory or on disk. Releases the lock before it adds them up.
+pub fn stored_bytes(state: QueueGuard<'_>) -> u64 {
+    stored(state, &mut 0)
 }
 
 /// Like [`stored_bytes`], and adds the number of examined chunks to `chunks`.
-pub fn stored(machine: &Machine, chunks: &mut usize) -> u64 {
-    match machine {
-        Machine::Queue(queue) => {
-            let held = queue.backlogs().flat_map(|backlog| backlog.held()).inspect(|_| *chunks += 1);
-            let on_disk = held.filter(|held| held.page_state.chunk().is_none());
-            let on_disk: u64 =
-                on_disk.filter_map(|held| held.page_state.location()).map(|at| u64::from(at.len)).sum();
-            on_disk + queue.memory_bytes() as u64
-        }
-        Machine::Stream(stream) => stream.local_bytes(),
-    }
+fn stored(state: QueueGuard<'_>, chunks: &mut usize) -> u64 {
+    let (in_memory, blocks) = match &state.machine {
+        Machine::Queue(queue) => (queue.memory_bytes(), queue.blocks()),
+        Machine::Stream(stream) => return stream.local_bytes(),
+    };
+    drop(state);
+    let on_disk = blocks.chunks().inspect(|_| *chunks += 1).filter(|held| held.page_state.chunk().is_none());
+    let on_disk: u64 =
+        on_disk.filter_map(|held| held.page_state.location()).map(|at| u64::from(at.len)).sum();
+    on_disk + in_memory as u64
 }
 
 /// Updates an account, and notifies the connections concerned when its quota begins or ceases to be exceeded. Returns
@@ -443,7 +440,8 @@ mod tests {
             location.len += 1;
             machine.queue().unwrap().written(first, location, true);
         }
-        let mut chunks = 0;
-        assert_eq!((stored(&machine, &mut chunks), chunks), (3_006, 3));
+        let (queue, mut chunks) = (posthouse_vhosts::queue::handle::testing::queue(), 0);
+        queue.lock().machine = machine;
+        assert_eq!((stored(queue.lock(), &mut chunks), chunks), (3_006, 3));
     }
 }

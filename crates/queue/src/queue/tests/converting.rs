@@ -147,6 +147,11 @@ fn never_converted_costs_nothing() {
     assert_eq!(queue.descriptor_bytes(), 0);
 }
 
+fn to_persist(queue: &mut TestQueue) -> Vec<crate::queue::persisting::ToPersist<u32>> {
+    queue.close_transient_tails();
+    queue.blocks().to_persist().collect()
+}
+
 #[test]
 fn transient_messages_survive_once_their_chunks_are_persisted() {
     let mut queue = TestQueue::default();
@@ -156,23 +161,18 @@ fn transient_messages_survive_once_their_chunks_are_persisted() {
     tail.extend(publish(&mut queue, &[None], Persistence::Transient));
     assert_eq!(take(&mut queue, 2), [kept[0], first[0]]);
     assert!(!queue.settle(first[0], first[0]).persistent);
-    assert!(
-        queue.has_transient()
-            && !queue.persists_any(first[1], first[1])
-            && queue.persists_any(kept[0], first[1])
-    );
-    let mut plan = Vec::new();
-    queue.plan_persisting(&mut plan);
+    assert!(!queue.persists_any(first[1], first[1]) && queue.persists_any(kept[0], first[1]));
+    let plan = to_persist(&mut queue);
     let firsts: Vec<Seq> = plan.iter().map(|chunk| chunk.first_seq).collect();
     assert_eq!(firsts, [first[0], tail[1]]);
     assert_eq!(plan[0].settled.as_ref().map(|bits| bits.count()), Some(1));
     for (chunk, location) in plan.iter().zip(1..) {
-        assert!(!queue.is_persisted(chunk.first_seq) && queue.has_transient());
+        assert!(!queue.is_persisted(chunk.first_seq) && !to_persist(&mut queue).is_empty());
         queue.written(chunk.first_seq, location, false);
         queue.mark_persisted(chunk.first_seq);
         assert!(queue.is_persisted(chunk.first_seq));
     }
-    assert!(!queue.has_transient());
+    assert!(to_persist(&mut queue).is_empty());
     assert_eq!(take(&mut queue, 1), [first[1]]);
     assert!(queue.settle(first[1], first[1]).persistent, "changes must be logged from now on");
 }
@@ -182,11 +182,10 @@ fn all_backlogs_are_kept() {
     let mut queue = TestQueue::default();
     queue.set_settings(QueueSettings { max_priority: 3, ..QueueSettings::default() });
     publish(&mut queue, &[Some(0), Some(3), Some(1)], Persistence::Transient);
-    let mut plan = Vec::new();
-    queue.plan_persisting(&mut plan);
+    let plan = to_persist(&mut queue);
     assert_eq!(plan.len(), 3);
     plan.iter().for_each(|chunk| queue.mark_persisted(chunk.first_seq));
-    assert!(!queue.has_transient());
+    assert!(to_persist(&mut queue).is_empty());
 }
 
 #[test]

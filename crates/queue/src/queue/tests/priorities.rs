@@ -312,8 +312,7 @@ impl Plain {
 }
 
 fn restarted(queue: &mut TestQueue) -> TestQueue {
-    let mut closed = Vec::new();
-    queue.plan_migration(1, &mut closed);
+    queue.close_tails_below(1);
     let mut machine = TestQueue::default();
     let mut found: Vec<(u8, Recovered<u32>)> = Vec::new();
     for backlog in queue.backlogs() {

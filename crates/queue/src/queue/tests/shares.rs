@@ -19,7 +19,8 @@ fn of_users(users: &[u16]) -> Chunk {
 fn shares(queue: &Queue<u32, u32>) -> Vec<(u16, u64)> {
     let mut bytes = BTreeMap::new();
     let mut add = |user: UserNumber, more| *bytes.entry(user.0).or_default() += more;
-    queue.backlogs().for_each(|backlog| backlog.shares(|place| place as usize, &mut add));
+    queue.blocks().shares(|place| place as usize, &mut add);
+    queue.backlogs().for_each(|backlog| backlog.tail.divide(&mut add));
     bytes.into_iter().filter(|(_, bytes)| *bytes > 0).collect()
 }
 

@@ -157,7 +157,9 @@ fn blocks_track_bytes_per_publisher() {
 impl Rig {
     fn check_shares(&self, expected: &BTreeMap<u16, u64>) {
         let mut shares = BTreeMap::new();
-        self.stream.shares(|user, bytes| *shares.entry(user.0).or_default() += bytes);
+        let mut add = |user: UserNumber, bytes| *shares.entry(user.0).or_default() += bytes;
+        self.stream.shared_blocks().shares(|_| 0, &mut add);
+        self.stream.shares_beside_blocks(add);
         shares.retain(|_, bytes| *bytes > 0);
         assert_eq!(&shares, expected);
     }

@@ -200,7 +200,7 @@ impl Topic {
     fn recovered(&mut self) -> Rig {
         let stream = std::mem::replace(&mut self.rig.stream, Stream::new(QueueSettings::default()));
         let machine = Machine::Stream(Box::new(stream));
-        let checkpoint = machine.states(QueueId(1), 0, 0).remove(0);
+        let checkpoint = machine.states(QueueId(1), 0, 0).finish().remove(0);
         let Machine::Stream(stream) = machine else { unreachable!() };
         self.rig.stream = *stream;
         let first = checkpoint.covered;

@@ -249,7 +249,7 @@ impl Replicas {
     }
 
     fn copy(&mut self) {
-        let copy = self.leader.copy(QueueId(1), 0).remove(0);
+        let copy = self.leader.copy(QueueId(1), 0).finish().remove(0);
         // The leader's blocks change before the messages are read.
         self.store(true);
         let leader = stream(&mut self.leader);

@@ -160,7 +160,7 @@ impl Tiered {
         self.rig.migrate(Lsn::MAX);
         let settings = self.rig.stream.settings().clone();
         let former = std::mem::replace(&mut self.rig.stream, Stream::new(settings.clone()));
-        let state = Machine::Stream(Box::new(former)).states(QueueId(1), 0, 0).remove(0);
+        let state = Machine::Stream(Box::new(former)).states(QueueId(1), 0, 0).finish().remove(0);
         self.rig.stream =
             restore_stream(settings, DurableQueue::from_checkpoint(state), &mut self.rig.segments).0;
     }

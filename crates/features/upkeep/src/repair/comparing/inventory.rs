@@ -102,8 +102,9 @@ fn list(queue: &QueueHandle) -> Option<BTreeMap<u64, Backlog>> {
         let first = stream.objects().next().map_or(Seq::MAX, |object| object.numbers.start);
         (first.max(stream.floor())..stream.local_floor(), stream.may_be_compacted())
     });
-    let mut states = locked.machine.copy(queue.id, now_ms());
+    let copy = locked.machine.copy(queue.id, now_ms());
     drop(locked);
+    let mut states = copy.finish();
     states.retain(|state| state.next_seq > first_of_backlog(backlog_of(state.next_seq)));
     let backlogs = states.into_iter().map(|state| {
         let (next_seq, mut runs) = (state.next_seq, Vec::<Range<Seq>>::new());

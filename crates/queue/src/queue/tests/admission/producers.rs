@@ -108,14 +108,14 @@ fn other_replicas_know_only_what_is_committed() {
     }
     let mut known = BTreeMap::new();
     for note in &notes {
-        let state = leader.copy(QueueId(1), 0).remove(0);
+        let state = leader.copy(QueueId(1), 0).finish().remove(0);
         let copied: BTreeMap<_, _> = state.notes.into_iter().map(|note| (note.key, note.value)).collect();
         assert_eq!(copied, known);
         let record = QueueRecord::Note { key: Cow::Borrowed(&note.key), value: Cow::Borrowed(&note.value) };
         leader.apply(record, 0, &mut Vec::new());
         known.insert(note.key.clone(), note.value.clone());
     }
-    assert_eq!((notes.len(), leader.copy(QueueId(1), 0)[0].notes.len()), (3, 2));
+    assert_eq!((notes.len(), leader.copy(QueueId(1), 0).finish()[0].notes.len()), (3, 2));
     leader.follow(0);
     assert_eq!(leader.notes(0, 0).len(), 2);
 }

@@ -81,7 +81,7 @@ impl Replicas {
     fn copy(&mut self) {
         let leader = &mut self.leader.queue;
         let (mut chunks, mut states) = (BTreeMap::new(), Vec::new());
-        for copy in leader.copy(QueueId(1), 0) {
+        for copy in leader.copy(QueueId(1), 0).finish() {
             for block in &copy.blocks {
                 let page_state = leader.page_state(block.first_seq).unwrap();
                 chunks.insert(block.first_seq, page_state.chunk().unwrap().clone());

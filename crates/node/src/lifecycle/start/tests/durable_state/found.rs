@@ -45,7 +45,7 @@ impl Found {
     pub(super) fn of(id: QueueId, machine: &mut Machine, segments: &SegmentStore) -> Self {
         if let Some(queue) = machine.queue() {
             // Closes the open tails, too.
-            queue.plan_migration(Lsn::MAX, &mut Vec::new());
+            queue.close_tails_below(Lsn::MAX);
         }
         let mut found = Self::default();
         let mut add = |first_seq: Seq, page_state: &PageState<_>, is_there: &dyn Fn(Seq) -> bool| {
@@ -79,7 +79,7 @@ impl Found {
                 found.notes = notes.map(|(name, value)| (name.into(), value.to_le_bytes().into())).collect();
             }
         }
-        for state in machine.states(id, Lsn::MAX, posthouse_vhosts::clock::now_ms()) {
+        for state in machine.states(id, Lsn::MAX, posthouse_vhosts::clock::now_ms()).finish() {
             found.next.insert(state.id, state.next_seq);
             for (seq, message) in &mut found.messages {
                 let covers = |first: Seq, last: Seq| (first..=last).contains(seq);

@@ -9,11 +9,13 @@ use crate::disk::DiskFile;
 /// A sync that has made its bytes durable, and returns when this is dropped.
 type HeldSync = Sender<()>;
 
+/// Whether it went to a log file, and where.
+type Write = (bool, Range<u64>);
+
 #[derive(Clone)]
 struct Watched {
     disk: SimDisk,
-    /// Each with whether it went to a log file.
-    writes: Arc<Mutex<Vec<(bool, Range<u64>)>>>,
+    writes: Arc<Mutex<Vec<Write>>>,
     held: Arc<Mutex<Option<Sender<HeldSync>>>>,
 }
 

@@ -23,9 +23,11 @@ def draw(results: Results) -> str:
             for figure in row.figures[: row.charted] if row.peers else ():
                 y += LINE
                 body.append(text(MARGIN + 8, y, row.title if figure is RATE else f"{row.title}: {figure.title}"))
-                if comparison := results.with_best_peer(row, figure):
+                found = [results.with_best_peer(row, figure, unsynced=unsynced) for unsynced in (False, True)]
+                for index, comparison in enumerate(filter(None, found)):
+                    y += LINE * index
                     body += bar(y, figure, comparison)
-                else:
+                if not any(found):
                     has_failed = row.name in results.rows and not results.has_succeeded(row)
                     body.append(text(OURS_END, y, "failed" if has_failed else "not measured", "end"))
     height = y + 40
@@ -42,7 +44,7 @@ def draw(results: Results) -> str:
 
 def frame(bottom: int) -> Iterator[str]:
     yield text(MARGIN, 26, "Posthouse against the best peer in each row", extra=' font-size="16" font-weight="bold"')
-    note = "Posthouse syncs durable messages before it confirms. Kafka, RabbitMQ's streams and plain NATS do not."
+    note = "Posthouse syncs durable messages before it confirms them. A peer with * does not."
     yield text(MARGIN, 44, f"{note} Pale bars are within the noise.", colour=FAINT)
     for factor, label in ((0.1, "10x behind"), (1, "equal"), (10, "10x ahead")):
         yield f'<path d="M{place(factor)} {TOP}V{bottom}" stroke="{FAINT if factor == 1 else GRID}"/>'
@@ -59,7 +61,8 @@ def bar(y: int, figure: Figure, comparison: Comparison) -> Iterator[str]:
     yield text(x, y, times(comparison.advantage), anchor, colour)
     for x, value in ((OURS_END, comparison.ours), (THEIRS_END, comparison.theirs)):
         yield text(x, y, f"{number(value)} {figure.unit}".replace(" /", "/").strip(), "end")
-    yield text(THEIRS_END + 7, y, comparison.peer, colour=FAINT, extra=' font-size="11"')
+    peer = f"{comparison.peer} *" if comparison.is_unsynced else comparison.peer
+    yield text(THEIRS_END + 7, y, peer, colour=FAINT, extra=' font-size="11"')
 
 
 def place(advantage: float) -> int:

@@ -38,7 +38,13 @@ class Disk:
 
     def __init__(self, path: pathlib.Path) -> None:
         self.path, device = path, path.stat().st_dev
-        self._counters = pathlib.Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+        self._device = pathlib.Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}")
+        self._counters = self._device / "stat"
+
+    @property
+    def has_counters(self) -> bool:
+        """False for a path on a file system without a block device, such as a container's overlay."""
+        return self._counters.exists()
 
     def written_bytes(self) -> int:
         return 512 * int(self._counters.read_text().split()[6])
@@ -49,6 +55,12 @@ class Disk:
     def sync(self) -> None:
         """Writes what programs have left in the page cache, so that it is counted."""
         run("sync", "--file-system", self.path)
+
+    def limit_unwritten(self, most_bytes: int) -> None:
+        """Holds writers back once the page cache has so much for this disk. Needs Linux 6.2."""
+        # Without the minimum, a new device has to earn its share first.
+        for name, value in (("max_bytes", most_bytes), ("min_bytes", most_bytes), ("strict_limit", 1)):
+            (self._device / "bdi" / name).write_text(str(value))
 
 
 @contextlib.contextmanager

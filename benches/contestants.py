@@ -44,6 +44,8 @@ class Contestant(abc.ABC):
     nodes: Sequence[Server] = ()
     # HOST:PORT of the first node, by protocol.
     addresses: dict[str, str]
+    # Of each partition, which drops an eighth at a time. Rows that read after writing stay below it.
+    retention_bytes = 1 << 30
 
     def __init__(self, kind: str, title: str) -> None:
         self.kind, self.title = kind, title
@@ -149,13 +151,15 @@ class Posthouse(Contestant):
         # For `stored_files`.
         on_request = {"POSTHOUSE__SCRUB__EVERY": "none", "POSTHOUSE__SCRUB__RATE": "1TiB"}
         self._settings = on_request if "scrub" in install.command([binary, "ctl", "--help"]) else {}
+        self._has_retention = "retention_size" in install.command([binary, "config"])
 
     def _start(self, count: int, stack: contextlib.ExitStack) -> None:
+        retention = {"POSTHOUSE__KAFKA__RETENTION_SIZE": f"{self.retention_bytes}B"} if self._has_retention else {}
         if count > 1:
-            self.nodes = stack.enter_context(posthouse_cluster(self._binary, count, protocols=self._protocols))
+            self.nodes = stack.enter_context(posthouse_cluster(self._binary, count, retention, self._protocols))
         else:
-            [port] = brokers.free_ports(1)
-            self.nodes = [Node(self._binary, directory_in(stack), port, (), self._settings, self._protocols)]
+            [port], settings = brokers.free_ports(1), self._settings | retention
+            self.nodes = [Node(self._binary, directory_in(stack), port, (), settings, self._protocols)]
             stack.callback(self.nodes[0].kill)
         self.addresses = {"amqp": f"127.0.0.1:{self.nodes[0].port}", **self.nodes[0].addresses}
         self.await_answer()
@@ -234,7 +238,7 @@ queue_leader_locator = client-local
 
 
 class Kafka(Contestant):
-    """The first node is also the controller."""
+    """The first node is also the controller. With `syncs`, it syncs each batch before it acknowledges it."""
 
     # As Kafka's start script sets them.
     JVM = ("-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35")
@@ -243,11 +247,12 @@ class Kafka(Contestant):
     WARM_SECONDS = (10, 2)
     nodes: list[Process]
 
-    def __init__(self) -> None:
+    def __init__(self, *, syncs: bool) -> None:
         install.debian_packages(apache_kafka.packages())
         apache_kafka.fetch()
         [jar] = apache_kafka.LIBRARIES.glob("kafka_2*.jar")
-        super().__init__("kafka", f"Kafka {jar.stem.partition('-')[2]}")
+        self._syncs, version = syncs, jar.stem.partition("-")[2]
+        super().__init__("kafka-synced" if syncs else "kafka", f"Kafka {version}{', synced' if syncs else ''}")
 
     def _start(self, count: int, stack: contextlib.ExitStack) -> None:
         controller, *ports = brokers.free_ports(1 + count)
@@ -261,7 +266,13 @@ class Kafka(Contestant):
                 "broker.session.timeout.ms": "3600000",
                 "log.initial.task.delay.ms": "0",
                 "log.segment.delete.delay.ms": "100",
+                "log.retention.bytes": str(self.retention_bytes),
+                "log.segment.bytes": str(self.retention_bytes // 8),
+                # By default it looks every five minutes, which is never during a round.
+                "log.retention.check.interval.ms": "1000",
             }
+            if self._syncs:
+                settings["log.flush.interval.messages"] = "1"
             if number > 1:
                 settings |= {"process.roles": "broker", "listeners": f"PLAINTEXT://127.0.0.1:{port}"}
             file = apache_kafka.prepare(directory, port, controller, settings)

@@ -2,8 +2,8 @@
 
 import rows
 import workloads
-from rows import EACH, MOSQUITTO, MOVED, PEAK, RABBITMQ, READ, START, Figure, Row, footprint, idle
-from workloads import Queues, Turn, Values, confirm_each, generated, relative, restart_after
+from rows import EACH, MOSQUITTO, MOVED, NATS, PEAK, RABBITMQ, READ, START, Figure, Row, footprint, idle
+from workloads import Load, Queues, Turn, Values, confirm_each, generated, relative, restart_after
 
 TRANSIENT = "amqp --auto-ack"
 PERSISTENT = "amqp --size=1024 --persistent --confirm=1000"
@@ -19,7 +19,12 @@ PAUSE, LATE = Figure("longest_pause_s", "longest pause", "ms", 1e3), Figure("lat
 
 
 def row(name: str, words: str, figures: tuple[Figure, ...] = MOVED, peers: tuple[str, ...] = RABBITMQ) -> Row:
-    return Row(name, f"`{words}`", generated(words), figures, peers)
+    is_stored = "--persistent" in words or "--sessions" in words
+    return Row(name, f"`{words}`", generated(words), figures, peers, unsynced=peers if is_stored else ())
+
+
+def durable(name: str, title: str, load: Load, peers: tuple[str, ...] = ("rabbitmq", "floor")) -> Row:
+    return Row(name, title, load, MOVED, peers, unsynced=rows.UNSYNCED)
 
 
 def feature(name: str, flags: str, baseline: str = TRANSIENT) -> Row:
@@ -44,11 +49,11 @@ def across(name: str, side: str) -> Row:
 PIKA = confirm_each(lambda: workloads.python("confirm_each.py"))
 ROWS = (
     Row("transient-1k", "transient", Queues(), MOVED, rows.TRANSIENT),
-    Row("many-clients", "window 1, 50 to 50, 10 queues", Queues(window=1, clients=50, queues=10), MOVED, rows.WINDOWED),
-    Row("pika", "durable, window 1, with pika", PIKA, MOVED, ("rabbitmq", "floor")),
-    Row("java", "durable, window 1, with Java's client", confirm_each(workloads.java), MOVED, ("rabbitmq", "floor")),
+    durable("many-clients", "window 1, 50 to 50, 10 queues", Queues(window=1, clients=50, queues=10), rows.WINDOWED),
+    durable("pika", "durable, window 1, with pika", PIKA),
+    durable("java", "durable, window 1, with Java's client", confirm_each(workloads.java)),
     Row("through-follower", "window 1, through a follower", Queues(window=1, through_follower=True), MOVED, nodes=3),
-    Row("failover", "the leader is killed", workloads.failover, (PAUSE,), ("rabbitmq", "nats"), nodes=3),
+    Row("failover", "the leader is killed", workloads.failover, (PAUSE,), (*RABBITMQ, *NATS), 3, unsynced=NATS),
     row("durable-ack-each", f"{PERSISTENT} --ack-every=1"),
     row("durable-100-queues", f"{PERSISTENT} --queues=100 --producers=100 --consumers=100 --confirm=10"),
     row("fan-out", f"{TRANSIENT} --exchange=fanout --queues=10 --consumers=10"),

@@ -41,6 +41,8 @@ class Comparison:
     advantage: float
     # Whether the ranges of the rounds overlap.
     is_close: bool
+    # Whether the peer confirms without a sync, where Posthouse syncs.
+    is_unsynced: bool
 
     @property
     def is_behind(self) -> bool:
@@ -85,11 +87,18 @@ class Results:
         # Builds differ by less than rounds do, so they are compared within each round.
         pairs = zip(ours, theirs, strict=True) if title == OTHER else [(own, other)]
         advantage = statistics.median(ratio(a, b) if figure.is_more_better else ratio(b, a) for a, b in pairs)
-        return Comparison(title, own, other, advantage, min(ours) <= max(theirs) and min(theirs) <= max(ours))
+        is_close = min(ours) <= max(theirs) and min(theirs) <= max(ours)
+        return Comparison(title, own, other, advantage, is_close, title in self.peers(row, unsynced=True))
 
-    def with_best_peer(self, row: Row, figure: Figure) -> Comparison | None:
+    def peers(self, row: Row, *, unsynced: bool) -> list[str]:
+        """The titles of those that make the promise of Posthouse, or of those that leave out its sync."""
+        entries = self.rows.get(row.name, {})
+        titles = [entry.title for kind, entry in entries.items() if (kind in row.unsynced) == unsynced]
+        return [title for title in titles if title not in (OURS, *BASES)]
+
+    def with_best_peer(self, row: Row, figure: Figure, *, unsynced: bool) -> Comparison | None:
         """None if a peer has failed: it might have been the best."""
-        found = [self.compare(row, figure, title) for title in self.entries(row) if title not in (OURS, *BASES)]
+        found = [self.compare(row, figure, title) for title in self.peers(row, unsynced=unsynced)]
         return min(filter(None, found), key=lambda one: one.advantage) if found and all(found) else None
 
 

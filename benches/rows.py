@@ -4,7 +4,10 @@ import dataclasses
 
 import tools
 import workloads
-from workloads import Load, Queues, generated, written_then_read
+from workloads import Load, Queues, generated, with_disk_bytes, written_then_read
+
+# Of a round. The rows of the headline are long enough for checkpoints, retention and the collection of garbage.
+SECONDS, HEADLINE_SECONDS = 1.5, 60.0
 
 
 @dataclasses.dataclass(frozen=True)
@@ -16,6 +19,8 @@ class Figure:
     factor: float = 1
     # False for what only describes the load.
     is_compared: bool = True
+    # False for what not every machine can measure.
+    is_required: bool = True
 
     @property
     def is_more_better(self) -> bool:
@@ -41,12 +46,16 @@ class Row:
     rehearsals: int = 0
     # The load is paced at half of what the first peer has reached in the first figure of this row.
     half_of: str | None = None
+    seconds: float = SECONDS
+    # The kinds of peers that confirm without a sync, where Posthouse syncs.
+    unsynced: tuple[str, ...] = ()
 
 
 RATE, CPU = Figure("rate", "messages", "/s"), Figure("cpu_us", "CPU per message", "us")
 MOVED = (RATE, CPU)
 WRITTEN, READ = Figure("confirmed_per_s", "writing", "/s"), Figure("consumed_per_s", "reading", "/s")
 LOGGED = (WRITTEN, READ, Figure("write_us", "CPU to write one", "us"), Figure("read_us", "CPU to read one", "us"))
+DISK_BYTES = Figure("disk_bytes", "bytes to the disk per byte", "", is_required=False)
 EVENTS = (
     Figure("stored", "stored / sent", ""),
     Figure("written", "written to disk / sent", ""),
@@ -66,6 +75,9 @@ MEMORY, PEAK = Figure("resident", "memory", "MB", 1e-6), Figure("broker.rss_peak
 EACH, START = Figure("rss_bytes_each", "memory each", "KiB", 1 / 1024), Figure("start_s", "start", "ms", 1e3)
 
 RABBITMQ, KAFKA, MOSQUITTO = ("rabbitmq",), ("kafka",), ("mosquitto",)
+BOTH_KAFKAS, NATS = (*KAFKA, "kafka-synced"), ("nats",)
+# On one node. RabbitMQ syncs only its quorum queues.
+UNSYNCED = ("rabbitmq", "nats", "kafka")
 TRANSIENT = ("rabbitmq", "nats", "floor")
 DURABLE = (*TRANSIENT, "nats-synced")
 # With more than one message under way, there is work to do during a sync.
@@ -77,20 +89,38 @@ TWICE = ("floor-twice", "floor-overlapping-twice")
 def log(name: str, title: str, size: int, messages: int) -> Row:
     protocol = name.partition("-")[0]
     peers, rehearsals = (KAFKA, 1) if protocol == "kafka" else (RABBITMQ, 0)
-    load = written_then_read(protocol, size, messages)
-    return Row(name, title, load, LOGGED, peers, charted=2, rehearsals=rehearsals)
+    load = with_disk_bytes(written_then_read(protocol, size, messages), size)
+    return Row(name, title, load, (*LOGGED, DISK_BYTES), peers, charted=2, rehearsals=rehearsals, unsynced=peers)
+
+
+def live(name: str, title: str, size: int) -> Row:
+    load = with_disk_bytes(generated(f"kafka --size={size}"), size)
+    return Row(name, title, load, (*MOVED, DISK_BYTES), BOTH_KAFKAS, seconds=HEADLINE_SECONDS, unsynced=KAFKA)
+
+
+def queue(name: str, title: str, load: Queues, peers: tuple[str, ...], nodes: int = 1) -> Row:
+    unsynced = () if not load.window else NATS if nodes > 1 else UNSYNCED
+    return Row(name, title, load, MOVED, peers, nodes, seconds=HEADLINE_SECONDS, unsynced=unsynced)
+
+
+def other_protocol(name: str, title: str) -> Row:
+    return Row(name, title, Queues(window=1000, protocol=name), MOVED, RABBITMQ, unsynced=UNSYNCED)
 
 
 def tool(
     name: str, title: str, load: Load, figures: tuple[Figure, ...], peers: tuple[str, ...], rehearsals: int = 3
 ) -> tuple[Row, Row]:
-    alone = Row(name, title, load, figures, peers, charted=2, rehearsals=rehearsals)
+    alone = Row(name, title, load, figures, peers, charted=2, rehearsals=rehearsals, unsynced=peers)
     title, rehearsals = f"{title}, three replicas", min(rehearsals, 1)
-    return alone, dataclasses.replace(alone, name=f"{name}-3", title=title, nodes=3, rehearsals=rehearsals)
+    # Only PerfTest has a quorum queue then.
+    three = dataclasses.replace(alone, unsynced=() if load is tools.perf_test else peers)
+    return alone, dataclasses.replace(three, name=f"{name}-3", title=title, nodes=3, rehearsals=rehearsals)
 
 
 def latency(of: str, title: str, load: Load, peers: tuple[str, ...], nodes: int = 1) -> Row:
-    return Row(f"latency-{of}", title, load, LATENCIES, peers, nodes, rehearsals=int(peers == KAFKA), half_of=of)
+    name, rehearsals, unsynced = f"latency-{of.removesuffix('-live')}", int("kafka" in peers), UNSYNCED * (nodes == 1)
+    row = Row(name, title, load, LATENCIES, peers, nodes, rehearsals=rehearsals, half_of=of, unsynced=unsynced)
+    return dataclasses.replace(row, seconds=HEADLINE_SECONDS)
 
 
 def footprint(name: str, title: str, load: Load, *figures: Figure, peers: tuple[str, ...] = ()) -> Row:
@@ -107,22 +137,33 @@ SECTIONS: dict[str, tuple[str, tuple[Row, ...]]] = {
     "queues": (
         "Queues",
         (
-            Row("transient-16", "transient, 16 B", Queues(size=16), MOVED, TRANSIENT),
-            Row("durable", "durable, window 1,000", Queues(window=1000), MOVED, WINDOWED),
-            Row("one-by-one", "durable, window 1", Queues(window=1), MOVED, DURABLE),
+            queue("transient-16", "transient, 16 B", Queues(size=16), TRANSIENT),
+            queue("durable", "durable, window 1,000", Queues(window=1000), WINDOWED),
+            queue("one-by-one", "durable, window 1", Queues(window=1), DURABLE),
         ),
     ),
     "replicas": (
         "Queues with three replicas",
         (
-            Row("replicated", "window 1,000", Queues(window=1000), MOVED, WINDOWED + TWICE, nodes=3),
-            Row("replicated-one-by-one", "window 1", Queues(window=1), MOVED, DURABLE + TWICE[:1], nodes=3),
+            queue("replicated", "window 1,000", Queues(window=1000), WINDOWED + TWICE, nodes=3),
+            queue("replicated-one-by-one", "window 1", Queues(window=1), DURABLE + TWICE[:1], nodes=3),
         ),
     ),
     "streams": (
         "Streams",
         (
-            Row("events", "504 MB of JSON with zstd", workloads.events, EVENTS, KAFKA, charted=4, rehearsals=1),
+            live("kafka-100-live", "Kafka's protocol with a reader, 100 B", 100),
+            live("kafka-1k-live", "Kafka's protocol with a reader, 1 KiB", 1024),
+            Row(
+                "events",
+                "504 MB of JSON with zstd",
+                workloads.events,
+                EVENTS,
+                KAFKA,
+                charted=4,
+                rehearsals=1,
+                unsynced=KAFKA,
+            ),
             log("kafka-100", "Kafka's protocol, 100 B", 100, 4_000_000),
             log("kafka-1k", "Kafka's protocol, 1 KiB", 1024, 600_000),
             log("stream-100", "stream protocol, 100 B", 100, 4_000_000),
@@ -133,8 +174,8 @@ SECTIONS: dict[str, tuple[str, tuple[Row, ...]]] = {
     "protocols": (
         "Other protocols",
         (
-            Row("amqp10", "AMQP 1.0, durable, window 1,000", Queues(window=1000, protocol="amqp10"), MOVED, RABBITMQ),
-            Row("stomp", "STOMP, durable, window 1,000", Queues(window=1000, protocol="stomp"), MOVED, RABBITMQ),
+            other_protocol("amqp10", "AMQP 1.0, durable, window 1,000"),
+            other_protocol("stomp", "STOMP, durable, window 1,000"),
             Row("mqtt", "MQTT, QoS 1, 256 B, window 100", generated("mqtt --qos=1 --size=256"), MOVED, MOSQUITTO),
         ),
     ),
@@ -153,7 +194,7 @@ SECTIONS: dict[str, tuple[str, tuple[Row, ...]]] = {
         (
             latency("durable", "durable queue", Queues(window=1000), RABBITMQ),
             latency("replicated", "three replicas", Queues(window=1000), RABBITMQ, nodes=3),
-            latency("kafka-1k", "Kafka's protocol", generated("kafka --size=1024"), KAFKA),
+            latency("kafka-1k-live", "Kafka's protocol", generated("kafka --size=1024"), BOTH_KAFKAS),
         ),
     ),
     "footprint": (

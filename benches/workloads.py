@@ -5,6 +5,7 @@ import contextlib
 import dataclasses
 import functools
 import pathlib
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -13,12 +14,14 @@ import checks
 import compiled
 import install
 import jetstream
+from cloud_disk import Disk
 from contestants import PREFIX, QUEUE, Contestant, Kafka, Nats, Posthouse, Rabbitmq, Server, declare_queue
 from counting import counting
 from measuring import memory_bytes, summary_of
 
 PROGRAMS = pathlib.Path(__file__).resolve().parent / "programs"
-WARMUP_SECONDS = 0.5
+# A load warms up for a sixth of its time, within these limits.
+WARMUP_SECONDS, LONGEST_WARMUP_SECONDS = 0.5, 5
 # For loads of gigabytes.
 LONG_PATIENCE = 600
 SCALED_FLAGS = ("--messages", "--idle-connections", "--declare-queues", "--expiring-queues", "--bindings")
@@ -50,9 +53,9 @@ class Turn:
         return max(1, round(count * self.scale))
 
     def timing(self) -> list[str]:
-        if self.rate:
-            return [f"--warmup={WARMUP_SECONDS}", f"--seconds={2 * self.seconds}", f"--rate={self.rate}", "--latency"]
-        return [f"--warmup={min(WARMUP_SECONDS, self.seconds)}", f"--seconds={self.seconds}"]
+        warmup = min(max(WARMUP_SECONDS, self.seconds / 6), LONGEST_WARMUP_SECONDS, self.seconds)
+        pace = [f"--rate={self.rate}", "--latency"] if self.rate else []
+        return [f"--warmup={warmup}", f"--seconds={self.seconds}", *pace]
 
     def bench(self, protocol: str, *flags: str) -> Values:
         """Runs `posthouse bench`. Of two flags with the same name, the later one counts."""
@@ -128,6 +131,20 @@ def written_then_read(protocol: str, size: int, messages: int) -> Load:
         return values | {"write_us": values["broker.us_per_message"] - reading, "read_us": reading}
 
     return load
+
+
+def with_disk_bytes(load: Load, size: int) -> Load:
+    """Adds the bytes that the device of TMPDIR has written for each byte of a body, if it counts them."""
+
+    def counted(turn: Turn) -> Values:
+        disk = Disk(pathlib.Path(tempfile.gettempdir()))
+        if not disk.has_counters:
+            return load(turn)
+        before, values = disk.written_bytes(), load(turn)
+        disk.sync()
+        return values | {"disk_bytes": (disk.written_bytes() - before) / (values["messages"] * size)}
+
+    return counted
 
 
 @dataclasses.dataclass(frozen=True)

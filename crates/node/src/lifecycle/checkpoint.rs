@@ -1,11 +1,13 @@
 //! Passes the state of queues to checkpoints.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use posthouse_model::ids::{Lsn, QueueId, Seq};
 use posthouse_model::message::chunk::Chunk;
 use posthouse_queue::chunks::PageState;
 use posthouse_queue::queue::persisting::ToPersist;
+use posthouse_queue::stream::retention::Expiring;
 use posthouse_storage::StorageError;
 use posthouse_storage::checkpoint::{BlockRef, QueueState};
 use posthouse_storage::engine::{ChunkSink, LiveChunk, QueueOwner};
@@ -74,6 +76,13 @@ impl QueueOwner for Broker {
         if let Some(groups) = self.services().groups() {
             groups.joining.record_committed();
         }
+    }
+
+    fn expiring(&self) -> HashMap<QueueId, Expiring> {
+        let (streams, now_ms) = (self.vhosts().streams_here(), clock::now_ms());
+        streams
+            .filter_map(|queue| Some((queue.id, queue.lock().machine.stream()?.expiring(now_ms)?)))
+            .collect()
     }
 
     fn release_point(&self, target: Lsn) -> Result<Lsn, StorageError> {

@@ -3,6 +3,7 @@
 use posthouse_model::ids::Seq;
 
 use super::Stream;
+use super::retention::Expiring;
 
 impl<L: Copy, W: Clone> Stream<L, W> {
     /// Removes the messages below `floor`, which is at most the next number, and returns the inclusive range whose
@@ -13,6 +14,12 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         }
         // From 0, because a stream without replicas has not logged what retention has removed.
         floor.checked_sub(1).map(|last| (0, last))
+    }
+
+    /// Returns the messages that retention removes next. A tiered stream has none, because its local limits are meant
+    /// to bound the disk.
+    pub fn expiring(&self, now_ms: u64) -> Option<Expiring> {
+        self.retention.expiring(now_ms).filter(|_| self.settings.local_limits().is_none())
     }
 
     pub(super) fn remove_below(&mut self, floor: Seq, wakes: &mut Vec<W>) {

@@ -23,6 +23,20 @@ const SEGMENT_MS_MIN: u64 = 1000;
 /// The retained bytes should span at least this many segments, so that retention stays close to the limit.
 const SEGMENTS_MIN: u64 = 8;
 
+/// A segment is about to expire if it begins within so many bytes of the messages that are beyond a limit. Streams take
+/// turns at writing, so a segment file holds messages whose ages differ by about as much.
+const NEAR_BYTES: u64 = 16 << 20;
+
+/// The oldest messages of a stream that has reached a limit, which retention removes next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Expiring {
+    /// The number after the last of them.
+    pub below: Seq,
+    /// Dead bytes on the disk that may wait for their removal: as many as they have, up to a segment or 16 MiB,
+    /// whichever is more.
+    pub waiting_bytes: u64,
+}
+
 /// The retention of a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
@@ -194,6 +208,24 @@ impl Retention {
         floor
     }
 
+    /// Returns the segments that go next, if the oldest message is beyond a limit and stays only for the rest of its
+    /// segment.
+    pub(super) fn expiring(&self, now_ms: u64) -> Option<Expiring> {
+        let first_ms = self.segments.front()?.first_ms;
+        let age_ms = now_ms.saturating_sub(first_ms);
+        let too_old = first_ms > 0 && self.limits.max_age_ms.is_some_and(|most| age_ms > most);
+        let excess = self.limits.max_bytes.and_then(|most| self.bytes.checked_sub(most));
+        let near = excess.or(too_old.then_some(0))? + NEAR_BYTES;
+        let (mut below, mut bytes) = (None, 0);
+        for (segment, next) in self.segments.iter().zip(self.segments.iter().skip(1)) {
+            if bytes >= near {
+                break;
+            }
+            (below, bytes) = (Some(next.first_seq), bytes + segment.bytes);
+        }
+        Some(Expiring { below: below?, waiting_bytes: bytes.min(self.limits.segment_bytes.max(NEAR_BYTES)) })
+    }
+
     /// Removes the segments that end at or below `floor`.
     pub(super) fn remove_below(&mut self, floor: Seq) {
         while self.segments.get(1).is_some_and(|second| second.first_seq <= floor) {
@@ -302,6 +334,33 @@ mod tests {
         assert_eq!(retention.apply(0), None);
         retention.added(20, 1, 1);
         assert_eq!(retention.apply(0), Some(10));
+    }
+
+    #[test]
+    fn only_a_stream_at_its_limit_has_expiring_segments() {
+        let all_closed = Some(Expiring { below: 80, waiting_bytes: 400 });
+        assert_eq!(retention(Some(500), None).expiring(0), all_closed);
+        assert_eq!(retention(Some(501), None).expiring(0), None);
+        assert_eq!([1500, 1501].map(|ms| retention(None, Some(500)).expiring(ms)), [None, all_closed]);
+        assert_eq!(retention(None, None).expiring(u64::MAX), None);
+    }
+
+    #[test]
+    fn second_large_segment_is_expiring_shortly_before_the_first_goes() {
+        let segment_bytes = 4 * NEAR_BYTES;
+        let limits = Limits { max_bytes: Some(2 * segment_bytes), max_age_ms: None, segment_bytes, ..BRIEF };
+        let mut retention = Retention::new(limits);
+        let mut after = |seq| {
+            retention.added(seq, NEAR_BYTES as usize / 2, 1);
+            retention.apply(0);
+            retention.expiring(0).map(|expiring| (expiring.below, expiring.waiting_bytes))
+        };
+        let found: Vec<_> = (0..24).map(&mut after).collect();
+        let below = |seq| Some((seq, segment_bytes));
+        assert_eq!(
+            [14, 15, 21, 22, 23].map(|at| found[at]),
+            [None, below(8), below(8), below(16), below(16)]
+        );
     }
 
     #[test]

@@ -23,6 +23,10 @@ pub(crate) use with_keys::with_reserve;
 use crate::keys::Keyring;
 use crate::reserve::{self, Reserve};
 
+/// Bytes that background work writes between two syncs. A sync of the log waits behind them, for 4 ms at 125 MB/s.
+/// With fewer, the file system's own records would be a noticeable share of what is written.
+pub(crate) const PACE_BYTES: u64 = 512 << 10;
+
 /// The access mode of an opened file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Access {

@@ -1,6 +1,7 @@
 //! The checkpoint cycle: moves live messages from the log to segments, writes a checkpoint, releases log files for
 //! reuse, and then rewrites segments that are mostly dead.
 
+use std::collections::HashMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,7 +11,9 @@ use posthouse_model::ids::{Lsn, QueueId, Seq};
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::message::chunk::bitmap::SeqBitmap;
 use posthouse_model::sync::MutexGuard;
+use posthouse_queue::stream::retention::Expiring;
 
+use super::expiring::ExpiringBytes;
 use super::rewrite::{DurableSurvey, LiveBytes, Mover};
 use super::{MessageStore, NO_QUEUE};
 use crate::checkpoint::{self, BlockRef, CheckpointWriter, QueueState};
@@ -59,6 +62,11 @@ pub trait QueueOwner {
     /// is in no durable segment, or `next_seq`; `blocks` has the blocks that lie below it, and only those. Every
     /// settle, purge and deletion staged below the position last given to `collect` must be in it.
     fn states(&self, sink: &mut dyn FnMut(QueueState));
+
+    /// Returns what retention is about to remove from each stream. Files that hold little else are not rewritten.
+    fn expiring(&self) -> HashMap<QueueId, Expiring> {
+        HashMap::new()
+    }
 
     /// Returns the position at which a checkpoint may release the log, at most `target`: less while replication groups
     /// need what is below. They may write some of it again.
@@ -173,7 +181,8 @@ impl MessageStore {
         match self.cycle(owner, clean, thrift, &mut progress) {
             Err(error) if error.is_disk_full() && has_dead() => {
                 let mut in_place = progress.next_in_place();
-                let live = self.put_in_force(owner, None, &mut progress, &mut in_place)?;
+                let (live, retired) = self.put_in_force(owner, None, &mut progress, &mut in_place)?;
+                self.delete_retired(&retired, &mut in_place)?;
                 let mut deleted_files = in_place.deleted_files;
                 if thrift == Thrift::Low {
                     self.rewrite_durable(owner, thrift, &live, &mut in_place)?;
@@ -309,13 +318,15 @@ impl MessageStore {
         let mut mover = Mover::new(self, owner, Class::Durable, Purpose::Moving);
         owner.collect(target, &mut |chunk| mover.add(chunk))?;
         report.moved_bytes = mover.finish()?;
-        let live = self.put_in_force(owner, stopped_at, progress, &mut report)?;
+        let (live, retired) = self.put_in_force(owner, stopped_at, progress, &mut report)?;
         // A node writes each checkpoint twice, and its groups release the log only with the next one.
         let state_bytes = report.bytes * if self.keeps_spare { 4 } else { 1 };
         let repeated_bytes = report.moved_bytes.saturating_sub(target.saturating_sub(progress.moved_to));
         self.wal.note_checkpoint(CheckpointCost { state_bytes, repeated_bytes });
         progress.moved_to = progress.moved_to.max(target);
+        // Deleting may take long, and without released files the log has to make new ones.
         self.wal.release_below(lsn);
+        self.delete_retired(&retired, &mut report)?;
         if !clean {
             owner.checkpoint_written();
             self.rewrite_durable(owner, thrift, &live, &mut report)?;
@@ -334,19 +345,20 @@ impl MessageStore {
         progress: &mut Progress,
     ) -> Result<u64, StorageError> {
         let mut report = progress.next_in_place();
-        self.put_in_force(owner, None, progress, &mut report)?;
+        let (_, retired) = self.put_in_force(owner, None, progress, &mut report)?;
+        self.delete_retired(&retired, &mut report)?;
         Ok(report.deleted_files)
     }
 
-    /// Writes the checkpoint, then removes what it makes superfluous. Returns how many bytes of each segment file are
-    /// live.
+    /// Writes the checkpoint in place of the older one. Returns how many bytes of each segment file are live, and the
+    /// files for [`Self::delete_retired`].
     fn put_in_force(
         &self,
         owner: &dyn QueueOwner,
         stopped_at: Option<Lsn>,
         progress: &mut Progress,
         report: &mut CheckpointReport,
-    ) -> Result<DurableSurvey, StorageError> {
+    ) -> Result<(DurableSurvey, Vec<SegmentId>), StorageError> {
         let retired = self.segments.retired();
         // A stuck log fails it too, and has had its part of the reserve.
         let purpose = if self.wal.is_stuck() { Purpose::Growth } else { Purpose::Log };
@@ -358,11 +370,19 @@ impl MessageStore {
             checkpoint::spare::keep(&*self.disk, &self.dir, report.number, bytes)?;
         }
         checkpoint::recycle_older(&*self.disk, &self.dir, report.number)?;
-        self.segments.checkpoint_done(&retired)?;
+        Ok((live, retired))
+    }
+
+    /// Deletes the files that the checkpoint no longer names, and fills the reserves with their space.
+    fn delete_retired(
+        &self,
+        retired: &[SegmentId],
+        report: &mut CheckpointReport,
+    ) -> Result<(), StorageError> {
+        self.segments.checkpoint_done(retired)?;
         report.deleted_files = retired.len() as u64;
         self.reserve().refill();
-        checkpoint::reserve(&*self.disk, &self.dir, bytes)?;
-        Ok(live)
+        checkpoint::reserve(&*self.disk, &self.dir, report.bytes)
     }
 
     /// Returns how many bytes of each segment file are live, and how many the checkpoint has. Syncs the
@@ -378,7 +398,8 @@ impl MessageStore {
         let CheckpointReport { number, lsn, .. } = *report;
         let mut writer = CheckpointWriter::begin(&*self.disk, &self.dir, number, lsn, stopped_at)?;
         report.queues = 0;
-        let (mut live, below) = (LiveBytes::default(), self.segments.closed_below());
+        let (mut live, closed) = (LiveBytes::default(), self.segments.closed_files());
+        let mut expiring = ExpiringBytes::of(owner.expiring());
         let mut result = Ok(());
         owner.states(&mut |state| {
             debug_assert!(
@@ -386,6 +407,7 @@ impl MessageStore {
                 "a block above what is covered: {state:?}"
             );
             state.blocks.iter().for_each(|block| live.add(block));
+            expiring.add(&state);
             report.queues += 1;
             if result.is_ok() {
                 result = writer.add(&state);
@@ -402,6 +424,6 @@ impl MessageStore {
             }
             self.wal.mark_checkpoint()
         })?;
-        Ok((DurableSurvey { live: live.by_file(), below }, bytes))
+        Ok((DurableSurvey { live: live.by_file(), closed, waiting: expiring.finish() }, bytes))
     }
 }

@@ -17,7 +17,7 @@
 //! 5. *remove the older checkpoint*: its file is the next temporary one. -- Crash: both are valid, since nothing that
 //!    the older one needs is gone yet. After this step is durable nothing needs it any more; a damaged newest
 //!    checkpoint falls back on the older one only while both are there.
-//! 6. *release the log below L* and *delete retired segments*: those whose blocks were all released before the
+//! 6. *release the log below L*, then *delete retired segments*: those whose blocks were all released before the
 //!    states were taken, so that the checkpoint does not name them. -- Crash: files left over are found dead at the
 //!    next start and are deleted.
 //! 7. *rewrite*: live messages of mostly dead files are copied as in 2. Their old blocks, which the checkpoint names,
@@ -45,6 +45,7 @@
 
 mod amending;
 mod cycle;
+mod expiring;
 mod feed;
 mod groups;
 mod image;

@@ -7,16 +7,18 @@
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::ids::{Lsn, QueueId, Seq};
 use posthouse_model::message::chunk::bitmap::SeqBitmap;
 
 use super::MessageStore;
 use super::cycle::{CheckpointReport, LiveChunk, QueueOwner};
+use super::expiring::Waiting;
 use crate::checkpoint::BlockRef;
 use crate::error::StorageError;
 use crate::reserve::Purpose;
-use crate::segment::{BlockIn, Class, Location, SegmentId, Thrift, is_gone};
+use crate::segment::{BlockIn, Class, ClosedFiles, Location, Pace, SegmentId, Thrift, is_gone};
 
 /// Bytes of chunks that are gathered for one write.
 const BATCH_BYTES: usize = 2 << 20;
@@ -27,6 +29,9 @@ const LOW_BATCH_BYTES: usize = 128 << 10;
 /// Live bytes from which on no further file is rewritten in the same turn.
 const TURN_BYTES: u64 = 16 << 20;
 
+/// Bytes by which the log may grow faster than blocks are moved, before they are no longer paced.
+const LAG_BYTES: u64 = 4 << 20;
+
 /// The bytes that were live in each transient file when [`MessageStore::rewrite_transient`] last looked.
 #[derive(Debug, Default)]
 pub struct TransientSurvey(HashMap<SegmentId, u64>);
@@ -34,8 +39,9 @@ pub struct TransientSurvey(HashMap<SegmentId, u64>);
 /// The bytes that were live in each durable file when a checkpoint took the states.
 pub(super) struct DurableSurvey {
     pub(super) live: HashMap<SegmentId, u64>,
-    /// Files from this one on have got blocks since, and only seem to be dead.
-    pub(super) below: SegmentId,
+    /// Other files have got blocks since, and only seem to be dead.
+    pub(super) closed: ClosedFiles,
+    pub(super) waiting: Waiting,
 }
 
 /// The result of a turn of rewriting.
@@ -54,11 +60,14 @@ impl MessageStore {
         &self,
         owner: &dyn QueueOwner,
         thrift: Thrift,
-        DurableSurvey { live, below }: &DurableSurvey,
+        DurableSurvey { live, closed, waiting }: &DurableSurvey,
         report: &mut CheckpointReport,
     ) -> Result<(), StorageError> {
         let mut files = self.segments.mostly_dead(Class::Durable, thrift, live);
-        files.retain(|file| file < below);
+        files.retain(|file| closed.contains(*file));
+        if thrift != Thrift::Low {
+            waiting.spare(&mut files, live, &self.segments);
+        }
         // Each turn takes a checkpoint.
         let enough = TURN_BYTES.max(self.wal.bytes_worth_a_checkpoint());
         let (all, turn) =
@@ -257,6 +266,8 @@ pub(super) struct Mover<'a> {
     others: Vec<(usize, QueueId, Seq)>,
     batch_bytes: usize,
     moved: u64,
+    /// The end of the log when it began.
+    began_at: Lsn,
 }
 
 impl<'a> Mover<'a> {
@@ -266,7 +277,8 @@ impl<'a> Mover<'a> {
         class: Class,
         purpose: Purpose,
     ) -> Self {
-        Self { store, owner, class, purpose, batch: Vec::new(), others: Vec::new(), batch_bytes: 0, moved: 0 }
+        let (batch, others, began_at) = (Vec::new(), Vec::new(), store.wal.appended());
+        Self { store, owner, class, purpose, batch, others, batch_bytes: 0, moved: 0, began_at }
     }
 
     /// Adds a chunk of one queue. If other queues share the chunk, settled messages are written too, because those
@@ -296,8 +308,18 @@ impl<'a> Mover<'a> {
         if self.batch_bytes >= limit { self.flush() } else { Ok(()) }
     }
 
+    /// No file of the log is released meanwhile, so it must not fill faster than this work goes on. Pacing also ends
+    /// when publishers wait anyway, or the broker stops.
+    pub(super) fn pace(&self) -> Pace {
+        let wal = &self.store.wal;
+        let lags = wal.appended().saturating_sub(self.began_at) > self.moved + LAG_BYTES;
+        let is_urgent =
+            lags || wal.is_congested() || wal.is_low() || self.store.closed.load(Ordering::Relaxed);
+        if is_urgent { Pace::AtOnce } else { Pace::InSteps }
+    }
+
     fn flush(&mut self) -> Result<(), StorageError> {
-        let locations = self.store.segments.write_for(self.purpose, self.class, &self.batch)?;
+        let locations = self.store.segments.write_for(self.purpose, self.pace(), self.class, &self.batch)?;
         // Add all references before any queue can release the block.
         self.others.iter().for_each(|&(at, ..)| self.store.segments.refer(&locations[at]));
         for (at, queue, first_seq) in self.others.drain(..) {

@@ -1,4 +1,4 @@
-//! Appending blocks to the current file of a class.
+//! Appending blocks to a file that is being written.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use crate::reserve::Purpose;
 /// Blocks per write call: each gives two slices, and the kernel takes 1,024.
 const BLOCKS_PER_WRITE: usize = 256;
 
-/// Durable blocks go to the disk in steps of this size. If all waited for the checkpoint's sync, that would keep the
-/// disk from the log, and so delay confirms, for a tenth of a second.
+/// Durable blocks that are not paced are handed to the disk in steps of this size. If all waited for the checkpoint's
+/// sync, that would keep the disk from the log, and so delay confirms, for a tenth of a second.
 const WRITEBACK_BYTES: u32 = 2 << 20;
 
 pub(super) type OpenFile = (SegmentId, Arc<dyn DiskFile>);
@@ -28,9 +28,19 @@ struct Current {
     file: Arc<dyn DiskFile>,
     key: Option<Arc<Key>>,
     end: u32,
+    /// The bytes below were synced or handed to the disk.
+    handed: u32,
 }
 
 impl Current {
+    /// Hands the bytes below `to` to the disk, each only once: the system may drop those that it has written already.
+    fn begin_writeback(&mut self, to: u32) {
+        if self.handed < to {
+            self.file.begin_writeback(self.handed.into()..to.into());
+            self.handed = to;
+        }
+    }
+
     fn key_id(&self) -> Option<KeyId> {
         self.key.as_deref().map(Key::id)
     }
@@ -48,6 +58,7 @@ pub(super) struct Appender {
     pub(super) purpose: Purpose,
     current: Option<Current>,
     dirty: Vec<OpenFile>,
+    dirty_bytes: u64,
     new_entries: bool,
 }
 
@@ -59,12 +70,17 @@ impl Appender {
             shared: Shared::default(),
             current: None,
             dirty: Vec::new(),
+            dirty_bytes: 0,
             new_entries: false,
         }
     }
 
     /// Durable files written, and whether any was created, since the last call.
     pub(super) fn take_dirty(&mut self) -> (Vec<OpenFile>, bool) {
+        self.dirty_bytes = 0;
+        if let Some(current) = &mut self.current {
+            current.handed = current.end;
+        }
         (std::mem::take(&mut self.dirty), std::mem::take(&mut self.new_entries))
     }
 
@@ -76,6 +92,11 @@ impl Appender {
     /// Durable files written since they were last taken to be synced.
     pub(super) fn unsynced_files(&self) -> usize {
         self.dirty.len()
+    }
+
+    /// The bytes of blocks that were written to those files meanwhile.
+    pub(super) fn unsynced_bytes(&self) -> u64 {
+        self.dirty_bytes
     }
 
     /// Marks the directory as not synced again, after a sync that failed.
@@ -110,8 +131,12 @@ impl Appender {
             let bytes = now.iter().map(|block| u64::from(block_bytes(block))).sum();
             let written =
                 reserve.write(self.purpose, bytes, || write_blocks(store, self.class, &mut current, now));
-            if self.class == Class::Durable && self.dirty.last().is_none_or(|(id, _)| *id != current.id) {
-                self.dirty.push((current.id, Arc::clone(&current.file)));
+            if self.class == Class::Durable {
+                self.dirty_bytes += bytes;
+                if self.dirty.last().is_none_or(|(id, _)| *id != current.id) {
+                    self.dirty.push((current.id, Arc::clone(&current.file)));
+                }
+                current.begin_writeback(current.end - current.end % WRITEBACK_BYTES);
             }
             self.current = Some(current);
             let written = written?;
@@ -143,7 +168,7 @@ impl Appender {
             .handles
             .lock()
             .put(id, Arc::new(SegmentFile { path, file: Arc::clone(&file), key: key.clone() }));
-        Ok(Current { id, file, key, end: FILE_HEADER as u32 })
+        Ok(Current { id, file, key, end: FILE_HEADER as u32, handed: 0 })
     }
 
     /// Lets the next block begin a new file, if this is the current one.
@@ -161,7 +186,10 @@ impl Appender {
     }
 
     pub(super) fn close(&mut self, store: &SegmentStore) {
-        if let Some(current) = self.current.take() {
+        if let Some(mut current) = self.current.take() {
+            if self.class == Class::Durable {
+                current.begin_writeback(current.end);
+            }
             let dead = store.files.lock().close(current.id);
             if dead && self.class == Class::Transient {
                 store.delete_transient(current.id);
@@ -182,7 +210,7 @@ fn check_size(block: &BlockIn) -> Result<(), StorageError> {
     Err(StorageError::Setting { name: "largest message", expected, got })
 }
 
-fn block_bytes(block: &BlockIn) -> u32 {
+pub(super) fn block_bytes(block: &BlockIn) -> u32 {
     let summary_bytes = block_format::summary_bytes(block.summary.len());
     u32::try_from(block.chunk.bytes().len() + BLOCK_HEADER + summary_bytes).unwrap_or(u32::MAX)
 }
@@ -231,10 +259,6 @@ fn write_blocks(
         StorageError::io_at("write", &path, start.into(), error)
     })?;
     store.written_bytes.fetch_add((offset - start).into(), Ordering::Relaxed);
-    let [from, to] = [start, offset].map(|at| u64::from(at - at % WRITEBACK_BYTES));
-    if class == Class::Durable && from < to {
-        current.file.begin_writeback(from..to);
-    }
     current.end = offset;
     Ok(locations)
 }

@@ -63,7 +63,7 @@ impl SegmentStore {
     /// [Sets a durable file aside](Self::set_aside), and appends nothing more to it.
     pub fn condemn(&self, file: SegmentId) {
         self.set_aside(file);
-        self.appenders[Class::Durable as usize].lock().leave(self, file);
+        self.appenders.iter().for_each(|appender| appender.lock().leave(self, file));
     }
 
     pub(super) fn noting_damage<T>(

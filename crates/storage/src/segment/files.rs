@@ -36,6 +36,12 @@ impl Account {
     fn comparable_bytes(&self) -> u64 {
         self.total_bytes.saturating_sub(u64::from(self.live_blocks) * u64::from(sealing_bytes(self.key)))
     }
+
+    /// Whether the file is worth rewriting, or can be deleted.
+    fn is_wasteful(&self, thrift: Thrift) -> bool {
+        let can_go = self.pins == 0 && (!self.set_aside || self.live_blocks == 0);
+        can_go && thrift.rewrites(self.live_bytes, self.comparable_bytes())
+    }
 }
 
 #[derive(Debug, Default)]
@@ -204,13 +210,14 @@ impl Files {
         found.into_iter().map(|(_, _, id)| id).collect()
     }
 
-    /// Returns, of each file that is worth rewriting or can be deleted, whether it is open and its dead bytes.
-    pub(super) fn reclaimable(&self, class: Class, thrift: Thrift) -> impl Iterator<Item = (bool, u64)> {
-        let can_go =
-            move |a: &&Account| a.class == class && a.pins == 0 && (!a.set_aside || a.live_blocks == 0);
-        let files = self.accounts.values().filter(can_go);
-        let worth = files.filter(move |a| thrift.rewrites(a.live_bytes, a.comparable_bytes()));
-        worth.map(|a| (a.open, a.comparable_bytes() - a.live_bytes))
+    /// Returns the dead bytes of the files that are worth rewriting or can be deleted.
+    pub(super) fn reclaimable(&self, class: Class, thrift: Thrift) -> u64 {
+        let worth = self.accounts.values().filter(|a| a.class == class && a.is_wasteful(thrift));
+        worth.map(|a| a.comparable_bytes() - a.live_bytes).sum()
+    }
+
+    pub(super) fn is_wasteful(&self, id: SegmentId, thrift: Thrift) -> bool {
+        self.accounts.get(&id).is_some_and(|account| account.is_wasteful(thrift))
     }
 
     pub(super) fn usage(&self, class: Class) -> SegmentUsage {

@@ -13,12 +13,16 @@
 //! * *transient* files (`spill/<id>.seg`) are never synced, are deleted as soon as they are dead, and do not survive a
 //!   start.
 //!
+//! Durable blocks that are rewritten get files of their own. They have outlived their neighbours once, and among new
+//! blocks they would soon leave holes for which those are copied.
+//!
 //! The bytes are drawn in `block_format.rs`.
 
 mod appender;
 pub(crate) mod block_format;
 mod damage;
 mod files;
+mod pacing;
 mod reader;
 mod reclaiming;
 mod sharing;
@@ -42,6 +46,7 @@ use appender::{Appender, OpenFile};
 use block_format::BLOCK_HEADER;
 pub use damage::is_damage;
 use files::{Files, Handles};
+pub use pacing::Pace;
 pub(crate) use reader::{SegmentFile, check_blocks};
 pub use reclaiming::Thrift;
 
@@ -53,11 +58,14 @@ pub const SEGMENT_BYTES: u32 = 16 << 20;
 /// message is at most 512 MiB.
 pub const MAX_BLOCK_BYTES: u32 = 1 << 30;
 
-/// Durable files that may be open because they are not synced; with more they are synced at once.
-const UNSYNCED_FILES: usize = 64;
+/// Durable files of one appender that may be open because they are not synced; with more they are synced at once.
+const UNSYNCED_FILES: usize = 32;
+
+/// The index of the appender for rewritten durable blocks. Before it is one for each class.
+const REWRITTEN: usize = 2;
 
 /// Files that the store has open at most: for reading, not synced, and appended to.
-pub(crate) const OPEN_FILES: usize = files::OPEN_HANDLES + UNSYNCED_FILES + 2;
+pub(crate) const OPEN_FILES: usize = files::OPEN_HANDLES + 2 * UNSYNCED_FILES + 3;
 
 /// A segment file's number. Not reused in a data directory as long as anything may refer to it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -123,7 +131,7 @@ pub struct SegmentStore {
     next_id: AtomicU64,
     written_bytes: AtomicU64,
     file_bytes: u32,
-    appenders: [Mutex<Appender>; 2],
+    appenders: [Mutex<Appender>; 3],
     files: Mutex<Files>,
     handles: Mutex<Handles>,
     /// See [`Self::take_suspects`].
@@ -132,6 +140,18 @@ pub struct SegmentStore {
     syncing: Mutex<()>,
     /// A sync failed: no later success proves anything.
     stopped: AtomicBool,
+}
+
+/// The durable files that were closed at some moment.
+pub(crate) struct ClosedFiles {
+    below: SegmentId,
+    open: [Option<SegmentId>; 2],
+}
+
+impl ClosedFiles {
+    pub(crate) fn contains(&self, file: SegmentId) -> bool {
+        file < self.below && !self.open.contains(&Some(file))
+    }
 }
 
 /// The space that the store uses.
@@ -179,10 +199,7 @@ impl SegmentStore {
             next_id: AtomicU64::new(next),
             written_bytes: AtomicU64::new(0),
             file_bytes,
-            appenders: [
-                Mutex::new(Appender::new(Class::Durable)),
-                Mutex::new(Appender::new(Class::Transient)),
-            ],
+            appenders: [Class::Durable, Class::Transient, Class::Durable].map(Appender::new).map(Mutex::new),
             files: Mutex::new(files),
             handles: Mutex::new(Handles::default()),
             suspects: Mutex::default(),
@@ -241,13 +258,27 @@ impl SegmentStore {
     /// When a write fails; then none of the blocks is live, and the store stays usable: on a full disk the caller may
     /// try again.
     pub fn write(&self, class: Class, blocks: &[BlockIn]) -> Result<Vec<Location>, StorageError> {
-        self.write_for(Purpose::Growth, class, blocks)
+        self.write_at(Pace::AtOnce, class, blocks)
     }
 
-    /// As [`Self::write`], with the part of the reserve that the purpose has.
+    /// As [`Self::write`], for work in the background. The caller holds no lock that a publisher needs.
+    ///
+    /// # Errors
+    /// As [`Self::write`] and [`Self::sync`].
+    pub fn write_at(
+        &self,
+        pace: Pace,
+        class: Class,
+        blocks: &[BlockIn],
+    ) -> Result<Vec<Location>, StorageError> {
+        self.write_for(Purpose::Growth, pace, class, blocks)
+    }
+
+    /// As [`Self::write_at`], with the part of the reserve that the purpose has.
     pub(crate) fn write_for(
         &self,
         purpose: Purpose,
+        pace: Pace,
         class: Class,
         blocks: &[BlockIn],
     ) -> Result<Vec<Location>, StorageError> {
@@ -255,19 +286,13 @@ impl SegmentStore {
             // What is free now has come out of the reserve.
             return Err(io("write to", &self.dirs[class as usize])(std::io::ErrorKind::StorageFull.into()));
         }
-        if self.stopped.load(Ordering::Acquire) {
+        if self.has_stopped() {
             return Err(stopped());
         }
         let mut placed = Vec::with_capacity(blocks.len());
-        let mut appender = self.appenders[class as usize].lock();
-        appender.purpose = purpose;
-        let mut result = appender.place(self, blocks, &mut placed);
-        let unsynced = appender.unsynced_files();
-        drop(appender);
-        if result.is_ok() && unsynced > UNSYNCED_FILES {
-            result = self.sync();
-        }
-        match result {
+        let is_rewritten = class == Class::Durable && purpose == Purpose::Rewriting;
+        let appender = &self.appenders[if is_rewritten { REWRITTEN } else { class as usize }];
+        match self.place_at(pace, (appender, purpose), blocks, &mut placed) {
             Ok(()) => Ok(placed),
             Err(error) => {
                 for location in &placed {
@@ -286,11 +311,13 @@ impl SegmentStore {
     pub fn sync(&self) -> Result<(), StorageError> {
         // A second caller returns when the files that the first one syncs are on disk.
         let _syncing = self.syncing.lock();
-        if self.stopped.load(Ordering::Acquire) {
+        if self.has_stopped() {
             return Err(stopped());
         }
-        let (dirty, new_entries) = self.appenders[Class::Durable as usize].lock().take_dirty();
-        let synced = self.sync_files(dirty, new_entries);
+        let [(mut dirty, has_new), (rewritten, has_new_rewritten)] =
+            self.durable_appenders().map(|appender| appender.lock().take_dirty());
+        dirty.extend(rewritten);
+        let synced = self.sync_files(dirty, has_new || has_new_rewritten);
         match &synced {
             Ok(()) => {}
             // The files were synced, but the directory could not be opened.
@@ -300,6 +327,15 @@ impl SegmentStore {
             Err(_) => self.stopped.store(true, Ordering::Release),
         }
         synced
+    }
+
+    /// Returns whether a sync has failed, after which nothing is written any more.
+    pub fn has_stopped(&self) -> bool {
+        self.stopped.load(Ordering::Acquire)
+    }
+
+    fn durable_appenders(&self) -> [&Mutex<Appender>; 2] {
+        [&self.appenders[Class::Durable as usize], &self.appenders[REWRITTEN]]
     }
 
     fn sync_files(&self, files: Vec<OpenFile>, new_entries: bool) -> Result<(), StorageError> {
@@ -380,10 +416,15 @@ impl SegmentStore {
         self.written_bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the number below which no durable file gets another block.
-    pub(crate) fn closed_below(&self) -> SegmentId {
-        let appender = self.appenders[Class::Durable as usize].lock();
-        appender.current_id().unwrap_or_else(|| SegmentId(self.next_id.load(Ordering::Relaxed)))
+    /// Returns the durable files that get no more blocks.
+    pub(crate) fn closed_files(&self) -> ClosedFiles {
+        let below = SegmentId(self.next_id.load(Ordering::Relaxed));
+        ClosedFiles { below, open: self.durable_appenders().map(|appender| appender.lock().current_id()) }
+    }
+
+    /// Returns the bytes of a file; 0 if it is deleted.
+    pub(crate) fn size_of(&self, file: SegmentId) -> u64 {
+        self.files.lock().size(file).unwrap_or(0)
     }
 
     /// Returns the space that the files of a class use.

@@ -30,7 +30,7 @@ impl Thrift {
 impl SegmentStore {
     /// Returns the bytes of released blocks in the files of a class that are worth rewriting or can be deleted.
     pub fn reclaimable(&self, class: Class, thrift: Thrift) -> u64 {
-        self.files.lock().reclaimable(class, thrift).map(|(_, bytes)| bytes).sum()
+        self.files.lock().reclaimable(class, thrift)
     }
 
     /// Returns the bytes that a disk alarm would free at least.
@@ -40,9 +40,10 @@ impl SegmentStore {
 
     /// Closes the files that are being written if they are worth rewriting.
     pub(crate) fn close_wasteful(&self, thrift: Thrift) {
-        for class in [Class::Durable, Class::Transient] {
-            let mut appender = self.appenders[class as usize].lock();
-            let is_wasteful = self.files.lock().reclaimable(class, thrift).any(|(is_open, _)| is_open);
+        for appender in &self.appenders {
+            let mut appender = appender.lock();
+            let is_wasteful =
+                appender.current_id().is_some_and(|id| self.files.lock().is_wasteful(id, thrift));
             if is_wasteful {
                 appender.close(self);
             }

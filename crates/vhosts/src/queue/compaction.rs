@@ -159,7 +159,8 @@ impl Owner<Location, ConsumerWaker> for Compactor<'_> {
         };
         let blocks: Vec<_> = rewrite.chunks.iter().map(block).collect();
         rewrite.chunks = blocks.iter().map(|block| (block.first_seq, block.chunk.clone())).collect();
-        let locations = self.report(messages.segments().write(Class::Durable, &blocks))?;
+        let pace = crate::queue::paging::pace(self.services, self.queue);
+        let locations = self.report(messages.segments().write_at(pace, Class::Durable, &blocks))?;
         let replaced = messages.while_blocks_rest(|| self.put_in_place(rewrite, Some(locations.clone())));
         let Ok(Some(is_replaced)) = replaced else {
             // The stream is deleted, or the broker stops.

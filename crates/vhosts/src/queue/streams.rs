@@ -102,6 +102,11 @@ pub(crate) fn must_throttle(stream: &Stream<Location, ConsumerWaker>) -> bool {
     stream.window_bytes() >= THROTTLE_BYTES && stream.unstored_bytes() >= THROTTLE_BYTES
 }
 
+/// Whether a stream has grown halfway from being paged out to making publishers wait.
+pub(crate) fn nears_throttle(stream: &Stream<Location, ConsumerWaker>) -> bool {
+    stream.window_bytes() >= PAGE_OUT_BYTES.midpoint(THROTTLE_BYTES)
+}
+
 /// Writes a stream's excess to segments.
 pub(crate) fn page_out(
     services: &Services,
@@ -163,7 +168,8 @@ pub fn write(
     writes: Vec<ToStore>,
 ) -> Result<(), StorageError> {
     for write in writes {
-        for location in segments.write(Class::Durable, &[block_of(services, queue, &write)])? {
+        let pace = paging::pace(services, queue);
+        for location in segments.write_at(pace, Class::Durable, &[block_of(services, queue, &write)])? {
             let mut state = queue.lock();
             match state.machine.stream() {
                 Some(stream) => {

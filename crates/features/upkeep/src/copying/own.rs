@@ -30,7 +30,7 @@ pub(super) fn store(
     let chunks = all.to_migrate(Lsn::MAX);
     drop(all);
     match blocks.is_empty() {
-        true => paging::write_chunks(queue, segments, &chunks, true),
+        true => paging::write_chunks(services, queue, segments, &chunks, true),
         false => streams::write(services, queue, segments, blocks),
     }
 }

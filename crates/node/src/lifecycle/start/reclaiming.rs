@@ -42,7 +42,7 @@ const RETAINED_BYTES_PER_SECOND: u64 = 1 << 20;
 pub(super) struct Signs {
     /// The effort that the disk alarm of this node or another calls for.
     alarm: Option<Thrift>,
-    /// The log cannot go on without a checkpoint, or many files are dead.
+    /// The log cannot go on without a checkpoint, many files are dead, or one must report that a sync has failed.
     is_needed: bool,
     /// The log has enough full files.
     is_wanted: bool,
@@ -65,7 +65,8 @@ impl Signs {
             alarm: alarms.disk().then_some(Thrift::Low).or(alarms.disk_elsewhere().then_some(Thrift::Idle)),
             is_needed: is_wanted && wal.is_congested()
                 || segments.retired().len() >= dead_files_max && dead_bytes >= worth_bytes
-                || wal.shortage().is_some() && wal.could_release(),
+                || wal.shortage().is_some() && wal.could_release()
+                || segments.has_stopped(),
             is_wanted,
             worth_bytes,
             dead_bytes,

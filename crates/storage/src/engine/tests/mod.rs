@@ -1,4 +1,5 @@
 mod encryption;
+mod expiring;
 mod full_disk;
 mod images;
 mod mirrors;

@@ -1,3 +1,4 @@
+mod pacing;
 mod sharing;
 
 use super::block_format::FILE_HEADER;

@@ -10,6 +10,7 @@ use crate::connection::waker::SessionWaker;
 use crate::queue::handle::{Intake, Machine, QueueHandle, QueueState};
 use crate::queue::services::Services;
 use crate::queue::streams;
+pub(crate) use pacing::pace;
 pub(crate) use page_in::{FailedRead, note_failed_read};
 pub use page_in::{READ_AGAIN_AFTER, Unread, read_chunk};
 pub(crate) use page_out::{WRITE_BYTES, in_turns};
@@ -176,6 +177,7 @@ pub fn release(state: &mut QueueState, segments: &SegmentStore) {
     }
 }
 
+mod pacing;
 pub mod page_in;
 pub mod page_out;
 pub mod pager;

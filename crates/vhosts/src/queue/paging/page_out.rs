@@ -12,7 +12,7 @@ use tracing::error;
 
 use crate::connection::waker::ConsumerWaker;
 use crate::queue::handle::{Machine, QueueGuard, QueueHandle};
-use crate::queue::paging::{in_memory_bytes, release};
+use crate::queue::paging::{in_memory_bytes, pace, release};
 use crate::queue::services::Services;
 use crate::queue::streams;
 use crate::queue::update::resume_publishers;
@@ -38,7 +38,7 @@ pub fn page_out(
         }
         writes
     };
-    in_turns(queue, plan, |writes| write_chunks(queue, segments, &writes, true));
+    in_turns(queue, plan, |writes| write_chunks(services, queue, segments, &writes, true));
 }
 
 /// Plans writes under the queue's lock, and writes without it, until there is nothing left to write.
@@ -69,6 +69,7 @@ fn end_page_out(mut state: QueueGuard<'_>) {
 
 /// Writes chunks of one queue to segments and records their locations.
 pub fn write_chunks(
+    services: &Services,
     queue: &QueueHandle,
     segments: &SegmentStore,
     writes: &[ToWrite],
@@ -90,7 +91,7 @@ pub fn write_chunks(
             Persistence::Persistent if !queue.definition.is_in_database() => Class::Durable,
             _ => Class::Transient,
         };
-        let locations = segments.write(class, &blocks)?;
+        let locations = segments.write_at(pace(services, queue), class, &blocks)?;
         let mut state = queue.lock();
         for (write, location) in of_class.iter().zip(locations) {
             if let Some(machine) = state.machine.queue() {

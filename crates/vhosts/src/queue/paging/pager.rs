@@ -7,6 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use posthouse_model::sync::{Mutex, RwLock};
 
 use crate::queue::handle::QueueHandle;
+use crate::queue::paging::pacing::Hurry;
 use crate::queue::tier::fetcher::Turn;
 
 /// Sends requests to the threads.
@@ -17,6 +18,7 @@ pub struct Pager {
     fetch: RequestSender<Turn>,
     /// Whether [`Excess::OfStreams`] is requested, and not begun.
     will_trim: AtomicBool,
+    pub(super) hurry: Hurry,
     turns: Arc<RwLock<()>>,
 }
 
@@ -54,7 +56,7 @@ impl Pager {
         let fetch = RequestSender::new(Some(fetch));
         let turns = Arc::<RwLock<()>>::default();
         let work = Work { write: write_work, read: read_work, fetch: fetch_work, turns: turns.clone() };
-        (Self { write, read, fetch, will_trim: AtomicBool::new(false), turns }, work)
+        (Self { write, read, fetch, will_trim: AtomicBool::new(false), hurry: Hurry::default(), turns }, work)
     }
 
     /// Waits until neither thread works on a queue, and blocks both until the result is dropped.

@@ -35,6 +35,11 @@ pub(crate) fn check_windows(services: &Services) -> bool {
     bytes > limit
 }
 
+/// Returns whether the windows have grown halfway from being trimmed to making publishers wait.
+pub(super) fn nears_throttle(services: &Services) -> bool {
+    services.memory().streams().window_bytes() > limit(services) / 16 * 15
+}
+
 /// Pages out the largest windows, which make the largest blocks, and resumes the publishers.
 pub fn trim_windows(
     services: &Services,

@@ -430,7 +430,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
             StreamOffset::Number(seq) => reader.cursor = seq,
             StreamOffset::Since(ms) => reader.seek_ms = Some(ms),
         }
-        if reader.seek_ms.is_some() || !self.fetched.has(reader.cursor) {
+        if reader.seek_ms.is_some() || !self.fetched.return_to(reader.cursor) {
             reader.tier.start_anew();
         }
     }
@@ -448,7 +448,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.consumers.set(id, Standing::Blocked);
         self.waiting.retain(|other| *other != id);
         if let Some(reader) = self.readers.get_mut(&id) {
-            reader.tier.ticket = None;
+            reader.tier.is_waiting = false;
             reader.stopped.take_if(|stopped| matches!(stopped, Stopped::AtPack(_)));
             self.has_work |= reader.claim.take().is_some() && !self.waiting.is_empty();
         }

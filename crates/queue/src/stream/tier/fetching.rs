@@ -1,21 +1,21 @@
-//! Plans what is fetched for the readers of tiered messages, and keeps it for as long as one of them wants it.
+//! Plans what is fetched for the readers of tiered messages, and keeps it until it is read.
 //!
 //! Each plan starts anew from where the readers are. A reader's *reach* grows with what it has read in a row, so a
-//! search fetches one block, and a replay soon has many requests under way.
+//! search fetches one block, and a replay soon has many requests under way. [`Sharing`] bounds the reach, and says
+//! when a reader may request what it waits for.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use posthouse_model::ids::Seq;
+use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::Chunk;
 
+use super::sharing::{Client, GROWTH, Progress, Sharing, Task, Usage, Use};
 use super::{Index, Object};
+use crate::delivery::consumers::ConsumerId;
 use crate::stream::Stream;
 use crate::stream::reader::{Reader, Stopped};
-
-/// A reader's reach is so many times what it has read in a row.
-const GROWTH: usize = 4;
 
 /// A reach is fetched in about so many requests.
 const REQUESTS: usize = 12;
@@ -25,6 +25,9 @@ const OBJECTS_MAX: usize = 16;
 
 /// The pause after a request that the store has not answered.
 const RETRY_MS: u64 = 1000;
+
+/// How long a spare unit stays at most. Kafka's clients may take five minutes between two polls, and lose their readers.
+const SPARE_MS: u64 = 10 * 60 * 1000;
 
 /// Names a unit by the number after its last message.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -66,8 +69,44 @@ struct Slot {
     bytes: usize,
     /// The first number of its messages.
     first: Seq,
-    /// Whether a reader has wanted it in this plan.
-    is_wanted: bool,
+    arrived_ms: u64,
+    /// Since when it is in no reader's reach.
+    spare_ms: Option<u64>,
+    mark: Mark,
+}
+
+/// What readers have made of a unit in this plan.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Mark {
+    #[default]
+    None,
+    Passed,
+    Wanted,
+}
+
+impl Slot {
+    fn new(state: State, bytes: usize, first: Seq) -> Self {
+        Self { state, bytes, first, arrived_ms: 0, spare_ms: None, mark: Mark::None }
+    }
+}
+
+/// A block that was read, and lives only as long as the messages that were taken from it.
+#[derive(Debug)]
+struct Passed {
+    numbers: Range<Seq>,
+    bytes: usize,
+    chunk: Weak<Chunk>,
+}
+
+/// What a plan has found for a reader that moves or waits.
+struct Demand {
+    id: ConsumerId,
+    client: Client,
+    reach: usize,
+    /// The unit that it needs next, and its bytes.
+    next: Option<(Key, usize)>,
+    /// The requests for what is neither in memory nor on its way, nearest first.
+    lacking: Vec<Fetch>,
 }
 
 /// One request for neighbouring units of an object.
@@ -88,29 +127,20 @@ impl Fetch {
         Self { handle: object.handle.into(), units, is_index: true }
     }
 
+    fn begins_with(&self, key: Key) -> bool {
+        self.units.first().is_some_and(|(numbers, _)| self.key(numbers.end) == key)
+    }
+
     fn key(&self, end: Seq) -> Key {
         if self.is_index { Key::Index(end) } else { Key::Block(end) }
     }
-}
-
-/// What the broker can spare for a stream, in bytes of blocks.
-#[derive(Clone, Copy, Debug)]
-pub struct Room {
-    /// The reach of all its readers together.
-    pub share: usize,
-    /// It reads ahead while it has less than this.
-    pub ahead: usize,
-    /// It fetches what readers wait for while it has less than this.
-    pub needed: usize,
-    /// Nothing is kept for a reader that has not come to another block for so many milliseconds.
-    pub patience_ms: u64,
 }
 
 /// The units that are in memory or on their way.
 #[derive(Debug, Default)]
 pub(in crate::stream) struct Fetched {
     slots: BTreeMap<Key, Slot>,
-    tickets: u64,
+    passed: Vec<Passed>,
     /// A reader has moved since the last plan.
     pub(super) is_stale: bool,
     /// The next plan has been asked for.
@@ -130,101 +160,148 @@ impl Fetched {
         }
     }
 
-    /// Returns whether it has the block of a message.
-    pub(in crate::stream) fn has(&self, seq: Seq) -> bool {
+    /// Returns when the block that ends at a number has arrived.
+    pub(super) fn arrived_ms(&self, end: Seq) -> u64 {
+        self.slots.get(&Key::Block(end)).map_or(0, |slot| slot.arrived_ms)
+    }
+
+    /// Prepares for a reader that is put at a message, and returns whether it has the block of that. Kafka's readers
+    /// step back when a response has no room for what they have taken, and so get those blocks again.
+    pub(in crate::stream) fn return_to(&mut self, seq: Seq) -> bool {
+        if self.passed.iter().any(|it| it.numbers.contains(&seq)) {
+            for Passed { numbers, bytes, chunk } in self.passed.extract_if(.., |it| it.numbers.end > seq) {
+                if let Some(chunk) = chunk.upgrade() {
+                    let slot = Slot::new(State::Here(Unit::Block(chunk)), bytes, numbers.start);
+                    self.slots.entry(Key::Block(numbers.end)).or_insert(slot);
+                }
+            }
+        }
         self.slots
             .range(Key::Block(seq.saturating_add(1))..)
             .next()
             .is_some_and(|(_, slot)| slot.first <= seq)
     }
 
-    pub(super) fn next_ticket(&mut self) -> u64 {
-        self.tickets += 1;
-        self.tickets
+    /// Marks the units that a reader has left behind by moving over these numbers.
+    fn pass(&mut self, Range { start, end }: Range<Seq>) {
+        for key in [Key::Index, Key::Block].into_iter().filter(|_| start < end) {
+            self.slots.range_mut(key(start + 1)..=key(end)).for_each(|(_, slot)| slot.mark = Mark::Passed);
+        }
     }
 
-    /// Keeps a unit through this plan. Returns false if it has to be requested.
+    /// Pins a unit through this plan. Returns false if it has to be requested.
     fn keep(&mut self, key: Key) -> bool {
-        self.slots.get_mut(&key).map(|slot| slot.is_wanted = true).is_some()
+        self.slots.get_mut(&key).map(|slot| slot.mark = Mark::Wanted).is_some()
     }
 
-    fn block_bytes(&self) -> usize {
-        self.slots.range(Key::Block(0)..).map(|(_, slot)| slot.bytes).sum()
-    }
-
-    /// Keeps what is within a reader's reach, and appends the requests for the rest, each with whether the reader
-    /// needs its first unit next.
+    /// Pins what is within a reader's reach, and completes its demand.
     fn reach<'a>(
         &mut self,
         (reader, cursor): (&Reader, Seq),
         objects: impl Iterator<Item = Object<'a>>,
-        reach: usize,
-        lacking: &mut Vec<(Fetch, bool)>,
+        Demand { reach, next, lacking, .. }: &mut Demand,
     ) {
-        // Kafka's readers step back when a response has no room for what they have taken.
-        let mut behind = 0;
-        for (_, slot) in self.slots.range_mut(Key::Block(0)..=Key::Block(cursor)).rev() {
-            behind += slot.bytes;
-            if behind > reach / REQUESTS {
-                break;
-            }
-            slot.is_wanted = true;
-        }
-        let (mut bytes, mut is_next) = (0, true);
+        let (reach, mut bytes) = (*reach, 0);
         let mut objects = objects.take(OBJECTS_MAX).peekable();
         while let Some(object) = objects.next() {
             // A replay would otherwise stall for a round trip whenever its reach enters an object.
             let following = objects.peek().filter(|_| reach.saturating_mul(GROWTH) as u64 > object.bytes);
-            for (object, is_needed) in [(&object, is_next)].into_iter().chain(following.zip(Some(false))) {
+            for object in [&object].into_iter().chain(following) {
                 if !self.keep(Key::Index(object.numbers.end)) {
-                    lacking.push((Fetch::of_index(object), is_needed));
+                    lacking.push(Fetch::of_index(object));
                 }
             }
             let fetch = |units| Fetch { handle: object.handle.into(), units, is_index: false };
             let index = self.index(object.numbers.end).cloned();
             if index.is_none() {
-                is_next = false;
+                let index_bytes = (object.index.end - object.index.start) as usize;
+                next.get_or_insert((Key::Index(object.numbers.end), index_bytes));
                 bytes += if reader.filter.is_some() { 0 } else { object.bytes as usize };
             }
             // The places that the last request spans, while it may grow.
             let mut open: Option<Range<u64>> = None;
             for (_, block) in index.iter().flat_map(|index| reader.wanted_in(index, cursor)) {
-                if !is_next && bytes + block.bytes() > reach {
+                if let Some((next, _)) = *next
+                    && bytes + block.bytes() > reach
+                {
                     // A short request at the end of the reach waits until it is a whole one.
-                    lacking.pop_if(|(_, is_needed)| open.is_some() && !*is_needed);
+                    lacking.pop_if(|last| open.is_some() && !last.begins_with(next));
                     return;
                 }
-                let before = open.take().filter(|it| it.end == block.place.start);
-                if !self.keep(Key::Block(block.numbers.end)) {
+                let (key, before) = (Key::Block(block.numbers.end), open.take());
+                if !self.keep(key) {
                     let unit = (block.numbers.clone(), block.place.clone());
+                    let before = before.filter(|it| it.end == block.place.start);
                     match lacking.last_mut().filter(|_| before.is_some()) {
-                        Some((last, _)) => last.units.push(unit),
-                        None => lacking.push((fetch(vec![unit]), is_next)),
+                        Some(last) => last.units.push(unit),
+                        None => lacking.push(fetch(vec![unit])),
                     }
                     let spanned = before.map_or(block.place.start, |it| it.start)..block.place.end;
                     open = Some(spanned).filter(|it| ((it.end - it.start) as usize) < reach / REQUESTS);
                 }
-                (bytes, is_next) = (bytes + block.bytes(), false);
+                next.get_or_insert((key, block.bytes()));
+                bytes += block.bytes();
             }
-            if !is_next && bytes >= reach {
+            if next.is_some() && bytes >= reach {
                 return;
             }
         }
     }
 
-    /// Notes a request, up to the first unit that another one has. Returns the bytes of its blocks.
-    fn request(&mut self, fetch: &mut Fetch) -> usize {
+    /// Drops what is read, and notes since when the other units outside all reaches are spare.
+    fn sweep(&mut self, mut keeps_spare: bool, now_ms: u64) {
+        // An operator may replace a damaged object, all of which is then read anew.
+        keeps_spare &= !self.slots.values().any(|slot| matches!(slot.state, State::Failed(_)));
+        self.slots.retain(|key, slot| match (&slot.state, std::mem::take(&mut slot.mark), *key) {
+            (State::Requested, ..) | (_, Mark::Wanted, _) => {
+                slot.spare_ms = None;
+                true
+            }
+            (State::Here(Unit::Block(chunk)), Mark::Passed, Key::Block(end)) => {
+                let chunk = Arc::downgrade(chunk);
+                self.passed.push(Passed { numbers: slot.first..end, bytes: slot.bytes, chunk });
+                false
+            }
+            (State::Here(_), Mark::None, _) => {
+                keeps_spare && now_ms.saturating_sub(*slot.spare_ms.get_or_insert(now_ms)) < SPARE_MS
+            }
+            _ => false,
+        });
+        self.passed.retain(|it| it.chunk.strong_count() > 0);
+    }
+
+    /// Drops up to about so many bytes of the units that have been spare longest, from their far end.
+    fn evict(&mut self, mut bytes: usize) {
+        let Some(oldest_ms) = self.slots.values().filter_map(|slot| slot.spare_ms).min() else { return };
+        let mut keys = Vec::new();
+        for (key, slot) in self.slots.iter().rev().filter(|(_, slot)| slot.spare_ms == Some(oldest_ms)) {
+            keys.extend((bytes > 0).then_some(*key));
+            bytes = bytes.saturating_sub(slot.bytes);
+        }
+        keys.iter().for_each(|key| _ = self.slots.remove(key));
+    }
+
+    fn usage(&self) -> Usage {
+        let pinned = self.slots.range(Key::Block(0)..).filter(|(_, slot)| slot.spare_ms.is_none());
+        Usage {
+            bytes: self.slots.values().map(|slot| slot.bytes).sum(),
+            pinned_bytes: pinned.map(|(_, slot)| slot.bytes).sum(),
+            spare_ms: self.slots.values().filter_map(|slot| slot.spare_ms).min(),
+            readers: Vec::new(),
+        }
+    }
+
+    /// Notes a request, up to the first unit that another one has, and adds its bytes.
+    fn request(&mut self, fetch: &mut Fetch, usage: &mut Usage) {
         let new =
             fetch.units.iter().take_while(|(it, _)| !self.slots.contains_key(&fetch.key(it.end))).count();
         fetch.units.truncate(new);
-        let mut sum = 0;
         for (numbers, place) in &fetch.units {
             let bytes = (place.end - place.start) as usize;
-            let slot = Slot { state: State::Requested, bytes, first: numbers.start, is_wanted: false };
-            self.slots.insert(fetch.key(numbers.end), slot);
-            sum += bytes;
+            self.slots.insert(fetch.key(numbers.end), Slot::new(State::Requested, bytes, numbers.start));
+            usage.bytes += bytes;
+            usage.pinned_bytes += if fetch.is_index { 0 } else { bytes };
         }
-        if fetch.is_index { 0 } else { sum }
     }
 }
 
@@ -235,58 +312,101 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         self.fetched.is_stale && !std::mem::replace(&mut self.fetched.is_announced, true)
     }
 
-    /// Returns the bytes of the blocks that are fetched or requested, and those of all such units.
-    pub fn fetched_bytes(&self) -> (usize, usize) {
-        (self.fetched.block_bytes(), self.fetched.slots.values().map(|slot| slot.bytes).sum())
-    }
-
-    /// Evicts what no reader wants, and appends the requests to be made. Returns whether a reader waits for room. It
-    /// must be repeated after each [answer](Self::fetched), and now and then while there are [`Self::fetched_bytes`].
-    pub fn plan_fetches(&mut self, room: Room, now_ms: u64, fetches: &mut Vec<Fetch>) -> bool {
+    /// Drops what is read, appends the requests to be made, and tells `sharing` what this stream has. It must be
+    /// repeated after each [answer](Self::fetched), and a few times a second while [`Sharing::bytes_of`] knows it.
+    pub fn plan_fetches(
+        &mut self,
+        sharing: &mut Sharing,
+        (stream, task): (QueueId, Task),
+        client_of: fn(&W) -> Client,
+        now_ms: u64,
+        fetches: &mut Vec<Fetch>,
+    ) {
+        (self.fetched.is_stale, self.fetched.is_announced) = (false, false);
+        let mut demands = self.follow_readers(sharing, task, client_of, now_ms);
         let mut fetched = std::mem::take(&mut self.fetched);
-        (fetched.is_stale, fetched.is_announced) = (false, false);
         fetched
             .slots
             .retain(|_, it| !matches!(it.state, State::Refused(ms, _) if now_ms.abs_diff(ms) >= RETRY_MS));
-        for tier in self.readers.values_mut().map(|reader| &mut reader.tier) {
-            if std::mem::take(&mut tier.has_moved) || tier.ticket.is_some() {
+        for demand in &mut demands {
+            let Some(reader) = self.readers.get(&demand.id) else { continue };
+            let cursor = reader.cursor.max(self.floor);
+            fetched.reach((reader, cursor), self.objects_from(cursor), demand);
+        }
+        fetched.sweep(!self.is_following(), now_ms);
+        if let Task::Evict(bytes) = task {
+            fetched.evict(bytes);
+        }
+        let (mut usage, room) = (fetched.usage(), sharing.room_ahead(stream));
+        for Demand { id, reach, next, lacking, .. } in &mut demands {
+            let is_granted = task == Task::Grant(*id);
+            // Only its turn lets a reader exceed its reach, and until then it has no use for what lies further on.
+            if !is_granted && next.is_some_and(|(key, bytes)| bytes > *reach && fetched.get(key).is_none()) {
+                continue;
+            }
+            for mut fetch in lacking.drain(..) {
+                if usage.pinned_bytes < room
+                    || is_granted && next.is_some_and(|(key, _)| fetch.begins_with(key))
+                {
+                    fetched.request(&mut fetch, &mut usage);
+                    fetches.extend(Some(fetch).filter(|it| !it.units.is_empty()));
+                }
+            }
+        }
+        for Demand { id, client, next, .. } in demands {
+            let Some(Reader { tier, .. }) = self.readers.get_mut(&id) else { continue };
+            let (next_bytes, lacks) = match next.map(|(key, bytes)| (fetched.get(key), bytes)) {
+                Some((Some(State::Requested | State::Here(_)), bytes)) if tier.moved_ms.is_some() => {
+                    (bytes, false)
+                }
+                Some((None, _)) => (0, tier.is_waiting),
+                _ => (0, false),
+            };
+            let ticket = lacks.then(|| *tier.ticket.get_or_insert_with(|| sharing.next_ticket()));
+            usage.readers.push(Use { reader: id, client, next_bytes, ticket });
+        }
+        let is_empty = usage.readers.is_empty() && fetched.slots.is_empty() && fetched.passed.is_empty();
+        sharing.report(stream, (!is_empty).then_some(usage), now_ms);
+        self.fetched = fetched;
+    }
+
+    /// Marks what the readers have passed, and tells `sharing` their pace. Returns those that move or wait.
+    fn follow_readers(
+        &mut self,
+        sharing: &mut Sharing,
+        task: Task,
+        client_of: fn(&W) -> Client,
+        now_ms: u64,
+    ) -> Vec<Demand> {
+        let (end, mut demands) = (self.local_floor(), Vec::new());
+        self.fetched.pass(0..self.floor);
+        for (&id, Reader { tier, cursor, stopped, .. }) in &mut self.readers {
+            let cursor = self.floor.max(*cursor);
+            let Some(planned) = tier.planned.take().or(tier.is_waiting.then_some(cursor)) else { continue };
+            self.fetched.pass(planned..cursor);
+            let is_reading = cursor < end && !matches!(stopped, Some(Stopped::Failed(_)));
+            let Some(client) = self.consumers.waker(id).filter(|_| is_reading).map(client_of) else {
+                continue;
+            };
+            tier.planned = Some(cursor);
+            if std::mem::take(&mut tier.has_moved) || task == Task::Grant(id) {
                 tier.moved_ms = Some(now_ms);
             }
-            if tier.moved_ms.take_if(|ms| now_ms.abs_diff(*ms) > room.patience_ms).is_some() {
+            let progress = Progress {
+                has_taken: cursor != planned,
+                entered_bytes: std::mem::take(&mut tier.entered_bytes),
+                lain_ms: now_ms.saturating_sub(tier.arrived_ms),
+            };
+            let idle_before_ms = sharing.note(client, progress, now_ms);
+            tier.moved_ms.take_if(|ms| *ms < idle_before_ms);
+            if tier.moved_ms.is_some() || tier.is_waiting {
+                let reach = tier.streak_bytes.saturating_mul(GROWTH).min(sharing.reach_of(client));
+                demands.push(Demand { id, client, reach, next: None, lacking: Vec::new() });
+            } else {
                 tier.streak_bytes = 0;
             }
         }
-        let is_active = |reader: &&Reader| {
-            reader.tier.moved_ms.is_some()
-                && reader.cursor.max(self.floor) < self.local_floor()
-                && !matches!(reader.stopped, Some(Stopped::Failed(_)))
-        };
-        let (mut readers, mut lacking) =
-            (Vec::from_iter(self.readers.values().filter(is_active)), Vec::new());
-        readers.sort_unstable_by_key(|reader| reader.tier.ticket.unwrap_or(u64::MAX));
-        for reader in &readers {
-            let reach = reader.tier.streak_bytes.saturating_mul(GROWTH).min(room.share / readers.len());
-            let cursor = reader.cursor.max(self.floor);
-            fetched.reach((reader, cursor), self.objects_from(cursor), reach, &mut lacking);
-        }
-        fetched
-            .slots
-            .retain(|_, it| std::mem::take(&mut it.is_wanted) || matches!(it.state, State::Requested));
-        let (mut bytes, mut lacks_room) = (fetched.block_bytes(), false);
-        for (mut fetch, is_needed) in lacking {
-            if bytes < if is_needed { room.needed } else { room.ahead } {
-                bytes += fetched.request(&mut fetch);
-                fetches.extend(Some(fetch).filter(|it| !it.units.is_empty()));
-            } else {
-                lacks_room |= is_needed;
-            }
-        }
-        if lacks_room {
-            // What a waiting reader has around its block must not keep that block out.
-            self.readers.values_mut().for_each(|reader| reader.tier.streak_bytes = 0);
-        }
-        self.fetched = fetched;
-        lacks_room
+        demands
     }
 
     /// Takes the answer to a request, with one result for each unit, and wakes the readers that have waited for it.
@@ -299,6 +419,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     ) {
         for ((numbers, _), unit) in fetch.units.iter().zip(units) {
             if let Some(slot) = self.fetched.slots.get_mut(&fetch.key(numbers.end)) {
+                slot.arrived_ms = now_ms;
                 slot.state = match unit {
                     Ok(unit) => State::Here(unit),
                     Err(Failure::Outage(text)) => State::Refused(now_ms, text),

@@ -7,6 +7,7 @@ mod attaching;
 mod fetching;
 mod format;
 mod reading;
+mod sharing;
 mod uploading;
 
 use std::collections::BTreeMap;
@@ -19,9 +20,10 @@ use super::table::KIND_OBJECT;
 use super::unpacking::Unreadable;
 pub use attaching::{Continuation, Misfit};
 pub(super) use fetching::Fetched;
-pub use fetching::{Failure, Fetch, Room, Unit};
+pub use fetching::{Failure, Fetch, Unit};
 pub use format::{ABORTED_KEPT, Index, Object, TieredBlock};
 pub(super) use reading::{Located, TierReader};
+pub use sharing::{Client, Sharing, Task};
 pub use uploading::{Plan, Uploaded};
 
 /// The sums over the notes of objects, which include removed ones until the table is trimmed.

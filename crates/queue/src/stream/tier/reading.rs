@@ -16,14 +16,21 @@ use crate::stream::unpacking::Unreadable;
 /// What a reader has done in the tiered part.
 #[derive(Clone, Debug, Default)]
 pub(in crate::stream) struct TierReader {
-    /// Its place in line while it is to be woken by a fetch.
-    pub(in crate::stream) ticket: Option<u64>,
+    /// Whether it is to be woken by a fetch.
+    pub(in crate::stream) is_waiting: bool,
+    /// Its place in line during that wait, once it has needed one.
+    pub(super) ticket: Option<u64>,
     is_impatient: bool,
     /// The end of the last block that it has entered.
     entered: Seq,
     /// Bytes of the blocks that it has entered in a row, by which its read-ahead grows.
     pub(super) streak_bytes: usize,
-    /// Whether it has entered a block or waited for one since the last plan, and when it last had.
+    /// Bytes of the blocks that it has entered since the last plan, and when the last of them had arrived.
+    pub(super) entered_bytes: usize,
+    pub(super) arrived_ms: u64,
+    /// Where the last plan saw it, or where it has begun since. It has read on from there without a jump.
+    pub(super) planned: Option<Seq>,
+    /// Whether it has entered a block or begun or ended a wait since the last plan, and when it last had.
     pub(super) has_moved: bool,
     pub(super) moved_ms: Option<u64>,
 }
@@ -31,7 +38,7 @@ pub(in crate::stream) struct TierReader {
 impl TierReader {
     /// Ends its read-ahead, because it was put elsewhere.
     pub(in crate::stream) fn start_anew(&mut self) {
-        (self.entered, self.streak_bytes) = (0, 0);
+        (self.entered, self.streak_bytes, self.planned) = (0, 0, None);
     }
 }
 
@@ -108,12 +115,15 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     pub(in crate::stream) fn enter_tiered(&mut self, id: ConsumerId, seq: Seq) -> Located {
         let located = self.readers.get(&id).map_or(Located::Absent, |reader| self.locate(reader, seq));
         let Some(reader) = self.readers.get_mut(&id) else { return located };
-        let ticket = reader.tier.ticket.take();
+        let was_waiting = std::mem::take(&mut reader.tier.is_waiting) && reader.tier.planned == Some(seq);
+        reader.tier.planned.get_or_insert(seq);
         (reader.cursor, reader.stopped) = (seq, None);
         match &located {
             Located::In { numbers, .. } if numbers.end == reader.tier.entered => return located,
             Located::In { numbers, chunk, .. } => {
-                reader.tier.entered = numbers.end;
+                (reader.tier.entered, reader.tier.arrived_ms) =
+                    (numbers.end, self.fetched.arrived_ms(numbers.end));
+                reader.tier.entered_bytes = reader.tier.entered_bytes.saturating_add(chunk.bytes().len());
                 reader.tier.streak_bytes = reader.tier.streak_bytes.saturating_add(chunk.bytes().len());
             }
             Located::After(next) => {
@@ -121,7 +131,11 @@ impl<L: Copy, W: Clone> Stream<L, W> {
                 reader.tier.streak_bytes = reader.tier.streak_bytes.max(1);
                 reader.through(*next);
             }
-            Located::Absent => reader.tier.ticket = ticket.or_else(|| Some(self.fetched.next_ticket())),
+            Located::Absent if was_waiting => {
+                reader.tier.is_waiting = true;
+                return located;
+            }
+            Located::Absent => (reader.tier.is_waiting, reader.tier.ticket) = (true, None),
             Located::Failed(failure) => reader.stopped = Some(Stopped::Failed(Box::new(failure.clone()))),
         }
         (reader.tier.has_moved, self.fetched.is_stale) = (true, true);
@@ -139,11 +153,10 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         let is_served = |reader: &Reader| {
             reader.cursor < self.floor || !matches!(self.locate(reader, reader.cursor), Located::Absent)
         };
-        let served =
-            self.readers.iter().filter(|(_, reader)| reader.tier.ticket.is_some() && is_served(reader));
+        let served = self.readers.iter().filter(|(_, reader)| reader.tier.is_waiting && is_served(reader));
         for id in served.map(|(id, _)| *id).collect::<Vec<_>>() {
             if let Some(reader) = self.readers.get_mut(&id) {
-                (reader.tier.ticket, reader.tier.has_moved) = (None, true);
+                (reader.tier.is_waiting, reader.tier.has_moved) = (false, true);
             }
             wakes.extend(self.consumers.run(id));
         }
@@ -160,7 +173,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
     pub fn refuse_fetch(&mut self, id: ConsumerId, reason: &str) {
         let end = self.local_floor();
         if let Some(reader) = self.readers.get_mut(&id)
-            && reader.tier.ticket.take().is_some()
+            && std::mem::take(&mut reader.tier.is_waiting)
         {
             let failure = Unreadable { numbers: reader.cursor..end, error: reason.to_owned() };
             reader.stopped = Some(Stopped::Failed(Box::new(failure)));

@@ -1,27 +1,24 @@
-//! Makes the requests that streams plan for their readers, and shares one amount of memory among them. It waits for no
+//! Makes the requests that streams plan for their readers, in the order that [`Sharing`] gives. It waits for no
 //! request, so a slow object delays only its own readers.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use posthouse_model::ids::QueueId;
-use posthouse_queue::stream::tier::{Failure, Fetch, Room};
+use posthouse_queue::stream::tier::{Failure, Fetch, Sharing, Task};
 use tracing::{error, warn};
 
 use super::Answer;
 use super::store::ReadError;
+use crate::connection::waker::ConsumerWaker;
 use crate::memory::{Charge, Purpose};
 use crate::queue::handle::QueueHandle;
 use crate::queue::services::Services;
 use crate::queue::update::update;
 
-/// How often all streams plan anew, which repeats failed requests and evicts what idle readers have.
+/// How often all streams plan anew, which repeats failed requests and notices idle readers.
 pub const REVIEW_PERIOD: Duration = Duration::from_millis(100);
-
-/// See [`Room::patience_ms`]. The shorter one holds while streams wait for room.
-const PATIENCE_MS: u64 = 30_000;
-const PATIENCE_MS_TIGHT: u64 = 200;
 
 /// The failures of a stream are logged at most so often, because clients try again at once.
 const LOG_PERIOD: Duration = Duration::from_secs(60);
@@ -33,19 +30,16 @@ pub struct Turn {
     pub(crate) answered: Option<(Fetch, Answer)>,
 }
 
-/// A stream that has fetched something, or waits for room.
+/// A stream that has fetched something, or has readers in its tiered part.
 struct Active {
     queue: Arc<QueueHandle>,
-    block_bytes: usize,
     _memory: Charge,
 }
 
 /// The state of the thread that fetches.
 pub struct Fetcher {
     active: HashMap<QueueId, Active>,
-    block_bytes: usize,
-    /// Streams with a reader that waits for room. Only the first may request anything.
-    line: VecDeque<QueueId>,
+    sharing: Sharing,
     /// By stream, and by whether the failure was lasting.
     logged: HashMap<(QueueId, bool), Instant>,
     started: Instant,
@@ -54,29 +48,30 @@ pub struct Fetcher {
 
 impl Default for Fetcher {
     fn default() -> Self {
-        let ((active, line, logged), now) = (Default::default(), Instant::now());
-        Self { active, block_bytes: 0, line, logged, started: now, reviewed: now }
+        let ((active, sharing, logged), now) = (Default::default(), Instant::now());
+        Self { active, sharing, logged, started: now, reviewed: now }
     }
 }
 
 impl Fetcher {
     /// Gives a stream its turn, and does what is due for the others.
     pub fn run(&mut self, services: &Services, turn: Option<Turn>) {
+        self.sharing.set_limit(limit(services));
         if let Some(Turn { queue, answered }) = turn {
             answered.into_iter().for_each(|(fetch, answer)| self.deliver(services, &queue, &fetch, answer));
-            self.plan(services, queue, self.line.is_empty());
+            self.plan(services, queue, Task::Review);
         }
         if self.reviewed.elapsed() >= REVIEW_PERIOD {
             self.reviewed = Instant::now();
             self.logged.retain(|_, at| at.elapsed() < LOG_PERIOD);
             for queue in Vec::from_iter(self.active.values().map(|it| it.queue.clone())) {
-                self.plan(services, queue, self.line.is_empty());
+                self.plan(services, queue, Task::Review);
             }
         }
-        for _ in 0..self.line.len() {
-            let Some(id) = self.line.pop_front_if(|_| self.block_bytes < limit(services)) else { break };
-            if let Some(active) = self.active.get(&id) {
-                self.plan(services, active.queue.clone(), true);
+        while let Some((id, task)) = self.sharing.next_task(self.now_ms()) {
+            match self.active.get(&id) {
+                Some(active) => self.plan(services, active.queue.clone(), task),
+                None => self.sharing.forget(id),
             }
         }
     }
@@ -105,26 +100,21 @@ impl Fetcher {
         });
     }
 
-    fn plan(&mut self, services: &Services, queue: Arc<QueueHandle>, may_request: bool) {
+    fn plan(&mut self, services: &Services, queue: Arc<QueueHandle>, task: Task) {
         let Some((objects, turns)) = services.objects().zip(services.pager().and_then(|it| it.fetching()))
         else {
             return;
         };
-        self.block_bytes -= self.active.remove(&queue.id).map_or(0, |it| it.block_bytes);
-        // Requests that hang keep their room. What is left beyond the shares lets other streams go on meanwhile.
-        let left_of = |bytes: usize| if may_request { bytes.saturating_sub(self.block_bytes) } else { 0 };
-        let room = Room {
-            share: limit(services) / 2 / (self.active.len() + 1),
-            ahead: left_of(limit(services) / 4 * 3),
-            needed: left_of(limit(services)),
-            patience_ms: if self.line.is_empty() { PATIENCE_MS } else { PATIENCE_MS_TIGHT },
-        };
-        let mut fetches = Vec::new();
+        let (mut fetches, now_ms) = (Vec::new(), self.now_ms());
+        let client_of = |waker: &ConsumerWaker| Arc::as_ptr(waker.session()).addr();
         let planned = update(services, &queue, |state, _| {
             let stream = state.machine.stream()?;
-            Some((stream.plan_fetches(room, self.now_ms(), &mut fetches), stream.fetched_bytes()))
+            stream.plan_fetches(&mut self.sharing, (queue.id, task), client_of, now_ms, &mut fetches);
+            Some(())
         });
-        let (lacks_room, (block_bytes, bytes)) = planned.flatten().unwrap_or_default();
+        if planned.flatten().is_none() {
+            self.sharing.forget(queue.id);
+        }
         for fetch in fetches {
             let (queue, turns) = (queue.clone(), turns.clone());
             super::begin(objects, fetch, move |fetch, answer| {
@@ -132,13 +122,10 @@ impl Fetcher {
                 let _ = turns.send(Turn { queue, answered: Some((fetch, answer)) });
             });
         }
-        if lacks_room && !self.line.contains(&queue.id) {
-            self.line.push_back(queue.id);
-        }
-        if lacks_room || bytes > 0 {
-            self.block_bytes += block_bytes;
+        self.active.remove(&queue.id);
+        if let Some(bytes) = self.sharing.bytes_of(queue.id) {
             let _memory = services.memory().charge(Purpose::Tiering, bytes);
-            self.active.insert(queue.id, Active { queue, block_bytes, _memory });
+            self.active.insert(queue.id, Active { queue, _memory });
         }
     }
 }

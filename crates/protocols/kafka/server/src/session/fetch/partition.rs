@@ -192,7 +192,7 @@ impl Partition {
     }
 
     /// Keeps only what fits into `max_bytes`, which it tries at the end of `trial`, and returns the bytes of that. The
-    /// first thing in a response always fits. The next Fetch moves the reader back.
+    /// first thing in a response always fits.
     pub(super) fn cut(
         &mut self,
         trial: &mut Vec<u8>,
@@ -208,6 +208,11 @@ impl Partition {
             fits
         });
         if let Some(beyond) = beyond {
+            if beyond < self.next {
+                // While the runs still hold their blocks, so that tiered ones need not be fetched again.
+                self.reader.seek(StreamOffset::Number(beyond));
+                self.position = beyond;
+            }
             self.runs.retain(|run| run.first_seq < beyond);
             if let Some(run) = self.runs.last_mut().filter(|run| run.last_seq() >= beyond) {
                 run.count = (beyond - run.first_seq) as u32;

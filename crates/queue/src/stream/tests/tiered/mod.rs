@@ -10,11 +10,18 @@ use crate::durable::{DurableQueue, Segments};
 use crate::machine::Machine;
 use crate::stream::producers::Producer;
 use crate::stream::replication::Gathered;
-use crate::stream::tier::{Failure, Fetch, Index, Room, TieredBlock, Unit, Uploaded};
+use crate::stream::tier::{Failure, Fetch, Index, Sharing, Task, TieredBlock, Unit, Uploaded};
 use crate::stream::transactions::Turn;
 
-const PLENTY: Room = Room { share: 4 << 20, ahead: usize::MAX, needed: usize::MAX, patience_ms: u64::MAX };
-const SCARCE: Room = Room { share: 1 << 20, ahead: 0, needed: 1, patience_ms: 0 };
+mod sharing;
+
+/// Limits of memory. A single reader may have half of one ahead of it.
+const PLENTY: usize = 8 << 20;
+const SCARCE: usize = 1;
+
+const ROUND_TRIP_MS: u64 = 1000;
+
+const STREAM: QueueId = QueueId(1);
 
 /// Longer than any pause.
 const HOUR_MS: u64 = 60 * 60 * 1000;
@@ -34,6 +41,7 @@ struct Tiered {
     /// All objects, end to end.
     store: Vec<u8>,
     requests: Vec<Fetch>,
+    sharing: Sharing,
     /// The message whose block is damaged.
     damaged: Option<Seq>,
     now_ms: u64,
@@ -42,7 +50,8 @@ struct Tiered {
 impl Tiered {
     fn keeping(bytes: u64) -> Self {
         let rig = Rig::new(UNLIMITED);
-        let mut tiered = Self { rig, store: Vec::new(), requests: Vec::new(), damaged: None, now_ms: 0 };
+        let (store, requests, sharing) = Default::default();
+        let mut tiered = Self { rig, store, requests, sharing, damaged: None, now_ms: 0 };
         tiered.set(|it| (it.tiering.max_bytes, it.segment_bytes) = (Some(bytes), Some(1 << 20)));
         tiered
     }
@@ -103,9 +112,15 @@ impl Tiered {
         }
     }
 
-    fn plan(&mut self, room: Room) {
-        self.now_ms += 1000;
-        self.rig.stream.plan_fetches(room, self.now_ms, &mut self.requests);
+    /// Each reader is a client of its own.
+    fn plan(&mut self, limit: usize) {
+        self.sharing.set_limit(limit);
+        let (mut next, stream) = (Some((STREAM, Task::Review)), &mut self.rig.stream);
+        while let Some(task) = next {
+            stream.plan_fetches(&mut self.sharing, task, |id| *id as usize, self.now_ms, &mut self.requests);
+            next = self.sharing.next_task(self.now_ms);
+        }
+        self.now_ms += ROUND_TRIP_MS;
     }
 
     fn answer(&mut self, fetch: &Fetch, is_up: bool) {
@@ -124,13 +139,13 @@ impl Tiered {
     }
 
     /// Serves until a reader is woken. Returns the round trips to the store, and the blocks that they have brought.
-    fn serve(&mut self, id: ConsumerId, room: Room) -> (usize, usize) {
+    fn serve(&mut self, id: ConsumerId, limit: usize) -> (usize, usize) {
         let (mut rounds, mut blocks) = (0, 0);
         while !self.rig.woken.contains(&id) {
             rounds += 1;
             assert!(rounds < 30, "a reader that waits must be woken");
             self.rig.read();
-            self.plan(room);
+            self.plan(limit);
             for fetch in std::mem::take(&mut self.requests) {
                 blocks += if fetch.is_index { 0 } else { fetch.units.len() };
                 self.answer(&fetch, true);
@@ -140,7 +155,7 @@ impl Tiered {
     }
 
     /// Takes until the end or a failure. Returns also the sums of [`Self::serve`].
-    fn drain(&mut self, id: ConsumerId, room: Room) -> (Vec<Seq>, usize, usize) {
+    fn drain(&mut self, id: ConsumerId, limit: usize) -> (Vec<Seq>, usize, usize) {
         let (mut all, mut rounds, mut blocks) = (Vec::new(), 0, 0);
         loop {
             self.rig.woken.retain(|other| *other != id);
@@ -149,9 +164,9 @@ impl Tiered {
             if end == TakeEnd::Parked || self.rig.stream.failure_of(id).is_some() {
                 return (all, rounds, blocks);
             } else if end == TakeEnd::NeedsPageIn {
-                let served = self.serve(id, room);
+                let served = self.serve(id, limit);
                 (rounds, blocks) = (rounds + served.0, blocks + served.1);
-                assert!(self.rig.stream.fetched_bytes().0 <= PLENTY.share + (1 << 20));
+                assert!(self.sharing.bytes_of(STREAM) <= Some(PLENTY + (1 << 20)));
             }
         }
     }
@@ -160,7 +175,7 @@ impl Tiered {
         self.rig.migrate(Lsn::MAX);
         let settings = self.rig.stream.settings().clone();
         let former = std::mem::replace(&mut self.rig.stream, Stream::new(settings.clone()));
-        let state = Machine::Stream(Box::new(former)).states(QueueId(1), 0, 0).finish().remove(0);
+        let state = Machine::Stream(Box::new(former)).states(STREAM, 0, 0).finish().remove(0);
         self.rig.stream =
             restore_stream(settings, DurableQueue::from_checkpoint(state), &mut self.rig.segments).0;
     }
@@ -353,7 +368,7 @@ fn replay_takes_few_round_trips_and_a_filter_fetches_only_its_block() {
     assert_eq!((seqs, blocks), (Vec::from_iter(0..100), 100));
     assert!(rounds < 20, "{rounds} round trips");
     tiered.plan(PLENTY);
-    assert_eq!(tiered.rig.stream.fetched_bytes(), (0, 0));
+    assert_eq!(tiered.sharing.bytes_of(STREAM), None);
     tiered.rig.add(2, StreamOffset::First, Some(filter(&[77], false)));
     let (seqs, _, blocks) = tiered.drain(2, PLENTY);
     assert_eq!((seqs, blocks), (vec![77], 1));
@@ -366,7 +381,7 @@ fn replay_has_the_next_index_before_its_reach_gets_there() {
     tiered.rig.take(1, 1, 1);
     tiered.serve(1, PLENTY);
     tiered.rig.take(1, 1, 1);
-    tiered.plan(Room { share: 300 << 10, ..PLENTY });
+    tiered.plan(600 << 10);
     assert!(tiered.requests.iter().any(|it| it.is_index && it.units[0].0 == (4..8)));
 }
 

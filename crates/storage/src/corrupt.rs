@@ -49,9 +49,19 @@ pub(crate) fn fill(
     offset: u64,
     buffer: &mut [u8],
 ) -> Result<(), StorageError> {
-    let got = file.read_at(buffer, offset).map_err(|e| StorageError::io_at("read", path, offset, e))?;
-    if got < buffer.len() {
-        let (expected, got) = (format!("{} bytes", buffer.len()), format!("{got} before the end"));
+    check_read(file.read_at(buffer, offset), buffer.len(), path, offset)
+}
+
+/// Checks that a read at `offset` has got all its `bytes`.
+pub(crate) fn check_read(
+    read: std::io::Result<usize>,
+    bytes: usize,
+    path: &Path,
+    offset: u64,
+) -> Result<(), StorageError> {
+    let got = read.map_err(|e| StorageError::io_at("read", path, offset, e))?;
+    if got < bytes {
+        let (expected, got) = (format!("{bytes} bytes"), format!("{got} before the end"));
         return Err(corrupt(path, offset, "length", expected, got));
     }
     Ok(())

@@ -53,6 +53,17 @@ pub fn drop_cache(file: &File) {
     let _ = rustix::fs::fadvise(file, 0, None, Advice::DontNeed);
 }
 
+/// Has the kernel begin to read exactly these bytes into the page cache, and does not wait for the disk. A read that
+/// finds its pages there, or on their way, makes the kernel read nothing ahead.
+pub fn begin_reading(file: &File, range: Range<u64>) {
+    /// The kernel cuts each advice to what it would read ahead, which is at least this much by default.
+    const STEP: u64 = 128 << 10;
+    const PAGE: u64 = 4 << 10;
+    for start in (range.start - range.start % PAGE..range.end).step_by(STEP as usize) {
+        let _ = rustix::fs::fadvise(file, start, NonZero::new(STEP.min(range.end - start)), Advice::WillNeed);
+    }
+}
+
 /// Has the kernel begin to write bytes that were just changed, and does not wait for the disk.
 pub fn begin_writeback(file: &File, range: Range<u64>) {
     // rustix lacks `sync_file_range`. This advice begins the same writes, and drops only pages that are clean by then.

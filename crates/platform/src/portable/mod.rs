@@ -38,6 +38,9 @@ pub fn identity_of(path: &Path) -> Option<(u64, u64)> {
 /// Leaves the page cache to the kernel.
 pub fn drop_cache(_file: &File) {}
 
+/// Leaves reading ahead to the kernel.
+pub fn begin_reading(_file: &File, _range: Range<u64>) {}
+
 /// Leaves the time of writing to the kernel.
 pub fn begin_writeback(_file: &File, _range: Range<u64>) {}
 

@@ -99,6 +99,11 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         read
     }
 
+    /// Returns the places of the blocks that [`Self::next_read`] is likely to ask for next.
+    pub fn reads_ahead(&self) -> impl Iterator<Item = L> {
+        self.ahead.iter().filter_map(|&first_seq| Some(self.blocks.find(first_seq)?.stored?.0))
+    }
+
     /// Records when the first message of a block was received.
     pub fn time_read(&mut self, first_seq: Seq, ms: u64) {
         self.blocks.set_time(first_seq, ms);

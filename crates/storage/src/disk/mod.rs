@@ -78,6 +78,9 @@ pub trait DiskFile: Send + Sync {
     /// Tells the system that it need not keep the file's synced bytes in memory.
     fn drop_cache(&self) {}
 
+    /// Tells the system that these bytes will be read, and not those that follow them, so that it may begin now.
+    fn begin_reading(&self, _range: Range<u64>) {}
+
     /// Tells the system that bytes which were just written will be synced, so that it may begin now.
     fn begin_writeback(&self, _range: Range<u64>) {}
 
@@ -98,6 +101,15 @@ pub trait DiskFile: Send + Sync {
 
     /// Reads up to `buf.len()` bytes at `offset`; fewer only at the end of the file, 0 past it.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
+
+    /// As one [`Self::read_at`] into the two buffers laid end to end.
+    fn read_both_at(&self, first: &mut [u8], second: &mut [u8], offset: u64) -> io::Result<usize> {
+        let mut both = vec![0; first.len() + second.len()];
+        let read = self.read_at(&mut both, offset)?;
+        first.copy_from_slice(&both[..first.len()]);
+        second.copy_from_slice(&both[first.len()..]);
+        Ok(read)
+    }
 
     /// Returns when everything written is durable, and the length with it. After an error it is unknown which writes
     /// are durable, and a later success proves nothing.

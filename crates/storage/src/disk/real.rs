@@ -1,7 +1,7 @@
 //! The operating system's files.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, IoSliceMut};
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
@@ -116,6 +116,10 @@ impl DiskFile for RealFile {
         posthouse_platform::drop_cache(&self.file);
     }
 
+    fn begin_reading(&self, range: Range<u64>) {
+        posthouse_platform::begin_reading(&self.file, range);
+    }
+
     fn begin_writeback(&self, range: Range<u64>) {
         posthouse_platform::begin_writeback(&self.file, range);
     }
@@ -161,6 +165,23 @@ impl DiskFile for RealFile {
                 Ok(read) => filled += read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
+            }
+        }
+        Ok(filled)
+    }
+
+    fn read_both_at(&self, first: &mut [u8], second: &mut [u8], offset: u64) -> io::Result<usize> {
+        let mut both = [IoSliceMut::new(first), IoSliceMut::new(second)];
+        let (mut rest, mut filled) = (&mut both[..], 0);
+        while !rest.is_empty() {
+            match rustix::io::preadv(&self.file, rest, offset + filled as u64) {
+                Ok(0) => break,
+                Ok(read) => {
+                    filled += read;
+                    IoSliceMut::advance_slices(&mut rest, read);
+                }
+                Err(rustix::io::Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(filled)
@@ -215,6 +236,9 @@ mod tests {
         let mut read = vec![0; 10_000];
         let got = file.read_at(&mut read, 5).unwrap();
         assert_eq!(&read[..got], many.concat());
+        let (mut first, mut second) = ([0; 7], vec![0; 10_000]);
+        assert_eq!(file.read_both_at(&mut first, &mut second, 5).unwrap(), got);
+        assert_eq!([&first, &second[..got - 7]].concat(), many.concat());
         file.allocate(1 << 20).unwrap();
         file.sync_data().unwrap();
         assert_eq!(file.size().unwrap(), 1 << 20);

@@ -167,7 +167,7 @@ impl Appender {
         store
             .handles
             .lock()
-            .put(id, Arc::new(SegmentFile { path, file: Arc::clone(&file), key: key.clone() }));
+            .put(id, Arc::new(SegmentFile::new(path, Arc::clone(&file), key.clone())));
         Ok(Current { id, file, key, end: FILE_HEADER as u32, handed: 0 })
     }
 

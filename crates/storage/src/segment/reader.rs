@@ -1,7 +1,11 @@
 //! Reads blocks and checks them.
+//!
+//! The neighbours of a block mostly belong to other queues, so the kernel's reading ahead wastes the disk's time. A
+//! caller that knows its next blocks [announces](SegmentStore::will_read) them, and then only those are read.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use posthouse_model::ids::{QueueId, Seq};
 use posthouse_model::message::chunk::{Chunk, buffers};
@@ -9,7 +13,7 @@ use posthouse_model::message::record;
 
 use super::block_format::{self, BLOCK_HEADER, BlockHeader, CONTEXT_BYTES, FILE_HEADER, Owner};
 use super::{Class, Location, MAX_BLOCK_BYTES, SegmentId, SegmentStore};
-use crate::corrupt::{altered, bad_crc, corrupt, fill, find_key, io, read_exact};
+use crate::corrupt::{altered, bad_crc, check_read, corrupt, fill, find_key, io, read_exact};
 use crate::disk::{Access, Disk, DiskFile, InMemory};
 use crate::error::StorageError;
 use crate::keys::{Key, KeyId, Keyring, SEAL_BYTES};
@@ -22,6 +26,25 @@ impl SegmentStore {
     /// deleted meanwhile gives an error for which [`is_gone`](super::is_gone) is true.
     pub fn read(&self, location: &Location, queue: QueueId, first_seq: Seq) -> Result<Chunk, StorageError> {
         self.read_with_summary(location, queue, first_seq).map(|(chunk, _)| chunk)
+    }
+
+    /// Has the disk begin to read these blocks and nothing else, and does not wait for it. Errors are left to
+    /// [`Self::read`].
+    pub fn will_read(&self, locations: &[Location]) {
+        /// Blocks with a smaller gap between them are announced together: no whole page lies in it.
+        const PAGE: u64 = 4 << 10;
+        let is_next = |before: &Location, after: &Location| {
+            let end = u64::from(before.offset) + u64::from(before.len);
+            before.file == after.file && (end..end + PAGE).contains(&after.offset.into())
+        };
+        for run in locations.chunk_by(is_next) {
+            if let (Some(first), Some(last)) = (run.first(), run.last())
+                && let Ok(file) = self.file_of(first)
+            {
+                let end = u64::from(last.offset) + file.stored_bytes(last) as u64;
+                file.file.begin_reading(first.offset.into()..end);
+            }
+        }
     }
 
     /// As [`Self::read`], with the block's summary.
@@ -98,20 +121,26 @@ impl SegmentStore {
 
 /// An open segment file.
 pub(crate) struct SegmentFile {
-    pub(super) path: PathBuf,
-    pub(super) file: Arc<dyn DiskFile>,
-    pub(super) key: Option<Arc<Key>>,
+    path: PathBuf,
+    file: Arc<dyn DiskFile>,
+    key: Option<Arc<Key>>,
+    /// Where the records began in the block that was read last. The next one is likely to be the same.
+    records_at: AtomicUsize,
 }
 
 /// The part before a block's records.
 struct BlockHead {
-    header: BlockHeader,
     summary: Vec<u8>,
     /// Where the records begin, from the block's beginning.
     records_at: usize,
 }
 
 impl SegmentFile {
+    /// Takes a file whose header is known to be right.
+    pub(super) fn new(path: PathBuf, file: Arc<dyn DiskFile>, key: Option<Arc<Key>>) -> Self {
+        Self { path, file, key, records_at: BLOCK_HEADER.into() }
+    }
+
     /// Opens a file, and checks that it is the expected one.
     pub(super) fn open(
         disk: &dyn Disk,
@@ -140,7 +169,7 @@ impl SegmentFile {
         keys: Option<&Keyring>,
     ) -> Result<Self, StorageError> {
         let key = key_in_header(&*file, &path, id, class)?.map(|key| find_key(keys, key, &path));
-        Ok(Self { key: key.transpose()?, path, file })
+        Ok(Self::new(path, file, key.transpose()?))
     }
 
     /// Reads a block with its summary, and checks that it is the requested one and intact.
@@ -150,12 +179,22 @@ impl SegmentFile {
         queue: QueueId,
         first_seq: Seq,
     ) -> Result<(Chunk, Vec<u8>), StorageError> {
-        let BlockHead { header, summary, records_at } = self.read_head(location, queue, first_seq)?;
-        let (path, offset) = (&*self.path, u64::from(location.offset));
-        let length = self.stored_bytes(location) - records_at;
-        let mut bytes = buffers::take(length);
-        bytes.resize(length, 0);
-        fill(&*self.file, path, offset + records_at as u64, &mut bytes)?;
+        let (path, offset, stored) = (&*self.path, u64::from(location.offset), self.stored_bytes(location));
+        check_length(location, path)?;
+        // One call reads the block, and puts its records at the beginning of a buffer unless the guess is wrong.
+        let guess = self.records_at.load(Ordering::Relaxed).min(stored);
+        let (mut head, mut bytes) = (vec![0; guess], buffers::take(stored - guess));
+        bytes.resize(stored - guess, 0);
+        check_read(self.file.read_both_at(&mut head, &mut bytes, offset), stored, path, offset)?;
+        let (header, records_at) = self.check_header(&head, location, queue, first_seq)?;
+        if records_at > guess {
+            head.extend(bytes.drain(..records_at - guess));
+        } else if records_at < guess {
+            bytes.reserve_exact(guess - records_at);
+            bytes.splice(..0, head.drain(records_at..));
+        }
+        self.records_at.store(records_at, Ordering::Relaxed);
+        let (summary, length) = (self.open_summary(&header, &mut head, offset)?, bytes.len());
         if header.length as usize + self.seal_bytes() != length {
             return Err(corrupt(path, offset, "block length", length, header.length));
         }
@@ -181,26 +220,43 @@ impl SegmentFile {
         /// Enough for the summaries that there are.
         const GUESS: usize = BLOCK_HEADER + 300 + SEAL_BYTES;
         let (path, offset, stored) = (&*self.path, u64::from(location.offset), self.stored_bytes(location));
-        if location.len < BLOCK_HEADER as u32 || location.len > MAX_BLOCK_BYTES {
-            let expected = format!("{BLOCK_HEADER} to {MAX_BLOCK_BYTES} bytes");
-            return Err(corrupt(path, offset, "block length", expected, location.len));
-        }
+        check_length(location, path)?;
         let mut bytes = read_exact(&*self.file, path, offset, GUESS.min(stored))?;
-        let header = BlockHeader::decode(&bytes, path, offset)?;
+        let (header, records_at) = self.check_header(&bytes, location, queue, first_seq)?;
+        if records_at > bytes.len() {
+            bytes = read_exact(&*self.file, path, offset, records_at)?;
+        }
+        Ok(BlockHead { summary: self.open_summary(&header, &mut bytes[..records_at], offset)?, records_at })
+    }
+
+    /// Checks that the header at the beginning of `head` is that of the requested block. Returns it, and where in the
+    /// block the records begin.
+    fn check_header(
+        &self,
+        head: &[u8],
+        location: &Location,
+        queue: QueueId,
+        first_seq: Seq,
+    ) -> Result<(BlockHeader, usize), StorageError> {
+        let (path, offset) = (&*self.path, u64::from(location.offset));
+        let header = BlockHeader::decode(head, path, offset)?;
         check_owner(&header, location, queue, first_seq, path)?;
         let records_at = BLOCK_HEADER + header.summary_bytes() + self.seal_bytes();
-        if records_at > bytes.len() {
-            bytes = read_exact(&*self.file, path, offset, records_at.min(stored))?;
-        }
-        let Some(between) = bytes.get_mut(BLOCK_HEADER..records_at) else {
+        if records_at > self.stored_bytes(location) {
             return Err(corrupt(path, offset, "block length", records_at, location.len));
-        };
-        let summary = block_format::check_summary(
-            open_unit(self.key.as_deref(), &header, between, path, offset)?,
-            path,
-            offset,
-        )?;
-        Ok(BlockHead { header, summary: summary.to_vec(), records_at })
+        }
+        Ok((header, records_at))
+    }
+
+    /// Returns the summary in `head`, which is all that precedes the records of the block at `offset`.
+    fn open_summary(
+        &self,
+        header: &BlockHeader,
+        head: &mut [u8],
+        offset: u64,
+    ) -> Result<Vec<u8>, StorageError> {
+        let unit = open_unit(self.key.as_deref(), header, &mut head[BLOCK_HEADER..], &self.path, offset)?;
+        Ok(block_format::check_summary(unit, &self.path, offset)?.to_vec())
     }
 
     fn seal_bytes(&self) -> usize {
@@ -232,6 +288,7 @@ pub(super) fn key_in_header(
     id: SegmentId,
     class: Class,
 ) -> Result<Option<KeyId>, StorageError> {
+    file.begin_reading(0..FILE_HEADER as u64);
     block_format::check_file_header(&read_exact(file, path, 0, FILE_HEADER)?, path, id, class)
 }
 
@@ -261,6 +318,14 @@ pub(crate) fn check_blocks(
         let records =
             get(summary_at + header.summary_bytes() + seal_bytes, header.length as usize + seal_bytes)?;
         check_checksum(&header, records, path, offset.into())?;
+    }
+    Ok(())
+}
+
+fn check_length(location: &Location, path: &Path) -> Result<(), StorageError> {
+    if location.len < BLOCK_HEADER as u32 || location.len > MAX_BLOCK_BYTES {
+        let expected = format!("{BLOCK_HEADER} to {MAX_BLOCK_BYTES} bytes");
+        return Err(corrupt(path, location.offset.into(), "block length", expected, location.len));
     }
     Ok(())
 }

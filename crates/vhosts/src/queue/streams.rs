@@ -232,13 +232,23 @@ pub(crate) fn page_in(
     segments: &SegmentStore,
     stopping: &Stopping,
 ) -> bool {
+    let mut announced = Vec::new();
     for _ in 0..READS_PER_TURN {
+        let known = announced.len();
         let read = update(services, queue, |state, effects| {
             let read = state.machine.stream().and_then(|stream| stream.next_read(&mut effects.consumers));
             state.paging_in = read.is_some();
+            if let (Some(Read::Block(_, next)), Some(stream)) = (read, state.machine.stream()) {
+                for location in std::iter::once(next).chain(stream.reads_ahead()) {
+                    if !announced.contains(&location) {
+                        announced.push(location);
+                    }
+                }
+            }
             read
         });
         let Some(read) = read.flatten() else { return false };
+        segments.will_read(&announced[known..]);
         if let Err(FailedRead::TryAgain | FailedRead::OnOtherNodes) =
             carry_out(services, queue, segments, read)
         {

@@ -72,6 +72,21 @@ fn blocks_are_read_ahead_in_batches_and_only_once() {
 }
 
 #[test]
+fn blocks_that_are_read_ahead_are_known_beforehand() {
+    let mut rig = Rig::new(UNLIMITED);
+    for _ in 0..20 {
+        rig.push(1, 260_000, true, None);
+        rig.page_out(0);
+    }
+    rig.add(1, StreamOffset::First, None);
+    rig.take(1, 1, 1);
+    rig.read();
+    rig.take(1, 1, 1);
+    let known: Vec<_> = rig.stream.reads_ahead().map(|at| rig.segments[&at].0).collect();
+    assert_eq!((known.len(), rig.read()), (8, known));
+}
+
+#[test]
 fn reader_that_outruns_the_disk_has_each_block_read_once() {
     for bytes in [260_000, 1_000_000] {
         let (mut rig, mut reads) = (Rig::new(UNLIMITED), Vec::new());

@@ -1,4 +1,5 @@
 mod pacing;
+mod reading;
 mod sharing;
 
 use super::block_format::FILE_HEADER;
@@ -214,7 +215,7 @@ fn open_handles_are_bounded() {
     let mut handles = files::Handles::default();
     let disk = disk(1);
     let file = disk.create(Path::new("/d/x")).unwrap();
-    let file = Arc::new(super::reader::SegmentFile { path: "/d/x".into(), file, key: None });
+    let file = Arc::new(super::reader::SegmentFile::new("/d/x".into(), file, None));
     for id in 0..1000 {
         handles.put(SegmentId(id), Arc::clone(&file));
         assert!(handles.get(SegmentId(0)).is_some());

@@ -20,6 +20,9 @@ use crate::workers::Stopping;
 /// Bytes read ahead of the cursor.
 const READ_AHEAD_BYTES: usize = 1 << 20;
 
+/// Small blocks enter their queue together, about so many bytes at a time, or consumers would be woken for each.
+const LOADED_BYTES: usize = 128 << 10;
+
 /// Pause after the system refused a read.
 pub const READ_AGAIN_AFTER: std::time::Duration = std::time::Duration::from_millis(100);
 
@@ -146,24 +149,33 @@ fn read_planned(
         }
         Some(plan)
     });
+    let plan = plan.flatten().unwrap_or_default();
+    segments.will_read(&plan.iter().map(|(_, location)| *location).collect::<Vec<_>>());
     let (mut again, mut refused, mut is_damaged) = (false, false, false);
-    for (first_seq, location) in plan.flatten().unwrap_or_default() {
-        let read = segments.read(&location, queue.id, first_seq);
+    let (mut plan, mut reads) = (plan.into_iter().peekable(), Vec::new());
+    while plan.peek().is_some() {
+        let mut bytes = 0;
+        while let Some((first_seq, location)) = plan.next_if(|_| bytes < LOADED_BYTES) {
+            bytes += location.len as usize;
+            reads.push((first_seq, location, segments.read(&location, queue.id, first_seq)));
+        }
         let done = update(services, queue, |state, effects| {
             let machine = state.machine.queue()?;
-            match read {
-                Ok(chunk) => machine.loaded(first_seq, Arc::new(chunk), &mut effects.consumers),
-                Err(_) if !machine.not_paged_in(first_seq, location) => again = true,
-                Err(problem) => match note_failed_read(services, queue, &problem) {
-                    FailedRead::OnOtherNodes => is_damaged = true,
-                    FailedRead::TryAgain => {
-                        error!(queue = %queue.definition.name, %problem, "cannot read messages, will retry");
-                        refused = true;
-                    }
-                    FailedRead::Damage => {
-                        discard_unreadable(queue, machine, first_seq, &problem, &mut effects.consumers);
-                    }
-                },
+            for (first_seq, location, read) in reads.drain(..) {
+                match read {
+                    Ok(chunk) => machine.loaded(first_seq, Arc::new(chunk), &mut effects.consumers),
+                    Err(_) if !machine.not_paged_in(first_seq, location) => again = true,
+                    Err(problem) => match note_failed_read(services, queue, &problem) {
+                        FailedRead::OnOtherNodes => is_damaged = true,
+                        FailedRead::TryAgain => {
+                            error!(queue = %queue.definition.name, %problem, "cannot read messages, will retry");
+                            refused = true;
+                        }
+                        FailedRead::Damage => {
+                            discard_unreadable(queue, machine, first_seq, &problem, &mut effects.consumers);
+                        }
+                    },
+                }
             }
             if is_damaged && !state.machine.is_following() {
                 // In a later turn, because other queues and snapshots wait for this one.

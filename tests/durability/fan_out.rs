@@ -1,7 +1,9 @@
-//! Large messages for many queues: on disk once, until each queue has removed them.
+//! Messages for many queues: on disk once, until each queue has removed them.
 
 use posthouse_testkit::calls::persistent;
-use posthouse_testkit::{Broker, Consume, Exchange, Method, Options, Peer, Publish, Queue};
+use posthouse_testkit::{
+    Broker, Consume, Exchange, FieldValue, Method, Options, Peer, Publish, Queue, table,
+};
 
 const QUEUES: usize = 10;
 const MESSAGES: u32 = 200;
@@ -112,6 +114,38 @@ fn fan_out_in_the_log_moves_to_segments_once_after_a_crash() {
     peer.close();
     broker.stop();
     assert!(broker.check().contains("messages: 0\n"));
+}
+
+#[test]
+fn events_of_4_kib_that_come_one_by_one_are_stored_once_also_across_a_crash() {
+    let body = |number: u32| format!("{number:4096}").into_bytes();
+    for arguments in [table([]), table([("x-max-priority", FieldValue::I32(3))])] {
+        let mut broker = Broker::start(options());
+        let mut peer = broker.peer();
+        peer.declare_exchange(1, &Exchange { durable: true, ..Exchange::named("all", "fanout") });
+        for queue in (0..QUEUES).map(name) {
+            peer.declare(1, &Queue { arguments: arguments.clone(), ..Queue::durable(&queue) });
+            peer.bind(1, &queue, "all", "");
+        }
+        peer.select_confirms(1);
+        for number in 0..600 {
+            let body = &body(number);
+            peer.publish_with(1, &Publish { properties: persistent(), body, ..Publish::to("all", "") });
+            assert!(matches!(peer.method(1).get(), Method::BasicAck { .. }));
+        }
+        broker.kill();
+        broker.start_again();
+        broker.stop();
+        let stored = bytes_in(&broker, "segments");
+        assert!(stored < 2 * 600 * 4096, "{stored} bytes");
+        broker.start_again();
+        let mut peer = broker.peer();
+        for queue in [0, QUEUES - 1] {
+            let consumer = peer.consume(1, &Consume::from(&name(queue)));
+            (0..600).for_each(|number| assert!(peer.message(1).body == body(number), "expected {number}"));
+            peer.cancel(1, &consumer);
+        }
+    }
 }
 
 #[test]

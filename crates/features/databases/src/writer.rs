@@ -90,8 +90,8 @@ impl Writer {
         let parse =
             |entry| Group::parse(entry).ok_or_else(|| Error::new(Kind::Diverged, "an entry is malformed"));
         let parsed = entries.iter().map(|entry| parse(&entry[..])).collect::<Result<Vec<_>>>()?;
-        let records =
-            parsed.iter().flat_map(|entry| apply::Changes::of(entry, &Default::default()).by_queue).collect();
+        let by_queue = |entry| apply::Changes::of(broker.services(), entry, &Default::default()).by_queue;
+        let records = parsed.iter().flat_map(by_queue).collect();
         let deleted = self.rows.add_changes(broker, &self.database, records, &mut changes)?;
         // The data directory's lock protects the embedded database, and an idle device should not write.
         let is_due = self.database.name != DEFAULT && self.committed_at.elapsed() >= RENEWAL;

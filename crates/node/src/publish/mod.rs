@@ -26,7 +26,7 @@ pub mod throttling;
 
 pub use gathering::by_priority::priority;
 pub(crate) use gathering::enqueue::enqueue;
-pub(crate) use gathering::{Collected, SHARE_BYTES_MIN};
+pub(crate) use gathering::Collected;
 pub use gathering::{Later, Publisher, SlotId};
 pub(crate) use routing::routes::route_bytes;
 pub(crate) use routing::special::check_properties;

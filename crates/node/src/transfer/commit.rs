@@ -12,9 +12,9 @@ use posthouse_queue::notes::Note;
 use posthouse_storage::wal::{Payload, Stage};
 use posthouse_vhosts::queue::handle::QueueGuard;
 use posthouse_vhosts::queue::paging;
+use posthouse_vhosts::queue::sharing::is_own_chunk;
 use posthouse_vhosts::replication::recorder::{Places, Recorder};
 
-use crate::publish::SHARE_BYTES_MIN;
 use crate::transfer::group::{Group, capacity_of};
 use crate::transfer::{Mode, Transfer};
 
@@ -37,7 +37,8 @@ impl Transfer<'_> {
         let queues = group.targets.len();
         let finish =
             |builder: &mut ChunkBuilder| Arc::new(std::mem::take(builder).finish().for_queues(queues));
-        let chunk = (group.builder.bytes().len() >= SHARE_BYTES_MIN).then(|| finish(&mut group.builder));
+        let is_large = is_own_chunk(self.mover.services, group.builder.bytes().len(), queues);
+        let chunk = is_large.then(|| finish(&mut group.builder));
         let entered = self.enter_targets(group, chunk.as_ref(), recorder.as_deref());
         let logged = self.log(group, chunk.as_ref(), &entered, recorder.as_deref_mut());
         if let Some(recorder) = recorder {

@@ -12,6 +12,7 @@ use posthouse_model::queue_settings::{Overflow, QueueSettings};
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, Routed};
 use posthouse_vhosts::connection::waker::SessionWaker;
 use posthouse_vhosts::queue::operations;
+use posthouse_vhosts::queue::sharing::OWN_CHUNK_BYTES;
 
 use super::*;
 use crate::actions::messages::send::Sender;
@@ -19,7 +20,7 @@ use crate::broker::Broker;
 use crate::broker::declare::QueueDeclaration;
 use crate::lifecycle::start::StorageMode;
 use crate::lifecycle::start::testing::{PLENTY_BYTES, broker, in_small_files};
-use crate::publish::{Publisher, SHARE_BYTES_MIN};
+use crate::publish::Publisher;
 use crate::session::client::Client;
 
 fn declare(broker: &Arc<Broker>, name: &str) -> Arc<QueueHandle> {
@@ -90,7 +91,7 @@ fn reservation_ends_when_its_messages_have_arrived() {
         QueueSettings { max_length: Some(9), overflow: Overflow::RejectPublish, ..QueueSettings::default() };
     target.lock().machine.set_settings(settings);
     publish(&broker, &source, &["a", "b"]);
-    for (seq, body_bytes) in [(0, 1), (1, SHARE_BYTES_MIN)] {
+    for (seq, body_bytes) in [(0, 1), (1, OWN_CHUNK_BYTES)] {
         let mut transfer = Transfer::new(broker.mover(), &source, Mode::Ready, 1);
         let targets: Targets = std::iter::once(Target::new(target.clone())).collect();
         transfer.add(&targets, Moving { body: &vec![0; body_bytes], ..moving(seq) });

@@ -123,7 +123,7 @@ impl Default for StorageOptions {
             wal: WalOptions::default(),
             replay_bytes: 64 << 20,
             segment_bytes: SEGMENT_BYTES,
-            shared_bytes: 16 << 10,
+            shared_bytes: crate::segment::SHARED_BYTES_MIN,
             keys: None,
             reserve_bytes: 0,
         }

@@ -49,6 +49,7 @@ use files::{Files, Handles};
 pub use pacing::Pace;
 pub(crate) use reader::{SegmentFile, check_blocks};
 pub use reclaiming::Thrift;
+pub use sharing::SHARED_BYTES_MIN;
 
 /// The usual limit of a file. It is closed when it would grow beyond; only a block that is larger by itself makes a
 /// larger file.

@@ -9,6 +9,10 @@ use super::appender::Appender;
 use super::{BlockIn, Location, SegmentStore};
 use crate::error::StorageError;
 
+/// A batch for several queues is worth a block of its own from this size on. Each queue keeps a descriptor of the
+/// block in memory, which takes about 3 % of such a batch.
+pub const SHARED_BYTES_MIN: usize = 4 << 10;
+
 /// The shared blocks of one class whose chunk is still in memory. A chunk is identified by its address, which is not
 /// reused while the weak reference here exists.
 #[derive(Default)]

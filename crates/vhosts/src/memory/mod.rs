@@ -93,6 +93,8 @@ pub struct MemoryUse {
     messages: AtomicUsize,
     /// The part of `messages` that has come in a burst and is being paged out. The next burst waits for the disk.
     bursts: AtomicUsize,
+    /// The part of `messages` that describes them, and stays in memory when they are paged out.
+    indexes: AtomicUsize,
     /// The part of `messages` that streams have.
     streams: StreamMemory,
     held: [AtomicUsize; Purpose::ALL.len()],
@@ -119,6 +121,11 @@ impl MemoryUse {
     #[inline]
     pub fn bytes(&self) -> usize {
         self.messages.load(Ordering::Relaxed)
+    }
+
+    /// What the indexes of queues and streams have of those.
+    pub(crate) fn index_bytes(&self) -> usize {
+        self.indexes.load(Ordering::Relaxed)
     }
 
     /// What streams have of those.
@@ -180,6 +187,12 @@ impl MemoryUse {
     #[inline]
     pub fn change(&self, before: usize, after: usize) {
         replace(&self.messages, before, after);
+    }
+
+    /// Replaces the bytes of a queue's index, which are a part of its share.
+    #[inline]
+    pub(crate) fn change_index(&self, before: usize, after: usize) {
+        replace(&self.indexes, before, after);
     }
 
     /// Replaces the bytes that a queue has while it is paged out, which are 0 at other times.

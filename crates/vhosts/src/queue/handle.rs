@@ -142,6 +142,7 @@ pub struct QueueState {
     /// an MQTT session that has been absent since before the start.
     pub used_at_ms: i64,
     memory_counted: usize,
+    index_counted: usize,
 }
 
 /// How a queue treats publishers. That changes only when another queue replaces it (`cluster/converting`).
@@ -259,7 +260,9 @@ impl QueueState {
     }
 
     #[inline]
-    fn count_memory(&mut self, memory: &MemoryUse, bytes: usize, was_paging_out: bool) {
+    fn count_memory(&mut self, memory: &MemoryUse, messages: usize, index: usize, was_paging_out: bool) {
+        memory.change_index(std::mem::replace(&mut self.index_counted, index), index);
+        let bytes = messages + index;
         let before = std::mem::replace(&mut self.memory_counted, bytes);
         memory.change(before, bytes);
         if was_paging_out || self.paging_out {
@@ -293,6 +296,7 @@ impl QueueState {
             tails: Tails::default(),
             used_at_ms: 0,
             memory_counted: 0,
+            index_counted: 0,
         }
     }
 }
@@ -480,7 +484,7 @@ impl QueueHandle {
 impl Drop for QueueHandle {
     fn drop(&mut self) {
         let state = self.state.get_mut();
-        state.count_memory(&self.memory, 0, state.paging_out);
+        state.count_memory(&self.memory, 0, 0, state.paging_out);
         self.memory.streams().change(Cached::of(&state.machine), Cached::default());
     }
 }
@@ -503,8 +507,8 @@ impl Drop for QueueGuard<'_> {
         if !self.state.capacity_waiters.is_empty() {
             capacity::notify_of_capacity(&mut self.state);
         }
-        let bytes = self.state.machine.memory_bytes() + self.state.machine.index_bytes();
-        self.state.count_memory(self.memory, bytes, self.was_paging_out);
+        let (messages, index) = (self.state.machine.memory_bytes(), self.state.machine.index_bytes());
+        self.state.count_memory(self.memory, messages, index, self.was_paging_out);
         let cached = Cached::of(&self.state.machine);
         if cached != self.cached {
             self.memory.streams().change(self.cached, cached);

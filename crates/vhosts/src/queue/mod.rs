@@ -19,6 +19,7 @@ pub mod seized;
 pub mod selecting;
 pub mod services;
 pub mod setup;
+pub mod sharing;
 pub mod streams;
 pub mod tier;
 pub(crate) mod timers;

@@ -186,7 +186,8 @@ impl Taking<'_> {
         if !portion.records.0.is_empty() {
             let entry =
                 Group::parse(&portion.records.0).ok_or("the queue's leader has sent malformed records")?;
-            records = Changes::of(&entry, &Originals::default()).by_queue.remove(&id).unwrap_or_default();
+            let mut changes = Changes::of(self.led.broker.services(), &entry, &Originals::default());
+            records = changes.by_queue.remove(&id).unwrap_or_default();
         }
         let mut notes = Vec::new();
         if let Some(bounds) = &portion.bounds {

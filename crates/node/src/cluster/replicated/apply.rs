@@ -28,6 +28,8 @@ use posthouse_vhosts::queue::handle::{QueueGuard, QueueHandle};
 use posthouse_vhosts::queue::paging;
 use posthouse_vhosts::queue::paging::pager::Pager;
 use posthouse_vhosts::queue::segments::SegmentsOfQueue;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::queue::sharing::is_own_chunk;
 use posthouse_vhosts::queue::update::Effects;
 use posthouse_vhosts::replication::groups::Groups;
 use posthouse_vhosts::replication::ids::GroupId;
@@ -37,7 +39,6 @@ use posthouse_vhosts::schedule;
 
 use super::upkeep::{NoSnapshot, ReplicaUpkeep, has_no_members};
 use crate::broker::Broker;
-use crate::publish::SHARE_BYTES_MIN;
 
 /// Applies the committed entries of replication groups or of a database to their queues.
 pub struct Applier {
@@ -160,7 +161,7 @@ impl Apply for Applier {
             self.follow(&broker, groups, group, None);
         }
         let (mut effects, now_ms) = (Effects::default(), now_ms());
-        let (entry, changes) = (changes, Changes::of(&records, &groups.take_originals(group)));
+        let (entry, changes) = (changes, Changes::of(services, &records, &groups.take_originals(group)));
         for (id, records) in changes.by_queue {
             if lanes::group_of(id).is_some() {
                 groups.lanes().apply(group, &records);
@@ -390,14 +391,14 @@ fn ended() -> io::Error {
 
 impl<'a> Changes<'a> {
     /// Sorts the records of an entry by queue. The leader's original chunks are shared instead of copied.
-    pub fn of(records: &Group<'a>, originals: &Originals) -> Self {
+    pub fn of(services: &Services, records: &Group<'a>, originals: &Originals) -> Self {
         let mut changes = Self::default();
         for record in records.records() {
             match record {
-                LogRecord::Enqueue(entered) => changes.enter(&entered, originals),
+                LogRecord::Enqueue(entered) => changes.enter(services, &entered, originals),
                 LogRecord::Queue { queue, record } => changes.push(queue, record),
                 LogRecord::Move { entered, source, removed } => {
-                    changes.enter(&entered, originals);
+                    changes.enter(services, &entered, originals);
                     changes.push(source, removed);
                 }
                 LogRecord::QueueDeleted { queue } => changes.deleted.push(queue.without_backlog()),
@@ -412,7 +413,7 @@ impl<'a> Changes<'a> {
         self.by_queue.entry(queue.without_backlog()).or_default().push(record);
     }
 
-    fn enter(&mut self, entered: &Enqueue<'a>, originals: &Originals) {
+    fn enter(&mut self, services: &Services, entered: &Enqueue<'a>, originals: &Originals) {
         let (count, records) = (entered.count(), entered.records());
         let queues = entered.targets().len();
         let copy = || {
@@ -426,7 +427,7 @@ impl<'a> Changes<'a> {
             queues == 1 && !chunk.is_fanned_out() && chunk.memory_bytes() <= 2 * records.len()
         });
         let share = || original.cloned().or_else(|| Some(Arc::new(Chunk::parse(copy())?.for_queues(queues))));
-        let chunk = (records.len() >= SHARE_BYTES_MIN).then(share).flatten();
+        let chunk = is_own_chunk(services, records.len(), queues).then(share).flatten();
         let messages = chunk.map_or(Payload::Copy(records), Payload::Shared);
         for (queue, first) in entered.targets() {
             self.push(queue, QueueRecord::Enqueued { first, count, messages: messages.clone() });

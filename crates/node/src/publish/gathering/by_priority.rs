@@ -11,10 +11,11 @@ use posthouse_model::queue_settings::priorities::Priorities;
 use posthouse_storage::wal::{Payload, Stage};
 use posthouse_vhosts::connection::waker::ConsumerWaker;
 use posthouse_vhosts::queue::handle::{Machine, QueueHandle};
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::queue::sharing::is_own_chunk;
 use posthouse_vhosts::replication::ids::GroupId;
 use posthouse_vhosts::replication::recorder::Places;
 
-use crate::publish::gathering::SHARE_BYTES_MIN;
 use crate::publish::gathering::enqueue::{Arrival, enqueue, finish};
 
 /// A batch split by priority, for queues with the same highest priority.
@@ -60,8 +61,8 @@ impl ByPriority {
     }
 
     /// Splits a batch that goes to this many queues, unless it is [whole](Self::is_whole).
-    pub(crate) fn split(&mut self, records: &[u8], queues: usize) {
-        if records.len() >= SHARE_BYTES_MIN {
+    pub(crate) fn split(&mut self, services: &Services, records: &[u8], queues: usize) {
+        if is_own_chunk(services, records.len(), queues) {
             let mut backlogs =
                 Records::new(records).map(|record| self.priorities.backlog_of(priority(record.header())));
             self.whole = backlogs.next().filter(|first| backlogs.all(|backlog| backlog == *first));
@@ -83,7 +84,8 @@ impl ByPriority {
         for (backlog, builder) in self.builders.iter_mut().enumerate().rev() {
             let (backlog, count) = (backlog as u8, builder.count());
             if count > 0 {
-                let shared = (builder.bytes().len() >= SHARE_BYTES_MIN).then(|| finish(builder, queues));
+                let is_large = is_own_chunk(services, builder.bytes().len(), queues);
+                let shared = is_large.then(|| finish(builder, queues));
                 self.parts.push(Part { backlog, count, shared, logged: Places::default() });
             }
         }

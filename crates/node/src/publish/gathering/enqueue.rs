@@ -25,7 +25,7 @@ use smallvec::SmallVec;
 use crate::broker::Broker;
 use crate::publish::gathering::by_priority::{self, ByPriority};
 use crate::publish::gathering::leaders::Ends;
-use crate::publish::gathering::{BATCH_BYTES_MAX, SHARE_BYTES_MIN, Slot, Target};
+use crate::publish::gathering::{BATCH_BYTES_MAX, Slot, Target};
 
 /// Results of enqueuing one batch, and reused buffers.
 #[derive(Debug)]
@@ -133,7 +133,7 @@ impl Enqueuer {
     ) -> Option<Arc<QueueHandle>> {
         let lsn = recorder.as_ref().map_or(0, |recorder| recorder.position());
         let count = slot.builder.count();
-        let shared = (slot.builder.bytes().len() >= SHARE_BYTES_MIN).then(|| slot.share()).flatten();
+        let shared = slot.share(services);
         let mut pressed = None;
         let mut missed: SmallVec<[Target; 1]> = SmallVec::new();
         let mut any_place = false;

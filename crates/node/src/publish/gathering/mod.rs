@@ -44,10 +44,6 @@ mod slot;
 mod together;
 mod waiting;
 
-/// Batches of this size and more become chunks of their own. Smaller ones are appended to the queue's last chunk, so
-/// that slow publishers do not make a chunk per message.
-pub(crate) const SHARE_BYTES_MIN: usize = 16 << 10;
-
 /// Messages are enqueued at this size even within a read.
 const BATCH_BYTES_MAX: usize = BUFFER_BYTES;
 
@@ -465,7 +461,7 @@ impl Publisher {
         let mut enqueuer = self.take_enqueuer();
         let (services, compared_in) = (self.broker.services(), self.compared_in.as_deref());
         for &id in ids {
-            self.slots[id as usize].split();
+            self.slots[id as usize].split(services);
         }
         let is_logged = ids.iter().any(|&id| self.slots[id as usize].is_logged());
         let mut recorder = if is_logged { services.recorder() } else { None };
@@ -495,7 +491,7 @@ impl Publisher {
         if let Some(recorder) = &mut recorder {
             while let Some(mut slot) = enqueuer.missed.pop() {
                 cold_path();
-                slot.split();
+                slot.split(services);
                 let pressed =
                     enqueuer.enqueue(services, &mut slot, compared_in, Some(recorder), self.received_ms);
                 self.pressed = pressed.or(self.pressed.take());

@@ -7,6 +7,8 @@ use posthouse_model::message::chunk::{Chunk, ChunkBuilder};
 use posthouse_model::queue_settings::durability::Durability;
 use posthouse_vhosts::connection::sender::Origin;
 use posthouse_vhosts::queue::handle::QueueHandle;
+use posthouse_vhosts::queue::services::Services;
+use posthouse_vhosts::queue::sharing::is_own_chunk;
 use posthouse_vhosts::replication::nodes::NodeNumber;
 use posthouse_vhosts::vhost::deduplication::EntriesOfBatch;
 use smallvec::SmallVec;
@@ -131,15 +133,17 @@ impl Slot {
     }
 
     /// Splits the messages for queues with priorities.
-    pub(super) fn split(&mut self) {
+    pub(super) fn split(&mut self, services: &Services) {
         for by_priority in &mut self.by_priority {
-            by_priority.split(self.builder.bytes(), self.targets.len());
+            by_priority.split(services, self.builder.bytes(), self.targets.len());
         }
     }
 
-    /// Takes the messages as a chunk, if any queue takes them as they are.
-    pub(super) fn share(&mut self) -> Option<Arc<Chunk>> {
-        let is_wanted = self.any_plain || self.by_priority.iter().any(ByPriority::is_whole);
+    /// Takes the messages as a chunk, if they are worth one and any queue takes them as they are.
+    #[inline]
+    pub(super) fn share(&mut self, services: &Services) -> Option<Arc<Chunk>> {
+        let is_worth_it = is_own_chunk(services, self.builder.bytes().len(), self.targets.len());
+        let is_wanted = is_worth_it && self.any_plain || self.by_priority.iter().any(ByPriority::is_whole);
         let chunk = is_wanted.then(|| finish(&mut self.builder, self.targets.len()))?;
         self.by_priority.iter_mut().for_each(|parts| parts.share(&chunk));
         Some(chunk)

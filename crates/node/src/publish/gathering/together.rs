@@ -166,7 +166,7 @@ impl Publisher {
         let (broker, mut enqueuer) = (self.broker.clone(), self.take_enqueuer());
         let services = broker.services();
         let must_enter = std::mem::replace(&mut enqueuer.must_enter, true);
-        slots.iter_mut().for_each(Slot::split);
+        slots.iter_mut().for_each(|slot| slot.split(services));
         // A checkpoint with some of a session's acknowledgements only makes the others come again.
         let is_delicate = !slots.is_empty() || self.role != Role::Session;
         // A commit of transient messages must not begin to wait for the disk.
@@ -183,7 +183,7 @@ impl Publisher {
                         enqueuer.enqueue(services, slot, compared_in, recorder.as_deref_mut(), now_ms);
                     self.pressed = pressed.or(self.pressed.take());
                     while let Some(mut slot) = enqueuer.missed.pop() {
-                        slot.split();
+                        slot.split(services);
                         enqueuer.enqueue(services, &mut slot, compared_in, recorder.as_deref_mut(), now_ms);
                     }
                 }

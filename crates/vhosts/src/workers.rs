@@ -66,7 +66,8 @@ impl Workers {
         *self.stopping.requested.lock() = true;
         self.stopping.changed.notify_all();
         wake();
-        for thread in std::mem::take(&mut *self.threads.lock()) {
+        // A thread may start another one until it has ended.
+        for thread in std::iter::from_fn(|| self.threads.lock().pop()) {
             // The panic hook deals with a panic.
             let _ = thread.join();
         }

@@ -1,22 +1,18 @@
 //! The threads that page messages out to segments or objects, and in again.
 
-use std::collections::VecDeque;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use posthouse_model::sync::RwLock;
 use posthouse_storage::segment::SegmentStore;
 use posthouse_vhosts::memory::allocator::release_free_pages;
-use posthouse_vhosts::queue::handle::QueueHandle;
 use posthouse_vhosts::queue::paging::pager::{Excess, Work};
-use posthouse_vhosts::queue::paging::stream_cache::{self, ROOM_PERIOD, Turns};
-use posthouse_vhosts::queue::paging::{page_in, page_out};
+use posthouse_vhosts::queue::paging::{page_out, stream_cache};
 use posthouse_vhosts::queue::tier::fetcher::{Fetcher, REVIEW_PERIOD, Turn};
-use posthouse_vhosts::queue::update::update_current;
 use posthouse_vhosts::workers::Stopping;
 
 use crate::broker::Broker;
+use crate::lifecycle::page_in_threads;
 
 /// Pause after the windows of streams could not be written. Their publishers wait meanwhile.
 const TRIM_AGAIN_AFTER: Duration = Duration::from_millis(250);
@@ -54,10 +50,7 @@ pub(crate) fn start(work: Work, broker: &Arc<Broker>, segments: Arc<SegmentStore
             }
         }
     })?;
-    let weak = Arc::downgrade(broker);
-    broker
-        .workers()
-        .spawn("page-in", move |stopping| read_in_turns(&weak, &read, &segments, &reading, stopping))?;
+    page_in_threads::start(broker, read, segments, reading)?;
     if broker.services().objects().is_some() {
         let weak = Arc::downgrade(broker);
         broker.workers().spawn("fetch", move |stopping| fetch_in_turns(&weak, &fetch, stopping))?;
@@ -72,42 +65,5 @@ fn fetch_in_turns(broker: &Weak<Broker>, turns: &Receiver<Turn>, stopping: &Stop
         let turn = turns.recv_timeout(REVIEW_PERIOD).ok();
         let Some(broker) = broker.upgrade() else { return };
         fetcher.run(broker.services(), turn);
-    }
-}
-
-/// Serves a queue and a stream in turn. Streams also wait for room in their cache.
-fn read_in_turns(
-    broker: &Weak<Broker>,
-    requests: &Receiver<Arc<QueueHandle>>,
-    segments: &SegmentStore,
-    turns: &RwLock<()>,
-    stopping: &Stopping,
-) {
-    let (mut queues, mut streams, mut asking) = (VecDeque::new(), Turns::default(), Vec::new());
-    while !stopping.is_requested() {
-        for queue in requests.try_iter().chain(asking.drain(..)) {
-            if queue.has_stream_here { streams.push(queue) } else { queues.push_back(queue) }
-        }
-        if queues.is_empty() && streams.is_empty() {
-            release_free_pages();
-            let Ok(queue) = requests.recv() else { return };
-            asking.push(queue);
-            continue;
-        }
-        let Some(broker) = broker.upgrade() else { return };
-        let services = broker.services();
-        let next = [queues.pop_front(), streams.next(services, || broker.vhosts().streams_here())];
-        if next.iter().all(Option::is_none) {
-            asking.extend(requests.recv_timeout(ROOM_PERIOD));
-        }
-        for queue in next.into_iter().flatten() {
-            let turn = turns.read();
-            let again = page_in::page_in(services, &queue, segments, stopping);
-            page_in::survey_queue(services, &queue, segments, stopping);
-            drop(turn);
-            // Messages that were read may be due, now or later.
-            update_current(services, &queue, |_, _| ());
-            asking.extend(again.then_some(queue));
-        }
     }
 }

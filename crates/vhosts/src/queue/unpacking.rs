@@ -1,7 +1,7 @@
 //! Takes messages for a reader of a stream, and unpacks them where it must.
 //!
 //! The reader's own thread unpacks, between two locks of the stream. So the work spreads over the cores, needs no
-//! wake-up, and does not hold up the thread that reads for all queues.
+//! wake-up, and does not hold up the threads that read for all queues.
 
 use std::sync::Arc;
 

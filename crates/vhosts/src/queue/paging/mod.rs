@@ -1,6 +1,6 @@
 //! Limits the memory that messages take: pages them out to segments and in again, and throttles publishers.
 //!
-//! One thread writes, one reads. A queue has at most one request to each at a time.
+//! One thread writes, and up to four read. A queue has at most one request to write and one to read at a time.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Requests to the two threads that page messages out to segments and in again, and to the one that fetches.
+//! Requests to the threads that page messages out to segments and in again, and to the one that fetches.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -59,7 +59,7 @@ impl Pager {
         (Self { write, read, fetch, will_trim: AtomicBool::new(false), hurry: Hurry::default(), turns }, work)
     }
 
-    /// Waits until neither thread works on a queue, and blocks both until the result is dropped.
+    /// Waits until no thread pages a queue out or in, and blocks them until the result is dropped.
     pub fn pause(&self) -> impl Sized + '_ {
         self.turns.write()
     }

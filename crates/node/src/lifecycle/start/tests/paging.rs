@@ -36,6 +36,23 @@ fn idle_queues_are_paged_out_when_memory_is_over_budget() {
     await_paged_out(&broker, budget);
 }
 
+#[test]
+fn small_batches_are_shared_until_their_descriptors_fill_a_quarter_of_the_budget() {
+    let data = tempfile::tempdir().unwrap();
+    let budget = 1 << 20;
+    let broker = broker(in_small_files(data.path()), budget);
+    let (vhost, queues) =
+        (broker.vhost("/").unwrap(), ["a", "b", "c", "d"].map(|name| declare(&broker, name)));
+    let mut publisher = Publisher::new(broker.clone(), Arc::default());
+    let slot = publisher.slot(&queues.each_ref().map(|queue| queue.id), |id| vhost.queue_by_id(id)).unwrap();
+    for _ in 0..2000 {
+        publisher.append(slot, false, b"\0\x01q", b"", &[0; 4 << 10]);
+        publisher.flush();
+    }
+    let bytes: usize = queues.iter().map(|queue| queue.lock().machine.index_bytes()).sum();
+    assert!((budget / 4..budget / 2).contains(&bytes), "{bytes} bytes");
+}
+
 /// Waits until all messages in memory take no more than this.
 fn await_paged_out(broker: &Broker, budget_bytes: usize) {
     let patience = Instant::now() + Duration::from_secs(120);
@@ -138,24 +155,46 @@ fn get_that_waits_for_the_disk_is_notified_when_its_queue_is_purged() {
     let data = tempfile::tempdir().unwrap();
     let broker = broker(in_small_files(data.path()), PLENTY_BYTES);
     let mut publisher = Publisher::new(broker.clone(), Arc::default());
-    let queues = [declare(&broker, "busy"), declare(&broker, "q")];
-    let patience = std::time::Instant::now() + std::time::Duration::from_secs(120);
-    for queue in &queues {
-        publish(&mut publisher, queue, 80, 1_000);
-        while queue.lock().machine.memory_bytes() > 3 << 20 {
-            assert!(std::time::Instant::now() < patience, "not written to segments");
-            std::thread::yield_now();
-        }
+    let queue = paged_out(&broker, &mut publisher, "q");
+    let paused = broker.services().pager().unwrap().pause();
+    let waker = get_until_the_disk_is_needed(&broker, &queue);
+    assert!(operations::purge(broker.services(), &queue).unwrap() > 0);
+    drop(paused);
+    await_mail(&waker);
+}
+
+#[test]
+fn queue_is_paged_in_while_a_thread_waits_for_another() {
+    let data = tempfile::tempdir().unwrap();
+    let broker = broker(in_small_files(data.path()), PLENTY_BYTES);
+    let queue = paged_out(&broker, &mut Publisher::new(broker.clone(), Arc::default()), "q");
+    let other = declare(&broker, "busy");
+    let _busy = other.lock();
+    broker.services().pager().unwrap().page_in(&other);
+    await_mail(&get_until_the_disk_is_needed(&broker, &queue));
+}
+
+/// Declares a queue with more messages than stay in memory.
+fn paged_out(broker: &Arc<Broker>, publisher: &mut Publisher, name: &str) -> Arc<QueueHandle> {
+    let (queue, patience) = (declare(broker, name), Instant::now() + Duration::from_secs(120));
+    publish(publisher, &queue, 80, 1_000);
+    while queue.lock().machine.memory_bytes() > 3 << 20 {
+        assert!(Instant::now() < patience, "not written to segments");
+        std::thread::yield_now();
     }
-    // Keeps the paging thread waiting for the other queue.
-    let busy = queues[0].lock();
-    broker.services().pager().unwrap().page_in(&queues[0]);
-    let waker = Arc::new(posthouse_vhosts::connection::waker::SessionWaker::default());
-    while posthouse_vhosts::queue::operations::get(broker.services(), &queues[1], true, &waker).1.is_some() {}
-    assert!(posthouse_vhosts::queue::operations::purge(broker.services(), &queues[1]).unwrap() > 0);
-    drop(busy);
+    queue
+}
+
+fn get_until_the_disk_is_needed(broker: &Broker, queue: &Arc<QueueHandle>) -> Arc<SessionWaker> {
+    let waker = Arc::<SessionWaker>::default();
+    while operations::get(broker.services(), queue, true, &waker).1.is_some() {}
+    waker
+}
+
+fn await_mail(waker: &SessionWaker) {
+    let patience = Instant::now() + Duration::from_secs(120);
     while !waker.has_mail() {
-        assert!(std::time::Instant::now() < patience, "the session was not notified");
+        assert!(Instant::now() < patience, "the session was not notified");
         std::thread::yield_now();
     }
 }

@@ -21,7 +21,7 @@ FILL_MEGABYTES_PER_S = 60
 # After so long without a removal, a broker has written all that it is going to.
 REST_SECONDS = 6
 BACKLOG_BYTES = 1024
-BYSTANDER = ("--persistent", "--confirm", "1", "--rate", "100", "--latency", "--warmup", "0", "--name", "bystander")
+BYSTANDER = ("--persistent", "--confirm", "100", "--rate", "100", "--latency", "--warmup", "0", "--name", "bystander")
 
 
 @contextlib.contextmanager
@@ -80,7 +80,7 @@ def publish(node: Node, streams: Sequence[str], bytes_each: int, megabytes_per_s
 
 
 def backlog(options: argparse.Namespace) -> bool:
-    """A new broker on a cloud disk gets a backlog of messages of 1 KiB, while another publisher awaits each confirm."""
+    """A new broker on a cloud disk gets a backlog of messages of 1 KiB, while another publisher times its confirms."""
     count = options.rate * options.seconds
     load = ("--size", str(BACKLOG_BYTES), "--rate", str(options.rate), "--messages", str(count))
     with new_broker(options.binary, cloud=True) as (node, disk), concurrent.futures.ThreadPoolExecutor() as pool:

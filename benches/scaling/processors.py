@@ -46,9 +46,10 @@ def threads_of(node: Node) -> list[int]:
 
 
 def instructions(options: argparse.Namespace) -> bool:
-    """The broker's instructions for each message of the headline loads. Needs a Valgrind newer than 3.19."""
+    """The broker's instructions for each message of the headline loads. Needs Valgrind."""
 
     def count(load: str, messages: int) -> int:
+        # Valgrind unmaps the vDSO, so the build needs rustix's feature `use-libc-auxv`, or it crashes as it starts.
         with broker(str(script)) as node:
             bench(options.binary, node.uri, *load.split(), f"--messages={messages}")
             node.stop()
@@ -72,7 +73,8 @@ def samples_of(node: Node, load: str, seconds: int) -> collections.Counter[str]:
         data = f"{directory}/perf.data"
         record = ["perf", "record", "--quiet", "--event=cpu-clock", "--freq=499", "--call-graph=dwarf,16384"]
         generator = [node.binary, "bench", "amqp", "--uri", node.uri, "--json", f"--seconds={seconds}", *load.split()]
-        summary_of(*record, f"--output={data}", f"--pid={node.pid}", "--", *generator)
+        # Declaring and deleting the queues is no part of the load.
+        summary_of(*record, "--delay=1000", f"--output={data}", f"--pid={node.pid}", "--", *generator, "--keep")
         script = ["perf", "script", f"--input={data}", "--no-inline", "--fields=comm,ip,sym"]
         stacks = subprocess.check_output(script, text=True, errors="replace").strip().split("\n\n")
     samples = collections.Counter(stack.split()[0] for stack in stacks)

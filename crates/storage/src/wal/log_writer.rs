@@ -16,10 +16,10 @@ use posthouse_model::sync::MutexGuard;
 
 use super::Inner;
 use super::files::log_file::{LogFile, batch_limit, file_bytes_for};
-use super::files::open_file::{LARGE_SYNC_BYTES, OpenFile};
+use super::files::open_file::OpenFile;
 use super::log_format::{BatchHeader, FLAG_CLOSED, batch_file_bytes};
 use super::staging::{Buffer, Cursor, Staging, Writer};
-use super::syncer::{Job, Syncer};
+use super::syncer::{Job, LARGE_SYNC_BYTES, Syncer};
 use super::waiters::LogWaiter;
 use crate::error::StorageError;
 use crate::keys::{Key, Keyring, SEAL_BYTES};

@@ -13,6 +13,9 @@ use super::Inner;
 use super::files::log_file::LogFile;
 use crate::error::StorageError;
 
+/// A write of this many bytes is large: moving them takes a disk about as long as a sync of nothing.
+pub(super) const LARGE_SYNC_BYTES: u64 = 256 << 10;
+
 /// What is to be synced.
 pub(super) enum Job {
     /// A log file, and then the mark at this position. `Staging::is_syncing` is cleared afterwards.

@@ -4,27 +4,22 @@
 //! in its first page are written again as they were, and zeroes follow it.
 //!
 //! The first sync of reserved space also changes the file system's metadata, which more than doubles its time. So a
-//! write that reaches such space brings enough zeroes for the next syncs. A reused file needs none, and large syncs would
-//! pay more for the zeroes than for the metadata.
+//! write that reaches such space brings enough zeroes for the next syncs. A reused file needs none. Larger syncs get
+//! none either, because their zeroes would be more bytes than the metadata.
 
 use std::io::IoSlice;
 use std::ops::Range;
 
 use super::log_file::LogFile;
+use crate::disk::PACE_BYTES;
 use crate::error::StorageError;
 use crate::wal::log_format::{BATCH_ALIGN, FIRST_BATCH_AT};
 
 /// The unit in which file systems read and write.
 pub(in crate::wal) const PAGE_BYTES: usize = 4096;
 
-/// Moving this many bytes takes a disk about as long as a sync of nothing.
-pub(in crate::wal) const LARGE_SYNC_BYTES: u64 = 256 << 10;
-
-/// The number of syncs for which zeroes are written at once.
-const SYNCS_PER_FILLING: u64 = 32;
-
-/// The least and the most zeroes that are written at once. The confirms of one sync wait for them.
-const FILLING_BYTES: (u64, u64) = (256 << 10, 1 << 20);
+/// About what a file system writes to its journal for a sync that changes metadata.
+const METADATA_BYTES: u64 = 16 << 10;
 
 static ZEROES: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
 
@@ -106,9 +101,8 @@ impl OpenFile {
 
     /// Returns how far zeroes follow a batch.
     fn write_end(&self, batch_end: u64, may_fill: bool) -> u64 {
-        let fills = may_fill && batch_end > self.file.filled_bytes && self.sync_bytes < LARGE_SYNC_BYTES;
-        let (least, most) = FILLING_BYTES;
-        let filling = if fills { (SYNCS_PER_FILLING * self.sync_bytes).clamp(least, most) } else { 0 };
+        let fills = may_fill && batch_end > self.file.filled_bytes && self.sync_bytes < METADATA_BYTES;
+        let filling = if fills { PACE_BYTES } else { 0 };
         (batch_end + filling).next_multiple_of(PAGE_BYTES as u64).min(self.file.bytes)
     }
 }

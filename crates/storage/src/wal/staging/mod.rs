@@ -7,8 +7,8 @@ mod stage;
 use posthouse_model::ids::Lsn;
 use posthouse_model::queue_record::Payload;
 
-use crate::wal::files::open_file::LARGE_SYNC_BYTES;
 use crate::wal::log_format::{KIND_GROUP, RECORD_HEADER_BYTES, record_header};
+use crate::wal::syncer::LARGE_SYNC_BYTES;
 
 pub(super) use buffer::{Buffer, Cursor};
 use buffer::{SharedBytes, SharedPart};

@@ -201,9 +201,9 @@ fn writes_before_a_confirm_cover_whole_pages() {
 
 #[test]
 fn zeroes_stay_just_ahead_of_small_syncs_and_do_not_precede_large_ones() {
-    for (body, syncs, most_per_byte) in [(20_000, 200, 2.4), (1_000_000, 7, 1.4)] {
+    for (body, most_per_byte, most_growing) in [(8000, 2.9, 4), (40_000, 1.2, 200)] {
         let (disk, wal) = Watched::open(Marking::Off, false);
-        for round in 0..syncs {
+        for round in 0..200 {
             enqueue(1, round, 1, body).stage(&wal, false);
             wal.sync().unwrap();
         }
@@ -211,10 +211,10 @@ fn zeroes_stay_just_ahead_of_small_syncs_and_do_not_precede_large_ones() {
         assert!(per_byte < most_per_byte, "{per_byte} bytes per byte in syncs of {body}");
         let (mut filled, mut growing) = (0, 0);
         for (_, part) in disk.writes.lock().iter() {
-            assert!(part.end - part.start < body as u64 + (1 << 20) + 8192);
+            assert!(part.end - part.start < body as u64 + (512 << 10) + 9216);
             growing += u64::from(part.end > filled);
             filled = filled.max(part.end);
         }
-        assert!(growing <= 10, "{growing} syncs of {body} bytes reach unwritten space");
+        assert!(growing <= most_growing, "{growing} syncs of {body} bytes reach unwritten space");
     }
 }

@@ -31,8 +31,9 @@ use crate::link::kind;
 use crate::link::{Frame, Purpose};
 use crate::peers::Peers;
 
-/// Maximum append requests in flight per follower.
-const PIPELINE: usize = 16;
+/// Maximum append requests in flight per follower. A leader with a slow disk proposes some 16 entries during a commit,
+/// and notices of commits come between them.
+const PIPELINE: usize = 32;
 
 /// Maximum bytes of entries in flight per follower, unless one request is larger. More would only queue up before the
 /// messages of a follower that is catching up, and leave its memory before it applies them.

@@ -7,6 +7,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
 use std::sync::Arc;
+use std::time::Instant;
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
@@ -171,8 +172,13 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries = entries.into_iter().map(from_raft).collect::<io::Result<Vec<_>>>()?;
+        let (sync_time, begun) = (Arc::clone(&self.log.sync_time), Instant::now());
         let end = self.log.append(entries).map_err(io::Error::other)?;
-        self.log.notify(end, notice(move || callback.io_completed(Ok(()))));
+        let report = move || {
+            sync_time.note(begun.elapsed());
+            callback.io_completed(Ok(()));
+        };
+        self.log.notify(end, notice(report));
         Ok(())
     }
 

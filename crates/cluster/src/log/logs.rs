@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use posthouse_model::ids::Lsn;
@@ -20,6 +21,7 @@ use crate::log::group_log::{Found, Gap, GroupLog, ReplicaLost};
 use crate::log::log_store::LogStore;
 use crate::log::record;
 use crate::log::remains::{Loss, Remains};
+use crate::log::sync_time::SyncTime;
 
 /// What each group keeps in memory however little the node has, so that a follower in step needs no file.
 const RECENT_BYTES_MIN: usize = 256 << 10;
@@ -163,6 +165,7 @@ impl Replay {
             shortened,
             new,
             reading,
+            sync_time: Arc::default(),
         }
     }
 }
@@ -200,6 +203,7 @@ pub struct Logs {
     /// Held while a group reads log files. One at a time, so that a node that catches up leaves processors and disk
     /// to the clients.
     reading: Arc<tokio::sync::Mutex<()>>,
+    sync_time: Arc<SyncTime>,
 }
 
 impl Logs {
@@ -230,7 +234,13 @@ impl Logs {
             options: self.options,
             log,
             reading: Arc::clone(&self.reading),
+            sync_time: Arc::clone(&self.sync_time),
         })
+    }
+
+    /// About how long the disk takes to make an entry durable; zero before the first one.
+    pub(crate) fn sync_time(&self) -> Duration {
+        self.sync_time.get()
     }
 
     /// Whether the start has found damage in the log.
@@ -371,6 +381,7 @@ pub(crate) struct Log {
     log: SharedLog,
     /// See [`Logs::reading`].
     pub(super) reading: Arc<tokio::sync::Mutex<()>>,
+    pub(super) sync_time: Arc<SyncTime>,
 }
 
 impl Log {

@@ -6,3 +6,4 @@ pub(super) mod log_store;
 pub(super) mod logs;
 pub(super) mod record;
 pub(crate) mod remains;
+mod sync_time;

@@ -10,6 +10,7 @@ mod lag;
 mod leadership;
 mod machine;
 mod progress;
+mod proposing;
 pub(crate) mod recovery;
 mod replica;
 pub(crate) mod reports;
@@ -391,14 +392,19 @@ impl Replicas {
     }
 
     /// Proposes entries to a group that this node leads, in the order of the calls. [`Apply`] gets them when they are
-    /// committed. The group refuses all entries of a call or none. After a refusal the node follows, and those of later
-    /// calls may be committed or not.
+    /// committed. A call need not wait for that: if an entry is lost, so are all later ones of that leadership, and the
+    /// node follows.
     pub fn propose(&self, group: u16, entries: Vec<Bytes>) {
         if let Some(replica) = self.replica(group) {
             replica.progress.queued.fetch_add(1, Ordering::SeqCst);
             // Without a receiver the replica has ended, because the log has stopped.
             let _ = replica.proposals.send(entries);
         }
+    }
+
+    /// About how long this node's disk takes to make an entry durable; zero before the first one.
+    pub fn sync_time(&self) -> Duration {
+        self.context.logs.sync_time()
     }
 
     /// See [`Logs::trim`].

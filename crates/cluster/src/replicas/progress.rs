@@ -9,6 +9,7 @@ use openraft::type_config::alias::SnapshotMetaOf;
 use posthouse_model::sync::Mutex;
 use tokio::sync::{Mutex as Turn, MutexGuard, watch};
 
+use super::proposing::Admission;
 use crate::group::Types;
 
 /// How far a replica is behind its leader.
@@ -31,8 +32,9 @@ pub(super) struct Progress {
     is_retired: Turn<bool>,
     /// Entries that were applied, counted from index 0.
     pub(super) applied: AtomicU64,
-    /// Proposals that openraft has not been given yet.
+    /// Proposals that are neither in the log nor refused yet.
     pub(super) queued: AtomicU64,
+    pub(super) admission: Mutex<Admission>,
     /// The replica is running and can serve snapshots.
     pub(super) has_started: AtomicBool,
     /// As it was last measured.

@@ -6,26 +6,25 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::{RaftMetrics, WaitError};
 use openraft::{Config, Raft};
 use posthouse_model::lasting;
 use posthouse_model::sync::Mutex;
-use posthouse_storage::wal::Content;
 use tokio::sync::Notify;
-use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
+use tokio::sync::mpsc::{self, UnboundedSender};
 use tokio::time::{sleep, timeout};
 
 use super::lag::Gauge;
 use super::leadership::Balancer;
 use super::machine::Machine;
 use super::progress::{Position, Progress};
+use super::proposing::Proposer;
 use super::role::Watch;
 use super::stored_members::Stored;
 use super::{Context, Members, ReplicasError};
 use crate::consensus::{Arrivals, Changing, Fence, Lost, Network, QueuesCopy, floor, follow, stopped};
-use crate::group::{Change, Types, config};
+use crate::group::{Types, config};
 use crate::link::kind::FLOOR;
 use crate::link::{Frame, Purpose};
 use crate::log::log_store::LogStore;
@@ -111,8 +110,8 @@ impl Replica {
         }
         let (proposals, receiver) = mpsc::unbounded_channel();
         let refused = Arc::<Notify>::default();
-        let proposing = propose_all(raft.clone(), receiver, Arc::clone(&progress), Arc::clone(&refused));
-        spawn(lasting::task("replicas", proposing));
+        let proposer = Proposer { raft: raft.clone(), progress: progress.clone(), refused: refused.clone() };
+        spawn(lasting::task("replicas", proposer.run(receiver)));
         let balancer = members.map(|members| {
             let (apply, progress, members) = (Arc::clone(apply), Arc::clone(&progress), members.clone());
             let watch =
@@ -296,26 +295,5 @@ async fn begin_later(raft: Raft<Types, Machine>, founders: BTreeSet<u64>) {
     if let Ok(false) = raft.is_initialized().await {
         // An error means that another node has initialized the group just now, or that the replica has ended.
         let _ = raft.initialize(founders).await;
-    }
-}
-
-/// Proposes changes in order, and notifies `refused` when the group refuses one.
-async fn propose_all(
-    raft: Raft<Types, Machine>,
-    mut proposals: UnboundedReceiver<Vec<Bytes>>,
-    progress: Arc<Progress>,
-    refused: Arc<Notify>,
-) {
-    while let Some(entries) = proposals.recv().await {
-        // openraft appends all of them or none, so the first result tells.
-        let changes = entries.into_iter().map(|changes| Change(Content::summed(changes)));
-        let Ok(mut written) = raft.client_write_many(changes).await else { return };
-        progress.queued.fetch_sub(1, Ordering::SeqCst);
-        let refused = Arc::clone(&refused);
-        spawn(async move {
-            if let Some(Ok(Err(_))) = written.next().await {
-                refused.notify_one();
-            }
-        });
     }
 }

@@ -16,6 +16,7 @@ use tokio::time::timeout_at;
 
 use super::machine::Machine;
 use super::progress::Progress;
+use super::proposing::Admission;
 use super::{Apply, Members};
 use crate::consensus::has_stopped;
 use crate::group::{Timing, Types};
@@ -70,6 +71,9 @@ impl Watch {
             };
             if next != role && (matches!(next, Role::Follows { .. }) || self.is_last(applied).await) {
                 let Ok(_turn) = self.progress.take_turn().await else { return };
+                if let Role::Leads { term } = next {
+                    *self.progress.admission.lock() = Admission::InTerm(term);
+                }
                 self.apply.change_role(self.group, next);
                 role = next;
             }

@@ -18,6 +18,9 @@ use super::{NODES, QUEUES};
 use crate::consuming::{Attached, ConsumingFrame, Leader, Queues, Requests, Settlement};
 use crate::lanes::{Batch, LaneFrame, Receiver};
 
+/// The most entries that a leader has proposed and not applied.
+const IN_FLIGHT: u64 = 3;
+
 #[derive(Default, Debug)]
 pub(super) struct Replica {
     lanes: Receiver,
@@ -33,9 +36,9 @@ pub(super) struct Replica {
 #[derive(Default, Debug)]
 struct Leads {
     term: u32,
-    /// The next entry. As in a broker, it waits until the one before is applied.
+    /// The next entry. It waits while [`IN_FLIGHT`] others are not applied.
     next: Change,
-    is_proposing: bool,
+    in_flight: u64,
     has_welcomed: bool,
     /// Consumers that can take messages.
     served: BTreeSet<(u64, ConsumerId, QueueId)>,
@@ -82,7 +85,7 @@ impl Replica {
         let before = self.applied;
         facts.iter().for_each(|fact| self.put(fact));
         assert!(self.applied <= before + 1, "change {} is applied after {before}", self.applied);
-        self.leads.iter_mut().for_each(|leads| leads.is_proposing = false);
+        self.leads.iter_mut().for_each(|leads| leads.in_flight = leads.in_flight.saturating_sub(1));
         self.consumers.apply(self.applied);
     }
 
@@ -118,10 +121,12 @@ impl Replica {
 
     /// Takes the next entry and the position before it, if one can be proposed; an empty one only if `always`.
     pub(super) fn next_change(&mut self, always: bool) -> Option<(Change, u64)> {
-        let leads =
-            self.leads.as_mut().filter(|leads| !leads.is_proposing && (always || !leads.next.is_empty()))?;
-        leads.is_proposing = true;
-        Some((std::mem::take(&mut leads.next), self.applied))
+        let may_propose =
+            |leads: &&mut Leads| leads.in_flight < IN_FLIGHT && (always || !leads.next.is_empty());
+        let leads = self.leads.as_mut().filter(may_propose)?;
+        let before = self.applied + leads.in_flight;
+        leads.in_flight += 1;
+        Some((std::mem::take(&mut leads.next), before))
     }
 
     /// The leader's end for consumers, and its queues; none for a follower.
@@ -183,8 +188,8 @@ impl Replica {
         let applied = self.applied;
         if let Some((consumers, mut queues)) = self.led() {
             consumers.receive(from as u64, requests, &mut queues);
-            let Leads { next, is_proposing, .. } = queues.leads;
-            consumers.propose(applied + u64::from(*is_proposing) + u64::from(!next.is_empty()));
+            let Leads { next, in_flight, .. } = queues.leads;
+            consumers.propose(applied + *in_flight + u64::from(!next.is_empty()));
             consumers.apply(applied);
         }
     }
@@ -267,7 +272,7 @@ impl Replica {
 
     /// Whether it has applied so many changes, proposes none, and has nothing left in its queues.
     pub(super) fn is_drained(&self, changes: u64) -> bool {
-        let is_idle = self.leads.as_ref().is_none_or(|leads| !leads.is_proposing && leads.next.is_empty());
+        let is_idle = self.leads.as_ref().is_none_or(|leads| leads.in_flight == 0 && leads.next.is_empty());
         is_idle && self.applied == changes && self.queues.values().all(Queue::is_empty)
     }
 }

@@ -3,6 +3,7 @@
 pub(super) mod catching_up;
 pub(super) mod copying;
 pub(super) mod groups;
+mod overlapping;
 pub(super) mod placement;
 pub(super) mod replicated;
 pub(super) mod sizes;

@@ -1,5 +1,8 @@
 //! The changes of each replication group that are not applied yet, gathered into entries.
 //!
+//! A message that waited for the previous proposal would then just miss a sync on each replica. So on a slow disk
+//! proposals with messages *overlap*. They are spaced evenly, or all would be used up right after a commit.
+//!
 //! An entry with only settlements would make the next message of a publisher that waits for each confirm wait for two
 //! commits. So after an entry with messages, the next one *lingers* for a moment unless it has messages too.
 
@@ -18,8 +21,18 @@ use crate::replication::ids::GroupId;
 /// How long an entry lingers: enough for a publisher in the same network to answer its confirm.
 const LINGER_TIME: Duration = Duration::from_millis(1);
 
-/// A proposal takes no more entries once it has this many bytes.
+/// No more entries are proposed once those in flight have this many bytes.
 const PROPOSAL_BYTES: u64 = 4 << 20;
+
+/// Proposals overlap if a sync takes this long. On a faster disk, more entries would cost about what they save.
+const SLOW_SYNC: Duration = Duration::from_millis(1);
+
+/// The most overlapping proposals during one sync, and the least time between two of them.
+const PROPOSALS_PER_SYNC: u32 = 8;
+const SPACING_MIN: Duration = Duration::from_micros(250);
+
+/// No proposal overlaps this many entries. A commit takes two syncs at most, unless the group is in trouble.
+const IN_FLIGHT_MAX: usize = 3 * PROPOSALS_PER_SYNC as usize;
 
 /// The changes that are not applied yet, and the sessions that wait for them.
 #[derive(Default)]
@@ -54,6 +67,8 @@ pub(super) struct Gate {
     pub(super) begun: u64,
     pub(super) applied: u64,
     pub(super) proposed: VecDeque<Proposed>,
+    /// When the newest of them was proposed.
+    proposed_at: Option<Instant>,
     pub(super) closed: VecDeque<(Proposed, Bytes)>,
     open: EntryBuffer,
     pub(super) open_bytes: u64,
@@ -134,13 +149,18 @@ impl Gate {
 
     /// Takes the entries to propose together, and adds the size of one that it closes to `closed_bytes`.
     ///
-    /// There are none until the last proposal is applied. The group could refuse one proposal and accept the next, and
-    /// lanes would then count the refused batches as taken.
-    pub(super) fn next_proposal(&mut self, closed_bytes: &mut u64) -> Vec<Bytes> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
-        if !self.proposed.is_empty() {
+    /// There are none until the last proposal is applied, or may be [overlapped](Self::overlap_at).
+    pub(super) fn next_proposal(
+        &mut self,
+        sync_time: Duration,
+        now: impl Fn() -> Instant,
+        closed_bytes: &mut u64,
+    ) -> Vec<Bytes> {
+        let mut entries = Vec::new();
+        if !self.proposed.is_empty() && self.overlap_at(sync_time).is_none_or(|at| at > now()) {
             return entries;
         }
+        let mut bytes = self.bytes_in_flight();
         while bytes < PROPOSAL_BYTES {
             if self.closed.is_empty() && self.lingers_until.is_none() {
                 *closed_bytes += self.close();
@@ -151,7 +171,25 @@ impl Gate {
             entries.push(changes);
             self.proposed.push_back(entry);
         }
+        if !entries.is_empty() {
+            self.proposed_at = Some(now());
+        }
         entries
+    }
+
+    /// When the next proposal may join those in flight; none if it must wait for a commit, or none is in flight.
+    ///
+    /// Settlements alone never overlap: their sync would delay the next message of a publisher that waits for confirms.
+    pub(super) fn overlap_at(&self, sync_time: Duration) -> Option<Instant> {
+        let overlaps = sync_time >= SLOW_SYNC
+            && (self.has_batch || !self.closed.is_empty())
+            && (1..IN_FLIGHT_MAX).contains(&self.proposed.len())
+            && self.bytes_in_flight() < PROPOSAL_BYTES;
+        self.proposed_at.filter(|_| overlaps).map(|at| at + SPACING_MIN.max(sync_time / PROPOSALS_PER_SYNC))
+    }
+
+    fn bytes_in_flight(&self) -> u64 {
+        self.proposed.iter().map(|entry| entry.bytes).sum()
     }
 
     /// Records that the oldest proposed entry is applied. Returns its size.
@@ -235,9 +273,36 @@ mod tests {
         record(&mut gates, true);
         let gate = gates.by_group.get_mut(&1).unwrap();
         for expected in [2, 0, 2, 0, 0] {
-            assert_eq!(gate.next_proposal(&mut 0).len(), expected);
+            assert_eq!(gate.next_proposal(Duration::ZERO, Instant::now, &mut 0).len(), expected);
             gate.note_applied(true);
         }
+    }
+
+    /// Records a change each millisecond, while none is applied. Returns the milliseconds that have a proposal.
+    fn proposal_times(sync_time: Duration, has_batch: bool, value: &[u8]) -> Vec<u64> {
+        let (mut gates, begun) = (Gates::default(), Instant::now());
+        let proposes = |ms: &u64| {
+            gates.record(GroupId::MIN, 1, |stage| _ = stage.note(QueueId(1), b"key", value));
+            if has_batch {
+                gates.end_batch(GroupId::MIN);
+            }
+            let now = || begun + Duration::from_millis(*ms);
+            !gates.by_group.get_mut(&1).unwrap().next_proposal(sync_time, now, &mut 0).is_empty()
+        };
+        (0..60).filter(proposes).collect()
+    }
+
+    #[test]
+    fn batches_overlap_evenly_on_a_slow_disk_up_to_a_limit() {
+        let sync_time = Duration::from_millis(16);
+        assert_eq!(proposal_times(sync_time, true, b"small"), Vec::from_iter((0..48).step_by(2)));
+        assert_eq!(proposal_times(sync_time, true, &vec![1; 1 << 20]), [0, 2, 4]);
+    }
+
+    #[test]
+    fn nothing_overlaps_on_a_fast_disk_or_without_a_batch() {
+        assert_eq!(proposal_times(SLOW_SYNC / 2, true, b"small"), [0]);
+        assert_eq!(proposal_times(SLOW_SYNC, false, b"small"), [0]);
     }
 
     #[test]

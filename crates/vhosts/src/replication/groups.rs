@@ -1,7 +1,7 @@
 //! The replication groups of this node: gathers changes for each group's next entry, and proposes the entries.
 //!
-//! An entry has a fixed cost regardless of its content. So a group has one proposal in flight at a time, and the next
-//! one collects everything recorded meanwhile: in one entry, or in several full ones.
+//! An entry has a fixed cost regardless of its content. So a proposal collects everything recorded since the one
+//! before: in one entry, or in several full ones. The [gates](super::gates) decide when it is made.
 //!
 //! A proposal is tagged with the log position at which it was made. Waiting for it means waiting until all proposals at
 //! or below that position are applied.
@@ -332,7 +332,7 @@ impl Groups {
         let mut closed_bytes = 0;
         for (&group, gate) in &mut gates.by_group {
             let Some(replicas) = self.replicas.get() else { break };
-            let entries = gate.next_proposal(&mut closed_bytes);
+            let entries = gate.next_proposal(replicas.sync_time(), Instant::now, &mut closed_bytes);
             if !entries.is_empty() {
                 replicas.propose(group, entries);
             }
@@ -375,15 +375,17 @@ impl Groups {
         self.take_passed(&mut gates)
     }
 
-    /// Proposes a group's entry if it has lingered long enough. Otherwise returns when to call again, if it lingers.
-    pub fn end_lingering(&self, group: GroupId) -> Option<Instant> {
+    /// Proposes a group's entry if it has lingered long enough, or may overlap now. Returns when to call again.
+    pub fn propose_if_due(&self, group: GroupId) -> Option<Instant> {
         let mut gates = self.gates.lock();
-        let until = &mut gates.by_group.get_mut(&group.get())?.lingers_until;
-        if until.take_if(|until| *until <= Instant::now()).is_none() {
-            return *until;
+        let (gate, now) = (gates.by_group.get_mut(&group.get())?, Instant::now());
+        let mut overlap_at = self.replicas.get().and_then(|replicas| gate.overlap_at(replicas.sync_time()));
+        let due = [&mut gate.lingers_until, &mut overlap_at].map(|time| time.take_if(|time| *time <= now));
+        let next = gate.lingers_until.into_iter().chain(overlap_at).min();
+        if due.iter().any(Option::is_some) {
+            self.propose(&mut gates);
         }
-        self.propose(&mut gates);
-        None
+        next
     }
 
     /// Proposes a group's entry if it lingers, because something waits for it.

@@ -236,8 +236,8 @@ impl Shard {
                         .for_each(|buffering| buffering.turn(&broker, &shard));
                 }
                 let retry_at = shard.turn(&broker, &mut serving, boot);
-                let linger_end =
-                    shard.groups(&broker).and_then(|(groups, group)| groups.end_lingering(group));
+                let propose_at =
+                    shard.groups(&broker).and_then(|(groups, group)| groups.propose_if_due(group));
                 drop(broker);
                 if is_unused && serving.buffering.as_ref().is_none_or(Buffering::is_idle) {
                     return;
@@ -247,7 +247,7 @@ impl Shard {
                 }
                 let poll_at = (has_ended || serving.must_poll(&shard) || shard.has_departures())
                     .then(|| Instant::now() + PAUSE);
-                match [retry_at, linger_end, poll_at, serving.review_at()].into_iter().flatten().min() {
+                match [retry_at, propose_at, poll_at, serving.review_at()].into_iter().flatten().min() {
                     Some(at) => _ = shard.waker.wait_at_most(at.saturating_duration_since(Instant::now())),
                     None => shard.waker.wait(),
                 }

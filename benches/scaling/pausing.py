@@ -61,10 +61,12 @@ def checkpoint(options: argparse.Namespace) -> bool:
             rounds = [[longest_ms(node, bystander, it) for it in (None, long)] for _ in range(options.rounds)]
         finally:
             node.kill()
-    alone, beside = zip(*rounds, strict=True)
-    for title, gaps in (("no publishes", alone), ("a trickle", beside)):
-        print(f"longest gap of each checkpoint, {title} to the long queue, ms:", *(f"{gap:.1f}" for gap in gaps))
-    return judge("longest gap in the bystander's confirms, median checkpoint, ms", statistics.median(beside), most=5)
+    for title, passes in zip(("no publishes", "a trickle"), zip(*rounds, strict=True), strict=True):
+        print(f"with {title} to the long queue, for each checkpoint")
+        print("  longest gap, ms:", *(f"{gap:.1f}" for gap, _ in passes))
+        print("  most CPU time of the broker within one gap, ms:", *(f"{cpu:.1f}" for _, cpu in passes))
+    median = statistics.median(gap for _, (gap, _) in rounds)
+    return judge("longest gap in the bystander's confirms, median checkpoint, ms", median, most=5)
 
 
 def fill(node: Node, blocks: int) -> None:
@@ -82,8 +84,11 @@ def fill(node: Node, blocks: int) -> None:
     checks.true(found == [[str(blocks)]], f"expected {blocks} messages, got {found}")
 
 
-def longest_ms(node: Node, bystander: Client, trickling: Client | None) -> float:
-    """The longest wait for a confirm during a pass of scrubbing, which begins with a checkpoint."""
+def longest_ms(node: Node, bystander: Client, trickling: Client | None) -> tuple[float, float]:
+    """The longest wait for a confirm during a pass of scrubbing, which begins with a checkpoint.
+
+    Also the most CPU time that the broker has used within a wait, which depends less on the machine's other work.
+    """
 
     def scrub() -> None:
         before = node.ctl("scrub_status", "passes")
@@ -91,11 +96,13 @@ def longest_ms(node: Node, bystander: Client, trickling: Client | None) -> float
         wait(lambda: node.ctl("scrub_status", "passes") != before, "the pass to end")
 
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        scrubbing, longest = pool.submit(scrub), 0.0
+        scrubbing, longest, most_cpu = pool.submit(scrub), 0.0, 0.0
         while not scrubbing.done():
             if trickling:
                 trickling.send(trickling.frame())
+            used = node.cpu_seconds()
             longest = max(longest, bystander.confirm())
+            most_cpu = max(most_cpu, node.cpu_seconds() - used)
             time.sleep(REST_SECONDS)
         scrubbing.result()
-    return 1000 * longest
+    return 1000 * longest, 1000 * most_cpu

@@ -142,7 +142,6 @@ pub struct QueueState {
     /// an MQTT session that has been absent since before the start.
     pub used_at_ms: i64,
     memory_counted: usize,
-    index_counted: usize,
 }
 
 /// How a queue treats publishers. That changes only when another queue replaces it (`cluster/converting`).
@@ -238,6 +237,7 @@ pub struct QueueGuard<'a> {
     was_paging_out: bool,
     /// What a stream had in memory then.
     cached: Cached,
+    index_counted: usize,
 }
 
 impl QueueState {
@@ -259,10 +259,14 @@ impl QueueState {
         cfg!(feature = "cluster") && self.intake == intake
     }
 
+    /// Returns the bytes of its index that are counted. That is right only while nothing has changed since the count.
     #[inline]
-    fn count_memory(&mut self, memory: &MemoryUse, messages: usize, index: usize, was_paging_out: bool) {
-        memory.change_index(std::mem::replace(&mut self.index_counted, index), index);
-        let bytes = messages + index;
+    fn index_counted(&self) -> usize {
+        self.memory_counted.saturating_sub(self.machine.memory_bytes())
+    }
+
+    #[inline]
+    fn count_memory(&mut self, memory: &MemoryUse, bytes: usize, was_paging_out: bool) {
         let before = std::mem::replace(&mut self.memory_counted, bytes);
         memory.change(before, bytes);
         if was_paging_out || self.paging_out {
@@ -296,7 +300,6 @@ impl QueueState {
             tails: Tails::default(),
             used_at_ms: 0,
             memory_counted: 0,
-            index_counted: 0,
         }
     }
 }
@@ -446,6 +449,7 @@ impl QueueHandle {
         QueueGuard {
             was_paging_out: state.paging_out,
             cached: Cached::of(&state.machine),
+            index_counted: state.index_counted(),
             state,
             memory: &self.memory,
         }
@@ -484,7 +488,8 @@ impl QueueHandle {
 impl Drop for QueueHandle {
     fn drop(&mut self) {
         let state = self.state.get_mut();
-        state.count_memory(&self.memory, 0, 0, state.paging_out);
+        self.memory.change_index(state.index_counted(), 0);
+        state.count_memory(&self.memory, 0, state.paging_out);
         self.memory.streams().change(Cached::of(&state.machine), Cached::default());
     }
 }
@@ -508,7 +513,8 @@ impl Drop for QueueGuard<'_> {
             capacity::notify_of_capacity(&mut self.state);
         }
         let (messages, index) = (self.state.machine.memory_bytes(), self.state.machine.index_bytes());
-        self.state.count_memory(self.memory, messages, index, self.was_paging_out);
+        self.memory.change_index(self.index_counted, index);
+        self.state.count_memory(self.memory, messages + index, self.was_paging_out);
         let cached = Cached::of(&self.state.machine);
         if cached != self.cached {
             self.memory.streams().change(self.cached, cached);

@@ -16,6 +16,7 @@ from contestants import await_port
 from measuring import bench, show_cells, show_heading, summary_of
 from processes import Node
 
+HIDE_AUXV = pathlib.Path(__file__).resolve().parents[1] / "programs/hide_auxv.c"
 DURABLE = "--size=1024 --persistent --confirm=1000"
 HEADLINE_LOADS = {"transient, 16 B": "--auto-ack", "transient, 1 KiB": "--auto-ack --size=1024", "durable": DURABLE}
 # Each has several connections, because one connection is one task and so uses one core.
@@ -49,7 +50,6 @@ def instructions(options: argparse.Namespace) -> bool:
     """The broker's instructions for each message of the headline loads. Needs Valgrind."""
 
     def count(load: str, messages: int) -> int:
-        # Valgrind unmaps the vDSO, so the build needs rustix's feature `use-libc-auxv`, or it crashes as it starts.
         with broker(str(script)) as node:
             bench(options.binary, node.uri, *load.split(), f"--messages={messages}")
             node.stop()
@@ -57,7 +57,9 @@ def instructions(options: argparse.Namespace) -> bool:
 
     with tempfile.TemporaryDirectory(prefix="posthouse-bench-") as directory:
         script, counts = pathlib.Path(directory, "counted"), pathlib.Path(directory, "counts")
-        valgrind = ["valgrind", "--tool=cachegrind", "--cache-sim=no", f"--cachegrind-out-file={counts}"]
+        launcher = f"{directory}/hide_auxv"
+        subprocess.run(["cc", "-o", launcher, HIDE_AUXV], check=True)
+        valgrind = [launcher, "valgrind", "--tool=cachegrind", "--cache-sim=no", f"--cachegrind-out-file={counts}"]
         script.write_text(f'#!/bin/sh\nexec {shlex.join([*valgrind, "--fair-sched=yes", options.binary])} "$@"\n')
         script.chmod(0o700)
         for title, load in HEADLINE_LOADS.items():

@@ -24,9 +24,9 @@ pub(crate) mod refusing;
 mod routing;
 pub mod throttling;
 
+pub(crate) use gathering::Collected;
 pub use gathering::by_priority::priority;
 pub(crate) use gathering::enqueue::enqueue;
-pub(crate) use gathering::Collected;
 pub use gathering::{Later, Publisher, SlotId};
 pub(crate) use routing::routes::route_bytes;
 pub(crate) use routing::special::check_properties;

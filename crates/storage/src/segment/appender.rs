@@ -164,10 +164,7 @@ impl Appender {
         }
         self.new_entries = true;
         store.files.lock().created(id, self.class, FILE_HEADER as u64, key_id);
-        store
-            .handles
-            .lock()
-            .put(id, Arc::new(SegmentFile::new(path, Arc::clone(&file), key.clone())));
+        store.handles.lock().put(id, Arc::new(SegmentFile::new(path, Arc::clone(&file), key.clone())));
         Ok(Current { id, file, key, end: FILE_HEADER as u32, handed: 0 })
     }
 

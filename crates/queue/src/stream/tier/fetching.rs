@@ -20,6 +20,9 @@ use crate::stream::reader::{Reader, Stopped};
 /// A reach is fetched in about so many requests.
 const REQUESTS: usize = 12;
 
+/// An unanswered request takes at least so much of a window, which thus also bounds the requests for small units.
+const REQUEST_BYTES_MIN: usize = 64 << 10;
+
 /// Objects within a reach, which bounds the indexes of a reader whose filter matches nothing.
 const OBJECTS_MAX: usize = 16;
 
@@ -356,9 +359,9 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         for Demand { id, client, next, .. } in demands {
             let Some(Reader { tier, .. }) = self.readers.get_mut(&id) else { continue };
             let (next_bytes, lacks) = match next.map(|(key, bytes)| (fetched.get(key), bytes)) {
-                Some((Some(State::Requested | State::Here(_)), bytes)) if tier.moved_ms.is_some() => {
-                    (bytes, false)
-                }
+                Some((Some(_), _)) if tier.moved_ms.is_none() => (0, false),
+                Some((Some(State::Requested), bytes)) => (bytes.max(REQUEST_BYTES_MIN), false),
+                Some((Some(State::Here(_)), bytes)) => (bytes, false),
                 Some((None, _)) => (0, tier.is_waiting),
                 _ => (0, false),
             };

@@ -217,6 +217,14 @@ fn slow_client_with_small_responses_does_not_pile_up_blocks() {
 }
 
 #[test]
+fn new_client_of_many_streams_makes_few_requests_at_once() {
+    let mut node = Node::new(200, 1, LIMIT);
+    node.connect(0..200, MB);
+    node.tick();
+    assert_eq!(node.requests.len(), 16);
+}
+
+#[test]
 fn streams_of_a_slow_client_take_turns() {
     let mut node = Node::new(100, 20, LIMIT);
     node.connect(0..100, MB);
@@ -226,17 +234,19 @@ fn streams_of_a_slow_client_take_turns() {
 
 #[test]
 fn fast_client_has_half_the_memory_under_way_after_a_few_round_trips() {
-    for (streams, blocks) in [(1, 1000), (500, 2)] {
+    for (streams, blocks, round_trips) in [(1, 1000, 6), (500, 2, 8)] {
         let mut node = Node::new(streams, blocks, LIMIT);
         node.connect(0..streams, usize::MAX);
         node.clients[0].max_bytes = usize::MAX;
-        for _ in 0..6 {
+        let mut bytes = 0;
+        for _ in 0..round_trips {
             node.tick();
             // One response has only 1 MiB of a stream.
             (0..64 / streams).for_each(|_| node.fetch(0));
+            let under_way =
+                node.requests.iter().flat_map(|(_, it)| &it.units).map(|(_, it)| it.end - it.start);
+            bytes = bytes.max(under_way.sum::<u64>() as usize);
         }
-        let under_way = node.requests.iter().flat_map(|(_, it)| &it.units).map(|(_, it)| it.end - it.start);
-        let bytes = under_way.sum::<u64>() as usize;
         assert!(bytes > LIMIT / 3, "{bytes} bytes for {streams} streams");
     }
 }

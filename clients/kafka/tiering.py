@@ -8,6 +8,7 @@ import functools
 import itertools
 import os
 import tempfile
+import time
 
 import checks
 import kafka_nodes
@@ -15,6 +16,8 @@ import pika
 import rstream
 from administering import Kafka, refused, until
 from checks import equal
+from confluent_kafka import Producer
+from kafka import KafkaConsumer, TopicPartition
 from kafka_nodes import PATIENCE_SECONDS, Node
 
 SWITCH = "remote.storage.enable"
@@ -66,6 +69,30 @@ def local_limits_need_the_switch_and_tiered_records_outlast_it(node: Node) -> No
     until(lambda: (row := node.api.get("tiering")[0])["deleted"] == row["uploads"], "the objects are deleted")
 
 
+def slow_replay_of_many_partitions_downloads_each_block_once(node: Node) -> None:
+    client, partitions, count = Kafka([node]), 40, 600
+    client.create("wide", partitions=partitions)
+    producer = Producer(client.settings | {"batch.size": 100_000})
+    for partition, value in itertools.product(range(partitions), VALUES[:count]):
+        producer.produce("wide", value, None, partition)
+    equal(producer.flush(PATIENCE_SECONDS), 0, "the records without an answer")
+    node.ctl("set_policy", "wide", "^wide-", '{"local-max-bytes": 0}', "--apply-to", "streams")
+    streams = [f"queues/%2F/wide-{partition}" for partition in range(partitions)]
+    until(lambda: not any(node.api.get(stream)["local_bytes"] for stream in streams), "the records are tiered")
+    before = node.api.get("tiering")[0]["read_bytes"]
+    # Most responses have no room for the last batch that they have taken.
+    settings = {"fetch_max_bytes": 750_000, "auto_offset_reset": "earliest", "check_crcs": False}
+    consumer = KafkaConsumer(bootstrap_servers=node.kafka, **settings)
+    consumer.assign([TopicPartition("wide", partition) for partition in range(partitions)])
+    for number, record in enumerate(itertools.islice(consumer, partitions * count)):
+        equal(record.value, VALUES[record.offset], "a value")
+        if number % 3000 == 0:
+            time.sleep(0.6)
+    consumer.close()
+    factor = (node.api.get("tiering")[0]["read_bytes"] - before) / (partitions * count * len(VALUES[0]))
+    checks.true(1 <= factor <= 1.1, f"expected 1 to 1.1 bytes to be downloaded per byte, got {factor:.2f}")
+
+
 def contradictions_are_refused(node: Node) -> None:
     client = Kafka([node])
     client.create("strict", {SWITCH: "true", "retention.ms": "5000", "remote.log.delete.on.disable": "true"})
@@ -93,9 +120,12 @@ SCENARIOS = (
     local_limits_need_the_switch_and_tiered_records_outlast_it,
     contradictions_are_refused,
     arguments_have_the_names_of_kafka,
+    slow_replay_of_many_partitions_downloads_each_block_once,
 )
 
 with tempfile.TemporaryDirectory() as store:
     os.environ.update(POSTHOUSE__TIERING__TO=store, POSTHOUSE__TIERING__DELETE_AFTER="1s")
+    # Less than one block of each partition of the widest topic.
+    os.environ.update(POSTHOUSE__MEMORY__STREAM_CACHE="4MiB")
     with kafka_nodes.started(1, listeners=["--stream"]) as [broker]:
         checks.run(*(functools.update_wrapper(functools.partial(it, broker), it) for it in SCENARIOS))

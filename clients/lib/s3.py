@@ -37,7 +37,7 @@ class Store:
         self.bytes_per_second: int | None = None
         self._watcher, self._pacing, self._busy_until = watcher, threading.Lock(), 0.0
         self.outage: Outage | None = None
-        self.disturbed_requests = 0
+        self.disturbed_requests = self.served_bytes = 0
         self.written_paths: set[str] = set()
         relay = Relay((address, 0), [("127.0.0.1", port)], lambda _: self._observe, self._pace)
         self.endpoint = f"http://{address}:{relay.address[1]}"
@@ -52,6 +52,8 @@ class Store:
         return int(pathlib.Path(f"/proc/{self._watcher}/task/{self._watcher}/children").read_text())
 
     def _pace(self, data: bytes) -> None:
+        with self._pacing:
+            self.served_bytes += len(data)
         if rate := self.bytes_per_second:
             with self._pacing:
                 now = time.monotonic()

@@ -18,7 +18,7 @@ use crate::stream::unpacking::Unreadable;
 pub(in crate::stream) struct TierReader {
     /// Whether it is to be woken by a fetch.
     pub(in crate::stream) is_waiting: bool,
-    /// Its place in line during that wait, once it has needed one.
+    /// Its place in line, once it has needed one. It keeps that through a rest, until it gets a block.
     pub(super) ticket: Option<u64>,
     is_impatient: bool,
     /// The end of the last block that it has entered.
@@ -117,6 +117,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
         let Some(reader) = self.readers.get_mut(&id) else { return located };
         let was_waiting = std::mem::take(&mut reader.tier.is_waiting) && reader.tier.planned == Some(seq);
         reader.tier.planned.get_or_insert(seq);
+        reader.tier.ticket.take_if(|_| !matches!(located, Located::Absent));
         (reader.cursor, reader.stopped) = (seq, None);
         match &located {
             Located::In { numbers, .. } if numbers.end == reader.tier.entered => return located,
@@ -135,7 +136,7 @@ impl<L: Copy, W: Clone> Stream<L, W> {
                 reader.tier.is_waiting = true;
                 return located;
             }
-            Located::Absent => (reader.tier.is_waiting, reader.tier.ticket) = (true, None),
+            Located::Absent => reader.tier.is_waiting = true,
             Located::Failed(failure) => reader.stopped = Some(Stopped::Failed(Box::new(failure.clone()))),
         }
         (reader.tier.has_moved, self.fetched.is_stale) = (true, true);

@@ -62,11 +62,12 @@ impl Fetcher {
             self.plan(services, queue, Task::Review);
         }
         if self.reviewed.elapsed() >= REVIEW_PERIOD {
-            self.reviewed = Instant::now();
             self.logged.retain(|_, at| at.elapsed() < LOG_PERIOD);
             for queue in Vec::from_iter(self.active.values().map(|it| it.queue.clone())) {
                 self.plan(services, queue, Task::Review);
             }
+            // From its end, or a review that takes the whole period would be repeated for each answer.
+            self.reviewed = Instant::now();
         }
         while let Some((id, task)) = self.sharing.next_task(self.now_ms()) {
             match self.active.get(&id) {

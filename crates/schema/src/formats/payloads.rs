@@ -38,11 +38,33 @@ impl Reader {
                 let message = schema.indexed(&mut rest)?;
                 let decoded = DynamicMessage::decode(message, payload.unwrap_or(rest)).map_err(invalid)?;
                 // Nothing bounds the nesting of `Any`.
-                Ok(decoded.to_text_format_with_options(&FormatOptions::new().pretty(true).expand_any(false)))
+                let options = FormatOptions::new().pretty(true).expand_any(false);
+                Ok(with_letters(&decoded.to_text_format_with_options(&options)))
             }
             Self::Json => String::from_utf8(payload.unwrap_or(rest).to_vec()).map_err(invalid),
         }
     }
+}
+
+/// Replaces the octal escapes in Protobuf's text format that spell a printable character beyond ASCII by that
+/// character. The library escapes every such byte, and the format allows both spellings.
+fn with_letters(mut text: &str) -> String {
+    const ESCAPE_BYTES: usize = r"\303".len();
+    let byte_of =
+        |escape: &[u8]| u8::from_str_radix(str::from_utf8(escape).ok()?.strip_prefix('\\')?, 8).ok();
+    let mut shown = String::with_capacity(text.len());
+    while let Some(at) = text.find('\\') {
+        let escapes = text.as_bytes()[at..].chunks_exact(ESCAPE_BYTES);
+        let bytes: Vec<u8> = escapes.take(char::MAX.len_utf8()).map_while(byte_of).collect();
+        let first = bytes.utf8_chunks().next().and_then(|chunk| chunk.valid().chars().next());
+        let letter = first.filter(|letter| !letter.is_ascii() && !letter.is_control());
+        // Any other escape is kept with its second character, which may be a backslash.
+        let kept = if letter.is_some() { at } else { text.ceil_char_boundary(at + 2) };
+        shown.push_str(&text[..kept]);
+        shown.extend(letter);
+        text = &text[kept + letter.map_or(0, char::len_utf8) * ESCAPE_BYTES..];
+    }
+    shown + text
 }
 
 /// Returns what follows the id.

@@ -181,6 +181,12 @@ fn encoded_text_is_decoded_by_prefix_and_by_header() {
             r#"{"a":{},"c":1}"#,
         ),
         (Protobuf, "message M { required int32 a = 1; repeated M m = 2; }", "a: 7", ""),
+        (
+            Protobuf,
+            "message M { required bytes a = 1; repeated M m = 2; }",
+            "a: \"Gr\u{f6}\u{df}e \u{4e2d}\u{1f4ee} \\\\303\\\\266 \\377\\303 \\033\\302\\233\"",
+            "",
+        ),
         (Json, r#"{"type": "integer"}"#, "7", "0.5"),
     ] {
         let mut registry = Registry::default();

@@ -17,6 +17,7 @@ pub mod handshake;
 pub mod http;
 mod in_database;
 pub mod kafka;
+pub mod manual;
 pub mod mqtt;
 pub mod needs;
 pub mod peer;

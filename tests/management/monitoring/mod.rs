@@ -3,4 +3,5 @@
 mod counts;
 pub(crate) mod limits;
 mod metrics;
+mod page;
 mod spans;

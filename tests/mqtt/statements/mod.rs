@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/mqtt/statements/README.md");
+use posthouse_testkit::manual::Page;
 
 /// The versions with their marks and statements.
 const VERSIONS: [(&str, &str, &str); 2] =
@@ -61,8 +61,8 @@ fn shown() -> BTreeMap<String, BTreeSet<String>> {
 /// To write the tables anew: `POSTHOUSE_WRITE_DOCS=1 cargo test -p posthouse-tests statement`.
 #[test]
 fn every_statement_has_a_test_or_a_reason() {
-    let page = fs::read_to_string(PAGE).unwrap();
-    let (mut shown, mut problems, mut expected) = (shown(), Vec::new(), page.clone());
+    let mut page = Page::read("tests/mqtt/statements/README.md");
+    let (mut shown, mut problems) = (shown(), Vec::new());
     for (version, mark, statements) in VERSIONS {
         let mut rows = String::new();
         for line in statements.lines() {
@@ -79,16 +79,9 @@ fn every_statement_has_a_test_or_a_reason() {
             };
             rows.push_str(&format!("| {number} | {asks} | {by} |\n"));
         }
-        let title = format!("## {version}\n\n{HEAD}");
-        let from =
-            expected.find(&title).unwrap_or_else(|| panic!("expected a table:\n{title}")) + title.len();
-        let length = expected[from..].find("\n\n").map_or(expected.len() - from, |end| end + 1);
-        expected.replace_range(from..from + length, &rows);
+        page.set_rows(&format!("## {version}\n"), HEAD, &rows);
     }
     problems.extend(shown.keys().map(|mark| format!("there is no such statement: {mark}")));
     assert!(problems.is_empty(), "{problems:#?}");
-    if std::env::var_os("POSTHOUSE_WRITE_DOCS").is_some() {
-        return fs::write(PAGE, &expected).unwrap();
-    }
-    assert!(page == expected, "tests/mqtt/statements/README.md is not what the tests and statements say");
+    page.check();
 }

@@ -25,6 +25,8 @@ mod named;
 mod named_listeners;
 mod new_vhosts;
 mod oauth2;
+#[cfg(test)]
+mod page;
 mod profile;
 mod protection;
 pub(crate) mod rabbitmq;

@@ -23,6 +23,9 @@ mod message_files;
 mod migrate;
 pub(crate) mod mosquitto;
 mod over_http;
+// The page has the commands of all parts.
+#[cfg(all(test, feature = "cluster", feature = "links", feature = "tiering"))]
+mod page;
 mod password;
 mod procedures;
 mod progress;

@@ -4,6 +4,9 @@
 //! recovery writes it into the log, whether the original is torn or damaged. If both are broken, the write was not
 //! confirmed, or two files are damaged. So an intact copy counts as a mark at its end.
 //!
+//! A copy is not restored behind a broken batch. That would turn a lost end, after which a replication group can
+//! continue by itself, into a gap.
+//!
 //! A copy has the bytes of the log's file, and so their encryption. The slots begin at offset 4096. Little-endian:
 //!
 //! ```text
@@ -40,7 +43,7 @@ pub(super) const SLOTS_AT: [usize; 2] = [PAGE_BYTES, PAGE_BYTES + SLOT_BYTES];
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct LastWrite {
     pub(super) file: FileHeader,
-    offset: u64,
+    pub(super) offset: u64,
     /// The position after its records.
     pub(super) end: Lsn,
     bytes: Vec<u8>,
@@ -86,19 +89,21 @@ impl LastWrite {
         })
     }
 
-    /// Returns the copy's file with the copied bytes in their place. With [`Access::Read`] they are there only in
-    /// memory. A file that ends before them stays as it is, and the mark shows the loss.
+    /// Returns whether the copy's file has other bytes in its place. One that ends before is not restored, and the mark
+    /// shows the loss.
+    pub(super) fn differs_from(&self, file: &dyn DiskFile, path: &Path) -> Result<bool, StorageError> {
+        let mut found = vec![0; self.bytes.len()];
+        let length = file.read_at(&mut found, self.offset).map_err(io("read", path))?;
+        Ok(length == found.len() && found != self.bytes)
+    }
+
+    /// Returns the file with the copied bytes in their place. With [`Access::Read`] they are there only in memory.
     pub(super) fn restore(
         &self,
         file: Arc<dyn DiskFile>,
         path: &Path,
         access: Access,
     ) -> Result<Arc<dyn DiskFile>, StorageError> {
-        let mut found = vec![0; self.bytes.len()];
-        let length = file.read_at(&mut found, self.offset).map_err(io("read", path))?;
-        if length < found.len() || found == self.bytes {
-            return Ok(file);
-        }
         if access == Access::Read {
             return Ok(Arc::new(Restored { file, offset: self.offset, copy: InMemory(self.bytes.clone()) }));
         }

@@ -69,14 +69,18 @@ impl Mark {
         Ok(Self::read_all(disk, dir)?.0)
     }
 
-    /// Reads the intact copies of the last writes to the log in `dir`.
+    /// Reads the intact copies of the last writes to the log in `dir`, the older one first.
     pub(super) fn last_writes(disk: &dyn Disk, dir: &Path) -> Result<Vec<LastWrite>, StorageError> {
         Ok(Self::read_all(disk, dir)?.1)
     }
 
     fn read_all(disk: &dyn Disk, dir: &Path) -> Result<(Option<Self>, Vec<LastWrite>), StorageError> {
-        let (path, mut bytes) = (dir.with_file_name(FILE), vec![0; FILE_BYTES_MAX]);
-        match disk.open(&path, Access::Read).and_then(|file| file.read_at(&mut bytes, 0)) {
+        let (path, mut bytes) = (dir.with_file_name(FILE), Vec::new());
+        let read = |file: Arc<dyn DiskFile>| {
+            bytes.resize(file.size()?.clamp(PAGE_BYTES as u64, FILE_BYTES_MAX as u64) as usize, 0);
+            file.read_at(&mut bytes, 0)
+        };
+        match disk.open(&path, Access::Read).and_then(read) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok((None, Vec::new())),
             read => read.map_err(io("read", &path))?,
         };
@@ -84,8 +88,11 @@ impl Mark {
         let is_current = |last_write: &LastWrite| {
             first.is_none_or(|mark| mark.file.is_some_and(|(number, _)| number == last_write.file.number))
         };
-        let slots = SLOTS_AT.iter().filter_map(|&at| LastWrite::decode(&bytes[at..at + SLOT_BYTES]));
-        let last_writes: Vec<LastWrite> = slots.filter(is_current).collect();
+        let slots = SLOTS_AT.iter().filter_map(|&at| LastWrite::decode(bytes.get(at..at + SLOT_BYTES)?));
+        let mut last_writes: Vec<LastWrite> = slots.filter(is_current).collect();
+        if last_writes.first().map(|copy| copy.end) > last_writes.last().map(|copy| copy.end) {
+            last_writes.reverse();
+        }
         let second = Self::decode(&bytes[UNSYNCED_AT..]).map(|mark| mark.durable);
         let latest = last_writes.iter().map(|last_write| last_write.end).chain(second).max();
         let mark = match first {
@@ -185,8 +192,8 @@ impl Marker {
         }
     }
 
-    /// Copies a part of a log file, whose records end at `end`, if the mark is exact and a slot has space. Returns whether
-    /// it has. Then [`Self::sync_copy`] and [`Self::advance_copied`] take the place of [`Self::advance`].
+    /// Copies a part of a log file, whose records end at `end`, if the mark is exact and a slot has space. Returns
+    /// whether it has. Then [`Self::sync_copy`] and [`Self::advance_copied`] take the place of [`Self::advance`].
     pub(super) fn copy(&self, of: &LogFile, part: Range<u64>, end: Lsn) -> Result<bool, StorageError> {
         let mut state = self.state.lock();
         let (Some(file), Some(slot), true) = (&state.file, state.next_slot, state.is_exact) else {

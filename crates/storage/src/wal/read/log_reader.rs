@@ -245,14 +245,7 @@ impl<'a> Recovery<'a> {
         }
         let bytes = window.get(place.offset + BATCH_HEADER_BYTES as u64, u64::from(header.length))?;
         records.extend_from_slice(bytes);
-        let mut at = 0;
-        let mut count = 0;
-        while let Some(record) = record_at(records, at, &header) {
-            at += record.len();
-            count += 1;
-        }
-        let whole = at == records.len() && count == header.records;
-        Ok(if whole { Found::Batch(header) } else { Found::Broken(header) })
+        Ok(if is_whole(records, &header) { Found::Batch(header) } else { Found::Broken(header) })
     }
 
     /// Replays the intact records of a batch and reports damage between them.
@@ -486,6 +479,16 @@ impl<'a> Recovery<'a> {
         }
         Ok(ring)
     }
+}
+
+/// Returns whether all records of a batch are intact.
+pub(super) fn is_whole(records: &[u8], header: &BatchHeader) -> bool {
+    let (mut at, mut count) = (0, 0);
+    while let Some(record) = record_at(records, at, header) {
+        at += record.len();
+        count += 1;
+    }
+    at == records.len() && count == header.records
 }
 
 /// Returns the intact record that starts at `at`.

@@ -16,6 +16,7 @@ use crate::wal::log_format::{
     HEADER_COPY_AT, ReadHeader, VERSION, looks_like_batch,
 };
 use crate::wal::mark::Mark;
+use crate::wal::read::log_reader::is_whole;
 
 /// Bytes read ahead at once.
 const WINDOW_BYTES: usize = 1024 * 1024;
@@ -64,8 +65,13 @@ impl Survey {
             let mut window = Window::new(Arc::clone(&file), path.clone(), bytes);
             let header = read_header(&mut window)?;
             for last_write in last_writes.iter().filter(|last_write| Some(last_write.file) == header) {
-                file = last_write.restore(file, &path, access)?;
-                window = Window::new(Arc::clone(&file), path.clone(), bytes);
+                let before = Window::new(Arc::clone(&file), path.clone(), bytes);
+                if last_write.differs_from(&*file, &path)?
+                    && before.has_intact_batch_before(last_write.offset, last_write.file.salt, disk.keys())?
+                {
+                    file = last_write.restore(file, &path, access)?;
+                    window = Window::new(Arc::clone(&file), path.clone(), bytes);
+                }
             }
             let first_sector = window.get(FIRST_BATCH_AT, BATCH_ALIGN)?;
             let untouched = first_sector.iter().all(|&byte| byte == 0);
@@ -227,6 +233,27 @@ impl Window {
         let length = self.get(at, header.stored_bytes())?.len();
         let unit = &mut self.buffer[(at - self.start) as usize..][..length];
         Ok(key.open(&header.encode(), unit).is_some())
+    }
+
+    /// Returns whether the file's batches lead up to `end`, and the last of them is intact. Without its key it is not.
+    fn has_intact_batch_before(
+        mut self,
+        end: u64,
+        salt: u64,
+        keys: Option<&Keyring>,
+    ) -> Result<bool, StorageError> {
+        let mut at = FIRST_BATCH_AT;
+        while at < end {
+            let Some(header) = self.batch_at(at, salt)? else { return Ok(false) };
+            if at + header.file_bytes() == end {
+                let has_key = header.key.is_none_or(|key| find_key(keys, key, &self.path).is_ok());
+                return Ok(has_key
+                    && self.open_batch(at, &header, keys)?
+                    && is_whole(self.get(at + BATCH_HEADER_BYTES as u64, header.length.into())?, &header));
+            }
+            at += header.file_bytes();
+        }
+        Ok(at == end)
     }
 
     /// Returns the first batch header at or after `offset`.

@@ -196,7 +196,11 @@ fn check(seed: u64, runs: &[Run], marking: Marking) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: if std::env::var_os("POSTHOUSE_LONG").is_some() { 5_000 } else { 150 }, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: if std::env::var_os("POSTHOUSE_LONG").is_some() { 5_000 } else { 150 },
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn durable_records_survive_crashes_and_no_others_appear(

@@ -146,6 +146,20 @@ fn copy_shows_the_loss_of_what_it_cannot_restore() {
 }
 
 #[test]
+fn copies_restore_an_end_of_two_writes_and_leave_a_longer_one_lost() {
+    for (seed, writes) in [(4, 2), (5, 2), (4, 3), (5, 3)] {
+        let (disk, end) = exact_after_power_cut(seed, 1000);
+        let (path, at, ..) = damage::batches(&disk).into_iter().nth_back(writes - 1).unwrap();
+        TRUNCATE(&disk, &path, at + 200);
+        TRUNCATE(&disk, &path, small().file_bytes);
+        let (_wal, report, entries, _events) = open(&disk, marked(), 0).unwrap();
+        let lost = if writes == 2 { 0 } else { writes };
+        assert_eq!((entries.len(), report.end), (seed as usize + 1 - lost, end));
+        assert_eq!(report.damage.last().map(|damage| damage.lsns.end), (lost > 0).then_some(end));
+    }
+}
+
+#[test]
 fn damaged_copies_lose_nothing() {
     let (disk, end) = exact_after_power_cut(5, 1000);
     for slot in last_write::SLOTS_AT {

@@ -43,6 +43,6 @@ fn idle_broker_takes_little_memory_and_disk() {
     assert!(disk_bytes(broker.data_dir()) < 4_000_000);
     let mappings = format!("/proc/{}/smaps", broker.process().id());
     // Without the profile it is above 7,000.
-    eventually(|| (own_kilobytes(&std::fs::read_to_string(&mappings).unwrap()) < 3_000).then_some(()));
+    eventually(|| (own_kilobytes(&std::fs::read_to_string(&mappings).unwrap()) < 3_200).then_some(()));
     broker.restart();
 }

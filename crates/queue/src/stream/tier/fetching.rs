@@ -29,7 +29,8 @@ const OBJECTS_MAX: usize = 16;
 /// The pause after a request that the store has not answered.
 const RETRY_MS: u64 = 1000;
 
-/// How long a spare unit stays at most. Kafka's clients may take five minutes between two polls, and lose their readers.
+/// How long a spare unit stays at most. Kafka's clients may take five minutes between two polls, and lose their
+/// readers.
 const SPARE_MS: u64 = 10 * 60 * 1000;
 
 /// Names a unit by the number after its last message.

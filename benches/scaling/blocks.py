@@ -101,14 +101,16 @@ def cold(options: argparse.Namespace) -> bool:
         load = (f"--keys={partitions}", f"--messages={records * partitions}", "--publish-only", "--confirm=1000")
         bench(node.binary, node.uri, *flags, *load)
         restart_cold(node)
-        before = read_bytes(node)
+        process = pathlib.Path(f"/proc/{node.pid}")
+        before = read_bytes(process)
         summary = bench(node.binary, node.uri, *flags, f"--messages={records}", "--consume-only", "--keep")
-        read = read_bytes(node) - before
+        read = read_bytes(process) - before
         stored = node.stored_bytes("segments") / partitions
     rate = summary["consumed_per_s"] * RECORD_BYTES / MB
     print(f"one of {partitions} partitions has {stored / MB:,.2f} MB of the segments, and is read at {rate:,.0f} MB/s")
     return judge("bytes read from the disk per byte of its bodies", read / (records * RECORD_BYTES), least=1, most=1.2)
 
 
-def read_bytes(node: Node) -> int:
-    return int(pathlib.Path(f"/proc/{node.pid}/io").read_text().split("read_bytes:")[1].split()[0])
+def read_bytes(task: pathlib.Path) -> int:
+    """What a process or thread has read from disks, by its folder in /proc."""
+    return int((task / "io").read_text().split("read_bytes:")[1].split()[0])

@@ -6,7 +6,7 @@ import pathlib
 
 from measuring import bench
 from processes import Node
-from scaling.blocks import broker
+from scaling.blocks import broker, read_bytes
 from scaling.steps import judge
 
 PAGE_BYTES = 4096
@@ -30,4 +30,4 @@ def uncached(options: argparse.Namespace) -> bool:
 def read_by_the_log(node: Node) -> int:
     threads = pathlib.Path(f"/proc/{node.pid}/task").iterdir()
     writer = next(thread for thread in threads if (thread / "comm").read_text() == "posthouse-log\n")
-    return int((writer / "io").read_text().split("read_bytes:")[1].split()[0])
+    return read_bytes(writer)

@@ -50,7 +50,7 @@ use posthouse_model::support::sort::ColdSort;
 use posthouse_queue::durable;
 
 use crate::corrupt::{bad_crc, corrupt, io, read_exact};
-use crate::disk::{Access, Disk, DiskFile};
+use crate::disk::{Access, Disk, DiskFile, PACE_BYTES};
 use crate::error::StorageError;
 use crate::fields::{u16_at, u32_at, u64_at};
 use crate::keys::{Key, Keyring};
@@ -250,13 +250,31 @@ impl<'a> CheckpointWriter<'a> {
         if let Some(key) = &self.key {
             sealed::make_piece(&mut self.buffer, key, self.number, offset);
         }
-        self.file
-            .write_all_at(&self.buffer, offset)
-            .map_err(|e| StorageError::io_at("write", &path, offset, e))?;
+        write_in_steps(&*self.file, &path, &self.buffer, offset)?;
         self.stored += self.buffer.len() as u64;
         self.buffer.clear();
         Ok(())
     }
+}
+
+/// Writes the next bytes of a checkpoint, and syncs the file whenever it has grown by one step. Otherwise the log's
+/// syncs would wait behind all of a large checkpoint.
+fn write_in_steps(
+    file: &dyn DiskFile,
+    path: &Path,
+    mut bytes: &[u8],
+    mut at: u64,
+) -> Result<(), StorageError> {
+    while !bytes.is_empty() {
+        let step;
+        (step, bytes) = bytes.split_at(bytes.len().min((PACE_BYTES - at % PACE_BYTES) as usize));
+        file.write_all_at(step, at).map_err(|error| StorageError::io_at("write", path, at, error))?;
+        at += step.len() as u64;
+        if at.is_multiple_of(PACE_BYTES) {
+            file.sync_data().map_err(io("sync", path))?;
+        }
+    }
+    Ok(())
 }
 
 /// Reserves space for the next checkpoint, given the length of the last one. On a full disk, the space reserved before

@@ -6,7 +6,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use super::{FLUSH_BYTES, HEADER, Loaded, file_name, load, read, sealed};
+use super::{FLUSH_BYTES, HEADER, Loaded, file_name, load, read, sealed, write_in_steps};
 use crate::corrupt::{corrupt, io, read_exact};
 use crate::disk::{Access, Disk};
 use crate::error::StorageError;
@@ -26,7 +26,7 @@ pub(crate) fn keep(disk: &dyn Disk, dir: &Path, number: u64, bytes: u64) -> Resu
         let spare = disk.create(&to).map_err(io("create", &to))?;
         for at in (0..bytes).step_by(FLUSH_BYTES) {
             let run = read_exact(&*original, &from, at, (bytes - at).min(FLUSH_BYTES as u64) as usize)?;
-            spare.write_all_at(&run, at).map_err(io("write", &to))?;
+            write_in_steps(&*spare, &to, &run, at)?;
         }
         spare.sync_data().map_err(io("sync", &to))
     };

@@ -558,3 +558,20 @@ proptest! {
         let _ = parse(&bytes, Path::new("checkpoint-3"), 3);
     }
 }
+
+#[test]
+fn large_checkpoint_and_its_spare_are_synced_in_steps() {
+    let (disk, blocks) = (disk(1), (0..150_000).map(|at| block(1, at * 99, at.into(), 1, &[])).collect());
+    let queues = vec![QueueState {
+        blocks,
+        next_seq: 150_000,
+        covered: 150_000,
+        ..QueueState::of_notes(QueueId(1), Vec::new())
+    }];
+    let checkpoint = Checkpoint { number: 1, lsn: 0, stopped_at: None, queues };
+    save(&disk, &checkpoint).unwrap();
+    let loaded = reload(&disk).unwrap();
+    spare::keep(&disk, Path::new(DIR), 1, loaded.bytes).unwrap();
+    assert!(loaded.bytes > 3 * PACE_BYTES && loaded.checkpoint == Some(checkpoint));
+    assert_eq!(disk.count(Op::Sync), 2 * (loaded.bytes / PACE_BYTES + 1));
+}

@@ -4,7 +4,8 @@
 //! numbers, so that their order is the order of use.
 //!
 //! Files grow with the speed at which the log fills them. So an idle broker uses little disk space, and a busy log
-//! seldom changes files or needs a checkpoint. Files of an earlier size are removed when they are released. Files
+//! seldom changes files or needs a checkpoint. A short burst reuses the small files instead, because each new file
+//! would be [written twice](super::open_file). Files of an earlier size are removed when they are released. Files
 //! shrink again when the disk has no [room](super::room).
 
 use std::collections::VecDeque;
@@ -24,6 +25,12 @@ use crate::wal::{Inner, Wal, WalOptions};
 /// A log that takes files at least this often may fill more of them during a checkpoint than the ring has. It keeps
 /// those, or it would make and zero them again each time.
 const RUSH: Duration = Duration::from_secs(3);
+
+/// A load is a short burst until it has filled a ring of the smallest files so many times.
+const BURST_RINGS: u64 = 16;
+
+/// During a burst, files need to last only this fraction of the usual time.
+const BURST_HASTE: u32 = 100;
 
 /// A full file: its records' positions are `first..end`.
 pub(in crate::wal) struct Sealed {
@@ -47,6 +54,8 @@ pub(in crate::wal) struct Ring {
     pub(in crate::wal) file_bytes: u64,
     /// The length that the speed of the log asks for, if that is more.
     wanted_bytes: u64,
+    /// Length of the files that this process has filled.
+    filled_bytes: u64,
     /// When the file being written was taken.
     taken: Option<Instant>,
     /// Length of all files, the one being written included.
@@ -260,9 +269,11 @@ impl Inner {
     pub(in crate::wal) fn seal_file(&self, file: LogFile, first: Lsn, end: Lsn) {
         let wanted = {
             let mut ring = self.ring.lock();
-            if let Some(time) =
-                ring.taken.map(|taken| taken.elapsed()).filter(|time| *time < self.options.busy_fill)
-            {
+            ring.filled_bytes += file.bytes;
+            let burst_bytes = BURST_RINGS * self.options.ring_files as u64 * self.options.small_file_bytes;
+            let haste = if ring.filled_bytes < burst_bytes { BURST_HASTE } else { 1 };
+            let time = ring.taken.map(|taken| taken.elapsed().saturating_mul(haste));
+            if let Some(time) = time.filter(|time| *time < self.options.busy_fill) {
                 ring.wanted_bytes = ring.wanted_bytes.max(self.options.file_bytes_after(file.bytes, time));
             }
             ring.wanted_bytes = ring.wanted_bytes.max(ring.spaced_file_bytes(&self.options));

@@ -26,7 +26,7 @@ from workloads.queues import Worker
 from workloads.sessions import Amqp10, Amqp091, Stomp
 from workloads.streams import NamedProducer
 from workloads.tiered import Tiered
-from workloads.topics import Records, Transactions
+from workloads.topics import LargeRecords, Records, Transactions
 
 EXCHANGE, QUEUE, STREAM = "shop", "orders", "events"
 # Far more than its reader falls behind during one fault.
@@ -138,6 +138,7 @@ class Clients:
         self.resting, self.ended, self.collecting = self.crew.resting, self.crew.ended, threading.Event()
         self.workloads = transactional_workloads(cluster)
         self.workloads += [Records(cluster, "kafka-records"), NamedProducer(cluster, "stream-protocol")]
+        self.workloads.append(LargeRecords(cluster, "kafka-large"))
         self.tiered: Tiered | None = None
 
     def start(self) -> None:

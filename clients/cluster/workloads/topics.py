@@ -3,6 +3,7 @@
 import collections
 import contextlib
 import itertools
+import time
 from collections.abc import Iterator
 
 import confluent_kafka
@@ -24,6 +25,8 @@ IDEMPOTENT = {"enable.idempotence": True, "message.timeout.ms": 0}
 # The library compresses a batch only if that makes it shorter.
 CODECS, PADDING = ["gzip", "snappy", "lz4", "zstd"], [("padding", b"." * 200)]
 BATCH_RECORDS = 3
+# A batch of so many records with this padding has over 128 KiB, so the log writes it straight into a segment.
+LARGE_RECORDS, LARGE_PADDING, LARGE_SECONDS = 4, [("padding", b"." * 34_000)], 1.0
 # The other records in the batch of a transaction's result.
 FILLER = "filler"
 # A member whose answer to a join is lost leaves a session behind, which the group waits for.
@@ -46,6 +49,7 @@ def leaving(member: Consumer) -> Iterator[Consumer]:
 
 class Topic(Workload):
     failures = (KafkaException, TimeoutError)
+    arguments = STREAM | {"x-stream-compression": "producer"}
 
     def __init__(self, cluster: Cluster, name: str) -> None:
         super().__init__(cluster, name)
@@ -57,7 +61,7 @@ class Topic(Workload):
         with self.cluster.channel(self.cluster.members[0]) as channel:
             channel.exchange_declare(topic, durable=True, arguments={"x-super-stream": True})
             for number, partition in enumerate(partitions):
-                channel.queue_declare(partition, durable=True, arguments=STREAM | {"x-stream-compression": "producer"})
+                channel.queue_declare(partition, durable=True, arguments=self.arguments)
                 channel.queue_bind(partition, topic, str(number), {"x-stream-partition-order": number})
         return partitions
 
@@ -122,6 +126,27 @@ class Records(Topic):
             self.streams[partition].read(offset, body)
             self.streams[partition].match(offset, body)
             self.ledgers[number].receive(partition, Message.parse(body), redelivered=False)
+
+
+class LargeRecords(Records):
+    """The same with large batches, one at a time. Each partition gets one every few seconds."""
+
+    arguments = Topic.arguments | {"x-max-length-bytes": 8 << 20}
+
+    def write(self, crew: Crew) -> None:
+        producer = Producer(settings(crew) | IDEMPOTENT | {"linger.ms": 50})
+        turns, due = itertools.cycle(enumerate(self.ledgers)), time.monotonic()
+        try:
+            while crew.goes_on():
+                if not crew.resting.is_set() and not len(producer) and time.monotonic() >= due:
+                    (number, ledger), due = next(turns), time.monotonic() + LARGE_SECONDS
+                    for body in [str(ledger.send("producer", is_one_connection=True)) for _ in range(LARGE_RECORDS)]:
+                        producer.produce(
+                            self.name, body, partition=number, headers=LARGE_PADDING, on_delivery=self.report
+                        )
+                producer.poll(0)
+        except KafkaException as error:
+            self.ledgers[0].give_up("producer", str(error))
 
 
 class Transactions(Topic):

@@ -4,6 +4,7 @@ mod absence;
 mod classic;
 mod databases;
 pub(super) mod exchanges;
+mod large_batches;
 mod many_publishers;
 mod packs;
 pub(crate) mod recurring;

@@ -17,11 +17,11 @@ use crate::protection::{Vault, alone, files, send};
 const TOMBSTONE: u32 = 150;
 const DELETED: u32 = 50;
 
-fn body(offset: u32) -> Vec<u8> {
+pub(super) fn body(offset: u32) -> Vec<u8> {
     if offset == TOMBSTONE { Vec::new() } else { [&offset.to_le_bytes()[..], &[b'x'; 1000]].concat() }
 }
 
-fn declare(node: &Broker) {
+pub(super) fn declare(node: &Broker) {
     let arguments = table([
         ("x-queue-type", text("stream")),
         ("x-stream-max-segment-ms", FieldValue::I64(1)),
@@ -34,7 +34,7 @@ fn declare(node: &Broker) {
     peer.bind_with(1, "orders", "orders", "0", table([("x-stream-partition-order", FieldValue::I32(0))]));
 }
 
-fn kafka(node: &Broker) -> KafkaPeer {
+pub(super) fn kafka(node: &Broker) -> KafkaPeer {
     KafkaPeer::log_in(node.kafka_address(), "guest", "guest")
 }
 
@@ -61,7 +61,7 @@ fn delete_below(node: &Broker, offset: i64) {
 }
 
 /// Returns the offsets up to `last`, and checks that each has its own message.
-fn read(node: &Broker, last: u32) -> Vec<u32> {
+pub(super) fn read(node: &Broker, last: u32) -> Vec<u32> {
     let (mut peer, mut offsets) = (node.peer(), Vec::new());
     peer.prefetch(1, 2000, false);
     peer.consume(

@@ -16,7 +16,7 @@ use crate::durable::BlockRef;
 pub(super) const BLOCK_BYTES: usize = 256 << 10;
 
 /// A chunk of this size is a block by itself, so that it need not be copied.
-const ALONE_BYTES: usize = 128 << 10;
+pub const ALONE_BYTES: usize = 128 << 10;
 
 /// The newest block is written again with what came since, as long as it is smaller. A slow stream would otherwise
 /// get a block with every checkpoint.

@@ -15,7 +15,7 @@ use std::hash::Hasher;
 
 use fnv::FnvHasher;
 use posthouse_model::field::raw_table::RawValue;
-use posthouse_model::message::chunk::Chunk;
+use posthouse_model::message::chunk::{Chunk, Records};
 use posthouse_model::message::entry_details::EntryDetails;
 use posthouse_model::message::pack::Pack;
 use posthouse_model::message::props::{HeaderView, has_headers};
@@ -23,6 +23,9 @@ use posthouse_model::message::record::Record;
 
 /// The header that a message's filter value is in.
 const FILTER_VALUE: &[u8] = b"x-stream-filter-value";
+
+/// The bytes of a summary's bits, unless the stream is declared with others.
+pub const DEFAULT_BYTES: u8 = 16;
 
 /// Bits that a value sets.
 const HASHES: u64 = 4;
@@ -72,8 +75,13 @@ impl Filter {
 
 /// Returns the summary of a block's filter values, in `1 + bytes` bytes.
 pub fn summarize(chunk: &Chunk, bytes: u8) -> Vec<u8> {
+    summarize_records(chunk.records(), bytes)
+}
+
+/// As [`summarize`], for records that are in no chunk.
+pub fn summarize_records(records: Records<'_>, bytes: u8) -> Vec<u8> {
     let mut summary = vec![0; 1 + usize::from(bytes)];
-    for record in chunk.records() {
+    for record in records {
         if !record.is_packed() {
             note(&mut summary, value_of(&record));
         } else if let Some(values) = values_of_pack(&record) {

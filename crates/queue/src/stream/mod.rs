@@ -137,8 +137,7 @@ pub struct Recovered<L> {
 
 /// Returns the bytes of a block's filter summary.
 pub fn filter_bytes(settings: &QueueSettings) -> u8 {
-    const DEFAULT: u8 = 16;
-    settings.filter_bytes.unwrap_or(DEFAULT)
+    settings.filter_bytes.unwrap_or(filter::DEFAULT_BYTES)
 }
 
 impl<L: Copy, W: Clone> Stream<L, W> {

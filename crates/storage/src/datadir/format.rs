@@ -10,10 +10,13 @@
 //! Formats 11 and 12 are 9 and 10 with encryption: batches of the log, segment files, checkpoints and definitions may
 //! be sealed.
 //!
-//! Formats 13 to 16 succeed 9 to 12 in that order. Opening a directory of an older format gives it one of them.
+//! Formats 13 to 16 succeed 9 to 12 in that order.
 //! They have the file `DURABLE`, and in a cluster the spares, which an older version would leave outdated.
 //! The note of a prepared commit has records where it had Base64. Streams may have packs, in log records of kind 12
 //! and blocks of version 4, and notes of objects in place of their oldest blocks.
+//!
+//! Formats 17 to 20 succeed 13 to 16 in the same way. Batches of the log may have parts in segments, which an older
+//! version would delete as leftovers. Opening a directory of an older format gives it one of these four.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -24,10 +27,10 @@ use crate::disk::real::private;
 use crate::format_spare;
 
 /// The format of a data directory without replication groups.
-pub const DATA_FORMAT: u32 = 13;
+pub const DATA_FORMAT: u32 = 17;
 
 /// The format of one with them.
-pub const GROUP_FORMAT: u32 = 14;
+pub const GROUP_FORMAT: u32 = 18;
 
 /// What encryption adds to either format.
 pub(super) const ENCRYPTED: u32 = 2;
@@ -76,10 +79,10 @@ pub(super) fn is_earlier_standby(path: &Path) -> bool {
 /// Returns the current format that has groups and encryption if this one has them.
 pub(super) fn upgraded(format: u32) -> u32 {
     match format {
-        ..=9 => DATA_FORMAT,
-        10 => GROUP_FORMAT,
-        11 => DATA_FORMAT + ENCRYPTED,
-        12 => GROUP_FORMAT + ENCRYPTED,
+        ..=9 | 13 => DATA_FORMAT,
+        10 | 14 => GROUP_FORMAT,
+        11 | 15 => DATA_FORMAT + ENCRYPTED,
+        12 | 16 => GROUP_FORMAT + ENCRYPTED,
         current => current,
     }
 }

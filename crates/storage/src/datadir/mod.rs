@@ -3,7 +3,7 @@
 //! ```text
 //! posthouse-data/
 //!   LOCK            held with flock while a process uses the directory; holds that process's number
-//!   FORMAT          "posthouse data directory, format 13\n"
+//!   FORMAT          "posthouse data directory, format 17\n"
 //!   ENCRYPTION      with encryption: the ids of the keys that data may be sealed with
 //!   INITIALIZED     if a start after a reset is to be refused: an empty file that a reset keeps
 //!   RESERVE         space for a full disk, without content
@@ -434,7 +434,7 @@ mod tests {
         let data = DataDir::open(&path).unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!(mode(&path), 0o700);
-        assert_eq!(fs::read_to_string(path.join("FORMAT")).unwrap(), "posthouse data directory, format 13\n");
+        assert_eq!(fs::read_to_string(path.join("FORMAT")).unwrap(), "posthouse data directory, format 17\n");
         for name in SUB_DIRECTORIES {
             fs::write(path.join(name).join("file"), b"x").unwrap();
         }
@@ -479,17 +479,17 @@ mod tests {
         DataDir::open_read_only(dir.path()).unwrap();
         assert_eq!(fs::read_to_string(&format).unwrap(), "posthouse data directory, format 1\n");
         DataDir::open(dir.path()).unwrap();
-        assert_eq!(fs::read_to_string(&format).unwrap(), "posthouse data directory, format 13\n");
+        assert_eq!(fs::read_to_string(&format).unwrap(), "posthouse data directory, format 17\n");
     }
 
     #[test]
     fn upgrade_keeps_groups_and_encryption() {
         for (released, has_groups, current) in
-            [(9, false, 13), (10, true, 14), (11, false, 15), (12, true, 16)]
+            (9..=16).map(|released| (released, released % 2 == 0, 17 + (released - 9) % 4))
         {
             let dir = tempfile::tempdir().unwrap();
             fs::write(dir.path().join("FORMAT"), format!("{FORMAT_PREFIX}{released}\n")).unwrap();
-            assert_eq!(is_encrypted(dir.path()), released > 10);
+            assert_eq!(is_encrypted(dir.path()), current > 18);
             assert_eq!(DataDir::open(dir.path()).is_err(), has_groups);
             if has_groups {
                 DataDir::open_with_groups(dir.path()).unwrap();
@@ -504,13 +504,13 @@ mod tests {
         let format = || fs::read_to_string(dir.path().join("FORMAT")).unwrap();
         drop(DataDir::open(dir.path()).unwrap());
         drop(DataDir::open_with_groups(dir.path()).unwrap());
-        assert_eq!(format(), "posthouse data directory, format 14\n");
+        assert_eq!(format(), "posthouse data directory, format 18\n");
         let expected = format!(
-            "data directory {} has replication groups (format 14): start it with the cluster settings that it had",
+            "data directory {} has replication groups (format 18): start it with the cluster settings that it had",
             dir.path().display()
         );
         assert_eq!(error(dir.path()), expected);
-        assert_eq!(format(), "posthouse data directory, format 14\n");
+        assert_eq!(format(), "posthouse data directory, format 18\n");
         DataDir::open_read_only(dir.path()).unwrap();
         DataDir::open_with_groups(dir.path()).unwrap();
     }
@@ -539,8 +539,8 @@ mod tests {
         );
         for (text, expected) in [
             (
-                "posthouse data directory, format 17\n",
-                "has format 17, this version reads formats up to 16: use a newer version",
+                "posthouse data directory, format 21\n",
+                "has format 21, this version reads formats up to 20: use a newer version",
             ),
             (
                 "garbage",

@@ -89,6 +89,14 @@ pub trait DiskFile: Send + Sync {
         false
     }
 
+    /// Fails if the file has left `path`. A sync succeeds even then, although no start will ever find the file.
+    fn check_place(&self, path: &Path) -> io::Result<()> {
+        match self.has_left(path) {
+            true => Err(io::Error::other("the file was deleted, moved or replaced while in use")),
+            false => Ok(()),
+        }
+    }
+
     /// Returns a handle that takes no file descriptor until the file is changed, if this one takes one. The file must
     /// stay at `path` until then.
     fn without_descriptor(&self, _path: &Path) -> Option<Arc<dyn DiskFile>> {

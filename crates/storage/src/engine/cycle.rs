@@ -114,6 +114,8 @@ pub struct CheckpointReport {
     pub deleted_files: u64,
     /// Whether it has left messages to be moved, or files to be rewritten, for the next one.
     pub has_more: bool,
+    /// Whether the log holds dead bytes of segments that a later checkpoint may free.
+    pub holds_waste: bool,
     /// Damaged blocks met while rewriting. They stay where they are.
     pub damages: Vec<StorageError>,
 }
@@ -318,7 +320,7 @@ impl MessageStore {
         let mut mover = Mover::new(self, owner, Class::Durable, Purpose::Moving);
         owner.collect(target, &mut |chunk| mover.add(chunk))?;
         report.moved_bytes = mover.finish()?;
-        let (live, retired) = self.put_in_force(owner, stopped_at, progress, &mut report)?;
+        let (live, mut retired) = self.put_in_force(owner, stopped_at, progress, &mut report)?;
         // A node writes each checkpoint twice, and its groups release the log only with the next one.
         let state_bytes = report.bytes * if self.keeps_spare { 4 } else { 1 };
         let repeated_bytes = report.moved_bytes.saturating_sub(target.saturating_sub(progress.moved_to));
@@ -326,6 +328,11 @@ impl MessageStore {
         progress.moved_to = progress.moved_to.max(target);
         // Deleting may take long, and without released files the log has to make new ones.
         self.wal.release_below(lsn);
+        // These may have died after the states were taken.
+        retired.extend(
+            self.segments.release_direct(lsn).into_iter().filter(|file| !live.live.contains_key(file)),
+        );
+        report.holds_waste = self.segments.log_holds_waste();
         self.delete_retired(&retired, &mut report)?;
         if !clean {
             owner.checkpoint_written();

@@ -40,6 +40,10 @@
 //! holds for each of them. It is synced like any block written before the sync, whichever queue wrote it. It is in no
 //! retired file: such a file has no referenced block, and only a referenced block can gain another reference.
 //!
+//! A record of the log may have its packs in a direct block of a segment. The log syncs that block before the record is
+//! durable, and only then can a stream take it. Its file is not deleted before step 6 has released the record, and a
+//! start keeps every file to which the log refers.
+//!
 //! Segments written while the log is replayed are not synced: the log they came from is released only by a
 //! checkpoint, which syncs them.
 
@@ -89,7 +93,7 @@ use crate::keys::Keyring;
 use crate::meta::{self, MetaError, MetaFatal, MetaStore};
 use crate::reserve::Reserve;
 use crate::segment::{self, SEGMENT_BYTES, SegmentStore};
-use crate::wal::{self, LogRecord, Marking, Wal, WalEvents, WalOptions};
+use crate::wal::{self, DirectTarget, LogRecord, Marking, Wal, WalEvents, WalOptions};
 pub(crate) use presence::Presence;
 pub(crate) use replay::Replay;
 
@@ -111,6 +115,9 @@ pub struct StorageOptions {
     /// Minimum size in bytes at which a replayed record for several queues stays one shared chunk; smaller records are
     /// copied into a chunk of each queue.
     pub shared_bytes: usize,
+    /// Bytes of packs for one stream from which the log writes them straight into a segment. Streams join smaller
+    /// ones to blocks.
+    pub direct_bytes: usize,
     /// The keys of an encrypted data directory. A [`MessageStore`] takes them from its disk.
     pub keys: Option<Keyring>,
     /// Bytes of the [`Reserve`], of which a small disk gets less.
@@ -124,6 +131,7 @@ impl Default for StorageOptions {
             replay_bytes: 64 << 20,
             segment_bytes: SEGMENT_BYTES,
             shared_bytes: crate::segment::SHARED_BYTES_MIN,
+            direct_bytes: posthouse_queue::stream::directory::ALONE_BYTES,
             keys: None,
             reserve_bytes: 0,
         }
@@ -352,7 +360,7 @@ impl MessageStore {
         states.iter().for_each(|state| groups.state(state));
         let mut replay =
             Replay::new(&segments, options.replay_bytes, options.shared_bytes, states, keeps_missing);
-        segments.delete_orphans()?;
+        let orphans = segments.delete_orphans()?;
         groups.begin(start);
         let mut is_clean = stopped_at.is_some();
         let apply = &mut |lsn: Lsn, record: LogRecord<'_>| {
@@ -360,8 +368,11 @@ impl MessageStore {
             replay.apply_or_pass_on(lsn, record, groups)
         };
         let marking = if keeps_spare { Marking::PositionAndFile } else { Marking::Position };
-        let log = WalOptions { marking, ..options.wal };
+        let direct =
+            Some(DirectTarget { segments: Arc::clone(&segments), least_bytes: options.direct_bytes });
+        let log = WalOptions { marking, direct, ..options.wal };
         let (wal, mut report) = Wal::open(Arc::clone(&disk), &dir.join("wal"), log, start, events, apply)?;
+        segments.delete_left_orphans(orphans)?;
         if number.is_some() && report.checkpointed.is_none() {
             wal.mark_checkpoint()?;
             report.checkpointed = Some(report.end);

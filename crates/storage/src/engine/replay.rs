@@ -5,6 +5,7 @@
 //! * Records of a queue after its deletion are ignored.
 //! * A large record of several queues becomes one chunk that all of them hold, as it was when it was published; in the
 //!   budget it counts once per queue, since each of them may be the last to have it.
+//! * Packs that the log has written as a block stay one chunk, so that their stream gets that block and needs no copy.
 //! * When all that is in memory exceeds the budget it goes to segments at once, so a log of any size is replayed in the
 //!   same memory.
 
@@ -211,18 +212,19 @@ impl Replay {
     }
 
     /// A record's messages: a chunk that its queues share, unless they are few bytes or less than two queues need all
-    /// of them.
+    /// of them. The packs of a direct block are a chunk too.
     fn messages<'b>(&mut self, enqueue: &Enqueue<'b>) -> Payload<'b> {
         let records = enqueue.records();
         let copied = Payload::Copy(records);
-        if records.len() < self.shared_bytes || enqueue.targets().len() < 2 {
+        let is_direct = enqueue.targets().any(|(id, first)| self.segments.has_direct(id, first));
+        if !is_direct && (records.len() < self.shared_bytes || enqueue.targets().len() < 2) {
             return copied;
         }
         let mut in_need = 0;
         for (id, first) in enqueue.targets() {
             in_need += usize::from(self.known(id).is_some_and(|queue| queue.is_new(first)));
         }
-        if in_need < 2 {
+        if in_need < if is_direct { 1 } else { 2 } {
             return copied;
         }
         let has_no_holes =

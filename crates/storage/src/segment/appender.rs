@@ -151,20 +151,8 @@ impl Appender {
     }
 
     fn create(&mut self, store: &SegmentStore) -> Result<Current, StorageError> {
-        let id = SegmentId(store.next_id.fetch_add(1, Ordering::Relaxed));
-        let path = store.dirs[self.class as usize].join(super::file_name(id));
-        let file = store.disk.create(&path).map_err(io("create", &path))?;
-        let key = store.disk.keys().map(Keyring::newest);
-        let key_id = key.as_deref().map(Key::id);
-        let header = block_format::file_header(id, self.class, key_id);
-        if let Err(error) = file.write_all_at(&header, 0) {
-            // Nothing refers to the file; if it cannot be removed, the next start deletes it.
-            let _ = store.disk.remove(&path);
-            return Err(io("write", &path)(error));
-        }
+        let (id, file, key) = store.create_file(self.class)?;
         self.new_entries = true;
-        store.files.lock().created(id, self.class, FILE_HEADER as u64, key_id);
-        store.handles.lock().put(id, Arc::new(SegmentFile::new(path, Arc::clone(&file), key.clone())));
         Ok(Current { id, file, key, end: FILE_HEADER as u32, handed: 0 })
     }
 
@@ -192,6 +180,29 @@ impl Appender {
                 store.delete_transient(current.id);
             }
         }
+    }
+}
+
+/// A new file, with the key that its blocks are to be sealed with.
+type NewFile = (SegmentId, Arc<dyn DiskFile>, Option<Arc<Key>>);
+
+impl SegmentStore {
+    /// Makes a file with its header. Its name is not durable yet.
+    pub(super) fn create_file(&self, class: Class) -> Result<NewFile, StorageError> {
+        let id = SegmentId(self.next_id.fetch_add(1, Ordering::Relaxed));
+        let path = self.dirs[class as usize].join(super::file_name(id));
+        let file = self.disk.create(&path).map_err(io("create", &path))?;
+        let key = self.disk.keys().map(Keyring::newest);
+        let key_id = key.as_deref().map(Key::id);
+        let header = block_format::file_header(id, class, key_id);
+        if let Err(error) = file.write_all_at(&header, 0) {
+            // Nothing refers to the file; if it cannot be removed, the next start deletes it.
+            let _ = self.disk.remove(&path);
+            return Err(io("write", &path)(error));
+        }
+        self.files.lock().created(id, class, FILE_HEADER as u64, key_id);
+        self.handles.lock().put(id, Arc::new(SegmentFile::new(path, Arc::clone(&file), key.clone())));
+        Ok((id, file, key))
     }
 }
 
@@ -242,7 +253,7 @@ fn write_blocks(
     let locations: Vec<_> = locations.collect();
     let encode = |(block, location): (&&BlockIn, _)| match &current.key {
         Some(key) => sealed(block, location, key),
-        None => head(block, location, crc32c::crc32c(block.chunk.bytes())),
+        None => header(block, location, crc32c::crc32c(block.chunk.bytes())).with_summary(&block.summary),
     };
     let encoded: Vec<_> = blocks.iter().zip(&locations).map(encode).collect();
     let mut slices = Vec::with_capacity(blocks.len() * 2);
@@ -262,7 +273,7 @@ fn write_blocks(
 
 /// Returns a whole block of a sealed file.
 fn sealed(block: &BlockIn, location: &Location, key: &Key) -> Vec<u8> {
-    let mut bytes = head(block, location, 0);
+    let mut bytes = header(block, location, 0).with_summary(&block.summary);
     bytes.reserve_exact(block.chunk.bytes().len() + block_format::sealing_bytes(Some(key.id())) as usize);
     let context = bytes[..CONTEXT_BYTES].to_vec();
     key.seal(&context, &mut bytes, BLOCK_HEADER);
@@ -270,28 +281,17 @@ fn sealed(block: &BlockIn, location: &Location, key: &Key) -> Vec<u8> {
     bytes.extend_from_slice(block.chunk.bytes());
     key.seal(&context, &mut bytes, records_at);
     let header = header(block, location, crc32c::crc32c(&bytes[records_at..]));
-    bytes[..BLOCK_HEADER].copy_from_slice(&header);
+    bytes[..BLOCK_HEADER].copy_from_slice(&header.encode());
     bytes
 }
 
-fn header(block: &BlockIn, location: &Location, crc: u32) -> [u8; BLOCK_HEADER] {
-    let header = BlockHeader {
+fn header(block: &BlockIn, location: &Location, crc: u32) -> BlockHeader {
+    BlockHeader {
         owner: Owner::of(location, block.queue, block.first_seq),
         count: block.chunk.messages(),
         has_packs: block.chunk.has_packs(),
         length: block.chunk.bytes().len() as u32,
         crc,
         summary: block.summary.len() as u16,
-    };
-    header.encode()
-}
-
-/// Returns the block header, with the summary behind it where there is one.
-fn head(block: &BlockIn, location: &Location, crc: u32) -> Vec<u8> {
-    let mut head = header(block, location, crc).to_vec();
-    if !block.summary.is_empty() {
-        head.extend_from_slice(&block.summary);
-        head.extend_from_slice(&crc32c::crc32c(&block.summary).to_le_bytes());
     }
-    head
 }

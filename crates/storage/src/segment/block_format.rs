@@ -17,7 +17,8 @@
 //! describes a block to a stream without reading its records (`queue/src/stream/filter.rs`); a block without one is of
 //! version 1, with zero for its bytes. A block of version 3 is *shared*: several queues refer to it, each with another
 //! first seq, so that it names none of them, but its own place. A file is appended to only by the process that made it;
-//! what follows its last whole block was never named by a checkpoint.
+//! what follows its last whole block was never named by a checkpoint. Blocks are found by their offsets, and those that
+//! the log writes have a [prefix](super::direct).
 //!
 //! A file of version 1 has the key id zero. In one of version 2, each block has two [sealed](crate::keys) units after
 //! its header: the summary with its checksum, also if that is empty, and the records. Their context is the first 32
@@ -165,6 +166,21 @@ impl BlockHeader {
         put(&mut bytes, 32, self.crc.to_le_bytes());
         seal(&mut bytes, BLOCK_CRC_AT);
         bytes
+    }
+
+    /// Returns the header, with the summary behind it where there is one.
+    pub(super) fn with_summary(&self, summary: &[u8]) -> Vec<u8> {
+        let mut head = self.encode().to_vec();
+        if !summary.is_empty() {
+            head.extend_from_slice(summary);
+            head.extend_from_slice(&crc32c::crc32c(summary).to_le_bytes());
+        }
+        head
+    }
+
+    /// Returns whether `bytes` start like a block.
+    pub(super) fn has_magic(bytes: &[u8]) -> bool {
+        bytes.starts_with(&BLOCK_MAGIC)
     }
 
     /// Reads the header at the start of `bytes`, which are at `offset` in the file.

@@ -14,7 +14,7 @@ pub(super) const OPEN_HANDLES: usize = 64;
 #[derive(Debug)]
 struct Account {
     class: Class,
-    /// Still appended to.
+    /// Still appended to, or needed by the log.
     open: bool,
     /// A block in it is damaged, so it is not compacted.
     set_aside: bool,
@@ -30,6 +30,10 @@ impl Account {
     fn new(class: Class, total_bytes: u64, key: Option<KeyId>) -> Self {
         let (open, set_aside, pins) = (false, false, 0);
         Self { class, open, set_aside, pins, key, total_bytes, live_bytes: 0, live_blocks: 0 }
+    }
+
+    fn is_retired(&self) -> bool {
+        self.class == Class::Durable && !self.open && self.pins == 0 && self.live_blocks == 0
     }
 
     /// The bytes of the file, less those that only seal its live blocks. A copy of them would have these again.
@@ -142,6 +146,11 @@ impl Files {
         is_sound
     }
 
+    /// Keeps a file until it is [closed](Self::close); returns false if there is none.
+    pub(super) fn reopen(&mut self, id: SegmentId) -> bool {
+        self.accounts.get_mut(&id).map(|account| account.open = true).is_some()
+    }
+
     /// Notes that nothing more is appended; returns whether the file is dead.
     pub(super) fn close(&mut self, id: SegmentId) -> bool {
         let Some(account) = self.accounts.get_mut(&id) else { return false };
@@ -176,8 +185,11 @@ impl Files {
     }
 
     pub(super) fn retired(&self) -> Vec<SegmentId> {
-        let dead = |a: &Account| a.class == Class::Durable && !a.open && a.pins == 0 && a.live_blocks == 0;
-        self.accounts.iter().filter(|(_, a)| dead(a)).map(|(id, _)| *id).collect()
+        self.accounts.iter().filter(|(_, account)| account.is_retired()).map(|(id, _)| *id).collect()
+    }
+
+    pub(super) fn is_retired(&self, id: SegmentId) -> bool {
+        self.accounts.get(&id).is_some_and(Account::is_retired)
     }
 
     pub(super) fn forget(&mut self, id: SegmentId) {

@@ -16,11 +16,14 @@
 //! Durable blocks that are rewritten get files of their own. They have outlived their neighbours once, and among new
 //! blocks they would soon leave holes for which those are copied.
 //!
+//! The log writes large packs straight into durable files, as *direct* blocks (`direct.rs`).
+//!
 //! The bytes are drawn in `block_format.rs`.
 
 mod appender;
 pub(crate) mod block_format;
 mod damage;
+mod direct;
 mod files;
 mod pacing;
 mod reader;
@@ -45,6 +48,8 @@ use crate::reserve::Purpose;
 use appender::{Appender, OpenFile};
 use block_format::BLOCK_HEADER;
 pub use damage::is_damage;
+use direct::Direct;
+pub(crate) use direct::{DirectPlace, Packs};
 use files::{Files, Handles};
 pub use pacing::Pace;
 pub(crate) use reader::{SegmentFile, check_blocks};
@@ -62,11 +67,14 @@ pub const MAX_BLOCK_BYTES: u32 = 1 << 30;
 /// Durable files of one appender that may be open because they are not synced; with more they are synced at once.
 const UNSYNCED_FILES: usize = 32;
 
+/// Files of direct blocks that are open between two syncs of the log, at most.
+const DIRECT_FILES: usize = 6;
+
 /// The index of the appender for rewritten durable blocks. Before it is one for each class.
 const REWRITTEN: usize = 2;
 
 /// Files that the store has open at most: for reading, not synced, and appended to.
-pub(crate) const OPEN_FILES: usize = files::OPEN_HANDLES + 2 * UNSYNCED_FILES + 3;
+pub(crate) const OPEN_FILES: usize = files::OPEN_HANDLES + 2 * UNSYNCED_FILES + 3 + DIRECT_FILES;
 
 /// A segment file's number. Not reused in a data directory as long as anything may refer to it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -129,10 +137,13 @@ impl BlockIn {
 pub struct SegmentStore {
     disk: Arc<dyn Disk>,
     dirs: [PathBuf; 2],
+    /// The first file that this process makes.
+    first_new: SegmentId,
     next_id: AtomicU64,
     written_bytes: AtomicU64,
     file_bytes: u32,
     appenders: [Mutex<Appender>; 3],
+    direct: Mutex<Direct>,
     files: Mutex<Files>,
     handles: Mutex<Handles>,
     /// See [`Self::take_suspects`].
@@ -197,10 +208,12 @@ impl SegmentStore {
         Ok(Self {
             disk,
             dirs,
+            first_new: SegmentId(next),
             next_id: AtomicU64::new(next),
             written_bytes: AtomicU64::new(0),
             file_bytes,
             appenders: [Class::Durable, Class::Transient, Class::Durable].map(Appender::new).map(Mutex::new),
+            direct: Mutex::default(),
             files: Mutex::new(files),
             handles: Mutex::new(Handles::default()),
             suspects: Mutex::default(),
@@ -243,17 +256,26 @@ impl SegmentStore {
     }
 
     /// Deletes durable files without a live block: what was written after the last checkpoint, whose messages are
-    /// in the log. Only between the last [`Self::adopt`] and the first [`Self::write`].
+    /// in the log. Only between the last [`Self::adopt`] and the first [`Self::write`]. Returns those that it has left,
+    /// because the log may refer to them.
     ///
     /// # Errors
     /// When a file cannot be deleted.
-    pub fn delete_orphans(&self) -> Result<(), StorageError> {
-        let orphans = self.files.lock().retired();
-        self.checkpoint_done(&orphans)
+    pub fn delete_orphans(&self) -> Result<Vec<SegmentId>, StorageError> {
+        let orphans = self.retired();
+        let (left, others): (Vec<_>, Vec<_>) = orphans.iter().partition(|file| self.may_be_direct(**file));
+        self.checkpoint_done(&others)?;
+        Ok(left)
+    }
+
+    /// Deletes those of the files that [`Self::delete_orphans`] has left which the log does not hold.
+    pub(crate) fn delete_left_orphans(&self, mut left: Vec<SegmentId>) -> Result<(), StorageError> {
+        left.retain(|file| self.files.lock().is_retired(*file));
+        self.checkpoint_done(&left)
     }
 
     /// Appends blocks to the current file of the class and returns their locations. A chunk that was written to this
-    /// class for another queue is not written again. Nothing is durable before [`Self::sync`].
+    /// class for another queue, or by the log, is not written again. Nothing is durable before [`Self::sync`].
     ///
     /// # Errors
     /// When a write fails; then none of the blocks is live, and the store stays usable: on a full disk the caller may
@@ -293,7 +315,20 @@ impl SegmentStore {
         let mut placed = Vec::with_capacity(blocks.len());
         let is_rewritten = class == Class::Durable && purpose == Purpose::Rewriting;
         let appender = &self.appenders[if is_rewritten { REWRITTEN } else { class as usize }];
-        match self.place_at(pace, (appender, purpose), blocks, &mut placed) {
+        let is_direct = |block: &BlockIn| {
+            class == Class::Durable
+                && block.chunk.has_packs()
+                && self.has_direct(block.queue, block.first_seq)
+        };
+        let place = |run: &[BlockIn]| {
+            let taken = run.first().filter(|block| run.len() == 1 && is_direct(block));
+            match taken.and_then(|block| self.take_direct(block)) {
+                Some(location) => placed.push(location),
+                None => self.place_at(pace, (appender, purpose), run, &mut placed)?,
+            }
+            Ok(())
+        };
+        match blocks.chunk_by(|one, next| !is_direct(one) && !is_direct(next)).try_for_each(place) {
             Ok(()) => Ok(placed),
             Err(error) => {
                 for location in &placed {
@@ -409,6 +444,7 @@ impl SegmentStore {
 
     /// Excludes a file from [`Self::mostly_dead`], because a block in it is damaged and cannot be moved.
     pub fn set_aside(&self, file: SegmentId) {
+        self.leave_direct(file);
         self.files.lock().set_aside(file);
     }
 
@@ -456,6 +492,10 @@ impl SegmentStore {
 
     fn path(&self, location: &Location) -> PathBuf {
         self.dirs[location.class as usize].join(file_name(location.file))
+    }
+
+    fn durable_path(&self, file: SegmentId) -> PathBuf {
+        self.dirs[Class::Durable as usize].join(file_name(file))
     }
 
     fn delete_transient(&self, id: SegmentId) {

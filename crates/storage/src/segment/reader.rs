@@ -104,7 +104,7 @@ impl SegmentStore {
     }
 
     /// Returns the file that a block is in.
-    fn file_of(&self, location: &Location) -> Result<Arc<SegmentFile>, StorageError> {
+    pub(super) fn file_of(&self, location: &Location) -> Result<Arc<SegmentFile>, StorageError> {
         if let Some(file) = self.handles.lock().get(location.file) {
             return Ok(file);
         }

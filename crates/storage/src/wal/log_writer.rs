@@ -15,6 +15,7 @@ use posthouse_model::ids::Lsn;
 use posthouse_model::sync::MutexGuard;
 
 use super::Inner;
+use super::direct::Table;
 use super::files::log_file::{LogFile, batch_limit, file_bytes_for};
 use super::files::open_file::OpenFile;
 use super::log_format::{BatchHeader, FLAG_CLOSED, batch_file_bytes};
@@ -224,7 +225,9 @@ impl LogWriter {
             // After the file is chosen: one that is made for a new key gets nothing of an older one.
             let key = self.inner.maker.disk.keys().map(Keyring::newest);
             self.buffer.seal(from, to, self.open.file.header.salt);
+            let table = self.inner.write_direct(&self.buffer, (from, to), self.open.file.header.salt);
             let header = BatchHeader {
+                direct: table.size(),
                 length: (to.lsn - from.lsn) as u32, // `batch_bytes` and one record are below 4 GiB
                 records: to.records,
                 flags: 0,
@@ -240,7 +243,7 @@ impl LogWriter {
                 self.buffer.pieces(from, to).for_each(|piece| self.sealed.extend_from_slice(piece));
                 key.seal(&header.encode(), &mut self.sealed, 0);
             }
-            self.write_batch(&header, from, to)?;
+            self.write_batch(&header, &table, (from, to))?;
             from = to;
         }
         if self.sealed.capacity() as u64 > 2 * limit {
@@ -252,12 +255,22 @@ impl LogWriter {
         Ok(())
     }
 
-    fn write_batch(&mut self, header: &BatchHeader, from: Cursor, to: Cursor) -> Result<(), StorageError> {
+    fn write_batch(
+        &mut self,
+        header: &BatchHeader,
+        table: &Table,
+        (from, to): (Cursor, Cursor),
+    ) -> Result<(), StorageError> {
         let head = header.encode();
+        self.open.count_direct(header.direct.bytes.into());
         let (mut was_full, mut may_fill) = (false, true);
         loop {
             let written = match header.key {
                 Some(_) => self.open.append([&head[..], &self.sealed].into_iter(), may_fill),
+                None if header.has_parts() => {
+                    let stored = table.stored(self.buffer.pieces(from, to));
+                    self.open.append([&head[..]].into_iter().chain(stored), may_fill)
+                }
                 None => {
                     self.open.append([&head[..]].into_iter().chain(self.buffer.pieces(from, to)), may_fill)
                 }
@@ -315,7 +328,7 @@ impl LogWriter {
             return Ok(());
         }
         let (part, marker) = (self.open.begin_sync(), &self.inner.marker);
-        if marker.copy(&self.open.file, part, self.written)? {
+        if part.map_or(Ok(false), |part| marker.copy(&self.open.file, part, self.written))? {
             self.syncer.begin(Job::Copy);
             self.inner.sync_file(&self.open.file).and(self.syncer.finish())?;
             marker.advance_copied(self.written);
@@ -350,14 +363,12 @@ impl LogWriter {
             return Ok(());
         }
         let header = BatchHeader {
-            length: 0,
-            records: 0,
             flags: FLAG_CLOSED,
-            key: None,
             salt: self.open.file.header.salt,
             number: self.next_batch,
             first: self.written,
             durable_before: self.written,
+            ..BatchHeader::default()
         };
         match self.open.append([&header.encode()[..]].into_iter(), false) {
             // All records are durable: without the mark the next start only takes a little longer.

@@ -64,17 +64,12 @@ pub(crate) struct Mark {
 }
 
 impl Mark {
-    /// Reads the mark of the log in `dir`, if it has an intact one.
-    pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
-        Ok(Self::read_all(disk, dir)?.0)
-    }
-
-    /// Reads the intact copies of the last writes to the log in `dir`, the older one first.
-    pub(super) fn last_writes(disk: &dyn Disk, dir: &Path) -> Result<Vec<LastWrite>, StorageError> {
-        Ok(Self::read_all(disk, dir)?.1)
-    }
-
-    fn read_all(disk: &dyn Disk, dir: &Path) -> Result<(Option<Self>, Vec<LastWrite>), StorageError> {
+    /// Reads the mark of the log in `dir`, if it has an intact one, and the intact copies of the last writes, the
+    /// older one first.
+    pub(super) fn read_all(
+        disk: &dyn Disk,
+        dir: &Path,
+    ) -> Result<(Option<Self>, Vec<LastWrite>), StorageError> {
         let (path, mut bytes) = (dir.with_file_name(FILE), Vec::new());
         let read = |file: Arc<dyn DiskFile>| {
             bytes.resize(file.size()?.clamp(PAGE_BYTES as u64, FILE_BYTES_MAX as u64) as usize, 0);

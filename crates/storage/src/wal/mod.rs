@@ -5,10 +5,11 @@
 //!
 //! `log_format` lays out the bytes, `staging` accepts records, `log_writer` writes them and shares the syncs with
 //! `syncer`, `ring` manages the files (`log_file`), `log_reader` reads everything at start, `read_back` single records
-//! later.
+//! later. `direct` keeps large packs out of the log's files.
 
 mod content;
 mod counts;
+mod direct;
 mod files;
 mod last_write;
 pub mod log_format;
@@ -36,6 +37,7 @@ use posthouse_model::sync::{Condvar, Mutex};
 
 pub use content::{Content, join_crcs};
 pub use counts::{LogCounts, LogHistograms, SYNC_US_BOUNDS, WRITE_BYTES_BOUNDS};
+pub use direct::DirectTarget;
 pub use files::room::DiskState;
 pub use files::shortage::Shortage;
 pub(crate) use files::spacing::CheckpointCost;

@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::time::Duration;
 
-use super::Marking;
+use super::{DirectTarget, Marking};
 use crate::error::StorageError;
 
 /// Settings of a log.
@@ -40,6 +40,8 @@ pub struct WalOptions {
     pub has_threads: bool,
     /// What the log records about its end. A data directory chooses that itself.
     pub marking: Marking,
+    /// Where large packs go instead of into the log's files. A data directory sets that itself.
+    pub direct: Option<DirectTarget>,
 }
 
 impl Default for WalOptions {
@@ -60,6 +62,7 @@ impl Default for WalOptions {
             salt_seed: RandomState::new().build_hasher().finish(),
             has_threads: true,
             marking: Marking::Off,
+            direct: None,
         }
     }
 }

@@ -89,16 +89,14 @@ impl SyncThread {
 }
 
 impl Inner {
-    /// Syncs the records in the file that is being written.
+    /// Syncs the records in the file that is being written, and their [parts in segments](super::direct).
     pub(super) fn sync_file(&self, file: &LogFile) -> Outcome {
         if !fail_points::skips("fault.sync") {
-            self.counter.time_sync(|| file.sync())?;
+            let segments = self.options.direct.as_ref().map(|target| &target.segments);
+            let unsynced = segments.filter(|segments| segments.has_unsynced_direct());
+            let sync_direct = || unsynced.map_or(Ok(()), |segments| segments.sync_direct());
+            self.counter.time_sync(|| sync_direct().and_then(|()| file.sync()))?;
         }
-        // A sync succeeds even if no start will ever find the file.
-        if file.file.has_left(&file.path) {
-            let gone = std::io::Error::other("the file was deleted, moved or replaced while in use");
-            return Err(StorageError::io("sync", &file.path, gone));
-        }
-        Ok(())
+        file.file.check_place(&file.path).map_err(|error| StorageError::io("sync", &file.path, error))
     }
 }

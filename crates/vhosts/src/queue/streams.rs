@@ -167,9 +167,15 @@ pub fn write(
     segments: &SegmentStore,
     writes: Vec<ToStore>,
 ) -> Result<(), StorageError> {
+    let log = services.wal().map(|wal| (wal, wal.appended()));
     for write in writes {
-        let pace = paging::pace(services, queue);
-        for location in segments.write_at(pace, Class::Durable, &[block_of(services, queue, &write)])? {
+        let block = block_of(services, queue, &write);
+        if let Some((wal, end)) = log
+            && matches!(&write.pieces[..], [piece] if Arc::ptr_eq(piece, &block.chunk))
+        {
+            wal.await_direct_block(&block, end);
+        }
+        for location in segments.write_at(paging::pace(services, queue), Class::Durable, &[block])? {
             let mut state = queue.lock();
             match state.machine.stream() {
                 Some(stream) => {

@@ -83,6 +83,8 @@ pub(super) struct Reclaiming {
     dead: (Instant, u64),
     /// Dead bytes of which an idle checkpoint has freed none.
     futile_bytes: u64,
+    /// Whether an idle checkpoint was repeated for files that the log holds. Groups release them one checkpoint late.
+    has_repeated: bool,
     alarm_pause: Duration,
     /// The effort of work that goes on until no file is left for it.
     goes_on: Option<Thrift>,
@@ -99,6 +101,7 @@ impl Reclaiming {
             last,
             dead,
             futile_bytes: 0,
+            has_repeated: false,
             alarm_pause: PERIOD,
             goes_on: None,
             has_emptied: false,
@@ -149,9 +152,10 @@ impl Reclaiming {
     pub(super) fn done(&mut self, now: Instant, signs: Signs, report: Option<&CheckpointReport>) {
         let is_futile = signs.dead_bytes == self.dead.1;
         if is_futile && report.is_some() && self.goes_on == Some(Thrift::Idle) {
-            self.futile_bytes = signs.dead_bytes;
+            self.has_repeated = !self.has_repeated && report.is_some_and(|report| report.holds_waste);
+            self.futile_bytes = if self.has_repeated { 0 } else { signs.dead_bytes };
         } else if !is_futile {
-            self.futile_bytes = 0;
+            (self.futile_bytes, self.has_repeated) = (0, false);
         }
         self.alarm_pause = if is_futile { ALARM_PAUSE_MAX.min(self.alarm_pause * 2) } else { PERIOD / 4 };
         self.has_emptied = self.goes_on.is_some() && report.is_some_and(|report| report.rewritten_bytes > 0);

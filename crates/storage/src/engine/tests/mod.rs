@@ -1,3 +1,4 @@
+mod direct;
 mod encryption;
 mod expiring;
 mod full_disk;
@@ -51,6 +52,7 @@ fn options() -> StorageOptions {
         replay_bytes: 20 << 10,
         segment_bytes: 8 << 10,
         shared_bytes: 2 << 10,
+        direct_bytes: 300,
         ..StorageOptions::default()
     }
 }
@@ -278,6 +280,13 @@ fn script() -> Vec<Command> {
         for queue in 0..3 {
             commands.push(Command::Enqueue { queue, fan_out: queue == 1, count: 12, bytes: 300, gap: round });
         }
+        commands.push(Command::Enqueue {
+            queue: 2 + round % 2,
+            fan_out: false,
+            count: 9,
+            bytes: 301,
+            gap: 0,
+        });
         commands.push(Command::Sync);
         commands.push(Command::Settle { queue: 0, skip: 2, count: 15 });
         commands.push(Command::Settle { queue: 1, skip: 0, count: 20 });

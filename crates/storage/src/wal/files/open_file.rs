@@ -30,6 +30,11 @@ pub(in crate::wal) struct OpenFile {
     at: u64,
     /// Where the batches begin for which no sync has begun.
     unsynced_at: u64,
+    /// The bytes of its batches that are [in segments](crate::wal::direct). They fill the file too, so that checkpoints
+    /// come as often as without them, and a start has no more to replay.
+    direct_bytes: u64,
+    /// Those of them for which no sync has begun.
+    unsynced_direct_bytes: u64,
     /// The bytes before `at` in its page.
     page: Vec<u8>,
     /// Memory for the next `page`.
@@ -41,7 +46,17 @@ pub(in crate::wal) struct OpenFile {
 impl OpenFile {
     pub(in crate::wal) fn new(file: LogFile) -> Self {
         let (page, next_page) = (Vec::new(), Vec::new());
-        Self { file, at: FIRST_BATCH_AT, unsynced_at: FIRST_BATCH_AT, page, next_page, sync_bytes: 0 }
+        let (at, direct_bytes, unsynced_direct_bytes) = (FIRST_BATCH_AT, 0, 0);
+        Self {
+            file,
+            at,
+            unsynced_at: at,
+            direct_bytes,
+            unsynced_direct_bytes,
+            page,
+            next_page,
+            sync_bytes: 0,
+        }
     }
 
     /// Continues at the beginning of another file.
@@ -51,18 +66,31 @@ impl OpenFile {
 
     /// Returns whether a batch fits that takes so many bytes.
     pub(in crate::wal) fn has_room(&self, bytes: u64) -> bool {
-        self.at + bytes <= self.file.bytes
+        self.at + self.direct_bytes + bytes <= self.file.bytes
     }
 
     /// Returns the bytes for which no sync has begun.
     pub(in crate::wal) fn unsynced_bytes(&self) -> u64 {
-        self.at - self.unsynced_at
+        self.at - self.unsynced_at + self.unsynced_direct_bytes
     }
 
-    /// Notes that a sync begins, and returns the part of the file that is new to it.
-    pub(in crate::wal) fn begin_sync(&mut self) -> Range<u64> {
+    /// Counts the bytes that the next batch has in segments.
+    pub(in crate::wal) fn count_direct(&mut self, bytes: u64) {
+        self.direct_bytes += bytes;
+        self.unsynced_direct_bytes += bytes;
+    }
+
+    /// Notes that a sync begins, and returns the part of the file that is new to it; `None` if that refers to
+    /// segments.
+    pub(in crate::wal) fn begin_sync(&mut self) -> Option<Range<u64>> {
         self.sync_bytes = (7 * self.sync_bytes + self.unsynced_bytes()) / 8;
-        std::mem::replace(&mut self.unsynced_at, self.at)..self.at
+        let part = std::mem::replace(&mut self.unsynced_at, self.at)..self.at;
+        if std::mem::take(&mut self.unsynced_direct_bytes) == 0 {
+            return Some(part);
+        }
+        // The segments are synced first, and the disk can write this meanwhile.
+        self.file.file.begin_writeback(part);
+        None
     }
 
     /// Writes a batch that consists of `pieces`, and with `may_fill` the zeroes that are due. After an error, the same
@@ -101,7 +129,8 @@ impl OpenFile {
 
     /// Returns how far zeroes follow a batch.
     fn write_end(&self, batch_end: u64, may_fill: bool) -> u64 {
-        let fills = may_fill && batch_end > self.file.filled_bytes && self.sync_bytes < METADATA_BYTES;
+        let is_small = self.sync_bytes < METADATA_BYTES && self.unsynced_direct_bytes == 0;
+        let fills = may_fill && batch_end > self.file.filled_bytes && is_small;
         let filling = if fills { PACE_BYTES } else { 0 };
         (batch_end + filling).next_multiple_of(PAGE_BYTES as u64).min(self.file.bytes)
     }

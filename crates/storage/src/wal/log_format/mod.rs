@@ -9,7 +9,7 @@
 //! | magic "PHWALOG\n" | version u32 | crc u32 | file number u64 | salt u64 |
 //!
 //! batch (56 bytes of header, `length` bytes of records, zeroes up to a multiple of 512)
-//! | magic u32 | length u32 | crc u32 | records u32 | flags u16 | zero u16 | key id u32 | salt u64 |
+//! | magic u32 | length u32 | crc u32 | records u32 | flags u16 | parts u16 | key id u32 | salt u64 |
 //! | batch number u64 | first lsn u64 | durable lsn before u64 | record ... |
 //!
 //! record (24 bytes of header; `length` counts header and body)
@@ -58,6 +58,8 @@
 //!   these records twice or in another order is harmless: the latest time wins. Kind 9 exists from data directory
 //!   format 8 on.
 //! * Flag 1 on a batch without records: the log was closed in good order there.
+//! * A batch with parts has its large packs [in segments](super::direct), from data directory format 17 on. It is never
+//!   sealed, and has their bytes in place of the key id. `length` and lsns count them too.
 //! * The key id is zero up to data directory format 10. Otherwise the records of the batch are [sealed](crate::keys) as
 //!   one unit, with the batch's header as the context. `length` and lsns still count the bytes in the clear.
 
@@ -82,6 +84,7 @@ pub(super) const BATCH_ALIGN: u64 = 512;
 pub(super) const FILE_HEADER_BYTES: usize = 32;
 pub(super) const BATCH_HEADER_BYTES: usize = 56;
 pub(crate) const RECORD_HEADER_BYTES: usize = 24;
+pub(super) const PART_ROW_BYTES: usize = 20;
 
 /// The batch closes the log.
 pub(super) const FLAG_CLOSED: u16 = 1;
@@ -142,8 +145,15 @@ impl FileHeader {
     }
 }
 
+/// How much of a batch is in segments.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct DirectSize {
+    pub(super) parts: u16,
+    pub(super) bytes: u32,
+}
+
 /// The head of a batch.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct BatchHeader {
     /// Bytes of its records.
     pub(super) length: u32,
@@ -151,6 +161,7 @@ pub(super) struct BatchHeader {
     pub(super) flags: u16,
     /// The key that its records are sealed with.
     pub(super) key: Option<KeyId>,
+    pub(super) direct: DirectSize,
     pub(super) salt: u64,
     pub(super) number: u64,
     pub(super) first: Lsn,
@@ -164,7 +175,12 @@ impl BatchHeader {
         put(&mut bytes, 4, self.length.to_le_bytes());
         put(&mut bytes, 12, self.records.to_le_bytes());
         put(&mut bytes, 16, self.flags.to_le_bytes());
-        put(&mut bytes, 20, KeyId::field(self.key));
+        put(&mut bytes, 18, self.direct.parts.to_le_bytes());
+        put(
+            &mut bytes,
+            20,
+            if self.has_parts() { self.direct.bytes.to_le_bytes() } else { KeyId::field(self.key) },
+        );
         put(&mut bytes, 24, self.salt.to_le_bytes());
         put(&mut bytes, 32, self.number.to_le_bytes());
         put(&mut bytes, 40, self.first.to_le_bytes());
@@ -179,11 +195,17 @@ impl BatchHeader {
         let good = u32_at(bytes, 0) == BATCH_MAGIC
             && u64_at(bytes, 24) == salt
             && u32_at(bytes, BATCH_CRC_AT) == crc_around(bytes, BATCH_CRC_AT);
-        good.then(|| Self {
-            length: u32_at(bytes, 4),
+        let (length, parts) = (u32_at(bytes, 4), u16_at(bytes, 18));
+        let (key, direct) = match parts {
+            0 => (KeyId::of_field(u32_at(bytes, 20)), DirectSize::default()),
+            _ => (None, DirectSize { parts, bytes: u32_at(bytes, 20) }),
+        };
+        (good && direct.bytes <= length).then(|| Self {
+            length,
             records: u32_at(bytes, 12),
             flags: u16_at(bytes, 16),
-            key: KeyId::of_field(u32_at(bytes, 20)),
+            key,
+            direct,
             salt,
             number: u64_at(bytes, 32),
             first: u64_at(bytes, 40),
@@ -196,6 +218,11 @@ impl BatchHeader {
         self.first + u64::from(self.length)
     }
 
+    /// Returns whether some of its bytes are in segments.
+    pub(super) fn has_parts(&self) -> bool {
+        self.direct.parts > 0
+    }
+
     /// Bytes it takes in the file.
     pub(super) fn file_bytes(&self) -> u64 {
         batch_file_bytes(self.stored_bytes())
@@ -203,7 +230,8 @@ impl BatchHeader {
 
     /// Bytes of its records as they are stored.
     pub(super) fn stored_bytes(&self) -> u64 {
-        u64::from(self.length) + self.key.map_or(0, |_| SEAL_BYTES as u64)
+        let table = u64::from(self.direct.parts) * PART_ROW_BYTES as u64;
+        table + u64::from(self.length - self.direct.bytes) + self.key.map_or(0, |_| SEAL_BYTES as u64)
     }
 }
 
@@ -513,6 +541,7 @@ pub(crate) fn each_record<E>(
 /// Reads the input as a file's header, a batch's header and a record. The headers get right checksums.
 #[cfg(feature = "fuzzing")]
 pub fn fuzz(input: &[u8]) {
+    super::direct::fuzz(input);
     if let Some(mut bytes) = input.first_chunk::<FILE_HEADER_BYTES>().copied() {
         seal(&mut bytes, FILE_CRC_AT);
         if let ReadHeader::Valid(header) = FileHeader::decode(&bytes) {

@@ -17,6 +17,7 @@ fn headers_read_back_and_refuse_any_flipped_bit() {
     assert_eq!(FileHeader::decode(&bytes), ReadHeader::Valid(file));
     let batch = BatchHeader {
         key: None,
+        direct: DirectSize::default(),
         length: 100,
         records: 2,
         flags: FLAG_CLOSED,
@@ -39,6 +40,15 @@ fn headers_read_back_and_refuse_any_flipped_bit() {
         wrong[bit / 8] ^= 1 << (bit % 8);
         assert_eq!(BatchHeader::decode(&wrong, file.salt), None);
     }
+}
+
+#[test]
+fn batch_with_parts_has_their_bytes_in_place_of_the_key() {
+    let direct = DirectSize { parts: 2, bytes: 0x0003_0000 };
+    let batch = BatchHeader { length: 0x0003_0060, direct, salt: 5, ..BatchHeader::default() };
+    assert_eq!(batch.encode()[16..24], *b"\0\0\x02\0\0\0\x03\0");
+    assert_eq!((BatchHeader::decode(&batch.encode(), 5), batch.stored_bytes()), (Some(batch), 0x60 + 40));
+    assert_eq!(BatchHeader::decode(&BatchHeader { length: 9, ..batch }.encode(), 5), None);
 }
 
 #[test]

@@ -17,7 +17,9 @@ use posthouse_model::ids::Lsn;
 
 use crate::disk::{Access, Disk};
 use crate::error::StorageError;
+use crate::segment::SegmentStore;
 use crate::wal::WalOptions;
+use crate::wal::direct::Joined;
 use crate::wal::files::log_file::{LogFile, LogFileFactory};
 use crate::wal::files::ring::{Ring, Sealed};
 use crate::wal::log_format::{
@@ -74,7 +76,7 @@ pub(in crate::wal) fn recover(
     let (disk, dir) = (&*maker.disk, &*maker.dir);
     let survey = Survey::of(disk, dir, Access::ReadWrite)?;
     // A new file must not pass for the one that is missing.
-    let marked = Mark::read(disk, dir)?.and_then(|mark| mark.file);
+    let marked = survey.mark.and_then(|mark| mark.file);
     let mut next_number = survey.next_number.max(marked.map_or(0, |(number, _)| number + 1));
     // A log that was busy keeps its file size.
     let is_found = |bytes: &u64| survey.sources.iter().any(|source| source.log_file.bytes == *bytes);
@@ -88,8 +90,9 @@ pub(in crate::wal) fn recover(
     };
     let mut recovery = Recovery::new(disk, dir, start, survey, replay)?;
     recovery.quarantine = true;
+    recovery.segments = options.direct.as_ref().map(|target| &*target.segments);
     recovery.run()?;
-    recovery.unproven.make_durable(&recovery.sources)?;
+    recovery.unproven.make_durable(&recovery.sources, disk, dir)?;
     let marker = Marker::open(maker, options.marking, recovery.mark, recovery.report.end)?;
     recovery.note_headless()?;
     let mut ring = recovery.sort_files()?;
@@ -110,6 +113,10 @@ struct Recovery<'a> {
     headless: Vec<HeaderlessFile>,
     /// The file being read, by its index.
     window: Option<(usize, Window)>,
+    /// The parts of the batch that was read last, without its records.
+    joined: Joined,
+    /// Learns of the parts, before their records are replayed.
+    segments: Option<&'a SegmentStore>,
     /// Per source: the position at its end.
     ends: Vec<Lsn>,
     /// The next batch's position, once one was read.
@@ -137,7 +144,7 @@ impl<'a> Recovery<'a> {
         survey: Survey,
         replay: Replay<'a>,
     ) -> Result<Self, StorageError> {
-        let mark = Mark::read(disk, dir)?.unwrap_or_default();
+        let mark = survey.mark.unwrap_or_default();
         let files = survey.sources.len();
         let report = ReplayReport {
             start,
@@ -156,6 +163,8 @@ impl<'a> Recovery<'a> {
             sources: survey.sources,
             headless: survey.headless,
             window: None,
+            joined: Joined::default(),
+            segments: None,
             ends: vec![0; files],
             expected: None,
             next_batch: 0,
@@ -224,7 +233,7 @@ impl<'a> Recovery<'a> {
         self.expected = Some(header.end());
         self.ends[place.source] = header.end();
         self.next_batch = header.number + 1;
-        self.unproven.note(place, header);
+        self.unproven.note(place, header, std::mem::take(&mut self.joined.parts));
     }
 
     fn read_batch(&mut self, place: Place, records: &mut Vec<u8>) -> Result<Found, StorageError> {
@@ -239,12 +248,25 @@ impl<'a> Recovery<'a> {
             return Ok(Found::Nothing);
         }
         records.clear();
-        if !window.open_batch(place.offset, &header, self.disk.keys())? {
+        self.joined = Joined::default();
+        if header.has_parts() && header.end() <= self.start {
+            // The checkpoint has its records, so its parts may be deleted.
+            return Ok(Found::Batch(header));
+        }
+        if !window.open_batch(place.offset, &header, self.disk)? {
             records.resize(header.length as usize, 0);
             return Ok(Found::Broken(header));
         }
-        let bytes = window.get(place.offset + BATCH_HEADER_BYTES as u64, u64::from(header.length))?;
-        records.extend_from_slice(bytes);
+        match window.take_joined() {
+            Some(joined) => {
+                self.joined = joined;
+                std::mem::swap(records, &mut self.joined.records);
+            }
+            None => {
+                let at = place.offset + BATCH_HEADER_BYTES as u64;
+                records.extend_from_slice(window.records(at, header.length.into())?);
+            }
+        }
         Ok(if is_whole(records, &header) { Found::Batch(header) } else { Found::Broken(header) })
     }
 
@@ -255,6 +277,11 @@ impl<'a> Recovery<'a> {
         header: &BatchHeader,
         records: &[u8],
     ) -> Result<(), StorageError> {
+        if let Some(segments) = self.segments {
+            for (part, head) in self.joined.parts.iter().zip(&self.joined.heads) {
+                segments.found_direct(part.place, head.as_deref(), header.end());
+            }
+        }
         let mut at = 0;
         while at < records.len() {
             let lsn = header.first + at as u64;
@@ -294,6 +321,17 @@ impl<'a> Recovery<'a> {
         let lsns = header.first + range.start as u64..header.first + range.end as u64;
         if lsns.end <= self.start {
             return Ok(());
+        }
+        let mut parts = self.joined.parts.iter().zip(&self.joined.heads);
+        if let Some((part, _)) =
+            parts.find(|(part, head)| head.is_none() && range.contains(&part.range().start))
+        {
+            let (path, offset) = (part.place.path(self.dir), part.place.prefix_at.into());
+            self.report_damage(Damage { path, offset, bytes: part.length.into(), lsns, kind, copy: None });
+            return Ok(());
+        }
+        if header.has_parts() {
+            return self.damage(place, header.file_bytes(), lsns, kind);
         }
         let place = Place { offset: place.offset + (BATCH_HEADER_BYTES + range.start) as u64, ..place };
         self.damage(place, range.len() as u64, lsns, kind)

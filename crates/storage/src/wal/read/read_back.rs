@@ -71,7 +71,7 @@ impl Wal {
                 })?;
                 if batch.end() > at {
                     *bookmark = Bookmark { file: file.header.number, offset, first: batch.first };
-                    if !window.open_batch(offset, &batch, self.inner.maker.disk.keys())? {
+                    if !window.open_batch(offset, &batch, &*self.inner.maker.disk)? {
                         return Err(altered(&file.path, offset, "log batch"));
                     }
                     let mut records = BatchRecords { path: &file.path, window: &mut window, offset, batch };
@@ -113,14 +113,14 @@ impl BatchRecords<'_> {
             let damaged = |what| {
                 corrupt(self.path, at, what, format_args!("a record at position {lsn}"), "other bytes")
             };
-            let header = self.window.get(at, RECORD_HEADER_BYTES as u64)?;
+            let header = self.window.records(at, RECORD_HEADER_BYTES as u64)?;
             let header = header.first_chunk().ok_or_else(|| damaged("log record header"))?;
             let length = record_length(header, 0) as u64;
             if length < RECORD_HEADER_BYTES as u64 || lsn + length > self.batch.end() {
                 return Err(damaged("log record length"));
             }
             if lsn >= from && RaftHead::decode(header).is_some_and(|head| head.group == group) {
-                let record = self.window.get(at, length)?;
+                let record = self.window.records(at, length)?;
                 if !record_is_intact(record, self.batch.salt, lsn) {
                     return Err(damaged("log record"));
                 }

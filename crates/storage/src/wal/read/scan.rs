@@ -9,7 +9,7 @@ use posthouse_model::support::sort::ColdSort;
 use crate::corrupt::find_key;
 use crate::disk::{Access, Disk, DiskFile};
 use crate::error::StorageError;
-use crate::keys::Keyring;
+use crate::wal::direct::Joined;
 use crate::wal::files::log_file::LogFile;
 use crate::wal::log_format::{
     BATCH_ALIGN, BATCH_HEADER_BYTES, BatchHeader, FILE_HEADER_BYTES, FIRST_BATCH_AT, FLAG_CLOSED, FileHeader,
@@ -48,13 +48,14 @@ pub(in crate::wal) struct Survey {
     pub(in crate::wal) headless: Vec<HeaderlessFile>,
     /// Larger than every file's number.
     pub(in crate::wal) next_number: u64,
+    pub(in crate::wal) mark: Option<Mark>,
 }
 
 impl Survey {
     /// Also [restores](crate::wal::last_write) the last writes from their copies.
     pub(in crate::wal) fn of(disk: &dyn Disk, dir: &Path, access: Access) -> Result<Self, StorageError> {
-        let mut survey = Self { sources: Vec::new(), headless: Vec::new(), next_number: FIRST_FILE };
-        let last_writes = Mark::last_writes(disk, dir)?;
+        let (mark, last_writes) = Mark::read_all(disk, dir)?;
+        let mut survey = Self { sources: Vec::new(), headless: Vec::new(), next_number: FIRST_FILE, mark };
         for name in disk.list(dir).map_err(|error| StorageError::io("list", dir, error))? {
             let Some(number) = number_of(&name) else { continue };
             survey.next_number = survey.next_number.max(number + 1);
@@ -67,7 +68,7 @@ impl Survey {
             for last_write in last_writes.iter().filter(|last_write| Some(last_write.file) == header) {
                 let before = Window::new(Arc::clone(&file), path.clone(), bytes);
                 if last_write.differs_from(&*file, &path)?
-                    && before.has_intact_batch_before(last_write.offset, last_write.file.salt, disk.keys())?
+                    && before.has_intact_batch_before(last_write.offset, last_write.file.salt, disk)?
                 {
                     file = last_write.restore(file, &path, access)?;
                     window = Window::new(Arc::clone(&file), path.clone(), bytes);
@@ -130,7 +131,7 @@ pub(crate) fn census(disk: &dyn Disk, dir: &Path) -> Result<LogCensus, StorageEr
     // A reused file gets another number, so the number 1 shows that nothing was released.
     let first_file = used.clone().any(|source| source.log_file.header.number == FIRST_FILE)
         || headless.clone().any(|headless| headless.number == FIRST_FILE);
-    let is_unreleased = Mark::read(disk, dir)?.is_some_and(|mark| mark.checkpointed.is_none());
+    let is_unreleased = survey.mark.is_some_and(|mark| mark.checkpointed.is_none());
     Ok(LogCensus {
         files: survey.sources.len() + survey.headless.len(),
         used_files: used.clone().count() + headless.count(),
@@ -171,11 +172,13 @@ pub(in crate::wal) struct Window {
     start: u64,
     /// Bytes read at once.
     ahead: usize,
+    /// The batch that was opened last, with the offset of its records, if it has parts.
+    joined: Option<(u64, Joined)>,
 }
 
 impl Window {
     pub(in crate::wal) fn new(file: Arc<dyn DiskFile>, path: PathBuf, bytes: u64) -> Self {
-        Self { file, path, bytes, buffer: Vec::new(), start: 0, ahead: WINDOW_BYTES }
+        Self { file, path, bytes, buffer: Vec::new(), start: 0, ahead: WINDOW_BYTES, joined: None }
     }
 
     pub(in crate::wal) fn of(file: &LogFile) -> Self {
@@ -220,35 +223,54 @@ impl Window {
         Ok(header.filter(|header| header.file_bytes() <= file_bytes.saturating_sub(offset)))
     }
 
-    /// Decrypts the records of the batch at `offset`, if they are sealed, so that [`Self::get`] returns them until it
-    /// is asked for something else. Returns false if they are damaged.
+    /// As [`Self::get`], for records of the batch that was [opened](Self::open_batch) last.
+    pub(in crate::wal) fn records(&mut self, offset: u64, length: u64) -> Result<&[u8], StorageError> {
+        if self.joined.is_none() {
+            return self.get(offset, length);
+        }
+        let rest = self.joined.as_ref().and_then(|(start, it)| it.records.get((offset - start) as usize..));
+        Ok(rest.map_or(&[], |rest| &rest[..rest.len().min(length as usize)]))
+    }
+
+    /// Takes the batch that was opened last, if it has parts.
+    pub(in crate::wal) fn take_joined(&mut self) -> Option<Joined> {
+        self.joined.take().map(|(_, joined)| joined)
+    }
+
+    /// Decrypts the records of the batch at `offset` if they are sealed, or reads its parts. [`Self::records`] then
+    /// returns them, until the window is asked for something else. Returns false if sealed records are damaged.
     pub(in crate::wal) fn open_batch(
         &mut self,
         offset: u64,
         header: &BatchHeader,
-        keys: Option<&Keyring>,
+        disk: &dyn Disk,
     ) -> Result<bool, StorageError> {
+        let at = offset + BATCH_HEADER_BYTES as u64;
+        self.joined = None;
+        if header.has_parts() {
+            let dir = self.path.parent().unwrap_or(Path::new("")).to_owned();
+            self.joined = Some((at, Joined::read(disk, &dir, header, self.get(at, header.stored_bytes())?)?));
+        }
         let Some(key) = header.key else { return Ok(true) };
-        let (key, at) = (find_key(keys, key, &self.path)?, offset + BATCH_HEADER_BYTES as u64);
+        let key = find_key(disk.keys(), key, &self.path)?;
         let length = self.get(at, header.stored_bytes())?.len();
         let unit = &mut self.buffer[(at - self.start) as usize..][..length];
         Ok(key.open(&header.encode(), unit).is_some())
     }
 
     /// Returns whether the file's batches lead up to `end`, and the last of them is intact. Without its key it is not.
-    fn has_intact_batch_before(
-        mut self,
-        end: u64,
-        salt: u64,
-        keys: Option<&Keyring>,
-    ) -> Result<bool, StorageError> {
+    fn has_intact_batch_before(mut self, end: u64, salt: u64, disk: &dyn Disk) -> Result<bool, StorageError> {
         let mut at = FIRST_BATCH_AT;
         while at < end {
             let Some(header) = self.batch_at(at, salt)? else { return Ok(false) };
             if at + header.file_bytes() == end {
-                let has_key = header.key.is_none_or(|key| find_key(keys, key, &self.path).is_ok());
+                if header.has_parts() {
+                    // They may have been deleted after a checkpoint.
+                    return Ok(true);
+                }
+                let has_key = header.key.is_none_or(|key| find_key(disk.keys(), key, &self.path).is_ok());
                 return Ok(has_key
-                    && self.open_batch(at, &header, keys)?
+                    && self.open_batch(at, &header, disk)?
                     && is_whole(self.get(at + BATCH_HEADER_BYTES as u64, header.length.into())?, &header));
             }
             at += header.file_bytes();

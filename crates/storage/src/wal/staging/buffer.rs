@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use posthouse_model::ids::Lsn;
-use posthouse_model::message::chunk::Chunk;
+use bytes::Bytes;
+use posthouse_model::ids::{Lsn, QueueId, Seq};
+use posthouse_model::message::chunk::{Chunk, Records};
 
+use crate::segment::Packs;
 use crate::wal::Content;
-use crate::wal::log_format::{RaftHead, record_crc, record_length, set_record_crc};
+use crate::wal::log_format::{LogRecord, RaftHead, each_record, record_crc, record_length, set_record_crc};
 
 /// A run of staged records. Shared payloads stay outside of `bytes`.
 #[derive(Default)]
@@ -32,14 +34,18 @@ pub(in crate::wal) struct SharedPart {
 /// Bytes that a staged record refers to.
 pub(super) enum SharedBytes {
     Chunk(Arc<Chunk>),
+    /// A chunk with packs that enters one stream at this number.
+    Packs(Arc<Chunk>, QueueId, Seq),
     Entry(Content),
+    Value(Bytes),
 }
 
 impl SharedBytes {
     pub(super) fn get(&self) -> &[u8] {
         match self {
-            Self::Chunk(chunk) => chunk.bytes(),
+            Self::Chunk(chunk) | Self::Packs(chunk, ..) => chunk.bytes(),
             Self::Entry(bytes) => bytes,
+            Self::Value(bytes) => bytes,
         }
     }
 }
@@ -126,12 +132,40 @@ impl Buffer {
     pub(super) fn chunks(&self) -> Vec<(usize, Arc<Chunk>)> {
         let (mut chunks, mut shared_bytes) = (Vec::new(), 0);
         for part in &self.shared {
-            if let SharedBytes::Chunk(chunk) = &part.bytes {
+            if let SharedBytes::Chunk(chunk) | SharedBytes::Packs(chunk, ..) = &part.bytes {
                 chunks.push((part.at + shared_bytes, chunk.clone()));
             }
             shared_bytes += part.bytes.get().len();
         }
         chunks
+    }
+
+    /// Returns the packs from `from` to `to` of which at least so many bytes enter a stream together, also within
+    /// entries. Each comes with its offset among the bytes of these records.
+    pub(in crate::wal) fn packs(
+        &self,
+        from: Cursor,
+        to: Cursor,
+        least_bytes: usize,
+    ) -> Vec<(usize, Packs<'_>)> {
+        let (mut found, mut shared_bytes) = (Vec::new(), 0);
+        for part in &self.shared[from.shared..to.shared] {
+            let (at, bytes) = (part.at - from.at + shared_bytes, part.bytes.get());
+            shared_bytes += bytes.len();
+            match part.bytes {
+                _ if bytes.len() < least_bytes => {}
+                SharedBytes::Packs(ref chunk, queue, first_seq) => {
+                    found.push((at, Packs { queue, first_seq, count: chunk.count(), records: bytes }));
+                }
+                SharedBytes::Entry(_) => {
+                    found.extend(
+                        packs_of_entry(bytes, least_bytes).into_iter().map(|(within, it)| (at + within, it)),
+                    );
+                }
+                SharedBytes::Chunk(_) | SharedBytes::Value(_) => {}
+            }
+        }
+        found
     }
 
     /// Takes all records, in one piece; none when there are none. The next one will be at `next`.
@@ -169,4 +203,22 @@ impl Buffer {
         let tail = parts.last().map_or(from.at, |part| part.at);
         joined.chain(std::iter::once(&self.bytes[tail..to.at]))
     }
+}
+
+/// As [`Buffer::packs`], for the content of one entry.
+fn packs_of_entry(content: &[u8], least_bytes: usize) -> Vec<(usize, Packs<'_>)> {
+    let mut found = Vec::new();
+    let Ok(_) = each_record::<std::convert::Infallible>(content, |record, end| {
+        if let LogRecord::Enqueue(entered) = record
+            && entered.records().len() >= least_bytes
+            && let Some((queue, first_seq)) =
+                entered.targets().next().filter(|_| entered.targets().len() == 1)
+            && Records::new(entered.records()).next().is_some_and(|first| first.is_packed())
+        {
+            let at = end - entered.records().len();
+            found.push((at, Packs { queue, first_seq, count: entered.count(), records: &content[at..end] }));
+        }
+        Ok(())
+    });
+    found
 }

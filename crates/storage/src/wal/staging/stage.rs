@@ -100,7 +100,13 @@ impl<'a> Stage<'a> {
             for &(queue, first) in targets {
                 staging.numbers([queue.with_backlog_of(first).0, first]);
             }
-            staging.payload(payload);
+            match (payload, targets) {
+                (Payload::Shared(chunk), &[(queue, first)]) if has_packs => {
+                    let (at, bytes) = (staging.buffer.bytes.len(), SharedBytes::Packs(chunk, queue, first));
+                    staging.buffer.shared.push(SharedPart { at, bytes });
+                }
+                (payload, _) => staging.payload(payload),
+            }
             staging.buffer.urgent = true;
             staging.buffer.strict |= !relaxed;
             staging.buffer.relaxed |= relaxed;
@@ -179,7 +185,7 @@ impl<'a> Stage<'a> {
         self.stage(|staging| {
             staging.begin_note(queue, key, value.len());
             let at = staging.buffer.bytes.len();
-            staging.buffer.shared.push(SharedPart { at, bytes: SharedBytes::Entry(value.clone().into()) });
+            staging.buffer.shared.push(SharedPart { at, bytes: SharedBytes::Value(value.clone()) });
         })
     }
 

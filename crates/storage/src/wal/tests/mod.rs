@@ -195,6 +195,7 @@ fn small() -> WalOptions {
         salt_seed: 42,
         has_threads: true,
         marking: Marking::Off,
+        direct: None,
     }
 }
 

@@ -14,7 +14,7 @@ impl Owner {
             })
             .collect();
         let live: u64 = blocks.iter().map(|location| u64::from(location.len)).sum();
-        assert_eq!(self.store.segments().usage(Class::Durable).live_bytes, live);
+        assert_eq!(self.store.segments().live_bytes_of_queues(), live);
     }
 
     /// Returns every live message of a recovered queue, read from where it is.

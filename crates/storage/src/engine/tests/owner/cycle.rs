@@ -10,7 +10,7 @@ impl QueueOwner for Owner {
                 if let Source::Memory(records) = &chunk.source {
                     let settled = (chunk.settled.count() > 0).then(|| chunk.settled.clone());
                     let (chunk, first_seq) = (Arc::clone(records), chunk.first_seq);
-                    live.push(LiveChunk { queue, first_seq, chunk, settled, summary: Vec::new() });
+                    live.push(LiveChunk { queue, first_seq, summary: summary_of(&chunk), chunk, settled });
                 }
             }
         }

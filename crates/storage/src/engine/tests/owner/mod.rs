@@ -15,6 +15,7 @@ use posthouse_model::message::pack::{Form, Pack};
 use posthouse_model::queue_record::attempts::{AttemptRange, Attempts};
 use posthouse_model::queue_record::delays::DelayRange;
 use posthouse_queue::notes::Note;
+use posthouse_queue::stream::filter;
 
 mod checking;
 mod cycle;
@@ -88,6 +89,11 @@ fn body(queue: QueueId, seq: Seq, nonce: u64, bytes: usize) -> Vec<u8> {
     let mut body = format!("{nonce}/{queue}/{seq}/").into_bytes();
     body.extend(vec![b'.'; bytes.saturating_sub(body.len())]);
     body
+}
+
+/// Only streams have packs, and summaries.
+fn summary_of(chunk: &Chunk) -> Vec<u8> {
+    if chunk.has_packs() { filter::summarize(chunk, filter::DEFAULT_BYTES) } else { Vec::new() }
 }
 
 fn attempted(seq: Seq, times: u32) -> AttemptRange {
@@ -280,7 +286,7 @@ impl Owner {
             let block = |chunk: &OwnerChunk| match &chunk.source {
                 Source::Memory(records) => {
                     let (first_seq, chunk) = (chunk.first_seq, Arc::clone(records));
-                    Some(BlockIn { queue: QueueId(id), first_seq, chunk, summary: Vec::new() })
+                    Some(BlockIn { queue: QueueId(id), first_seq, summary: summary_of(&chunk), chunk })
                 }
                 Source::Block(_) => None,
             };

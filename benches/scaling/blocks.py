@@ -4,29 +4,15 @@ import argparse
 import contextlib
 import os
 import pathlib
-import tempfile
-from collections.abc import Iterator
 
-import brokers
 import checks
 import wire
 from measuring import bench
 from processes import QUORUM, Node
-from scaling.steps import MB, STREAM, judge
+from scaling.steps import MB, STREAM, judge, lone_broker
 
 EVENT_BYTES = (4096, 6000)
 RECORD_BYTES = 1000
-
-
-@contextlib.contextmanager
-def broker(binary: str) -> Iterator[Node]:
-    with tempfile.TemporaryDirectory(prefix="posthouse-bench-") as directory:
-        node = Node(binary, directory, brokers.free_ports(1)[0], protocols=("mqtt",))
-        try:
-            node.ctl("await_startup")
-            yield node
-        finally:
-            node.kill()
 
 
 def restart_cold(node: Node) -> None:
@@ -48,7 +34,7 @@ def fanout(options: argparse.Namespace) -> bool:
 def store_events(options: argparse.Namespace, size: int, kind: str, flags: tuple[str, ...] | None) -> bool:
     events, subscribers = options.events, options.subscribers
     queues = (*(flags or ()), "--exchange=fanout", f"--queues={subscribers}", f"--size={size}")
-    with broker(options.binary) as node:
+    with lone_broker(options.binary, protocols=("mqtt",)) as node:
         if flags:
             bench(node.binary, node.uri, *queues, f"--messages={events}", "--publish-only", "--confirm=1")
         else:
@@ -97,7 +83,7 @@ def cold(options: argparse.Namespace) -> bool:
     """Partitions are written side by side, and one is read after the page cache has lost them. TMPDIR needs a disk."""
     partitions, flags = options.partitions, (*STREAM, f"--size={RECORD_BYTES}")
     records = options.megabytes * MB // RECORD_BYTES // partitions
-    with broker(options.binary) as node:
+    with lone_broker(options.binary) as node:
         load = (f"--keys={partitions}", f"--messages={records * partitions}", "--publish-only", "--confirm=1000")
         bench(node.binary, node.uri, *flags, *load)
         restart_cold(node)

@@ -6,13 +6,12 @@ import pathlib
 import struct
 import subprocess
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 
-import brokers
 import checks
 from measuring import bench
 from processes import QUORUM, Node, posthouse_cluster
-from scaling.steps import judge
+from scaling.steps import judge, lone_broker
 
 MACHINE = pathlib.Path(__file__).resolve().parents[2] / "clients/cluster/machine.c"
 # Its `struct controls`: how far the clock is ahead, and the delay of a sync, which it rounds up to steps.
@@ -32,7 +31,7 @@ def confirms(options: argparse.Namespace) -> bool:
         subprocess.run(["cc", "-shared", "-fPIC", "-O2", "-o", library, MACHINE, "-ldl"], check=True)
         controls.write_bytes(CONTROLS.pack(0, 0))
         settings = {"LD_PRELOAD": str(library), "MACHINE_CONTROLS": str(controls)}
-        with lone_broker(options.binary, directory, settings) as node, slow_syncs(controls, options.sync_ms):
+        with lone_broker(options.binary, settings=settings) as node, slow_syncs(controls, options.sync_ms):
             for queues in TARGETS:
                 print(f"a lone broker, {title(queues)}: {median_syncs(node, queues, options):.2f}", flush=True)
         with posthouse_cluster(options.binary, 3, settings) as (node, *_), slow_syncs(controls, options.sync_ms):
@@ -43,16 +42,6 @@ def confirms(options: argparse.Namespace) -> bool:
 
 def title(queues: int) -> str:
     return f"syncs of a confirm with {queues} {'queue' if queues == 1 else 'queues'}"
-
-
-@contextlib.contextmanager
-def lone_broker(binary: str, directory: str, settings: Mapping[str, str]) -> Iterator[Node]:
-    node = Node(binary, directory, brokers.free_ports(1)[0], settings=settings)
-    try:
-        node.ctl("await_startup")
-        yield node
-    finally:
-        node.kill()
 
 
 @contextlib.contextmanager

@@ -4,13 +4,11 @@ import argparse
 import concurrent.futures
 import socket
 import statistics
-import tempfile
 import time
 
-import brokers
 import checks
 from processes import Node
-from scaling.steps import PATIENCE, judge, wait
+from scaling.steps import PATIENCE, judge, lone_broker, wait
 
 # Blocks that are sent between two receipts.
 BATCH = 5000
@@ -50,17 +48,13 @@ class Client:
 
 def checkpoint(options: argparse.Namespace) -> bool:
     """A queue has so many tiny blocks and a trickle of publishes. A bystander waits for one confirm after another."""
-    with tempfile.TemporaryDirectory(prefix="posthouse-bench-") as directory:
-        node = Node(options.binary, directory, brokers.free_ports(1)[0], settings=UNPACED, protocols=("stomp",))
-        try:
-            fill(node, options.blocks)
-            long, bystander = Client(node, "long"), Client(node, "bystander")
-            long.confirm()
-            bystander.confirm()
-            # In turns, so that the machine's other work disturbs both alike.
-            rounds = [[longest_ms(node, bystander, it) for it in (None, long)] for _ in range(options.rounds)]
-        finally:
-            node.kill()
+    with lone_broker(options.binary, settings=UNPACED, protocols=("stomp",)) as node:
+        fill(node, options.blocks)
+        long, bystander = Client(node, "long"), Client(node, "bystander")
+        long.confirm()
+        bystander.confirm()
+        # In turns, so that the machine's other work disturbs both alike.
+        rounds = [[longest_ms(node, bystander, it) for it in (None, long)] for _ in range(options.rounds)]
     for title, passes in zip(("no publishes", "a trickle"), zip(*rounds, strict=True), strict=True):
         print(f"with {title} to the long queue, for each checkpoint")
         print("  longest gap, ms:", *(f"{gap:.1f}" for gap, _ in passes))

@@ -9,12 +9,10 @@ import re
 import shlex
 import subprocess
 import tempfile
-from collections.abc import Iterator
 
-import brokers
-from contestants import await_port
 from measuring import bench, show_cells, show_heading, summary_of
 from processes import Node
+from scaling.steps import lone_broker
 
 HIDE_AUXV = pathlib.Path(__file__).resolve().parents[1] / "programs/hide_auxv.c"
 DURABLE = "--size=1024 --persistent --confirm=1000"
@@ -31,17 +29,6 @@ STAGING = re.compile(r"::hand_over|Enqueuer.*::enqueue|Recorder|wal::staging::st
 PARALLEL_THREADS = ("worker",)
 
 
-@contextlib.contextmanager
-def broker(binary: str) -> Iterator[Node]:
-    with tempfile.TemporaryDirectory(prefix="posthouse-bench-") as directory:
-        node = Node(binary, directory, brokers.free_ports(1)[0])
-        try:
-            await_port(node, node.port, b"AMQP\x00\x00\x09\x01")
-            yield node
-        finally:
-            node.kill()
-
-
 def threads_of(node: Node) -> list[int]:
     return [int(thread) for thread in os.listdir(f"/proc/{node.pid}/task")]
 
@@ -50,7 +37,7 @@ def instructions(options: argparse.Namespace) -> bool:
     """The broker's instructions for each message of the headline loads. Needs Valgrind."""
 
     def count(load: str, messages: int) -> int:
-        with broker(str(script)) as node:
+        with lone_broker(str(script)) as node:
             bench(options.binary, node.uri, *load.split(), f"--messages={messages}")
             node.stop()
         return int(counts.read_text().rpartition("summary:")[2].split()[0])
@@ -91,7 +78,7 @@ def cores(options: argparse.Namespace) -> bool:
     most = f"messages/s on {options.cores} cores, at most"
     show_heading("load", "CPU per message, us", "staging lock", "busiest single thread", "cores it can use", most)
     for title, load in PARALLEL_LOADS.items():
-        with broker(options.binary) as node:
+        with lone_broker(options.binary) as node:
             # Without perf, whose copies of stacks take time. This also fills the log's files.
             flags = (*load.split(), f"--seconds={options.seconds}", f"--broker-pid={node.pid}")
             micros = bench(options.binary, node.uri, *flags)["broker"]["us_per_message"]
@@ -129,7 +116,7 @@ def delivery(options: argparse.Namespace) -> bool:
 
     quantiles = [f"{name} {at}, ms" for name in ("delivery", "confirm") for at in ("p50", "p99", "p99.9")]
     show_heading("case", *quantiles, "workers wait for a core")
-    with broker(options.binary) as node:
+    with lone_broker(options.binary) as node:
         # Afterwards the log has all its files, as in benches/all.
         bench(options.binary, node.uri, *DURABLE.split(), f"--messages={options.warm_messages}")
         os.sync()

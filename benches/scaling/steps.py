@@ -1,9 +1,13 @@
 """What the parts of `benches/scale` share."""
 
+import contextlib
+import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
 
+import brokers
 import checks
+from contestants import await_port
 from processes import Node
 
 MB, SIZE = 1_000_000, 10_000
@@ -13,6 +17,20 @@ FREE_SECONDS = 90
 # The default log and reserve would be as large as the streams, and hide their differences.
 SMALL_LOG = {"POSTHOUSE__LOG__FILE_SIZE": "2MiB", "POSTHOUSE__LOG__FILES": "4", "POSTHOUSE__DISK__RESERVE": "1MiB"}
 STREAM = ("--persistent", "--queue-args", "x-queue-type=stream")
+
+
+@contextlib.contextmanager
+def lone_broker(
+    binary: str, parent: str | None = None, settings: Mapping[str, str] | None = None, protocols: tuple[str, ...] = ()
+) -> Iterator[Node]:
+    """A new broker that has started. Its files are in a temporary folder of `parent`, or else of TMPDIR."""
+    with tempfile.TemporaryDirectory(prefix="posthouse-bench-", dir=parent) as directory:
+        node = Node(binary, directory, brokers.free_ports(1)[0], settings=settings, protocols=protocols)
+        try:
+            await_port(node, node.port, b"AMQP\x00\x00\x09\x01")
+            yield node
+        finally:
+            node.kill()
 
 
 def messages(megabytes: int) -> tuple[str, ...]:

@@ -6,15 +6,15 @@ import pathlib
 
 from measuring import bench
 from processes import Node
-from scaling.blocks import broker, read_bytes
-from scaling.steps import judge
+from scaling.blocks import read_bytes
+from scaling.steps import judge, lone_broker
 
 PAGE_BYTES = 4096
 
 
 def uncached(options: argparse.Namespace) -> bool:
     """The log's files are dropped from the page cache, and messages are confirmed one by one. TMPDIR needs a disk."""
-    with broker(options.binary) as node:
+    with lone_broker(options.binary) as node:
         load = ("--persistent", "--publish-only", "--confirm=1", "--size=1024")
         bench(node.binary, node.uri, *load, "--messages=3")
         for path in [pathlib.Path(node.data, "DURABLE"), *pathlib.Path(node.data, "wal").glob("*.log")]:

@@ -7,11 +7,10 @@ import subprocess
 import time
 from collections.abc import Iterator, Sequence
 
-import brokers
 from cloud_disk import Disk, scratch_disk
 from measuring import bench
 from processes import Node
-from scaling.steps import MB, STREAM, judge
+from scaling.steps import MB, STREAM, judge, lone_broker
 from scaling.tiered import watching
 
 # Each sync of the log writes a page twice. With messages of this size, that adds little.
@@ -26,13 +25,8 @@ BYSTANDER = ("--persistent", "--confirm", "100", "--rate", "100", "--latency", "
 
 @contextlib.contextmanager
 def new_broker(binary: str, cloud: bool) -> Iterator[tuple[Node, Disk]]:
-    with scratch_disk(cloud) as disk:
-        node = Node(binary, str(disk.path), brokers.free_ports(1)[0])
-        try:
-            node.ctl("await_online_nodes", "1")
-            yield node, disk
-        finally:
-            node.kill()
+    with scratch_disk(cloud) as disk, lone_broker(binary, str(disk.path)) as node:
+        yield node, disk
 
 
 def written_bytes(disk: Disk) -> int:

@@ -104,7 +104,8 @@ impl Fetcher {
     fn plan(&mut self, services: &Services, queue: Arc<QueueHandle>, task: Task) {
         let Some((objects, turns)) = services.objects().zip(services.pager().and_then(|it| it.fetching()))
         else {
-            return;
+            // The broker is stopping, and a task that stayed due would be tried for ever.
+            return self.sharing.forget(queue.id);
         };
         let (mut fetches, now_ms) = (Vec::new(), self.now_ms());
         let client_of = |waker: &ConsumerWaker| Arc::as_ptr(waker.session()).addr();

@@ -372,6 +372,9 @@ impl Logs {
     }
 }
 
+/// How long a reader waits when it lacks a file descriptor for a segment to which the log refers.
+const DESCRIPTOR_PAUSE: std::time::Duration = std::time::Duration::from_millis(100);
+
 /// The log of one group, without the types of a library. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Log {
@@ -462,7 +465,10 @@ impl Log {
             let from = older.from;
             let take = &mut |_, head, body: &[u8]| older.take(head, body);
             let read = self.wal.read_back(self.group, from, bookmark, take);
-            if self.log.lock().is_current(&older) {
+            if read.as_ref().is_err_and(StorageError::is_out_of_files) {
+                // An error would stop the replica.
+                std::thread::sleep(DESCRIPTOR_PAUSE);
+            } else if self.log.lock().is_current(&older) {
                 read.map_err(io::Error::other)?;
                 if older.entries.is_empty() {
                     let (group, index) = (self.group, older.first);

@@ -21,7 +21,7 @@ use crate::error::StorageError;
 use crate::format_spare;
 use crate::keys::Keyring;
 use crate::meta::{self, MetaCensus};
-use crate::segment::{self, Class, SEGMENT_BYTES, SegmentStore};
+use crate::segment::{self, Class, Location, SEGMENT_BYTES, SegmentStore};
 use crate::wal;
 
 /// The contents of a data directory.
@@ -31,7 +31,7 @@ pub struct CheckReport {
     pub meta: Option<MetaCensus>,
     /// Queues that have messages or a state, in ascending order, and how many live durable messages each has.
     pub queues: Vec<(QueueId, u64)>,
-    /// Bytes of blocks that have a live message.
+    /// Bytes of blocks that have a live message, or to which the log refers.
     pub live_bytes: u64,
     /// Bytes of all segment files.
     pub segment_bytes: u64,
@@ -126,6 +126,9 @@ fn check_messages(
     // Opening only lists the files; nothing is written or deleted below.
     let segments = Arc::new(SegmentStore::open(Arc::clone(&disk), dir, 0, SEGMENT_BYTES)?);
     check_blocks(&segments, &states, report)?;
+    let places = |location: &Location| (location.file, location.offset);
+    let named: HashSet<_> =
+        states.iter().flat_map(|state| &state.blocks).map(|it| places(&it.location)).collect();
     let mut replay = Replay::counting(&segments, states);
     let mut is_clean = stopped_at.is_some();
     groups.begin(start);
@@ -151,7 +154,9 @@ fn check_messages(
     let usage = segments.usage(Class::Durable);
     report.segment_files = usage.files;
     report.segment_bytes = usage.bytes;
-    report.live_bytes = usage.live_bytes;
+    let only_in_log = log.blocks.iter().filter(|block| !named.contains(&places(block)));
+    let present = only_in_log.filter(|block| segments.size_of(block.file) > 0);
+    report.live_bytes = usage.live_bytes + present.map(|block| u64::from(block.len)).sum::<u64>();
     Ok(())
 }
 

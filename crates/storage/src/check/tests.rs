@@ -132,6 +132,24 @@ fn check_counts_contents_and_changes_no_file() {
 }
 
 #[test]
+fn block_that_only_the_log_names_is_not_dead() {
+    use posthouse_model::message::pack::{Form, Pack};
+    let dir = tempfile::tempdir().unwrap();
+    let (storage, mut builder) = (fill(dir.path(), false), ChunkBuilder::default());
+    builder.push_pack(1, 0, b"\0\0", &Pack::whole(Form::Kafka, 5, 0, b"", &vec![7; 200_000]));
+    storage.messages.wal().stage().enqueue(
+        &[(QueueId(2), 0)],
+        5,
+        Payload::Shared(Arc::new(builder.finish())),
+    );
+    drop(storage);
+    let report = check(dir.path()).unwrap();
+    assert!(report.live_bytes > 200_000 && report.damages.is_empty(), "{report:?}");
+    // The file's header and the block's prefix.
+    assert_eq!((report.messages(), report.dead_bytes()), (12, 24 + 12));
+}
+
+#[test]
 fn shared_blocks_are_counted_and_reported_once() {
     let dir = tempfile::tempdir().unwrap();
     drop(fill_queues(dir.path(), true, 3));

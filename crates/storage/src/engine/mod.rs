@@ -372,6 +372,7 @@ impl MessageStore {
             Some(DirectTarget { segments: Arc::clone(&segments), least_bytes: options.direct_bytes });
         let log = WalOptions { marking, direct, ..options.wal };
         let (wal, mut report) = Wal::open(Arc::clone(&disk), &dir.join("wal"), log, start, events, apply)?;
+        presence.check(dir, !keeps_missing && !report.blocks.is_empty())?;
         segments.delete_left_orphans(orphans)?;
         if number.is_some() && report.checkpointed.is_none() {
             wal.mark_checkpoint()?;

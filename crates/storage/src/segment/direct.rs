@@ -27,7 +27,7 @@ use super::appender::OpenFile;
 use super::block_format::{BLOCK_HEADER, BlockHeader, FILE_HEADER, Owner};
 use super::{BlockIn, Class, Location, SegmentId, SegmentStore, file_name};
 use crate::corrupt::io;
-use crate::disk::{Access, Disk, DiskFile};
+use crate::disk::{Access, Disk, DiskFile, PACE_BYTES};
 use crate::error::StorageError;
 
 const MAGIC: [u8; 4] = *b"PHLG";
@@ -104,6 +104,8 @@ pub(super) struct Direct {
     /// The files that the log needs, each until it is released up to this position.
     held: BTreeMap<SegmentId, Lsn>,
     untaken: HashMap<(QueueId, Seq), Untaken>,
+    /// The position up to which the log refers to a damaged file, until it is released.
+    damaged_end: Option<Lsn>,
     unsynced: Vec<OpenFile>,
     written_blocks: u64,
     synced_blocks: u64,
@@ -120,6 +122,10 @@ impl Direct {
         for (_, untaken) in self.untaken.extract_if(|_, untaken| is_left(untaken.location.file)) {
             untaken.release(store);
         }
+    }
+
+    fn untaken_bytes(&self) -> u64 {
+        self.untaken.values().filter(|it| it.is_counted()).map(|it| u64::from(it.location.len)).sum()
     }
 
     fn insert(&mut self, store: &SegmentStore, key: (QueueId, Seq), untaken: Untaken) {
@@ -148,13 +154,14 @@ impl SegmentStore {
     ) -> Result<DirectPlace, StorageError> {
         let head = packs.usual_head();
         let bytes = u32::try_from(HEAD_BYTES + packs.records.len()).unwrap_or(u32::MAX);
-        let direct = &mut *self.direct.lock();
+        let mut locked = self.direct.lock();
+        let direct = &mut *locked;
         direct.current.take_if(|(_, at)| at.saturating_add(bytes) > self.file_bytes);
         let ((id, file), at) = match &mut direct.current {
             Some(current) => current,
             none => none.insert((self.create_for_log(&mut direct.held, end)?, FILE_HEADER as u32)),
         };
-        let (id, prefix_at, prefix) = (*id, *at, prefix(salt));
+        let (id, file, prefix_at, prefix) = (*id, Arc::clone(file), *at, prefix(salt));
         let mut slices = [&prefix[..], &head, packs.records].map(IoSlice::new);
         // After an error the file's end is unchanged, so the next write overwrites this one.
         let written = file.write_at(&mut slices, prefix_at.into());
@@ -162,7 +169,7 @@ impl SegmentStore {
             .map_err(|error| StorageError::io_at("write", &self.durable_path(id), prefix_at.into(), error))?;
         *at += bytes;
         if direct.unsynced.last().is_none_or(|(last, _)| *last != id) {
-            direct.unsynced.push((id, Arc::clone(file)));
+            direct.unsynced.push((id, Arc::clone(&file)));
         }
         direct.held.insert(id, end);
         let place = DirectPlace { file: id, prefix_at };
@@ -172,6 +179,13 @@ impl SegmentStore {
         direct.written_blocks += 1;
         let untaken = Untaken { location, head, number: direct.written_blocks };
         direct.insert(self, (packs.queue, packs.first_seq), untaken);
+        drop(locked);
+        // Otherwise the disk would be idle until the next sync begins.
+        let [from, to] =
+            [0, bytes].map(|more| (u64::from(prefix_at) + u64::from(more)) / PACE_BYTES * PACE_BYTES);
+        if from < to {
+            file.begin_writeback(from..to);
+        }
         Ok(place)
     }
 
@@ -235,7 +249,20 @@ impl SegmentStore {
 
     /// Gives out no more direct blocks of a damaged file.
     pub(super) fn leave_direct(&self, file: SegmentId) {
-        self.direct.lock().leave(self, |other| other == file);
+        let mut direct = self.direct.lock();
+        direct.leave(self, |other| other == file);
+        direct.damaged_end = direct.damaged_end.max(direct.held.get(&file).copied());
+    }
+
+    /// Returns the position up to which the log refers to a damaged file. A repair replaces only the streams' blocks, so
+    /// the log must be released up to there before a start or a follower reads it.
+    pub fn damaged_log_end(&self) -> Option<Lsn> {
+        self.direct.lock().damaged_end
+    }
+
+    /// Returns the bytes of the blocks that count as live only because the log has written them.
+    pub fn untaken_bytes(&self) -> u64 {
+        self.direct.lock().untaken_bytes()
     }
 
     /// Notes a block to which a start has found a reference in a batch that ends at `end`. Its file stays until the log
@@ -259,10 +286,11 @@ impl SegmentStore {
         }
     }
 
-    /// Returns whether the log holds files that would be deleted or rewritten otherwise.
+    /// Returns whether the log holds blocks that no stream has taken, or files that would be deleted or rewritten.
     pub(crate) fn log_holds_waste(&self) -> bool {
         let (direct, files) = (self.direct.lock(), self.files.lock());
-        direct.held.keys().any(|file| files.is_wasteful(*file, super::Thrift::Idle))
+        direct.untaken_bytes() > 0
+            || direct.held.keys().any(|file| files.is_wasteful(*file, super::Thrift::Idle))
     }
 
     /// Closes the files that the log needs only below a position. Returns those that are dead now.
@@ -271,6 +299,7 @@ impl SegmentStore {
         let mut released: Vec<_> =
             direct.held.extract_if(.., |_, end| *end <= below).map(|(id, _)| id).collect();
         direct.leave(self, |file| released.binary_search(&file).is_ok());
+        direct.damaged_end.take_if(|end| *end <= below);
         let mut files = self.files.lock();
         released.retain(|file| files.close(*file) && files.is_retired(*file));
         released
@@ -280,9 +309,7 @@ impl SegmentStore {
     #[cfg(test)]
     pub(crate) fn live_bytes_of_queues(&self) -> u64 {
         let direct = self.direct.lock();
-        let untaken: u64 =
-            direct.untaken.values().filter(|it| it.is_counted()).map(|it| u64::from(it.location.len)).sum();
-        self.usage(Class::Durable).live_bytes - untaken
+        self.usage(Class::Durable).live_bytes - direct.untaken_bytes()
     }
 
     /// Returns false if a file is known to have no direct blocks.
@@ -304,7 +331,8 @@ fn prefix(salt: u64) -> [u8; PREFIX_BYTES] {
 }
 
 impl DirectPlace {
-    fn location(&self, length: u32, records: u32) -> Location {
+    /// Returns the location of a block with so many bytes of records, and so many messages.
+    pub(crate) fn location(&self, length: u32, records: u32) -> Location {
         let (offset, len) =
             (self.prefix_at + PREFIX_BYTES as u32, length + (HEAD_BYTES - PREFIX_BYTES) as u32);
         Location { file: self.file, class: Class::Durable, shared: false, offset, len, records }

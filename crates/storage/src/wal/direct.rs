@@ -173,6 +173,14 @@ impl Joined {
         Ok(joined)
     }
 
+    /// Returns a part within these bytes of the records that is missing or damaged.
+    pub(super) fn broken_within(&self, range: &Range<usize>) -> Option<Part> {
+        let mut parts = self.parts.iter().zip(&self.heads);
+        parts
+            .find(|(part, head)| head.is_none() && range.contains(&part.range().start))
+            .map(|(part, _)| *part)
+    }
+
     /// Puts the stored records in their places, up to the first row of the table that is impossible.
     fn without_parts(header: &BatchHeader, stored: &[u8]) -> Self {
         let mut joined = Self { records: vec![0; header.length as usize], ..Self::default() };

@@ -292,12 +292,13 @@ impl Wal {
     }
 
     /// Returns where the last `bytes` of the log begin, limited to half the size at which [`Self::is_congested`]
-    /// becomes true.
+    /// becomes true, and to what follows all references to damaged segments.
     pub fn last_bytes(&self, bytes: u64) -> Lsn {
         let bytes = bytes.min(self.inner.options.max_bytes() / 2);
         // Small batches take more space in files than they take positions.
         let by_position = self.appended().saturating_sub(bytes);
-        self.inner.ring.lock().last_files(bytes).max(by_position)
+        let damaged = self.inner.options.direct.as_ref().and_then(|target| target.segments.damaged_log_end());
+        self.inner.ring.lock().last_files(bytes).max(by_position).max(damaged.unwrap_or(0))
     }
 
     /// Returns the bytes of all log files.

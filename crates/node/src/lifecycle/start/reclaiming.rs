@@ -17,6 +17,12 @@ const TURN_PAUSE: Duration = Duration::from_millis(50);
 /// The longest pause during an alarm. Checkpoints that free nothing become rare, because groups log records for each.
 const ALARM_PAUSE_MAX: Duration = Duration::from_secs(60);
 
+/// So many checkpoints follow each other at once to release a log that refers to damage. A group may still hold it.
+const DAMAGE_TRIES: u32 = 3;
+
+/// The longest pause between checkpoints that wait for the log to give up dead segments.
+const HELD_PAUSE_MAX: Duration = Duration::from_secs(600);
+
 /// Number of segment files without a live message that prompts a checkpoint at once.
 const DEAD_FILES_MAX: usize = 16;
 
@@ -50,6 +56,8 @@ pub(super) struct Signs {
     worth_bytes: u64,
     dead_bytes: u64,
     log_end: Lsn,
+    /// The log refers to a damaged segment up to here.
+    damaged_log_end: Option<Lsn>,
 }
 
 impl Signs {
@@ -59,7 +67,8 @@ impl Signs {
         let (is_wanted, worth_bytes) = (wal.checkpoint_wanted().is_some(), wal.bytes_worth_a_checkpoint());
         let dead_bytes = match alarms.disk() {
             true => segments.reclaimable_bytes(),
-            false => segments.reclaimable(Class::Durable, Thrift::Idle),
+            // Only a checkpoint shows whether streams still want these blocks.
+            false => segments.reclaimable(Class::Durable, Thrift::Idle) + segments.untaken_bytes(),
         };
         Self {
             alarm: alarms.disk().then_some(Thrift::Low).or(alarms.disk_elsewhere().then_some(Thrift::Idle)),
@@ -71,6 +80,7 @@ impl Signs {
             worth_bytes,
             dead_bytes,
             log_end: wal.appended(),
+            damaged_log_end: segments.damaged_log_end(),
         }
     }
 }
@@ -83,8 +93,9 @@ pub(super) struct Reclaiming {
     dead: (Instant, u64),
     /// Dead bytes of which an idle checkpoint has freed none.
     futile_bytes: u64,
-    /// Whether an idle checkpoint was repeated for files that the log holds. Groups release them one checkpoint late.
-    has_repeated: bool,
+    /// When a futile checkpoint is repeated, because the log holds dead segments. Groups release it one checkpoint late,
+    /// or when an absent replica has returned.
+    held_pause: Option<Duration>,
     alarm_pause: Duration,
     /// The effort of work that goes on until no file is left for it.
     goes_on: Option<Thrift>,
@@ -92,6 +103,8 @@ pub(super) struct Reclaiming {
     has_emptied: bool,
     /// Checkpoints in a row after which the log has wanted another.
     repeats: u32,
+    /// Checkpoints in a row after which the log has referred to the same damage.
+    damage_repeats: u32,
 }
 
 impl Reclaiming {
@@ -101,11 +114,12 @@ impl Reclaiming {
             last,
             dead,
             futile_bytes: 0,
-            has_repeated: false,
+            held_pause: None,
             alarm_pause: PERIOD,
             goes_on: None,
             has_emptied: false,
             repeats: 0,
+            damage_repeats: 0,
         }
     }
 
@@ -123,7 +137,8 @@ impl Reclaiming {
             self.alarm_pause = PERIOD / 4;
         }
         let has_dead = signs.dead_bytes >= DEAD_BYTES_MIN.max(signs.worth_bytes)
-            && signs.dead_bytes != self.futile_bytes;
+            && (signs.dead_bytes != self.futile_bytes
+                || self.held_pause.is_some_and(|it| now >= self.last.0 + it));
         self.goes_on = match signs.alarm {
             Some(thrift) => {
                 (self.goes_on.is_some() || now >= self.last.0 + self.alarm_pause).then_some(thrift)
@@ -134,8 +149,10 @@ impl Reclaiming {
             None if has_dead && now >= self.dead.0 + IDLE_TIME => Some(Thrift::Idle),
             None => (has_freed || has_dead && now >= self.last.0 + BUSY_TIME).then_some(Thrift::Busy),
         };
-        let is_needed =
-            signs.alarm.is_none() && (signs.is_needed || self.has_emptied || self.serves_log(now, signs));
+        let leaves_damage = signs.damaged_log_end.is_some()
+            && (self.damage_repeats < DAMAGE_TRIES || now >= self.last.0 + BUSY_TIME);
+        let is_needed = signs.alarm.is_none()
+            && (signs.is_needed || leaves_damage || self.has_emptied || self.serves_log(now, signs));
         self.goes_on.or(is_needed.then_some(Thrift::Busy))
     }
 
@@ -152,15 +169,54 @@ impl Reclaiming {
     pub(super) fn done(&mut self, now: Instant, signs: Signs, report: Option<&CheckpointReport>) {
         let is_futile = signs.dead_bytes == self.dead.1;
         if is_futile && report.is_some() && self.goes_on == Some(Thrift::Idle) {
-            self.has_repeated = !self.has_repeated && report.is_some_and(|report| report.holds_waste);
-            self.futile_bytes = if self.has_repeated { 0 } else { signs.dead_bytes };
+            self.futile_bytes = signs.dead_bytes;
+            let pause = self.held_pause.map_or(IDLE_TIME, |pause| HELD_PAUSE_MAX.min(pause * 2));
+            self.held_pause = report.is_some_and(|report| report.holds_waste).then_some(pause);
         } else if !is_futile {
-            (self.futile_bytes, self.has_repeated) = (0, false);
+            (self.futile_bytes, self.held_pause) = (0, None);
         }
         self.alarm_pause = if is_futile { ALARM_PAUSE_MAX.min(self.alarm_pause * 2) } else { PERIOD / 4 };
         self.has_emptied = self.goes_on.is_some() && report.is_some_and(|report| report.rewritten_bytes > 0);
         self.goes_on.take_if(|_| !report.is_some_and(|report| report.has_more));
         self.repeats = if signs.is_wanted && report.is_some() { self.repeats.saturating_add(1) } else { 0 };
+        let is_same = signs.damaged_log_end.is_some() && signs.damaged_log_end == self.last.1.damaged_log_end;
+        self.damage_repeats = if is_same { self.damage_repeats.saturating_add(1) } else { 0 };
         self.last = (now, signs);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the seconds of the checkpoints in an idle hour, while the log holds dead segments until some second.
+    fn idle_checkpoints(held_until: u64) -> Vec<u64> {
+        let (start, signs) = (Instant::now(), Signs { dead_bytes: 1 << 30, ..Signs::default() });
+        let mut reclaiming = Reclaiming::new(start);
+        let is_due = |second: &u64| {
+            let now = start + Duration::from_secs(*second);
+            let report =
+                CheckpointReport { holds_waste: *second < held_until, ..CheckpointReport::default() };
+            reclaiming.due(now, signs, false).map(|_| reclaiming.done(now, signs, Some(&report))).is_some()
+        };
+        (0..3600).filter(is_due).collect()
+    }
+
+    #[test]
+    fn reference_to_damage_gets_checkpoints_at_once_and_then_seldom() {
+        let (start, signs) = (Instant::now(), Signs { damaged_log_end: Some(9), ..Signs::default() });
+        let mut reclaiming = Reclaiming::new(start);
+        let is_due = |second: &u64| {
+            let (now, report) = (start + Duration::from_secs(*second), CheckpointReport::default());
+            reclaiming.due(now, signs, false).map(|_| reclaiming.done(now, signs, Some(&report))).is_some()
+        };
+        assert_eq!(Vec::from_iter((0..70).filter(is_due)), [0, 1, 2, 3, 33, 63]);
+    }
+
+    #[test]
+    fn futile_checkpoint_is_repeated_less_and_less_often_while_the_log_holds_dead_segments() {
+        assert_eq!(idle_checkpoints(0), [3]);
+        assert_eq!(idle_checkpoints(20), [3, 6, 12, 24]);
+        assert_eq!(idle_checkpoints(3600)[8..], [768, 1368, 1968, 2568, 3168]);
     }
 }

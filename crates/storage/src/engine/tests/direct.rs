@@ -111,6 +111,41 @@ fn damaged_or_missing_block_is_named_and_costs_only_its_packs() {
 }
 
 #[test]
+fn directory_without_the_segments_of_its_log_is_refused_until_they_are_back() {
+    let disk = new_disk(1);
+    let (owner, _) = start(&disk, None);
+    publish(&owner, 3);
+    owner.store.wal().sync_mark();
+    let mut disk = disk.crash();
+    let (files, aside) = (segment_files(&disk), |file: &Path| Path::new(DIR).join(file.file_name().unwrap()));
+    files.iter().for_each(|file| disk.rename(file, &aside(file)).unwrap());
+    for _ in 0..2 {
+        let Err(error) = open(&disk) else { panic!("it was opened") };
+        assert!(error.to_string().contains("everything in segments"), "{error}");
+    }
+    files.iter().for_each(|file| disk.rename(&aside(file), file).unwrap());
+    assert_eq!(crash(&mut disk, owner).unsettled(), 6);
+}
+
+#[test]
+fn log_is_not_retained_where_it_refers_to_a_damaged_file() {
+    let disk = new_disk(1);
+    let (owner, _) = start(&disk, None);
+    let (wal, segments) = (owner.store.wal(), owner.store.segments());
+    publish(&owner, 2);
+    let end = wal.durable();
+    publish(&owner, 1);
+    assert_eq!((wal.last_bytes(1 << 20), segments.damaged_log_end()), (0, None));
+    segments.condemn(segments.live_files()[0]);
+    assert_eq!((wal.last_bytes(1 << 20), segments.damaged_log_end()), (end, Some(end)));
+    let damaged = segment_files(&disk).remove(0);
+    owner.store.reclaim(&owner, Thrift::Idle).unwrap();
+    assert_eq!((segments.damaged_log_end(), segments.untaken_bytes()), (None, 0));
+    assert!(!segment_files(&disk).contains(&damaged));
+    assert_eq!(crash(&mut disk.clone(), owner).unsettled(), 6);
+}
+
+#[test]
 fn packs_are_copied_out_of_a_file_with_a_damaged_header() {
     let disk = new_disk(1);
     let (owner, _) = start(&disk, None);
@@ -174,6 +209,12 @@ fn packs_of_entries_are_read_back_and_taken_only_by_equal_blocks() {
     };
     wal.read_back(1, at, &mut Bookmark::default(), &mut visit).unwrap();
     assert_eq!(read, [content]);
+    let file = segment_files(&disk).remove(0);
+    disk.corrupt(&file, 1000, 1);
+    let error =
+        wal.read_back(1, at, &mut Bookmark::default(), &mut |_, _, _| ControlFlow::Continue(())).unwrap_err();
+    assert!(error.to_string().contains(file.to_str().unwrap()), "{error}");
+    disk.corrupt(&file, 1000, 1);
 
     // A new leader has other messages with the same numbers.
     let written = [blocks[0].clone(), block(2, b'x')];

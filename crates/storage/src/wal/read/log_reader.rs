@@ -277,6 +277,7 @@ impl<'a> Recovery<'a> {
         header: &BatchHeader,
         records: &[u8],
     ) -> Result<(), StorageError> {
+        self.report.blocks.extend(self.joined.parts.iter().map(|part| part.place.location(part.length, 0)));
         if let Some(segments) = self.segments {
             for (part, head) in self.joined.parts.iter().zip(&self.joined.heads) {
                 segments.found_direct(part.place, head.as_deref(), header.end());
@@ -322,10 +323,7 @@ impl<'a> Recovery<'a> {
         if lsns.end <= self.start {
             return Ok(());
         }
-        let mut parts = self.joined.parts.iter().zip(&self.joined.heads);
-        if let Some((part, _)) =
-            parts.find(|(part, head)| head.is_none() && range.contains(&part.range().start))
-        {
+        if let Some(part) = self.joined.broken_within(&range) {
             let (path, offset) = (part.place.path(self.dir), part.place.prefix_at.into());
             self.report_damage(Damage { path, offset, bytes: part.length.into(), lsns, kind, copy: None });
             return Ok(());

@@ -13,6 +13,7 @@ use super::scan::Window;
 use crate::corrupt::{altered, corrupt};
 use crate::error::StorageError;
 use crate::wal::Wal;
+use crate::wal::direct::Part;
 use crate::wal::files::log_file::LogFile;
 use crate::wal::files::ring::Ring;
 use crate::wal::log_format::{
@@ -122,7 +123,20 @@ impl BatchRecords<'_> {
             if lsn >= from && RaftHead::decode(header).is_some_and(|head| head.group == group) {
                 let record = self.window.records(at, length)?;
                 if !record_is_intact(record, self.batch.salt, lsn) {
-                    return Err(damaged("log record"));
+                    let (start, dir) =
+                        ((lsn - self.batch.first) as usize, self.path.parent().unwrap_or(self.path));
+                    let broken = self
+                        .window
+                        .take_joined()
+                        .and_then(|it| it.broken_within(&(start..start + length as usize)));
+                    let Some(Part { place, .. }) = broken else { return Err(damaged("log record")) };
+                    return Err(corrupt(
+                        &place.path(dir),
+                        place.prefix_at.into(),
+                        "block",
+                        "its packs",
+                        "other bytes",
+                    ));
                 }
                 if let Some(LogRecord::Raft { head, body }) = LogRecord::parse(record)
                     && visit(lsn, head, body).is_break()

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use posthouse_model::ids::Lsn;
 
 use crate::error::StorageError;
+use crate::segment::Location;
 
 /// The result of reading the log.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +29,8 @@ pub struct ReplayReport {
     pub checkpointed: Option<Lsn>,
     /// Damaged parts.
     pub damage: Vec<Damage>,
+    /// The blocks of segments to which the replayed batches refer, without their numbers of messages.
+    pub blocks: Vec<Location>,
 }
 
 /// The place at which the log was truncated. Nothing after it was durable.

@@ -2,9 +2,11 @@
 
 import argparse
 import concurrent.futures
+import pathlib
 import socket
 import statistics
 import time
+from collections.abc import Callable
 
 import checks
 from processes import Node
@@ -14,6 +16,8 @@ from scaling.steps import PATIENCE, judge, lone_broker, wait
 BATCH = 5000
 # The bystander's rest after a confirm. A pause of the broker can be so much longer than the wait that it sees.
 REST_SECONDS = 0.0005
+# After a checkpoint's file appears, the broker releases the log and deletes segments.
+AFTER_SECONDS = 0.05
 UNPACED = {"POSTHOUSE__SCRUB__RATE": "1GiB"}
 
 
@@ -53,13 +57,12 @@ def checkpoint(options: argparse.Namespace) -> bool:
         long, bystander = Client(node, "long"), Client(node, "bystander")
         long.confirm()
         bystander.confirm()
-        # In turns, so that the machine's other work disturbs both alike.
-        rounds = [[longest_ms(node, bystander, it) for it in (None, long)] for _ in range(options.rounds)]
-    for title, passes in zip(("no publishes", "a trickle"), zip(*rounds, strict=True), strict=True):
-        print(f"with {title} to the long queue, for each checkpoint")
-        print("  longest gap, ms:", *(f"{gap:.1f}" for gap, _ in passes))
-        print("  most CPU time of the broker within one gap, ms:", *(f"{cpu:.1f}" for _, cpu in passes))
-    median = statistics.median(gap for _, (gap, _) in rounds)
+        # In turns, so that the machine's other work disturbs all alike.
+        rounds = [one_round(node, bystander, long) for _ in range(options.rounds)]
+    titles = "a checkpoint", "a checkpoint with a trickle to the long queue", "the same time without a checkpoint"
+    for title, gaps in zip(titles, zip(*rounds, strict=True), strict=True):
+        print(f"longest gap during {title}, ms:", *(f"{gap:.1f}" for gap in gaps))
+    median = statistics.median(gap for _, gap, _ in rounds)
     return judge("longest gap in the bystander's confirms, median checkpoint, ms", median, most=5)
 
 
@@ -78,25 +81,45 @@ def fill(node: Node, blocks: int) -> None:
     checks.true(found == [[str(blocks)]], f"expected {blocks} messages, got {found}")
 
 
-def longest_ms(node: Node, bystander: Client, trickling: Client | None) -> tuple[float, float]:
-    """The longest wait for a confirm during a pass of scrubbing, which begins with a checkpoint.
+def one_round(node: Node, bystander: Client, long: Client) -> tuple[float, float, float]:
+    alone, _ = during_checkpoint(node, bystander, None)
+    trickled, seconds = during_checkpoint(node, bystander, long)
+    end = time.monotonic() + seconds
+    return alone, trickled, longest_ms(node, "scrub_status", bystander, long, lambda: time.monotonic() > end)
 
-    Also the most CPU time that the broker has used within a wait, which depends less on the machine's other work.
-    """
 
-    def scrub() -> None:
-        before = node.ctl("scrub_status", "passes")
-        node.ctl("scrub")
-        wait(lambda: node.ctl("scrub_status", "passes") != before, "the pass to end")
+def during_checkpoint(node: Node, bystander: Client, trickling: Client | None) -> tuple[float, float]:
+    """The longest wait for a confirm in ms, and the seconds that were watched. A pass of scrubbing begins with one."""
 
+    def newest() -> pathlib.Path:
+        return max(pathlib.Path(node.data).glob("checkpoint-*"))
+
+    passes, before = node.ctl("scrub_status", "passes"), newest()
+    began = running_at = time.monotonic()
+
+    def has_ended() -> bool:
+        nonlocal running_at
+        if newest() == before:
+            running_at = time.monotonic()
+        return time.monotonic() > running_at + AFTER_SECONDS
+
+    longest = longest_ms(node, "scrub", bystander, trickling, has_ended)
+    seconds = time.monotonic() - began
+    wait(lambda: node.ctl("scrub_status", "passes") != passes, "the pass to end")
+    return longest, seconds
+
+
+def longest_ms(
+    node: Node, command: str, bystander: Client, trickling: Client | None, has_ended: Callable[[], bool]
+) -> float:
+    """Runs a command of `ctl`, and returns the longest wait for a confirm from its start until the end."""
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        scrubbing, longest, most_cpu = pool.submit(scrub), 0.0, 0.0
-        while not scrubbing.done():
+        running, longest = pool.submit(node.ctl, command), 0.0
+        while not has_ended():
             if trickling:
                 trickling.send(trickling.frame())
-            used = node.cpu_seconds()
             longest = max(longest, bystander.confirm())
-            most_cpu = max(most_cpu, node.cpu_seconds() - used)
             time.sleep(REST_SECONDS)
-        scrubbing.result()
-    return 1000 * longest, 1000 * most_cpu
+            if running.done():
+                running.result()
+    return 1000 * longest

@@ -133,6 +133,12 @@ class LargeRecords(Records):
 
     arguments = Topic.arguments | {"x-max-length-bytes": 8 << 20}
 
+    def __init__(self, cluster: Cluster, name: str) -> None:
+        super().__init__(cluster, name)
+        # Replicas are compared with the latest records, which retention must not have removed.
+        for offsets in self.streams.values():
+            offsets.latest = collections.deque(maxlen=100)
+
     def write(self, crew: Crew) -> None:
         producer = Producer(settings(crew) | IDEMPOTENT | {"linger.ms": 50})
         turns, due = itertools.cycle(enumerate(self.ledgers)), time.monotonic()

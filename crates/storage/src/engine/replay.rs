@@ -222,7 +222,10 @@ impl Replay {
         }
         let mut in_need = 0;
         for (id, first) in enqueue.targets() {
-            in_need += usize::from(self.known(id).is_some_and(|queue| queue.is_new(first)));
+            if self.known(id).is_some_and(|queue| queue.is_new(first)) {
+                in_need += 1;
+                self.segments.need_direct(id, first);
+            }
         }
         if in_need < if is_direct { 1 } else { 2 } {
             return copied;

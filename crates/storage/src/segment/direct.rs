@@ -79,18 +79,21 @@ pub(crate) struct DirectPlace {
 struct Untaken {
     location: Location,
     head: Vec<u8>,
-    /// Counts from 1 among those that this process has written. One that a start has found has 0, and is not counted as
-    /// live, because the checkpoint may name it too.
+    /// Counts from 1 among those that this process has written; 0 for one that a start has found.
     number: u64,
+    /// Whether it counts as live. One that a start has found may be dead, or named by the checkpoint too.
+    is_counted: bool,
 }
 
 impl Untaken {
-    fn is_counted(&self) -> bool {
-        self.number > 0
+    fn count(&mut self, store: &SegmentStore) {
+        if !std::mem::replace(&mut self.is_counted, true) {
+            store.files.lock().add(&self.location);
+        }
     }
 
     fn release(self, store: &SegmentStore) {
-        if self.is_counted() {
+        if self.is_counted {
             store.release(&self.location);
         }
     }
@@ -125,7 +128,7 @@ impl Direct {
     }
 
     fn untaken_bytes(&self) -> u64 {
-        self.untaken.values().filter(|it| it.is_counted()).map(|it| u64::from(it.location.len)).sum()
+        self.untaken.values().filter(|it| it.is_counted).map(|it| u64::from(it.location.len)).sum()
     }
 
     fn insert(&mut self, store: &SegmentStore, key: (QueueId, Seq), untaken: Untaken) {
@@ -177,7 +180,7 @@ impl SegmentStore {
         self.files.lock().add(&location);
         self.written_bytes.fetch_add(bytes.into(), Ordering::Relaxed);
         direct.written_blocks += 1;
-        let untaken = Untaken { location, head, number: direct.written_blocks };
+        let untaken = Untaken { location, head, number: direct.written_blocks, is_counted: true };
         direct.insert(self, (packs.queue, packs.first_seq), untaken);
         drop(locked);
         // Otherwise the disk would be idle until the next sync begins.
@@ -240,11 +243,16 @@ impl SegmentStore {
         let head = if summary.is_empty() { packs.usual_head() } else { packs.head(summary) };
         let mut direct = self.direct.lock();
         direct.synced(queue, first_seq).filter(|found| found.head == head)?;
-        let found = direct.untaken.remove(&(queue, first_seq))?;
-        if !found.is_counted() {
-            self.files.lock().add(&found.location);
-        }
+        let mut found = direct.untaken.remove(&(queue, first_seq))?;
+        found.count(self);
         Some(found.location)
+    }
+
+    /// Counts a block as live whose messages a start has recovered from the log.
+    pub(crate) fn need_direct(&self, queue: QueueId, first_seq: Seq) {
+        if let Some(found) = self.direct.lock().untaken.get_mut(&(queue, first_seq)) {
+            found.count(self);
+        }
     }
 
     /// Gives out no more direct blocks of a damaged file.
@@ -281,7 +289,7 @@ impl SegmentStore {
             // With a damaged file header, only the log can still read the block.
             && self.file_of(&location).is_ok()
         {
-            let untaken = Untaken { location, head: head.into(), number: 0 };
+            let untaken = Untaken { location, head: head.into(), number: 0, is_counted: false };
             direct.insert(self, (queue, first_seq), untaken);
         }
     }

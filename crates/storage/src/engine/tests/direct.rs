@@ -66,6 +66,11 @@ fn packs_outlast_crashes_and_are_not_copied_afterwards() {
             owner.store.replace(&owner, || {}).unwrap();
         }
         owner = crash(&mut disk, owner);
+        let segments = owner.store.segments();
+        assert_eq!(
+            (segments.usage(Class::Durable).live_bytes as usize / PACK_BYTES, segments.reclaimable_bytes()),
+            (5 * round, 0)
+        );
         owner.store.replace(&owner, || {}).unwrap();
         assert_eq!((owner.unsettled(), copies_in(&disk, "segments")), (10 * round, 5 * round));
         owner.accounts_agree();

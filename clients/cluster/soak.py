@@ -14,6 +14,7 @@ import time
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "lib"))
 sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "stream"))
 import hosts
+from ageing import gauges
 from ageing.growth import DESCRIPTORS, DISK, MEMORY, P99, Sample, comparisons
 from ageing.plan import FULL_RATE, STEADY_MINUTES, Plan
 from ageing.plot import RATE, plot
@@ -98,6 +99,11 @@ def summarise(year: Year) -> None:
     for name, outcomes in year.population.outcomes.items():
         print(f"{name}: {', '.join(f'{count} {outcome}' for outcome, count in sorted(outcomes.items()))}")
     print(f"{year.bystander.confirmed()} messages were confirmed; the harness took {time.process_time():.0f} s of CPU")
+    # The stores are deleted afterwards, so this is all that explains their growth.
+    for folder in sorted(year.stores.glob("*/*")):
+        found = sorted(gauges.files(folder))
+        names = [name for name, _ in found] if folder.name in ("holds", "locks", "receipts") else []
+        print(f"{folder.relative_to(year.stores)}: {len(found)} files, {sum(size for _, size in found)} bytes", *names)
     for violation, count in list(year.population.violations.items()):
         print(f"FAIL {violation} ({count} times)")
     sys.stdout.flush()

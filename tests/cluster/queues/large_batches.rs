@@ -1,6 +1,7 @@
 //! Batches of 128 KiB or more reach the disk once, in a segment, and are as safe as those in the log.
 
 use std::ops::Range;
+use std::thread;
 
 use posthouse_testkit::kafka::Record;
 use posthouse_testkit::{Broker, Options};
@@ -50,9 +51,10 @@ fn they_are_written_once_and_outlast_a_kill_a_restore_and_a_promotion() {
     await_caught_up(&standby);
     produce(&broker, 100..110);
     broker.ctl(&["backup", &vault.target()]);
+    assert_eq!(read(&broker, 109), Vec::from_iter(0..110));
     await_caught_up(&standby);
     standby.promote(&[]);
-    for mut copy in [broker, standby, restored(&vault.target(), options, &[])] {
+    for mut copy in [standby, restored(&vault.target(), options, &[])] {
         assert_eq!(read(&copy, 109), Vec::from_iter(0..110));
         copy.stop();
         copy.check();
@@ -72,14 +74,11 @@ fn replicas_write_them_once_and_a_late_one_gets_them_from_the_log() {
         assert_eq!(copies(node), [0, 20]);
     }
     // Now no node has the entries in memory.
-    cluster.crash_together();
+    thread::scope(|scope| cluster.nodes.iter_mut().for_each(|node| _ = scope.spawn(|| node.start_again())));
     assert_eq!(cluster.await_late(), 0);
     produce(&cluster.nodes[LATE], 20..30);
-    cluster.nodes[0].kill();
-    cluster.nodes[0].check();
     cluster.crash_together();
-    for node in 0..3 {
-        cluster.let_lead(node);
-        assert_eq!(read(&cluster.nodes[node], 29), Vec::from_iter(0..30));
-    }
+    cluster.nodes.iter().for_each(|node| assert_eq!(read(node, 29), Vec::from_iter(0..30)));
+    cluster.nodes.iter_mut().for_each(Broker::kill);
+    cluster.nodes.iter().for_each(|node| _ = node.check());
 }

@@ -149,6 +149,13 @@ impl StorageOptions {
         self
     }
 
+    /// Returns the options of a log beside these segments.
+    fn of_log(&self, segments: &Arc<SegmentStore>, has_peers: bool) -> WalOptions {
+        let marking = if has_peers { Marking::PositionAndFile } else { Marking::Position };
+        let direct = Some(DirectTarget { segments: Arc::clone(segments), least_bytes: self.direct_bytes });
+        WalOptions { marking, direct, ..self.wal.clone() }
+    }
+
     /// Files that a data directory has open at most, in ordinary use: the log's, segments, and some single ones.
     pub fn open_files(&self) -> usize {
         /// Definitions, the lock, a checkpoint, a directory being synced.
@@ -367,10 +374,7 @@ impl MessageStore {
             is_clean &= stopped_at.is_some_and(|end| lsn < end);
             replay.apply_or_pass_on(lsn, record, groups)
         };
-        let marking = if keeps_spare { Marking::PositionAndFile } else { Marking::Position };
-        let direct =
-            Some(DirectTarget { segments: Arc::clone(&segments), least_bytes: options.direct_bytes });
-        let log = WalOptions { marking, direct, ..options.wal };
+        let log = options.of_log(&segments, keeps_spare);
         let (wal, mut report) = Wal::open(Arc::clone(&disk), &dir.join("wal"), log, start, events, apply)?;
         presence.check(dir, !keeps_missing && !report.blocks.is_empty())?;
         segments.delete_left_orphans(orphans)?;

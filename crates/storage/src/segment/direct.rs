@@ -262,8 +262,8 @@ impl SegmentStore {
         direct.damaged_end = direct.damaged_end.max(direct.held.get(&file).copied());
     }
 
-    /// Returns the position up to which the log refers to a damaged file. A repair replaces only the streams' blocks, so
-    /// the log must be released up to there before a start or a follower reads it.
+    /// Returns the position up to which the log refers to a damaged file. A repair replaces only the streams' blocks,
+    /// so the log must be released up to there before a start or a follower reads it.
     pub fn damaged_log_end(&self) -> Option<Lsn> {
         self.direct.lock().damaged_end
     }

@@ -57,6 +57,7 @@ const RECENT_BYTES: usize = 2 << 20;
 
 /// Where messages and definitions are stored.
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "a process has one")]
 pub enum StorageMode {
     /// In memory: no file is opened.
     InMemory,

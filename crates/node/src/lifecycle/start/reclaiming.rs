@@ -93,8 +93,8 @@ pub(super) struct Reclaiming {
     dead: (Instant, u64),
     /// Dead bytes of which an idle checkpoint has freed none.
     futile_bytes: u64,
-    /// When a futile checkpoint is repeated, because the log holds dead segments. Groups release it one checkpoint late,
-    /// or when an absent replica has returned.
+    /// When a futile checkpoint is repeated, because the log holds dead segments. Groups release it one checkpoint
+    /// late, or when an absent replica has returned.
     held_pause: Option<Duration>,
     alarm_pause: Duration,
     /// The effort of work that goes on until no file is left for it.

@@ -58,8 +58,8 @@
 //!   these records twice or in another order is harmless: the latest time wins. Kind 9 exists from data directory
 //!   format 8 on.
 //! * Flag 1 on a batch without records: the log was closed in good order there.
-//! * A batch with parts has its large packs [in segments](super::direct), from data directory format 17 on. It is never
-//!   sealed, and has their bytes in place of the key id. `length` and lsns count them too.
+//! * A batch with parts has its large packs in segments (`wal/direct.rs`), from data directory format 17 on. It is
+//!   never sealed, and has their bytes in place of the key id. `length` and lsns count them too.
 //! * The key id is zero up to data directory format 10. Otherwise the records of the batch are [sealed](crate::keys) as
 //!   one unit, with the batch's header as the context. `length` and lsns still count the bytes in the clear.
 

@@ -65,8 +65,9 @@ def large_topic_appears_whole_and_is_described_in_pages(nodes: list[Node]) -> No
 
 def replica_is_in_sync_and_elected_only_when_it_has_the_records(nodes: list[Node]) -> None:
     def all_list(expected: list[int]) -> bool:
-        shown = [partitions(node, "log")[0] for node in nodes]
-        return all((it.isr_nodes, it.offline_replicas) == (expected, []) for it in shown)
+        # As in Kafka, other nodes learn of a new topic a moment later.
+        shown = [[(it.isr_nodes, it.offline_replicas) for it in partitions(node, "log")] for node in nodes]
+        return all(it == [(expected, [])] for it in shown)
 
     Kafka(nodes).create("log")
     ids = partitions(nodes[0], "log")[0].replica_nodes

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use posthouse_model::ids::{QueueId, Seq};
 
-use super::{Class, Location, SegmentFile, SegmentId, SegmentStore, file_name, is_gone};
+use super::{Class, Location, SegmentFile, SegmentId, SegmentStore, is_gone};
 use crate::disk::Access;
 use crate::error::StorageError;
 
@@ -37,7 +37,7 @@ impl SegmentStore {
     /// Lets the next reads of a durable file reach the disk.
     pub fn drop_cache(&self, file: SegmentId) {
         // Those reads report an error.
-        if let Ok(file) = self.disk.open(&self.dirs[0].join(file_name(file)), Access::Read) {
+        if let Ok(file) = self.disk.open(&self.durable_path(file), Access::Read) {
             file.drop_cache();
         }
     }

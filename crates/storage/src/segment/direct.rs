@@ -207,11 +207,6 @@ impl SegmentStore {
         synced.map(|()| (id, file))
     }
 
-    /// Returns whether [`Self::sync_direct`] has anything to do.
-    pub(crate) fn has_unsynced_direct(&self) -> bool {
-        !self.direct.lock().unsynced.is_empty()
-    }
-
     /// Returns when every direct block written before is on disk. Only one thread may call it at a time.
     ///
     /// # Errors

@@ -376,7 +376,7 @@ impl SegmentStore {
 
     fn sync_files(&self, files: Vec<OpenFile>, new_entries: bool) -> Result<(), StorageError> {
         for (id, file) in files {
-            let path = self.dirs[0].join(file_name(id));
+            let path = self.durable_path(id);
             file.sync_data().map_err(io("sync", &path))?;
         }
         if new_entries {
@@ -418,7 +418,7 @@ impl SegmentStore {
     /// When a file cannot be deleted.
     pub fn checkpoint_done(&self, retired: &[SegmentId]) -> Result<(), StorageError> {
         for &id in retired {
-            let path = self.dirs[0].join(file_name(id));
+            let path = self.durable_path(id);
             match self.disk.remove(&path) {
                 Ok(()) => {}
                 Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}

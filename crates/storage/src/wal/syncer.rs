@@ -92,9 +92,8 @@ impl Inner {
     /// Syncs the records in the file that is being written, and their [parts in segments](super::direct).
     pub(super) fn sync_file(&self, file: &LogFile) -> Outcome {
         if !fail_points::skips("fault.sync") {
-            let segments = self.options.direct.as_ref().map(|target| &target.segments);
-            let unsynced = segments.filter(|segments| segments.has_unsynced_direct());
-            let sync_direct = || unsynced.map_or(Ok(()), |segments| segments.sync_direct());
+            let target = self.options.direct.as_ref();
+            let sync_direct = || target.map_or(Ok(()), |target| target.segments.sync_direct());
             self.counter.time_sync(|| sync_direct().and_then(|()| file.sync()))?;
         }
         file.file.check_place(&file.path).map_err(|error| StorageError::io("sync", &file.path, error))

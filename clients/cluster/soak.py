@@ -102,7 +102,7 @@ def summarise(year: Year) -> None:
     # The stores are deleted afterwards, so this is all that explains their growth.
     for folder in sorted(year.stores.glob("*/*")):
         found = sorted(gauges.files(folder))
-        names = [name for name, _ in found] if folder.name in ("holds", "locks", "receipts") else []
+        names = [name for name, _ in found] if folder.name in ("holds", "locks", "pending", "receipts") else []
         print(f"{folder.relative_to(year.stores)}: {len(found)} files, {sum(size for _, size in found)} bytes", *names)
     for violation, count in list(year.population.violations.items()):
         print(f"FAIL {violation} ({count} times)")

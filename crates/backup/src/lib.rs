@@ -5,6 +5,7 @@
 //! objects/NAME      pieces of at most 16 MiB, which backups share: see `objects.rs`
 //! locks/NAME        empty; who is writing or pruning: see `locks.rs`
 //! receipts/ID_HOLD  a hold on tiered objects that ends with its backup: see `tiered/receipts.rs`
+//! pending/ID_HOLD   the same for a backup that is being written
 //! ```
 //!
 //! What the pieces mean is the business of `posthouse-storage` and `posthouse-node`. All calls block.

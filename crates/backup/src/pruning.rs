@@ -56,7 +56,9 @@ impl Repository {
             pruned.backups += 1;
         }
         let warning = |problem| format!("deleted backups keep their holds until the next pruning: {problem}");
-        pruned.warning = self.release_pruned().err().map(warning);
+        let is_alone = || !pruned.is_deferred && lock.is_held();
+        let released = self.release_pruned().and_then(|()| self.release_interrupted(&is_alone));
+        pruned.warning = released.err().map(warning);
         if pruned.is_deferred {
             return Ok(pruned);
         }

@@ -26,8 +26,10 @@ const MANIFEST_ATTEMPTS: u32 = 3;
 
 /// A backup that is being written. Dropping it leaves objects that a later one uses, or a pruning deletes.
 pub struct Upload<'a> {
-    repository: &'a Repository,
-    lock: Lock,
+    pub(crate) repository: &'a Repository,
+    pub(crate) lock: Lock,
+    /// Whether this backup has written a hold on tiered objects.
+    pub(crate) has_hold: bool,
     key: Option<Arc<Key>>,
     /// The sizes of the objects that the target had at the beginning.
     present: HashMap<String, u64>,
@@ -48,8 +50,18 @@ impl Repository {
         let lock = Lock::take(&self.store, locks::BACKUP, writer)?;
         self.await_pruning(&lock)?;
         let (key, present) = (self.keys.as_ref().map(Keyring::newest), self.objects()?);
-        let (added, writing) = Default::default();
-        Ok(Upload { repository: self, lock, key, present, added, writing, done_bytes: 0, written_bytes: 0 })
+        let (added, writing, has_hold, done_bytes, written_bytes) = Default::default();
+        Ok(Upload {
+            repository: self,
+            lock,
+            has_hold,
+            key,
+            present,
+            added,
+            writing,
+            done_bytes,
+            written_bytes,
+        })
     }
 
     /// After this no object is deleted while the lock is held.
@@ -148,6 +160,7 @@ impl Upload<'_> {
             if !self.lock.is_held() {
                 self.lock.take_again()?;
                 self.repository.await_pruning(&self.lock)?;
+                self.check_hold(manifest)?;
             }
             let present = self.repository.objects()?;
             if let Some(lost) = manifest.pieces().find(|piece| present.get(&piece.name) != Some(&piece.bytes))
@@ -159,6 +172,7 @@ impl Upload<'_> {
             }
             let bytes = manifest.encode().map_err(|error| Error(error.to_string()))?;
             if store.put_while(&manifest_path(&manifest.id), bytes, &|| self.lock.is_held())? {
+                self.keep_hold(manifest);
                 return Ok(());
             }
         }

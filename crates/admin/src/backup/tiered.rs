@@ -37,7 +37,7 @@ impl Job {
         }
         let tier = status::required(&self.broker, self.backups.parts.objects()).map(|objects| objects.tier());
         upload.add_tiered(manifest, tier.as_ref().ok().map(|tier| tier.target()), &objects)?;
-        tier.and_then(|tier| tier.hold_for_backup(manifest, &self.to, &objects)).or_else(|problem| {
+        tier.and_then(|tier| upload.hold_tiered(manifest, tier, &objects)).or_else(|problem| {
             self.do_without(manifest, Error(format!("the tiered part of streams: {problem}")))
         })
     }

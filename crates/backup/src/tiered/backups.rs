@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use super::list::List;
+use super::receipts::{self, PENDING};
 use super::{Handle, Tier};
 use crate::manifest::{Manifest, Tiered};
 use crate::target::Target;
@@ -32,15 +33,6 @@ pub(super) fn hold_name(manifest: &Manifest) -> String {
 }
 
 impl Tier {
-    /// Holds the objects of a backup that is being written to `to`, and checks that they are there.
-    ///
-    /// # Errors
-    /// The store cannot be written, or lacks one.
-    pub fn hold_for_backup(&self, manifest: &Manifest, to: &Target, objects: &[Handle]) -> Result<()> {
-        self.write_backup_hold(&hold_name(manifest), to, objects)?;
-        self.check_present(objects)
-    }
-
     pub(super) fn write_backup_hold(&self, name: &str, to: &Target, objects: &[Handle]) -> Result<()> {
         let numbers = objects.iter().map(|object| object.name.id).collect();
         self.write_hold(name, &List { lifetime_ms: 0, about: about(to), numbers })
@@ -90,6 +82,34 @@ impl Upload<'_> {
         let bytes = objects.iter().map(|object| object.bytes).sum();
         manifest.tiered = Some(Tiered { to: to.map(Target::to_string), bytes, pieces });
         Ok(())
+    }
+
+    /// Holds the objects of this backup in `tier`, and checks that they are there.
+    ///
+    /// # Errors
+    /// The target or the store cannot be written, or an object is missing.
+    pub fn hold_tiered(&mut self, manifest: &Manifest, tier: &Tier, objects: &[Handle]) -> Result<()> {
+        let (repository, hold) = (self.repository, hold_name(manifest));
+        repository.write_receipt(PENDING, manifest, &hold, &tier.target.to_string())?;
+        tier.write_backup_hold(&hold, &repository.target, objects)?;
+        self.has_hold = true;
+        tier.check_present(objects)
+    }
+
+    /// Fails if a pruning has taken this backup for an interrupted one, and has released its hold.
+    pub(crate) fn check_hold(&self, manifest: &Manifest) -> Result<()> {
+        if self.has_hold && self.repository.lacks_own_hold(manifest)? {
+            return Err(Error(format!("{} was released during the backup", hold_name(manifest))));
+        }
+        Ok(())
+    }
+
+    /// Deletes the pending receipt of a backup that has its manifest. One that stays ends with the backup.
+    pub(crate) fn keep_hold(&self, manifest: &Manifest) {
+        if self.has_hold {
+            let path = receipts::path(PENDING, &manifest.id, &hold_name(manifest));
+            let _ = self.repository.store.delete_while(&path, &|| self.lock.is_held());
+        }
     }
 }
 

@@ -1,6 +1,9 @@
 //! A *receipt* in a backup's target names a hold that is released once the backup's manifest is gone. It lets a pruning
 //! delete the manifest first, and finish after a crash or an outage of the store. A copy of a backup gets its receipt
 //! together with a hold of its own, and an original when it is pruned. Its content is the address of the store.
+//!
+//! A backup that is being written has a *pending* receipt, so that its hold ends even if its writer is killed. Pending
+//! receipts have a folder of their own, because release 0.4 would take a running backup for a deleted one.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +12,10 @@ use crate::manifest::Manifest;
 use crate::{Error, Repository, Result};
 
 const RECEIPTS: &str = "receipts";
+pub(super) const PENDING: &str = "pending";
 
-fn path(id: &str, hold: &str) -> String {
-    format!("{RECEIPTS}/{id}_{hold}")
+pub(super) fn path(folder: &str, id: &str, hold: &str) -> String {
+    format!("{folder}/{id}_{hold}")
 }
 
 impl Repository {
@@ -24,7 +28,7 @@ impl Repository {
         let (tier, objects) = (self.tier_of(manifest)?, self.tiered_objects(manifest)?);
         if self.lacks_own_hold(manifest)? {
             let hold = format!("{}-{token:016x}", hold_name(manifest));
-            self.write_receipt(manifest, &hold, &tier.target.to_string())?;
+            self.write_receipt(RECEIPTS, manifest, &hold, &tier.target.to_string())?;
             tier.write_backup_hold(&hold, &self.target, &objects)?;
         }
         tier.check_present(&objects)
@@ -47,18 +51,28 @@ impl Repository {
     pub(crate) fn prepare_release(&self, manifest: &Manifest) -> Result<()> {
         match manifest.tiered.as_ref().and_then(|tiered| tiered.to.as_ref()) {
             Some(to) if self.receipted_holds(manifest)?.is_empty() => {
-                self.write_receipt(manifest, &hold_name(manifest), to)
+                self.write_receipt(RECEIPTS, manifest, &hold_name(manifest), to)
             }
             _ => Ok(()),
         }
     }
 
-    /// Releases the holds of the backups that are gone. A store that fails is not asked again.
+    /// Releases the holds of the backups that are gone.
     pub(crate) fn release_pruned(&self) -> Result<()> {
-        let (receipts, mut failures) = (self.receipts()?, BTreeMap::new());
+        self.release_without_manifest(RECEIPTS, &|| true)
+    }
+
+    /// Releases the holds of the backups that were never finished. `is_alone` tells that none is being written.
+    pub(crate) fn release_interrupted(&self, is_alone: &dyn Fn() -> bool) -> Result<()> {
+        self.release_without_manifest(PENDING, is_alone)
+    }
+
+    /// A store that fails is not asked again.
+    fn release_without_manifest(&self, folder: &str, may_go_on: &dyn Fn() -> bool) -> Result<()> {
+        let (receipts, mut failures) = (self.receipts(folder)?, BTreeMap::new());
         let ids = if receipts.is_empty() { Vec::new() } else { self.ids()? };
-        for (id, hold) in receipts.into_iter().filter(|(id, _)| !ids.contains(id)) {
-            let path = path(&id, &hold);
+        for (id, hold) in receipts.into_iter().filter(|(id, _)| !ids.contains(id) && may_go_on()) {
+            let path = path(folder, &id, &hold);
             let to = String::from_utf8_lossy(&self.store.get(&path)?).into_owned();
             if failures.contains_key(&to) {
                 continue;
@@ -85,17 +99,24 @@ impl Repository {
     }
 
     /// Returns the id of each receipt's backup, and the name of its hold.
-    fn receipts(&self) -> Result<Vec<(String, String)>> {
-        let files = self.store.list(RECEIPTS)?;
+    fn receipts(&self, folder: &str) -> Result<Vec<(String, String)>> {
+        let files = self.store.list(folder)?;
         let names = files.iter().filter_map(|file| file.name.split_once('_'));
         Ok(names.map(|(id, hold)| (id.to_owned(), hold.to_owned())).collect())
     }
 
     fn receipted_holds(&self, manifest: &Manifest) -> Result<Vec<String>> {
-        Ok(self.receipts()?.into_iter().filter(|(id, _)| *id == manifest.id).map(|(_, hold)| hold).collect())
+        let receipts = self.receipts(RECEIPTS)?.into_iter();
+        Ok(receipts.filter(|(id, _)| *id == manifest.id).map(|(_, hold)| hold).collect())
     }
 
-    fn write_receipt(&self, manifest: &Manifest, hold: &str, to: &str) -> Result<()> {
-        self.store.put_while(&path(&manifest.id, hold), to.into(), &|| true).map(drop)
+    pub(super) fn write_receipt(
+        &self,
+        folder: &str,
+        manifest: &Manifest,
+        hold: &str,
+        to: &str,
+    ) -> Result<()> {
+        self.store.put_while(&path(folder, &manifest.id, hold), to.into(), &|| true).map(drop)
     }
 }

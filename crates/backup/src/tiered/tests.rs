@@ -1,10 +1,13 @@
 use std::fs;
+use std::num::NonZeroUsize;
 use std::sync::mpsc;
 use std::time::{Duration, SystemTime};
 
 use tempfile::TempDir;
 
 use super::*;
+use crate::Repository;
+use crate::manifest::Manifest;
 
 const DELETE_AFTER: Duration = Duration::from_millis(100);
 const PERIOD: Duration = Duration::from_secs(60);
@@ -278,4 +281,35 @@ fn hold_that_is_released_after_the_listing_is_no_error_but_a_damaged_one_is() {
     assert_eq!(held, BTreeSet::from([2]));
     fs::write(site.dir.path().join("holds/backup-next"), "other").unwrap();
     assert!(tier.each_held(tier.holds().unwrap(), &mut |_| {}).unwrap_err().0.contains("damaged"));
+}
+
+#[test]
+fn hold_of_an_interrupted_backup_ends_with_the_next_pruning() {
+    let (mut site, target) = (Site::with(&[]), tempfile::tempdir().unwrap());
+    let target = Target::Directory(target.path().into());
+    let repository = Repository::open(&target, &S3Settings::default(), None).unwrap();
+    let prune =
+        || assert_eq!(repository.prune("pruner", NonZeroUsize::MIN, &|_| true).unwrap().warning, None);
+    let begin = |tier: &Tier, id: u64| {
+        let objects = [tier.upload(Packing::new(name(1, id), None), &|| true, || {}).unwrap()];
+        let mut manifest = Manifest { id: Manifest::id_at(id * 1000), ..Manifest::default() };
+        let mut upload = repository.upload("writer").unwrap();
+        upload.add_tiered(&mut manifest, Some(tier.target()), &objects).unwrap();
+        upload.hold_tiered(&manifest, tier, &objects).unwrap();
+        (upload, manifest)
+    };
+    let (finished, mut manifest) = begin(&site.tier, 5);
+    finished.finish(&mut manifest).unwrap();
+
+    let (running, manifest) = begin(&site.tier, 6);
+    prune();
+    assert_eq!(site.survivors(), [5, 6]);
+    running.check_hold(&manifest).unwrap();
+
+    // The lock of a killed or paused writer runs out.
+    repository.store.delete_while("locks/backup-writer", &|| true).unwrap();
+    prune();
+    assert_eq!(site.survivors(), [5]);
+    assert!(running.check_hold(&manifest).unwrap_err().0.ends_with("was released during the backup"));
+    assert!(repository.store.list(receipts::PENDING).unwrap().is_empty());
 }

@@ -1,13 +1,17 @@
 //! ActiveMQ's destinations, between AMQP 1.0 and STOMP.
 
-use posthouse_amqp10::composites::OwnedMap;
+use posthouse_amqp10::composites::states::{Rejected, State};
+use posthouse_amqp10::composites::termini::Source;
+use posthouse_amqp10::composites::{OwnedMap, Symbols};
+use posthouse_amqp10::message::Sections;
 use posthouse_amqp10::types::{Descriptor, Writer};
 use posthouse_testkit::amqp10::{message, source};
 use posthouse_testkit::{Amqp10Peer, Broker, FieldValue, Options, Queue, StompPeer, table, text};
 
 use super::jms::durable;
-use super::outcomes::modified;
+use super::outcomes::{answer, modified, next};
 use super::{ACCEPTED, both_ways};
+use crate::compatibility::choose;
 use crate::management::eventually;
 
 pub(crate) fn with_defaults() -> Options {
@@ -136,6 +140,7 @@ fn what_the_broker_lacks_is_refused_by_name_and_leaves_no_queue() {
 #[test]
 fn defaults_dead_letter_persistent_messages_that_fail_expire_or_are_rejected() {
     let (broker, mut amqp, mut stomp) = start(with_defaults());
+    broker.ctl(&["set_policy", "quick", "^failing$", r#"{"delayed-retry-type":"disabled"}"#]);
     let (out, link) = both_ways(&mut amqp, "failing");
     amqp.publish(out, &["failed"]);
     for count in 0..7 {
@@ -169,6 +174,36 @@ fn defaults_yield_to_a_policy_and_need_not_be_redeclared() {
     stomp.call("SEND destination:q expires:1", "transient");
     assert_eq!(stomp.texts(1), ["transient"]);
     broker.peer().declare(1, &Queue::durable("q"));
+}
+
+#[test]
+fn dead_letter_has_neither_expiry_nor_failures_at_which_jms_would_discard_it() {
+    // The last consumer is one of release 0.4, which may expect the message exactly as it was published.
+    for (release, capability, expiry) in
+        [("strict", None, None), ("0.4-strict", Some("queue"), None), ("0.4-strict", None, Some(5))]
+    {
+        let (broker, mut amqp, _) = start(with_defaults());
+        choose(&broker, release);
+        let (out, mut expired) = (amqp.sender("q").unwrap(), Vec::new());
+        let mut writer = Writer::new(&mut expired);
+        writer.composite(0x70, |header| _ = header.bool(true));
+        writer.composite(0x73, |fields| {
+            fields.string("id").null().null().null().null().null().null().null().timestamp(5);
+        });
+        expired.extend(with_property("own"));
+        assert_eq!(amqp.outcome(out, &expired, None), "accepted");
+        let dead = Source { capabilities: Symbols(Vec::from_iter(capability)), ..source("ActiveMQ.DLQ") };
+        let dead = amqp.receiver("dead", dead).unwrap();
+        let letter = next(&mut amqp, dead);
+        assert_eq!(Sections::parse(&letter.payload).unwrap().properties.absolute_expiry_time, expiry);
+        let has = |text: &str| letter.payload.windows(text.len()).any(|part| part == text.as_bytes());
+        assert_eq!((letter.text(), has("originalExpiration")), ("own".to_owned(), expiry.is_none()));
+
+        let (out, back) = both_ways(&mut amqp, "rejecting");
+        amqp.publish(out, &["rejected"]);
+        answer(&mut amqp, back, State::Rejected(Rejected::default()));
+        assert_eq!(next(&mut amqp, dead).count(), u32::from(release != "strict"));
+    }
 }
 
 /// The payload of a message with this application property.

@@ -1,5 +1,7 @@
 //! Transactions whose coordinator has a session of its own, as with AMQP.NET Lite.
 
+use std::time::{Duration, Instant};
+
 use posthouse_amqp10::composites::performatives::{Attach, Disposition, End, Performative, Transfer};
 use posthouse_amqp10::composites::states::{
     Accepted, Control, Declare, Discharge, Outcome, State, Transactional,
@@ -9,7 +11,9 @@ use posthouse_amqp10::composites::{Binary, Flag};
 use posthouse_testkit::amqp10::message;
 use posthouse_testkit::{Amqp10Peer, Broker};
 
+use super::destinations::with_defaults;
 use super::jms::control;
+use super::outcomes::next;
 use super::timeouts::{take_slowly, verdict};
 use super::{both_ways, start};
 
@@ -171,4 +175,23 @@ fn delivery_that_has_timed_out_cannot_be_committed() {
     assert_eq!(verdict(&mut peer), "released 0");
     transaction.accept(&mut peer, 0, true);
     assert_eq!(transaction.discharge(&mut peer, false), "amqp:transaction:rollback");
+}
+
+#[test]
+fn rollback_with_activemqs_defaults_delays_the_same_message_and_spares_the_later_ones() {
+    let broker = Broker::start(with_defaults());
+    let mut peer = Amqp10Peer::guest(broker.address());
+    let (to, from) = both_ways(&mut peer, "in");
+    peer.publish(to, &["first", "second"]);
+    let mut delivery = next(&mut peer, from);
+    for failures in 1..3 {
+        let (transaction, began) = (Transaction::declare(&mut peer), Instant::now());
+        transaction.accept(&mut peer, delivery.id, true);
+        assert_eq!(transaction.discharge(&mut peer, true), "accepted");
+        delivery = next(&mut peer, from);
+        assert_eq!((delivery.text(), delivery.count()), ("first".to_owned(), failures));
+        assert!(began.elapsed() > Duration::from_millis(990));
+    }
+    let second = next(&mut peer, from);
+    assert_eq!((second.text(), second.count()), ("second".to_owned(), 0));
 }

@@ -23,8 +23,12 @@ pub(crate) fn upgrade_from(broker: &mut Broker, release: &str) {
     broker.stop();
     let fatal = Arc::new(|why: &str| panic!("{why}"));
     let meta = MetaStore::open(&broker.data_dir().join("meta.redb"), fatal).unwrap();
-    let marks =
-        [("0.4", "subscriptions_checked"), ("0.4", "validations_checked"), ("0.5", "compatibility_checked")];
+    let marks = [
+        ("0.4", "subscriptions_checked"),
+        ("0.4", "validations_checked"),
+        ("0.5", "compatibility_checked"),
+        ("0.5", "behaviour_checked"),
+    ];
     let later = marks.into_iter().filter(|(since, _)| *since > release);
     meta.store(later.map(|(_, key)| MetaOp::Delete { table: MetaTable::System, key: key.into() }).collect());
     meta.close().unwrap();
@@ -52,9 +56,10 @@ fn directory_keeps_the_behaviour_of_its_release_until_an_operator_chooses() {
         assert_eq!(behaviour(&broker), release);
         broker.restart();
         assert_eq!(behaviour(&broker), release);
+        assert!(broker.ctl(&["list_global_parameters"]).contains(release));
+        broker.ctl(&["clear_global_parameter", PARAMETER]);
     }
     assert!(broker.ctl_refused(&["set_global_parameter", PARAMETER, "0.2"]).contains("got 0.2"));
-    broker.ctl(&["clear_global_parameter", PARAMETER]);
     assert_eq!(behaviour(&broker), "0.4");
     broker.restart();
     assert_eq!(behaviour(&broker), "0.4");

@@ -1,6 +1,7 @@
 //! STOMP. The conversations in `clients/stomp/` compare it with RabbitMQ and ActiveMQ; these tests are about what they
 //! cannot show.
 
+mod activemq;
 mod connections;
 mod operating;
 mod publishing;

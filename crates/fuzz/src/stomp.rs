@@ -8,7 +8,7 @@ use posthouse_model::message::props::HeaderView;
 use posthouse_stomp::Version;
 use posthouse_stomp::connect::Connect;
 use posthouse_stomp::frame::{Decoder, Frame, Next};
-use posthouse_stomp::message::{Delivery, MessageWriter, named_delivery};
+use posthouse_stomp::message::{Delivery, MessageWriter, id_of, named_delivery};
 use posthouse_stomp::send::Send;
 use posthouse_stomp::subscribe::{Identity, Subscribe, Subscriber, Unsubscribe};
 use posthouse_stomp::write::{END, frame_bytes};
@@ -48,7 +48,7 @@ pub(crate) fn frames(input: &[u8]) {
 /// Every client can read the stored headers.
 fn send_and_deliver(frame: &Frame<'_>, version: Version) {
     let mut header = Vec::new();
-    let Ok(send) = Send::read(frame, Compatibility::Strict) else { return };
+    let Ok(send) = Send::read(frame, Compatibility::Strict).map(Send::as_for_activemq) else { return };
     if send.write_header(&mut header, None, 1).is_err() {
         return;
     }
@@ -62,7 +62,10 @@ fn deliver(header: &[u8], body: &[u8], destination: &str, version: Version) {
     builder.push(0, 0, b"\0\x01q", header, body);
     let writer = MessageWriter::new(version, "s", "t".into(), &Identity::new(Some(destination), "q"), true);
     for record in builder.finish().records() {
-        writer.begin(&mut out, 1);
+        match id_of(&record) {
+            Some(id) => writer.begin_with_id(&mut out, 1, id),
+            None => writer.begin(&mut out, 1),
+        }
         writer.end_head(&mut out, &record, Delivery { is_repeated: false, counts: &[] });
         assert!(!out.contains(&END));
         assert_eq!(frame_bytes(&out), Some(out.len() + body.len() + 1));

@@ -15,25 +15,37 @@ pub enum Compatibility {
     /// Requests mean what they meant in release 0.4. Names and headers that it refused are the application's own.
     V0_4,
     /// Like [`Self::V0_4`], but such names and headers are refused.
+    V0_4Strict,
+    /// Requests mean what they mean in release 0.5, which follows ActiveMQ more closely.
+    V0_5,
+    /// Like [`Self::V0_5`], with the refusals of [`Self::V0_4Strict`].
     Strict,
 }
 
 /// A value that [`PARAMETER`] cannot have.
 #[derive(Debug, thiserror::Error)]
-#[error("expected \"0.3\", \"0.4\" or \"strict\" as {PARAMETER}, got {0:.100}")]
+#[error("expected \"0.3\", \"0.4\", \"0.4-strict\", \"0.5\" or \"strict\" as {PARAMETER}, got {0:.100}")]
 pub struct UnknownCompatibility(String);
 
 impl Compatibility {
     /// All choices, in the order of their discriminants.
-    const ALL: [Self; 3] = [Self::V0_3, Self::V0_4, Self::Strict];
+    const ALL: [Self; 5] = [Self::V0_3, Self::V0_4, Self::V0_4Strict, Self::V0_5, Self::Strict];
 
     /// The value of [`PARAMETER`] for this choice.
     pub const fn name(self) -> &'static str {
         match self {
             Self::V0_3 => "0.3",
             Self::V0_4 => "0.4",
+            Self::V0_4Strict => "0.4-strict",
+            Self::V0_5 => "0.5",
             Self::Strict => "strict",
         }
+    }
+
+    /// Whether requests have the meanings that are new in release 0.5.
+    #[inline]
+    pub const fn includes_0_5(self) -> bool {
+        matches!(self, Self::V0_5 | Self::Strict)
     }
 
     /// Reads the value of [`PARAMETER`]. A release may be a number, which needs no quotes in a shell.

@@ -143,7 +143,15 @@ fn write_properties<'a>(out: &mut Vec<u8>, message: &Outgoing<'_, 'a>, known: &K
 }
 
 fn write_reply_to(fields: &mut Writer<'_>, message: &Outgoing<'_, '_>, known: &KnownHeaders<'_>) {
-    match (ReplyTo::of(message.header), known.reply_key) {
+    let to = ReplyTo::of(message.header);
+    let lazy = to
+        .as_ref()
+        .filter(|to| message.delivery.habits.makes_reply_queues && to.is_made_by_use(message.header));
+    if let Some(queue) = lazy.and_then(|to| str::from_utf8(&to.key).ok()) {
+        fields.string(&format!("queue://{queue}"));
+        return;
+    }
+    match (to, known.reply_key) {
         (Some(to), _) if to.exchange.is_empty() => write_address(fields, b"/queues", &[&to.key]),
         (Some(to), _) if to.key.is_empty() => write_address(fields, b"/exchanges", &[&to.exchange]),
         (Some(to), _) => write_address(fields, b"/exchanges", &[&to.exchange, &to.key]),

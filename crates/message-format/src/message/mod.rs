@@ -19,6 +19,7 @@
 //! Empty fields are left out. The header section is not stored, because the content header has all that lasts of it.
 
 mod annotations;
+mod dead;
 mod fields;
 mod foreign;
 mod forwarding;
@@ -39,7 +40,7 @@ pub use forwarding::Changes;
 pub use headers::amendment_of;
 pub use incoming::{Incoming, Reader};
 pub use lenient::claimed_user;
-pub use outgoing::{Delivery, Rest, write, write_entry, write_head};
+pub use outgoing::{Delivery, Habits, Rest, write, write_entry, write_head};
 pub use sections::{Header, Properties, Sections};
 
 use posthouse_model::message::headers::amendment;

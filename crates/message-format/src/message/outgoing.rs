@@ -6,7 +6,7 @@ use posthouse_model::queue_record::attempts::Attempts;
 
 use super::original::Original;
 use super::sections::{HEADER, MESSAGE_ANNOTATIONS};
-use super::{Reader, annotations, foreign, scheduled};
+use super::{Reader, annotations, dead, foreign, scheduled};
 use crate::types::{Descriptor, Writer};
 
 /// What a queue knows about one delivery of a message.
@@ -18,6 +18,17 @@ pub struct Delivery {
     pub attempts: Attempts,
     /// Its offset, if it comes from a stream.
     pub stream_offset: Option<u64>,
+    /// What its consumer expects.
+    pub habits: Habits,
+}
+
+/// Where a consumer expects ActiveMQ's behaviour in place of RabbitMQ's.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Habits {
+    /// It discards expired messages, so a dead letter must have no time of expiry.
+    pub discards_expired: bool,
+    /// Its reply creates the queue that another protocol's request has named.
+    pub makes_reply_queues: bool,
 }
 
 /// The end of a payload, which the caller may send without copying it.
@@ -129,6 +140,13 @@ impl<'a> Outgoing<'_, 'a> {
                 annotations::write_added(map, self, original);
             }
         });
+        if self.delivery.habits.discards_expired
+            && self.record.has_deaths()
+            && let Some(prefix) = dead::prefix(original.prefix)
+        {
+            out.extend_from_slice(&prefix);
+            return write_bare(out, &Original { prefix: &[], ..*original }, self.record.body());
+        }
         write_bare(out, original, self.record.body())
     }
 

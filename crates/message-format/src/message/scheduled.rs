@@ -11,7 +11,7 @@ use crate::types::{Described, Descriptor, Items, Pairs, Reader, Value, Writer};
 
 /// Positions in the properties section.
 const MESSAGE_ID: usize = 0;
-const ABSOLUTE_EXPIRY_TIME: usize = 8;
+pub(super) const ABSOLUTE_EXPIRY_TIME: usize = 8;
 
 /// Whether the publisher's annotation or application property still holds. If not, a header may replace it.
 fn is_current(key: Value<'_>) -> bool {
@@ -45,7 +45,7 @@ pub(super) fn prefix(message: &Outgoing<'_, '_>, mut published: &[u8]) -> Vec<u8
     prefix
 }
 
-fn take_section<'a>(bytes: &mut &'a [u8], code: u64) -> Option<Described<'a>> {
+pub(super) fn take_section<'a>(bytes: &mut &'a [u8], code: u64) -> Option<Described<'a>> {
     let mut reader = Reader::new(bytes);
     let section = reader.described("").ok().filter(|section| code_of(section.descriptor) == Ok(code))?;
     *bytes = reader.rest();

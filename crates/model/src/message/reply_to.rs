@@ -12,7 +12,7 @@ use crate::text::percent;
 /// The exchange of the topics of STOMP and JMS.
 pub const TOPIC_EXCHANGE: &[u8] = b"amq.topic";
 
-/// The annotation by which JMS says what a plain name is: 1 for a topic, and 3 for a temporary one.
+/// The annotation by which JMS says what a plain name is: 1 for a topic, 2 and 3 for a temporary queue and topic.
 const JMS_KIND: &[u8] = b"x-opt-jms-reply-to";
 
 /// The exchange and the routing key of replies.
@@ -33,6 +33,16 @@ impl<'a> ReplyTo<'a> {
             let is_topic = matches!(kind, Some(RawValue::I8(1 | 3)));
             Some(Self { exchange: if is_topic { TOPIC_EXCHANGE } else { b"" }.into(), key: address.into() })
         })
+    }
+
+    /// Whether it is a queue that ActiveMQ would create for the first reply. A temporary one must not come back.
+    pub fn is_made_by_use(&self, header: HeaderView<'_>) -> bool {
+        let address = header.reply_to().unwrap_or_default();
+        let kind = header.headers().and_then(|headers| headers.get(JMS_KIND));
+        self.exchange.is_empty()
+            && !self.key.starts_with(b"amq.")
+            && !["/amq/queue/", "/reply-queue/", "/temp-"].iter().any(|it| address.starts_with(it.as_bytes()))
+            && kind != Some(RawValue::I8(2))
     }
 
     fn of_address(address: &'a str) -> Option<Self> {

@@ -1,12 +1,20 @@
 //! Sets of defaults that a queue can have in place of its type's. Unlike arguments, they yield to policies, and a
 //! redeclaration need not repeat them.
 
+use super::delayed_retry::RetryType;
 use super::{DeadLetterStrategy, Overflow, QueueSettings};
 use crate::field::{FieldTable, FieldValue};
 use crate::name::Name;
 
 /// The argument that names a preset.
 pub const PRESET: &str = "x-preset";
+
+/// The argument that is 2 if [`Preset::ActiveMq`] includes what release 0.5 has added. Release 0.4 ignores it, whereas
+/// with another name it would drop the dead letters.
+pub const PRESET_VERSION: &str = "x-preset-version";
+
+/// Milliseconds that ActiveMQ's client waits before each redelivery.
+pub const ACTIVEMQ_REDELIVERY_DELAY_MS: u64 = 1_000;
 
 /// Where the dead letters of [`Preset::ActiveMq`] go.
 pub const DEAD_LETTER_QUEUE: &str = "ActiveMQ.DLQ";
@@ -34,6 +42,18 @@ impl Preset {
         (PRESET.to_owned(), FieldValue::string(self.name()))
     }
 
+    /// Returns the argument that asks for the second version.
+    pub fn second_version() -> (String, FieldValue) {
+        (PRESET_VERSION.to_owned(), FieldValue::I64(2))
+    }
+
+    /// Whether the arguments of a queue ask for the second version of [`Self::ActiveMq`]: a failed message waits before
+    /// its redelivery, and a dead letter begins without failures.
+    pub fn is_second_version(arguments: &FieldTable) -> bool {
+        Self::of(arguments) == Some(Self::ActiveMq)
+            && arguments.get(PRESET_VERSION).and_then(FieldValue::as_int) == Some(2)
+    }
+
     fn name(self) -> &'static str {
         match self {
             Self::ActiveMq => "activemq",
@@ -47,13 +67,21 @@ impl Preset {
         settings.overflow = Overflow::RejectPublish;
     }
 
-    /// Sets the way of dead letters, unless an argument or a policy has. They wait while their queue is missing.
-    pub(super) fn complete(self, settings: &mut QueueSettings) {
+    /// Sets the retries and the way of dead letters, unless an argument or a policy has. Dead letters wait while their
+    /// queue is missing.
+    pub(super) fn complete(self, arguments: &FieldTable, settings: &mut QueueSettings) {
+        let is_second = Self::is_second_version(arguments);
+        if is_second && settings.delayed_retry.kind.is_none() {
+            settings.delayed_retry.kind = Some(RetryType::Failed);
+            settings.pauses_after_rollback = settings.delayed_retry.min_ms.is_none();
+            settings.delayed_retry.min_ms.get_or_insert(ACTIVEMQ_REDELIVERY_DELAY_MS);
+        }
         if self == Self::ActiveMq && settings.dead_letter_exchange.is_none() {
             settings.dead_letter_exchange = Some(Name::truncated(""));
             settings.dead_letter_routing_key = Some(Name::truncated(DEAD_LETTER_QUEUE));
             settings.dead_letter_strategy.get_or_insert(DeadLetterStrategy::AtLeastOnce);
             settings.drops_transient_dead_letters = true;
+            settings.resets_failures_of_dead_letters = is_second;
         }
     }
 }

@@ -42,8 +42,8 @@ pub fn bytes_max(client: &Client) -> usize {
     let watermark = 4 * client.broker.memory().pool_bytes();
     let share = match client.broker.compatibility() {
         Compatibility::V0_3 => BYTES_MAX,
-        Compatibility::V0_4 => watermark,
-        Compatibility::Strict => watermark / 2,
+        Compatibility::V0_4 | Compatibility::V0_5 => watermark,
+        Compatibility::V0_4Strict | Compatibility::Strict => watermark / 2,
     };
     let one = (client.broker.settings().max_message_bytes as usize).min(watermark);
     share.max(one + BESIDE_BODY_BYTES).min(BYTES_MAX)

@@ -29,7 +29,8 @@ fn of_sessions(settings: &Settings) -> posthouse_stomp_server::StompSettings {
         (rustix::system::uname().nodename().to_string_lossy().into_owned(), settings.node_name());
     let own = ["localhost", &machine, node.rsplit('@').next().unwrap_or_default()].map(str::to_owned);
     posthouse_stomp_server::StompSettings {
-        server: format!("{}/{}", settings.amqp.product, env!("CARGO_PKG_VERSION")),
+        product: settings.amqp.product.clone(),
+        version: env!("CARGO_PKG_VERSION"),
         default_login: settings
             .stomp
             .default_login

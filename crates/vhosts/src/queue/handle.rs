@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use posthouse_model::ids::QueueId;
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
+use posthouse_model::queue_settings::QueueSettings;
 use posthouse_model::queue_settings::durability::Durability;
 use posthouse_model::queue_settings::presets::Preset;
 use posthouse_model::support::rare::{Rare, Unchanged};
@@ -477,10 +478,20 @@ impl QueueHandle {
 
     /// How often a message may fail, by the queue's arguments and policies. Any node knows that, not only the leader.
     pub fn delivery_limit(&self) -> Option<u64> {
+        self.effective_settings().delivery_limit()
+    }
+
+    /// Whether a consumer that rolls back waits before its next delivery.
+    pub fn pauses_after_rollback(&self) -> bool {
+        self.effective_settings().pauses_after_rollback
+    }
+
+    /// Its settings under its policy, also if another node has its messages.
+    fn effective_settings(&self) -> QueueSettings {
         let state = self.lock();
         match &state.policy {
-            Some(policy) => state.setup.settings_under(&policy.settings).delivery_limit(),
-            None => state.setup.settings().delivery_limit(),
+            Some(policy) => state.setup.settings_under(&policy.settings),
+            None => state.setup.settings(),
         }
     }
 }

@@ -23,7 +23,7 @@ fn header_section_counts_failed_deliveries() {
     let again = |failed| Delivery {
         redelivered: true,
         attempts: Attempts { failed, acquired: 5 },
-        stream_offset: None,
+        ..Delivery::default()
     };
     assert_eq!(header(0, Delivery::default()), "0x70 [true Ubyte(3) Uint(9) true]");
     assert_eq!(header(FLAG_REDELIVERED, Delivery::default()), "0x70 [true Ubyte(3) Uint(9) false]");

@@ -71,7 +71,7 @@ pub(super) fn move_some(
         }
         (Line::New | Line::Apart, _) => None,
     };
-    let (parcels, target, keeps, drops_transient) = {
+    let (parcels, target, keeps, drops_transient, resets_failures) = {
         let mut state = queue.lock();
         let had_too_many = state.machine.has_too_many_drops();
         let Some(machine) = state.machine.queue() else { return Moved::default() };
@@ -79,10 +79,11 @@ pub(super) fn move_some(
         let parcels = machine.take_dead_letters(from, most, |location: Location| location.len as usize);
         let keeps = machine.settings().keeps_dead_letters();
         let drops_transient = machine.settings().drops_transient_dead_letters;
+        let resets_failures = machine.settings().resets_failures_of_dead_letters;
         if had_too_many && !machine.has_too_many_drops() {
             resume_publishers(state);
         }
-        (parcels, target, keeps, drops_transient)
+        (parcels, target, keeps, drops_transient, resets_failures)
     };
     let now_ms = now_ms();
     let mut transfer = Transfer::new(mover, queue, Mode::DeadLetters(from), now_ms).entering(vhost);
@@ -96,6 +97,7 @@ pub(super) fn move_some(
         target,
         keeps,
         drops_transient,
+        resets_failures,
         seconds: now_ms / 1000,
         random,
         transfer,
@@ -134,6 +136,7 @@ struct Letters<'a> {
     target: DeadLetterTarget,
     keeps: bool,
     drops_transient: bool,
+    resets_failures: bool,
     seconds: u64,
     random: &'a mut Random,
     transfer: Transfer<'a>,
@@ -223,6 +226,7 @@ impl Letters<'_> {
         if failures > 0 || run.reason.marks_redelivered() {
             flags |= FLAG_REDELIVERED;
         }
+        let failures = if self.resets_failures { 0 } else { failures };
         let mut more_keys = Vec::new();
         if new_key.is_some() {
             flags |= FLAG_ONE_KEY;

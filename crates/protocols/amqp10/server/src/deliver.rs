@@ -175,7 +175,8 @@ impl Turn<'_> {
             let label =
                 Label { handle: consumer.writer, id: (tag - 1) as u32, is_settled: self.link.is_settled };
             let stream_offset = consumer.queue.is_stream.then_some(seq);
-            let delivery = Delivery { redelivered: run.redelivered, attempts: run.attempts, stream_offset };
+            let (attempts, habits) = (run.attempts, self.link.habits);
+            let delivery = Delivery { redelivered: run.redelivered, attempts, stream_offset, habits };
             let out = &mut self.out.bytes;
             let start = self.outgoing.begin(out, label, false, false);
             let head_at = out.len();

@@ -373,7 +373,7 @@ impl Connection {
         for run in open.transaction.take_deliveries() {
             self.consuming.settle(&self.client, &mut Deliveries::default(), &run, failed);
         }
-        for Session { deliveries, shares, .. } in self.sessions.several(&open.sharers) {
+        for Session { deliveries, shares, pauses, .. } in self.sessions.several(&open.sharers) {
             let Some(Share { mut verdicts, tags: mut forgotten, known, .. }) = shares.take(id) else {
                 continue;
             };
@@ -384,6 +384,7 @@ impl Connection {
             for (first, last) in forgotten.iter() {
                 shares.returned_through = shares.returned_through.max(last);
                 for run in deliveries.unacked.take_all(first..=last, |_| true) {
+                    pauses.note_rollback(&self.client, &mut self.consuming, &run);
                     self.consuming.settle(&self.client, deliveries, &run, failed);
                 }
             }

@@ -90,8 +90,20 @@ impl<'a> Address<'a> {
                 "/queues/NAME, /exchanges/NAME, /exchanges/NAME/KEY or a name without a leading slash";
             return Err(Fault::invalid(format_args!("expected the address {forms}, got '{text:.100}'")));
         };
-        let (name, other): (&str, &str) = match &address {
-            Self::Management => return Ok(address),
+        address.checked()
+    }
+
+    /// Reads a text as a name even if it begins with a slash, as ActiveMQ does.
+    ///
+    /// # Errors
+    /// A name in it is empty or longer than 255 bytes.
+    pub fn parse_name(text: &'a str, hint: Hint) -> Result<Self, Fault> {
+        Self::of_name(text, hint).checked()
+    }
+
+    fn checked(self) -> Result<Self, Fault> {
+        let (name, other): (&str, &str) = match &self {
+            Self::Management => return Ok(self),
             Self::Queue(name) => (name, ""),
             Self::Exchange { name, key } => (name, key),
             Self::LazyQueue(name) | Self::Topic(name) => (name, ""),
@@ -99,7 +111,7 @@ impl<'a> Address<'a> {
         };
         check_name(name)?;
         check_key(other)?;
-        Ok(address)
+        Ok(self)
     }
 
     fn of_path(path: &'a str) -> Option<Self> {
@@ -128,6 +140,13 @@ impl<'a> Address<'a> {
             (None, _) => Self::LazyQueue(name),
         }
     }
+}
+
+/// Whether an address begins with a slash, but not like one of RabbitMQ's paths.
+pub fn is_unknown_path(text: &str) -> bool {
+    text.starts_with('/')
+        && text != MANAGEMENT
+        && !["/queues/", "/exchanges/"].iter().any(|start| text.starts_with(start))
 }
 
 /// Refuses the name of a queue or an exchange that is empty, too long, or has a line end.

@@ -16,8 +16,10 @@ use opening::Opening;
 /// The STOMP settings.
 #[derive(Clone, Debug)]
 pub struct StompSettings {
-    /// The header `server` of CONNECTED.
-    pub server: String,
+    /// The name of the product in the header `server` of CONNECTED.
+    pub product: String,
+    /// The version in that header.
+    pub version: &'static str,
     /// The user and password of clients without a login; none for the anonymous user.
     pub default_login: Option<(String, String)>,
     /// Whether a NACK without the header `requeue` requeues its messages.

@@ -36,6 +36,8 @@ pub(crate) struct Agreed {
     pub(super) session: Box<str>,
     /// The header `client-id`; empty without one.
     pub(super) client_id: Box<str>,
+    /// Whether it has ActiveMQ's dialect. It keeps that when the broker's compatibility changes.
+    pub(super) is_of_activemq: bool,
 }
 
 type Step = protocol::Step<Agreed>;
@@ -84,7 +86,14 @@ impl Opening {
         };
         let (session, client_id) = (unique_name("session-").into(), client_id.unwrap_or_default().into());
         self.asked = Some(Asked {
-            agreed: Agreed { version, beats, settings: self.settings.clone(), session, client_id },
+            agreed: Agreed {
+                version,
+                beats,
+                settings: self.settings.clone(),
+                session,
+                client_id,
+                is_of_activemq: self.broker.follows_activemq(),
+            },
             vhost: self.vhost_of(host.as_deref()).to_owned(),
             mechanism: proof.mechanism().to_owned(),
         });
@@ -100,6 +109,21 @@ impl Opening {
                 || self.settings.host_names.iter().any(is_listed)
         };
         host.filter(|host| self.broker.vhost(host).is_ok() || !is_own(host)).unwrap_or(&self.settings.vhost)
+    }
+
+    /// Returns the header `server`. stomp-php chooses its dialect by the first broker that it finds there, and without
+    /// one it silently leaves out what makes a subscription durable.
+    fn server(&self, agreed: &Agreed) -> String {
+        let StompSettings { product, version, .. } = &*self.settings;
+        let is_known =
+            ["rabbitmq", "activemq"].iter().any(|name| product.to_ascii_lowercase().contains(name));
+        if agreed.is_of_activemq {
+            format!("Posthouse/{version} (like ActiveMQ)")
+        } else if is_known || !self.broker.compatibility().includes_0_5() {
+            format!("{product}/{version}")
+        } else {
+            format!("{product}/{version} (like RabbitMQ)")
+        }
     }
 
     fn refuse(&self, error: StompError, reason: String, out: &mut Vec<u8>) -> Step {
@@ -146,7 +170,7 @@ impl protocol::Opening for Opening {
             }
         };
         let Some(Asked { agreed, mechanism, .. }) = self.asked.take() else { return Step::More };
-        write_connected(out, agreed.version, agreed.beats, (&self.settings.server, &agreed.session));
+        write_connected(out, agreed.version, agreed.beats, (&self.server(&agreed), &agreed.session));
         let properties = [("product", "STOMP client"), ("client_id", &*agreed.client_id)];
         let properties = properties.into_iter().filter(|(_, text)| !text.is_empty());
         let frame_max = self.broker.settings().max_message_bytes;

@@ -148,6 +148,16 @@ pub(crate) fn with_routing_type<'a>(
     }
 }
 
+/// Makes a name of a destination that begins with a slash but has no known prefix, as ActiveMQ does. Artemis's header
+/// of this name can make it a topic.
+pub(crate) fn path_as_name<'a>(text: Cow<'a, str>, frame: &Frame<'_>, header: &str) -> Cow<'a, str> {
+    if !text.starts_with('/') || has_prefix(text.as_bytes()) {
+        return text;
+    }
+    let is_topic = frame.header(header).is_some_and(|kind| kind == "MULTICAST");
+    [if is_topic { "/topic/" } else { "/queue/" }, &text].concat().into()
+}
+
 #[cold]
 pub(crate) fn invalid(detail: String) -> StompError {
     StompError::new("Invalid destination", detail)

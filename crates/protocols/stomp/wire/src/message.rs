@@ -1,7 +1,9 @@
 //! MESSAGE, and the identifiers by which ACK and NACK name one.
 //!
-//! An identifier is RabbitMQ's: `TAG@@SESSION@@NUMBER`, with the subscription's tag and the delivery's number.
+//! An identifier is RabbitMQ's: `TAG@@SESSION@@NUMBER`, with the subscription's tag and the delivery's number. In
+//! ActiveMQ's dialect `message-id` is the id of the message instead, and the session finds its delivery.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use posthouse_model::field::raw_table::{RawTable, RawValue};
@@ -32,6 +34,8 @@ const RESERVED: [&str; 7] =
 pub struct MessageWriter {
     /// The command and the headers up to the number in `message-id`.
     start: Box<[u8]>,
+    /// Where the value of `message-id` begins in that.
+    id_at: usize,
     /// The header `ack` up to its number; empty if there is none.
     ack: Box<[u8]>,
     version: Version,
@@ -40,6 +44,7 @@ pub struct MessageWriter {
     topic_exchange: Arc<str>,
     /// The queue of a virtual topic, which is the destination of its messages.
     virtual_queue: Option<Box<str>>,
+    is_for_activemq: bool,
 }
 
 /// What a delivery adds to its message.
@@ -64,6 +69,7 @@ impl MessageWriter {
         let mut frame = FrameWriter::begin(&mut start, "MESSAGE", version);
         subscription.id.as_ref().inspect(|id| _ = frame.header("subscription", id));
         start.extend_from_slice(b"message-id:");
+        let id_at = start.len();
         let id = [&subscription.tag, SEPARATOR, session, SEPARATOR].concat();
         escapes::write(&mut start, id.as_bytes(), Part::Value, version);
         if needs_acks && version == Version::V12 {
@@ -72,11 +78,13 @@ impl MessageWriter {
         let escapes_slashes = destination::escapes_slashes(&subscription.destination);
         Self {
             start: start.into(),
+            id_at,
             ack: ack.into(),
             version,
             escapes_slashes,
             topic_exchange,
             virtual_queue: None,
+            is_for_activemq: false,
         }
     }
 
@@ -84,6 +92,24 @@ impl MessageWriter {
     #[must_use]
     pub fn of_queue(self, queue: &str) -> Self {
         Self { virtual_queue: virtual_topic(queue).map(|_| queue.into()), ..self }
+    }
+
+    /// Chooses whether `reply-to` and `expires` are written as by ActiveMQ.
+    #[must_use]
+    pub fn for_activemq(self, is_for_activemq: bool) -> Self {
+        Self { is_for_activemq, ..self }
+    }
+
+    /// Like [`Self::begin`], with this `message-id`.
+    pub fn begin_with_id(&self, out: &mut Vec<u8>, number: u64, id: &str) {
+        out.extend_from_slice(&self.start[..self.id_at]);
+        escapes::write(out, id.as_bytes(), Part::Value, self.version);
+        out.push(b'\n');
+        if !self.ack.is_empty() {
+            out.extend_from_slice(&self.ack);
+            out.extend_from_slice(Digits::of(number).as_ref());
+            out.push(b'\n');
+        }
     }
 
     /// Begins a frame with the headers that have the delivery's number.
@@ -126,7 +152,12 @@ impl MessageWriter {
         frame.header("redelivered", if delivery.is_repeated { "true" } else { "false" });
         delivery.counts.iter().for_each(|(name, count)| _ = frame.number(name, *count));
         if let Ok(header) = HeaderView::parse(record.header()) {
-            write_properties(&mut frame, header, delivery, &self.topic_exchange);
+            let manner = Manner {
+                topic_exchange: &self.topic_exchange,
+                makes_reply_queues: self.is_for_activemq,
+                drops_expiry: self.is_for_activemq && record.has_deaths(),
+            };
+            write_properties(&mut frame, header, delivery, manner);
         }
         frame.end_head(record.body().len());
     }
@@ -148,6 +179,23 @@ impl MessageWriter {
     }
 }
 
+/// How the properties of one message are written.
+#[derive(Clone, Copy)]
+struct Manner<'a> {
+    topic_exchange: &'a str,
+    /// Whether a reply declares its queue, unless that is temporary.
+    makes_reply_queues: bool,
+    /// Whether it is a dead letter, which would expire again if a client sent it back with its headers.
+    drops_expiry: bool,
+}
+
+/// Returns the id of a message, if it has one that every version and client can repeat unchanged in an ACK.
+pub fn id_of<'a>(record: &Record<'a>) -> Option<&'a str> {
+    let id = str::from_utf8(HeaderView::parse(record.header()).ok()?.message_id()?).ok()?;
+    let is_plain = !id.contains(|letter: char| letter.is_control() || letter == '\\') && id.trim() == id;
+    (is_plain && !id.is_empty() && !id.contains(SEPARATOR)).then_some(id)
+}
+
 fn name_of(property: Property) -> Option<&'static str> {
     match property {
         Property::DeliveryMode => Some("persistent"),
@@ -161,21 +209,24 @@ fn write_properties(
     frame: &mut FrameWriter<'_>,
     header: HeaderView<'_>,
     delivery: Delivery<'_>,
-    topic_exchange: &str,
+    manner: Manner<'_>,
 ) {
     for (property, value) in header.properties() {
         match (property, name_of(property), value) {
-            (_, _, PropertyValue::Table(table)) => {
-                write_table(frame, table, header, delivery, topic_exchange)
-            }
+            (_, _, PropertyValue::Table(table)) => write_table(frame, table, header, delivery, manner),
             (Property::DeliveryMode, Some(name), PropertyValue::Number(mode)) => {
                 if mode == 2 {
                     frame.header(name, "true");
                 }
             }
             (Property::ReplyTo, _, PropertyValue::Text(text)) if !destination::has_prefix(text) => {
-                ReplyTo::of(header)
-                    .inspect(|to| write_reply_to(frame, &to.exchange, &to.key, topic_exchange));
+                match ReplyTo::of(header) {
+                    Some(to) if manner.makes_reply_queues && to.is_made_by_use(header) => {
+                        frame.header("reply-to", [b"/queue/", &*to.key].concat());
+                    }
+                    Some(to) => write_reply_to(frame, &to.exchange, &to.key, manner.topic_exchange),
+                    None => {}
+                }
             }
             (_, Some(name), PropertyValue::Text(text)) => _ = frame.header(name, text),
             (_, Some(name), PropertyValue::Number(number)) => _ = frame.number(name, number),
@@ -201,7 +252,7 @@ fn write_table(
     table: RawTable<'_>,
     header: HeaderView<'_>,
     delivery: Delivery<'_>,
-    topic_exchange: &str,
+    manner: Manner<'_>,
 ) {
     let is_taken = |name: &[u8]| {
         let is_it = |other: &str| other.as_bytes() == name;
@@ -214,10 +265,15 @@ fn write_table(
             || Property::ALL.iter().any(is_property)
     };
     for (name, value) in table.iter().filter(|(name, _)| !is_taken(name)) {
-        if let RawValue::LongStr(text) = value {
+        if manner.drops_expiry && name == b"expires" {
+            frame.header(name, "0");
+            if let (RawValue::LongStr(time), None) = (value, table.get(b"originalExpiration")) {
+                frame.header("originalExpiration", time);
+            }
+        } else if let RawValue::LongStr(text) = value {
             frame.header(name, text);
             if name == b"x-reply-to-topic" && !header.has(Property::ReplyTo) {
-                write_reply_to(frame, TOPIC_EXCHANGE, text, topic_exchange);
+                write_reply_to(frame, TOPIC_EXCHANGE, text, manner.topic_exchange);
             }
         } else if let Some(text) = value.scalar_text() {
             frame.header(name, text);
@@ -231,14 +287,25 @@ fn write_table(
 /// It names none, or one of another connection, whose number means another message here.
 #[inline]
 pub fn named_delivery(frame: &Frame<'_>, version: Version, session: &str) -> Result<u64, StompError> {
-    // Clients often send the header of another version than the agreed one.
-    let [name, other] = if version == Version::V12 { ["id", "message-id"] } else { ["message-id", "id"] };
-    let id = frame.header(name).or_else(|| frame.header(other));
-    let id = id.ok_or_else(|| StompError::missing_header(frame.command.name(), name))?;
+    let (name, id) = identifier(frame, version)?;
     let before = id.trim_end_matches(|letter: char| letter.is_ascii_digit());
     let is_own = before.strip_suffix(SEPARATOR).is_some_and(|before| before.ends_with(session));
     let number = id[before.len()..].parse().ok().filter(|_| is_own);
     number.ok_or_else(|| StompError::invalid_header(name, "that of a message of this connection", &id))
+}
+
+/// Returns the id by which an ACK or a NACK names a message, unless it names a delivery by its number.
+pub fn named_message<'a>(frame: &Frame<'a>, version: Version) -> Option<Cow<'a, str>> {
+    identifier(frame, version).ok().map(|(_, id)| id).filter(|id| !id.contains(SEPARATOR))
+}
+
+/// Returns the name of the header that identifies a message in this version, and the identifier.
+#[inline]
+fn identifier<'a>(frame: &Frame<'a>, version: Version) -> Result<(&'static str, Cow<'a, str>), StompError> {
+    // Clients often send the header of another version than the agreed one.
+    let [name, other] = if version == Version::V12 { ["id", "message-id"] } else { ["message-id", "id"] };
+    let id = frame.header(name).or_else(|| frame.header(other));
+    Ok((name, id.ok_or_else(|| StompError::missing_header(frame.command.name(), name))?))
 }
 
 /// Returns whether a NACK leaves its messages in their queue, as it does unless it has `requeue:false`.

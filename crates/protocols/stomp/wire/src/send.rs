@@ -8,7 +8,7 @@ use posthouse_model::message::props::{CLASS_BASIC, Property};
 use posthouse_model::queue_settings::MAX_TTL_MS;
 use posthouse_model::queue_settings::topic::TOMBSTONE_HEADER;
 
-use crate::destination::with_routing_type;
+use crate::destination::{path_as_name, with_routing_type};
 use crate::error::{StompError, flag, number, quoted};
 use crate::frame::Frame;
 use crate::write::Digits;
@@ -25,6 +25,10 @@ pub(crate) const TEXTS: [(&str, Property); 9] = [
     ("user-id", Property::UserId),
     ("app-id", Property::AppId),
 ];
+
+/// The headers of a MESSAGE that describe its delivery, and are not for a message that is made of it.
+const OF_DELIVERY: [&str; 6] =
+    ["message-id", "subscription", "ack", "redelivered", "x-delivery-count", "x-acquired-count"];
 
 /// Bytes of a property with a text, and of the name of a header.
 const SHORT_BYTES_MAX: usize = u8::MAX as usize;
@@ -51,6 +55,10 @@ pub struct Send<'a> {
     flags: u16,
     /// How many headers are not properties.
     others: usize,
+    /// Whether it has the headers of a MESSAGE, and may have them.
+    is_forwarded: bool,
+    /// The id of its message, unless it has a header for that.
+    new_id: Option<String>,
 }
 
 /// What a header of a SEND is.
@@ -132,7 +140,29 @@ impl<'a> Send<'a> {
             timestamp,
             flags,
             others,
+            is_forwarded: false,
+            new_id: None,
         })
+    }
+
+    /// Accepts what ActiveMQ does and RabbitMQ refuses: a name with a leading slash, and all headers of a MESSAGE. The
+    /// id and the user among these belong to the received message.
+    #[must_use]
+    pub fn as_for_activemq(mut self) -> Self {
+        self.destination = path_as_name(self.destination, &self.frame, "destination-type");
+        self.is_forwarded = self.others > 0 && self.frame.header("message-id").is_some();
+        if self.is_forwarded {
+            self.flags &= !(bit(Property::MessageId) | bit(Property::UserId));
+        }
+        self
+    }
+
+    /// Gives its message an id of at most 255 bytes, unless the client has. An id that begins with `ID:` was made by a
+    /// broker or a JMS client for another message, whose headers the client has copied.
+    pub fn identify(&mut self, new_id: impl FnOnce() -> String) {
+        let has_own = self.flags & bit(Property::MessageId) != 0
+            && self.frame.header("amqp-message-id").is_some_and(|id| !id.starts_with("ID:"));
+        self.new_id = (!has_own).then(new_id);
     }
 
     /// Writes the content header of its message into an empty buffer. `reply_to` replaces the header of that name, and
@@ -170,7 +200,10 @@ impl<'a> Send<'a> {
             }
             None => text(&mut header, 4)?,
         }
-        text(&mut header, 5)?;
+        match &self.new_id {
+            Some(id) => header.text(Property::MessageId, "message-id", id.as_bytes())?,
+            None => text(&mut header, 5)?,
+        }
         self.timestamp.inspect(|timestamp| header.property(Property::Timestamp, &timestamp.to_be_bytes()));
         (6..TEXTS.len()).try_for_each(|index| text(&mut header, index))
     }
@@ -181,7 +214,7 @@ impl<'a> Send<'a> {
         header.property(Property::Headers, &[0; 4]);
         let (mut expires_ms, mut names) = (0, Names::default());
         for (name, value) in self.frame.headers().filter(|(name, _)| matches!(Role::of(name), Role::Other)) {
-            if !names.insert(name.clone()) {
+            if self.is_forwarded && OF_DELIVERY.contains(&&*name) || !names.insert(name.clone()) {
                 continue;
             }
             match &*name {

@@ -134,7 +134,8 @@ pub struct Subscriber<'a> {
     pub client_id: &'a str,
     /// A text that no other subscription has.
     pub unique: &'a str,
-    /// Whether unknown headers `activemq.*` are refused. RabbitMQ ignores them.
+    /// Whether the broker has ActiveMQ's defaults: unknown headers `activemq.*` are refused, which RabbitMQ ignores,
+    /// and an unknown path is a name.
     pub is_strict: bool,
     /// How its destination is read.
     pub compatibility: Compatibility,
@@ -154,6 +155,11 @@ impl Subscribe {
     ) -> Result<Vec<Self>, StompError> {
         let text = frame.required("destination")?;
         let identity = Identity::read(frame, &text)?;
+        let text = if subscriber.is_strict {
+            destination::path_as_name(text, frame, "subscription-type")
+        } else {
+            text
+        };
         let text = destination::with_routing_type(text, frame, "subscription-type", subscriber.compatibility);
         let Composite { members, mut options } =
             destination::members_of(&text, subscriber.compatibility, has_queue)?;

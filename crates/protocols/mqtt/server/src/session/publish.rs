@@ -412,13 +412,13 @@ fn recurs(publish: &Publish<'_>, client: &Client) -> bool {
     }
     match client.broker.compatibility() {
         Compatibility::V0_3 => false,
-        Compatibility::V0_4 => {
+        Compatibility::V0_4 | Compatibility::V0_5 => {
             let mut header = Vec::new();
             Properties { headers: Some(instructions), ..Properties::default() }.encode(0, &mut header);
             HeaderView::parse(&header)
                 .is_ok_and(|view| Request::read(view, Dialect::Native, now_ms()).is_ok())
         }
-        Compatibility::Strict => true,
+        Compatibility::V0_4Strict | Compatibility::Strict => true,
     }
 }
 

@@ -7,7 +7,7 @@ use posthouse_node::session::consuming::unacked::Outstanding;
 use posthouse_queue::removal::removed::Reason;
 use posthouse_stomp::error::StompError;
 use posthouse_stomp::frame::{Command, Frame};
-use posthouse_stomp::message::{named_delivery, requeues};
+use posthouse_stomp::message::{named_delivery, named_message, requeues};
 use posthouse_stomp::subscribe::AckMode;
 
 use super::Session;
@@ -17,7 +17,13 @@ impl Session {
     /// Settles a delivery, with the earlier ones of its subscription if that is its mode. In a transaction the commit
     /// does that.
     pub(super) fn on_ack(&mut self, frame: &Frame<'_>) -> Result<(), Failure> {
-        let tag = named_delivery(frame, self.agreed.version, &self.agreed.session)?;
+        let by_id =
+            self.ids.as_ref().and_then(|ids| Some(ids.find(&named_message(frame, self.agreed.version)?)));
+        let tag = match by_id {
+            // An unknown id is that of a message that is settled, like the number 0.
+            Some(tag) => tag.unwrap_or(0),
+            None => named_delivery(frame, self.agreed.version, &self.agreed.session)?,
+        };
         let verdict = match frame.command {
             Command::Ack => Verdict::Acknowledge,
             _ if requeues(frame)? => Verdict::Return(Return::Nacked),
@@ -54,7 +60,10 @@ impl Session {
             let verdict = if is_poison { Verdict::Reject(Reason::Nacked) } else { verdict };
             match &mut transaction {
                 Some(transaction) => transaction.settle(run, verdict),
-                None => self.consuming.settle(&self.client, &mut self.deliveries, &run, verdict),
+                None => {
+                    self.ids.iter_mut().for_each(|ids| ids.remove(&run));
+                    self.consuming.settle(&self.client, &mut self.deliveries, &run, verdict);
+                }
             }
         }
         Ok(())

@@ -7,9 +7,11 @@ use posthouse_net::outbox::{BY_REFERENCE_BYTES, Outbox};
 use posthouse_node::session::consuming::consumers::Consumer;
 use posthouse_queue::delivery::run::Run;
 use posthouse_stomp::message::Delivery;
+use posthouse_stomp::subscribe::AckMode;
 use posthouse_stomp::write::END;
 
 use super::Session;
+use super::message_ids::{MessageIds, id_in_queue};
 use super::subscribing::{Browsing, Feed};
 
 impl Session {
@@ -24,9 +26,10 @@ impl Session {
             if browsing == Browsing::Ended {
                 continue;
             }
-            let (bytes, out) = (self.out.capacity(), &mut self.out);
-            let write =
-                |consumer: &Consumer<Feed>, run: &Run, first_tag| write_run(out, consumer, run, first_tag);
+            let (bytes, out, ids) = (self.out.capacity(), &mut self.out, &mut self.ids);
+            let write = |consumer: &Consumer<Feed>, run: &Run, first_tag| {
+                write_run(out, ids.as_deref_mut(), consumer, run, first_tag)
+            };
             self.consuming.serve(
                 &self.client,
                 &mut self.publishing,
@@ -46,14 +49,29 @@ impl Session {
     }
 }
 
-fn write_run(out: &mut Outbox, consumer: &Consumer<Feed>, run: &Run, first_tag: u64) {
+fn write_run(
+    out: &mut Outbox,
+    mut ids: Option<&mut MessageIds>,
+    consumer: &Consumer<Feed>,
+    run: &Run,
+    first_tag: u64,
+) {
     let (writer, is_stream) = (&consumer.writer.writer, consumer.queue.is_stream);
+    let needs_acks = consumer.writer.ack != AckMode::Auto && !consumer.browses;
     let (attempts, known) = run.attempts.headers();
     // The last message, and where the end of its head is in the output. Most messages of a run are alike.
     let (mut offset, mut last) = (run.offset, None::<(Record<'_>, Range<usize>)>);
     for index in 0..u64::from(run.count) {
         let Some(record) = run.chunk.record_at(offset) else { return };
-        writer.begin(&mut out.bytes, first_tag + index);
+        let tag = first_tag + index;
+        let id = ids.as_mut().and_then(|ids| {
+            let id = id_in_queue(&record, consumer.queue.id, run.first_seq + index);
+            (!needs_acks || ids.add(&id, tag)).then_some(id)
+        });
+        match id {
+            Some(id) => writer.begin_with_id(&mut out.bytes, tag, &id),
+            None => writer.begin(&mut out.bytes, tag),
+        }
         match last.as_ref().filter(|(last, _)| !is_stream && last.is_like(&record)) {
             Some((_, head)) => out.bytes.extend_from_within(head.clone()),
             None => {

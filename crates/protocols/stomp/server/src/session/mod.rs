@@ -5,6 +5,7 @@
 
 mod acks;
 mod deliver;
+mod message_ids;
 mod receipts;
 mod rehearsing;
 mod sending;
@@ -34,6 +35,7 @@ use posthouse_vhosts::connection::waker::Inbox;
 
 use super::failure::Failure;
 use super::opening::Agreed;
+use message_ids::MessageIds;
 use receipts::Receipts;
 use steps::{Pending, Step};
 use subscribing::{Feed, Temporary};
@@ -54,6 +56,8 @@ pub(crate) struct Session {
     transactions: Transactions,
     consuming: Consuming<Feed>,
     deliveries: Deliveries,
+    /// Only in ActiveMQ's dialect.
+    ids: Option<Box<MessageIds>>,
     /// How many subscriptions it has had.
     subscriptions: u64,
     /// The queues behind temporary destinations.
@@ -133,7 +137,9 @@ impl Session {
     fn release(&mut self) {
         batch::apply(&self.client, &mut self.consuming, &mut self.publishing);
         self.pending = None;
-        let why = if self.is_forced { Return::Released } else { Return::Failed };
+        // ActiveMQ never dead-letters what a client has only prefetched when it leaves in order.
+        let is_orderly = self.is_disconnected && self.agreed.is_of_activemq;
+        let why = if self.is_forced || is_orderly { Return::Released } else { Return::Failed };
         self.consuming.release(&self.client, &mut self.deliveries, self.transactions.end_all(), why);
         self.exclusive.delete(&self.client);
     }
@@ -224,6 +230,7 @@ impl protocol::Session for Session {
     fn begin(client: Client, place: Place, agreed: Agreed) -> Self {
         Self {
             client,
+            ids: agreed.is_of_activemq.then(Box::default),
             agreed,
             decoder: Decoder::default(),
             publishing: LazyPublishing::default(),

@@ -6,7 +6,6 @@ use posthouse_node::session::permissions::Operation;
 use posthouse_stomp::destination::{Destination, is_temporary};
 use posthouse_stomp::error::StompError;
 use posthouse_stomp::frame::{Command, Frame};
-use posthouse_stomp::send::Send;
 use posthouse_stomp::subscribe::Unsubscribe;
 
 use super::Session;
@@ -44,7 +43,7 @@ impl Session {
     }
 
     fn rehearse_send(&mut self, frame: &Frame<'_>) -> Result<(), StompError> {
-        let send = Send::read(frame, self.client.broker.compatibility())?;
+        let send = self.read_send(frame)?;
         if let Some(reply_to) = send.reply_to.as_deref().filter(|reply_to| is_temporary(reply_to)) {
             self.prepare_replies(frame, reply_to)?.inspect(|pending| self.rehearse_steps(pending));
         }

@@ -25,7 +25,7 @@ impl Session {
     /// Publishes a message, or adds it to a transaction.
     #[inline]
     pub(super) fn on_send(&mut self, frame: &Frame<'_>, now_ms: u64) -> Result<Handled, Failure> {
-        let send = Send::read(frame, self.client.broker.compatibility())?;
+        let mut send = self.read_send(frame)?;
         if self.client.broker.settings().defaults.of_activemq {
             self.check_activemq_headers(frame, "destination-type")?;
         }
@@ -43,6 +43,9 @@ impl Session {
                 None => return Ok(Handled::Again),
             },
         };
+        if let Some(ids) = &mut self.ids {
+            send.identify(|| ids.make(&self.agreed.session));
+        }
         let mut header = std::mem::take(&mut self.header);
         header.clear();
         let reply_to = temporary.and_then(|name| self.temporary.get(name)).map(|it| it.queue.as_str());
@@ -61,6 +64,12 @@ impl Session {
             self.header = header;
         }
         Ok(Handled::Done)
+    }
+
+    #[inline]
+    pub(super) fn read_send<'a>(&self, frame: &Frame<'a>) -> Result<Send<'a>, StompError> {
+        let send = Send::read(frame, self.client.broker.compatibility())?;
+        Ok(if self.client.broker.settings().defaults.of_activemq { send.as_for_activemq() } else { send })
     }
 
     /// Publishes by the route of a destination's first member, and to the `others`, which have passed their checks.

@@ -249,7 +249,8 @@ impl Session {
                 identity,
                 !subscription.no_ack,
             )
-            .of_queue(&new.queue),
+            .of_queue(&new.queue)
+            .for_activemq(self.agreed.is_of_activemq),
             id: identity.id.clone(),
             ack: *ack,
             settled_through: 0,

@@ -113,6 +113,10 @@ impl Session {
 
     pub(super) fn on_commit(&mut self, frame: &Frame<'_>) -> Result<(), Failure> {
         let mut transaction = self.transactions.remove(frame)?;
+        if let Some(ids) = &mut self.ids {
+            // A commit that fails ends the connection.
+            transaction.settled().for_each(|run| ids.remove(run));
+        }
         let origin = (OF_TRANSACTIONS, self.receipts.next_number());
         let Self { client, publishing, consuming, deliveries, published, .. } = self;
         let source = Source { origin, is_answered: true, reply_queue: None };

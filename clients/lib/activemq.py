@@ -2,8 +2,8 @@
 
     lib/activemq.py activemq|artemis PROGRAM [ARGUMENT...]
 
-The program finds the broker by the variables AMQP_URI and STOMP_ADDRESS, as with `listening.py`. ORIGINAL_BROKER has
-the first argument.
+The program finds the broker by the variables AMQP_URI and STOMP_ADDRESS, and Classic also by OPENWIRE_URI, as with
+`listening.py`. ORIGINAL_BROKER has the first argument.
 """
 
 import contextlib
@@ -25,11 +25,15 @@ MAIN_CLASSES = {"activemq": "Classic", "artemis": "Artemis"}
 PATIENCE_SECONDS = 300
 
 
+def class_path(kind: str) -> str:
+    """Fetches and compiles a broker, with `mvn` and `javac`."""
+    source, libraries = SOURCES / f"{MAIN_CLASSES[kind]}.java", compiled.TARGET / f"{kind}-libraries"
+    return compiled.build_class(source, source.with_suffix(".xml"), libraries)
+
+
 def build(kind: str) -> list[str]:
-    """Fetches and compiles a broker, with `mvn` and `javac`. Returns the command that runs it."""
-    main_class = MAIN_CLASSES[kind]
-    source, libraries = SOURCES / f"{main_class}.java", compiled.TARGET / f"{kind}-libraries"
-    return apache_kafka.java(main_class, compiled.build_class(source, source.with_suffix(".xml"), libraries))
+    """Returns the command that runs a broker, which it builds first."""
+    return apache_kafka.java(MAIN_CLASSES[kind], class_path(kind))
 
 
 @contextlib.contextmanager
@@ -58,9 +62,10 @@ def running(kind: str, directory: str, addresses: list[str]) -> Iterator[subproc
 @contextlib.contextmanager
 def broker(kind: str = "activemq") -> Iterator[dict[str, str]]:
     """A broker with its files in a temporary directory. Yields the variables by which a program finds it."""
-    amqp, stomp = (f"127.0.0.1:{port}" for port in brokers.free_ports(2))
-    with tempfile.TemporaryDirectory(prefix=f"{kind}-") as directory, running(kind, directory, [amqp, stomp]):
-        yield {"AMQP_URI": f"amqp://guest:guest@{amqp}", "STOMP_ADDRESS": stomp, "ORIGINAL_BROKER": kind}
+    amqp, stomp, openwire = addresses = [f"127.0.0.1:{port}" for port in brokers.free_ports(3)]
+    variables = {"AMQP_URI": f"amqp://guest:guest@{amqp}", "STOMP_ADDRESS": stomp, "ORIGINAL_BROKER": kind}
+    with tempfile.TemporaryDirectory(prefix=f"{kind}-") as directory, running(kind, directory, addresses):
+        yield variables | ({"OPENWIRE_URI": f"tcp://{openwire}"} if kind == "activemq" else {})
 
 
 def main() -> int:

@@ -23,7 +23,7 @@ impl Protocols {
 
 impl Default for Protocols {
     fn default() -> Self {
-        Self(vec!["amqp", "http", "kafka", "mqtt", "stomp", "stream"])
+        Self(vec!["amqp", "http", "kafka", "mqtt", "openwire", "stomp", "stream"])
     }
 }
 

@@ -96,6 +96,7 @@ features! {
         PublisherHorizons: "Streams forget no names of publishers for their age or for lack of memory.",
         ParkedMessages: "Old nodes park no messages, and scheduled messages cannot be resumed or selected by user.",
         RepeatedRequeues: "A requeue during a change of leader may not count towards the delivery limit.",
+        OpenWireReturns: "What an OpenWire consumer leaves behind is marked as redelivered, and may be delayed.",
     }
 }
 

@@ -12,7 +12,6 @@ use posthouse_model::message::headers::delay;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::Record;
 use posthouse_model::support::sort::ColdSort;
-use posthouse_model::text::destinations::virtual_topic;
 use posthouse_model::text::temporary_topics::is_temporary;
 use posthouse_node::actions::messages::filter::MessageFilter;
 use posthouse_node::broker::Broker;
@@ -248,7 +247,7 @@ fn list_in(
             {
                 continue;
             }
-            if access.as_mut().is_some_and(|access| !may_read(access, vhost, record)) {
+            if access.as_mut().is_some_and(|access| !may_read(broker, access, vhost, record)) {
                 continue;
             }
             // A message that was moved meanwhile is visited again.
@@ -273,7 +272,7 @@ fn list_in(
 }
 
 /// Whether a user could get a scheduled message: by a binding, or from one of the queues that it would enter.
-fn may_read(access: &mut Access, vhost: &VirtualHost, record: &Record<'_>) -> bool {
+fn may_read(broker: &Broker, access: &mut Access, vhost: &VirtualHost, record: &Record<'_>) -> bool {
     let (exchange, key) = (String::from_utf8_lossy(record.exchange_and_key().0), record.whole_key());
     if exchange.is_empty() && vhost.find_queue(&key).is_none() {
         return access.check(Permission::Read, ResourceKind::Queue, &key).is_ok();
@@ -290,7 +289,7 @@ fn may_read(access: &mut Access, vhost: &VirtualHost, record: &Record<'_>) -> bo
         owner.is_none()
             && !QueueRole::of(name).is_managed()
             && !queue.role.is_subscription()
-            && virtual_topic(name).is_none()
+            && broker.virtual_topic(name).is_none()
             && access.check(Permission::Read, ResourceKind::Queue, name).is_ok()
     })
 }

@@ -101,6 +101,8 @@ fn listener(node: &str, protocol: &str, address: &Address) -> Value {
         "stomp" => "STOMP",
         "stomp/ssl" => "STOMP over TLS",
         "http/web-stomp" => "STOMP over WebSockets",
+        "openwire" => "OpenWire",
+        "openwire/ssl" => "OpenWire over TLS",
         "kafka" => "Kafka",
         "kafka/ssl" => "Kafka over TLS",
         "http/registry" => "Schema registry",

@@ -74,6 +74,7 @@ fn of_node(broker: &Broker, vhosts: &[Arc<VirtualHost>], tally: &mut Tally) {
         (Kind::Channels, "", channels, limits.channels),
         (Kind::Connections, "", connections.count(), Some(settings.max_connections)),
         of_protocol("mqtt", limits.mqtt_connections),
+        of_protocol("openwire", limits.openwire_connections),
         of_protocol("stomp", limits.stomp_connections),
         of_protocol("stream", limits.stream_connections),
     ] {

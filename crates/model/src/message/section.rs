@@ -42,6 +42,9 @@ pub const AMENDED: u8 = 4;
 /// the headers that asked for it. The message id and the time to live of the content header override the section.
 pub const SCHEDULED: u8 = 5;
 
+/// The tag of `number u64 | name of the publisher`, by which any queue stores a resent message once.
+pub const NUMBERED: u8 = 6;
+
 /// The names of [`MORE_PROPERTIES`]. Times are milliseconds since the Unix epoch.
 #[expect(missing_docs, reason = "the names of AMQP 1.0")]
 pub mod more {
@@ -124,6 +127,23 @@ pub fn fields(header: HeaderView<'_>) -> impl Iterator<Item = (u8, &[u8])> {
         rest = after;
         Some((tag, bytes))
     })
+}
+
+/// Appends the field [`NUMBERED`] to a content header that has a section.
+#[inline]
+pub fn push_number(header: &mut Vec<u8>, publisher: &[u8], number: u64) {
+    push_field_with(header, NUMBERED, |field| {
+        field.extend_from_slice(&number.to_be_bytes());
+        field.extend_from_slice(publisher);
+    });
+}
+
+/// Returns the publisher and the number in the field [`NUMBERED`]. An imported message has none.
+pub fn number_of(header: HeaderView<'_>) -> Option<(&[u8], u64)> {
+    let (_, field) =
+        fields(header).take_while(|(tag, _)| *tag != IMPORTED).find(|(tag, _)| *tag == NUMBERED)?;
+    let (number, publisher) = field.split_first_chunk()?;
+    Some((publisher, u64::from_be_bytes(*number)))
 }
 
 /// Returns the [`MORE_PROPERTIES`] of a content header.

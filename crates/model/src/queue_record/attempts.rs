@@ -55,6 +55,10 @@ pub enum Return {
     Failed,
     /// It is not at fault: the consumer released it or was too slow, or an operator closed the connection.
     Released,
+    /// Like [`Self::Failed`], by a consumer that has its own delays between attempts, as ActiveMQ's clients do.
+    Retried,
+    /// It was only prefetched, at its first delivery. The next one is no redelivery, unless the queue's leader changes.
+    Unseen,
 }
 
 /// Consecutive messages with the same attempts.

@@ -43,8 +43,8 @@ impl RetryType {
         match self {
             Self::Disabled => false,
             Self::All => true,
-            Self::Failed => why != Return::Released,
-            Self::Returned => why != Return::Failed,
+            Self::Failed => matches!(why, Return::Failed | Return::Nacked),
+            Self::Returned => matches!(why, Return::Released | Return::Nacked),
         }
     }
 }

@@ -151,6 +151,10 @@ pub struct QueueSettings {
     pub dead_letter_strategy: Option<DeadLetterStrategy>,
     /// Only persistent messages become dead letters. Set by a [`Preset`].
     pub drops_transient_dead_letters: bool,
+    /// Dead letters have no count of failures, at which a JMS client would reject them again. Set by a [`Preset`].
+    pub resets_failures_of_dead_letters: bool,
+    /// A consumer that rolls back waits as long as its messages do. Set by a [`Preset`].
+    pub pauses_after_rollback: bool,
     /// `x-delivery-limit`: how often a message may be requeued. The largest number means that failures are counted
     /// without a limit.
     pub delivery_limit: Option<u64>,
@@ -266,7 +270,7 @@ impl QueueSettings {
                 (row.set)(&mut settings, given);
             }
         }
-        preset.inspect(|preset| preset.complete(&mut settings));
+        preset.inspect(|preset| preset.complete(arguments, &mut settings));
         if settings.dead_letter_exchange.as_deref() == Some("") {
             // The default exchange: the key is the name of a queue.
             let name = settings.dead_letter_routing_key.take();
@@ -312,8 +316,8 @@ impl QueueSettings {
     /// again later, so it does not count towards a default limit at which the message would be dropped.
     pub fn counts_as_failure(&self, why: Return) -> bool {
         match why {
-            Return::Failed => true,
-            Return::Released => false,
+            Return::Failed | Return::Retried => true,
+            Return::Released | Return::Unseen => false,
             Return::Nacked => {
                 self.default_delivery_limit.is_none()
                     || self.delivery_limit.is_some()

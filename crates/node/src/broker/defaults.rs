@@ -2,8 +2,10 @@
 
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
+use posthouse_model::text::destinations::{virtual_topic, virtual_topic_after};
 use posthouse_vhosts::queue::handle::QueueHandle;
 
+use super::Broker;
 use super::limits::Limits;
 use super::new_vhosts::VhostRule;
 
@@ -16,6 +18,10 @@ pub struct Defaults {
     pub queue_type: Option<QueueKind>,
     /// Whether queues that are made by use get ActiveMQ's defaults.
     pub of_activemq: bool,
+    /// Whether this node accepts OpenWire's clients, which get these defaults in any case.
+    pub serves_openwire: bool,
+    /// What precedes a virtual topic in the names of its queues, besides `Consumer.*.`.
+    pub virtual_topic_prefix: Option<String>,
     /// The time for acknowledging a delivery, in milliseconds.
     pub consumer_timeout_ms: Option<u64>,
     /// How many milliseconds a link of AMQP 1.0 has to settle deliveries that timed out; none for no limit.
@@ -46,6 +52,8 @@ impl Default for Defaults {
             vhost: Name::truncated("/"),
             queue_type: None,
             of_activemq: false,
+            serves_openwire: false,
+            virtual_topic_prefix: None,
             consumer_timeout_ms: None,
             consumer_timeout_grace_ms: None,
             filters_as_jms: false,
@@ -72,5 +80,13 @@ impl Defaults {
     #[inline]
     pub fn consumer_timeout_of(&self, queue: &QueueHandle) -> Option<u64> {
         self.consumer_timeout_ms.filter(|_| !queue.is_stream && !queue.role.is_managed())
+    }
+}
+
+impl Broker {
+    /// Returns the virtual topic in the name of a queue.
+    pub fn virtual_topic<'a>(&self, queue: &'a str) -> Option<&'a str> {
+        let prefix = self.settings().defaults.virtual_topic_prefix.as_deref();
+        virtual_topic(queue).or_else(|| virtual_topic_after(prefix?, queue))
     }
 }

@@ -29,6 +29,8 @@ pub struct Limits {
     pub mqtt_connections: Option<u32>,
     /// STOMP connections of this node.
     pub stomp_connections: Option<u32>,
+    /// OpenWire connections of this node.
+    pub openwire_connections: Option<u32>,
     /// Stream protocol connections of this node.
     pub stream_connections: Option<u32>,
     /// Whether the watermark limits definitions too, and idle publishers age out.
@@ -48,6 +50,7 @@ impl Limits {
         match protocol {
             "mqtt" => self.mqtt_connections,
             "stomp" => self.stomp_connections,
+            "openwire" => self.openwire_connections,
             "stream" => self.stream_connections,
             _ => None,
         }

@@ -64,6 +64,8 @@ pub struct Publishing {
     pub(super) uncounted: u64,
     /// Whether the last message was plain; see [`Self::publish_plain`].
     was_plain: bool,
+    /// See [`Self::expect_numbers`].
+    expects_numbers: bool,
     /// Messages that wait for a claim, in a cluster.
     pub(super) held: Option<Box<HeldMessages>>,
     /// The number of the last such batch among the session's batches in flight.
@@ -162,6 +164,7 @@ impl Publishing {
             by_exchange: ByExchange::default(),
             uncounted: 0,
             was_plain: false,
+            expects_numbers: false,
             held: None,
             last_held: 0,
             last_commit: 0,
@@ -210,6 +213,14 @@ impl Publishing {
     /// QoS 2 after a later connection's [fence](crate::broker::Broker::fence_mqtt_session).
     pub fn set_connected_at(&mut self, entry: u64) {
         self.publisher.set_connected_at(entry);
+    }
+
+    /// Lets queues see the [numbers](posthouse_model::message::section::NUMBERED) of an OpenWire client's messages.
+    #[inline]
+    pub fn expect_numbers(&mut self) {
+        if !std::mem::replace(&mut self.expects_numbers, true) {
+            self.routes.forget();
+        }
     }
 
     /// Forgets all routes, because permissions are to be checked again.
@@ -271,7 +282,11 @@ impl Publishing {
             slot: self.slot_for(client, &with_queue(found.queues, also)),
             mandatory: to.mandatory && !found.swallowed,
             is_per_message,
-            is_slow: is_per_message || is_validated || self.outbox.is_some() || !found.tails.is_empty(),
+            is_slow: is_per_message
+                || is_validated
+                || self.expects_numbers
+                || self.outbox.is_some()
+                || !found.tails.is_empty(),
             tails: found.tails,
             queues,
             place: self

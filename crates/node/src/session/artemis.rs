@@ -3,7 +3,7 @@
 
 use posthouse_model::field::FieldValue;
 use posthouse_model::message::props::HeaderView;
-use posthouse_model::text::destinations::{Refusal, virtual_topic};
+use posthouse_model::text::destinations::Refusal;
 
 use crate::session::client::Client;
 
@@ -34,7 +34,7 @@ impl Client {
     pub fn check_anycast(&self, name: &str) -> Result<(), Refusal> {
         let is_cut_off = |(address, queue)| {
             address != queue
-                && virtual_topic(queue) != Some(address)
+                && self.broker.virtual_topic(queue) != Some(address)
                 && self.vhost.find_queue(queue).is_none()
         };
         if self.broker.settings().defaults.of_activemq && name.split_once("::").is_some_and(is_cut_off) {

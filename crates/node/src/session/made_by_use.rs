@@ -1,4 +1,4 @@
-//! The queues that STOMP and AMQP 1.0 clients make by using their names: their defaults, and the two kinds that hold
+//! The queues that OpenWire, STOMP and AMQP 1.0 clients make by use: their defaults, and the two kinds that hold
 //! messages of topics without being subscriptions, which are the queues of virtual topics and `ActiveMQ.DLQ`.
 
 use posthouse_cluster::features::Feature;
@@ -9,8 +9,9 @@ use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::presets::{DEAD_LETTER_QUEUE, Preset};
-use posthouse_model::text::destinations::{binding_key, virtual_topic};
+use posthouse_model::text::destinations::binding_key;
 use posthouse_queue::topology::{BindingRecord, DestinationName};
+use posthouse_vhosts::connection::protocol::Protocol;
 use posthouse_vhosts::queue::handle::QueueHandle;
 
 use crate::broker::declare::{QueueDeclaration, with_default_type};
@@ -31,8 +32,17 @@ pub fn topic_binding(queue: &str, topic: &str) -> BindingRecord {
 impl Client {
     /// Returns the virtual topic to which a consumer must bind this queue. One that has any binding stays as it is.
     pub fn unbound_virtual_topic<'a>(&self, queue: &'a str) -> Option<&'a str> {
-        let binds = self.broker.compatibility() != Compatibility::V0_3;
-        virtual_topic(queue).filter(|_| binds && self.vhost.topics_of(queue).is_empty())
+        let binds = self.is_of_activemq() || self.broker.compatibility() != Compatibility::V0_3;
+        self.broker.virtual_topic(queue).filter(|_| binds && self.vhost.topics_of(queue).is_empty())
+    }
+
+    /// Whether it is one of ActiveMQ's own clients, which no earlier release has served.
+    pub(super) fn is_of_activemq(&self) -> bool {
+        self.info.protocol == Protocol::OpenWire
+    }
+
+    fn has_activemq_defaults(&self) -> bool {
+        self.broker.settings().defaults.of_activemq || self.is_of_activemq()
     }
 
     /// Adds the broker's defaults for a queue that is made by use.
@@ -47,6 +57,10 @@ impl Client {
         let preset =
             if queue.name == DEAD_LETTER_QUEUE { Preset::ActiveMqDeadLetters } else { Preset::ActiveMq };
         queue.arguments.0.push(preset.argument());
+        if preset == Preset::ActiveMq && (self.is_of_activemq() || self.broker.compatibility().includes_0_5())
+        {
+            queue.arguments.0.push(Preset::second_version());
+        }
         Ok(with_default_type(self.broker.is_in_cluster().then_some(QueueKind::Quorum), queue))
     }
 
@@ -55,19 +69,21 @@ impl Client {
     pub(super) fn gets_preset(&self, arguments: &FieldTable) -> bool {
         let mut others =
             queue_arguments().filter(|name| ![QUEUE_TYPE, "x-single-active-consumer"].contains(name));
-        self.broker.settings().defaults.of_activemq && others.all(|name| arguments.get(name).is_none())
+        self.has_activemq_defaults() && others.all(|name| arguments.get(name).is_none())
     }
 
     /// Whether the broker must make the queue for the dead letters of this one.
     pub(super) fn lacks_dead_letter_queue(&self, queue: &QueueHandle) -> bool {
-        self.broker.settings().defaults.of_activemq
+        self.has_activemq_defaults()
             && queue.preset() == Some(Preset::ActiveMq)
             && self.vhost.find_queue(DEAD_LETTER_QUEUE).is_none()
     }
 
     /// Whether `ActiveMQ.DLQ` is closed to users who may not read every topic.
     pub(super) fn guards_dead_letters(&self) -> bool {
-        self.broker.settings().defaults.of_activemq
+        let defaults = &self.broker.settings().defaults;
+        defaults.of_activemq
+            || defaults.serves_openwire
             || self.vhost.find_queue(DEAD_LETTER_QUEUE).is_some_and(|queue| queue.preset().is_some())
     }
 
@@ -78,7 +94,7 @@ impl Client {
         permission: Permission,
         queue: &str,
     ) -> Result<(), BrokerError> {
-        match virtual_topic(queue) {
+        match self.broker.virtual_topic(queue) {
             _ if permission == Permission::Write => Ok(()),
             Some(topic) => self.check_key(Permission::Read, TOPIC_EXCHANGE, &binding_key(topic)),
             None if queue == DEAD_LETTER_QUEUE && self.guards_dead_letters() => {

@@ -26,6 +26,9 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         if self.is_following() {
             return;
         }
+        if requeue.why == Return::Unseen {
+            return self.put_back(first, last, false, wakes);
+        }
         self.in_backlog(backlog_of(first), |backlog, common| {
             backlog.requeue(first, last, Some(requeue), common)
         });
@@ -135,7 +138,7 @@ impl<L: Copy> Backlog<L> {
             self.counts.ready += self.amount(from, to);
             match common.settings.delivery_limit().zip(requeue) {
                 None => {
-                    if requeue.is_some_and(|requeue| requeue.why == Return::Failed) {
+                    if requeue.is_some_and(|it| matches!(it.why, Return::Failed | Return::Retried)) {
                         self.attempts.add(from, to, true);
                     }
                     self.make_ready(from, to, common);

@@ -96,8 +96,11 @@ impl<L: Copy, W: Clone> Queue<L, W> {
             return;
         }
         self.consumers.set_single_active(settings.single_active_consumer);
-        if settings.publisher_deduplication != self.producers.is_some() {
-            self.producers = settings.publisher_deduplication.then(Box::default);
+        if settings.publisher_deduplication {
+            self.producers.get_or_insert_default();
+        } else {
+            // Any queue remembers the publishers that number their messages in the section.
+            self.producers.take_if(|producers| producers.name_count() == 0);
         }
         match settings.window_limits() {
             Some(window) => self.window.get_or_insert_default().limit(window.size),

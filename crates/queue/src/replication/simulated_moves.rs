@@ -191,7 +191,7 @@ impl Simulation {
             Properties { headers, ..Properties::default() }.encode(8, &mut header);
             one.push(FLAG_PERSISTENT, now_ms, b"\0\x01q", &header, &self.published.to_le_bytes());
             let records = one.bytes();
-            let batch = Batch { records, logged: true, may_refuse: false, now_ms };
+            let batch = Batch { records, logged: true, may_refuse: false, is_numbered: true, now_ms };
             queue.admit(batch, &mut admission);
             if admission.entered_before.is_empty() {
                 admitted.append_records(records);

@@ -24,11 +24,13 @@ pub enum Protocol {
     Stream,
     /// Kafka's protocol
     Kafka,
+    /// ActiveMQ's OpenWire
+    OpenWire,
 }
 
 impl Protocol {
     /// Every protocol, in the order of their numbers.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Amqp091,
         Self::Mqtt310,
         Self::Mqtt311,
@@ -39,6 +41,7 @@ impl Protocol {
         Self::Stomp12,
         Self::Stream,
         Self::Kafka,
+        Self::OpenWire,
     ];
 
     /// Its name in listings.
@@ -54,6 +57,7 @@ impl Protocol {
             Self::Stomp12 => "STOMP 1.2",
             Self::Stream => "stream",
             Self::Kafka => "Kafka",
+            Self::OpenWire => "OpenWire",
         }
     }
 
@@ -70,6 +74,7 @@ impl Protocol {
             Self::Stomp12 => "stomp12",
             Self::Stream => "stream",
             Self::Kafka => "kafka",
+            Self::OpenWire => "openwire",
         }
     }
 

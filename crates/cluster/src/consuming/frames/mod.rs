@@ -33,7 +33,7 @@
 //! epoch:           as in lanes/frames.rs
 //! ranges:          ranges u32 | (first u64 | last u64) x ranges |
 //! active:          0 the queue has no single active consumer, 1 no, 2 yes
-//! how:             1 acknowledged, 2 to 6 rejected, 7 to 9 requeued, 10 consumed *, as in `SETTLEMENTS`
+//! how:             1 acknowledged, 2 to 6 rejected, 7 to 9, 11 and 12 requeued, 10 consumed *, as in `SETTLEMENTS`
 //! ```
 //!
 //! Deliveries end after their records, and notices after `ended`, or after the last later part that is not empty.
@@ -59,7 +59,7 @@ use crate::link::kind;
 pub use requests::{Credit, Request, Standing};
 
 /// Settlements by their codes, from 1.
-const SETTLEMENTS: [Settlement; 10] = [
+const SETTLEMENTS: [Settlement; 12] = [
     Settlement::Acknowledged,
     Settlement::Rejected(Reason::MaxLength),
     Settlement::Rejected(Reason::Expired),
@@ -70,6 +70,8 @@ const SETTLEMENTS: [Settlement; 10] = [
     Settlement::Requeued(Return::Failed),
     Settlement::Requeued(Return::Released),
     Settlement::Consumed,
+    Settlement::Requeued(Return::Retried),
+    Settlement::Requeued(Return::Unseen),
 ];
 
 /// Minimum size of an ended consumer, and size of a run without its records.

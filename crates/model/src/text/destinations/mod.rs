@@ -117,8 +117,10 @@ impl<'a> Member<'a> {
         let mut names = self.name.split(',').map(str::trim);
         let mut members = Vec::from_iter(names.next().map(|name| Self { name, ..self }));
         for name in names.filter(|name| !name.is_empty()) {
-            let member =
-                Self::read(name, default).ok_or_else(|| invalid("a queue or a topic as a member", name))?;
+            // After a name with a leading slash, another one is no mistaken path.
+            let member = Self::read(name, default)
+                .or_else(|| self.name.starts_with('/').then_some(Self { name, ..default }))
+                .ok_or_else(|| invalid("a queue or a topic as a member", name))?;
             if !members.iter().any(|known| (known.is_topic, known.name) == (member.is_topic, member.name)) {
                 members.push(member);
             }
@@ -145,8 +147,12 @@ impl Composite {
     ) -> Result<Option<Self>, Refusal> {
         match compatibility {
             Compatibility::V0_3 => Ok(None),
-            Compatibility::V0_4 => Ok(Self::read_strictly(text, is_topic, has_queue).unwrap_or_default()),
-            Compatibility::Strict => Self::read_strictly(text, is_topic, has_queue),
+            Compatibility::V0_4 | Compatibility::V0_5 => {
+                Ok(Self::read_strictly(text, is_topic, has_queue).unwrap_or_default())
+            }
+            Compatibility::V0_4Strict | Compatibility::Strict => {
+                Self::read_strictly(text, is_topic, has_queue)
+            }
         }
     }
 
@@ -173,7 +179,15 @@ impl Composite {
 
 /// Returns the topic in the name of the queue `Consumer.GROUP.VirtualTopic.NAME`.
 pub fn virtual_topic(queue: &str) -> Option<&str> {
-    let (_, topic) = queue.strip_prefix("Consumer.")?.split_once('.')?;
+    virtual_topic_after("Consumer.*.", queue)
+}
+
+/// Returns the virtual topic that follows a prefix in the name of a queue. `*` in the prefix stands for one word.
+pub fn virtual_topic_after<'a>(prefix: &str, queue: &'a str) -> Option<&'a str> {
+    let topic = prefix.split_terminator('.').try_fold(queue, |rest, expected| {
+        let (word, rest) = rest.split_once('.')?;
+        (expected == "*" || expected == word).then_some(rest)
+    })?;
     topic.starts_with("VirtualTopic.").then_some(topic)
 }
 

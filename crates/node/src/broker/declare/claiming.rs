@@ -42,7 +42,8 @@ impl Client {
     ) -> Result<Option<Declared>, BrokerError> {
         let name = &declaration.name;
         // Generated names have no rivals.
-        let is_contestable = !name.is_empty() && !is_reserved(name) && !QueueRole::of(name).is_local();
+        let is_contestable =
+            !name.is_empty() && !is_reserved(name, declaration.exclusive) && !QueueRole::of(name).is_local();
         let Some(definitions) =
             self.broker.shared_definitions().filter(|_| is_contestable && !claim.is_exhausted())
         else {

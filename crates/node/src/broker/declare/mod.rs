@@ -15,6 +15,7 @@ use posthouse_model::name::{Name, strip_cr_lf};
 use posthouse_model::queue_kind::QueueKind;
 use posthouse_model::queue_settings::QueueSettings;
 use posthouse_model::queue_settings::durability::Durability;
+use posthouse_model::text::temporary_topics::is_named_by_client;
 use posthouse_queue::stream::Stream;
 use posthouse_queue::topology::ExchangeRecord;
 use posthouse_queue::topology::super_streams::SUPER_STREAM;
@@ -124,8 +125,9 @@ fn name_prefix(vhost: &VirtualHost, arguments: &FieldTable) -> Result<Option<Str
 }
 
 /// Whether no queue may be declared with this name. Clients are kept from the streams of coordinators by their role.
-fn is_reserved(name: &str) -> bool {
-    name.starts_with("amq.") && !QueueRole::of(name).is_coordinator()
+fn is_reserved(name: &str, is_exclusive: bool) -> bool {
+    let is_temporary = is_exclusive && is_named_by_client(name);
+    name.starts_with("amq.") && !is_temporary && !QueueRole::of(name).is_coordinator()
 }
 
 /// Generates the name of a queue with these arguments.
@@ -171,7 +173,7 @@ impl Broker {
             if let Some(queue) = redeclare(inner, &declaration, connection)? {
                 return Ok(queue);
             }
-            if !generated && is_reserved(&name) {
+            if !generated && is_reserved(&name, exclusive) {
                 return Err(BrokerError::ReservedPrefix(resource.into()));
             }
             let claimed = |all: Arc<_>| claiming::claimed_queues(inner, &all, vhost.name(), &name);

@@ -264,8 +264,9 @@ impl Enqueuer {
         let logged = arrival.is_logged();
         // Without origins nothing can be refused: the limit was set after the messages were gathered.
         let origins = &slot.origins[..];
-        if slot.numbered && queue.is_numbered || queue.has_window {
-            let batch = Batch { records, logged, may_refuse: slot.tracked && !self.must_enter, now_ms };
+        if slot.numbered || queue.has_window {
+            let may_refuse = slot.tracked && !self.must_enter;
+            let batch = Batch { records, logged, may_refuse, is_numbered: slot.numbered, now_ms };
             self.admit(queue, machine, batch);
         } else if let Some(waits) = slot.waits.as_ref().filter(|_| !self.must_enter) {
             waits.refuse(

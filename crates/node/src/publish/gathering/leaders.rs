@@ -230,6 +230,8 @@ impl Publisher {
             let Some(slot) = self.slots.get(id as usize) else { return };
             let full = slot.builder.bytes().len() + bytes.len() > BATCH_BYTES_MAX;
             let flips = slot.persistent != record.persistent() && slot.durability != Durability::Memory;
+            // A dead letter still has its publisher's number, and must not be taken for a resent message.
+            let flips = flips || slot.numbered != messages.is_numbered;
             if slot.builder.is_empty() || full || flips {
                 self.prepare(id, record.persistent(), full || flips);
             }

@@ -7,7 +7,9 @@ use posthouse_model::errors::BrokerError;
 use posthouse_model::message::headers::group;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::{FLAG_DELIVERY_TIME, FLAG_PERSISTENT, stamp};
+use posthouse_model::message::section;
 use posthouse_queue::topology::Routed;
+use posthouse_vhosts::connection::protocol::Protocol;
 use posthouse_vhosts::monitoring::tail::{Passing, Tails};
 use posthouse_vhosts::vhost::claims::Uses;
 use posthouse_vhosts::vhost::deduplication::{AcceptedEntry, EntriesOfMessage};
@@ -133,7 +135,7 @@ impl Publishing {
         if !entries.is_empty() {
             self.note_entries(client, (slot, persistent), entries, source);
         }
-        if is_numbered {
+        if is_numbered || client.info.protocol == Protocol::OpenWire && section::number_of(header).is_some() {
             self.publisher.note_numbered(slot);
         }
         if self.publisher.may_refuse(slot) {

@@ -55,7 +55,8 @@ impl HeaderCheck {
     pub(in crate::publish) fn new(protocol: Protocol, is_tracing: bool) -> Self {
         // Programs of other protocols may carry ActiveMQ's headers along, and RabbitMQ ignores them.
         let dialect = match protocol {
-            Protocol::Amqp10 | Protocol::Stomp10 | Protocol::Stomp11 | Protocol::Stomp12 => Dialect::ActiveMq,
+            Protocol::Amqp10 | Protocol::OpenWire => Dialect::ActiveMq,
+            Protocol::Stomp10 | Protocol::Stomp11 | Protocol::Stomp12 => Dialect::ActiveMq,
             _ => Dialect::Native,
         };
         Self { is_tracing, dialect, ..Self::default() }
@@ -240,14 +241,16 @@ fn read_schedule(
             let dialect = if client.info.protocol == Protocol::Amqp10 { Dialect::Native } else { dialect };
             Request::read_without_native(header, dialect, now_ms)
         }
-        Compatibility::V0_4 => Request::read(header, dialect, now_ms).or_else(|problem| {
-            let request = Request::read_without_native(header, dialect, now_ms)?;
-            if let Some(times) = WARNINGS.count(now_ms) {
-                warn!(connection = %client.info.name, %problem, times, "a message does not recur");
-            }
-            Ok(request)
-        }),
-        Compatibility::Strict => Request::read(header, dialect, now_ms),
+        Compatibility::V0_4 | Compatibility::V0_5 => {
+            Request::read(header, dialect, now_ms).or_else(|problem| {
+                let request = Request::read_without_native(header, dialect, now_ms)?;
+                if let Some(times) = WARNINGS.count(now_ms) {
+                    warn!(connection = %client.info.name, %problem, times, "a message does not recur");
+                }
+                Ok(request)
+            })
+        }
+        Compatibility::V0_4Strict | Compatibility::Strict => Request::read(header, dialect, now_ms),
     }
 }
 

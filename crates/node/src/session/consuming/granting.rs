@@ -69,10 +69,15 @@ impl<W> Consuming<W> {
         self.add_consumer(client, deliveries, new, Some(0), writer)
     }
 
+    /// Makes its queue skip a consumer that is about to end.
+    pub fn block(&mut self, client: &Client, slot: u32) {
+        self.consumers.get_mut(slot).into_iter().for_each(|consumer| consumer.block(&client.broker));
+    }
+
     /// Ends a consumer, and requeues its outstanding deliveries.
     pub fn withdraw(&mut self, client: &Client, deliveries: &mut Deliveries, slot: u32, why: Return) {
         // It must get nothing that is requeued, and an auto-delete queue must exist until then.
-        self.consumers.get_mut(slot).into_iter().for_each(|consumer| consumer.block(&client.broker));
+        self.block(client, slot);
         let all = 1..=deliveries.unacked.last_tag();
         for run in deliveries.unacked.take_all(all, |run| run.consumer == Some(slot)) {
             self.settle(client, deliveries, &run, Verdict::Return(why));

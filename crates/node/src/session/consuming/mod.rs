@@ -191,7 +191,9 @@ impl<W> Consuming<W> {
             return;
         }
         let now_ms = if no_ack || runs.is_empty() { 0 } else { uptime_ms() };
+        // ActiveMQ's clients may hold acknowledgements back until thousands of messages have come.
         let default = || client.broker.settings().defaults.consumer_timeout_of(&consumer.queue);
+        let default = || default().filter(|_| !client.is_of_activemq());
         let holds = !no_ack && !consumer.browses && !runs.is_empty();
         let timeout_ms = consumer.timeout_ms.or(timeout_ms).or_else(default).filter(|_| holds);
         consumer.last_timeout_ms = timeout_ms.unwrap_or(consumer.last_timeout_ms);

@@ -548,7 +548,7 @@ proptest! {
 /// Returns the positions of the numbered messages that are not to be added.
 fn left_out<L: Copy, W: Clone>(stream: &mut Stream<L, W>, records: &[u8]) -> Vec<u32> {
     use crate::admission::{Admission, Batch};
-    let batch = Batch { records, logged: true, may_refuse: false, now_ms: 0 };
+    let batch = Batch { records, logged: true, may_refuse: false, is_numbered: true, now_ms: 0 };
     let mut admission = Admission::default();
     stream.admit(batch, &mut admission);
     [admission.entered_before, admission.refused].concat()

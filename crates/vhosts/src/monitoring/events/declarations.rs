@@ -2,6 +2,7 @@
 
 use posthouse_model::field::FieldTable;
 use posthouse_model::name::Name;
+use posthouse_model::text::temporary_topics::is_named_by_client;
 use posthouse_queue::topology::{BindingRecord, DestinationName, ExchangeRecord, Watched};
 
 use crate::monitoring::events::{Events, Fields};
@@ -33,6 +34,7 @@ impl Events {
                 Watched::QueueAdded(id) => {
                     let Some(queue) = inner.queues.get(&id) else { continue };
                     let definition = &queue.definition;
+                    self.note_temporary(vhost, &definition.name, true);
                     if definition.name.starts_with(REPLY_QUEUE_PREFIX) {
                         continue;
                     }
@@ -44,6 +46,7 @@ impl Events {
                 }
                 Watched::QueueRemoved(name) if name.starts_with(REPLY_QUEUE_PREFIX) => {}
                 Watched::QueueRemoved(name) => {
+                    self.note_temporary(vhost, &name, false);
                     self.emit("queue.deleted", |fields| fields.text("name", &name).text("vhost", vhost));
                 }
                 Watched::Bound(binding) => {
@@ -53,6 +56,12 @@ impl Events {
                     self.emit_binding("binding.deleted", vhost, binding);
                 }
             }
+        }
+    }
+
+    fn note_temporary(&self, vhost: &Name, queue: &Name, exists: bool) {
+        if let Some(watcher) = self.temporary_watcher.get().filter(|_| is_named_by_client(queue)) {
+            watcher.note(vhost, queue, exists);
         }
     }
 

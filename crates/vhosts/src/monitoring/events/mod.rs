@@ -131,6 +131,13 @@ pub enum Message {
     Stop,
 }
 
+/// Follows the queues whose names [say](posthouse_model::text::temporary_topics::is_named_by_client) that they are
+/// temporary destinations.
+pub trait TemporaryWatcher: std::fmt::Debug + Send + Sync {
+    /// Notes that such a queue was added or removed. The virtual host is locked.
+    fn note(&self, vhost: &Name, queue: &Name, exists: bool);
+}
+
 /// Passes events to the thread.
 #[derive(Debug)]
 pub struct Events {
@@ -146,6 +153,8 @@ pub struct Events {
     /// The thread that publishes events, once it runs.
     pub thread: Mutex<Option<JoinHandle<()>>>,
     lost: AtomicU64,
+    /// Learns of the temporary destinations that clients have named, on whichever node.
+    pub temporary_watcher: OnceLock<Arc<dyn TemporaryWatcher>>,
 }
 
 impl Events {
@@ -159,6 +168,7 @@ impl Events {
             sender: OnceLock::new(),
             thread: Mutex::default(),
             lost: AtomicU64::new(0),
+            temporary_watcher: OnceLock::new(),
         }
     }
 

@@ -40,7 +40,7 @@ fn records(messages: &[(&str, i64)]) -> Chunk {
 }
 
 fn one_batch(chunk: &Chunk, may_refuse: bool) -> Batch<'_> {
-    Batch { records: chunk.bytes(), logged: true, may_refuse, now_ms: 0 }
+    Batch { records: chunk.bytes(), logged: true, may_refuse, is_numbered: true, now_ms: 0 }
 }
 
 /// Publishes messages as the broker does. Returns the accepted and the refused messages, and the notes to log.

@@ -39,7 +39,10 @@ fn offer(
 ) -> (Vec<i64>, Vec<i64>, Vec<Note>) {
     let chunk = records(values);
     let mut admission = Admission::default();
-    queue.admit(Batch { records: chunk.bytes(), logged, may_refuse: true, now_ms }, &mut admission);
+    queue.admit(
+        Batch { records: chunk.bytes(), logged, may_refuse: true, is_numbered: true, now_ms },
+        &mut admission,
+    );
     let Admission { entered_before, refused, notes, .. } = admission;
     let is_new = |(position, _): &(u32, _)| !entered_before.contains(position) && !refused.contains(position);
     let new: Vec<i64> = (0..).zip(values.iter().copied()).filter(is_new).map(|(_, value)| value).collect();
@@ -131,7 +134,10 @@ fn plain_queue_ignores_deduplication_values() {
     let mut queue = queue_with(QueueSettings { unique: true, ..QueueSettings::default() });
     let mut admission = Admission::default();
     let chunk = records(&[1, 1]);
-    queue.admit(Batch { records: chunk.bytes(), logged: true, may_refuse: true, now_ms: 0 }, &mut admission);
+    queue.admit(
+        Batch { records: chunk.bytes(), logged: true, may_refuse: true, is_numbered: true, now_ms: 0 },
+        &mut admission,
+    );
     assert_eq!(admission, Admission::default());
 }
 

@@ -86,6 +86,6 @@ COPY --from=build /source/target/dist/posthouse /usr/local/bin/
 USER posthouse
 VOLUME /var/lib/posthouse
 ENV POSTHOUSE__SERVER__DATA_DIR=/var/lib/posthouse
-EXPOSE 1883 5672 15672 15692 25672
+EXPOSE 1883 5672 15672 15692 25672 61616
 HEALTHCHECK --interval=10s --timeout=5s --start-period=5m CMD ["posthouse", "ctl", "check_running"]
 ENTRYPOINT ["posthouse"]

@@ -128,6 +128,12 @@ pub(crate) struct ServeArgs {
     /// Listen for STOMP by WebSocket here, at /ws; may be repeated
     #[arg(long, value_name = "ADDR")]
     web_stomp: Vec<String>,
+    /// Listen for ActiveMQ's clients here; may be repeated
+    #[arg(long, value_name = "ADDR")]
+    openwire: Vec<String>,
+    /// Listen for ActiveMQ's clients with TLS here; may be repeated
+    #[arg(long, value_name = "ADDR")]
+    openwire_tls: Vec<String>,
     /// Listen for Kafka's clients here; may be repeated
     #[arg(long, value_name = "ADDR")]
     kafka: Vec<String>,
@@ -202,6 +208,8 @@ impl ServeArgs {
             ("--stomp", "stomp", "listeners", self.stomp),
             ("--stomps", "stomp", "tls_listeners", self.stomps),
             ("--web-stomp", "stomp", "web_listeners", self.web_stomp),
+            ("--openwire", "openwire", "listeners", self.openwire),
+            ("--openwire-tls", "openwire", "tls_listeners", self.openwire_tls),
             ("--kafka", "kafka", "listeners", self.kafka),
             ("--kafkas", "kafka", "tls_listeners", self.kafkas),
             ("--http", "http", "listeners", self.http),

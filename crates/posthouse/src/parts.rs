@@ -67,6 +67,7 @@ const PARTS: &[Part] = &[
         section: Some("stream"),
     },
     Part { is_there: cfg!(feature = "tiering"), name: "tiering", command: None, section: Some("tiering") },
+    Part { is_there: cfg!(feature = "openwire"), name: "OpenWire", command: None, section: Some("openwire") },
     Part { is_there: cfg!(feature = "stomp"), name: "STOMP", command: None, section: Some("stomp") },
     Part { is_there: cfg!(feature = "kafka"), name: "Kafka", command: None, section: Some("kafka") },
     Part { is_there: cfg!(feature = "ldap"), name: "LDAP", command: None, section: Some("auth_ldap") },

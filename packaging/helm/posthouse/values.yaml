@@ -26,6 +26,8 @@ ports:
   web-mqtt: 15675
   stomp: 61613
   web-stomp: 15674
+  # For ActiveMQ's clients, usually 61616.
+  openwire: 0
   stream: 5552
   kafka: 9092
   # The schema registry alone, usually 8081. The port http serves it too.
@@ -44,6 +46,7 @@ tls:
     amqps: 5671
     mqtts: 8883
     stomps: 61614
+    openwire-tls: 0
     stream-tls: 5551
     kafkas: 9093
     registry-tls: 0

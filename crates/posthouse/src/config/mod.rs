@@ -25,6 +25,7 @@ mod named;
 mod named_listeners;
 mod new_vhosts;
 mod oauth2;
+mod openwire;
 #[cfg(test)]
 mod page;
 mod profile;

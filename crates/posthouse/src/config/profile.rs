@@ -98,6 +98,7 @@ fn harden(loaded: &mut Loaded) -> Result<(), ConfigError> {
         ("stream", "listeners", &settings.stream.listeners, "--stream-tls"),
         ("stomp", "listeners", &settings.stomp.listeners, "--stomps"),
         ("stomp", "web_listeners", &settings.stomp.web_listeners, "/stomp with --https and --stomps"),
+        ("openwire", "listeners", &settings.openwire.listeners, "--openwire-tls"),
         ("kafka", "listeners", &settings.kafka.listeners, "--kafkas"),
         ("kafka", "named_listeners", &of_kafka, "the word tls"),
         ("stream", "named_listeners", &of_stream, "the word tls"),

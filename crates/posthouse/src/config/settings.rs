@@ -27,6 +27,7 @@ use super::identity::{AuthHttp, BackendPair, Ldap};
 use super::kafka::Kafka;
 use super::new_vhosts::NewVhosts;
 use super::oauth2::OAuth2;
+use super::openwire::OpenWire;
 use super::stomp::Stomp;
 use super::stream::Stream;
 use super::system::Machine;
@@ -47,6 +48,8 @@ pub(crate) struct Settings {
     pub(crate) stream: Stream,
     /// `[stomp]`
     pub(crate) stomp: Stomp,
+    /// `[openwire]`
+    pub(crate) openwire: OpenWire,
     /// `[kafka]`
     pub(crate) kafka: Kafka,
     /// `[http]`
@@ -141,6 +144,8 @@ pub(crate) struct Server {
     pub(crate) default_queue_type: QueueKind,
     /// Whether queues that are made by use get ActiveMQ's defaults.
     pub(crate) activemq_defaults: bool,
+    /// What precedes a virtual topic in the names of its queues, besides `Consumer.*.`.
+    pub(crate) virtual_topic_prefix: Option<String>,
     /// Whether listeners that are not set take all addresses.
     pub(crate) listen_everywhere: bool,
     /// Whether RabbitMQ's environment variables are honoured.
@@ -505,6 +510,7 @@ impl Settings {
                 default_vhost: Name::truncated("/"),
                 default_queue_type: QueueKind::Classic,
                 activemq_defaults: false,
+                virtual_topic_prefix: None,
                 listen_everywhere: false,
                 rabbitmq_variables: false,
             },
@@ -512,6 +518,7 @@ impl Settings {
             mqtt: Mqtt::default(),
             stream: Stream::default(),
             stomp: Stomp::default(),
+            openwire: OpenWire::default(),
             kafka: Kafka::default(),
             http: Http::default(),
             metrics: Metrics {

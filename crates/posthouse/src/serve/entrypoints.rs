@@ -88,6 +88,8 @@ pub(super) fn start_servers(
     let of_streams = listeners.take_with_names(Own::Stream);
     let [of_amqp, of_mqtt, of_stomp] =
         [Own::Amqp, Own::Mqtt, Own::Stomp].map(|protocol| listeners.take(protocol));
+    #[cfg(feature = "openwire")]
+    let of_openwire = listeners.take(Own::OpenWire);
     let of_kafka = listeners.take_with_names(Own::Kafka);
     let Listeners { http: http_listeners, titles, endpoints, .. } = listeners;
     let hints = super::greeting::hints(settings, &endpoints);
@@ -128,6 +130,10 @@ pub(super) fn start_servers(
         .for_each(|listener| posthouse_amqp_server::accept(&mut server, listener, amqp_settings.clone()));
     super::stream::accept(&mut server, broker, settings, of_streams);
     stomp::accept(&mut server, settings, of_stomp);
+    #[cfg(feature = "openwire")]
+    if !of_openwire.is_empty() {
+        posthouse_openwire_server::accept(&mut server, broker, of_openwire, &settings.openwire.vhost);
+    }
     kafka::accept(&mut server, broker, settings, of_kafka);
     if let Some(mqtt) = &mqtt {
         of_mqtt.into_iter().for_each(|listener| posthouse_mqtt_server::accept(&mut server, listener, mqtt));

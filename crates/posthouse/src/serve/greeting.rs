@@ -12,6 +12,7 @@ const PROTOCOLS: &[(bool, &str, [&str; 2], &str)] = &[
     (true, "AMQP", ["amqp", "amqp/ssl"], "--amqp 127.0.0.1:5672"),
     (true, "MQTT", ["mqtt", "mqtt/ssl"], "--mqtt 127.0.0.1:1883"),
     (cfg!(feature = "stomp"), "STOMP", ["stomp", "stomp/ssl"], "--stomp 127.0.0.1:61613"),
+    (cfg!(feature = "openwire"), "OpenWire", ["openwire", "openwire/ssl"], "--openwire 127.0.0.1:61616"),
     (cfg!(feature = "stream"), "the stream protocol", ["stream", "stream/ssl"], "--stream 127.0.0.1:5552"),
     (cfg!(feature = "kafka"), "Kafka", ["kafka", "kafka/ssl"], "--kafka 127.0.0.1:9092"),
     (true, "HTTP", ["http", "https"], "--http 127.0.0.1:15672"),

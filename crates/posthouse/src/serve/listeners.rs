@@ -21,6 +21,7 @@ pub(super) enum Own {
     Mqtt,
     Stream,
     Stomp,
+    OpenWire,
     Kafka,
 }
 
@@ -126,6 +127,26 @@ const KINDS: &[Kind] = &[
         is_secure: true,
         title: "STOMP with TLS",
         endpoint: "stomp/ssl",
+        optional: None,
+    },
+    Kind {
+        setting: ("openwire", "listeners"),
+        flag: "--openwire",
+        addresses: |settings| &settings.openwire.listeners,
+        service: Service::Own(Own::OpenWire),
+        is_secure: false,
+        title: "OpenWire",
+        endpoint: "openwire",
+        optional: None,
+    },
+    Kind {
+        setting: ("openwire", "tls_listeners"),
+        flag: "--openwire-tls",
+        addresses: |settings| &settings.openwire.tls_listeners,
+        service: Service::Own(Own::OpenWire),
+        is_secure: true,
+        title: "OpenWire with TLS",
+        endpoint: "openwire/ssl",
         optional: None,
     },
     Kind {
@@ -238,6 +259,7 @@ impl Service {
             Self::Own(Own::Mqtt) => settings.mqtt.proxy_protocol,
             Self::Own(Own::Stream) => settings.stream.proxy_protocol,
             Self::Own(Own::Stomp) => settings.stomp.proxy_protocol,
+            Self::Own(Own::OpenWire) => settings.openwire.proxy_protocol,
             Self::Own(Own::Kafka) => settings.kafka.proxy_protocol,
             Self::Http(Http::WebStomp) => settings.stomp.web_proxy_protocol,
             Self::Http(Http::Api | Http::Registry) => settings.http.proxy_protocol,

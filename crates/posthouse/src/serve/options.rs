@@ -104,6 +104,8 @@ fn defaults(settings: &Settings) -> Defaults {
         vhost: settings.server.default_vhost.clone(),
         queue_type: Some(settings.server.default_queue_type).filter(|kind| *kind != QueueKind::Classic),
         of_activemq: settings.server.activemq_defaults,
+        serves_openwire: settings.openwire.is_on(),
+        virtual_topic_prefix: settings.server.virtual_topic_prefix.clone(),
         consumer_timeout_ms: settings.amqp.consumer_timeout.map(|timeout| timeout.as_millis() as u64),
         consumer_timeout_grace_ms: settings.amqp.consumer_timeout_grace.map(|time| time.as_millis() as u64),
         filters_as_jms: settings.amqp.filters_as_jms,

@@ -29,6 +29,8 @@ const IDLE_TIME: Duration = Duration::from_mins(10);
 /// How long a client that has logged in waits for the lookup of the host name in its TLS handshake.
 const LOOKUP_TIME: Duration = Duration::from_secs(2);
 
+const OPENWIRE_CURE: &str = "start the broker with --openwire 127.0.0.1:61616, and connect to that port";
+
 /// A connection that is not authenticated yet.
 pub(super) struct Accepted<O> {
     /// Its socket.
@@ -123,12 +125,17 @@ async fn run_handshakes<O: Opening>(
         *secured = Some(secure(io, tls, &mut opening, from, shared).await?);
     }
     let mut audit = Handshake::new(&shared.broker, O::Session::METRICS_NAME, peer.ip());
+    let mut is_new = true;
     loop {
         // Not a refusal of the login, after which clients would not try another node.
         shared.broker.until_leased().await.map_err(io::Error::other)?;
+        if is_new && refuses_openwire::<O>(&io.input, peer) {
+            return Ok(None);
+        }
         let (bytes, mut step) = opening.input(&io.input, out(&mut io.out));
         may_idle.store(opening.may_idle(), Ordering::Relaxed);
         io.consume(bytes);
+        is_new &= bytes == 0;
         let has_advanced = bytes > 0 || matches!(step, Step::Login(_));
         if let Step::Login(proof) = step {
             let mechanism = proof.mechanism().to_owned();
@@ -181,6 +188,17 @@ async fn run_handshakes<O: Opening>(
             }
         }
     }
+}
+
+/// Whether the first bytes on another protocol's port begin ActiveMQ's `WireFormatInfo`. If so, it logs the cure.
+fn refuses_openwire<O: Opening>(input: &[u8], peer: Source) -> bool {
+    let is_openwire = input.get(4..).is_some_and(|rest| rest.starts_with(b"\x01ActiveMQ"));
+    let is_refused = is_openwire && O::Session::METRICS_NAME != "openwire";
+    if is_refused {
+        let reason = format!("an OpenWire client is on a port for {}: {OPENWIRE_CURE}", O::Session::PROTOCOL);
+        warn!(%peer, %reason, "connection refused");
+    }
+    is_refused
 }
 
 /// Whether a host name leads to an address. A client may connect by address and use a name only to verify the

@@ -32,7 +32,8 @@ without a variable is left to the broker's own settings. */}}
 {{- fail "tls.only and tls.verifyClients need tls.secret" }}
 {{- end }}
 {{- /* An image before release 0.5 refuses these variables, so they are set only if they are used. */}}
-{{- range $name, $variable := dict "registry" "KAFKA__REGISTRY_" "registry-tls" "KAFKA__REGISTRY_TLS_" }}
+{{- range $name, $variable := dict "registry" "KAFKA__REGISTRY_" "registry-tls" "KAFKA__REGISTRY_TLS_"
+  "openwire" "OPENWIRE__" "openwire-tls" "OPENWIRE__TLS_" }}
 {{- if get $ports $name }}
 {{- $_ := set $variables $name $variable }}
 {{- end }}

@@ -8,19 +8,24 @@ import { Facts } from './widgets/parts.js';
 /** Listeners for programs: what they are called, and how their addresses begin. @type {Record<string, [string, string]>} */
 const PROTOCOLS = {
   amqp: ['AMQP 0-9-1', 'amqp://'], 'amqp/ssl': ['AMQP 0-9-1, TLS', 'amqps://'], mqtt: ['MQTT', 'mqtt://'], 'mqtt/ssl': ['MQTT, TLS', 'mqtts://'],
+  openwire: ['OpenWire', 'tcp://'], 'openwire/ssl': ['OpenWire, TLS', 'ssl://'],
 };
+
+/** Its addresses have no login, and `pub` and `sub` do not speak it. @param {{protocol: string}} listener */
+const isOfActiveMq = ({ protocol }) => protocol.startsWith('openwire');
 
 /** The address of a listener, on the host by which this page was found. @param {{protocol: string, port: number}} listener */
 function addressOf({ protocol, port }) {
   const user = session.get()?.user ?? 'guest';
   const password = user === 'guest' ? 'guest' : t('PASSWORD');
-  return `${PROTOCOLS[protocol]?.[1]}${encodeURIComponent(user)}:${password}@${location.hostname}:${port}`;
+  const login = isOfActiveMq({ protocol }) ? '' : `${encodeURIComponent(user)}:${password}@`;
+  return `${PROTOCOLS[protocol]?.[1]}${login}${location.hostname}:${port}`;
 }
 
 /** @param {{listeners: any[]}} props `listeners`: none for those who may not see them. */
 export function FirstSteps({ listeners }) {
   const known = listeners.filter(({ protocol, port }) => PROTOCOLS[protocol] && port);
-  const [first] = known;
+  const first = known.find((listener) => !isOfActiveMq(listener));
   return html`
     <section class="stack first">
       <h2>${t('This broker is empty.')}</h2>

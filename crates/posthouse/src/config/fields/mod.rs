@@ -78,6 +78,7 @@ macro_rules! field {
 
 mod identity;
 mod kafka;
+mod openwire;
 mod restrictions;
 mod stomp;
 mod stream;
@@ -87,6 +88,7 @@ pub(super) static FIELDS: LazyLock<Vec<&Field>> = LazyLock::new(|| {
     let mut all: Vec<_> = GENERAL.iter().collect();
     let after_mqtt = all.iter().rposition(|field| field.section == "mqtt").map_or(0, |last| last + 1);
     all.splice(after_mqtt..after_mqtt, kafka::FIELDS);
+    all.splice(after_mqtt..after_mqtt, openwire::FIELDS);
     all.splice(after_mqtt..after_mqtt, stomp::FIELDS);
     all.splice(after_mqtt..after_mqtt, stream::FIELDS);
     for field in identity::FIELDS.iter().chain(restrictions::FIELDS) {

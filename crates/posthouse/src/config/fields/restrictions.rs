@@ -35,6 +35,12 @@ pub(super) const FIELDS: &[Field] = &[
         |v| v.to_string()
     ),
     field!(stomp.default_topic_exchange, "the exchange of /topic/", |g| exchange(g), |v| quoted(v)),
+    field!(
+        server.virtual_topic_prefix,
+        "begins the queues of virtual topics besides Consumer.*., or \"none\"",
+        |g| queue_prefix(g),
+        |v| or_none(v.as_ref())
+    ),
     field!(http.hsts_policy, "the header Strict-Transport-Security, or \"none\"", |g| header(g), |v| {
         or_none(v.as_ref())
     }),
@@ -109,6 +115,7 @@ pub(super) const FIELDS: &[Field] = &[
     field!(limits.exchanges, "exchanges of all virtual hosts", |g| limit(g), |v| show_limit(*v)),
     field!(limits.channels, "channels and sessions of this node", |g| limit(g), |v| show_limit(*v)),
     field!(limits.mqtt_connections, "on this node", |g| limit(g), |v| show_limit(*v)),
+    field!(limits.openwire_connections, "on this node", |g| limit(g), |v| show_limit(*v)),
     field!(limits.stomp_connections, "on this node", |g| limit(g), |v| show_limit(*v)),
     field!(limits.stream_connections, "on this node", |g| limit(g), |v| show_limit(*v)),
     field!(
@@ -169,5 +176,15 @@ fn header(given: &Given) -> Result<Option<String>, String> {
     match optional(given, EXPECTED)? {
         Some(text) if !text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) => Err(EXPECTED.to_owned()),
         value => Ok(value),
+    }
+}
+
+fn queue_prefix(given: &Given) -> Result<Option<String>, String> {
+    const EXPECTED: &str = "words that each end with a dot, such as Consumer.*.*.";
+    let is_valid =
+        |text: &str| text.strip_suffix('.').is_some_and(|words| !words.split('.').any(str::is_empty));
+    match optional(given, EXPECTED)? {
+        Some(text) if !is_valid(&text) => Err(EXPECTED.to_owned()),
+        prefix => Ok(prefix),
     }
 }

@@ -6,6 +6,8 @@ use posthouse_amqp10::composites::performatives::Transfer;
 use posthouse_amqp10::composites::states::{self, Accepted, Released, State, Transactional};
 use posthouse_amqp10::fault::{Fault, condition};
 use posthouse_amqp10::message::{Incoming, MAX_METADATA_BYTES};
+use posthouse_jms::no_local;
+use posthouse_jms::queues::{has_queue, lazy_queue};
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_model::message::props::HeaderView;
@@ -13,17 +15,13 @@ use posthouse_node::publish::lazy::LazyPublishing;
 use posthouse_node::publish::publishing::{Message, Outcome, Publishing, RouteId, Source};
 use posthouse_node::session::client::Client;
 use posthouse_node::session::transaction::bytes_max;
-use posthouse_vhosts::vhost::REPLY_QUEUE_PREFIX;
 
 use super::answers::disposition;
 use super::connection::Connection;
 use super::links::{At, Link, Target};
-use super::route::{Node, Route, lazy_queue};
+use super::route::{Node, Route};
 use super::session::Session;
 use super::transactions::{self, TransactionId};
-
-/// The header of a message to a topic that names its publisher's container.
-pub(super) const CONTAINER_HEADER: &str = "x-jms-container";
 
 /// Limit on a connection's partly received messages, in multiples of the largest message.
 const UNFINISHED_MESSAGES_MAX: usize = 4;
@@ -276,11 +274,6 @@ fn fatal(error: BrokerError) -> Detour {
     Detour::Fatal(error.into())
 }
 
-/// Whether a queue may exist. Only its own node knows a queue for direct replies.
-pub(super) fn has_queue(client: &Client, name: &str) -> bool {
-    name.starts_with(REPLY_QUEUE_PREFIX) || client.vhost.find_queue(name).is_some()
-}
-
 /// Sets the route of a link without a target to the address in a message.
 fn relay(client: &Client, route: &mut Route, message: &Incoming<'_>) -> Result<(), Fault> {
     let to = message.to.ok_or_else(|| Fault::invalid("a message on a link without a target needs a 'to'"));
@@ -348,8 +341,8 @@ fn find_route(
 fn mark(header: HeaderView<'_>, container: &str) -> Vec<u8> {
     let (mut table, _) =
         header.headers_bytes().and_then(|it| FieldTable::decode(it).ok()).unwrap_or_default();
-    table.0.retain(|(name, _)| name != CONTAINER_HEADER);
-    table.0.push((CONTAINER_HEADER.to_owned(), FieldValue::string(container)));
+    table.0.retain(|(name, _)| name != no_local::HEADER);
+    table.0.push((no_local::HEADER.to_owned(), FieldValue::string(container)));
     let mut bytes = Vec::new();
     table.encode(&mut bytes);
     header.with_headers(Some(&bytes))

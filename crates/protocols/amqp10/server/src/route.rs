@@ -1,15 +1,11 @@
 //! The exchange and the routing key that an address stands for.
 
-use posthouse_amqp10::address::{Address, Hint};
+use posthouse_amqp10::address::{Address, Hint, is_unknown_path};
 use posthouse_amqp10::fault::Fault;
+use posthouse_jms::TOPIC_EXCHANGE;
 use posthouse_model::text::destinations::Composite;
-use posthouse_node::broker::declare::QueueDeclaration;
 use posthouse_node::publish::publishing::Destination;
 use posthouse_node::session::client::Client;
-use posthouse_node::session::defining::Request;
-
-/// The exchange of JMS topics.
-pub(super) const TOPIC_EXCHANGE: &str = "amq.topic";
 
 /// What a client has addressed.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -87,23 +83,23 @@ impl Route {
 /// Returns the members and the options of an address, unless it is a single one without options.
 pub(super) fn read_composite(client: &Client, text: &str, hint: Hint) -> Result<Option<Composite>, Fault> {
     let has_queue = |name: &str| client.vhost.find_queue(name).is_some();
+    let prefix = if hint == Hint::Topic { "topic://" } else { "queue://" };
+    let prefixed = is_name_with_slash(client, text).then(|| [prefix, text].concat());
+    let text = prefixed.as_deref().unwrap_or(text);
     Ok(Composite::read(text, hint == Hint::Topic, client.broker.compatibility(), &has_queue)?)
+}
+
+/// Without ActiveMQ's defaults such an address is refused, because it may be one of RabbitMQ's older paths.
+fn is_name_with_slash(client: &Client, text: &str) -> bool {
+    is_unknown_path(text) && client.broker.settings().defaults.of_activemq
 }
 
 /// Reads a single address, or a member of a composite one.
 pub(super) fn read_member<'a>(client: &Client, text: &'a str, hint: Hint) -> Result<Address<'a>, Fault> {
-    let address = Address::parse(text, hint)?;
+    let parse = if is_name_with_slash(client, text) { Address::parse_name } else { Address::parse };
+    let address = parse(text, hint)?;
     if let Address::LazyQueue(_) = address {
         client.check_anycast(text.strip_prefix("queue://").unwrap_or(text))?;
     }
     Ok(address)
-}
-
-/// The request for a durable queue that is made on first use.
-pub(super) fn lazy_queue(name: &str) -> Request {
-    Request::QueueIfMissing(QueueDeclaration {
-        name: name.to_owned(),
-        durable: true,
-        ..QueueDeclaration::default()
-    })
 }

@@ -88,12 +88,6 @@ impl Filters {
         }
     }
 
-    /// Adds the condition that a header is absent, or has another text than this.
-    pub fn exclude(&mut self, header: &str, text: &str) {
-        let (header, text) = (quoted(header, '"'), quoted(text, '\''));
-        self.conditions.push(format!("{header} IS NULL OR {header} <> {text}"));
-    }
-
     fn add(&mut self, kind: Descriptor<'_>, value: Value<'_>) -> Result<(), Fault> {
         let text = || value.as_text().ok_or_else(|| Fault::invalid(value.unexpected("a selector", "string")));
         if kind.is(0x468c_0000_0004, "apache.org:selector-filter:string") {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use posthouse_amqp10::composites::Field;
 use posthouse_amqp10::composites::performatives::{Attach, Detach};
 use posthouse_amqp10::fault::{Fault, condition};
+use posthouse_amqp10::message::Habits;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
 use posthouse_model::queue_record::attempts::Return;
@@ -81,6 +82,7 @@ pub(super) struct Outbound {
     /// Whether its deliveries are settled when they are sent.
     pub(super) is_settled: bool,
     pub(super) max_message_bytes: u64,
+    pub(super) habits: Habits,
     /// Whether its queue has a single active consumer.
     pub(super) is_watching: bool,
     /// Whether it is that one, as the client was told last.
@@ -239,7 +241,7 @@ impl Connection {
         }
         if !is_answer {
             self.when_handled(move |this| match subscription.filter(|_| closed) {
-                Some(queue) => this.unsubscribe(queue, false, move |this, outcome| {
+                Some(queue) => this.unsubscribe(queue, move |this, outcome| {
                     this.send_detach(at, true, outcome.err().map(Fault::from).as_ref());
                 }),
                 None => this.send_detach(at, closed, None),

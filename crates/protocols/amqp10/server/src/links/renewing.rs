@@ -1,5 +1,6 @@
 //! The renewal of a login, which ends the links that the user may no longer have.
 
+use posthouse_jms::TOPIC_EXCHANGE;
 use posthouse_model::errors::BrokerError;
 use posthouse_model::name::Name;
 use posthouse_node::session::client::Client;
@@ -8,7 +9,6 @@ use posthouse_vhosts::vhost::REPLY_QUEUE_PREFIX;
 
 use super::Link;
 use crate::connection::Connection;
-use crate::route::TOPIC_EXCHANGE;
 
 /// What the consumer in a slot reads.
 #[derive(Clone)]

@@ -1,6 +1,7 @@
-//! Attaching a link on which the broker sends. Its steps, each of which may be left out or wait: end a subscription
-//! whose topic or selector has changed, declare the queue, bind it, and consume. The members of a composite source take
-//! them one after the other.
+//! Attaching a link on which the broker sends: its queue is prepared, and then it consumes. The members of a composite
+//! source do so one after the other.
+
+use std::task::Poll;
 
 use posthouse_amqp10::address::{self, Address, Hint};
 use posthouse_amqp10::composites::performatives::{Attach, SETTLED, UNSETTLED};
@@ -8,10 +9,14 @@ use posthouse_amqp10::composites::termini::Source;
 use posthouse_amqp10::composites::{Symbol, Symbols, Text};
 use posthouse_amqp10::fault::{Fault, condition};
 use posthouse_amqp10::filters::{Filters, Rules};
+use posthouse_amqp10::message::Habits;
 use posthouse_amqp10::tables;
-use posthouse_model::args::selection::{BROWSE, DISCARDS, OF_SUBSCRIPTION, SELECTOR, Selection};
+use posthouse_jms::no_local;
+use posthouse_jms::plan::{Failure, Parts, QueuePlan};
+use posthouse_jms::queues::{queue_name, stored_keys};
+use posthouse_model::args::selection::{BROWSE, OF_SUBSCRIPTION, Selection};
 use posthouse_model::errors::{BrokerError, Resource};
-use posthouse_model::field::{FieldTable, FieldValue};
+use posthouse_model::field::FieldValue;
 use posthouse_model::name::Name;
 use posthouse_model::queue_record::attempts::Return;
 use posthouse_model::text::destinations::Composite;
@@ -19,22 +24,16 @@ use posthouse_node::cluster::features::Feature;
 use posthouse_node::log::TOPIC_MESSAGE_BYTES_MAX;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::consuming::{Others, Subscription};
-use posthouse_node::session::defining::Request;
 use posthouse_node::session::made_by_use::topic_binding;
-use posthouse_node::session::permissions::{Operation, ReadableQueue};
-use posthouse_queue::topology::BindingRecord;
+use posthouse_node::session::permissions::ReadableQueue;
 use posthouse_vhosts::connection::reply::Reply;
-use posthouse_vhosts::queue::role::QueueRole;
 
 use super::returns::Returns;
-use super::subscriptions::{
-    changes_selector, first_key, named_queue, private_queue, queue_name, stored_keys, temporary_topic,
-};
+use super::subscriptions::temporary_topic;
 use super::{Attaching, Lifetime, Link, Member, Outbound, Replies};
-use crate::connection::Connection;
+use crate::connection::{Connection, Waiting};
 use crate::outgoing::Credit;
-use crate::publish::CONTAINER_HEADER;
-use crate::route::{TOPIC_EXCHANGE, lazy_queue, read_composite, read_member};
+use crate::route::{read_composite, read_member};
 
 const OUTCOMES: [&str; 4] =
     ["amqp:accepted:list", "amqp:rejected:list", "amqp:released:list", "amqp:modified:list"];
@@ -64,12 +63,8 @@ enum Kind {
 #[derive(Default)]
 struct Plan {
     kind: Kind,
-    /// Empty until the broker has chosen it.
-    queue: String,
-    declaration: Option<Request>,
-    topic: Option<String>,
+    queue: QueuePlan,
     is_exclusive: bool,
-    arguments: FieldTable,
     /// The address to answer with, if it is not the client's.
     address: Option<String>,
     lifetime: Lifetime,
@@ -94,12 +89,12 @@ impl Plan {
         let mut first = None;
         for member in members.iter().rev() {
             let mut plan = read(Some(member))?;
-            if plan.kind == Kind::Subscription && !plan.queue.is_empty() && members.len() > 1 {
+            if plan.kind == Kind::Subscription && !plan.queue.name.is_empty() && members.len() > 1 {
                 return Err(Fault::unsupported(
                     "a composite destination cannot have a durable or shared subscription",
                 ));
             }
-            options.add_to(&mut plan.arguments);
+            options.add_to(&mut plan.queue.arguments);
             first = Some(Self { prefetch: options.prefetch.unwrap_or(0), next: first.map(Box::new), ..plan });
         }
         first.ok_or_else(|| Fault::invalid("expected a source with an address"))
@@ -113,22 +108,19 @@ impl Plan {
         container: &str,
     ) -> Result<Self, Fault> {
         let hint = Hint::of_capabilities(&source.capabilities);
-        let queue = |name: &str, declaration| Self { queue: name.to_owned(), declaration, ..Self::default() };
+        let of_queue = |queue| Self { queue, ..Self::default() };
         let plan = match address.map(|address| read_member(client, address, hint)).transpose()? {
             None if !source.dynamic => return Err(Fault::invalid("expected a source with an address")),
             None if source.capabilities.has("rabbitmq:volatile-queue") => {
                 Self { kind: Kind::Replies, ..Self::default() }
             }
-            None => Self { kind: Kind::Temporary, ..queue("", Some(private_queue())) },
+            None => Self { kind: Kind::Temporary, ..of_queue(QueuePlan::private(None)) },
             Some(Address::Management) => Self { kind: Kind::Management, ..Self::default() },
-            Some(Address::Queue(name)) => queue(&name, None),
-            Some(Address::LazyQueue(name)) => Self {
-                topic: client.unbound_virtual_topic(name).map(String::from),
-                ..queue(name, Some(lazy_queue(name)))
-            },
-            Some(Address::TopicQueue { topic, queue: name }) => {
-                Self { topic: Some(topic.to_owned()), ..queue(name, Some(lazy_queue(name))) }
+            Some(Address::Queue(name)) => of_queue(QueuePlan::existing(&name)),
+            Some(Address::LazyQueue(name)) => {
+                of_queue(QueuePlan::lazy(name, client.unbound_virtual_topic(name)))
             }
+            Some(Address::TopicQueue { topic, queue }) => of_queue(QueuePlan::lazy(queue, Some(topic))),
             Some(Address::Topic(topic)) => Self::subscribe(attach.name.0, source, topic, container)?,
             Some(Address::Exchange { .. }) => {
                 return Err(Fault::invalid("expected a queue or a topic as the source, got an exchange"));
@@ -139,10 +131,10 @@ impl Plan {
 
     fn subscribe(link: &str, source: &Source<'_>, topic: &str, container: &str) -> Result<Self, Fault> {
         let (is_durable, is_shared) = (source.is_lasting(), source.capabilities.has("shared"));
-        let plan = Self { kind: Kind::Subscription, topic: Some(topic.to_owned()), ..Self::default() };
+        let plan = Self { kind: Kind::Subscription, ..Self::default() };
         address::check_key(&address::binding_key(topic))?;
         if !is_durable && !is_shared {
-            return Ok(Self { declaration: Some(private_queue()), ..plan });
+            return Ok(Self { queue: QueuePlan::private(Some(topic)), ..plan });
         }
         // The links of one shared subscription differ after a bar.
         let name = link.split_once('|').filter(|_| is_shared).map_or(link, |(name, _)| name);
@@ -150,8 +142,12 @@ impl Plan {
             queue_name(is_durable, Some(container).filter(|_| !source.capabilities.has("global")), name);
         address::check_name(&queue)?;
         let lifetime = if is_durable { Lifetime::UntilClosed(queue.clone()) } else { Lifetime::Independent };
-        let declaration = Some(named_queue(queue.clone(), is_durable, topic));
-        Ok(Self { queue, declaration, is_exclusive: !is_shared, lifetime, ..plan })
+        Ok(Self {
+            queue: QueuePlan::named(queue, is_durable, topic),
+            is_exclusive: !is_shared,
+            lifetime,
+            ..plan
+        })
     }
 
     /// A link without a source asks for the durable subscription of its name. So JMS clients unsubscribe.
@@ -162,34 +158,8 @@ impl Plan {
         address::check_name(&queue)?;
         let address = stored_keys(client, &queue).first().map(|key| key.to_string());
         let lifetime = Lifetime::UntilClosed(queue.clone());
+        let queue = QueuePlan::existing(&queue);
         Ok(Self { kind: Kind::Subscription, queue, address, lifetime, ..Self::default() })
-    }
-
-    /// The binding for a topic. Only a named subscription needs its selector there: others are never without consumer.
-    fn binding(&self, topic: &str, client: &Client) -> BindingRecord {
-        match self.kind == Kind::Subscription && QueueRole::of(&self.queue).is_subscription() {
-            true => client.with_selector(topic_binding(&self.queue, topic), &self.arguments),
-            false => topic_binding(&self.queue, topic),
-        }
-    }
-
-    /// Whether it is for a subscription that exists with another topic or selector, or with no topic.
-    fn changes_topic(&self, client: &Client) -> bool {
-        let Some(topic) = self.topic.as_ref().filter(|_| self.kind == Kind::Subscription) else {
-            return false;
-        };
-        let exists =
-            QueueRole::of(&self.queue).is_subscription() && client.vhost.find_queue(&self.queue).is_some();
-        let (key, stored) = (address::binding_key(topic), stored_keys(client, &self.queue));
-        if stored.is_empty() {
-            return exists
-                && client
-                    .check_same_topic(&topic_binding(&self.queue, topic), &FieldTable::default())
-                    .is_err();
-        }
-        exists
-            && (stored.iter().all(|stored| **stored != *key)
-                || changes_selector(client, &self.binding(topic, client)))
     }
 
     /// Reads the filters of a source. A subscription keeps the rules by which it was made, because another selector
@@ -198,13 +168,13 @@ impl Plan {
         let read = |rules| {
             let mut filters = Filters::read(source.filter, rules)?;
             if filters.no_local {
-                filters.exclude(CONTAINER_HEADER, container);
+                filters.conditions.push(no_local::condition(container));
             }
             Ok::<_, Fault>(filters)
         };
         let (amqp, jms) = (read(Rules::Amqp)?, read(Rules::Jms)?);
-        let topic = self.topic.as_ref().filter(|_| amqp.conditions != jms.conditions);
-        let stored = topic.map(|topic| client.variants_of(&topic_binding(&self.queue, topic)));
+        let topic = self.queue.topic.as_ref().filter(|_| amqp.conditions != jms.conditions);
+        let stored = topic.map(|topic| client.variants_of(&topic_binding(&self.queue.name, topic)));
         let is_stored = |filters: &Filters| {
             let selector = filters.selector().map(|text| FieldValue::string(&text));
             stored.iter().flatten().any(|binding| binding.arguments.get(OF_SUBSCRIPTION) == selector.as_ref())
@@ -215,7 +185,7 @@ impl Plan {
     }
 
     fn with_arguments(
-        self,
+        mut self,
         attach: &Attach<'_>,
         source: &Source<'_>,
         client: &Client,
@@ -226,23 +196,23 @@ impl Plan {
         if filters.no_local && !is_subscription {
             return Err(Fault::unsupported("the no-local filter is supported for topics only"));
         }
-        let (selector, mut arguments) = (filters.selector(), filters.arguments);
-        let is_stream = client.vhost.find_queue(&self.queue).is_some_and(|queue| queue.is_stream);
+        let selector = filters.selector();
+        self.queue.arguments = filters.arguments;
+        selector.inspect(|selector| self.queue.select(selector));
+        let QueuePlan { name, arguments, .. } = &mut self.queue;
+        let is_stream = client.vhost.find_queue(name).is_some_and(|queue| queue.is_stream);
         let mut add = |name: &str, value| arguments.0.push((name.to_owned(), value));
-        if is_subscription && selector.is_some() {
-            add(DISCARDS, FieldValue::Bool(true));
-        } else if !is_subscription && !is_stream && source.is_copying() {
+        if !is_subscription && !is_stream && source.is_copying() {
             add(BROWSE, FieldValue::Bool(true));
         }
-        selector.into_iter().for_each(|selector| add(SELECTOR, FieldValue::string(&selector)));
         for (property, argument) in ARGUMENTS {
             if let Some(value) = attach.properties.get(property)? {
                 add(argument, tables::read_value(value)?);
             }
         }
         // Before anything is declared.
-        Selection::parse(&arguments, Resource::queue(client.vhost.name(), &self.queue))?;
-        Ok(Self { arguments, ..self })
+        Selection::parse(arguments, Resource::queue(client.vhost.name(), name))?;
+        Ok(self)
     }
 }
 
@@ -259,101 +229,40 @@ impl Connection {
     }
 
     fn attach_member(&mut self, attaching: Attaching, mut plan: Plan) {
-        match (plan.kind, plan.topic.as_deref().map(address::binding_key)) {
-            (Kind::Management, _) => self.attach_replies(&attaching),
-            (Kind::Replies, _) => {
+        match plan.kind {
+            Kind::Management => self.attach_replies(&attaching),
+            Kind::Replies => {
                 let queue = self.client.declare_reply_queue();
                 plan.address = Some(address::of_queue(&queue.definition.name));
                 plan.lifetime = Lifetime::OfLink((*queue).clone());
                 self.consume(attaching, plan, queue);
             }
-            (_, None) => self.declare_source(attaching, plan),
-            (_, Some(key)) => {
-                let check = move |client: &mut Client| {
-                    client.check(Operation::Subscribe { exchange: TOPIC_EXCHANGE, key: &key })
-                };
-                let rehearsed = check.clone();
-                self.when_rehearsed(
-                    move |client| drop(rehearsed(client)),
-                    move |this| match check(&mut this.client) {
-                        Ok(()) => this.renew_subscription(attaching, plan),
-                        Err(error) => this.deny(&attaching, "bind_queue", TOPIC_EXCHANGE, error),
-                    },
-                );
-            }
+            _ => self.prepare_queue(attaching, plan),
         }
     }
 
-    /// A named subscription whose topic or selector has changed begins afresh, unless it has consumers.
-    fn renew_subscription(&mut self, attaching: Attaching, plan: Plan) {
-        if !plan.changes_topic(&self.client) {
-            return self.declare_source(attaching, plan);
+    fn prepare_queue(&mut self, attaching: Attaching, mut plan: Plan) {
+        let Self { client, publishing, exclusive, gate, .. } = self;
+        let Poll::Ready(prepared) = plan.queue.advance(Parts { client, publishing, exclusive, gate }) else {
+            self.waiting = Some(Waiting::next(|this| this.prepare_queue(attaching, plan)));
+            return;
+        };
+        if let Some(queue) = plan.queue.private.take() {
+            plan.lifetime = Lifetime::OfLink(queue);
         }
-        // Without a former topic, the client has not asked to lose any messages.
-        let if_empty = stored_keys(&self.client, &plan.queue).is_empty();
-        self.unsubscribe(plan.queue.clone(), if_empty, |this, outcome| match outcome {
-            Ok(_) => this.declare_source(attaching, plan),
-            Err(error) => this.refuse(&attaching, &error.into()),
-        });
-    }
-
-    fn declare_source(&mut self, attaching: Attaching, mut plan: Plan) {
-        let Some(declaration) = plan.declaration.take() else { return self.bind_source(attaching, plan) };
-        self.define(declaration, |this, defined| match defined {
-            Ok(defined) => {
-                if let Some(declared) = defined.queue.filter(|_| plan.queue.is_empty()) {
-                    plan.queue = declared.queue.definition.name.to_string();
-                    plan.lifetime = Lifetime::OfLink(declared.queue);
-                }
-                if plan.kind == Kind::Temporary {
-                    plan.address = Some(address::of_queue(&plan.queue));
-                }
-                this.bind_source(attaching, plan);
-            }
-            Err(error) => this.give_up(&attaching, plan, "declare_queue", error),
-        });
-    }
-
-    fn bind_source(&mut self, attaching: Attaching, plan: Plan) {
-        let Some(topic) = &plan.topic else { return self.find_source(attaching, plan) };
-        let binding = plan.binding(topic, &self.client);
-        let made_for = first_key(&self.client, &plan.queue);
-        if plan.changes_topic(&self.client) {
-            return self.refuse_topic(&attaching, &plan);
+        if plan.kind == Kind::Temporary {
+            plan.address = Some(address::of_queue(&plan.queue.name));
         }
-        let request = Request::Binding { binding: binding.clone(), nowait: false };
-        self.define(request, move |this, defined| match defined {
-            // Another client has begun the subscription afresh meanwhile, and must not get this topic.
-            Ok(_)
-                if first_key(&this.client, &plan.queue)
-                    .is_some_and(|key| key != binding.routing_key && Some(key) != made_for) =>
-            {
-                // Only the default exchange refuses that.
-                let _ = this.client.vhost.unbind(this.client.broker.store(), binding);
-                this.refuse_topic(&attaching, &plan);
-            }
-            Ok(_) => this.find_source(attaching, plan),
-            Err(error) => this.give_up(&attaching, plan, "bind_queue", error),
-        });
+        match prepared {
+            Ok(queue) => self.consume(attaching, plan, queue),
+            Err(Failure::Refused(error)) => self.give_up(&attaching, plan, error),
+            Err(Failure::Unanswered(error)) => _ = self.fail_rehearsal(error),
+        }
     }
 
-    fn find_source(&mut self, attaching: Attaching, plan: Plan) {
-        let name = plan.queue.clone();
-        let checks = move |client: &mut Client| client.rehearse(Operation::Consume(&name));
-        self.when_rehearsed(checks, |this| match this.client.queue_to_consume(&plan.queue) {
-            Ok(queue) => this.consume(attaching, plan, queue),
-            Err(error) => this.give_up(&attaching, plan, "consume", error),
-        });
-    }
-
-    fn refuse_topic(&mut self, attaching: &Attaching, plan: &Plan) {
-        let queue = Resource::queue(self.client.vhost.name(), &plan.queue).into();
-        self.refuse(attaching, &BrokerError::SubscriptionInUse(queue).into());
-    }
-
-    fn give_up(&mut self, attaching: &Attaching, plan: Plan, action: &str, error: BrokerError) {
+    fn give_up(&mut self, attaching: &Attaching, plan: Plan, error: BrokerError) {
         self.freeing_names(|this| drop(this.end_lifetime(plan.lifetime)));
-        self.deny(attaching, action, &plan.queue, error);
+        self.refuse(attaching, &error.into());
     }
 
     fn consume(&mut self, attaching: Attaching, plan: Plan, queue: ReadableQueue) {
@@ -374,9 +283,17 @@ impl Connection {
         // Otherwise the link settles what it has sent: streams need that, and a message that is too large must stay.
         let no_ack = is_settled && !queue.is_stream && max_message_bytes > largest + OVERHEAD_BYTES;
         let others = if plan.is_exclusive { Others::Refused } else { Others::Allowed };
+        let is_jms =
+            request.source.as_ref().is_some_and(|it| Hint::of_capabilities(&it.capabilities) != Hint::None);
+        let is_as_activemq = self.client.broker.follows_activemq();
+        let habits = Habits {
+            // The target of a shovel would let the message expire at once.
+            discards_expired: is_jms || is_as_activemq || self.terms.is_link,
+            makes_reply_queues: is_as_activemq && !self.terms.is_link,
+        };
         let returns = Returns::of(request.source.and_then(|it| it.default_outcome).as_ref(), &queue);
         let is_single = !queue.is_stream && queue.lock().setup.settings().single_active_consumer;
-        let (tag, arguments) = (tag.into(), plan.arguments.clone());
+        let (tag, arguments) = (tag.into(), plan.queue.arguments.clone());
         let new = Subscription {
             queue,
             tag,
@@ -393,10 +310,14 @@ impl Connection {
             at.handle,
         ) {
             Ok(subscribed) => subscribed,
-            Err(error) => return self.give_up(&attaching, plan, "consume", error),
+            Err(error) => {
+                self.client.audit_denial("consume", &plan.queue.name, &error);
+                return self.give_up(&attaching, plan, error);
+            }
         };
         // A link that resumes a subscription names no topic, and is told it.
-        let topic = plan.topic.as_ref().or(plan.address.as_ref().filter(|_| plan.kind == Kind::Subscription));
+        let topic =
+            plan.queue.topic.as_ref().or(plan.address.as_ref().filter(|_| plan.kind == Kind::Subscription));
         let topic_key = topic.map(|topic| Name::truncated(&address::binding_key(topic)));
         let member =
             Member { slot, topic_key, returns, at_end: Return::Failed, lifetime: plan.lifetime.clone() };
@@ -409,6 +330,7 @@ impl Connection {
                 credit: Credit::default(),
                 is_settled,
                 max_message_bytes,
+                habits,
                 is_watching: is_single
                     && self.consuming.consumer(slot).is_some_and(|consumer| !consumer.browses),
                 told_active: None,
@@ -435,9 +357,10 @@ impl Connection {
                         &Fault::new(condition::RESOURCE_DELETED, "the queue was deleted"),
                     );
                 }
-                Err(error) if has_ended => this.deny(&attaching, "consume", &plan.queue, error),
-                // Until it had this consumer, another client could begin it afresh.
-                _ if plan.changes_topic(&this.client) => this.refuse_topic(&attaching, &plan),
+                Err(error) if has_ended => this.deny(&attaching, "consume", &plan.queue.name, error),
+                _ if let Err(error) = plan.queue.check_accepted(&this.client) => {
+                    this.refuse(&attaching, &error.into())
+                }
                 _ => match plan.next.take() {
                     Some(next) => this.attach_member(attaching, *next),
                     None => this.accept_source(&attaching, &plan, slot),
@@ -447,9 +370,7 @@ impl Connection {
     }
 
     fn accept_source(&mut self, attaching: &Attaching, plan: &Plan, slot: u32) {
-        if let Some(topic) = plan.topic.as_ref().filter(|_| plan.kind == Kind::Subscription) {
-            self.client.drop_former_selectors(&plan.binding(topic, &self.client));
-        }
+        plan.queue.finish(&self.client);
         let Some(Link::Outbound(link)) = self.sessions.link(attaching.at) else { return };
         let slots = Vec::from_iter(link.members.iter().map(|member| member.slot));
         slots.iter().for_each(|slot| self.consuming.start(&self.client, *slot));

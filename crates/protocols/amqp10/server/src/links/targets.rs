@@ -5,17 +5,17 @@ use posthouse_amqp10::composites::performatives::Attach;
 use posthouse_amqp10::composites::termini::{self, Coordinator, Terminus};
 use posthouse_amqp10::composites::{Symbols, Text};
 use posthouse_amqp10::fault::Fault;
+use posthouse_jms::queues::{has_queue, lazy_queue, private_queue};
 use posthouse_model::errors::BrokerError;
 use posthouse_node::session::client::Client;
 use posthouse_node::session::defining::Defined;
 use posthouse_vhosts::connection::positions::Positions;
 
-use super::subscriptions::{private_queue, temporary_topic};
+use super::subscriptions::temporary_topic;
 use super::{Attaching, Inbound, Lifetime, Link, Target};
 use crate::answers::Credit;
 use crate::connection::Connection;
-use crate::publish::has_queue;
-use crate::route::{Node, Route, lazy_queue};
+use crate::route::{Node, Route};
 
 const LOCAL_TRANSACTIONS: [&str; 3] =
     ["amqp:local-transactions", "amqp:multi-txns-per-ssn", "amqp:multi-ssns-per-txn"];

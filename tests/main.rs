@@ -18,6 +18,7 @@ mod links;
 mod management;
 mod misbehaviour;
 mod mqtt;
+mod openwire;
 mod protection;
 mod shell;
 mod stomp;

@@ -1,8 +1,9 @@
 """Disturbs a cluster in every way that machines, networks and operators do, while clients publish to queues of every
 type, at once and for later, consume from them and their dead letters, declare and delete queues, and speak MQTT.
-Workers of AMQP 0-9-1, AMQP 1.0, STOMP and Kafka use transactions, and producers of Kafka and the stream protocol repeat
-what is not confirmed. Checks that nothing confirmed is lost, that whatever comes twice says so, that order and offsets
-are kept, that commits are whole, that all nodes have the same queues and messages, and that nobody has to help.
+Workers of AMQP 0-9-1, AMQP 1.0, STOMP, OpenWire and Kafka use transactions, and producers of OpenWire, Kafka and the
+stream protocol repeat what is not confirmed. Checks that nothing confirmed is lost, that whatever comes twice says so,
+that order and offsets are kept, that commits are whole, that all nodes have the same queues and messages, and that
+nobody has to help.
 
 The broker's binary is in POSTHOUSE. Without options a sample of the quick faults is run, and with POSTHOUSE_LONG each
 fault once. Prints the seed, and after each fault the longest time in which a publisher at one of the other nodes got

@@ -13,7 +13,7 @@ import pika
 from checks import Failed, equal, true
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 
-LINKS, MQTT, STOMP, STREAM, KAFKA, HTTP = 25672, 1883, 61613, 5552, 9092, 15672
+LINKS, MQTT, STOMP, OPENWIRE, STREAM, KAFKA, HTTP = 25672, 1883, 61613, 61616, 5552, 9092, 15672
 LISTENERS = {"amqp": 5672, "mqtt": MQTT, "stomp": STOMP, "stream": STREAM, "kafka": KAFKA, "http": HTTP}
 # After which a client gives up its node.
 SILENCE_SECONDS = 5
@@ -68,6 +68,8 @@ class Node:
         command = self.host.controlled(
             *(self.binary, "serve", "--data-dir", str(self.data), "--node-name", name or self.name),
             *(f"--{listener}={self.host.address}:{port}" for listener, port in LISTENERS.items()),
+            # Earlier releases lack OpenWire.
+            *([f"--openwire={self.host.address}:{OPENWIRE}"] if self.binary == os.environ["POSTHOUSE"] else []),
             *(*flags, *(() if self.is_standalone else member)),
         )
         with open(self.log, "a") as log:

@@ -22,6 +22,7 @@ from pika.frame import Method
 from pika.spec import Basic, BasicProperties
 from subscribers import AUTO_DELETE, EXCLUSIVE, Subscriber
 from workloads import crew
+from workloads.openwire import OpenWire
 from workloads.queues import Worker
 from workloads.sessions import Amqp10, Amqp091, Stomp
 from workloads.streams import NamedProducer
@@ -92,6 +93,8 @@ def transactional_workloads(cluster: Cluster, prefix: str = "") -> list[crew.Wor
         Worker(cluster, f"{prefix}amqp091-classic", Amqp091, is_classic=True),
         Worker(cluster, f"{prefix}amqp10", Amqp10),
         Worker(cluster, f"{prefix}stomp", Stomp),
+        # Earlier releases lack OpenWire.
+        *([] if cluster.is_mixed else [Worker(cluster, f"{prefix}openwire", OpenWire)]),
         Transactions(cluster, f"{prefix}kafka"),
     ]
 

@@ -28,6 +28,7 @@ BLOCK = re.compile(r"^<!-- test(?:: ([\w.-]+))? -->\n```(\w+)\n(.*?)^```$", re.M
 COMMAND = re.compile(r"""^\$ ((?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|[^\n])*)\n""", re.MULTILINE | re.DOTALL)
 SETTINGS = "posthouse.toml"
 PORTS = {"mqtt": 1883, "stomp": 61613, "stream": 5552, "kafka": 9092, "http": 15672, "metrics": 15692}
+PORTS["openwire"] = 61616
 NAMESPACES = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--fork", "--kill-child"]
 INSIDE = "--inside"
 END = "The command has ended with "

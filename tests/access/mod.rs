@@ -12,6 +12,7 @@ mod renewals;
 mod subscriptions;
 mod table;
 mod table_of_logs;
+mod table_of_openwire;
 mod temporary_topics;
 mod trials;
 

@@ -1,5 +1,6 @@
 //! Every way to read, write or declare, for every kind of user. A new protocol adds its rows, which `trials.rs`
-//! tries. Those of the stream protocol and of Kafka's are in `table_of_logs.rs`.
+//! tries. Those of the stream protocol and of Kafka's are in `table_of_logs.rs`, and OpenWire's are in
+//! `table_of_openwire.rs`.
 
 use posthouse_amqp10::composites::Symbol;
 use posthouse_amqp10::composites::termini::Source;
@@ -15,6 +16,7 @@ use serde_json::{Value, json};
 use crate::access::User;
 use crate::access::identity::device_with;
 use crate::access::table_of_logs::{BY_KAFKA, BY_STREAM, start_with_logs};
+use crate::access::table_of_openwire::BY_OPENWIRE;
 use crate::access::trials::{check, check_calls};
 use crate::behaviour::unique;
 
@@ -33,7 +35,7 @@ const NONE: &Value = &Value::Null;
 const SESSION: &str = "mqtt-subscription-bobqos0";
 
 /// The queue of a persistent session whose device is away.
-fn away(user: User<'_>) -> &'static str {
+pub(super) fn away(user: User<'_>) -> &'static str {
     if user.broker.is_balanced() {
         "mqtt-subscription-awayqos1.cluster"
     } else {
@@ -396,6 +398,11 @@ fn by_amqp10() {
 #[test]
 fn by_stomp() {
     check(|options| Broker::start(options.stomp()), BY_STOMP, &[]);
+}
+
+#[test]
+fn by_openwire() {
+    check(|options| Broker::start(options.openwire()), BY_OPENWIRE, &[]);
 }
 
 #[test]

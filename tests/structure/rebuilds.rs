@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::crates;
 
-const PROTOCOLS: [&str; 6] = ["amqp", "amqp10", "kafka", "mqtt", "stomp", "stream"];
+const PROTOCOLS: [&str; 7] = ["amqp", "amqp10", "kafka", "mqtt", "openwire", "stomp", "stream"];
 
 /// The crates that are built again when the named one changes, without their unit tests.
 fn rebuilt_by(changed: &str) -> BTreeSet<String> {

@@ -1,4 +1,4 @@
-"""A worker of AMQP 0-9-1, AMQP 1.0 or STOMP: each of its transactions takes a job, and has results in several queues.
+"""A worker of any protocol for queues: each of its transactions takes a job, and has results in several queues.
 
 It also publishes the jobs, and notes for its reader, with confirms.
 """
@@ -37,6 +37,7 @@ class Worker(Workload):
     @contextlib.contextmanager
     def visit(self, crew: Crew, *queues: str) -> Iterator[Session]:
         session = self.protocol(crew.address())
+        session.another_address = crew.address
         try:
             for queue in queues:
                 session.subscribe(queue)

@@ -6,7 +6,7 @@ import contextlib
 import itertools
 import logging
 import queue as queues
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 import nodes
@@ -33,6 +33,9 @@ class Delivery(NamedTuple):
 
 class Session(abc.ABC):
     """Between `begin` and `end`, `send` and `acknowledge` belong to the transaction."""
+
+    # Chooses a node, for a client that fails over by itself.
+    another_address: Callable[[], str]
 
     @abc.abstractmethod
     def __init__(self, address: str) -> None: ...

@@ -29,6 +29,7 @@ pub fn program() -> Command {
 const LISTENING: &str = "listening for AMQP 0-9-1 on ";
 const LISTENING_FOR_MQTT: &str = "listening for MQTT on ";
 const LISTENING_FOR_STOMP: &str = "listening for STOMP on ";
+const LISTENING_FOR_OPENWIRE: &str = "listening for OpenWire on ";
 const LISTENING_FOR_STREAMS: &str = "listening for the stream protocol on ";
 const LISTENING_FOR_KAFKA: &str = "listening for Kafka on ";
 const LISTENING_FOR_HTTP: &str = "listening for HTTP on ";
@@ -58,6 +59,8 @@ pub struct Options {
     pub http: bool,
     /// Whether it listens for STOMP.
     pub stomp: bool,
+    /// Whether it listens for OpenWire.
+    pub openwire: bool,
     /// Whether it listens for the stream protocol.
     pub streams: bool,
     /// Whether it listens for Kafka's protocol.
@@ -78,6 +81,7 @@ impl Options {
             open_files: None,
             http: false,
             stomp: false,
+            openwire: false,
             streams: false,
             kafka: false,
             standalone: false,
@@ -103,6 +107,13 @@ impl Options {
     #[must_use]
     pub fn http(mut self) -> Self {
         self.http = true;
+        self
+    }
+
+    /// Turns OpenWire on.
+    #[must_use]
+    pub fn openwire(mut self) -> Self {
+        self.openwire = true;
         self
     }
 
@@ -167,6 +178,7 @@ struct Addresses {
     /// `None` when the broker is external.
     mqtt: Option<SocketAddr>,
     stomp: Option<SocketAddr>,
+    openwire: Option<SocketAddr>,
     streams: Option<SocketAddr>,
     kafka: Option<SocketAddr>,
     http: Option<HttpAddresses>,
@@ -207,6 +219,7 @@ impl Broker {
                     amqp: address.parse().expect("IP:PORT"),
                     mqtt: None,
                     stomp: None,
+                    openwire: None,
                     streams: None,
                     kafka: None,
                     http: None,
@@ -278,6 +291,11 @@ impl Broker {
     /// AMQP client nor its queues.
     pub fn stomp_address(&self) -> SocketAddr {
         self.addresses[usize::from(self.is_balanced())].stomp.expect("started with STOMP")
+    }
+
+    /// Returns the address where it speaks OpenWire, on the same node as [`Self::stomp_address`].
+    pub fn openwire_address(&self) -> SocketAddr {
+        self.addresses[usize::from(self.is_balanced())].openwire.expect("started with OpenWire")
     }
 
     /// Returns the address where it speaks the stream protocol.
@@ -566,6 +584,7 @@ fn launch(options: &Options, data_dir: &TempDir) -> Process {
         command.args(["--web-mqtt", "off"]);
     }
     command.args(options.stomp.then_some("--stomp=127.0.0.1:0"));
+    command.args(options.openwire.then_some("--openwire=127.0.0.1:0"));
     command.args(options.streams.then_some("--stream=127.0.0.1:0"));
     command.args(options.kafka.then_some("--kafka=127.0.0.1:0"));
     command.args(options.listeners.iter().flat_map(|(flag, address)| [flag, address.as_str()]));
@@ -581,12 +600,13 @@ fn addresses(process: &Process, options: &Options) -> Addresses {
     let (amqp, mqtt) = (listening(process, LISTENING), listening(process, LISTENING_FOR_MQTT));
     let streams = options.streams.then(|| listening(process, LISTENING_FOR_STREAMS));
     let stomp = options.stomp.then(|| listening(process, LISTENING_FOR_STOMP));
+    let openwire = options.openwire.then(|| listening(process, LISTENING_FOR_OPENWIRE));
     let kafka = options.kafka.then(|| listening(process, LISTENING_FOR_KAFKA));
     let http = options.http.then(|| HttpAddresses {
         api: listening(process, LISTENING_FOR_HTTP),
         metrics: listening(process, LISTENING_FOR_METRICS),
     });
-    Addresses { amqp, mqtt: Some(mqtt), stomp, streams, kafka, http }
+    Addresses { amqp, mqtt: Some(mqtt), stomp, openwire, streams, kafka, http }
 }
 
 /// Waits until the broker prints its listening address.

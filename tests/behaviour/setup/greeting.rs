@@ -4,7 +4,7 @@ use posthouse_testkit::{Broker, Options, TIMEOUT};
 
 #[test]
 fn start_prints_the_console_and_the_flags_of_the_protocols_that_are_off() {
-    let options = Options::log().http().stomp().set("POSTHOUSE__HTTP__PATH_PREFIX", "/mq");
+    let options = Options::log().http().stomp().openwire().set("POSTHOUSE__HTTP__PATH_PREFIX", "/mq");
     let mut broker = Broker::start(options.standalone("it reads the output of one process"));
     let process = broker.process();
     let lines = std::iter::from_fn(|| process.line(TIMEOUT));

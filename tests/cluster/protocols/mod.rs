@@ -9,4 +9,5 @@ mod kafka_transactions;
 mod leftovers;
 mod mqtt;
 mod mqtt_any_node;
+mod openwire;
 mod stomp;

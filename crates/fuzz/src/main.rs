@@ -9,6 +9,7 @@ mod amqp10;
 mod groups;
 mod kafka;
 mod network;
+mod openwire;
 mod stomp;
 mod stored;
 mod stream;
@@ -21,6 +22,7 @@ static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| match std::env::var("FUZZ_
     Ok("amqp10") => amqp10::frames_and_messages,
     Ok("mqtt") => network::mqtt,
     Ok("stomp") => stomp::frames,
+    Ok("openwire") => openwire::frames_and_messages,
     Ok("kafka") => kafka::requests_and_batches,
     Ok("proxy") => network::proxy,
     Ok("stream") => stream::frames,
@@ -31,7 +33,7 @@ static TARGET: LazyLock<fn(&[u8])> = LazyLock::new(|| match std::env::var("FUZZ_
     Ok("links") => groups::links,
     Ok("files") => groups::files,
     _ => panic!(
-        "the target is one of amqp, amqp10, mqtt, stomp, stream, kafka, \
+        "the target is one of amqp, amqp10, mqtt, stomp, stream, kafka, openwire, \
          proxy, stored, text, pattern, clients, links and files"
     ),
 });

@@ -2,12 +2,14 @@
 
     frameworks/run_application.py frameworks/NAME/{alone,cluster,original}     with posthouse's binary in POSTHOUSE
 
-An application finds its broker by AMQP_URI, HTTP_ADDRESS, STOMP_ADDRESS and STREAM_ADDRESS. Its argument is a task:
+An application finds its broker by AMQP_URI, HTTP_ADDRESS, OPENWIRE_URI, STOMP_ADDRESS and STREAM_ADDRESS. Its argument
+is a task:
 
 * `scenarios`: it checks its own results, and exits with 0 if they are right. ORIGINAL_BROKER is set if the broker is
   not Posthouse.
 * `flow`: it sends and receives until it is killed, and prints `confirmed ID` and `received ID` for each message.
   A subscriber whose queue ends with its connection prints `overheard`. It may miss messages, but must come back.
+* `audit`, which is optional: after the flow, it exits with 0 if nothing was stored twice, or in part.
 """
 
 import contextlib
@@ -96,9 +98,9 @@ def flowing(application: Application, variables: Variables) -> Iterator[Flow]:
         process.wait()
 
 
-def run_scenarios(application: Application, variables: Variables) -> None:
-    done = subprocess.run([*ENDS_WITH_US, *application.command("scenarios")], env=os.environ | variables)
-    checks.equal(done.returncode, 0, "the exit code of the scenarios")
+def run_scenarios(application: Application, variables: Variables, task: str = "scenarios") -> None:
+    done = subprocess.run([*ENDS_WITH_US, *application.command(task)], env=os.environ | variables)
+    checks.equal(done.returncode, 0, f"the exit code of the {task}")
 
 
 def load_balancer(nodes: list[kafka_nodes.Node]) -> Variables:
@@ -107,6 +109,8 @@ def load_balancer(nodes: list[kafka_nodes.Node]) -> Variables:
         return balanced.text_of(Relay((balanced.LOOPBACK, 0), behind).address)
 
     addresses = {f"{name.upper()}_ADDRESS": relay(f"--{name}") for name in ("http", "stomp", "stream")}
+    # These clients choose among the nodes themselves.
+    addresses["OPENWIRE_URI"] = f"failover:({','.join('tcp://' + node.flags['--openwire'] for node in nodes)})"
     return addresses | {"AMQP_URI": f"amqp://guest:guest@{relay('--amqp')}/"}
 
 
@@ -136,7 +140,7 @@ def alone(application: Application) -> None:
 
 def cluster(application: Application) -> None:
     """Kills every node once, and so every leader and every connection."""
-    with kafka_nodes.started(balanced.NODES, listeners=["--stomp", "--stream"]) as nodes:
+    with kafka_nodes.started(balanced.NODES, listeners=["--openwire", "--stomp", "--stream"]) as nodes:
         variables = load_balancer(nodes)
         run_scenarios(application, variables)
         with flowing(application, variables) as flow:
@@ -151,6 +155,8 @@ def cluster(application: Application) -> None:
                     node.start()
                 node.await_members(len(nodes))
                 flow.advance(f"with {node.name} again")
+        if application.has_audit:
+            run_scenarios(application, variables, "audit")
 
 
 def original(application: Application) -> None:

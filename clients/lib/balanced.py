@@ -19,7 +19,7 @@ from relay import Address, Relay
 NODES = 3
 LOOPBACK = "127.0.0.1"
 LISTENERS = {"--amqp", "--amqps", "--mqtt", "--mqtts", "--web-mqtt", "--http", "--https", "--metrics"}
-LISTENERS |= {"--stomp", "--web-stomp"}
+LISTENERS |= {"--openwire", "--stomp", "--web-stomp"}
 LISTENERS |= {"--kafka", "--kafkas", "--stream"}
 
 

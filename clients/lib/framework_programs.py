@@ -41,6 +41,12 @@ class Application:
     has_tls: bool = False
     # Relative to its directory.
     maven_project: str | pathlib.Path = "pom.xml"
+    # A directory with further sources, which other applications have too.
+    shared: str | None = None
+    # Whether its library has JMS in the package `javax`. Its sources are then compiled with that name for `jakarta`.
+    uses_javax: bool = False
+    # Whether it has the task `audit`.
+    has_audit: bool = False
 
     def packages(self) -> dict[str, str]:
         return apache_kafka.packages() if self.main_class else compiled.go_packages()
@@ -51,18 +57,20 @@ class Application:
             compiled.build_go_module(directory, target / "program")
             return
         project, classes = directory / self.maven_project, target / "classes"
-        sources = [*SHARED_JAVA, *sorted(directory.glob("*.java"))]
+        directories = [directory, SOURCES / self.shared] if self.shared else [directory]
+        sources = [*SHARED_JAVA, *sorted(source for it in directories for source in it.glob("*.java"))]
 
         def compile_all() -> None:
             shutil.rmtree(classes, ignore_errors=True)
+            files = [_with_javax(source, classes / "sources") for source in sources] if self.uses_javax else sources
             options = ["-J-XX:TieredStopAtLevel=1", "-Xlint:all,-path,-classfile", "-Werror", "-proc:none"]
-            command(["javac", *options, "-parameters", "-cp", self._class_path(), "-d", classes, *sources])
+            command(["javac", *options, "-parameters", "-cp", self._class_path(), "-d", classes, *files])
 
         compiled.fetch_libraries(project, target / "libraries")
         unless_stamped(classes / "stamp", [project, *sources], compile_all)
 
     def command(self, task: str) -> list[str]:
-        """The task is `scenarios` or `flow`."""
+        """The task is `scenarios`, `flow` or `audit`."""
         if not self.main_class:
             return [str(TARGET / self.name / "program"), task]
         java, *arguments = apache_kafka.java(self.main_class, self._class_path())
@@ -73,14 +81,26 @@ class Application:
         return os.pathsep.join(map(str, [target / "classes", SOURCES / self.name, target / "libraries/*"]))
 
 
+def _with_javax(source: pathlib.Path, directory: pathlib.Path) -> pathlib.Path:
+    directory.mkdir(parents=True, exist_ok=True)
+    copy = directory / source.name
+    copy.write_text(source.read_text().replace("jakarta.jms", "javax.jms"))
+    return copy
+
+
 ACTIVEMQS = tuple(functools.partial(activemq.broker, kind) for kind in activemq.MAIN_CLASSES)
+CLASSIC = ACTIVEMQS[:1]
 AS_ACTIVEMQ = {"POSTHOUSE__SERVER__ACTIVEMQ_DEFAULTS": "true"}
 APPLICATIONS: list[Application] = [
+    Application("activemq-5", "OpenWire", CLASSIC, shared="openwire", uses_javax=True, has_audit=True),
+    Application("activemq-6", "WithQpid", CLASSIC, shared="openwire", is_in_ci=True, has_audit=True),
+    Application("camel", "Routes", CLASSIC),
     Application("go-amqp", None, ACTIVEMQS, AS_ACTIVEMQ),
     Application("perf-test", "Loads", maven_project=ROOT / "benches/programs/perf-test.xml"),
     Application("qpid-jms", "QpidJms", ACTIVEMQS, AS_ACTIVEMQ, is_in_ci=True, has_tls=True),
     Application("rabbitmq-amqp10", "Depot"),
     Application("rabbitmq-jms", "Office", is_replicated=False),
+    Application("spring-activemq", "Bakery", CLASSIC),
     Application("spring-amqp", "Shop", is_in_ci=True),
     Application("spring-cloud-stream", "Pipeline", is_replicated=False),
     Application("spring-jms", "Warehouse", ACTIVEMQS, AS_ACTIVEMQ),
@@ -89,7 +109,7 @@ APPLICATIONS: list[Application] = [
 ]
 # By their names in clients/run.
 RUNS = {f"frameworks/{it.name}/{place}": (it, place) for it in APPLICATIONS for place in PLACES}
-ON_ACTIVEMQ = {name for name, (it, place) in RUNS.items() if place == "original" and it.originals == ACTIVEMQS}
+ON_ACTIVEMQ = {name for name, (it, place) in RUNS.items() if place == "original" and it.originals[0] in ACTIVEMQS}
 
 
 def needed_by(selected: list[str]) -> list[Application]:

@@ -2,9 +2,9 @@
 
     lib/listening.py PROGRAM [ARGUMENT...]     with the broker's binary in POSTHOUSE
 
-The program finds the broker by the variables AMQP_URI, HTTP_ADDRESS, MQTT_ADDRESS, STOMP_ADDRESS and STREAM_ADDRESS,
-and by WebSocket at the URLs in AMQP_WEB_SOCKET, MQTT_WEB_SOCKET and STOMP_WEB_SOCKET. With the word `rabbitmq` in
-POSTHOUSE, the broker is RabbitMQ 4, without MQTT and without AMQP by WebSocket.
+The program finds the broker by the variables AMQP_URI, HTTP_ADDRESS, MQTT_ADDRESS, OPENWIRE_URI, STOMP_ADDRESS and
+STREAM_ADDRESS, and by WebSocket at the URLs in AMQP_WEB_SOCKET, MQTT_WEB_SOCKET and STOMP_WEB_SOCKET. With the word
+`rabbitmq` in POSTHOUSE, the broker is RabbitMQ 4, without MQTT, OpenWire and AMQP by WebSocket.
 
 Beside `guest` there are the users `powerless`, who may do nothing in the virtual host, and `stranger`, who may not
 enter it. Each password is the user's name.
@@ -26,9 +26,9 @@ Variables = dict[str, str]
 
 @contextlib.contextmanager
 def posthouse() -> Iterator[Variables]:
-    api, mqtt, stomp, web, kafka, stream = (f"127.0.0.1:{port}" for port in brokers.free_ports(6))
+    api, mqtt, stomp, web, kafka, stream, openwire = (f"127.0.0.1:{port}" for port in brokers.free_ports(7))
     options = ["--http", api, "--mqtt", mqtt, "--stomp", stomp, "--web-stomp", web]
-    options += ["--kafka", kafka, "--stream", stream]
+    options += ["--kafka", kafka, "--stream", stream, "--openwire", openwire]
     with brokers.posthouse(os.environ["POSTHOUSE"], options=options) as uri:
         _add_users(Api(api))
         yield {
@@ -38,6 +38,7 @@ def posthouse() -> Iterator[Variables]:
             "KAFKA_ADDRESS": kafka,
             "MQTT_ADDRESS": mqtt,
             "MQTT_WEB_SOCKET": f"ws://{api}/mqtt",
+            "OPENWIRE_URI": f"tcp://{openwire}",
             "STOMP_ADDRESS": stomp,
             "STOMP_WEB_SOCKET": f"ws://{web}/ws",
             "STREAM_ADDRESS": stream,

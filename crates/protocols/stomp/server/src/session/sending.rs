@@ -29,8 +29,7 @@ impl Session {
         if self.client.broker.settings().defaults.of_activemq {
             self.check_activemq_headers(frame, "destination-type")?;
         }
-        let temporary = send.reply_to.as_deref().filter(|reply_to| is_temporary(reply_to));
-        if let Some(reply_to) = temporary
+        if let Some(reply_to) = send.reply_to.as_deref().filter(|reply_to| is_temporary(reply_to))
             && let Some(pending) = self.prepare_replies(frame, reply_to)?
         {
             return self.run(pending);
@@ -43,12 +42,13 @@ impl Session {
                 None => return Ok(Handled::Again),
             },
         };
+        let mut header = std::mem::take(&mut self.header);
+        header.clear();
+        let temporary = send.reply_to.as_deref().filter(|reply_to| is_temporary(reply_to));
+        let reply_to = temporary.and_then(|name| self.temporary.get(name)).map(|it| it.queue.as_str());
         if let Some(ids) = &mut self.ids {
             send.identify(|| ids.make(&self.agreed.session));
         }
-        let mut header = std::mem::take(&mut self.header);
-        header.clear();
-        let reply_to = temporary.and_then(|name| self.temporary.get(name)).map(|it| it.queue.as_str());
         send.write_header(&mut header, reply_to, now_ms)?;
         self.client.check_header_size(header.len())?;
         let view = HeaderView::parse(&header)

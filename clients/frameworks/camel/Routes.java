@@ -49,7 +49,7 @@ final class Routes extends RouteBuilder {
         Checks.run("request and reply", routes::requestAndReply);
         Checks.run("selector", routes::selector);
         Checks.run("message groups", routes::groups);
-        Checks.run("transacted route", routes::transacted);
+        Checks.run("redelivery to a transacted route", routes::transacted);
         Checks.run("dead letter of the broker", routes::deadLetterOfBroker);
         Checks.run("dead letter channel", routes::deadLetterChannel);
         Checks.run("expiry", routes::expiry);
@@ -63,7 +63,7 @@ final class Routes extends RouteBuilder {
 
     @Override
     public void configure() {
-        from("activemq:flow.in?transacted=true").to("activemq:flow.out?transacted=true");
+        from("activemq:flow.in?transacted=true").to("activemq:flow.out");
         from("activemq:flow.out").process(exchange -> Flow.received(exchange.getIn().getBody()));
         from("activemq:first").to("activemq:second");
         from("activemq:second").process(into("second"));
@@ -72,7 +72,7 @@ final class Routes extends RouteBuilder {
         from("activemq:grouped?concurrentConsumers=3").process(into("grouped"));
         from("activemq:flaky?transacted=true")
             .setBody(header("JMSRedelivered").convertToString())
-            .to("activemq:second?transacted=true")
+            .to("activemq:second")
             .filter(body().isEqualTo("false"))
             .throwException(IllegalStateException.class, "the first attempt fails on purpose");
         from("activemq:poison?transacted=true")
@@ -159,6 +159,7 @@ final class Routes extends RouteBuilder {
 
     private void transacted() throws Exception {
         template.sendBody("activemq:flaky", "job");
+        expect("second", "false");
         expect("second", "true");
     }
 

@@ -78,6 +78,14 @@ impl Consumer {
         self.probe.repeat();
     }
 
+    /// Gives up its credit and what its client has not taken. Returns the request that tells the leader.
+    pub(super) fn recall(&mut self, id: ConsumerId) -> Request {
+        let taken = self.taken.messages;
+        self.reset();
+        self.is_recalling = true;
+        Request::Recall { consumer: id, taken }
+    }
+
     /// Whether it has messages that its client cannot take, and others could.
     pub(super) fn is_stuck(&self) -> bool {
         self.wanted == 0 && !self.arrived.is_empty() && self.reading.is_none()

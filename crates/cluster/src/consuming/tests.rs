@@ -387,6 +387,17 @@ fn deliveries_that_no_client_takes_are_put_back() {
 }
 
 #[test]
+fn revoked_credit_ends_at_the_leader_and_what_it_has_sent_goes_back() {
+    let mut pair = Pair::new(10);
+    let late = pair.deliver(1, 2);
+    pair.node.revoke_credit(1);
+    assert_eq!(pair.node.receive(&late), Ok(None));
+    (0..2).for_each(|_| drop(pair.exchange()));
+    assert_eq!(pair.queues.put_back, [(1, 2)]);
+    assert_eq!(pair.leader.limits(NODE, 1).map_or(0, |limits| limits.messages), 0);
+}
+
+#[test]
 fn only_the_answer_to_the_last_probe_counts_and_a_new_leader_is_asked_again() {
     let mut pair = Pair::new(10);
     pair.node.probe(1);

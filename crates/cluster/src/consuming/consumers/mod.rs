@@ -118,14 +118,24 @@ impl Consumers {
         for (id, was_seen) in std::mem::take(&mut self.stuck) {
             let consumer = self.consumers.get_mut(&id).filter(|consumer| consumer.is_stuck());
             match consumer.filter(|_| !self.lacks_recalls) {
-                Some(consumer) if was_seen => {
-                    self.changes.push_back(Request::Recall { consumer: id, taken: consumer.taken.messages });
-                    consumer.reset();
-                    consumer.is_recalling = true;
-                }
+                Some(consumer) if was_seen => self.changes.push_back(consumer.recall(id)),
                 Some(_) => _ = self.stuck.insert(id, true),
                 None => {}
             }
+        }
+    }
+
+    /// Takes back the credit of a consumer whose client has stopped asking, so that the next message does not wait
+    /// here until [`Self::recall_stuck`] finds it.
+    pub fn revoke_credit(&mut self, id: ConsumerId) {
+        self.want(id, 0);
+        if let Some(consumer) =
+            self.consumers.get_mut(&id).filter(|_| self.is_connected && !self.lacks_recalls)
+            && consumer.granted.messages > consumer.taken.messages
+            && consumer.reading.is_none()
+            && consumer.end.is_none()
+        {
+            self.changes.push_back(consumer.recall(id));
         }
     }
 

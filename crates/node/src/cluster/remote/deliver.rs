@@ -244,6 +244,13 @@ pub(crate) fn block(broker: &Broker, queue: &Arc<QueueHandle>, consumer: Consume
     }
 }
 
+/// Takes back the credit that the leader of a remote queue still has for a consumer.
+pub(crate) fn revoke_credit(broker: &Broker, queue: &QueueHandle, consumer: ConsumerId) {
+    if let Some(shard) = remote(&broker.shards, queue) {
+        shard.change_for(queue, |wants, _| wants.consumers.revoke_credit(consumer));
+    }
+}
+
 /// Takes one message for `basic.get`, as [`operations::get`].
 ///
 /// # Errors

@@ -93,6 +93,14 @@ impl<W> Consuming<W> {
         }
     }
 
+    /// Ends a consumer's credit, also at a leader, so that the next message goes to a consumer that asks for it.
+    pub fn revoke_credit(&mut self, client: &Client, slot: u32) {
+        if let Some(consumer) = self.consumers.get_mut(slot) {
+            consumer.granted = Some(0);
+            deliver::revoke_credit(&client.broker, &consumer.queue, consumer.id);
+        }
+    }
+
     /// Begins to find out when the queue has nothing more for a consumer: see [`Self::is_at_end`].
     pub fn seek_end(&mut self, client: &Client, slot: u32) {
         if let Some(consumer) = self.consumers.get_mut(slot) {

@@ -105,6 +105,7 @@ impl Connection {
             for &Member { slot, .. } in &link.members {
                 self.consuming.forget_end(slot);
                 // Its queue must learn that it has no credit.
+                self.consuming.revoke_credit(&self.client, slot);
                 self.consuming.schedule_consumer(slot);
             }
         }

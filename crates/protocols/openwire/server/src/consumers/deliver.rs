@@ -89,6 +89,7 @@ impl Connection {
             for &slot in &subscriber.slots {
                 if was_pulled && !is_browser {
                     consuming.forget_end(slot);
+                    consuming.revoke_credit(client, slot);
                 }
                 consuming.schedule_consumer(slot);
             }

@@ -6,6 +6,7 @@ use posthouse_model::ids::{Seq, backlog_of};
 use posthouse_model::message::headers::amendment::Amendment;
 
 use crate::backlog::common::Common;
+use crate::chunks::Persistence;
 use crate::delivery::run::Run;
 use crate::notes::{self, Note};
 use crate::queue::Queue;
@@ -40,6 +41,16 @@ impl<L: Copy, W: Clone> Queue<L, W> {
                 return;
             }
         }
+    }
+
+    /// Returns whether all of `first..=last`, which are of one priority, survive a restart.
+    pub fn are_persistent(&self, first: Seq, last: Seq) -> bool {
+        self.backlog_with(first).is_some_and(|backlog| {
+            let chunks = (backlog.chunks.index_at_or_after(first)..).map_while(|at| backlog.chunks.get(at));
+            chunks
+                .take_while(|held| held.first_seq <= last)
+                .all(|held| held.persistence == Persistence::Persistent)
+        })
     }
 
     /// Returns whether it has amendments, or changes of them to be logged.
@@ -114,7 +125,6 @@ mod tests {
     use posthouse_model::message::props::{HeaderView, Properties};
 
     use super::*;
-    use crate::chunks::Persistence;
     use crate::delivery::amendments::{QUEUE_BYTES_MAX, bytes_of};
     use crate::delivery::run::Limits;
 

@@ -251,13 +251,17 @@ pub fn reject(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges, re
     });
 }
 
-/// Sets headers of delivered messages, for their later deliveries and their dead letters. As in RabbitMQ, only a quorum
-/// queue does so: its messages are all logged, so no note outlasts the number of its message.
+/// Sets headers of delivered messages, for their later deliveries and their dead letters. A transient message stays as
+/// it is, because a note in the log could outlast its number.
 #[inline]
 pub fn amend(services: &Services, queue: &Arc<QueueHandle>, ranges: &Ranges, amendment: &Amendment) {
     update(services, queue, |state, _| {
-        if let Some(machine) = state.machine.queue().filter(|_| queue.kind() == QueueKind::Quorum) {
-            ranges.iter().for_each(|&(first, last)| machine.amend(first, last, amendment));
+        let Some(machine) = state.machine.queue() else { return };
+        let is_uniform = queue.kind() == QueueKind::Quorum || services.wal().is_none();
+        for &(first, last) in ranges {
+            if is_uniform || machine.are_persistent(first, last) {
+                machine.amend(first, last, amendment);
+            }
         }
     });
 }

@@ -39,9 +39,12 @@ impl Verdict {
 }
 
 impl Outstanding {
-    /// Sets headers of their messages, before they are returned or rejected. Only a quorum queue keeps them.
+    /// Sets headers of their messages, before they are returned or rejected. As in RabbitMQ only a quorum queue keeps
+    /// them, but ActiveMQ's clients expect their cause of a failure in the dead letters of any queue.
     pub fn amend(&self, client: &Client, amendment: &Amendment) {
-        if self.queue.kind() == QueueKind::Quorum && !self.mark.is_copy() {
+        let is_kept =
+            self.queue.kind() == QueueKind::Quorum || client.is_of_activemq() && !self.queue.is_stream;
+        if is_kept && !self.mark.is_copy() {
             deliver::amend(&client.broker, &self.queue, &[(self.first_seq, self.last_seq())], amendment);
         }
     }

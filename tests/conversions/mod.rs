@@ -1,7 +1,7 @@
 //! Messages that one protocol publishes and the same or another one receives.
 
 pub(crate) mod openwire;
-mod originals;
+pub(crate) mod originals;
 mod others;
 pub(crate) mod packs;
 mod pairs;

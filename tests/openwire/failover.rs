@@ -1,11 +1,14 @@
 //! What a client with `failover:` repeats on a new socket.
 
+use posthouse_model::field::{FieldTable, FieldValue};
 use posthouse_testkit::openwire::TransactionStep::CommitOnePhase;
 use posthouse_testkit::openwire::*;
 use posthouse_testkit::{Broker, Options, Queue};
 
 use super::transactions::work;
-use super::{create, dispatches, guest, publish_all, queue, ready, start, temporary, with_failover};
+use super::{
+    create, dispatches, guest, publish_all, queue, ready, scheduled, start, temporary, with_failover,
+};
 
 #[test]
 fn resent_message_is_stored_once_in_any_queue_also_after_a_crash() {
@@ -22,6 +25,28 @@ fn resent_message_is_stored_once_in_any_queue_also_after_a_crash() {
     third.call(message);
     third.publish(queue("plain,made"), "next");
     assert_eq!([ready(&broker, "plain"), ready(&broker, "made")], [["once", "next"]; 2]);
+}
+
+#[test]
+fn resent_message_is_stored_once_in_a_stream_and_in_the_schedule() {
+    let mut broker = Broker::start(Options::log().openwire());
+    let arguments = FieldTable(vec![("x-queue-type".to_owned(), FieldValue::string("stream"))]);
+    broker.peer().declare(1, &Queue { arguments, ..Queue::durable("log") });
+    let mut peer = with_failover(broker.openwire_address(), None);
+    let logged = peer.text(queue("log"), "logged");
+    let delayed = [3_600_000, 60_000, 3_600_000].map(|ms| scheduled(&mut peer, "later", ms));
+    for is_killed in [false, true, false] {
+        peer.call(logged.clone());
+        let requests = delayed.clone().map(|message| peer.request(message));
+        requests.into_iter().for_each(|request| peer.answer(request).unwrap());
+        if is_killed {
+            broker.kill();
+            broker.start_again();
+        }
+        peer = with_failover(broker.openwire_address(), Some(&peer));
+    }
+    assert!(broker.ctl(&["list_queues", "name", "messages"]).contains("log\t1\n"));
+    assert_eq!(broker.ctl(&["list_scheduled"]).matches("later").count(), 3);
 }
 
 #[test]

@@ -66,6 +66,12 @@ pub(crate) fn advisory(peer: &mut OpenWirePeer) -> (DestinationOperation, Destin
     (info.operation, info.destination)
 }
 
+/// Returns the next message of a producer, for a queue and with a delay.
+pub(crate) fn scheduled(peer: &mut OpenWirePeer, name: &'static str, delay_ms: i64) -> Message<'static> {
+    let properties = map_of(&[("AMQ_SCHEDULED_DELAY", Primitive::Long(delay_ms))]);
+    Message { properties, ..peer.text(queue(name), "m") }
+}
+
 fn publish_all(peer: &mut OpenWirePeer, destination: &Destination<'_>, texts: &[&str]) {
     texts.iter().for_each(|text| peer.publish(destination.clone(), text));
 }

@@ -6,7 +6,8 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use posthouse_model::field::raw_table::{RawTable, RawValue};
 use posthouse_model::message::props::HeaderView;
-use posthouse_model::message::record::Record;
+use posthouse_model::message::record::{FLAG_MOVED, Record};
+use posthouse_model::message::section;
 
 /// The header with a publisher's name.
 pub const REFERENCE: &[u8] = b"x-stream-publisher-reference";
@@ -36,11 +37,24 @@ pub fn publishing_of(headers: RawTable<'_>) -> Option<(&[u8], u64)> {
     Some((name, id?)).filter(|(name, _)| !name.is_empty() && name.len() <= REFERENCE_BYTES_MAX)
 }
 
+/// Returns the publisher and its number in a message's headers, or else in its [section](section::NUMBERED).
 pub(crate) fn publishing_of_record<'a>(record: &Record<'a>) -> Option<(&'a [u8], u64)> {
-    if record.is_packed() {
+    publishing_in(record, true, true)
+}
+
+/// As [`publishing_of_record`], but only looks where it is told to.
+pub(crate) fn publishing_in<'a>(
+    record: &Record<'a>,
+    reads_headers: bool,
+    reads_section: bool,
+) -> Option<(&'a [u8], u64)> {
+    if record.is_packed() || !(reads_headers || reads_section) {
         return None;
     }
-    publishing_of(HeaderView::parse(record.header()).ok()?.headers()?)
+    let header = HeaderView::parse(record.header()).ok()?;
+    let in_headers = header.headers().filter(|_| reads_headers).and_then(publishing_of);
+    let is_original = record.flags() & FLAG_MOVED == 0;
+    in_headers.or_else(|| (reads_section && is_original).then(|| section::number_of(header))?)
 }
 
 /// How many idle publishers one pass over a table collects.

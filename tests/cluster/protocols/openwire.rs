@@ -5,7 +5,7 @@ use posthouse_testkit::openwire::DestinationOperation::{Add, Remove};
 use posthouse_testkit::openwire::*;
 
 use crate::cluster::Cluster;
-use crate::openwire::{advisory, browse, create, queue, temporary, watch, with_failover};
+use crate::openwire::{advisory, browse, create, queue, scheduled, temporary, watch, with_failover};
 
 #[test]
 fn resent_messages_are_stored_once_although_their_node_and_leader_is_killed() {
@@ -23,6 +23,22 @@ fn resent_messages_are_stored_once_although_their_node_and_leader_is_killed() {
     let mut peer = with_failover(addresses[1], Some(&former));
     messages.into_iter().for_each(|message| peer.call(message));
     assert_eq!(browse(addresses[2], "orders"), texts);
+}
+
+#[test]
+fn scheduled_messages_that_are_resent_through_other_nodes_are_stored_once() {
+    let mut cluster = Cluster::start_with(Options::openwire);
+    let mut peer = with_failover(cluster.nodes[0].openwire_address(), None);
+    let delayed = [3_600_000, 60_000, 3_600_000].map(|ms| scheduled(&mut peer, "later", ms));
+    for node in 0..3 {
+        peer = with_failover(cluster.nodes[node].openwire_address(), Some(&peer));
+        let requests = delayed.clone().map(|message| peer.request(message));
+        requests.into_iter().for_each(|request| peer.answer(request).unwrap());
+        if node == 0 {
+            cluster.nodes[0].kill();
+        }
+    }
+    assert_eq!(cluster.nodes[2].ctl(&["list_scheduled"]).matches("later").count(), 3);
 }
 
 #[test]
@@ -52,12 +68,28 @@ fn temporary_queue_is_announced_on_all_nodes_and_follows_its_client() {
 }
 
 #[test]
+fn pull_that_has_found_nothing_holds_no_later_message_back() {
+    let cluster = Cluster::start_with(Options::openwire);
+    let mut peer = OpenWirePeer::guest(cluster.nodes[1].openwire_address());
+    let [idle, busy] = [1, 2].map(|number| {
+        peer.call(ConsumerInfo { prefetch_size: 0, ..peer.consumer(number, queue("orders")) });
+        MessagePull { consumer_id: peer.consumer_id(number), destination: None, timeout_ms: -1 }
+    });
+    cluster.let_lead(0);
+    peer.send(idle);
+    assert_eq!(peer.dispatch().message, None);
+    ["a", "b"].into_iter().for_each(|text| peer.publish(queue("orders"), text));
+    peer.send(MessagePull { timeout_ms: 0, ..busy });
+    assert_eq!(peer.texts(1), ["a"]);
+}
+
+#[test]
 fn consumer_on_another_node_pulls_and_commits() {
     let cluster = Cluster::start_with(Options::openwire);
     let mut peer = OpenWirePeer::guest(cluster.nodes[1].openwire_address());
-    peer.publish(queue("in"), "m");
+    peer.publish(queue("orders"), "m");
     cluster.let_lead(0);
-    peer.call(ConsumerInfo { prefetch_size: 0, ..peer.consumer(1, queue("in")) });
+    peer.call(ConsumerInfo { prefetch_size: 0, ..peer.consumer(1, queue("orders")) });
     let pull = MessagePull { consumer_id: peer.consumer_id(1), destination: None, timeout_ms: -1 };
     peer.send(pull.clone());
     let got = [peer.dispatch()];
@@ -71,6 +103,6 @@ fn consumer_on_another_node_pulls_and_commits() {
     peer.send(MessageAck { transaction_id, ..ack_of(AckKind::Standard, &got) });
     peer.call(peer.transaction(1, TransactionStep::CommitOnePhase));
     peer.close();
-    let [left, results] = ["in", "out"].map(|name| browse(cluster.nodes[2].openwire_address(), name));
+    let [left, results] = ["orders", "out"].map(|name| browse(cluster.nodes[2].openwire_address(), name));
     assert_eq!((left, results), (Vec::new(), vec!["result".to_owned()]));
 }

@@ -15,12 +15,11 @@ use posthouse_model::ids::Lsn;
 use posthouse_model::message::chunk::Records;
 use posthouse_model::message::props::HeaderView;
 use posthouse_model::message::record::Record;
-use posthouse_model::message::section;
 
 use crate::admission::deduplication_window::{DeduplicationWindow, Stamp};
 use crate::admission::publisher_numbers::{Changed, RestoredNote};
 use crate::notes::{Note, name_of_publisher};
-use crate::publisher_names::publishing_of_record;
+use crate::publisher_names::publishing_in;
 use crate::queue::Queue;
 use crate::topology::duplicate_marks::DuplicateMark;
 
@@ -33,7 +32,7 @@ pub struct Batch<'a> {
     pub logged: bool,
     /// Whether messages may be refused; false if they were batched before the limit was set.
     pub may_refuse: bool,
-    /// Whether they come straight from publishers that number them, so that [`section::NUMBERED`] counts.
+    /// Whether they come straight from publishers that number them, so that the numbers in their sections count.
     pub is_numbered: bool,
     /// The time of arrival, in milliseconds since the Unix epoch.
     pub now_ms: u64,
@@ -63,7 +62,12 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         let mut capacity = self.capacity_of_refusing().filter(|_| batch.may_refuse);
         let (mut changed, mut arrived) = (Changed::new(), Vec::new());
         for (position, record) in (0..).zip(Records::new(batch.records)) {
-            let publishing = self.publishing_of(&record, batch.is_numbered);
+            let publishing =
+                publishing_in(&record, self.settings().publisher_deduplication, batch.is_numbered);
+            if publishing.is_some() && self.producers.is_none() {
+                // Nobody has noted what an earlier run or leader refused.
+                self.was_restarted();
+            }
             let mark = self.window.as_ref().and_then(|_| mark_of(&record));
             if self.has_entered(publishing, mark, batch.now_ms) {
                 admission.entered_before.push(position);
@@ -98,21 +102,6 @@ impl<L: Copy, W: Clone> Queue<L, W> {
         if let Some(window) = &mut self.window {
             admission.notes.extend(settle(window, arrived, batch.logged));
         }
-    }
-
-    /// Returns the publisher and the number by which this queue knows a message. Headers count only with
-    /// `x-publisher-deduplication`.
-    fn publishing_of<'a>(&mut self, record: &Record<'a>, is_numbered: bool) -> Option<(&'a [u8], u64)> {
-        let in_headers = self.settings().publisher_deduplication.then(|| publishing_of_record(record));
-        in_headers.flatten().or_else(|| {
-            let header = (is_numbered && !record.is_packed()).then(|| HeaderView::parse(record.header()));
-            let publishing = section::number_of(header?.ok()?)?;
-            if self.producers.is_none() {
-                // Nobody has noted what an earlier run or leader refused.
-                self.was_restarted();
-            }
-            Some(publishing)
-        })
     }
 
     /// Returns whether a message is a duplicate: by its publisher's number, or by a value that is in the window or

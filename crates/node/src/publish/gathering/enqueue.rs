@@ -264,17 +264,18 @@ impl Enqueuer {
         let logged = arrival.is_logged();
         // Without origins nothing can be refused: the limit was set after the messages were gathered.
         let origins = &slot.origins[..];
-        if slot.numbered || queue.has_window {
-            let may_refuse = slot.tracked && !self.must_enter;
-            let batch = Batch { records, logged, may_refuse, is_numbered: slot.numbered, now_ms };
-            self.admit(queue, machine, batch);
-        } else if let Some(waits) = slot.waits.as_ref().filter(|_| !self.must_enter) {
+        if let Some(waits) = slot.waits.as_ref().filter(|_| !self.must_enter) {
             waits.refuse(
                 machine.queue().map_or(0, |queue| queue.ready_or_entering()),
                 count,
                 &mut self.left_out,
             );
-        } else if slot.tracked && !self.must_enter {
+        }
+        let may_refuse = slot.tracked && !self.must_enter && slot.waits.is_none();
+        if (slot.numbered || queue.has_window) && self.left_out.is_empty() {
+            let batch = Batch { records, logged, may_refuse, is_numbered: slot.numbered, now_ms };
+            self.admit(queue, machine, batch);
+        } else if may_refuse {
             machine.refuse(records, count, &mut self.left_out);
         }
         if !slot.entries.is_empty() && !origins.is_empty() {

@@ -221,7 +221,7 @@ impl Publisher {
         let is_schedule =
             |queue: &QueueHandle| queue.is_shared_schedule() || *queue.definition.name == *QUEUE_NAME;
         if let Some(target) = first_target.filter(|target| is_schedule(&target.queue)) {
-            return self.append_waiting(&target.queue.clone(), records, first);
+            return self.append_waiting(&target.queue.clone(), records, first, messages.is_numbered);
         }
         let mut rest = records;
         for (position, record) in (first..).zip(Records::new(records)) {

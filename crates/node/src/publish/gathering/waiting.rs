@@ -102,6 +102,13 @@ impl Publisher {
         Ok(self.gather_waiting((vhost, &schedule), later, (0, stamp), route, header, body))
     }
 
+    /// Lets the schedule store the last gathered message once, by its publisher's number. The message goes on at once,
+    /// because one with a higher number must not overtake it in another slot of the wheel.
+    pub(in crate::publish) fn hand_over_numbered(&mut self, id: SlotId) {
+        self.note_numbered(id);
+        self.hand_over_slot(id);
+    }
+
     fn own_schedule(&mut self, vhost: &VirtualHost) -> Result<Arc<Schedule>, BrokerError> {
         match &self.schedule {
             Some(schedule) => Ok(schedule.clone()),
@@ -111,12 +118,22 @@ impl Publisher {
 
     /// Gathers, on the leader of a schedule, a batch that a session has gathered for it. Their origins are their
     /// positions, from `first` on.
-    pub(super) fn append_waiting(&mut self, queue: &QueueHandle, records: &[u8], first: u64) {
+    pub(super) fn append_waiting(
+        &mut self,
+        queue: &QueueHandle,
+        records: &[u8],
+        first: u64,
+        is_numbered: bool,
+    ) {
         let Ok(vhost) = self.broker.vhost(&queue.definition.vhost) else { return };
         let replicated = queue.is_shared_schedule();
         let Some(schedule) = (if replicated { vhost.shared_schedule() } else { vhost.schedule() }) else {
             return;
         };
+        if is_numbered {
+            // Messages that move between schedules still have their numbers, and must not be taken for resent ones.
+            self.flush();
+        }
         let most = vhost.max_scheduled_messages();
         for (position, record) in (first..).zip(Records::new(records)) {
             // The slot and the id are those of this node's clock.
@@ -143,6 +160,9 @@ impl Publisher {
             slot.origins.push((0, position));
             // This publisher outlives the epochs of virtual hosts.
             slot.waits.iter_mut().for_each(|waits| waits.most = most);
+            if is_numbered {
+                self.hand_over_numbered(id);
+            }
         }
     }
 

@@ -8,6 +8,7 @@ use posthouse_vhosts::vhost::VirtualHost;
 use crate::publish::Later;
 use crate::publish::publishing::{Message, Outcome, Publishing, Source};
 use crate::publish::routing::routes::Route;
+use crate::publish::routing::slow_path::has_number;
 use crate::publish::routing::special::Special;
 use crate::session::client::Client;
 use crate::transfer::schedule::route::Series;
@@ -81,6 +82,9 @@ impl Publishing {
         let slot = self.publisher.append_later(vhost, later, &route.bytes, kept, body)?;
         if self.publisher.may_refuse(slot) {
             self.publisher.note_origin(slot, source.origin);
+        }
+        if has_number(client, header) {
+            self.publisher.hand_over_numbered(slot);
         }
         if is_limited_row {
             self.publisher.set_must_enter(true);

@@ -41,6 +41,11 @@ struct Target {
     follows_earlier: bool,
 }
 
+/// Whether an OpenWire connection has numbered the message. Other clients can only repeat such a number.
+pub(super) fn has_number(client: &Client, header: HeaderView<'_>) -> bool {
+    client.info.protocol == Protocol::OpenWire && section::number_of(header).is_some()
+}
+
 impl Publishing {
     /// Publishes a message whose properties matter to the broker, or whose targets are its own.
     pub(in crate::publish) fn publish_slow(
@@ -135,7 +140,7 @@ impl Publishing {
         if !entries.is_empty() {
             self.note_entries(client, (slot, persistent), entries, source);
         }
-        if is_numbered || client.info.protocol == Protocol::OpenWire && section::number_of(header).is_some() {
+        if is_numbered || has_number(client, header) {
             self.publisher.note_numbered(slot);
         }
         if self.publisher.may_refuse(slot) {

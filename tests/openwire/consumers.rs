@@ -55,6 +55,25 @@ fn only_messages_that_the_program_has_had_are_redeliveries() {
 }
 
 #[test]
+fn only_a_limit_that_an_operator_has_set_ends_the_redeliveries() {
+    let broker = start();
+    broker.ctl(&["update_vhost_metadata", "/", "--default-queue-type", "quorum"]);
+    let mut peer = guest(&broker);
+    peer.publish(queue("work"), "m");
+    let mut fail = |number: i32| {
+        peer.consume(number.into(), queue("work"));
+        let got = peer.dispatch();
+        assert_eq!(got.redelivery_counter, number - 1);
+        close_consumer(&mut peer, number.into(), Some(&got));
+    };
+    (1..=10).for_each(&mut fail);
+    broker.ctl(&["set_policy", "limit", "^work$", r#"{"delivery-limit": 10}"#]);
+    fail(11);
+    peer.consume(12, queue("ActiveMQ.DLQ"));
+    assert_eq!(peer.texts(1), ["m"]);
+}
+
+#[test]
 fn consumer_without_prefetch_gets_one_message_for_each_pull() {
     let broker = start();
     let (mut peer, mut sender) = (guest(&broker), guest(&broker));

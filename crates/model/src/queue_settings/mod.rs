@@ -153,6 +153,9 @@ pub struct QueueSettings {
     pub drops_transient_dead_letters: bool,
     /// Dead letters have no count of failures, at which a JMS client would reject them again. Set by a [`Preset`].
     pub resets_failures_of_dead_letters: bool,
+    /// The delivery limit spares consumers that have a limit of their own, as ActiveMQ's clients do.
+    /// Set by a [`Preset`].
+    pub leaves_limit_to_clients: bool,
     /// A consumer that rolls back waits as long as its messages do. Set by a [`Preset`].
     pub pauses_after_rollback: bool,
     /// `x-delivery-limit`: how often a message may be requeued. The largest number means that failures are counted

@@ -71,6 +71,7 @@ impl Preset {
     /// queue is missing.
     pub(super) fn complete(self, arguments: &FieldTable, settings: &mut QueueSettings) {
         let is_second = Self::is_second_version(arguments);
+        settings.leaves_limit_to_clients = is_second && settings.delivery_limit.is_none();
         if is_second && settings.delayed_retry.kind.is_none() {
             settings.delayed_retry.kind = Some(RetryType::Failed);
             settings.pauses_after_rollback = settings.delayed_retry.min_ms.is_none();

@@ -116,8 +116,9 @@ impl<L: Copy> Backlog<L> {
     /// Dead-letters the ready messages that are beyond the delivery limit. A new leader finds such messages if the
     /// former one has counted their last failure, but has not moved them any more.
     pub(crate) fn dead_letter_spent(&mut self, common: &mut Common<L>) {
-        let has_target = common.settings.dead_letter_exchange.is_some();
-        let Some(limit) = common.settings.delivery_limit().filter(|_| has_target) else { return };
+        let settings = &common.settings;
+        let applies = settings.dead_letter_exchange.is_some() && !settings.leaves_limit_to_clients;
+        let Some(limit) = settings.delivery_limit().filter(|_| applies) else { return };
         let spent: Vec<_> = self.attempts.iter().filter(|range| exceeds(range.attempts, limit)).collect();
         let mut claimed = Vec::new();
         for range in spent {
@@ -165,6 +166,7 @@ impl<L: Copy> Backlog<L> {
         common: &mut Common<L>,
     ) {
         let failed = common.settings.counts_as_failure(requeue.why);
+        let is_spared = requeue.why == Return::Retried && common.settings.leaves_limit_to_clients;
         self.attempts.add(first, last, failed);
         let mut next = first;
         while next <= last {
@@ -177,7 +179,7 @@ impl<L: Copy> Backlog<L> {
                 requeue.why != Return::Released && !common.settings.counts_as_failure(Return::Nacked);
             let tries = if has_uncounted { attempts.acquired } else { 0 };
             let for_delay = Attempts { failed: attempts.failed.max(tries), ..attempts };
-            if failed && exceeds(attempts, limit) {
+            if failed && !is_spared && exceeds(attempts, limit) {
                 spent.push((next, end));
             } else if let Some(due_ms) = asked_ms {
                 self.delay(DelayRange { first: next, last: end, due_ms }, common);

@@ -61,7 +61,7 @@ fn server_header_names_the_dialect_unless_the_broker_is_from_0_4() {
 }
 
 #[test]
-fn programs_of_0_4_keep_their_ids_replies_and_immediate_redeliveries() {
+fn programs_of_0_4_keep_their_ids_and_immediate_redeliveries() {
     let broker = start();
     choose(&broker, "0.4-strict");
     let mut peer = guest(&broker);
@@ -69,13 +69,31 @@ fn programs_of_0_4_keep_their_ids_replies_and_immediate_redeliveries() {
     peer.call("SUBSCRIBE id:s destination:q ack:client", "");
     let first = peer.message();
     assert!(first.header("message-id").starts_with("T_s@@"), "{first:?}");
-    assert_eq!([first.header("amqp-message-id"), first.header("reply-to")], ["", "/reply-queue/back"]);
+    assert_eq!([first.header("amqp-message-id"), first.header("reply-to")], ["", "/queue/back"]);
     peer.call("SEND destination:q", "later");
     assert_eq!(peer.texts(1), ["later"]);
     peer.disconnect();
     assert_eq!(broker.peer().drain(1, "q"), ["m", "later"]);
     assert!(!broker.ctl(&["list_queues", "arguments"]).contains("x-preset-version"));
     assert!(guest(&broker).refused("SEND destination:jobs.*", "").1.contains("wildcards"));
+}
+
+#[test]
+fn body_without_a_length_is_text() {
+    let broker = start();
+    let mut peer = guest(&broker);
+    peer.call("SUBSCRIBE id:s destination:q", "");
+    let cases = [
+        ("", "text/plain"),
+        ("content-length:2\n", ""),
+        ("content-length:2\namq-msg-type:text\n", "text/plain"),
+        ("amq-msg-type:bytes\n", ""),
+        ("content-type:application/json\n", "application/json"),
+    ];
+    for (headers, content_type) in cases {
+        peer.send_bytes(format!("SEND\ndestination:q\n{headers}\n42\0").as_bytes());
+        assert_eq!(peer.message().header("content-type"), content_type, "{headers}");
+    }
 }
 
 #[test]

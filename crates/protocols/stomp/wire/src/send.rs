@@ -59,6 +59,8 @@ pub struct Send<'a> {
     is_forwarded: bool,
     /// The id of its message, unless it has a header for that.
     new_id: Option<String>,
+    /// Whether its message gets the content type `text/plain`.
+    is_text: bool,
 }
 
 /// What a header of a SEND is.
@@ -142,6 +144,7 @@ impl<'a> Send<'a> {
             others,
             is_forwarded: false,
             new_id: None,
+            is_text: false,
         })
     }
 
@@ -165,6 +168,18 @@ impl<'a> Send<'a> {
         self.new_id = (!has_own).then(new_id);
     }
 
+    /// Gives its message a content type of text where ActiveMQ would make a `TextMessage`, unless the client has given
+    /// one. A frame without `content-length` is text, and `amq-msg-type` can say so or the opposite.
+    pub fn mark_text(&mut self) {
+        let is_meant = || match self.frame.header("amq-msg-type") {
+            Some(kind) => kind.eq_ignore_ascii_case("text"),
+            None => self.frame.header("content-length").is_none(),
+        };
+        self.is_text = self.flags & bit(Property::ContentType) == 0
+            && is_meant()
+            && str::from_utf8(self.frame.body).is_ok();
+    }
+
     /// Writes the content header of its message into an empty buffer. `reply_to` replaces the header of that name, and
     /// `now_ms` is the time since the Unix epoch.
     ///
@@ -183,6 +198,9 @@ impl<'a> Send<'a> {
             let value = (self.flags & bit(property) != 0).then(|| self.frame.header(name)).flatten();
             value.map_or(Ok(()), |value| header.text(property, name, value.as_bytes()))
         };
+        if self.is_text {
+            header.text(Property::ContentType, "content-type", b"text/plain")?;
+        }
         (0..2).try_for_each(|index| text(&mut header, index))?;
         let lifetime_ms = if self.others > 0 { self.write_others(&mut header, now_ms)? } else { None };
         if self.is_persistent == Some(true) {

@@ -285,11 +285,11 @@ impl Connection {
         let others = if plan.is_exclusive { Others::Refused } else { Others::Allowed };
         let is_jms =
             request.source.as_ref().is_some_and(|it| Hint::of_capabilities(&it.capabilities) != Hint::None);
-        let is_as_activemq = self.client.broker.follows_activemq();
+        let broker = &self.client.broker;
         let habits = Habits {
             // The target of a shovel would let the message expire at once.
-            discards_expired: is_jms || is_as_activemq || self.terms.is_link,
-            makes_reply_queues: is_as_activemq && !self.terms.is_link,
+            discards_expired: is_jms || broker.follows_activemq() || self.terms.is_link,
+            makes_reply_queues: broker.settings().defaults.of_activemq && !self.terms.is_link,
         };
         let returns = Returns::of(request.source.and_then(|it| it.default_outcome).as_ref(), &queue);
         let is_single = !queue.is_stream && queue.lock().setup.settings().single_active_consumer;

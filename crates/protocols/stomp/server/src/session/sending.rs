@@ -48,6 +48,7 @@ impl Session {
         let reply_to = temporary.and_then(|name| self.temporary.get(name)).map(|it| it.queue.as_str());
         if let Some(ids) = &mut self.ids {
             send.identify(|| ids.make(&self.agreed.session));
+            send.mark_text();
         }
         send.write_header(&mut header, reply_to, now_ms)?;
         self.client.check_header_size(header.len())?;

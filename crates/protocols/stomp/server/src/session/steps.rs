@@ -2,6 +2,7 @@
 //! steps are taken at once, except that a change of topic waits for the disk.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use posthouse_model::errors::BrokerError;
 use posthouse_model::field::FieldTable;
@@ -18,6 +19,10 @@ use super::receipts::Of;
 use super::subscribing::{NewConsumer, Temporary};
 use super::{Handled, Session};
 use crate::failure::Failure;
+
+/// How long ActiveMQ's dialect keeps the first message of a subscription apart from the receipt. stomp-php's
+/// `hasDataToRead` overlooks a message that was read together with a receipt. With its prefetch of 1 no other follows.
+const FIRST_MESSAGE_PAUSE: Duration = Duration::from_millis(5);
 
 /// One step of a frame.
 #[derive(Debug)]
@@ -125,6 +130,15 @@ impl Session {
                     return Err(Failure::from(error).of_frame(pending.receipt.as_deref()));
                 }
             }
+        }
+        let is_single = |slot: &u32| self.consuming.consumer(*slot).is_some_and(|it| it.prefetch == 1);
+        if self.agreed.is_of_activemq
+            && pending.slots.iter().any(is_single)
+            && let Some(id) = pending.receipt.take()
+        {
+            self.send_receipt(&id);
+            pending.steps.push_back(Step::Await(Reply::new(tokio::time::sleep(FIRST_MESSAGE_PAUSE))));
+            return self.run(*pending).map(drop);
         }
         for &slot in &pending.slots {
             self.start_consumer(slot, &pending.slots)

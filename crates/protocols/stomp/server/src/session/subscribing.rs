@@ -250,7 +250,7 @@ impl Session {
                 !subscription.no_ack,
             )
             .of_queue(&new.queue)
-            .for_activemq(self.agreed.is_of_activemq),
+            .for_activemq(self.client.broker.settings().defaults.of_activemq),
             id: identity.id.clone(),
             ack: *ack,
             settled_through: 0,

@@ -148,3 +148,17 @@ fn temporary_queue_is_deleted_only_without_consumers() {
     peer.call(delete(replies.clone()));
     assert!(peer.refused(peer.consumer(2, replies)).contains("does not exist"));
 }
+
+#[test]
+fn subscriber_of_several_topics_gets_each_message_once_and_in_order() {
+    let broker = start();
+    let mut peer = guest(&broker);
+    peer.consume(1, topic("a.x,queue://work,b,a.>.>"));
+    for (number, name) in ["a.x", "b", "a.y.z", "b", "a.x", "c", "b"].into_iter().enumerate() {
+        let message = peer.text(topic(name), &number.to_string());
+        peer.send(message);
+    }
+    assert_eq!(peer.texts(6), ["0", "1", "2", "3", "4", "6"]);
+    peer.publish(queue("work"), "queued");
+    assert_eq!(peer.texts(1), ["queued"]);
+}

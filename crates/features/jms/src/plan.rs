@@ -95,6 +95,11 @@ impl QueuePlan {
         Self { topic: topic.map(String::from), declaration: Some(lazy_queue(name)), ..Self::existing(name) }
     }
 
+    /// For a further topic of a [private](Self::private) queue that exists.
+    pub fn further_topic(name: &str, topic: &str) -> Self {
+        Self { topic: Some(topic.to_owned()), ..Self::existing(name) }
+    }
+
     /// For a queue that ends with its consumer. With a topic it is a subscription.
     pub fn private(topic: Option<&str>) -> Self {
         let declaration = Some(private_queue());

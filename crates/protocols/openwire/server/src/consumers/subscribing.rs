@@ -28,8 +28,27 @@ struct Adding {
     caller: Caller,
     key: Key,
     is_durable: bool,
-    /// The plans that are left, of which the last is under way. Each has whether it is for a topic.
-    plans: Vec<(QueuePlan, bool)>,
+    /// The plans that are left, of which the last is under way.
+    plans: Vec<(QueuePlan, Purpose)>,
+    /// The topics after the first. They share its queue, so that their messages come in order and only once.
+    further_topics: Vec<String>,
+}
+
+/// What a plan is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Queue,
+    FirstTopic,
+    FurtherTopic,
+}
+
+/// Returns a topic without the repetitions of a final `>`, which ActiveMQ ignores.
+fn topic_of(member: &Member) -> &str {
+    let mut topic = member.key();
+    while let Some(shorter) = topic.strip_suffix(".>").filter(|it| *it == ">" || it.ends_with(".>")) {
+        topic = shorter;
+    }
+    topic
 }
 
 impl Connection {
@@ -43,8 +62,17 @@ impl Connection {
         }
         let members = Member::all_of(&info.destination, &self.client)?;
         self.check_consumer(info, &members)?;
-        let plan = |member: &Member| Ok((self.plan(info, member)?, member.kind.is_topic()));
-        let plans: Vec<_> = members.iter().rev().map(plan).collect::<Result<_, Fault>>()?;
+        let (mut plans, mut further_topics) = (Vec::new(), Vec::new());
+        for member in &members {
+            if !member.kind.is_topic() {
+                plans.push((self.plan(info, member)?, Purpose::Queue));
+            } else if plans.iter().all(|(_, purpose)| *purpose == Purpose::Queue) {
+                plans.push((self.plan(info, member)?, Purpose::FirstTopic));
+            } else {
+                further_topics.push(topic_of(member).to_owned());
+            }
+        }
+        plans.reverse();
         let is_durable = info.subscription_name.is_some() && members[0].kind.is_topic();
         if is_durable && self.consuming.consumers().any(|it| *it.queue.definition.name == *plans[0].0.name) {
             return Err(Fault::new(exception::JMS, "the durable subscription has a consumer already"));
@@ -59,7 +87,7 @@ impl Connection {
             dispatched: Dispatched::default(),
         };
         self.subscribers.all.insert(key, subscriber);
-        self.prepare_queue(Adding { caller, key, is_durable, plans });
+        self.prepare_queue(Adding { caller, key, is_durable, plans, further_topics });
         Ok(())
     }
 
@@ -96,8 +124,8 @@ impl Connection {
         let mut plan = match (member.kind, &info.subscription_name) {
             (DestinationKind::Queue, _) => QueuePlan::lazy(key, self.client.unbound_virtual_topic(key)),
             (DestinationKind::TemporaryQueue, _) => QueuePlan::existing(key),
-            (_, Some(name)) => QueuePlan::named(self.queue_of_subscription(name)?, true, key),
-            (_, None) => QueuePlan::private(Some(key)),
+            (_, Some(name)) => QueuePlan::named(self.queue_of_subscription(name)?, true, topic_of(member)),
+            (_, None) => QueuePlan::private(Some(topic_of(member))),
         };
         let selector = info.selector.as_deref().filter(|selector| !selector.trim().is_empty());
         let without_own = info.no_local.then(|| no_local::add_to(selector, &self.registration.client_id));
@@ -141,13 +169,22 @@ impl Connection {
     }
 
     fn consume(&mut self, mut adding: Adding, queue: ReadableQueue) {
-        let (key @ (session, value), Some((plan, is_topic))) = (adding.key, adding.plans.pop()) else {
+        let (key @ (session, value), Some((plan, purpose))) = (adding.key, adding.plans.pop()) else {
             return;
         };
+        match purpose {
+            Purpose::Queue => {}
+            Purpose::FirstTopic => {
+                let further =
+                    adding.further_topics.iter().map(|topic| QueuePlan::further_topic(&plan.name, topic));
+                adding.plans.extend(further.map(|plan| (plan, Purpose::FurtherTopic)));
+            }
+            Purpose::FurtherTopic => return self.prepare_queue(adding),
+        }
         let Some(subscriber) = self.subscribers.get(key) else { return };
         let feed = Feed {
             subscriber: key,
-            queue: (!is_topic).then(|| as_named(Destination::queue(plan.name.clone()))),
+            queue: (purpose == Purpose::Queue).then(|| as_named(Destination::queue(plan.name.clone()))),
             stand_in: format!("ID:posthouse-{}", queue.id),
         };
         let member =

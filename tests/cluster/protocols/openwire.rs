@@ -5,6 +5,7 @@ use posthouse_testkit::openwire::DestinationOperation::{Add, Remove};
 use posthouse_testkit::openwire::*;
 
 use crate::cluster::Cluster;
+use crate::management::eventually;
 use crate::openwire::{advisory, browse, create, queue, scheduled, temporary, watch, with_failover};
 
 #[test]
@@ -39,6 +40,23 @@ fn scheduled_messages_that_are_resent_through_other_nodes_are_stored_once() {
         }
     }
     assert_eq!(cluster.nodes[2].ctl(&["list_scheduled"]).matches("later").count(), 3);
+}
+
+#[test]
+fn scheduled_messages_that_become_due_during_a_failover_arrive_once() {
+    let mut cluster = Cluster::start_with(Options::openwire);
+    let addresses = [0, 1, 2].map(|node| cluster.nodes[node].openwire_address());
+    let (mut sender, mut receiver) = (OpenWirePeer::guest(addresses[1]), OpenWirePeer::guest(addresses[2]));
+    receiver.consume(1, queue("orders"));
+    let delays = (0..200).map(|number| 10 * number + 1);
+    let messages = Vec::from_iter(delays.map(|ms| scheduled(&mut sender, "orders", ms)));
+    let requests = Vec::from_iter(messages.into_iter().map(|message| sender.request(message)));
+    requests.into_iter().for_each(|request| sender.answer(request).unwrap());
+    cluster.nodes[0].kill();
+    eventually(|| (!cluster.nodes[1].ctl(&["list_scheduled"]).contains("orders")).then_some(()));
+    sender.publish(queue("orders"), "last");
+    let texts = std::iter::repeat_with(|| text_of(&receiver.message()));
+    assert_eq!(texts.take_while(|text| text != "last").count(), 200);
 }
 
 #[test]

@@ -1,5 +1,6 @@
-//! Transfers with recurring messages that no single record can hold. Their copies, removals and renewals are one
-//! [commit](crate::commit::courier). The other messages of the transfer take part in it, which keeps their order.
+//! Transfers with recurring messages, or scheduled ones of JMS, that no single record can hold. Their copies, removals
+//! and renewals are one [commit](crate::commit::courier). The other messages of the transfer take part in it, which
+//! keeps their order.
 //!
 //! Nothing is claimed before the commit is decided, so whatever cannot be moved simply stays.
 

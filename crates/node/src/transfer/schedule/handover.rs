@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use foldhash::fast::FixedState;
+use posthouse_cluster::features::Feature;
 use posthouse_model::ids::{Lsn, QueueId, Seq};
 use posthouse_model::message::chunk::Chunk;
 use posthouse_model::message::props::HeaderView;
@@ -242,7 +243,12 @@ impl<'a> Handover<'a> {
         for (waiting, series, record) in records {
             match series {
                 Some(series) => self.add_recurring(waiting, &record, series),
-                None if self.add_routed(waiting.seq, &record) => {}
+                None if self.add_routed(waiting.seq, &record) => {
+                    // Nodes that know recurring messages can take part in such a commit.
+                    if is_promised_once(&record) && self.mover.services.all_have(Feature::RecurringMessages) {
+                        self.transfer.exactly_once(self.lent.courier);
+                    }
+                }
                 None => {
                     self.count_unroutable(&record);
                     self.unroutable.push((waiting.seq, waiting.seq));
@@ -457,6 +463,12 @@ fn postpone(
     let until = commit(schedule, transfer).done.until;
     schedule.agenda.lock().arrived(place);
     until
+}
+
+/// Whether it is a persistent message of JMS, which no change of leader may repeat.
+fn is_promised_once(record: &Record<'_>) -> bool {
+    let headers = || HeaderView::parse(record.header()).ok()?.headers();
+    record.persistent() && headers().is_some_and(|headers| headers.get(b"x-opt-jms-msg-type").is_some())
 }
 
 #[cfg(test)]

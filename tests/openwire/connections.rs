@@ -106,10 +106,12 @@ fn malformed_or_oversized_frame_ends_only_its_connection() {
 
 #[test]
 fn client_on_the_port_of_another_protocol_gets_a_hint_in_the_log() {
-    let broker = Broker::start(Options::memory().standalone("it reads one node's log"));
+    let broker = Broker::start(Options::memory().http().standalone("it reads one node's log"));
+    let ports =
+        [(broker.address(), "AMQP"), (broker.mqtt_address(), "MQTT"), (broker.http_address(), "HTTP")];
     let mut hello = Vec::new();
     Frame::new(WireFormatInfo::of_broker(1 << 20, "1")).encode(Version::NEWEST, &mut hello);
-    for (address, protocol) in [(broker.address(), "AMQP"), (broker.mqtt_address(), "MQTT")] {
+    for (address, protocol) in ports {
         let mut socket = tcp(address);
         socket.write_all(&hello).unwrap();
         let hint = format!("an OpenWire client is on a port for {protocol}");

@@ -4,6 +4,7 @@ mod address;
 mod listener;
 mod stream;
 pub mod unix;
+pub mod wrong_port;
 
 pub use address::{Address, Source};
 pub use listener::{Bound, Listener, Suspended, bind};

@@ -21,6 +21,7 @@ use posthouse_node::broker::Broker;
 use posthouse_node::cluster::all_nodes::{SilentNode, noting_silence};
 use posthouse_node::monitoring::tally::LogRateLimiter;
 use posthouse_node::session::logins::pending::PendingLogin;
+use posthouse_sockets::wrong_port::OPENWIRE_CURE;
 use posthouse_sockets::{Address, Listener, Source, Stream};
 use posthouse_tls::proxy;
 use posthouse_tls::server::Tls;
@@ -170,7 +171,7 @@ async fn greet(
     (tls, is_proxied): (Option<Arc<Tls>>, bool),
     (mut peer, mut local, service): (Source, Address, Service),
     shared: Arc<Shared>,
-    stop: watch::Receiver<bool>,
+    mut stop: watch::Receiver<bool>,
 ) {
     // Without this timeout a client that never reads could hold its connection slot. Unix sockets do not support it.
     posthouse_platform::limit_stalled_output(&socket, Some(PATIENCE));
@@ -196,6 +197,15 @@ async fn greet(
         };
         Some(pending)
     };
+    let is_openwire = tokio::select! {
+        first = timeout(PATIENCE, socket.begins_with_openwire()) => first.ok(),
+        () = async { drop(stop.wait_for(|stop| *stop).await) } => None,
+    };
+    match is_openwire {
+        Some(false) => {}
+        Some(true) => return info!(%peer, "an OpenWire client is on a port for HTTP: {OPENWIRE_CURE}"),
+        None => return debug!(%peer, "HTTP connection closed without a request"),
+    }
     let client = Client { peer, local, service, pending: Mutex::new(pending) };
     let Some(tls) = tls else { return serve(socket, client, shared, stop).await };
     match timeout(PATIENCE, tls.accept_stream(socket)).await {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use posthouse_node::session::audit::Handshake;
 use posthouse_node::session::logins;
 use posthouse_node::session::logins::pending::PendingLogin;
+use posthouse_sockets::wrong_port::{OPENWIRE_CURE, is_openwire};
 use posthouse_sockets::{Source, Stream};
 use posthouse_tls::server::Tls;
 use posthouse_vhosts::connection::info::{Peer, TlsTerms};
@@ -28,8 +29,6 @@ const IDLE_TIME: Duration = Duration::from_mins(10);
 
 /// How long a client that has logged in waits for the lookup of the host name in its TLS handshake.
 const LOOKUP_TIME: Duration = Duration::from_secs(2);
-
-const OPENWIRE_CURE: &str = "start the broker with --openwire 127.0.0.1:61616, and connect to that port";
 
 /// A connection that is not authenticated yet.
 pub(super) struct Accepted<O> {
@@ -122,6 +121,10 @@ async fn run_handshakes<O: Opening>(
 ) -> io::Result<Option<Step<Agreed<O>>>> {
     let from = Peer { protocol: O::Session::METRICS_NAME, address: peer.ip(), is_unlisted_page };
     if let Some(tls) = settings.tls.as_ref().filter(|_| secured.is_none()) {
+        if io.socket().begins_with_openwire().await {
+            hint_at_openwire("TLS", peer);
+            return Ok(None);
+        }
         *secured = Some(secure(io, tls, &mut opening, from, shared).await?);
     }
     let mut audit = Handshake::new(&shared.broker, O::Session::METRICS_NAME, peer.ip());
@@ -129,7 +132,8 @@ async fn run_handshakes<O: Opening>(
     loop {
         // Not a refusal of the login, after which clients would not try another node.
         shared.broker.until_leased().await.map_err(io::Error::other)?;
-        if is_new && refuses_openwire::<O>(&io.input, peer) {
+        if is_new && O::Session::METRICS_NAME != "openwire" && is_openwire(&io.input) {
+            hint_at_openwire(O::Session::PROTOCOL, peer);
             return Ok(None);
         }
         let (bytes, mut step) = opening.input(&io.input, out(&mut io.out));
@@ -190,15 +194,9 @@ async fn run_handshakes<O: Opening>(
     }
 }
 
-/// Whether the first bytes on another protocol's port begin ActiveMQ's `WireFormatInfo`. If so, it logs the cure.
-fn refuses_openwire<O: Opening>(input: &[u8], peer: Source) -> bool {
-    let is_openwire = input.get(4..).is_some_and(|rest| rest.starts_with(b"\x01ActiveMQ"));
-    let is_refused = is_openwire && O::Session::METRICS_NAME != "openwire";
-    if is_refused {
-        let reason = format!("an OpenWire client is on a port for {}: {OPENWIRE_CURE}", O::Session::PROTOCOL);
-        warn!(%peer, %reason, "connection refused");
-    }
-    is_refused
+fn hint_at_openwire(protocol: &str, peer: Source) {
+    let reason = format!("an OpenWire client is on a port for {protocol}: {OPENWIRE_CURE}");
+    warn!(%peer, %reason, "connection refused");
 }
 
 /// Whether a host name leads to an address. A client may connect by address and use a name only to verify the

@@ -14,6 +14,7 @@ fn encoded(frame: &Frame<'_>, version: Version) -> Vec<u8> {
 }
 
 /// One of each command, with a value other than the default in every field that version 9 has.
+#[expect(clippy::too_many_lines, reason = "a table")]
 fn commands() -> Vec<Command<'static>> {
     let text = |text: &'static str| Some(Text::from(text));
     let connection_id = Some(ConnectionId { value: "c".into() });

@@ -121,10 +121,6 @@ async fn run_handshakes<O: Opening>(
 ) -> io::Result<Option<Step<Agreed<O>>>> {
     let from = Peer { protocol: O::Session::METRICS_NAME, address: peer.ip(), is_unlisted_page };
     if let Some(tls) = settings.tls.as_ref().filter(|_| secured.is_none()) {
-        if io.socket().begins_with_openwire().await {
-            hint_at_openwire("TLS", peer);
-            return Ok(None);
-        }
         *secured = Some(secure(io, tls, &mut opening, from, shared).await?);
     }
     let mut audit = Handshake::new(&shared.broker, O::Session::METRICS_NAME, peer.ip());
@@ -133,7 +129,7 @@ async fn run_handshakes<O: Opening>(
         // Not a refusal of the login, after which clients would not try another node.
         shared.broker.until_leased().await.map_err(io::Error::other)?;
         if is_new && O::Session::METRICS_NAME != "openwire" && is_openwire(&io.input) {
-            hint_at_openwire(O::Session::PROTOCOL, peer);
+            warn!(%peer, reason = hint_for_openwire(O::Session::PROTOCOL), "connection refused");
             return Ok(None);
         }
         let (bytes, mut step) = opening.input(&io.input, out(&mut io.out));
@@ -194,9 +190,8 @@ async fn run_handshakes<O: Opening>(
     }
 }
 
-fn hint_at_openwire(protocol: &str, peer: Source) {
-    let reason = format!("an OpenWire client is on a port for {protocol}: {OPENWIRE_CURE}");
-    warn!(%peer, %reason, "connection refused");
+fn hint_for_openwire(protocol: &str) -> String {
+    format!("an OpenWire client is on a port for {protocol}: {OPENWIRE_CURE}")
 }
 
 /// Whether a host name leads to an address. A client may connect by address and use a name only to verify the
@@ -216,6 +211,9 @@ async fn secure(
     from: Peer,
     shared: &Shared,
 ) -> io::Result<Box<TlsTerms>> {
+    if io.socket().begins_with_openwire().await {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, hint_for_openwire("TLS")));
+    }
     let (terms, names) = io.transport.secure(tls, &mut io.input).await?;
     if let Some(names) = names {
         // Until then the node may not know all users.

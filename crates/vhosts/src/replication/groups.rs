@@ -430,11 +430,7 @@ impl Groups {
 
     /// Waits until everything is applied that was proposed up to `position`, or `gives_up` returns true.
     pub fn wait_until_applied(&self, position: Lsn, gives_up: impl Fn() -> bool) {
-        let mut gates = self.gates.lock();
-        while position > self.applied_up_to() && !gives_up() {
-            self.propose_lingering(&mut gates);
-            gates = self.pause(gates);
-        }
+        self.wait_for(|_| (position <= self.applied_up_to()).then_some(true), gives_up);
     }
 
     /// Waits until an [entry](Self::progress) is applied. Returns false if the leadership ends first, or it `gives_up`.
@@ -444,13 +440,34 @@ impl Groups {
         entry: u64,
         gives_up: impl Fn() -> bool,
     ) -> bool {
+        let outcome = |gates: &Gates| match gates
+            .by_group
+            .get(&group.get())
+            .filter(|gate| gate.leadership == leadership.number)
+        {
+            Some(gate) => (gate.applied >= entry).then_some(true),
+            None => Some(false),
+        };
+        self.wait_for(outcome, gives_up)
+    }
+
+    /// Waits until the gates have an `outcome`, and returns it. Returns false if `gives_up` returns true first.
+    ///
+    /// `gives_up` runs while the gates are not locked. It may take the log's staging lock, which comes before theirs.
+    fn wait_for(&self, outcome: impl Fn(&Gates) -> Option<bool>, gives_up: impl Fn() -> bool) -> bool {
         let mut gates = self.gates.lock();
         loop {
+            if let Some(outcome) = outcome(&gates) {
+                return outcome;
+            }
             self.propose_lingering(&mut gates);
-            match gates.by_group.get(&group.get()).filter(|gate| gate.leadership == leadership.number) {
-                Some(gate) if gate.applied >= entry => return true,
-                Some(_) if !gives_up() => gates = self.pause(gates),
-                _ => return false,
+            drop(gates);
+            if gives_up() {
+                return false;
+            }
+            gates = self.gates.lock();
+            if outcome(&gates).is_none() {
+                gates = self.pause(gates);
             }
         }
     }
@@ -518,5 +535,32 @@ impl Groups {
     /// Makes this node a follower of those of the groups that it does not know yet.
     pub fn add_followers(&self, groups: impl Iterator<Item = u16>) {
         self.gates.lock().add_followers(groups);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn waiter_is_asked_to_give_up_while_the_gates_are_free() {
+        let group = GroupId::new(1).unwrap();
+        let groups = Groups::new(group, [], true);
+        groups.lead(1, 1);
+        groups.delete_undefined([QueueId(7)].into_iter(), 100);
+        let times_asked = Cell::new(0);
+        let gives_up = || {
+            assert!(groups.gates.try_lock().is_some(), "a waiter that syncs the log would deadlock");
+            times_asked.set(times_asked.get() + 1);
+            times_asked.get() % 2 == 0
+        };
+
+        groups.wait_until_applied(100, gives_up);
+        assert_eq!(times_asked.get(), 2);
+        let (leadership, (entry, _)) = groups.leadership(group).zip(groups.progress(group)).unwrap();
+        assert!(!groups.wait_for_entry((group, leadership), entry, gives_up));
+        assert_eq!(times_asked.get(), 4);
     }
 }

@@ -240,25 +240,28 @@ fn drain_hands_on_scheduled_and_buffered_messages() {
     cluster.nodes[1].ctl(&["forget_cluster_node", &name(2)]);
     let mut home = cluster.nodes[0].peer();
     home.await_counts(1, "orders", (100, 0));
-    assert_eq!(home.drain(1, "orders"), bodies(0..100));
+    assert!(home.get(1, "orders", true).unwrap().redelivered, "a crash could have left a second copy");
+    assert_eq!(home.drain(1, "orders"), bodies(1..100));
     assert_eq!(cluster.nodes[0].ctl(&["list_scheduled", "id", "--count", "1000"]).lines().count(), 200);
 }
 
-/// The crash may have interrupted an earlier drain.
+/// Either copy may arrive first.
 #[test]
-fn drain_marks_the_scheduled_messages_from_before_a_crash() {
+fn both_copies_of_a_scheduled_message_are_marked_after_a_crash_during_a_drain() {
     let mut cluster = Cluster::start();
     let mut producer = Producer::on(&cluster, 2);
     producer.peer.declare(1, &Queue::durable("own"));
     schedule(&mut producer.peer, "own", now_ms() + 15_000, "late");
     producer.sent += 1;
     assert_eq!(producer.answers(), (1, 0));
+    cluster.nodes[2].fail_at("schedule.handed_on", "abort");
+    cluster.nodes[2].ctl_refused(&["drain"]);
     cluster.nodes[2].kill();
     cluster.nodes[2].start_again();
-    cluster.nodes[2].ctl(&["drain"]);
-    let mut peer = cluster.nodes[0].peer();
-    let message = eventually(|| peer.get(1, "own", true));
-    assert!(message.redelivered);
+    let mut peer = cluster.nodes[2].peer();
+    for copy in 0..2 {
+        assert!(eventually(|| peer.get(1, "own", true)).redelivered, "copy {copy}");
+    }
 }
 
 #[test]

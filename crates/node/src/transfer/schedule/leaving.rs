@@ -41,9 +41,11 @@ fn hand_on_some(own: &Schedule, mover: Mover<'_>, shared: &Schedule, only_doubtf
             if only_doubtful && !recurs(record) {
                 continue;
             }
-            // An earlier start may have handed it on, too.
+            // A crash may leave the message in both schedules, and a consumer may get either copy first. The twin of a
+            // recurring message is dropped, so that message is marked only if an earlier start may have handed it on.
             let run = chunk.ready.get(chunk.ready.partition_point(|run| run.last < waiting.seq));
-            let mark = if run.is_some_and(|run| run.redelivered) { FLAG_MAYBE_DELIVERED } else { 0 };
+            let may_come_twice = !recurs(record) || run.is_some_and(|run| run.redelivered);
+            let mark = if may_come_twice { FLAG_MAYBE_DELIVERED } else { 0 };
             let stamp = stamp(waiting.due_ms, record.publisher());
             step.0.push(record.flags() | mark, stamp, record.routes(), record.header(), record.body());
             step.1.push(waiting.seq);

@@ -14,7 +14,7 @@ use posthouse_vhosts::queue::walk::walk;
 use posthouse_vhosts::queue::{operations, paging};
 use posthouse_vhosts::vhost::replies;
 
-use super::buffers::Buffer;
+use super::buffers::{Buffer, Destination};
 
 /// Messages in a proxy queue that are on their way to another node, too.
 pub(crate) struct Copies {
@@ -51,9 +51,12 @@ impl Buffer {
     /// Reads about a megabyte of messages; `None` if none can be read now.
     pub(super) fn read(&self, services: &Services, from: Seq) -> Option<(Messages, Copies)> {
         let (proxy, mut records, mut ranges) = (self.proxy.clone(), ChunkBuilder::default(), Vec::new());
+        // A crash may leave the messages in both buffers, and the home node may get either copy first.
+        let is_handed_on = matches!(self.destination, Destination::Node(_));
         let walked = walk(services, &proxy, Which::Ready, from, &mut |seq, run, record| {
             if seq < self.end {
-                let flags = record.flags() | if run.redelivered { FLAG_MAYBE_DELIVERED } else { 0 };
+                let mark = if is_handed_on || run.redelivered { FLAG_MAYBE_DELIVERED } else { 0 };
+                let flags = record.flags() | mark;
                 let stamp = stamp(record.received_ms(), record.publisher());
                 records.push(flags, stamp, record.routes(), record.header(), record.body());
                 join(&mut ranges, seq, seq);

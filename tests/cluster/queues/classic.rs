@@ -240,7 +240,9 @@ fn drain_hands_on_scheduled_and_buffered_messages() {
     cluster.nodes[1].ctl(&["forget_cluster_node", &name(2)]);
     let mut home = cluster.nodes[0].peer();
     home.await_counts(1, "orders", (100, 0));
-    assert!(home.get(1, "orders", true).unwrap().redelivered, "a crash could have left a second copy");
+    let first = home.get(1, "orders", true).unwrap();
+    assert!(first.redelivered, "a crash could have left a second copy");
+    assert_eq!(vec![String::from_utf8(first.body.to_vec()).unwrap()], bodies(0..1));
     assert_eq!(home.drain(1, "orders"), bodies(1..100));
     assert_eq!(cluster.nodes[0].ctl(&["list_scheduled", "id", "--count", "1000"]).lines().count(), 200);
 }

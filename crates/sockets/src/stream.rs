@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf, Ready};
 use tokio::net::{TcpStream, UnixStream};
+use tokio::task::coop::consume_budget;
 
 /// A TCP or Unix socket.
 #[derive(Debug)]
@@ -31,7 +32,11 @@ macro_rules! either {
 
 impl Stream {
     /// Waits until there is input, or the end. Cancel-safe.
+    ///
+    /// A task that has used up tokio's budget yields here. Its reads give no bytes until then, so a loop that waits and
+    /// reads without blocking would spin.
     pub async fn readable(&self) -> io::Result<()> {
+        consume_budget().await;
         either!(self, socket => socket.readable().await)
     }
 
@@ -114,5 +119,33 @@ impl AsyncWrite for Stream {
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         either!(self.get_mut(), socket => Pin::new(socket).poll_shutdown(context))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn loop_that_waits_and_reads_goes_on_after_the_budget_is_used_up() {
+        // Each read takes one byte, and a task has a budget of 128 reads.
+        const BYTES: usize = 1000;
+        let (socket, mut client) = UnixStream::pair().unwrap();
+        client.write_all(&[0; BYTES]).await.unwrap();
+        let (mut stream, mut received) = (Stream::Unix(socket), 0);
+        for _ in 0..2 * BYTES {
+            stream.readable().await.unwrap();
+            let mut context = Context::from_waker(Waker::noop());
+            let read = Pin::new(&mut stream).poll_read(&mut context, &mut ReadBuf::new(&mut [0]));
+            received += usize::from(read.is_ready());
+            if received == BYTES {
+                break;
+            }
+        }
+        assert_eq!(received, BYTES);
     }
 }

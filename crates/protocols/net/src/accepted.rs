@@ -169,8 +169,6 @@ async fn run_handshakes<O: Opening>(
         match step {
             Step::More if has_advanced => {}
             Step::More | Step::Login(_) | Step::Admit { .. } => {
-                // Without budget the socket stays readable but gives no bytes.
-                tokio::task::coop::consume_budget().await;
                 if !io.may_have_more {
                     io.socket().readable().await?;
                 }

@@ -189,8 +189,6 @@ pub(super) async fn wait_for_answer(io: &mut Io, mut find_answer: FindAnswer) {
             {
                 return;
             }
-            // Once the task has used up tokio's budget, the socket stays readable but gives no bytes until it yields.
-            tokio::task::coop::consume_budget().await;
         }
     };
     // A timeout ends the wait just as the reply does.

@@ -104,8 +104,6 @@ impl Transport {
             if !secured.connection.is_handshaking() {
                 return Ok(secured.terms(tls));
             }
-            // Without budget the socket stays readable but gives no bytes.
-            tokio::task::coop::consume_budget().await;
             self.socket.readable().await?;
             let received = secured.read(&mut self.socket, input, RECORD_BYTES_MAX);
             if received.inspect_err(|_| drop(secured.flush(&self.socket)))?.bytes == Some(0) {

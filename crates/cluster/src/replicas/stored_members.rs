@@ -45,6 +45,11 @@ impl Stored {
 
     /// Returns the membership at the last applied entry: the stored one, a later one from the log, or else the
     /// founders.
+    ///
+    /// The store is written before a snapshot is installed, and without waiting for the log. After a crash it can
+    /// therefore have the membership of an entry that is not applied. That membership then counts as of the last
+    /// applied entry, so that the memberships which arrive in the log replace it. It is committed, so most of its
+    /// voters have its entry, and elect no replica that lacks it.
     pub(super) fn read(
         &self,
         applied: EntryId,
@@ -54,13 +59,16 @@ impl Stored {
         let all = self.store.scan(MetaTable::SharedLog)?;
         let stored = all.into_iter().find(|(key, _)| *key == self.key());
         let stored = stored.and_then(|(_, value)| decode(value.into()));
+        let last = Some(to_log_id(applied));
+        let stored = stored
+            .map(|members| StoredMembership::new(last.min(*members.log_id()), members.membership().clone()));
         let in_log = in_log.and_then(|entry| {
             Some(StoredMembership::new(Some(to_log_id(entry.id)), decode_members(&entry.content)?))
         });
         let known = stored.into_iter().chain(in_log).max_by_key(|members| *members.log_id());
         Ok(known.unwrap_or_else(|| {
             let founders = Membership::new_with_defaults(vec![founders.into_iter().collect()], []);
-            StoredMembership::new(Some(to_log_id(applied)), founders)
+            StoredMembership::new(last, founders)
         }))
     }
 
@@ -147,5 +155,13 @@ mod tests {
         };
         assert_eq!(stored.read(applied, entry(40, &[1, 3]), [1, 2]).unwrap(), members(40, &[1, 3]));
         assert_eq!(stored.read(applied, entry(10, &[1, 3]), [1, 2]).unwrap(), members(20, &[1, 2, 3]));
+    }
+
+    #[tokio::test]
+    async fn membership_is_never_later_than_the_last_applied_entry() {
+        let stored = Stored::new(Arc::new(MetaStore::in_memory()), 7);
+        stored.store(&members(23, &[1, 3, 4])).await.unwrap();
+        let read = stored.read(EntryId { term: 3, index: 17 }, None, [1, 2, 3]).unwrap();
+        assert_eq!(read, members(17, &[1, 3, 4]));
     }
 }

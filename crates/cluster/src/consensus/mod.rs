@@ -31,5 +31,7 @@ pub(crate) use members::{Changing, follow, is_of};
 pub(crate) use messages::{decode_members, encode_members};
 pub(crate) use network::Network;
 pub(crate) use partial_cuts::{PartialCuts, ready_replicas};
+#[cfg(test)]
+pub(crate) use service::install;
 pub(crate) use service::{Groups, KINDS, floor};
 pub(crate) use stopping::{cause_of_stop, has_stopped, stopped};

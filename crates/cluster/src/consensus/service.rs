@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::VoteRequest;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::storage::RaftStateMachine;
-use openraft::type_config::alias::{LogIdOf, VoteOf};
+use openraft::type_config::alias::{LogIdOf, SnapshotOf, VoteOf};
 use openraft::{Raft, ReadPolicy, Snapshot};
 use posthouse_model::lasting;
 use posthouse_model::sync::RwLock;
@@ -152,6 +152,25 @@ pub(super) async fn committed<M: RaftStateMachine<Types>>(raft: &Raft<Types, M>)
     Some(read.index())
 }
 
+/// Installs a leader's snapshot. Returns this replica's vote once it has the snapshot's last entry on its disk, or
+/// has refused the leader.
+pub(crate) async fn install<M: RaftStateMachine<Types>>(
+    raft: &Raft<Types, M>,
+    vote: VoteOf<Types>,
+    snapshot: SnapshotOf<Types, M::SnapshotData>,
+) -> Option<VoteOf<Types>> {
+    let prev_log_id = snapshot.meta.last_log_id;
+    raft.install_full_snapshot(vote, snapshot).await.ok()?;
+    // openraft skips a snapshot whose entries it knows to be committed, and answers at once, although those entries
+    // may not be durable here yet. It answers a heartbeat only when they are.
+    let heartbeat = AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
+    match raft.append_entries(heartbeat).await.ok()? {
+        AppendEntriesResponse::Success => Some(vote),
+        AppendEntriesResponse::HigherVote(own) => Some(own),
+        AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::Conflict => None,
+    }
+}
+
 /// Serves a request; `None` if the replica has stopped, or the request is malformed or behind its fence.
 async fn answer<M, A>(
     raft: Raft<Types, M>,
@@ -177,8 +196,7 @@ where
             let Copy { vote, meta, state } =
                 Copy::decode(body).filter(|copy| fence.allows_leader(&copy.vote))?;
             let snapshot = Snapshot { meta, snapshot: M::SnapshotData::complete(arrivals, state).await? };
-            let vote: VoteOf<Types> = raft.install_full_snapshot(vote, snapshot).await.ok()?.vote;
-            vote.encode()
+            install(&raft, vote, snapshot).await?.encode()
         }
         kind::PART => Ok(M::SnapshotData::take(arrivals, body).await?),
         kind::OFFER => {

@@ -297,3 +297,15 @@ async fn begin_later(raft: Raft<Types, Machine>, founders: BTreeSet<u64>) {
         let _ = raft.initialize(founders).await;
     }
 }
+
+#[cfg(test)]
+impl super::Replicas {
+    /// Lets a follower answer a snapshot of the entries that it has applied. Returns whether it confirms the snapshot.
+    pub(crate) async fn confirms_applied_snapshot(&self, group: u16) -> bool {
+        let raft = &self.replica(group).unwrap().raft;
+        let RaftMetrics { vote, last_applied, .. } = *raft.metrics().borrow_watched();
+        let meta = Position { last_log_id: last_applied, ..Position::default() };
+        let snapshot = openraft::Snapshot { meta, snapshot: QueuesCopy::Name };
+        crate::consensus::install(raft, vote, snapshot).await == Some(vote)
+    }
+}

@@ -161,7 +161,7 @@ impl Cluster {
     }
 
     /// Lets leaders propose, disks write or sync, and all tasks run.
-    async fn pass_time(&mut self) {
+    pub(super) async fn pass_time(&mut self) {
         self.time += 1;
         for at in 0..NODES {
             self.propose(at, SERVING, false);
@@ -173,7 +173,7 @@ impl Cluster {
         sleep(Duration::from_millis(1 + self.random.below(TICK_MS) as u64)).await;
     }
 
-    fn propose(&mut self, node: usize, group: u16, always: bool) {
+    pub(super) fn propose(&mut self, node: usize, group: u16, always: bool) {
         let Some(process) = self.nodes[node].awake() else { return };
         let Some(replicas) = process.replicas.get() else { return };
         if let Some((change, before)) = process.state.replica(group).next_change(always) {

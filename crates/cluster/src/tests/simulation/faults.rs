@@ -89,7 +89,7 @@ impl Cluster {
     }
 
     /// A node that believes that it leads a group.
-    fn leader_of(&self, group: u16) -> Option<usize> {
+    pub(super) fn leader_of(&self, group: u16) -> Option<usize> {
         self.nodes.iter().position(|node| {
             let replicas = node.awake().and_then(|process| process.replicas.get());
             replicas.and_then(|replicas| replicas.leader(group)) == Some(node.id)

@@ -22,6 +22,7 @@ mod random;
 mod replica;
 pub(crate) mod runtime;
 mod scheduler;
+mod scripted;
 mod traffic;
 mod wires;
 

@@ -114,7 +114,7 @@ pub(crate) fn await_state(broker: &Broker, state: &str) -> Value {
 
 /// Waits until `shop` has a problem with this text.
 #[track_caller]
-fn await_problem(broker: &Broker, text: &str) {
+pub(crate) fn await_problem(broker: &Broker, text: &str) {
     let has_text = |problem: &Value| problem["reason"].as_str().is_some_and(|reason| reason.contains(text));
     eventually(|| broker.http().get("problems").as_array().unwrap().iter().any(has_text).then_some(()));
 }

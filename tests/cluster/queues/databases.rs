@@ -4,7 +4,9 @@ use posthouse_testkit::{Broker, Consume, Method, Queue, table, text};
 use rustix::process::Signal;
 
 use crate::cluster::{Cluster, name};
-use crate::databases::{Shop, await_rows, await_state, insert, publish, publish_confirmed, stored};
+use crate::databases::{
+    Shop, await_problem, await_rows, await_state, insert, publish, publish_confirmed, stored,
+};
 use crate::management::eventually;
 
 impl Cluster {
@@ -80,6 +82,33 @@ fn owner_that_was_paused_is_fenced_and_its_publishers_lose_nothing() {
         bodies
     );
     cluster.all_print(&[0, 1, 2], &["list_queues", "name", "messages"], "orders\t601");
+}
+
+#[test]
+fn replicated_queue_settles_dead_letters_that_a_database_was_late_for() {
+    let shop = Shop::postgres();
+    let ((cluster, [owner, one, _]), sql) = (Cluster::with_shop(&shop), shop.sql());
+    let arguments = table([
+        ("x-queue-type", text("quorum")),
+        ("x-dead-letter-exchange", text("")),
+        ("x-dead-letter-routing-key", text("orders")),
+    ]);
+    let mut peer = cluster.nodes[one].peer();
+    peer.declare(1, &Queue { arguments, ..Queue::durable("jobs") });
+    // Only the owner's own mover stops waiting for a database.
+    cluster.move_leaders(&["jobs"], owner);
+    publish_confirmed(&cluster.nodes[one], "jobs", &["late"]);
+    let delivery_tag = peer.get(1, "jobs", false).unwrap().tag;
+    sql.run("BEGIN; UPDATE posthouse_owner SET node = node");
+    peer.send(1, &Method::BasicReject { delivery_tag, requeue: false });
+    // The mover waits less long for the database than its owner does.
+    await_problem(&cluster.nodes[owner], "the server does not answer");
+    let pending = ["list_queues", "name", "messages_dlx"];
+    let await_pending = |row| eventually(|| cluster.nodes[owner].ctl(&pending).contains(row).then_some(()));
+    await_pending("jobs\t1");
+    sql.run("ROLLBACK");
+    await_pending("jobs\t0");
+    assert_eq!(sql.column("SELECT body FROM posthouse_messages"), ["late"]);
 }
 
 #[test]

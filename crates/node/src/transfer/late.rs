@@ -9,7 +9,7 @@ use posthouse_model::sync::Mutex;
 use posthouse_vhosts::connection::waker::SessionWaker;
 use posthouse_vhosts::queue::handle::QueueHandle;
 use posthouse_vhosts::queue::services::Services;
-use posthouse_vhosts::queue::update::update;
+use posthouse_vhosts::queue::update::update_in_log_order;
 use posthouse_vhosts::replication::groups::Leadership;
 use posthouse_vhosts::replication::ids::GroupId;
 
@@ -54,7 +54,8 @@ impl LateMoves {
             }
             let present =
                 || source.definition.group.and_then(|group| services.groups_with(group)?.leadership(group));
-            update(services, &source, |state, effects| {
+            // With the staging lock, because the leadership is read while the queue is locked.
+            update_in_log_order(services, &source, |state, effects| {
                 let Some(machine) = state.machine.queue().filter(|_| present() == leadership) else { return };
                 let is_persistent =
                     |&(first, last): &(Seq, Seq)| machine.settle_moving(first, last).persistent;

@@ -1,7 +1,9 @@
 //! Streams with stored offsets, single active consumers and deduplication of publishers.
 
 use posthouse_testkit::calls::persistent;
-use posthouse_testkit::{Broker, Consume, FieldValue, Method, Options, Peer, Properties, Publish, text};
+use posthouse_testkit::{
+    Broker, Consume, FieldValue, Method, Options, Peer, Properties, Publish, Queue, text,
+};
 
 use super::streams::{self, table};
 use crate::behaviour::broker;
@@ -296,4 +298,37 @@ fn consumer_with_an_offset_beyond_the_end_is_logged() {
     let log = broker.stop_for_log();
     let lines: Vec<&str> = log.lines().filter(|line| line.contains("beyond the end")).collect();
     assert!(lines.len() == 1 && lines[0].contains("offset=1790000000000 next_offset=3"), "{log}");
+}
+
+#[test]
+fn readers_at_the_end_of_a_relaxed_stream_follow_several_publishers() {
+    const PUBLISHERS: usize = 3;
+    const MESSAGES: usize = 500;
+    let broker = Broker::start(Options::log());
+    let arguments = table(&[("x-queue-type", text("stream")), ("x-durability", text("relaxed"))]);
+    broker.peer().declare(1, &Queue { arguments, ..Queue::durable("relaxed") });
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            let mut reader = broker.peer();
+            read(&mut reader, 2, "relaxed", "reader", &[]);
+            scope.spawn(move || {
+                for _ in 0..PUBLISHERS * MESSAGES {
+                    let delivery_tag = reader.message(2).tag;
+                    reader.ack(2, delivery_tag);
+                }
+            });
+        }
+        for _ in 0..PUBLISHERS {
+            let mut publisher = broker.peer();
+            publisher.select_confirms(1);
+            scope.spawn(move || {
+                let publish = Publish { properties: persistent(), ..Publish::to("", "relaxed") };
+                for number in 1..=MESSAGES as u64 {
+                    publisher.publish_with(1, &publish);
+                    let expected = Method::BasicAck { delivery_tag: number, multiple: false };
+                    assert_eq!(publisher.method(1).get(), expected);
+                }
+            });
+        }
+    });
 }

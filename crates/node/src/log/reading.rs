@@ -278,7 +278,7 @@ impl Reader {
     /// As [`Self::take`].
     pub fn take_uncounted(&mut self, limits: Limits, runs: &mut Vec<Run>) -> LogResult<Taken> {
         let (log, services) = (&self.log, self.log.broker.services());
-        let taken = unpacking::take(services, &log.queue, self.id, |state, _| {
+        let taken = unpacking::take(services, &log.queue, self.id, |state, effects| {
             let is_paused = state.setup.paused && self.protocol.is_some();
             let stream = log.led(state)?;
             if !stream.has_reader(self.id) {
@@ -288,7 +288,7 @@ impl Reader {
                 stream.block(self.id);
                 TakeEnd::Parked
             } else {
-                streams::take(services, stream, self.id, limits, runs)
+                streams::take(services, stream, self.id, limits, runs, effects)
             };
             let (ends, next) = (Ends::of(stream), stream.reads_from(self.id));
             let (has_more, awaits_disk) = (end == TakeEnd::Limit, end == TakeEnd::NeedsPageIn);

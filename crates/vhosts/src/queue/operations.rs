@@ -123,7 +123,7 @@ fn read(
             stream.block(consumer);
             return PARKED;
         }
-        let mut end = streams::take(services, stream, consumer, limits, runs);
+        let mut end = streams::take(services, stream, consumer, limits, runs, effects);
         // A filter that matches nothing must not keep the session from everything else.
         if end == TakeEnd::Limit
             && runs.len() == from

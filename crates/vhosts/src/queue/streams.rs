@@ -18,7 +18,7 @@ use crate::connection::waker::ConsumerWaker;
 use crate::queue::handle::{Machine, QueueHandle};
 use crate::queue::paging::{self, FailedRead, WRITE_BYTES};
 use crate::queue::services::Services;
-use crate::queue::update::{Ranges, update, update_in_log_order};
+use crate::queue::update::{Effects, Ranges, update, update_in_log_order};
 use crate::queue::{packing, tier};
 use crate::workers::Stopping;
 
@@ -78,16 +78,15 @@ pub fn take(
     reader: ConsumerId,
     limits: Limits,
     runs: &mut Vec<Run>,
+    effects: &mut Effects<'_>,
 ) -> TakeEnd {
     stream.synced(services.durable());
     let end = stream.take(reader, limits, runs);
     if end == TakeEnd::NeedsPageIn && services.objects().is_none() {
         stream.refuse_fetch(reader, tier::NO_STORE);
     }
-    if let Some(wal) = services.wal().filter(|_| end == TakeEnd::Parked)
-        && let Some((position, waker)) = stream.awaited_by(reader)
-    {
-        wal.notify_when_durable(position, waker.into_log_waiter());
+    if end == TakeEnd::Parked {
+        effects.awaits_sync = stream.awaited_by(reader);
     }
     end
 }

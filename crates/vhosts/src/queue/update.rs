@@ -10,7 +10,7 @@ use std::hint::cold_path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use posthouse_model::ids::{QueueId, Seq};
+use posthouse_model::ids::{Lsn, QueueId, Seq};
 use posthouse_model::queue_record::QueueRecord;
 use posthouse_model::queue_record::attempts::AttemptRange;
 use posthouse_model::queue_record::delays::DelayRange;
@@ -44,6 +44,8 @@ pub struct Effects<'a> {
     pub cancelled: Vec<ConsumerWaker>,
     /// Sessions to resume: their publishers were throttled, or a message was paged in that they wait for.
     pub sessions: Vec<Arc<SessionWaker>>,
+    /// A reader of a stream to wake when the log is durable up to a position.
+    pub(crate) awaits_sync: Option<(Lsn, ConsumerWaker)>,
 }
 
 impl<'a> Effects<'a> {
@@ -200,7 +202,7 @@ impl<'a> Effects<'a> {
     #[inline]
     pub fn finish(&mut self, services: &Services) {
         let has_others = !(self.timers.is_empty() && self.cancelled.is_empty() && self.sessions.is_empty());
-        if has_others || self.has_records() {
+        if has_others || self.awaits_sync.is_some() || self.has_records() {
             return self.finish_all(services);
         }
         self.consumers.iter().for_each(ConsumerWaker::wake);
@@ -217,6 +219,9 @@ impl<'a> Effects<'a> {
                 NEVER_MS => services.timers().cancel(&queue),
                 at_ms => services.timers().advance(&queue, at_ms),
             }
+        }
+        if let Some(((position, reader), wal)) = self.awaits_sync.take().zip(services.wal()) {
+            wal.notify_when_durable(position, reader.into_log_waiter());
         }
         self.consumers.drain(..).for_each(|consumer| consumer.wake());
         self.cancelled.drain(..).for_each(|consumer| consumer.cancelled());

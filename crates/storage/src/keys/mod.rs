@@ -171,7 +171,8 @@ impl Keyring {
 
     /// Takes the keys of another ring, and its newest. Keys that it lacks stay, for readers that are at work.
     pub(crate) fn adopt(&self, other: &Self) {
-        let (mut adopted, ids) = (other.0.read().clone(), other.ids());
+        let mut adopted = other.0.read().clone();
+        let ids = other.ids();
         let mut keys = self.0.write();
         let lacking = keys.older.iter().chain([&keys.newest]).filter(|key| !ids.contains(&key.id));
         adopted.older.extend(lacking.cloned());
